@@ -101,8 +101,9 @@ PARTS = (
     _layer(
         "integration",
         "real nodes on loopback",
-        "test_s3_cluster.py test_core.py test_kill_loop.py test_sdk_retries.py test_cli.py"
-        " test_released_interface.py test_botocore_model.py test_upgrade_all_features.py",
+        "s3/test_s3_cluster.py node/test_core.py node/test_kill_loop.py s3/test_sdk_retries.py"
+        " admin/test_cli.py releases/test_released_interface.py s3/test_botocore_model.py"
+        " releases/test_upgrade_all_features.py",
         shards=(3, 12),
         mostly_waits=True,
     ),

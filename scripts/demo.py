@@ -23,7 +23,7 @@ from xml.etree import ElementTree
 from _environment import ROOT, run_inside
 
 if TYPE_CHECKING:
-    from sos.cli.demo_control import DemoControl
+    from sos.cli.trials.demo_control import DemoControl
 
 BUCKET = "walk"
 LARGE_BYTES = 64 * 1024 * 1024
@@ -146,7 +146,7 @@ class Walkthrough:
         body: bytes = b"",
         query: tuple[tuple[str, str], ...] = (),
     ) -> tuple[int, bytes, str]:
-        from sos.cli.demo_examples import presign
+        from sos.cli.trials.demo_examples import presign
 
         path = f"/{BUCKET}/{quote(key, safe='/-_.~')}" if key else f"/{BUCKET}"
         url = presign(
@@ -178,7 +178,7 @@ def main() -> int:
     arguments = parser.parse_args()
     run_inside("run")
     from sos.base.errors import StartRefused
-    from sos.cli.demo import run_demo
+    from sos.cli.trials.demo import run_demo
 
     try:
         return run_demo(

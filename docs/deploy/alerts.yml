@@ -1,5 +1,5 @@
 # Prometheus alert rules for SOS. Each rule names the operator's next step and its runbook.
-# tests/integration/test_monitoring.py checks that a real node exports every metric used here.
+# tests/integration/admin/test_monitoring.py checks that a real node exports every metric used here.
 # If one Prometheus scrapes several clusters, give their targets a `cluster` label.
 groups:
   - name: sos

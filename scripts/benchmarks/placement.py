@@ -22,7 +22,7 @@ from sos.base.limits import MIB, RESYNC_BATCH_BLOBS, RESYNC_BLOB_BYTES, RESYNC_B
 from sos.catalog.placement import Placement
 from sos.catalog.schema.commands import Command, ReportHolders
 from sos.catalog.schema.model import BlobBody, BlobId, Member, NodeId
-from sos.catalog.schema.placement import NodePlacement, PlacementPolicy, SetReplicas
+from sos.catalog.schema.replicas.placement import NodePlacement, PlacementPolicy, SetReplicas
 from sos.catalog.store.catalog_store import CatalogStore
 from tests.support.samples import catalog as samples
 

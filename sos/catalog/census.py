@@ -13,9 +13,9 @@ from msgspec import Struct
 
 from sos.base.node_id import name_of
 from sos.catalog.redundancy import Redundancy
-from sos.catalog.schema.holder_sets import HolderSet
 from sos.catalog.schema.model import NodeId
-from sos.catalog.schema.placement import NodePlacement, PlacementPolicy
+from sos.catalog.schema.replicas.holder_sets import HolderSet
+from sos.catalog.schema.replicas.placement import NodePlacement, PlacementPolicy
 
 
 class CensusMember(Struct, frozen=True, kw_only=True):

@@ -16,7 +16,7 @@ from typing import Final, NamedTuple
 
 from sos.base.node_id import name_of
 from sos.catalog.schema.model import BlobId, Member, NodeId
-from sos.catalog.schema.placement import PlacementPolicy, write_quorum
+from sos.catalog.schema.replicas.placement import PlacementPolicy, write_quorum
 
 _MASK: Final = (1 << 64) - 1
 

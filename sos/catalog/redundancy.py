@@ -12,7 +12,7 @@ from itertools import accumulate
 
 from sos.base.node_id import name_of
 from sos.catalog.schema.model import NodeId
-from sos.catalog.schema.placement import ListedMember, PlacementPolicy, write_quorum
+from sos.catalog.schema.replicas.placement import ListedMember, PlacementPolicy, write_quorum
 
 Holders = Collection[NodeId]
 

@@ -1,5 +1,6 @@
 """The `sos` command line. A command parses its arguments, calls another package, and prints.
 
 Read ``commands`` first: it lists the subcommands and maps errors to exit codes. Every error is one
-line that gives the next step, never a traceback. ``options`` has the shared flags.
+line that gives the next step, never a traceback. ``options`` has the shared flags. The
+subpackages have the commands by topic.
 """

@@ -23,53 +23,67 @@ class _Lazy(NamedTuple):
 
 
 _LAZY: Final = {
-    "account": _Lazy("account", "account", "List and create accounts."),
-    "backup": _Lazy("backup", "backup", "Create, list, verify and prune backups."),
+    "account": _Lazy("security.account", "account", "List and create accounts."),
+    "backup": _Lazy("transfer.backup", "backup", "Create, list, verify and prune backups."),
     "bench": _Lazy(
-        "bench", "bench", "Measure the speed of any S3 endpoint, or compare several stores."
+        "trials.bench", "bench", "Measure the speed of any S3 endpoint, or compare several stores."
     ),
     "bucket": _Lazy(
-        "bucket", "bucket", "Show, create, delete and configure the buckets of every account."
+        "buckets.bucket",
+        "bucket",
+        "Show, create, delete and configure the buckets of every account.",
     ),
-    "cluster": _Lazy("cluster", "cluster", "Manage what all nodes share."),
+    "cluster": _Lazy("operations.cluster", "cluster", "Manage what all nodes share."),
     "compact": _Lazy(
-        "compact", "compact", "Return the space of deleted small objects to the file system."
+        "operations.compact",
+        "compact",
+        "Return the space of deleted small objects to the file system.",
     ),
-    "demo": _Lazy("demo", "demo", "Run a whole cluster on this machine until Ctrl-C."),
-    "disk": _Lazy("disk", "disk", "List, add, drain and remove the disks of a node."),
-    "doctor": _Lazy("doctor", "doctor", "Say what is wrong, and what to do about it."),
+    "demo": _Lazy("trials.demo", "demo", "Run a whole cluster on this machine until Ctrl-C."),
+    "disk": _Lazy("operations.disk", "disk", "List, add, drain and remove the disks of a node."),
+    "doctor": _Lazy("operations.doctor", "doctor", "Say what is wrong, and what to do about it."),
     "encryption": _Lazy(
-        "encryption", "encryption", "Encrypt new objects in every bucket by default."
+        "security.encryption", "encryption", "Encrypt new objects in every bucket by default."
     ),
     "import": _Lazy(
-        "importer",
+        "transfer.importer",
         "import_buckets",
         "Copy buckets from another S3 store, with their versions and settings.",
     ),
-    "key": _Lazy("key", "key", "List, create, limit, rotate and revoke access keys."),
-    "lifecycle": _Lazy("lifecycle", "lifecycle", "Pause and resume lifecycle rules."),
+    "key": _Lazy("security.key", "key", "List, create, limit, rotate and revoke access keys."),
+    "lifecycle": _Lazy("buckets.lifecycle", "lifecycle", "Pause and resume lifecycle rules."),
     "master-key": _Lazy(
-        "master_key", "master_key", "Show and rotate the key for encryption at rest."
+        "security.master_key", "master_key", "Show and rotate the key for encryption at rest."
     ),
     "member": _Lazy(
-        "member", "member", "List, add, remove, replace, move, promote or demote members."
+        "operations.member",
+        "member",
+        "List, add, remove, replace, move, promote or demote members.",
     ),
-    "prove": _Lazy("prove", "prove", "Check the consistency guarantees of any S3 endpoint."),
+    "prove": _Lazy("trials.prove", "prove", "Check the consistency guarantees of any S3 endpoint."),
     "recover": _Lazy(
-        "recover", "recover", "Continue with the surviving members after a majority is lost."
+        "offline.recover",
+        "recover",
+        "Continue with the surviving members after a majority is lost.",
     ),
     "rejoin": _Lazy(
-        "rejoin", "rejoin", "Rebuild a stopped node from its peers, or accept a moved directory."
+        "offline.rejoin",
+        "rejoin",
+        "Rebuild a stopped node from its peers, or accept a moved directory.",
     ),
     "restore": _Lazy(
-        "restore", "restore", "Restore a cluster, one bucket or missing blobs from a backup."
+        "transfer.restore",
+        "restore",
+        "Restore a cluster, one bucket or missing blobs from a backup.",
     ),
-    "scrub": _Lazy("scrub", "scrub", "Show or start the verification of replicas."),
-    "status": _Lazy("status", "status", "Show the cluster as one node sees it."),
-    "verify": _Lazy("verify", "verify", "Check the directory of a stopped node."),
-    "watch": _Lazy("watch", "watch", "Print the changes to a bucket's objects as they happen."),
+    "scrub": _Lazy("operations.scrub", "scrub", "Show or start the verification of replicas."),
+    "status": _Lazy("operations.status", "status", "Show the cluster as one node sees it."),
+    "verify": _Lazy("offline.verify", "verify", "Check the directory of a stopped node."),
+    "watch": _Lazy(
+        "buckets.watch", "watch", "Print the changes to a bucket's objects as they happen."
+    ),
     "webhook": _Lazy(
-        "webhook", "webhook", "Add, list and remove the targets of event notifications."
+        "buckets.webhook", "webhook", "Add, list and remove the targets of event notifications."
     ),
 }
 

@@ -4,5 +4,5 @@ Read ``local_member`` first: it lists every component that a core runs as a memb
 and ``read_barrier`` serve the gateways' writes and reads. ``messages``, ``inbox`` and
 ``peer_state`` carry and store what cores exchange outside Raft. The subpackages cover formation
 (``bootstrap``), membership changes, health and status, recovery, and the scheduling of background
-jobs. ``sos.node.wiring`` connects the components, and pyproject.toml has their import order.
+jobs. ``sos.node.core.wiring`` connects the components, and pyproject.toml has their import order.
 """

@@ -149,7 +149,7 @@ class LocalStorage:
 class LocalMember:
     """This node as a member: its four parts, and the queries that span several of them.
 
-    ``sos.node.wiring`` builds it and ``sos.node.replica`` drives it, all on one event loop.
+    ``sos.node.core.wiring`` builds it and ``sos.node.core.replica`` drives it, on one event loop.
     """
 
     # Each part is built from those above it.

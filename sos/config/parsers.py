@@ -25,7 +25,7 @@ from sos.net.address import (
 
 NAME_PATTERN: Final = re.compile(r"[a-z0-9-]{1,32}\Z")
 _REGION: Final = re.compile(r"[a-z0-9-]{1,32}")  # Part of every SigV4 scope.
-# The catalog must accept every zone that this accepts (``sos.catalog.schema.placement``).
+# The catalog must accept every zone that this accepts (``sos.catalog.schema.replicas.placement``).
 ZONE_PATTERN: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,62}")
 _DOMAIN: Final = re.compile(r"[A-Za-z0-9-]{1,63}(\.[A-Za-z0-9-]{1,63})*")
 _PUBLIC_URL: Final = re.compile(

@@ -21,7 +21,7 @@ from sos.base.features import LEVEL
 from sos.base.limits import COMMAND_BYTES_MAX, LINK_FRAME_BYTES_MAX
 from sos.base.values import value
 from sos.catalog.schema.model import BlobId, Member, NodeId
-from sos.catalog.schema.placement import FULL_REPLICATION, PlacementPolicy
+from sos.catalog.schema.replicas.placement import FULL_REPLICATION, PlacementPolicy
 from sos.net.tls_state import TlsState
 
 _LENGTH: Final = struct.Struct(">I")

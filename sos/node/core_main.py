@@ -36,10 +36,10 @@ from sos.cluster.recovery.rebuild import note_damage
 from sos.config.model import Config
 from sos.host.disk import SystemDisk
 from sos.host.io_errors import misplaced_path_refusal, start_refusal
-from sos.node import startup
-from sos.node.core import CoreProcess
+from sos.node.core import startup
+from sos.node.core.lifecycle import CoreProcess
+from sos.node.core.watchdogs import watch_directory
 from sos.node.inheritance import Inheritance, receive
-from sos.node.watchdogs import watch_directory
 
 # Operations allocate many objects but create no reference cycles. With the default thresholds, a
 # full collection would run after every 700 * 10 * 10 allocations.

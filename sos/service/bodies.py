@@ -33,7 +33,7 @@ if TYPE_CHECKING:
     from sos.blob.quorum_writer import BlobWriter
     from sos.blob.reader import BlobReader
     from sos.catalog.schema.commands import Command
-    from sos.catalog.schema.placement import PlacementPolicy
+    from sos.catalog.schema.replicas.placement import PlacementPolicy
     from sos.catalog.schema.results import Result
     from sos.link.client import CoreLink
     from sos.service.invocations import Attempt

@@ -12,9 +12,9 @@ from typing import TYPE_CHECKING, Final
 
 from sos.base.errors import OutcomeUnknown, Unavailable
 from sos.base.values import value
-from sos.catalog.rules.feed_state import feed_setting
-from sos.catalog.schema.change_commands import RenewFeedLease
-from sos.catalog.schema.changes import LEASE_RENEWAL_S, LEASE_S
+from sos.catalog.rules.feed.feed_state import feed_setting
+from sos.catalog.schema.feed.change_commands import RenewFeedLease
+from sos.catalog.schema.feed.changes import LEASE_RENEWAL_S, LEASE_S
 from sos.catalog.schema.results import Rejection
 from sos.catalog.store.changes import NOW, read_changes
 from sos.service.feed_waiters import FeedWaiters
@@ -22,7 +22,7 @@ from sos.service.feed_waiters import FeedWaiters
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from sos.catalog.schema.changes import Event
+    from sos.catalog.schema.feed.changes import Event
     from sos.catalog.schema.model import AccessKeyId, BucketRecord
     from sos.catalog.store.changes import ChangePage
     from sos.catalog.store.views import View

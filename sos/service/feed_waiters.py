@@ -13,13 +13,13 @@ from contextlib import ExitStack
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from sos.base.errors import Unavailable
-from sos.catalog.schema.cursors import CursorExpired
+from sos.catalog.schema.feed.cursors import CursorExpired
 from sos.catalog.store.changes import SCAN_ROWS_MAX, NotRecording, newest_position, read_events
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
-    from sos.catalog.schema.changes import EventPosition
+    from sos.catalog.schema.feed.changes import EventPosition
     from sos.catalog.schema.model import BucketRecord
     from sos.catalog.store.views import View
     from sos.service.catalog_client import CatalogClient

@@ -13,7 +13,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
 
     from sos.catalog.schema.model import NodeId
-    from sos.catalog.schema.placement import PlacementPolicy
+    from sos.catalog.schema.replicas.placement import PlacementPolicy
     from sos.link import NodeState
     from sos.link.client import CoreLink
     from sos.link.protocol import MemberState

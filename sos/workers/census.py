@@ -15,7 +15,7 @@ from sos.link.jobs import Job
 from sos.workers.unindexed import holder_sets
 
 if TYPE_CHECKING:
-    from sos.catalog.schema.holder_sets import HolderSet
+    from sos.catalog.schema.replicas.holder_sets import HolderSet
     from sos.catalog.store.views import View
     from sos.service.catalog_client import CatalogClient
 

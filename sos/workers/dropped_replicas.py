@@ -16,8 +16,8 @@ from sos.base.telemetry import log
 from sos.catalog.redundancy import Redundancy
 from sos.catalog.rules.drops import drop_progress
 from sos.catalog.rules.placement import placement_policy
-from sos.catalog.schema.drop_tables import DROPPED
-from sos.catalog.schema.drops import DROPS_MAX, ClearDropped
+from sos.catalog.schema.replicas.drop_tables import DROPPED
+from sos.catalog.schema.replicas.drops import DROPS_MAX, ClearDropped
 from sos.catalog.schema.results import Rejection
 from sos.catalog.store.drops import list_dropped
 

@@ -9,8 +9,8 @@ from sos.base.clock import Clock
 from sos.base.key_wrapping import KeyWrapper
 from sos.base.metrics import Metrics
 from sos.base.values import value
-from sos.catalog.schema.changes import FeedEntry
-from sos.catalog.schema.notifications import EventSource
+from sos.catalog.schema.feed.changes import FeedEntry
+from sos.catalog.schema.feed.notifications import EventSource
 from sos.catalog.store.views import View
 from sos.config.model import Config
 from sos.link.jobs import Handler, Job

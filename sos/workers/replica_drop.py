@@ -19,7 +19,7 @@ from sos.base.telemetry import log
 from sos.blob.rpc.errors import NotHere
 from sos.catalog.redundancy import Redundancy
 from sos.catalog.rules.placement import placement_policy
-from sos.catalog.schema.drops import DROPS_MAX, DropReplicas, Surplus
+from sos.catalog.schema.replicas.drops import DROPS_MAX, DropReplicas, Surplus
 from sos.workers.pull_protocol import request_outcomes
 from sos.workers.resync_pull import Puller
 

@@ -13,7 +13,7 @@ from collections.abc import AsyncIterator, Callable, Collection
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
-from sos.catalog.schema.holder_sets import HOLDER_SETS, HolderSet
+from sos.catalog.schema.replicas.holder_sets import HOLDER_SETS, HolderSet
 from sos.catalog.store.views import View
 
 if TYPE_CHECKING:

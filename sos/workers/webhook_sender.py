@@ -19,7 +19,7 @@ from yarl import URL
 
 from sos import __version__
 from sos.base.clock import Clock
-from sos.catalog.schema.webhooks import WebhookTarget
+from sos.catalog.schema.feed.webhooks import WebhookTarget
 from sos.net.resolver import Resolver, reason_of
 from sos.net.trust import verifying_context
 

@@ -17,7 +17,7 @@ from sos.s3.settings import S3Settings
 from tests.compat.conftest import Site
 from tests.compat.test_access import ENFORCED, WRITER, anonymous, policy
 from tests.compat.test_multipart import refused
-from tests.integration.test_sse_api import sse_c
+from tests.integration.encryption.test_sse_api import sse_c
 from tests.support.s3 import endpoint as s3_single
 from tests.support.s3.raw_client import Credentials
 

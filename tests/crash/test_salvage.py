@@ -27,8 +27,8 @@ from sos.catalog.schema.codec import encode_formation
 from sos.catalog.schema.commands import Command, ReportHolders
 from sos.catalog.schema.model import Encryption, EncryptionMode, FormationRecord, NodeId
 from sos.catalog.store.catalog_store import CatalogStore
-from sos.cli.recover import describe_plan, next_steps
-from sos.cli.rejoin import rejoin
+from sos.cli.offline.recover import describe_plan, next_steps
+from sos.cli.offline.rejoin import rejoin
 from sos.cluster.bootstrap import quarantine
 from sos.cluster.bootstrap.identity import (
     MARK_NAME,
@@ -390,7 +390,7 @@ def test_rejoin_changes_nothing_if_the_node_starts_during_the_prompt(
         def start(_: str) -> None:
             running.enter_context(closing(lock_directory(SystemDisk(), str(tmp_path))))
 
-        monkeypatch.setattr("sos.cli.rejoin.confirm", start)
+        monkeypatch.setattr("sos.cli.offline.rejoin.confirm", start)
         with pytest.raises(StartRefused, match="in use"):
             rejoin([str(tmp_path)], standalone_mode=False)
 

@@ -12,7 +12,7 @@ import pytest
 
 from sos.base.limits import INLINE_BYTES_MAX, KIB, MIB
 from sos.blob.store.layout import blob_id_of_name
-from tests.integration.test_s3_connection import eventually
+from tests.integration.s3.test_s3_connection import eventually
 from tests.support.s3.endpoint import Endpoint, serve
 from tests.support.s3.raw_client import Mode, RawClient
 

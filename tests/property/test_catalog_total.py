@@ -15,8 +15,6 @@ from sos.base.key_wrapping import WrappedKey
 from sos.base.packing import PackingError
 from sos.catalog.integrity.audit import audit
 from sos.catalog.schema.backups import CompletedBackup, LifecyclePause, PauseReason
-from sos.catalog.schema.change_commands import EndFeedLease, RenewFeedLease, SetFeed, TrimFeed
-from sos.catalog.schema.changes import KEEP_MAX_S, EventPosition
 from sos.catalog.schema.codec import (
     command_level,
     decode_command,
@@ -74,8 +72,10 @@ from sos.catalog.schema.commands import (
     UploadPart,
     WholeContent,
 )
-from sos.catalog.schema.deliveries import RecordDelivery
-from sos.catalog.schema.drops import ClearDropped, DropReplicas, Surplus
+from sos.catalog.schema.feed.change_commands import EndFeedLease, RenewFeedLease, SetFeed, TrimFeed
+from sos.catalog.schema.feed.changes import KEEP_MAX_S, EventPosition
+from sos.catalog.schema.feed.deliveries import RecordDelivery
+from sos.catalog.schema.feed.webhooks import PutWebhook, RemoveWebhook, WebhookRecord
 from sos.catalog.schema.keys import access_key_key
 from sos.catalog.schema.lifecycle import LifecycleRule, pack_rules
 from sos.catalog.schema.master_keys import RewrappedRow
@@ -106,18 +106,18 @@ from sos.catalog.schema.model import (
 )
 from sos.catalog.schema.node_tls import NodeTlsRecord, RotationPhase
 from sos.catalog.schema.object_lock import DefaultRetention, pack_retention
-from sos.catalog.schema.placement import (
+from sos.catalog.schema.replicas.drops import ClearDropped, DropReplicas, Surplus
+from sos.catalog.schema.replicas.placement import (
     NodeCapacity,
     RecordCapacities,
     SetAwayTime,
     SetNodeOut,
     SetReplicas,
 )
-from sos.catalog.schema.rebalancing import RebalancePass, RecordRebalance
+from sos.catalog.schema.replicas.rebalancing import RebalancePass, RecordRebalance
 from sos.catalog.schema.results import Rejection
 from sos.catalog.schema.signers import operator_id
 from sos.catalog.schema.transaction import CopyKey, DeleteKey, KeyCondition, PutKey, Transact
-from sos.catalog.schema.webhooks import PutWebhook, RemoveWebhook, WebhookRecord
 from sos.catalog.store.catalog_store import CatalogStore
 from tests.support.samples.catalog import NODES, ROOT, Entry, Log, blob_body, formation, put, run
 

@@ -20,7 +20,7 @@ from types import MappingProxyType
 import click
 import pytest
 
-from sos.cli.prove import prove
+from sos.cli.trials.prove import prove
 from sos.tools.prove.run import Report, Run
 from tests.support.prove import faulty_stores, inconsistent_stores
 from tests.support.prove.memory_store import (

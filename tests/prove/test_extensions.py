@@ -8,7 +8,7 @@ from dataclasses import replace
 import pytest
 from rich.console import Console
 
-from sos.cli.prove_output import print_report
+from sos.cli.trials.prove_output import print_report
 from sos.tools.prove.client import Credentials
 from sos.tools.prove.extensions.evidence import Extension
 from sos.tools.prove.html_report import render

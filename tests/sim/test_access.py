@@ -19,10 +19,10 @@ from sos.s3.auth.authenticate import ANONYMOUS_KEY
 from sos.service.requests import FoundObject, ObjectRef, PutRequest
 from sos.service.services import Services
 from sos.service.session import CatalogSession
-from tests.support.node_sim.clients import BUCKET, Body
 from tests.support.node_sim.cluster import ACCESS_KEY, Cluster
 from tests.support.node_sim.faults import Injector
 from tests.support.node_sim.schedule import capturing_logs, draw_faults
+from tests.support.node_sim.workloads.clients import BUCKET, Body
 from tests.support.s3.requests import find_operation, make_head
 from tests.support.samples.catalog import PLAIN
 

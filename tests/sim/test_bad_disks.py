@@ -22,14 +22,14 @@ from sos.catalog.schema.model import StoredHeaders
 from sos.catalog.store.catalog_store import CatalogStore
 from sos.catalog.store.environment import DATA_FILE
 from sos.cluster.bootstrap.identity import DataDirectory
-from sos.node import startup
+from sos.node.core import startup
 from sos.raft.log.vote import VOTE_NAME
 from sos.service.requests import CreateUploadRequest
 from tests.support.crash.calls import PATHS, Run, _read, _target
 from tests.support.faults.corruption import corrupt_inline_body, overwrite_bytes
 from tests.support.faults.simdisk import SimDisk
-from tests.support.node_sim.clients import BUCKET, Body, body_of, etag_of
 from tests.support.node_sim.schedule import capturing_logs
+from tests.support.node_sim.workloads.clients import BUCKET, Body, body_of, etag_of
 
 _BLOB_BYTES: Final = 20_000
 

@@ -8,10 +8,10 @@ from sos.catalog.schema.model import AccessKeyId, Stored, WriteCondition
 from sos.catalog.schema.results import Rejection
 from sos.service.requests import FoundObject, Invocation, ObjectRef, PutRequest
 from tests.sim.test_access import ANSWER_S, FAULTS
-from tests.support.node_sim.clients import BUCKET, Body
 from tests.support.node_sim.cluster import ACCESS_KEY, Cluster
 from tests.support.node_sim.faults import Injector
 from tests.support.node_sim.schedule import capturing_logs, draw_faults
+from tests.support.node_sim.workloads.clients import BUCKET, Body
 from tests.support.samples.catalog import PLAIN
 
 FAULTS_S = 10.0

@@ -29,11 +29,11 @@ from sos.service.services import Services
 from tests.support.crash.calls import PATHS, Run
 from tests.support.crash.uploads import upload
 from tests.support.node_sim import schedule
-from tests.support.node_sim.clients import BUCKET, Body, body_of, etag_of
 from tests.support.node_sim.cluster import ACCESS_KEY, Cluster
 from tests.support.node_sim.machine import Machine
 from tests.support.node_sim.schedule import capturing_logs
 from tests.support.node_sim.streams import End
+from tests.support.node_sim.workloads.clients import BUCKET, Body, body_of, etag_of
 
 _TARGET: Final = ObjectRef(access_key=AccessKeyId(ACCESS_KEY), bucket=BUCKET, key="key")
 _TYPE: Final = "text/found-nowhere-else"

@@ -24,9 +24,9 @@ from sos.service.requests import CreateUploadRequest
 from sos.service.services import Services
 from tests.support.crash.calls import Run, _read, _target
 from tests.support.faults.calls import failing
-from tests.support.node_sim.clients import Body, body_of
 from tests.support.node_sim.machine import SYNC_S, Machine
 from tests.support.node_sim.status import status, warnings
+from tests.support.node_sim.workloads.clients import Body, body_of
 
 _BLOB_BYTES: Final = 20_000
 _INLINE_BYTES: Final = 16_000

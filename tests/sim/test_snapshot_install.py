@@ -24,8 +24,8 @@ from sos.cluster.doctor.diagnosis import diagnose
 from sos.service.services import Services
 from sos.workers.snapshot_transfer import ROUTE as SNAPSHOT_ROUTE
 from tests.support.crash.calls import Run, _read, _target
-from tests.support.node_sim.clients import etag_of
 from tests.support.node_sim.status import status, warnings
+from tests.support.node_sim.workloads.clients import etag_of
 
 _INSTALLED: Final = "core.snapshot.installed install"
 _GAP_S_MAX: Final = 1.0

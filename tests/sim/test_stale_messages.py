@@ -8,10 +8,10 @@ import pytest
 
 from sos.catalog.schema.model import AccessKeyId, StoredHeaders
 from sos.service.requests import ObjectRef, PutRequest
-from tests.support.node_sim.clients import BUCKET, Body, body_of
 from tests.support.node_sim.cluster import ACCESS_KEY, Cluster
 from tests.support.node_sim.machine import Machine
 from tests.support.node_sim.schedule import capturing_logs
+from tests.support.node_sim.workloads.clients import BUCKET, Body, body_of
 
 _PATIENCE_S = 60.0
 

@@ -15,7 +15,7 @@ from sos.admin.stores.bucket_deletion import DeletionPosition
 from sos.admin.stores.buckets import QuotaChange
 from sos.admin.stores.keys import ROOT_ACCOUNT
 from sos.base.errors import Conflict
-from sos.catalog.schema.changes import KEEP_MAX_S
+from sos.catalog.schema.feed.changes import KEEP_MAX_S
 
 _Name = Annotated[str, Meta(min_length=1, max_length=63, description="The name of the bucket.")]
 _Limit = Annotated[int, Meta(ge=0, le=(1 << 63) - 1)]

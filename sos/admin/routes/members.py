@@ -12,7 +12,7 @@ from sos.admin.authentication import AuthPolicy, Barrier, DirectoryAccess
 from sos.admin.messages import JsonObject, Response, json_response
 from sos.admin.routes.table import ROUTES, NoArguments
 from sos.admin.routing import Call
-from sos.catalog.schema.placement import AWAY_MAX_S
+from sos.catalog.schema.replicas.placement import AWAY_MAX_S
 from sos.cluster.root_key_sync import DIRECTORY_SIGNER
 
 

@@ -17,7 +17,7 @@ from sos.admin.audit import Audit
 from sos.admin.messages import Response, json_response
 from sos.admin.routes.table import ROUTES, NoArguments
 from sos.admin.routing import Call
-from sos.catalog.schema.webhooks import SECRET_PREFIX, WEBHOOK_NAME
+from sos.catalog.schema.feed.webhooks import SECRET_PREFIX, WEBHOOK_NAME
 
 _URL_CHARS_MAX: Final = 2048
 _URL_CHARACTERS: Final = re.compile(r"[!-\[\]-~]+")  # printable ASCII without a backslash

@@ -15,10 +15,8 @@ from sos.base.errors import Conflict, FeatureNotEnabled, Unavailable
 from sos.base.key_wrapping import MASTER_KEY_SETTING
 from sos.base.values import value
 from sos.catalog.rules.encryption_default import default_scope, has_cluster_default
-from sos.catalog.rules.feed_state import feed_setting, has_notifications, retention_s
+from sos.catalog.rules.feed.feed_state import feed_setting, has_notifications, retention_s
 from sos.catalog.rules.versions import has_lock
-from sos.catalog.schema.change_commands import SetFeed
-from sos.catalog.schema.changes import KEEP_DEFAULT_S, is_recording
 from sos.catalog.schema.commands import (
     AbortUpload,
     CreateBucket,
@@ -27,6 +25,8 @@ from sos.catalog.schema.commands import (
     SetDefaultEncryption,
 )
 from sos.catalog.schema.encryption_default import DEFAULT_WAIT_S
+from sos.catalog.schema.feed.change_commands import SetFeed
+from sos.catalog.schema.feed.changes import KEEP_DEFAULT_S, is_recording
 from sos.catalog.schema.model import BucketRecord, BucketSetting, Quota, UploadId, account_number
 from sos.catalog.schema.results import Rejection
 from sos.catalog.schema.tables import LIFECYCLE_PAUSES, MASTER_KEYS, WHOLE_CLUSTER

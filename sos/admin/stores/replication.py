@@ -15,7 +15,12 @@ from sos.base.values import value
 from sos.catalog.rules.placement import placement_policy
 from sos.catalog.schema.commands import RaiseLevel
 from sos.catalog.schema.model import Member, NodeId
-from sos.catalog.schema.placement import PlacementPolicy, SetAwayTime, SetReplicas, write_quorum
+from sos.catalog.schema.replicas.placement import (
+    PlacementPolicy,
+    SetAwayTime,
+    SetReplicas,
+    write_quorum,
+)
 from sos.catalog.schema.results import Rejection
 from sos.catalog.store.views import View
 from sos.cluster.health.capacity_types import StorageReport

@@ -12,12 +12,9 @@ from sos.base.clock import Clock
 from sos.base.errors import Conflict, NotFound, Unavailable
 from sos.base.key_wrapping import WrappedKey
 from sos.base.values import value
-from sos.catalog.rules.webhooks import webhook_names
-from sos.catalog.schema.model import BucketSetting
-from sos.catalog.schema.notifications import unpack_notifications, webhooks_of
-from sos.catalog.schema.results import Done, Rejection
-from sos.catalog.schema.tables import WEBHOOKS
-from sos.catalog.schema.webhooks import (
+from sos.catalog.rules.feed.webhooks import webhook_names
+from sos.catalog.schema.feed.notifications import unpack_notifications, webhooks_of
+from sos.catalog.schema.feed.webhooks import (
     SECRET_PREFIX,
     WEBHOOKS_MAX,
     PutWebhook,
@@ -26,6 +23,9 @@ from sos.catalog.schema.webhooks import (
     WebhookTarget,
     webhook_arn,
 )
+from sos.catalog.schema.model import BucketSetting
+from sos.catalog.schema.results import Done, Rejection
+from sos.catalog.schema.tables import WEBHOOKS
 from sos.catalog.store.views import View
 from sos.cluster.local_member import LocalMember
 from sos.s3.protocol.dates import format_iso_ms

@@ -16,8 +16,8 @@ from sos.base.features import LEVEL_QUOTAS
 from sos.base.packing import PackingError
 from sos.catalog.integrity.holder_audit import HOLDER_TABLES, HolderAudit
 from sos.catalog.schema import keys, records, upload_records
-from sos.catalog.schema.change_tables import EVENTS, FEEDS
-from sos.catalog.schema.changes import is_recording
+from sos.catalog.schema.feed.change_tables import EVENTS, FEEDS
+from sos.catalog.schema.feed.changes import is_recording
 from sos.catalog.schema.keys import PIECE
 from sos.catalog.schema.model import BlobId, NodeId, UploadId
 from sos.catalog.schema.records import SUM_MODULUS, CatalogState, record_hash

@@ -7,14 +7,14 @@ from contextlib import suppress
 from typing import Final
 
 from sos.base.errors import Corruption
-from sos.catalog.schema.holder_sets import (
+from sos.catalog.schema.model import BlobRecord, NodeId
+from sos.catalog.schema.replicas.holder_sets import (
     BLOBS_BY_HOLDERS,
     HOLDER_INDEX,
     HOLDER_SETS,
     HolderIndexState,
     indexed_prefix,
 )
-from sos.catalog.schema.model import BlobRecord, NodeId
 from sos.catalog.store.environment import Transaction
 from sos.catalog.store.row_reader import RowReader
 

@@ -16,8 +16,6 @@ from sos.catalog.rules import (  # noqa: F401
     backups,
     blob,
     bucket,
-    changes,
-    deliveries,
     drops,
     encryption_default,
     imports,
@@ -31,8 +29,8 @@ from sos.catalog.rules import (  # noqa: F401
     quota,
     rebalancing,
     transaction,
-    webhooks,
 )
+from sos.catalog.rules.feed import changes, deliveries, webhooks  # noqa: F401
 from sos.catalog.rules.registry import RULES, decide, rule_for
 from sos.catalog.rules.view import CatalogView, Decision
 from sos.catalog.schema.commands import COMMAND_REGISTRY, Position, RaiseLevel

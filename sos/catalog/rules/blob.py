@@ -38,7 +38,7 @@ from sos.catalog.schema.model import (
     ObjectRecord,
     UploadId,
 )
-from sos.catalog.schema.placement import write_quorum
+from sos.catalog.schema.replicas.placement import write_quorum
 from sos.catalog.schema.results import Done, Rejection
 from sos.catalog.schema.tables import MANIFEST_REFERENCES, ManifestReferences
 

@@ -6,8 +6,8 @@ from dataclasses import replace
 from typing import Final, Protocol
 
 from sos.catalog.rules.access_keys import account_of, has_other_limits
-from sos.catalog.rules.deliveries import delivery_writes
-from sos.catalog.rules.feed_state import expire_events, setting_writes
+from sos.catalog.rules.feed.deliveries import delivery_writes
+from sos.catalog.rules.feed.feed_state import expire_events, setting_writes
 from sos.catalog.rules.registry import rule_for
 from sos.catalog.rules.view import (
     AbandonUploads,
@@ -20,7 +20,6 @@ from sos.catalog.rules.view import (
     RemoveBucket,
     Write,
 )
-from sos.catalog.schema.changes import RECORDING_BITS, is_recording
 from sos.catalog.schema.commands import (
     CreateBucket,
     DeleteBucket,
@@ -28,6 +27,7 @@ from sos.catalog.schema.commands import (
     PutBucketSetting,
     SetVersioning,
 )
+from sos.catalog.schema.feed.changes import RECORDING_BITS, is_recording
 from sos.catalog.schema.model import (
     NOBODY,
     AccessKeyId,

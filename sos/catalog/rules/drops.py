@@ -14,9 +14,9 @@ from sos.catalog.rules.placement import placement_policy
 from sos.catalog.rules.registry import rule_for
 from sos.catalog.rules.view import CatalogView, Decision, DeleteRow, PutRow, ReplaceBlob, Write
 from sos.catalog.schema.commands import Position, ReportHolders
-from sos.catalog.schema.drop_tables import DROP_PROGRESS, DROPPED, Dropped, DropProgress
-from sos.catalog.schema.drops import ClearDropped, DropReplicas
 from sos.catalog.schema.model import BlobId, BlobRecord, NodeId
+from sos.catalog.schema.replicas.drop_tables import DROP_PROGRESS, DROPPED, Dropped, DropProgress
+from sos.catalog.schema.replicas.drops import ClearDropped, DropReplicas
 from sos.catalog.schema.results import Done
 from sos.catalog.schema.tables import PLACEMENT
 

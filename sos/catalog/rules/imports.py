@@ -17,7 +17,6 @@ from sos.catalog.rules.multipart import Assembled, assemble
 from sos.catalog.rules.registry import rule_for
 from sos.catalog.rules.versions import BucketChange, has_lock, new_marker
 from sos.catalog.rules.view import CatalogView, Decision, FinishUpload, PutRow, Write
-from sos.catalog.schema.changes import Cause
 from sos.catalog.schema.commands import (
     CompleteUpload,
     DeleteImported,
@@ -27,6 +26,7 @@ from sos.catalog.schema.commands import (
     ReviseImported,
     WholeContent,
 )
+from sos.catalog.schema.feed.changes import Cause
 from sos.catalog.schema.model import (
     ANONYMOUS,
     NULL_VERSION,

@@ -22,7 +22,6 @@ from sos.catalog.rules.view import (
     Write,
 )
 from sos.catalog.schema.backups import PauseReason
-from sos.catalog.schema.changes import Cause
 from sos.catalog.schema.commands import (
     DueVersion,
     Expire,
@@ -30,6 +29,7 @@ from sos.catalog.schema.commands import (
     Position,
     ResumeLifecycle,
 )
+from sos.catalog.schema.feed.changes import Cause
 from sos.catalog.schema.lifecycle import LifecycleRule, is_due
 from sos.catalog.schema.model import BucketRecord, FinishedUpload, UploadId, UploadRecord
 from sos.catalog.schema.object_lock import is_locked

@@ -44,7 +44,6 @@ from sos.catalog.rules.view import (
     ReleaseParts,
     Write,
 )
-from sos.catalog.schema.changes import Cause
 from sos.catalog.schema.commands import (
     AbortUpload,
     CompleteUpload,
@@ -54,6 +53,7 @@ from sos.catalog.schema.commands import (
     UploadPart,
     listed_fields,
 )
+from sos.catalog.schema.feed.changes import Cause
 from sos.catalog.schema.lifecycle import first_abort
 from sos.catalog.schema.model import (
     AccountId,

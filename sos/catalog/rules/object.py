@@ -25,7 +25,6 @@ from sos.catalog.rules.view import (
     Decision,
     Write,
 )
-from sos.catalog.schema.changes import Cause, is_recording
 from sos.catalog.schema.commands import (
     CopyObject,
     DeleteEntry,
@@ -37,6 +36,7 @@ from sos.catalog.schema.commands import (
     PutObjectLock,
     PutObjectTags,
 )
+from sos.catalog.schema.feed.changes import Cause, is_recording
 from sos.catalog.schema.model import (
     NULL_VERSION,
     BlobId,

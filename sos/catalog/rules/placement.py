@@ -7,7 +7,7 @@ from dataclasses import replace
 from sos.catalog.rules.registry import rule_for
 from sos.catalog.rules.view import CatalogView, Decision, PutRow, SetReplicaMode
 from sos.catalog.schema.commands import Position
-from sos.catalog.schema.placement import (
+from sos.catalog.schema.replicas.placement import (
     FULL_REPLICATION,
     NodeCapacity,
     NodePlacement,

@@ -5,7 +5,7 @@ from __future__ import annotations
 from sos.catalog.rules.registry import rule_for
 from sos.catalog.rules.view import CatalogView, Decision, PutRow
 from sos.catalog.schema.commands import Position
-from sos.catalog.schema.rebalancing import RecordRebalance
+from sos.catalog.schema.replicas.rebalancing import RecordRebalance
 from sos.catalog.schema.results import Done
 from sos.catalog.schema.tables import REBALANCE_PASS
 

@@ -20,8 +20,8 @@ from sos.catalog.rules.invocation import TRANSIENT_REJECTIONS
 from sos.catalog.rules.registry import rule_for
 from sos.catalog.rules.versions import BucketChange
 from sos.catalog.rules.view import CatalogView, Decision, Write
-from sos.catalog.schema.changes import Cause
 from sos.catalog.schema.commands import Position
+from sos.catalog.schema.feed.changes import Cause
 from sos.catalog.schema.model import (
     NULL_VERSION,
     BlobId,

@@ -14,7 +14,7 @@ from typing import Final
 
 from sos.catalog.rules.blob import References
 from sos.catalog.rules.bucket import recounted
-from sos.catalog.rules.events import EventRecorder
+from sos.catalog.rules.feed.events import EventRecorder
 from sos.catalog.rules.quota import quota_refusal
 from sos.catalog.rules.view import (
     AddVersionRow,
@@ -25,8 +25,8 @@ from sos.catalog.rules.view import (
     RemoveVersionRow,
     Write,
 )
-from sos.catalog.schema.changes import RECORDING_BITS, Cause
 from sos.catalog.schema.commands import Position
+from sos.catalog.schema.feed.changes import RECORDING_BITS, Cause
 from sos.catalog.schema.lifecycle import NO_RULES, Rules, first_expiry, unpack_rules
 from sos.catalog.schema.model import (
     ANONYMOUS,

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from typing import Any, Generic, Protocol
 
 from sos.base.values import value
-from sos.catalog.schema.changes import EventPosition
+from sos.catalog.schema.feed.changes import EventPosition
 from sos.catalog.schema.master_keys import MasterKeyState, RewrappedRow
 from sos.catalog.schema.model import (
     AccessKeyId,

@@ -36,16 +36,16 @@ from sos.base.features import (
 from sos.base.key_wrapping import WrappedKey
 from sos.base.values import value
 from sos.catalog.schema.backups import CompletedBackup, HoldId, LifecyclePause, PauseReason
-from sos.catalog.schema.change_commands import (
+from sos.catalog.schema.encryption import SALT_BYTES, encryption_fields, encryption_from
+from sos.catalog.schema.feed.change_commands import (
     EndFeedLease,
     FeedCommand,
     RenewFeedLease,
     SetFeed,
     TrimFeed,
 )
-from sos.catalog.schema.deliveries import RecordDelivery
-from sos.catalog.schema.drops import ClearDropped, DropCommand, DropReplicas
-from sos.catalog.schema.encryption import SALT_BYTES, encryption_fields, encryption_from
+from sos.catalog.schema.feed.deliveries import RecordDelivery
+from sos.catalog.schema.feed.webhooks import PutWebhook, RemoveWebhook
 from sos.catalog.schema.fields import (
     ALGORITHM_NUMBERS,
     ALGORITHMS,
@@ -103,17 +103,17 @@ from sos.catalog.schema.model import (
     WriteCondition,
 )
 from sos.catalog.schema.node_tls import NodeTlsRecord
-from sos.catalog.schema.placement import (
+from sos.catalog.schema.replicas.drops import ClearDropped, DropCommand, DropReplicas
+from sos.catalog.schema.replicas.placement import (
     PlacementCommand,
     RecordCapacities,
     SetAwayTime,
     SetNodeOut,
     SetReplicas,
 )
-from sos.catalog.schema.rebalancing import RecordRebalance
+from sos.catalog.schema.replicas.rebalancing import RecordRebalance
 from sos.catalog.schema.signers import operator_account, operator_id
 from sos.catalog.schema.transaction import Transact, check_limits
-from sos.catalog.schema.webhooks import PutWebhook, RemoveWebhook
 
 COMMAND_REGISTRY: Final[Registry[Command]] = Registry("command")
 command = COMMAND_REGISTRY.declare

@@ -10,11 +10,11 @@ from typing import Final
 from sos.base.features import LEVEL_HOLDER_INDEX, LEVEL_PAGED_INLINE
 from sos.catalog.rules import view as writes
 from sos.catalog.schema import keys, records
-from sos.catalog.schema.drop_tables import DROP_PROGRESS, dropped_prefix
 from sos.catalog.schema.model import (
     BlobId,
     NodeId,
 )
+from sos.catalog.schema.replicas.drop_tables import DROP_PROGRESS, dropped_prefix
 from sos.catalog.store.holder_index import HolderIndex, Indexed
 from sos.catalog.store.seek import check_absent
 from sos.catalog.store.writer import Handlers, RowWriter

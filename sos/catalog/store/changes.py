@@ -11,9 +11,9 @@ from typing import Final
 
 from sos.base.errors import Corruption, SosError
 from sos.base.values import value
-from sos.catalog.schema.change_tables import EVENTS, FEEDS, event_position, events_prefix
-from sos.catalog.schema.changes import Event, EventPosition, FeedEntry, FeedRange, is_recording
-from sos.catalog.schema.cursors import CursorCodec, CursorExpired
+from sos.catalog.schema.feed.change_tables import EVENTS, FEEDS, event_position, events_prefix
+from sos.catalog.schema.feed.changes import Event, EventPosition, FeedEntry, FeedRange, is_recording
+from sos.catalog.schema.feed.cursors import CursorCodec, CursorExpired
 from sos.catalog.schema.model import BucketRecord
 from sos.catalog.store.seek import key_before
 from sos.catalog.store.views import View

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from itertools import islice
 
-from sos.catalog.schema.deliveries import BucketDeliveries
+from sos.catalog.schema.feed.deliveries import BucketDeliveries
 from sos.catalog.schema.tables import DELIVERIES
 from sos.catalog.store.views import View
 

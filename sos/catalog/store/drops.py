@@ -6,8 +6,8 @@ from collections.abc import Iterable
 from itertools import islice
 
 from sos.catalog.rules.drops import Fences, fenced, may_have_drops
-from sos.catalog.schema.drop_tables import DROPPED, dropped_prefix
 from sos.catalog.schema.model import BlobId, NodeId
+from sos.catalog.schema.replicas.drop_tables import DROPPED, dropped_prefix
 from sos.catalog.store.views import View
 
 

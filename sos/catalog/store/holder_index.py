@@ -1,4 +1,4 @@
-"""Maintains the index of blobs by holder set (``sos.catalog.schema.holder_sets``).
+"""Maintains the index of blobs by holder set (``sos.catalog.schema.replicas.holder_sets``).
 
 Nothing is written until feature level 10, or until the number of replicas is first set to a number.
 A backfill then visits the existing blobs in order of id, a bounded number in each log entry. The
@@ -16,14 +16,14 @@ from typing import Final, NamedTuple
 
 from sos.base.features import LEVEL_HOLDER_INDEX, LEVEL_TRANSACTIONS
 from sos.catalog.schema import keys, records
-from sos.catalog.schema.holder_sets import (
+from sos.catalog.schema.model import BlobId, BlobRecord, NodeId
+from sos.catalog.schema.replicas.holder_sets import (
     HOLDER_INDEX,
     HOLDER_SETS,
     HolderIndexState,
     HolderSet,
     indexed_prefix,
 )
-from sos.catalog.schema.model import BlobId, BlobRecord, NodeId
 from sos.catalog.store.writer import RowWriter
 
 # The backfill's budget for one log entry. All replicas must use the same value.

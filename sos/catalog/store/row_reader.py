@@ -13,10 +13,9 @@ from sos.base.limits import PARTS_MAX
 from sos.base.packing import PackingError
 from sos.catalog.schema import keys, records, upload_records
 from sos.catalog.schema.backups import BackupState, LifecyclePause
-from sos.catalog.schema.change_tables import event_position, events_prefix
-from sos.catalog.schema.changes import EventPosition
 from sos.catalog.schema.codec import decode_formation, decode_member_list, decode_result
-from sos.catalog.schema.holder_sets import HOLDER_INDEX, HolderIndexState
+from sos.catalog.schema.feed.change_tables import event_position, events_prefix
+from sos.catalog.schema.feed.changes import EventPosition
 from sos.catalog.schema.model import (
     AccessKeyId,
     AccessKeyRecord,
@@ -40,6 +39,7 @@ from sos.catalog.schema.model import (
     VersionNumber,
 )
 from sos.catalog.schema.records import unseal
+from sos.catalog.schema.replicas.holder_sets import HOLDER_INDEX, HolderIndexState
 from sos.catalog.schema.results import BucketUsage, MemberList, MemberReplicas, SavedResult
 from sos.catalog.schema.tables import (
     ACCOUNTS,

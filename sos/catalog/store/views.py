@@ -13,7 +13,6 @@ from typing import Final
 
 from sos.base.errors import Corruption
 from sos.catalog.schema import keys, records
-from sos.catalog.schema.holder_sets import HOLDER_SETS, HolderSet, indexed_prefix
 from sos.catalog.schema.model import (
     AccessKeyId,
     AccessKeyRecord,
@@ -25,6 +24,7 @@ from sos.catalog.schema.model import (
     UploadId,
 )
 from sos.catalog.schema.records import CatalogState, unseal
+from sos.catalog.schema.replicas.holder_sets import HOLDER_SETS, HolderSet, indexed_prefix
 from sos.catalog.schema.results import (
     Counters,
     Digests,

@@ -13,10 +13,10 @@ from sos.base.key_wrapping import KeyWrapper, WrappedKey
 from sos.catalog.rules import view as writes
 from sos.catalog.schema import keys, records, upload_records
 from sos.catalog.schema.commands import RewrapKeys
+from sos.catalog.schema.feed.webhooks import WebhookRecord
 from sos.catalog.schema.master_keys import MasterKeyState, RewrappedRow
 from sos.catalog.schema.model import AccessKeyRecord, ObjectRecord, UploadRecord
 from sos.catalog.schema.tables import MASTER_KEYS, WEBHOOKS
-from sos.catalog.schema.webhooks import WebhookRecord
 from sos.catalog.store.row_reader import RowReader
 from sos.catalog.store.writer import Handlers, RowWriter
 

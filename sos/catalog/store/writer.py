@@ -15,9 +15,9 @@ from sos.base.errors import Corruption
 from sos.base.packing import pack
 from sos.catalog.rules import view as writes
 from sos.catalog.schema import keys, records
-from sos.catalog.schema.change_tables import EVENTS, FEEDS
 from sos.catalog.schema.codec import encode_result
 from sos.catalog.schema.commands import FINGERPRINT_BYTES
+from sos.catalog.schema.feed.change_tables import EVENTS, FEEDS
 from sos.catalog.schema.keys import PIECE
 from sos.catalog.schema.model import (
     AccessKeyId,

@@ -8,7 +8,7 @@ from typing import Final
 from sos.base.limits import DISK_RESERVE_BYTES
 from sos.base.log_text import printable
 from sos.base.node_id import name_of
-from sos.catalog.schema.placement import write_quorum
+from sos.catalog.schema.replicas.placement import write_quorum
 from sos.cluster.doctor.findings import Finding, Severity
 from sos.cluster.doctor.runbooks import Runbook
 from sos.cluster.health.status_types import (

@@ -23,7 +23,7 @@ from sos.base.roles import Role
 from sos.base.values import value
 from sos.catalog.census import Census
 from sos.catalog.schema.model import Member, NodeId, Removal
-from sos.catalog.schema.placement import write_quorum
+from sos.catalog.schema.replicas.placement import write_quorum
 from sos.cluster.health.capacity_types import MoveProgress
 from sos.cluster.join_candidates import JoinCandidate
 from sos.cluster.membership.change_types import ROLES_NEED_UPGRADE

@@ -7,7 +7,7 @@ from typing import Final
 
 from sos.base.limits import MIB
 from sos.catalog.schema.model import Member, NodeId
-from sos.catalog.schema.placement import write_quorum
+from sos.catalog.schema.replicas.placement import write_quorum
 from sos.cluster.clocks import unchecked_clocks
 from sos.cluster.membership.change_types import Change
 from sos.cluster.membership.promotion import (

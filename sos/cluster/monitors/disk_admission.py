@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Set
 
 from sos.catalog.schema.model import NodeId
-from sos.catalog.schema.placement import write_quorum
+from sos.catalog.schema.replicas.placement import write_quorum
 from sos.catalog.store.catalog_store import CatalogStore
 from sos.cluster.health.disk_space import DiskSpaceMonitor
 from sos.cluster.peer_state import PeerState

@@ -17,7 +17,7 @@ from sos.base.node_id import name_of
 from sos.catalog.census import Census, CensusMember, Scope, census_from_counters
 from sos.catalog.rules.placement import placement_policy
 from sos.catalog.schema.model import NodeId
-from sos.catalog.schema.placement import PlacementPolicy
+from sos.catalog.schema.replicas.placement import PlacementPolicy
 from sos.catalog.store.catalog_store import CatalogStore
 from sos.cluster.health.capacity_types import StorageReport
 from sos.cluster.jobs import Jobs, JobSlot

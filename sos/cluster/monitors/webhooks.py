@@ -8,7 +8,7 @@ from typing import Final, NamedTuple
 
 from sos.base.clock import Clock
 from sos.base.metrics import Metrics
-from sos.catalog.schema.deliveries import BucketDeliveries, Delivery
+from sos.catalog.schema.feed.deliveries import BucketDeliveries, Delivery
 from sos.catalog.schema.tables import WEBHOOK_NAMES
 from sos.catalog.store.changes import events_after, oldest_position
 from sos.catalog.store.deliveries import list_deliveries

@@ -13,8 +13,8 @@ from sos.catalog.redundancy import Redundancy
 from sos.catalog.rules.placement import placement_policy
 from sos.catalog.schema.codec import decode_command, decode_entry
 from sos.catalog.schema.commands import Command, CopyObject, PutObject, ReportHolders, UploadPart
-from sos.catalog.schema.drops import DropReplicas
 from sos.catalog.schema.model import BlobBody, BlobId, Body, NodeId
+from sos.catalog.schema.replicas.drops import DropReplicas
 from sos.catalog.store.views import View
 
 

@@ -11,7 +11,7 @@ from itertools import islice
 from typing import Final
 
 from sos.base.metrics import Metrics
-from sos.catalog.rules.feed_state import feed_setting, recording_bucket, retention_s
+from sos.catalog.rules.feed.feed_state import feed_setting, recording_bucket, retention_s
 from sos.catalog.schema import keys, records
 from sos.catalog.schema.backups import BackupState, CompletedBackup
 from sos.catalog.schema.results import BucketUsage

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from sos.base.roles import Role
 from sos.catalog.rules.placement import placement_policy
 from sos.catalog.schema.model import Member, NodeId
-from sos.catalog.schema.placement import PlacementPolicy
+from sos.catalog.schema.replicas.placement import PlacementPolicy
 from sos.catalog.schema.results import Counters
 from sos.cluster.health.capacity import balance_ratios
 from sos.cluster.health.status_types import (

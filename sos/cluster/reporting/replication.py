@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from sos.catalog.census import Census, CensusMember, Scope, census_from_counters
 from sos.catalog.rules.placement import placement_policy
 from sos.catalog.schema.model import NodeId
-from sos.catalog.schema.placement import write_quorum
+from sos.catalog.schema.replicas.placement import write_quorum
 from sos.cluster.health.capacity_types import ReplicationStatus
 from sos.cluster.health.status_types import MemberStatus
 from sos.cluster.local_member import LocalMember

@@ -15,7 +15,7 @@ from sos.base.node_id import name_of
 from sos.base.telemetry import log
 from sos.catalog.rules.placement import placement_policy
 from sos.catalog.schema.model import NodeId
-from sos.catalog.schema.placement import PlacementPolicy, SetNodeOut
+from sos.catalog.schema.replicas.placement import PlacementPolicy, SetNodeOut
 from sos.catalog.store.views import View
 from sos.cluster.health.capacity_types import MoveProgress
 from sos.cluster.jobs import Jobs, JobSlot

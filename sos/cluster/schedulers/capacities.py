@@ -6,7 +6,7 @@ from collections.abc import Callable, Sequence
 from typing import Final
 
 from sos.catalog.schema.model import Member, NodeId
-from sos.catalog.schema.placement import NodeCapacity, PlacementPolicy
+from sos.catalog.schema.replicas.placement import NodeCapacity, PlacementPolicy
 from sos.cluster.health.capacity_types import StorageReport
 
 # Each recorded change starts a rebalancing pass, and some file systems report a size that drifts.

@@ -28,7 +28,7 @@ from sos.base.node_id import name_of
 from sos.base.telemetry import log
 from sos.base.values import value
 from sos.catalog.schema.model import Member, NodeId
-from sos.catalog.schema.placement import FULL_REPLICATION, PlacementPolicy
+from sos.catalog.schema.replicas.placement import FULL_REPLICATION, PlacementPolicy
 from sos.cluster.health.status_types import ResyncProgress
 from sos.cluster.jobs import Jobs, JobSlot
 from sos.cluster.schedulers.transfer_rate import RecentRate

@@ -9,7 +9,6 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, NamedTuple, cast
 
-from sos.catalog.schema.change_commands import EndFeedLease, RenewFeedLease, SetFeed, TrimFeed
 from sos.catalog.schema.commands import (
     AdoptMasterKey,
     AdvanceKeyRotation,
@@ -42,12 +41,18 @@ from sos.catalog.schema.commands import (
     SetDefaultEncryption,
     SetKeyLimits,
 )
-from sos.catalog.schema.deliveries import RecordDelivery
-from sos.catalog.schema.drops import ClearDropped, DropReplicas
-from sos.catalog.schema.placement import RecordCapacities, SetAwayTime, SetNodeOut, SetReplicas
-from sos.catalog.schema.rebalancing import RecordRebalance
+from sos.catalog.schema.feed.change_commands import EndFeedLease, RenewFeedLease, SetFeed, TrimFeed
+from sos.catalog.schema.feed.deliveries import RecordDelivery
+from sos.catalog.schema.feed.webhooks import PutWebhook, RemoveWebhook
+from sos.catalog.schema.replicas.drops import ClearDropped, DropReplicas
+from sos.catalog.schema.replicas.placement import (
+    RecordCapacities,
+    SetAwayTime,
+    SetNodeOut,
+    SetReplicas,
+)
+from sos.catalog.schema.replicas.rebalancing import RecordRebalance
 from sos.catalog.schema.signers import revised_id
-from sos.catalog.schema.webhooks import PutWebhook, RemoveWebhook
 
 if TYPE_CHECKING:
     from sos.catalog.schema.commands import Command, SeenSource

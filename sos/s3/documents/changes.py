@@ -11,7 +11,7 @@ from sos.s3.protocol.dates import format_iso_ms
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from sos.catalog.schema.changes import CurrentVersion, Event
+    from sos.catalog.schema.feed.changes import CurrentVersion, Event
     from sos.catalog.schema.model import VersionNumber
     from sos.catalog.store.changes import ChangePage
 

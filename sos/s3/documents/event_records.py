@@ -8,8 +8,8 @@ from __future__ import annotations
 from typing import Any, Final
 from urllib.parse import quote_plus
 
-from sos.catalog.schema.changes import FeedEntry
-from sos.catalog.schema.notifications import EventSource, event_name
+from sos.catalog.schema.feed.changes import FeedEntry
+from sos.catalog.schema.feed.notifications import EventSource, event_name
 from sos.s3.protocol.dates import format_iso_ms
 from sos.s3.protocol.version_ids import version_id
 from sos.s3.protocol.xml import bucket_arn

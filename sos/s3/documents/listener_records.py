@@ -11,14 +11,14 @@ from typing import TYPE_CHECKING, Final
 
 import msgspec
 
-from sos.catalog.schema.notifications import EventName, EventSource, event_name, names_of_type
+from sos.catalog.schema.feed.notifications import EventName, EventSource, event_name, names_of_type
 from sos.s3.documents.event_records import event_record
 from sos.s3.errors import InvalidArgument
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Set
 
-    from sos.catalog.schema.changes import Event, FeedEntry
+    from sos.catalog.schema.feed.changes import Event, FeedEntry
 
 KEEP_ALIVE_LINE: Final = b'{"Records":[]}\n'
 _CONFIGURATION_ID: Final = "listener"

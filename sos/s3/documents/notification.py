@@ -12,7 +12,7 @@ from itertools import combinations
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from sos.base.limits import KEY_BYTES_MAX
-from sos.catalog.schema.notifications import (
+from sos.catalog.schema.feed.notifications import (
     NOTIFICATION_RULES_MAX,
     Destination,
     EventName,
@@ -20,7 +20,7 @@ from sos.catalog.schema.notifications import (
     names_of_type,
     pack_notifications,
 )
-from sos.catalog.schema.webhooks import webhook_arn, webhook_of_arn
+from sos.catalog.schema.feed.webhooks import webhook_arn, webhook_of_arn
 from sos.s3.errors import InvalidArgument
 from sos.s3.protocol.xml import (
     child_texts,

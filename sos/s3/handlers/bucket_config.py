@@ -10,14 +10,18 @@ from typing import TYPE_CHECKING, Any, Final
 
 from sos.base.errors import NotAllowed
 from sos.base.values import value
-from sos.catalog.rules.webhooks import webhook_names
+from sos.catalog.rules.feed.webhooks import webhook_names
 from sos.catalog.schema.encryption_default import BucketEncryption
+from sos.catalog.schema.feed.notifications import (
+    pack_notifications,
+    unpack_notifications,
+    webhooks_of,
+)
+from sos.catalog.schema.feed.webhooks import webhook_arn
 from sos.catalog.schema.lifecycle import pack_rules, unpack_rules
 from sos.catalog.schema.model import BucketSetting
-from sos.catalog.schema.notifications import pack_notifications, unpack_notifications, webhooks_of
 from sos.catalog.schema.object_lock import pack_retention, unpack_retention
 from sos.catalog.schema.results import Done, Rejection
-from sos.catalog.schema.webhooks import webhook_arn
 from sos.s3.access.bucket_settings import (
     REMOVED,
     Ownership,

@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING, Final
 
 from sos.base.errors import NotAllowed, OutcomeUnknown, Unavailable
 from sos.base.telemetry import log
-from sos.catalog.schema import cursors
-from sos.catalog.schema.notifications import EventSource
+from sos.catalog.schema.feed import cursors
+from sos.catalog.schema.feed.notifications import EventSource
 from sos.catalog.schema.results import Rejection
 from sos.catalog.store.changes import NotRecording
 from sos.s3.documents.changes import render_changes
@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     import asyncio
     from collections.abc import AsyncGenerator, Iterator
 
-    from sos.catalog.schema.changes import Event
+    from sos.catalog.schema.feed.changes import Event
     from sos.s3.cluster_info import ClusterInfo
     from sos.s3.exchange import Exchange
     from sos.s3.handlers.common import BucketChecker

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final
 from sos.base.errors import StorageFull, Unavailable
 from sos.blob.store.format import BlockChecksums
 from sos.catalog.rules.placement import placement_policy
-from sos.catalog.schema.placement import write_quorum
+from sos.catalog.schema.replicas.placement import write_quorum
 from sos.service.ingest.messages import Outcome, Status
 from sos.service.ingest.outcomes import UNCHANGED, ChangeRefused
 

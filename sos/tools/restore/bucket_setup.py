@@ -13,8 +13,8 @@ from sos.admin.client import request_json
 from sos.admin.messages import JsonObject
 from sos.base.errors import SosError, StartRefused
 from sos.base.failpoints import hit
-from sos.catalog.schema.changes import FeedSetting
 from sos.catalog.schema.encryption_default import BucketEncryption
+from sos.catalog.schema.feed.changes import FeedSetting
 from sos.catalog.schema.model import BucketRecord, BucketSetting, Versioning
 from sos.catalog.store.row_reader import RowReader
 from sos.net.address import Address

@@ -28,8 +28,7 @@ from sos.catalog.schema.codec import (
     encode_members,
 )
 from sos.catalog.schema.commands import Position
-from sos.catalog.schema.drop_tables import DROP_PROGRESS, DROPPED
-from sos.catalog.schema.holder_sets import BLOBS_BY_HOLDERS, HOLDER_INDEX, HOLDER_SETS
+from sos.catalog.schema.feed.notifications import unpack_notifications, webhooks_of
 from sos.catalog.schema.model import (
     BlobId,
     BucketSetting,
@@ -38,9 +37,10 @@ from sos.catalog.schema.model import (
     ObjectRecord,
     PartRecord,
 )
-from sos.catalog.schema.notifications import unpack_notifications, webhooks_of
-from sos.catalog.schema.placement import FULL_REPLICATION, PlacementPolicy
 from sos.catalog.schema.records import CatalogState
+from sos.catalog.schema.replicas.drop_tables import DROP_PROGRESS, DROPPED
+from sos.catalog.schema.replicas.holder_sets import BLOBS_BY_HOLDERS, HOLDER_INDEX, HOLDER_SETS
+from sos.catalog.schema.replicas.placement import FULL_REPLICATION, PlacementPolicy
 from sos.catalog.schema.tables import (
     BACKUPS,
     LIFECYCLE_PAUSES,

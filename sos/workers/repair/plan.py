@@ -14,7 +14,7 @@ from sos.catalog.redundancy import Holders, Redundancy
 from sos.catalog.rules.placement import placement_policy
 from sos.catalog.rules.view import CatalogView
 from sos.catalog.schema.model import BlobId, Member, NodeId
-from sos.catalog.schema.placement import PlacementPolicy
+from sos.catalog.schema.replicas.placement import PlacementPolicy
 from sos.workers.repair.messages import Conditions
 
 

@@ -16,8 +16,8 @@ from typing import TYPE_CHECKING, Final
 from sos.base.errors import Unavailable, first_error
 from sos.base.limits import RESYNC_BATCH_BLOBS, RESYNC_BATCH_BYTES
 from sos.catalog.rules.placement import placement_policy
-from sos.catalog.schema.drops import Surplus
 from sos.catalog.schema.model import BlobId, BlobRecord, NodeId
+from sos.catalog.schema.replicas.drops import Surplus
 from sos.catalog.store.views import View
 from sos.workers import unindexed
 from sos.workers.pull_protocol import Outcomes

@@ -20,8 +20,8 @@ from sos.workers.repair.plan import Planner
 
 if TYPE_CHECKING:
     from sos.base.metrics import Metrics
-    from sos.catalog.schema.holder_sets import HolderSet
     from sos.catalog.schema.model import NodeId
+    from sos.catalog.schema.replicas.holder_sets import HolderSet
     from sos.link.jobs import Report
     from sos.service.catalog_client import CatalogClient
     from sos.workers.repair.orders import Orders

@@ -28,8 +28,8 @@ from sos.workers.repair.plan import Planner
 
 if TYPE_CHECKING:
     from sos.base.clock import Clock
-    from sos.catalog.schema.holder_sets import HolderSet
     from sos.catalog.schema.model import BlobId, NodeId
+    from sos.catalog.schema.replicas.holder_sets import HolderSet
     from sos.link.jobs import Report
     from sos.service.catalog_client import CatalogClient
     from sos.workers.repair.rebalance import Rebalancer

@@ -21,10 +21,10 @@ from sos.service.requests import ObjectRef, PutRequest
 from sos.service.services import Services
 from tests.support.crash.uploads import upload
 from tests.support.faults.simdisk import ANY_CHANGE
-from tests.support.node_sim.clients import BUCKET, Body, body_of, etag_of
 from tests.support.node_sim.cluster import ACCESS_KEY, Cluster
 from tests.support.node_sim.machine import Machine
 from tests.support.node_sim.schedule import capturing_logs
+from tests.support.node_sim.workloads.clients import BUCKET, Body, body_of, etag_of
 
 KINDS: Final = ("kill", "power", "eio", "enospc")
 WRITE_KINDS: Final = ("short", "eagain")  # Faults that apply only to write calls.

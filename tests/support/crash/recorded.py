@@ -26,9 +26,9 @@ from sos.service.services import Services
 from tests.support.crash.uploads import upload
 from tests.support.faults.simdisk import SimDisk
 from tests.support.node_sim.checks import Watch
-from tests.support.node_sim.clients import Body, body_of
 from tests.support.node_sim.cluster import ACCESS_KEY, Cluster
 from tests.support.node_sim.machine import Machine
+from tests.support.node_sim.workloads.clients import Body, body_of
 
 BUCKET = "bucket"
 _HEADERS = StoredHeaders()

@@ -30,7 +30,7 @@ from sos.cluster.schedulers.snapshot_install import decode_point
 from sos.config.model import Config
 from sos.host.disk import SystemDisk, SystemFile
 from sos.host.disk_interface import FileIdentity
-from sos.node import startup
+from sos.node.core import startup
 from sos.raft.apply import decode_entry
 from sos.raft.log.journal import FileJournal
 from sos.raft.member_list import MemberList

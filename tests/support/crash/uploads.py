@@ -10,7 +10,7 @@ from sos.catalog.schema.model import StoredHeaders, WriteCondition
 from sos.catalog.schema.results import UploadCreated
 from sos.service.requests import CompleteRequest, CreateUploadRequest, ObjectRef
 from sos.service.services import Services
-from tests.support.node_sim.clients import Body, body_of, etag_of
+from tests.support.node_sim.workloads.clients import Body, body_of, etag_of
 
 _PART_BYTES: Final = 30_000
 

@@ -37,7 +37,7 @@ REACHED_BY: Final = {
     "crash/test_command_failpoints.py": {
         "apply.in_command",
     },
-    "integration/test_gateway_faults.py": {
+    "integration/node/test_gateway_faults.py": {
         "read.in_view",
     },
     "crash/test_cluster_failpoints.py": {
@@ -78,7 +78,7 @@ REACHED_BY: Final = {
         "restore.bucket.stored",
         "restore.rows.written",
     },
-    "integration/test_restore_missing.py": {
+    "integration/transfer/test_restore_missing.py": {
         "restore.missing.sent",
     },
     "crash/test_compaction_kill.py": {
@@ -88,11 +88,11 @@ REACHED_BY: Final = {
         "member.entry.after",
         "member.entry.before",
     },
-    "integration/test_scrub.py": {
+    "integration/replication/test_scrub.py": {
         "scrub.found",
         "scrub.put_away",
     },
-    "integration/test_catch_up.py": {
+    "integration/replication/test_catch_up.py": {
         "install.after_swap",
         "install.before_swap",
         "resync.blob.partial",

@@ -22,9 +22,9 @@ from typing import Final, NamedTuple
 from sos.base.clock import ManualClock
 from sos.base.roles import Role
 from sos.catalog.census import Census, CensusMember, Departure, Scope, Tally
-from sos.catalog.schema.holder_sets import HolderSet
 from sos.catalog.schema.model import NodeId, Removal
-from sos.catalog.schema.placement import write_quorum
+from sos.catalog.schema.replicas.holder_sets import HolderSet
+from sos.catalog.schema.replicas.placement import write_quorum
 from sos.cluster.membership.change_types import Action, Change, ChangeState
 from sos.cluster.membership.pending_change import PendingChange
 from sos.cluster.membership.promotion import (

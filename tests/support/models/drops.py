@@ -20,10 +20,10 @@ from typing import Final, NamedTuple
 
 from sos.catalog.rules.drops import decide_drop_replicas, refused_gains
 from sos.catalog.schema.commands import ReportHolders
-from sos.catalog.schema.drop_tables import DROP_PROGRESS, DROPPED, Dropped, DropProgress
-from sos.catalog.schema.drops import DropReplicas, Surplus
 from sos.catalog.schema.model import BlobRecord
-from sos.catalog.schema.placement import PlacementPolicy
+from sos.catalog.schema.replicas.drop_tables import DROP_PROGRESS, DROPPED, Dropped, DropProgress
+from sos.catalog.schema.replicas.drops import DropReplicas, Surplus
+from sos.catalog.schema.replicas.placement import PlacementPolicy
 from sos.catalog.schema.tables import PLACEMENT
 from tests.support.samples.catalog import NODES, blob_id, member
 

@@ -17,9 +17,9 @@ from sos.catalog.schema.commands import (
     ReportHolders,
     UploadPart,
 )
-from sos.catalog.schema.drop_tables import DROPPED
 from sos.catalog.schema.keys import first_index_of
 from sos.catalog.schema.model import BlobBody, BlobId
+from sos.catalog.schema.replicas.drop_tables import DROPPED
 from sos.catalog.schema.results import Rejection
 from sos.catalog.store.apply import Entry
 from sos.link.position import PositionReader

@@ -14,11 +14,11 @@ from sos.catalog.store.views import View
 from tests.support.faults.simdisk import Inode
 
 if TYPE_CHECKING:
-    from tests.support.node_sim.bank import Turn
-    from tests.support.node_sim.clients import Clients
     from tests.support.node_sim.cluster import Cluster
     from tests.support.node_sim.machine import Machine
     from tests.support.node_sim.processes import SimGateway
+    from tests.support.node_sim.workloads.bank import Turn
+    from tests.support.node_sim.workloads.clients import Clients
 
 _COMPARE_AFTER_S: Final = 4.0
 _READ_S: Final = 60.0

@@ -16,7 +16,7 @@ from sos.cluster.bootstrap.identity import DataDirectory
 from sos.cluster.local_member import LocalMember
 from sos.config.model import Config
 from sos.link.position import new_page
-from sos.node import startup
+from sos.node.core import startup
 from sos.node.inheritance import Inheritance
 from sos.raft.api import NodeId
 from sos.raft.log.journal import FileJournal

@@ -15,7 +15,7 @@ from sos.catalog.schema import keys, records
 from sos.catalog.schema.codec import decode_command, decode_entry
 from sos.catalog.schema.commands import ReportHolders
 from sos.catalog.schema.model import BlobId
-from sos.catalog.schema.placement import FULL_REPLICATION, SetReplicas
+from sos.catalog.schema.replicas.placement import FULL_REPLICATION, SetReplicas
 from sos.raft.api import EntryKind, LogEntry
 from tests.support.node_sim.checks import Watch
 

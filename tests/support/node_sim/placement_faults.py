@@ -10,7 +10,7 @@ from typing import Final
 
 from sos.base.errors import SosError
 from sos.blob.store.layout import blob_id_of_name
-from sos.catalog.schema.placement import SetReplicas
+from sos.catalog.schema.replicas.placement import SetReplicas
 from sos.catalog.store.rebalancing import current_pass
 from sos.config.model import Config
 from tests.support.node_sim.cluster import Cluster

@@ -25,9 +25,9 @@ from sos.cluster.node_tls.local import LocalTls
 from sos.cluster.recovery.directory_checks import check_parts
 from sos.host.io_errors import is_disk_fault, start_refusal
 from sos.link import CoreLink
-from sos.node import startup
-from sos.node.core import CoreProcess
-from sos.node.core_state import CoreState
+from sos.node.core import startup
+from sos.node.core.lifecycle import CoreProcess
+from sos.node.core.state import CoreState
 from sos.node.gateway_jobs import open_jobs
 from sos.node.gateway_services import Gateway, GatewayPlatform, open_gateway, open_services
 from sos.raft.api import NodeId

@@ -23,29 +23,24 @@ from sos.base import features
 from sos.base.errors import SosError
 from sos.base.telemetry import log
 from sos.catalog.rules import multipart
-from sos.catalog.schema.change_commands import SetFeed
-from sos.catalog.schema.changes import KEEP_MAX_S
 from sos.catalog.schema.commands import RaiseLevel, SetVersioning
+from sos.catalog.schema.feed.change_commands import SetFeed
+from sos.catalog.schema.feed.changes import KEEP_MAX_S
 from sos.catalog.schema.model import AccessKeyId, Stored, Versioning
-from sos.catalog.schema.placement import SetAwayTime
+from sos.catalog.schema.replicas.placement import SetAwayTime
 from sos.catalog.schema.results import Done, Transacted
 from sos.cluster import ticker
 from sos.cluster.feature_gate import FeatureGate
 from sos.service.services import Services
 from sos.workers import gc as collector
 from tests.support.checkers.judging import check_history
-from tests.support.node_sim.bank import BANK, Bank, Turn
 from tests.support.node_sim.barriers import checking_barriers, read_often
 from tests.support.node_sim.blob_disks import simulating_blob_disks
-from tests.support.node_sim.clients import BUCKET, Clients
 from tests.support.node_sim.cluster import ACCESS_KEY, Cluster
-from tests.support.node_sim.cold_objects import COLD, COLD_MAX, ColdReader, put_cold
 from tests.support.node_sim.configuration import Configuration, draw_configuration, flag_of, text_of
 from tests.support.node_sim.faults import Fault
-from tests.support.node_sim.feed_consumer import FeedConsumer
 from tests.support.node_sim.final_checks import check_at_rest, read_all, run_checks
 from tests.support.node_sim.loop import SimLoop
-from tests.support.node_sim.multi_key_clients import MultiKeyClients
 from tests.support.node_sim.placement_faults import (
     OPERATOR_KINDS,
     PlacedCluster,
@@ -53,6 +48,11 @@ from tests.support.node_sim.placement_faults import (
     draw_changes,
 )
 from tests.support.node_sim.status_checks import check_status
+from tests.support.node_sim.workloads.bank import BANK, Bank, Turn
+from tests.support.node_sim.workloads.clients import BUCKET, Clients
+from tests.support.node_sim.workloads.cold_objects import COLD, COLD_MAX, ColdReader, put_cold
+from tests.support.node_sim.workloads.feed_consumer import FeedConsumer
+from tests.support.node_sim.workloads.multi_key_clients import MultiKeyClients
 from tests.support.raft_sim.checks import Violation
 from tests.support.raft_sim.world import START_S
 

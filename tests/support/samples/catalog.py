@@ -9,8 +9,6 @@ from typing import TypeVar
 
 from sos.base.key_wrapping import WrappedKey
 from sos.catalog.schema.backups import CompletedBackup, LifecyclePause, PauseReason
-from sos.catalog.schema.change_commands import EndFeedLease, RenewFeedLease, SetFeed, TrimFeed
-from sos.catalog.schema.changes import EventPosition
 from sos.catalog.schema.codec import decode_result, encode_command, encode_entry
 from sos.catalog.schema.commands import (
     AbortUpload,
@@ -63,8 +61,10 @@ from sos.catalog.schema.commands import (
     UploadPart,
     WholeContent,
 )
-from sos.catalog.schema.deliveries import RecordDelivery
-from sos.catalog.schema.drops import ClearDropped, DropReplicas, Surplus
+from sos.catalog.schema.feed.change_commands import EndFeedLease, RenewFeedLease, SetFeed, TrimFeed
+from sos.catalog.schema.feed.changes import EventPosition
+from sos.catalog.schema.feed.deliveries import RecordDelivery
+from sos.catalog.schema.feed.webhooks import PutWebhook, RemoveWebhook, WebhookRecord
 from sos.catalog.schema.master_keys import RewrappedRow
 from sos.catalog.schema.model import (
     NULL_VERSION,
@@ -97,14 +97,15 @@ from sos.catalog.schema.model import (
     WriteCondition,
 )
 from sos.catalog.schema.node_tls import NodeTlsRecord, RotationPhase
-from sos.catalog.schema.placement import (
+from sos.catalog.schema.replicas.drops import ClearDropped, DropReplicas, Surplus
+from sos.catalog.schema.replicas.placement import (
     NodeCapacity,
     RecordCapacities,
     SetAwayTime,
     SetNodeOut,
     SetReplicas,
 )
-from sos.catalog.schema.rebalancing import RebalancePass, RecordRebalance
+from sos.catalog.schema.replicas.rebalancing import RebalancePass, RecordRebalance
 from sos.catalog.schema.results import (
     Deleted,
     DeletedMany,
@@ -126,7 +127,6 @@ from sos.catalog.schema.transaction import (
     SeenVersion,
     Transact,
 )
-from sos.catalog.schema.webhooks import PutWebhook, RemoveWebhook, WebhookRecord
 from sos.catalog.store.catalog_store import CatalogStore
 
 T = TypeVar("T")

@@ -7,7 +7,7 @@ from types import SimpleNamespace
 from sos.base.errors import Unavailable
 from sos.catalog.schema.commands import RaiseGcWatermark, ReportHolders
 from sos.catalog.schema.model import BlobBody
-from sos.catalog.schema.placement import SetReplicas
+from sos.catalog.schema.replicas.placement import SetReplicas
 from sos.catalog.store.catalog_store import CatalogStore
 from sos.link.protocol import NodeState
 from sos.service.peers import MemberAddresses

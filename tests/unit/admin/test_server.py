@@ -312,9 +312,9 @@ def test_lost_scrub_request_is_resent_once(
     monkeypatch: pytest.MonkeyPatch, restarts: int, code: int
 ) -> None:
     """The request is resent only once, because the scrub may be what crashes the member."""
-    monkeypatch.setattr("sos.cli.scrub.POLL_INTERVAL_S", 0.0)
-    monkeypatch.setattr("sos.cli.scrub.RESEND_AFTER_S", 0.0)
-    monkeypatch.setattr("sos.cli.scrub.SILENT_S_MAX", 0.0)
+    monkeypatch.setattr("sos.cli.operations.scrub.POLL_INTERVAL_S", 0.0)
+    monkeypatch.setattr("sos.cli.operations.scrub.RESEND_AFTER_S", 0.0)
+    monkeypatch.setattr("sos.cli.operations.scrub.SILENT_S_MAX", 0.0)
     core = Restarting(restarts)
 
     result = _command(Node(core=core).serve, "scrub --now")

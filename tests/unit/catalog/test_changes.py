@@ -7,16 +7,6 @@ import pytest
 
 from sos.base.features import LEVEL_MULTIPART, LEVEL_TRANSACTIONS
 from sos.catalog.integrity.audit import audit
-from sos.catalog.schema.change_commands import EndFeedLease, RenewFeedLease, TrimFeed
-from sos.catalog.schema.change_tables import EVENTS, FEEDS
-from sos.catalog.schema.changes import (
-    Cause,
-    CurrentVersion,
-    Event,
-    EventPosition,
-    FeedRange,
-    FeedSetting,
-)
 from sos.catalog.schema.codec import command_level, encode_command, encode_members
 from sos.catalog.schema.commands import (
     DeleteBucket,
@@ -28,7 +18,17 @@ from sos.catalog.schema.commands import (
     PutObjectTags,
     SetVersioning,
 )
-from sos.catalog.schema.cursors import CursorCodec, CursorExpired, MalformedCursor
+from sos.catalog.schema.feed.change_commands import EndFeedLease, RenewFeedLease, TrimFeed
+from sos.catalog.schema.feed.change_tables import EVENTS, FEEDS
+from sos.catalog.schema.feed.changes import (
+    Cause,
+    CurrentVersion,
+    Event,
+    EventPosition,
+    FeedRange,
+    FeedSetting,
+)
+from sos.catalog.schema.feed.cursors import CursorCodec, CursorExpired, MalformedCursor
 from sos.catalog.schema.model import BucketSetting, Versioning, WriteCondition
 from sos.catalog.schema.records import seal
 from sos.catalog.schema.results import Done, Rejection

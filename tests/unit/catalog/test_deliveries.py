@@ -6,11 +6,11 @@ from dataclasses import replace
 import pytest
 
 from sos.base.clock import ManualClock
-from sos.catalog.schema.changes import EventPosition
 from sos.catalog.schema.commands import DeleteBucket, PutBucketSetting
-from sos.catalog.schema.deliveries import RecordDelivery
+from sos.catalog.schema.feed.changes import EventPosition
+from sos.catalog.schema.feed.deliveries import RecordDelivery
+from sos.catalog.schema.feed.notifications import NotificationRule, pack_notifications
 from sos.catalog.schema.model import BucketSetting
-from sos.catalog.schema.notifications import NotificationRule, pack_notifications
 from sos.catalog.schema.results import Done
 from sos.catalog.schema.tables import DELIVERIES
 from sos.catalog.store.changes import newest_position

@@ -44,7 +44,7 @@ from sos.catalog.store.environment import READERS_MAX, begin, read_pointer, used
 from sos.catalog.store.reader import CatalogReader, ViewBehind
 from sos.catalog.store.views import View
 from sos.catalog.store.writer import RowWriter
-from sos.node.watchdogs import GatewayWatchdog
+from sos.node.core.watchdogs import GatewayWatchdog
 from sos.workers.gc import _unnamed
 from tests.support.faults import tmpfs
 from tests.support.faults.calls import failing

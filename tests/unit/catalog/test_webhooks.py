@@ -6,15 +6,15 @@ import pytest
 
 from sos.base.key_wrapping import WrappedKey
 from sos.catalog.schema.commands import AdoptMasterKey
-from sos.catalog.schema.results import Done, Rejection
-from sos.catalog.schema.tables import WEBHOOKS
-from sos.catalog.schema.webhooks import (
+from sos.catalog.schema.feed.webhooks import (
     WEBHOOKS_MAX,
     PutWebhook,
     RemoveWebhook,
     WebhookRecord,
     WebhookTarget,
 )
+from sos.catalog.schema.results import Done, Rejection
+from sos.catalog.schema.tables import WEBHOOKS
 from tests.unit.catalog.test_master_keys import BOTH, NEW, OLD, ONLY_NEW, UNCHANGED, Catalog
 
 

@@ -4,7 +4,7 @@ import pytest
 from msgspec.structs import replace
 from rich.console import Console
 
-from sos.cli.status import render
+from sos.cli.operations.status import render
 from sos.cluster.doctor.diagnosis import diagnose
 from sos.cluster.doctor.findings import Severity
 from sos.cluster.doctor.runbooks import Runbook

@@ -22,11 +22,11 @@ from rich.console import Console
 from sos.admin.signing import CHALLENGE_PATH, RequestSignature
 from sos.base.advice import LOST_DIRECTORY_ADVICE, REJOIN_ADVICE
 from sos.base.errors import StartRefused
-from sos.cli.demo_examples import presign
+from sos.cli.operations.scrub import follow_scrub, scrub_problems
+from sos.cli.operations.status import render, show
 from sos.cli.options import CommandFailed
 from sos.cli.progress import READY, LiveLine, StartupProgress, node_state
-from sos.cli.scrub import follow_scrub, scrub_problems
-from sos.cli.status import render, show
+from sos.cli.trials.demo_examples import presign
 from sos.cluster.reporting.status import waiting_status
 from sos.net.address import Address
 from sos.peer.refusals import Refusal, RefusalCode
@@ -402,7 +402,7 @@ def test_a_scrub_is_followed_over_a_restart_of_the_node_that_is_asked(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """The restarted node first reports no cluster, and then no progress of its peers."""
-    monkeypatch.setattr("sos.cli.scrub.POLL_INTERVAL_S", 0.0)
+    monkeypatch.setattr("sos.cli.operations.scrub.POLL_INTERVAL_S", 0.0)
     done = {"name": "n2", "age_s": 0.0, "request": "r", "is_done": True}
     assert _followed(
         [{"nodes": rows} for rows in ([], [{"name": "n2", "age_s": None}], [done])]
@@ -414,8 +414,8 @@ def test_a_member_that_restarted_is_scrubbed_after_a_reminder(
     passed_on: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A node of an older release starts a new scrub when reminded, and that one must count."""
-    monkeypatch.setattr("sos.cli.scrub.RESEND_AFTER_S", -1.0)
-    monkeypatch.setattr("sos.cli.scrub.SILENT_S_MAX", 0.0)
+    monkeypatch.setattr("sos.cli.operations.scrub.RESEND_AFTER_S", -1.0)
+    monkeypatch.setattr("sos.cli.operations.scrub.SILENT_S_MAX", 0.0)
     anew = {"name": "n2", "age_s": 0.0, "request": None, "is_done": True}
     done = anew | {"request": passed_on}
     rows = _followed([{"nodes": [anew]}, {"request": passed_on}, {"nodes": [done]}])
@@ -426,16 +426,16 @@ def test_a_member_that_restarted_is_scrubbed_after_a_reminder(
 
 def test_a_scrub_is_followed_at_a_node_that_answers_slowly(monkeypatch: pytest.MonkeyPatch) -> None:
     """The scrub itself may slow the node down, which must not count as an outage."""
-    monkeypatch.setattr("sos.cli.scrub.POLL_INTERVAL_S", 0.0)
-    monkeypatch.setattr("sos.cli.scrub.QUIET_S", 0.01)
-    monkeypatch.setattr("sos.cli.scrub.UNREACHABLE_S_MAX", 2.0)
+    monkeypatch.setattr("sos.cli.operations.scrub.POLL_INTERVAL_S", 0.0)
+    monkeypatch.setattr("sos.cli.operations.scrub.QUIET_S", 0.01)
+    monkeypatch.setattr("sos.cli.operations.scrub.UNREACHABLE_S_MAX", 2.0)
     done = {"name": "n1", "age_s": 0.0, "request": "r", "is_done": True}
     assert _followed([{"nodes": [done]}], busy_s=0.1) == [done]
 
 
 def test_a_scrub_whose_node_is_gone_says_how_to_follow_it(monkeypatch: pytest.MonkeyPatch) -> None:
     """This happens if the node is removed during the scrub."""
-    monkeypatch.setattr("sos.cli.scrub.UNREACHABLE_S_MAX", 0.0)
+    monkeypatch.setattr("sos.cli.operations.scrub.UNREACHABLE_S_MAX", 0.0)
     admin = _Admin("n1", [])
     admin.close()
 
@@ -447,7 +447,7 @@ def test_scrub_reports_a_member_that_left_with_a_damaged_catalog(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """That member is in no list until it is readmitted, but the command must still report it."""
-    monkeypatch.setattr("sos.cli.scrub.POLL_INTERVAL_S", 0.0)
+    monkeypatch.setattr("sos.cli.operations.scrub.POLL_INTERVAL_S", 0.0)
     done = {"name": "n1", "age_s": 0.0, "request": "r", "is_done": True}
     begun = done | {"name": "n2", "is_done": False}
     rows = _followed([{"nodes": [done, begun]}, {"nodes": [done]}])
@@ -460,7 +460,7 @@ def test_scrub_of_a_new_incarnation_does_not_count_for_the_old_one(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """The new incarnation scrubs an empty directory, which proves nothing about the old one."""
-    monkeypatch.setattr("sos.cli.scrub.POLL_INTERVAL_S", 0.0)
+    monkeypatch.setattr("sos.cli.operations.scrub.POLL_INTERVAL_S", 0.0)
     begun = {"name": "n2", "node": "n2@1", "age_s": 0.0, "request": "r", "is_done": False}
     rows = _followed([{"nodes": [begun]}, {"nodes": [begun | {"node": "n2@2", "is_done": True}]}])
 
@@ -470,7 +470,7 @@ def test_scrub_of_a_new_incarnation_does_not_count_for_the_old_one(
 
 def test_scrub_ignores_a_long_replaced_incarnation(monkeypatch: pytest.MonkeyPatch) -> None:
     """A node that lost its disk first reports the founding member list."""
-    monkeypatch.setattr("sos.cli.scrub.POLL_INTERVAL_S", 0.0)
+    monkeypatch.setattr("sos.cli.operations.scrub.POLL_INTERVAL_S", 0.0)
     begun = {"name": "n2", "node": "n2@2", "age_s": 0.0, "request": "r", "is_done": False}
     first, done = {"name": "n2", "node": "n2@1", "age_s": None}, begun | {"is_done": True}
     assert _followed([{"nodes": [row]} for row in (begun, first, done)]) == [done]
@@ -480,7 +480,7 @@ def test_scrub_excuses_a_removed_member(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """A removed member is excused, but not by the removal of another incarnation of its name."""
-    monkeypatch.setattr("sos.cli.scrub.POLL_INTERVAL_S", 0.0)
+    monkeypatch.setattr("sos.cli.operations.scrub.POLL_INTERVAL_S", 0.0)
     done = {"name": "n1", "node": "n1@1", "age_s": 0.0, "request": "r", "is_done": True}
     begun = [done | {"name": name, "node": f"{name}@1", "is_done": False} for name in ("n2", "n3")]
     after = {"nodes": [done], "taken_out": ["n2@0", "n3@1"]}

@@ -11,9 +11,9 @@ import pytest
 from click.testing import CliRunner, Result
 
 from sos.admin.client import AdminResponse, AdminUnreachable, WaitingForDiskSpace, send_request
-from sos.cli import member as module
-from sos.cli.member import member
-from sos.cli.status import fetch, show
+from sos.cli.operations import member as module
+from sos.cli.operations.member import member
+from sos.cli.operations.status import fetch, show
 from sos.cluster.reporting.status import waiting_status
 
 Step = AdminResponse | BaseException

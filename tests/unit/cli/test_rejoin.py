@@ -6,7 +6,7 @@ import socket
 import threading
 
 from sos.catalog.schema.model import Member
-from sos.cli.rejoin import is_served_by
+from sos.cli.offline.rejoin import is_served_by
 from sos.raft.member_list import MemberList
 
 

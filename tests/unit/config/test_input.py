@@ -11,8 +11,8 @@ from click.testing import CliRunner
 from rich.console import Console
 
 from sos.cli.commands import sos
-from sos.cli.demo_examples import show_endpoints
 from sos.cli.options import admin_option
+from sos.cli.trials.demo_examples import show_endpoints
 from sos.cluster.bootstrap.identity import IDENTITY_NAME
 from sos.cluster.doctor.diagnosis import diagnose
 from sos.config.cluster_key import plain_key

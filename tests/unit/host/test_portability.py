@@ -8,7 +8,7 @@ import click
 import pytest
 
 from sos.base.errors import StartRefused
-from sos.cli.prove import client_tls_context
+from sos.cli.trials.prove import client_tls_context
 from sos.host.disk import SystemDisk, preallocate
 from sos.host.disk_interface import FileIdentity
 from sos.node.launcher import prepare_directory

@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 from sos.base.limits import LINK_FRAME_BYTES_MAX
 from sos.base.roles import Role
 from sos.catalog.schema.model import NodeId
-from sos.catalog.schema.placement import NodePlacement, PlacementPolicy
+from sos.catalog.schema.replicas.placement import NodePlacement, PlacementPolicy
 from sos.link import protocol as m
 from sos.link.protocol import (
     FrameBuffer,

@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from sos.catalog.schema.changes import Cause, CurrentVersion, Event, EventPosition, FeedEntry
+from sos.catalog.schema.feed.changes import Cause, CurrentVersion, Event, EventPosition, FeedEntry
 from sos.s3.documents.listener_records import is_selected, parse_event_types, render_lines
 from tests.unit.s3.test_notifications import SOURCE
 

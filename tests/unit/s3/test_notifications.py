@@ -4,8 +4,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from sos.catalog.schema.changes import Cause, Event, EventPosition, FeedEntry
-from sos.catalog.schema.notifications import (
+from sos.catalog.schema.feed.changes import Cause, Event, EventPosition, FeedEntry
+from sos.catalog.schema.feed.notifications import (
     EventSource,
     event_name,
     matching_rule,

@@ -33,7 +33,7 @@ from sos.catalog.schema.model import (
     Stored,
     StoredHeaders,
 )
-from sos.catalog.schema.placement import FULL_REPLICATION
+from sos.catalog.schema.replicas.placement import FULL_REPLICATION
 from sos.catalog.schema.results import Done, Rejection, Result
 from sos.link.protocol import Barrier, NodeState
 from sos.service.catalog_client import CatalogClient

@@ -12,7 +12,7 @@ from sos.base.checksum import crc64nvme
 from sos.base.errors import StorageFull
 from sos.blob.quorum_writer import BlobWriter
 from sos.blob.rpc.errors import PeerFull
-from sos.catalog.schema.placement import NodePlacement, PlacementPolicy
+from sos.catalog.schema.replicas.placement import NodePlacement, PlacementPolicy
 from sos.link.protocol import NodeState
 from sos.service.peers import MemberAddresses
 from sos.service.placed_writer import PlacedWriter

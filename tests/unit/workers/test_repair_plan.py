@@ -7,7 +7,7 @@ from hypothesis import strategies as st
 
 from sos.catalog.placement import Placement
 from sos.catalog.schema.model import Member
-from sos.catalog.schema.placement import NodePlacement, PlacementPolicy
+from sos.catalog.schema.replicas.placement import NodePlacement, PlacementPolicy
 from sos.workers.repair.messages import Conditions
 from sos.workers.repair.plan import Planner
 

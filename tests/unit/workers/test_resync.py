@@ -29,7 +29,7 @@ from sos.blob.rpc.handshake import PeerAddress
 from sos.blob.rpc.server import split_ids
 from sos.catalog.schema.commands import RaiseLevel, ReportHolders
 from sos.catalog.schema.model import BlobId, NodeId
-from sos.catalog.schema.placement import SetReplicas
+from sos.catalog.schema.replicas.placement import SetReplicas
 from sos.catalog.store.views import View
 from sos.workers import resync_pull as puller_module
 from sos.workers.pull_protocol import as_pieces

@@ -22,10 +22,10 @@ from sos.blob.store.files import BlobFiles, prepare_directories
 from sos.blob.store.layout import blob_path
 from sos.blob.store.verify import Expected, ReplicaChecker, ReplicaState, check_replica, groups
 from sos.catalog.schema.model import BlobId, BlobRecord, NodeId
-from sos.catalog.schema.placement import SetNodeOut
+from sos.catalog.schema.replicas.placement import SetNodeOut
 from sos.catalog.store.catalog_store import CatalogStore
 from sos.catalog.store.views import View
-from sos.cli.scrub import describe_progress as progress_of
+from sos.cli.operations.scrub import describe_progress as progress_of
 from sos.host.disk import SystemDisk, SystemFile
 from sos.s3.protocol.version_ids import version_id
 from sos.service.catalog_client import CatalogClient

@@ -7,7 +7,7 @@ import pytest
 
 from sos.base.clock import ManualClock
 from sos.catalog.census import Census
-from sos.catalog.schema.placement import SetReplicas
+from sos.catalog.schema.replicas.placement import SetReplicas
 from sos.cluster.health.capacity_types import StorageReport
 from sos.cluster.monitors.under_replication import UnderReplicationMonitor
 from sos.cluster.schedulers.resync import MemberView

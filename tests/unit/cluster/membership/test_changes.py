@@ -12,7 +12,7 @@ import pytest
 from sos.catalog.census import Census, Departure
 from sos.catalog.schema import model
 from sos.catalog.schema.model import Member, NodeId, Removal
-from sos.catalog.schema.placement import write_quorum
+from sos.catalog.schema.replicas.placement import write_quorum
 from sos.cluster.join_candidates import JoinCandidate
 from sos.cluster.membership.addresses import misplaced, moved
 from sos.cluster.membership.change_types import Action, BadChange, Change, ChangeState, parse_change

@@ -6,8 +6,8 @@ import pytest
 
 from sos.base.limits import MIB
 from sos.catalog.census import Census, CensusMember, Scope, Tally, estimate_room
-from sos.catalog.schema.holder_sets import HolderSet
 from sos.catalog.schema.model import Member
+from sos.catalog.schema.replicas.holder_sets import HolderSet
 from sos.cluster.health.capacity_types import MoveProgress
 from sos.cluster.membership.change_types import Action, Change, ChangeState
 from sos.cluster.membership.promotion import LeaderView, ProposeList

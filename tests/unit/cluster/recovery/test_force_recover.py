@@ -10,9 +10,9 @@ import pytest
 from sos.base.errors import StartRefused
 from sos.catalog.schema.codec import decode_member_list
 from sos.catalog.schema.model import Member, NodeId
-from sos.cli import recover
+from sos.cli.offline import recover
+from sos.cli.offline.recover import next_steps
 from sos.cli.options import CommandFailed
-from sos.cli.recover import next_steps
 from sos.cluster.recovery.force_recover import Survey, plan
 from sos.cluster.recovery.salvage import Salvage, SalvageMode
 from sos.raft.epochs import next_epoch

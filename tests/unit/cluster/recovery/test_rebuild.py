@@ -35,9 +35,9 @@ from sos.cluster.recovery.rebuild import (
 from sos.config.loader import load
 from sos.config.model import Config
 from sos.host.disk import SystemDisk, SystemFile
+from sos.node.core.startup import open_directory, undo_first_start
 from sos.node.launcher import SystemLauncher
 from sos.node.processes import NodeProcesses
-from sos.node.startup import open_directory, undo_first_start
 from sos.node.supervisor import RestartPolicy
 from sos.node.supervisor_loop import SupervisorLoop
 from sos.raft.transport.boot_numbers import PeerBoots

@@ -6,17 +6,17 @@ import pytest
 
 from sos.base.clock import ManualClock
 from sos.base.errors import Unavailable
-from sos.catalog.schema.change_commands import RenewFeedLease
-from sos.catalog.schema.change_tables import EVENTS, FEEDS
-from sos.catalog.schema.changes import (
+from sos.catalog.schema.commands import DeleteBucket
+from sos.catalog.schema.feed.change_commands import RenewFeedLease
+from sos.catalog.schema.feed.change_tables import EVENTS, FEEDS
+from sos.catalog.schema.feed.changes import (
     KEEP_DEFAULT_S,
     LEASE_S,
     LISTENER_KEEP_S,
     TRIM_ROWS_MAX,
     is_recording,
 )
-from sos.catalog.schema.commands import DeleteBucket
-from sos.catalog.schema.cursors import CursorExpired
+from sos.catalog.schema.feed.cursors import CursorExpired
 from sos.cluster.schedulers.feed_expiry import FEEDS_EXAMINED_MAX, FeedExpiry
 from tests.support.samples.catalog import ROOT, create_bucket, put, put_key, run, transact
 from tests.support.samples.feed import keys_of, read, set_feed, set_notification, timed_delete

@@ -9,7 +9,7 @@ import pytest
 
 from sos.base.clock import ManualClock
 from sos.catalog.schema.model import NodeId
-from sos.catalog.schema.placement import NodePlacement, PlacementPolicy
+from sos.catalog.schema.replicas.placement import NodePlacement, PlacementPolicy
 from sos.catalog.store.catalog_store import CatalogStore
 from sos.cluster.health.status_types import ResyncProgress
 from sos.cluster.schedulers.log_holds import LogHolds

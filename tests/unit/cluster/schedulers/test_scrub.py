@@ -5,7 +5,7 @@ from __future__ import annotations
 from sos.base.clock import ManualClock
 from sos.base.limits import MIB
 from sos.catalog.schema.model import NodeId
-from sos.cli.scrub import scrub_problems
+from sos.cli.operations.scrub import scrub_problems
 from sos.cluster import messages
 from sos.cluster.membership.promotion import RemovalCheckState
 from sos.cluster.membership.removal_check import RemovalCheck

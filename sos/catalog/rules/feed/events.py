@@ -1,0 +1,72 @@
+"""Turns the changes that ``BucketChange`` makes into event rows. Pure."""
+
+from __future__ import annotations
+
+from sos.catalog.rules.view import PutRow, Write
+from sos.catalog.schema.commands import Position
+from sos.catalog.schema.feed.change_tables import EVENTS
+from sos.catalog.schema.feed.changes import Cause, CurrentVersion, Event, EventPosition
+from sos.catalog.schema.model import ANONYMOUS, AccessKeyId, BucketRecord, ObjectRecord, Versioning
+from sos.catalog.schema.signers import operator_account, plain_id
+
+
+class EventRecorder:
+    """Collects the events of one command in one bucket."""
+
+    __slots__ = (
+        "_access_key",
+        "_bucket_id",
+        "_in_transaction",
+        "_is_versioned",
+        "_now_ms",
+        "_number",
+        "writes",
+    )
+
+    def __init__(
+        self,
+        bucket: BucketRecord,
+        position: Position,
+        now_ms: int,
+        signer: AccessKeyId,
+        *,
+        in_transaction: bool,
+    ) -> None:
+        self.writes: list[Write] = []
+        self._bucket_id = bucket.bucket_id
+        self._is_versioned = bucket.versioning is not Versioning.NEVER
+        self._number = position.number
+        self._now_ms = now_ms
+        is_key = signer != ANONYMOUS and operator_account(signer) is None
+        self._access_key = plain_id(signer) if is_key else ""
+        self._in_transaction = in_transaction
+
+    def record(
+        self,
+        cause: Cause,
+        key: str,
+        subject: ObjectRecord,
+        current: ObjectRecord | None,
+        *,
+        is_permanent: bool = False,
+    ) -> None:
+        """Add an event about the version ``subject``. ``current`` is the key's row afterwards."""
+        readable = None
+        if current is not None and not current.is_marker:
+            version = current.version if self._is_versioned else None
+            readable = CurrentVersion(version, current.etag, current.size_bytes)
+        event = Event(
+            cause=cause,
+            key=key,
+            version=subject.version if self._is_versioned else None,
+            etag=subject.etag,
+            size_bytes=subject.size_bytes,
+            time_ms=self._now_ms,
+            is_marker=subject.is_marker,
+            is_permanent=is_permanent,
+            current=readable,
+            access_key=self._access_key,
+            in_transaction=self._in_transaction,
+        )
+        position = EventPosition(self._number, len(self.writes))
+        self.writes.append(PutRow(EVENTS, (self._bucket_id, position), event, is_new=True))

@@ -1,0 +1,65 @@
+"""Starts and stops the recording of a bucket's changes. Pure.
+
+Every rule that changes a setting in ``RECORDING_BITS`` uses this module, so that no cursor outlives
+an interruption of the recording.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from sos.catalog.rules.view import CatalogView, PutBucket, PutRow, PutSetting, Write
+from sos.catalog.schema.commands import Position
+from sos.catalog.schema.feed.change_tables import FEEDS
+from sos.catalog.schema.feed.changes import (
+    KEEP_DEFAULT_S,
+    LISTENER_KEEP_S,
+    EventPosition,
+    FeedRange,
+    FeedSetting,
+    is_recording,
+)
+from sos.catalog.schema.model import BucketRecord, BucketSetting
+
+
+def feed_setting(view: CatalogView, bucket: BucketRecord) -> FeedSetting:
+    """Return the retention that the operator chose, and the listeners' lease."""
+    if not bucket.configured >> BucketSetting.CHANGES.value & 1:
+        return FeedSetting()
+    return FeedSetting.unpack(view.setting(bucket.bucket_id, BucketSetting.CHANGES))
+
+
+def recording_bucket(view: CatalogView, bucket_id: int, feed: FeedRange) -> BucketRecord | None:
+    """Return the bucket of a feed, unless the bucket was deleted or has stopped recording."""
+    bucket = view.bucket(feed.bucket)
+    is_same = bucket is not None and bucket.bucket_id == bucket_id and is_recording(bucket)
+    return bucket if is_same else None
+
+
+def has_notifications(bucket: BucketRecord) -> bool:
+    """Return whether the bucket has a notification configuration."""
+    return bool(bucket.configured >> BucketSetting.NOTIFICATION.value & 1)
+
+
+def retention_s(bucket: BucketRecord, setting: FeedSetting) -> int:
+    """Return how long a recording bucket keeps its events."""
+    return setting.keep_s or (KEEP_DEFAULT_S if has_notifications(bucket) else LISTENER_KEEP_S)
+
+
+def setting_writes(
+    bucket: BucketRecord, setting: BucketSetting, document: bytes | None, position: Position
+) -> list[Write]:
+    """Return the writes that store or remove a document, and start or stop recording with it."""
+    bit = 1 << setting.value
+    configured = bucket.configured & ~bit if document is None else bucket.configured | bit
+    changed = replace(bucket, configured=configured)
+    writes: list[Write] = [PutSetting(bucket.bucket_id, setting, document), PutBucket(changed)]
+    if is_recording(changed) != is_recording(bucket):
+        writes.append(expire_events(bucket, position))
+    return writes
+
+
+def expire_events(bucket: BucketRecord, position: Position) -> Write:
+    """Return the write that expires all earlier events and cursors. The leader deletes the rows."""
+    floor = EventPosition(position.number, 0)
+    return PutRow(FEEDS, bucket.bucket_id, FeedRange(bucket=bucket.name, floor=floor))

@@ -1,0 +1,1 @@
+"""The records and commands of the change feed and of event notifications. Pure."""

@@ -1,0 +1,136 @@
+"""A bucket's notification configuration: which events go to which webhook. Pure.
+
+Source of the names: S3 User Guide, "Event notification types and destinations".
+"""
+
+from __future__ import annotations
+
+from enum import Enum, StrEnum
+from functools import lru_cache
+from typing import Final
+from urllib.parse import unquote_plus
+
+from sos.base.packing import pack, unpack
+from sos.base.values import value
+from sos.catalog.schema.feed.changes import Cause, Event
+from sos.catalog.schema.feed.webhooks import WebhookName
+from sos.catalog.schema.layout import codec_of
+from sos.catalog.schema.model import BucketRecord, FormationRecord
+
+NOTIFICATION_RULES_MAX: Final = 100
+
+
+class EventName(StrEnum):
+    """The ``eventName`` of a notification."""
+
+    PUT = "ObjectCreated:Put"
+    COPY = "ObjectCreated:Copy"
+    COMPLETE_UPLOAD = "ObjectCreated:CompleteMultipartUpload"
+    DELETE = "ObjectRemoved:Delete"
+    DELETE_MARKER = "ObjectRemoved:DeleteMarkerCreated"
+    EXPIRE = "LifecycleExpiration:Delete"
+    EXPIRE_MARKER = "LifecycleExpiration:DeleteMarkerCreated"
+    PUT_TAGS = "ObjectTagging:Put"
+    DELETE_TAGS = "ObjectTagging:Delete"
+
+
+@lru_cache(maxsize=64)
+def names_of_type(event_type: str) -> frozenset[EventName]:
+    """Return the events that a type such as "s3:ObjectCreated:*" selects, or none if unknown."""
+    return frozenset(
+        name for name in EventName if event_type in (f"s3:{name}", f"s3:{name.partition(':')[0]}:*")
+    )
+
+
+class Destination(Enum):
+    """The XML element that declared a rule. All behave alike. Values are stored."""
+
+    QUEUE = 1
+    TOPIC = 2
+    CLOUD_FUNCTION = 3
+
+
+@value()
+class NotificationRule:
+    """Sends the events of ``event_types`` whose key passes the filters to ``webhook``."""
+
+    rule_id: str
+    webhook: WebhookName
+    event_types: tuple[str, ...]
+    prefix: str = ""
+    suffix: str = ""
+    destination: Destination = Destination.QUEUE
+
+    def selects(self, name: EventName, key: str) -> bool:
+        """Return whether the rule covers this event.
+
+        A filter matches as written or URL-decoded, because AWS requires encoded filters and MinIO
+        requires plain ones.
+        """
+        return (
+            any(name in names_of_type(each) for each in self.event_types)
+            and key.startswith((self.prefix, unquote_plus(self.prefix)))
+            and key.endswith((self.suffix, unquote_plus(self.suffix)))
+        )
+
+
+_RULES: Final = codec_of(tuple[NotificationRule, ...])
+
+
+def pack_notifications(rules: tuple[NotificationRule, ...]) -> bytes:
+    """Return the stored form of a configuration."""
+    assert _RULES.encode is not None
+    return pack(_RULES.encode(rules))
+
+
+@lru_cache(maxsize=64)
+def unpack_notifications(stored: bytes) -> tuple[NotificationRule, ...]:
+    """Decode a stored configuration. An invalid one has no rules, which keeps apply total."""
+    try:
+        rules: tuple[NotificationRule, ...] = _RULES.decode(unpack(stored))
+    except (ValueError, TypeError, LookupError):
+        return ()
+    return rules
+
+
+def webhooks_of(rules: tuple[NotificationRule, ...]) -> list[str]:
+    """Return the names of the webhooks that ``rules`` use, sorted."""
+    return sorted({rule.webhook for rule in rules})
+
+
+_NAMES: Final = {
+    Cause.PUT: EventName.PUT,
+    Cause.IMPORT: EventName.PUT,
+    Cause.COPY: EventName.COPY,
+    Cause.MOVE: EventName.COPY,
+    Cause.COMPLETE_UPLOAD: EventName.COMPLETE_UPLOAD,
+    Cause.DELETE: EventName.DELETE,
+    Cause.EXPIRE: EventName.EXPIRE,
+    Cause.PUT_TAGS: EventName.PUT_TAGS,
+    Cause.DELETE_TAGS: EventName.DELETE_TAGS,
+}
+
+
+@value()
+class EventSource:
+    """What all records of one bucket share."""
+
+    bucket: BucketRecord
+    formation: FormationRecord
+
+
+def event_name(event: Event) -> EventName:
+    """Return AWS's name for an event."""
+    if event.is_marker and not event.is_permanent:
+        return EventName.EXPIRE_MARKER if event.cause is Cause.EXPIRE else EventName.DELETE_MARKER
+    return _NAMES[event.cause]
+
+
+def matching_rule(
+    rules: tuple[NotificationRule, ...], webhook: str, event: Event
+) -> NotificationRule | None:
+    """Return the rule that sends ``event`` to ``webhook``, if there is one."""
+    name = event_name(event)
+    return next(
+        (rule for rule in rules if rule.webhook == webhook and rule.selects(name, event.key)), None
+    )

@@ -1,0 +1,1 @@
+"""The commands for buckets, their settings and their events."""

@@ -1,0 +1,154 @@
+"""`sos cluster`: changes what all nodes of a cluster share."""
+
+from __future__ import annotations
+
+import json
+import os
+import secrets
+import sys
+import time
+from typing import Final
+
+import click
+
+from sos.admin.client import AdminRefused, AdminUnreachable, for_terminal
+from sos.admin.endpoint import AdminEndpoint
+from sos.admin.messages import JsonObject
+from sos.admin.signing import RANDOM_BYTES, seal_secret
+from sos.cli.credentials import data_option, request_as_root, root_secret
+from sos.cli.operations.cluster_settings import set_setting, show
+from sos.cli.options import UserPath, admin_option, confirm, fail
+from sos.config.assembly import read_cluster_key
+from sos.config.cluster_key import check_new_key
+
+_POLL_S: Final = 0.3
+_NO_CHANGE: Final = (
+    "the cluster already had this key, so this command changed nothing; to rotate the key again, "
+    "name a file that does not exist"
+)
+_PHASES: Final = {
+    "trust": "1/3 members learn to trust the new key",
+    "use": "2/3 members switch to the new key",
+    "done": "3/3 members refuse the old key",
+}
+
+
+@click.group()
+def cluster() -> None:
+    """Manage what all nodes share."""
+
+
+cluster.add_command(set_setting)
+cluster.add_command(show)
+
+
+@cluster.command("raise-level", short_help="Finish an upgrade, which rules out a downgrade.")
+@admin_option
+@data_option
+@click.option("--yes", is_flag=True, help="Do not ask.")
+@click.option("--json", "as_json", is_flag=True, help="Print one JSON object.")
+def raise_level(admin: AdminEndpoint, data: str | None, yes: bool, as_json: bool) -> None:
+    """Raise the cluster to the feature level of its release, once every member is upgraded.
+
+    Older releases can then no longer open the data.
+    """
+    if not yes:
+        if as_json or sys.stdin is None or not sys.stdin.isatty():
+            fail("raising the level rules out a downgrade, so nothing was changed: add --yes", 2)
+        confirm("Raise the feature level, and rule out a downgrade?")
+    levels = request_as_root(admin, data, "POST", "/cluster/raise-level", {})
+    if as_json:
+        click.echo(json.dumps(levels, indent=2))
+    elif levels["level"] == levels["previous"]:
+        click.echo(f"the cluster already had feature level {levels['level']}")
+    else:
+        click.echo(f"raised the feature level from {levels['previous']} to {levels['level']}")
+
+
+@cluster.command("rotate-key", short_help="Change the cluster key without downtime.")
+@admin_option
+@data_option
+@click.option(
+    "--new-key-file", metavar="FILE", type=UserPath(readable=False), required=True,
+    help="The file with the new key. If it does not exist, it is created with a random key.",
+)  # fmt: skip
+@click.option(
+    "--timeout", "timeout_s", metavar="SECONDS", type=click.FloatRange(min=0), default=60,
+    show_default=True, help="How long to wait for the rotation to end.",
+)  # fmt: skip
+@click.option("--json", "as_json", is_flag=True, help="Print one JSON object.")
+def rotate_key(
+    admin: AdminEndpoint, data: str | None, new_key_file: str, timeout_s: float, as_json: bool
+) -> None:
+    """Change the cluster key without downtime.
+
+    Every member must be running, and the cluster must require TLS. If the command is interrupted,
+    run it again with the same file. Afterwards, put the new key into each node's settings.
+    """
+    secret = root_secret(data)
+    key = _new_key(new_key_file)
+    body = {"sealed_key": seal_secret(secret, key, salt=secrets.token_bytes(RANDOM_BYTES))}
+    progress = _follow(admin, data, body, timeout_s)
+    if as_json:
+        click.echo(json.dumps(progress, indent=2))
+    else:
+        click.echo(
+            f"the cluster uses the key in {new_key_file}, and refuses the old key. Put the new key "
+            "into SOS_CLUSTER_KEY or the --cluster-key-file of every node; no restart is needed now"
+        )
+
+
+def _follow(
+    admin: AdminEndpoint, data: str | None, body: JsonObject, timeout_s: float
+) -> JsonObject:
+    """Repeat the request until the rotation is done. Once it has begun, errors are retried."""
+    deadline_s, phase = time.monotonic() + timeout_s, None
+    while True:
+        try:
+            progress = request_as_root(admin, data, "POST", "/cluster/rotate-key", body)
+        except (AdminUnreachable, AdminRefused) as error:
+            if phase is None:
+                raise
+            obstacle = str(error)
+        else:
+            if phase is None and progress["state"] == "done":
+                click.echo(_NO_CHANGE, err=True)
+            elif progress["phase"] != phase:
+                phase = progress["phase"]
+                click.echo(_PHASES[phase], err=True)
+            if progress["state"] == "done":
+                return progress
+            obstacle = for_terminal(
+                f"it waits for {', '.join(progress['waiting_for']) or 'a leader'}"
+            )
+        if time.monotonic() >= deadline_s:
+            fail(
+                f"the rotation has not ended: {obstacle}. It continues when all members are "
+                "running; run this command again with the same key file"
+            )
+        time.sleep(_POLL_S)
+
+
+def _new_key(path: str) -> str:
+    try:
+        if not os.path.lexists(path):
+            _create_key_file(path)
+            click.echo(f"wrote a new key to {path}", err=True)
+        return check_new_key(read_cluster_key(path))
+    except OSError as error:
+        fail(f"--new-key-file {path}: cannot be created: {error.strerror}", 2)
+    except ValueError as error:
+        fail(f"--new-key-file {path}: {error}", 2)
+
+
+def _create_key_file(path: str) -> None:
+    """Write a random key durably, so that the cluster never has a key that the operator lacks."""
+    with open(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "w") as file:
+        file.write(f"{secrets.token_hex(32)}\n")
+        file.flush()
+        os.fsync(file.fileno())
+    directory = os.open(os.path.dirname(os.path.abspath(path)), os.O_RDONLY)
+    try:
+        os.fsync(directory)
+    finally:
+        os.close(directory)

@@ -1,0 +1,313 @@
+"""`sos member`: lists and changes the members of the cluster.
+
+The command repeats its request until the cluster reports the change as done. The request is
+idempotent, so killing this command, the contacted node or the leader loses no progress: running the
+command again resumes the change.
+"""
+
+from __future__ import annotations
+
+import json
+import time
+from contextlib import suppress
+from functools import partial
+from typing import Final
+
+import click
+import msgspec
+from rich.console import Console
+from rich.markup import escape
+from rich.table import Table
+
+from sos.admin.client import AdminUnreachable, send_request, send_signed
+from sos.admin.directory_proof import placed_secret
+from sos.admin.messages import JsonObject
+from sos.base.features import LEVEL_TRANSACTIONS
+from sos.base.node_id import name_of
+from sos.base.roles import Role
+from sos.cli.credentials import data_option, root_secret
+from sos.cli.operations.status import fetch, s3_address
+from sos.cli.options import TRIMMED, CommandFailed, admin_option, fail
+from sos.cli.progress import LiveLine
+from sos.cluster.membership.change_types import ROLES_NEED_UPGRADE
+from sos.net.address import Address
+
+_POLL_INTERVAL_S: Final = 0.5
+_RESPONSE_S_MAX: Final = 10.0
+_UNREACHABLE_S_MAX: Final = 20.0  # enough for the contacted node to restart
+_LEADERLESS_S_MAX: Final = 60.0  # an election takes about a second, and a node's start a few
+_WAIT_S: Final = 15  # enough for a node that was just started to connect
+_ACTIONS_WITH_WAIT: Final = ("add", "replace", "promote")
+_RESUMES: Final = "the same command goes on from where it is"
+_INTERRUPTED: Final = (
+    "interrupted: completed steps stay in effect, and a member that `sos member list` shows as "
+    f"leaving is still removed; {_RESUMES}"
+)
+_COLUMNS: Final = ("name", "address", "s3", "reachable", "in sync", "state")
+
+
+class _Progress(msgspec.Struct, frozen=True):
+    """The response of `POST /member`: how far a change has come."""
+
+    state: str
+    reason: str = ""
+    step: str | None = None
+    progress: dict[str, int] = {}
+    eta_s: float | None = None
+    needs_person: bool = False  # the change is blocked until an operator acts
+
+    def describe(self) -> str:
+        text = self.step or self.reason or "waiting"
+        if self.progress:
+            counts = (f"{what} {count}" for what, count in self.progress.items())
+            text += f" ({', '.join(counts)})"
+        return text if self.eta_s is None else f"{text}, {self.eta_s:.0f} s to go"
+
+
+lost_option = click.option(
+    "--lost",
+    type=click.IntRange(min=0),
+    default=0,
+    metavar="COUNT",
+    help="Accept the loss of up to COUNT blobs that only this member stored.",
+)
+wait_option = click.option(
+    "--wait",
+    "wait_s",
+    type=click.IntRange(min=1),
+    default=_WAIT_S,
+    show_default=True,
+    metavar="SECONDS",
+    help="How long to wait for a new node that is not running or cannot be added yet.",
+)
+json_option = click.option("--json", "as_json", is_flag=True, help="Print the result as JSON.")
+
+
+@click.group()
+def member() -> None:
+    """List, add, remove, replace, move, promote or demote members."""
+
+
+@member.command("list")
+@admin_option
+@data_option
+@click.option("--json", "as_json", is_flag=True, help="Print a JSON list.")
+def list_members(admin: Address, data: str | None, as_json: bool) -> None:
+    """Show the members, and the nodes that are waiting to join."""
+    body = fetch(admin)
+    if body["cluster_id"] is None:
+        why = "; ".join(body["waiting"]) or "it is starting"
+        fail(f"the node at {admin} takes part in no cluster ({why}): ask another with --admin")
+    if not body["members"]:
+        fail(
+            f"the node at {admin} is not a member yet and does not know the members: ask another "
+            "with --admin"
+        )
+    rows: list[JsonObject] = [*body["members"], *body.get("waiting_nodes", ())]
+    if as_json:
+        click.echo(json.dumps(rows, indent=2))
+        return
+    table = Table(box=None, pad_edge=False)
+    for column in _COLUMNS:
+        table.add_column(column)
+    leader = name_of(str(body["leader"]))
+    for row in rows:
+        table.add_row(
+            row["name"],
+            escape(row["address"]),
+            escape(s3_address(row)),
+            "yes" if row["reachable"] else "NO",
+            "yes" if row["in_sync"] else "no",
+            _state(row, leader),
+        )
+    Console(width=None if Console().is_terminal else 140).print(table)
+
+
+def _state(row: JsonObject, leader: str) -> str:
+    if row.get("leaving"):
+        return "leaving"
+    if row.get("role") == Role.STORAGE.value:
+        return "storage"
+    if row.get("role") == Role.TEMPORARY_VOTER.value:
+        return "temporary voter"
+    if not row["voter"]:
+        return "waits to be admitted"
+    return "leader" if row["name"] == leader else "member"
+
+
+@member.command()
+@admin_option
+@data_option
+@wait_option
+@click.option(
+    "--role",
+    type=click.Choice([Role.VOTER.value, Role.STORAGE.value]),
+    help="The role of the new member.  [default: the node's own --role]",
+)
+@json_option
+@click.argument("node", metavar="NAME=HOST:PORT", type=TRIMMED)
+def add(
+    admin: Address, data: str | None, wait_s: int, role: str | None, as_json: bool, node: str
+) -> None:
+    """Add a node that was started with --join, or cancel its removal."""
+    name, address = _named_address(node)
+    change: JsonObject = {"action": "add", "name": name, "address": address}
+    if role is not None:
+        change["role"] = role
+    if role == Role.STORAGE.value:
+        _require_roles(admin)
+    _change(admin, data, change, wait_s, as_json=as_json)
+
+
+@member.command()
+@admin_option
+@data_option
+@lost_option
+@click.argument("name", metavar="NAME", type=TRIMMED)
+def remove(admin: Address, data: str | None, lost: int, name: str) -> None:
+    """Remove a member, once enough other members have replicas of its data."""
+    _change(admin, data, {"action": "remove", "name": name, "lost": lost})
+
+
+@member.command()
+@admin_option
+@data_option
+@lost_option
+@wait_option
+@click.argument("old", metavar="OLD", type=TRIMMED)
+@click.argument("node", metavar="NEW=HOST:PORT", type=TRIMMED)
+def replace(admin: Address, data: str | None, lost: int, wait_s: int, old: str, node: str) -> None:
+    """Add NEW with the role of OLD, then remove OLD."""
+    new, address = _named_address(node)
+    change = {"action": "replace", "name": old, "new": new, "address": address, "lost": lost}
+    _change(admin, data, change, wait_s)
+
+
+@member.command()
+@admin_option
+@data_option
+@click.argument("name", metavar="NAME", type=TRIMMED)
+@click.argument("address", metavar="HOST:PORT", type=TRIMMED)
+def move(admin: Address, data: str | None, name: str, address: str) -> None:
+    """Change the address at which the other members reach a member's node port."""
+    _change(admin, data, {"action": "move", "name": name, "address": address})
+
+
+@member.command()
+@admin_option
+@data_option
+@wait_option
+@json_option
+@click.argument("name", metavar="NAME", type=TRIMMED)
+def promote(admin: Address, data: str | None, wait_s: int, as_json: bool, name: str) -> None:
+    """Make a storage node a voter, once it has caught up with the log."""
+    _change(admin, data, {"action": "promote", "name": name}, wait_s, as_json=as_json)
+
+
+@member.command()
+@admin_option
+@data_option
+@json_option
+@click.argument("name", metavar="NAME", type=TRIMMED)
+def demote(admin: Address, data: str | None, as_json: bool, name: str) -> None:
+    """Make a voter a storage node, which keeps its data and still serves S3."""
+    _change(admin, data, {"action": "demote", "name": name}, as_json=as_json)
+
+
+def _require_roles(admin: Address) -> None:
+    """Fail if a member is too old for roles. Such a node would ignore the role, and add a voter."""
+    levels = (row.get("level") for row in fetch(admin).get("members") or ())
+    if any(level is not None and level < LEVEL_TRANSACTIONS for level in levels):
+        fail(ROLES_NEED_UPGRADE)
+
+
+def _named_address(text: str) -> tuple[str, str]:
+    name, equals, address = text.partition("=")
+    if not equals:
+        raise click.UsageError(f"{text!r} is not NAME=HOST:PORT")
+    return name, address
+
+
+def _change(
+    admin: Address,
+    data: str | None,
+    change: JsonObject,
+    wait_s: int = _WAIT_S,
+    *,
+    as_json: bool = False,
+) -> None:
+    """Request a change until it is done, and print the result. Raises: CommandFailed."""
+    secret = root_secret(data)
+    try:
+        with LiveLine(Console(stderr=True)) as line:
+            state, reason = _poll(admin, secret, data, change, wait_s, line)
+    except KeyboardInterrupt:
+        raise CommandFailed(_INTERRUPTED, 130) from None
+    click.echo(json.dumps({"state": state, "reason": reason}) if as_json else f"{state}: {reason}")
+
+
+def _poll(
+    admin: Address, secret: str, data: str | None, change: JsonObject, wait_s: int, line: LiveLine
+) -> tuple[str, str]:
+    """Repeat the request until the change is done, and return its final state and the reason.
+
+    Raises: CommandFailed, if the change is refused, the node stays unreachable or without a leader,
+    or the change has needed an operator for ``wait_s``.
+    """
+    has_started = False
+    reached_at = had_leader_at = unblocked_at = time.monotonic()
+    while True:
+        try:
+            progress = _request(admin, secret, data, change)
+        except AdminUnreachable as error:
+            unblocked_at = time.monotonic()
+            if not has_started or unblocked_at - reached_at > _UNREACHABLE_S_MAX:
+                fail(f"{error}; ask another node with --admin: {_RESUMES}")
+            line.show("no answer; asking again")
+            time.sleep(_POLL_INTERVAL_S)
+            continue
+        now = reached_at = time.monotonic()
+        if progress.state in ("done", "already"):
+            return "done" if has_started else progress.state, progress.reason
+        if progress.state == "refused":
+            fail(progress.reason)
+        if progress.state != "unknown":
+            had_leader_at = now
+        elif now - had_leader_at > _LEADERLESS_S_MAX:
+            fail(f"{progress.reason}; given up after {_LEADERLESS_S_MAX:.0f} s: {_RESUMES}")
+        has_started |= progress.state == "working"
+        if not progress.needs_person:
+            unblocked_at = now
+        elif now - unblocked_at > wait_s:
+            has_wait = change["action"] in _ACTIONS_WITH_WAIT
+            fail(
+                f"{progress.describe()}; given up after {wait_s} s: check that node's log and "
+                "make sure that it runs, then repeat the command"
+                + (", or give it more time with --wait" if has_wait else "")
+            )
+        line.show(progress.describe())
+        time.sleep(_POLL_INTERVAL_S)
+
+
+def _request(admin: Address, secret: str, data: str | None, change: JsonObject) -> _Progress:
+    """Send the request once. Raises: CommandFailed, AdminRefused, AdminUnreachable."""
+    response = send_request(
+        admin, "POST", "/member", body=change, root_secret_key=secret, timeout_s=_RESPONSE_S_MAX
+    )
+    # If the root key is revoked, the node accepts its data directory as the credential.
+    if response.status == 403 and data is not None:
+        payload, source = json.dumps(change).encode(), partial(placed_secret, data)
+        with suppress(OSError):  # the first refusal is the more useful error
+            retry = send_signed(
+                admin, "POST", "/member", payload, source, timeout_s=_RESPONSE_S_MAX
+            )
+            response = response if retry.status == 403 else retry
+    if not isinstance(response.body, dict):
+        fail(f"the node at {admin} answered {response.status}: {response.message}")
+    if response.status == 503:
+        needs_person = bool(response.field("needs_person"))
+        state = "waiting" if needs_person else "unknown"
+        return _Progress(state=state, reason=response.message, needs_person=needs_person)
+    if response.status != 200:
+        fail(response.message, 2 if response.status == 400 else 1)
+    return msgspec.convert(response.body, _Progress)

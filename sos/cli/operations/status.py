@@ -1,0 +1,253 @@
+"""`sos status`: shows the health, the space, the leader and the state of each member."""
+
+from __future__ import annotations
+
+import json
+import time
+from typing import Any, Final
+
+import click
+from rich.console import Console, Group, RenderableType
+from rich.filesize import decimal
+from rich.live import Live
+from rich.markup import escape
+from rich.table import Table
+from rich.text import Text
+
+from sos.admin.client import RESPONSE_S_MAX, AdminUnreachable, request_json
+from sos.cli.credentials import data_option
+from sos.cli.operations.status_capacity import capacity_parts
+from sos.cli.options import admin_option
+from sos.cli.progress import keep_cursor
+from sos.cluster.health.status_types import (
+    ClusterStatus,
+    MemberStatus,
+    ResyncProgress,
+    UnformedStatus,
+    parse_status,
+)
+from sos.cluster.health.summary import health_of
+from sos.net.address import Address, parse_address, reachable_address
+
+_HEALTH_STYLES: Final = {"healthy": "green", "degraded": "yellow", "unavailable": "red"}
+_MIB: Final = 1 << 20
+_WATCH_TIMEOUT_S: Final = 3.0  # A live view shows a hung node's last status for at most this long.
+_PIPE_WIDTH: Final = 140  # The width of output that does not go to a terminal.
+_WIDE_COLUMNS: Final = 110  # The terminal width that the full table needs.
+
+
+@click.command()
+@admin_option
+@data_option
+@click.option("--json", "as_json", is_flag=True, help="Print one JSON object.")
+@click.option("--watch", is_flag=True, help="Refresh the status until Ctrl-C.")
+@click.option(
+    "--every", metavar="SECONDS", type=click.FloatRange(min=0.1), default=1.0, show_default=True,
+    help="The refresh interval of --watch.",
+)  # fmt: skip
+def status(admin: Address, data: str | None, as_json: bool, watch: bool, every: float) -> None:
+    """Show the cluster as one node sees it.
+
+    The first word is healthy, degraded (`sos doctor` says why) or unavailable. Usable space is how
+    much more fits, given the number of replicas and the zones. Balance compares a member's replicas
+    with its share by capacity.
+    """
+    if watch and as_json:
+        raise click.UsageError("--watch and --json exclude each other: call --json in a loop")
+    if watch:
+        _watch(admin, every)
+    body = fetch(admin)
+    if as_json:
+        click.echo(json.dumps(body, indent=2))
+    else:
+        show(body)
+
+
+def fetch(admin: Address, *, timeout_s: float = RESPONSE_S_MAX) -> dict[str, Any]:
+    """Return the JSON of /status. Raises: AdminUnreachable, AdminRefused."""
+    return request_json(admin, "GET", "/status", has="cluster_id", timeout_s=timeout_s)
+
+
+def show(body: dict[str, Any]) -> None:
+    """Print the JSON of /status in readable form."""
+    console = _console()
+    console.print(render(body, is_narrow=_is_narrow(console)), soft_wrap=True)
+
+
+def _console() -> Console:
+    console = Console()
+    return console if console.is_terminal else Console(width=_PIPE_WIDTH)
+
+
+def _watch(admin: Address, every_s: float) -> None:
+    """Refresh the status until Ctrl-C. If the node is unreachable, show the error and keep
+    polling.
+    """
+    console = _console()
+    if not console.is_terminal:
+        while True:
+            console.print(_poll(admin, console), soft_wrap=True)
+            time.sleep(every_s)
+    with Live(console=console, auto_refresh=False, transient=True) as live:
+        keep_cursor(console)
+        while True:
+            live.update(_poll(admin, console), refresh=True)
+            time.sleep(every_s)
+
+
+def _is_narrow(console: Console) -> bool:
+    return console.width < _WIDE_COLUMNS
+
+
+def _poll(admin: Address, console: Console) -> RenderableType:
+    stamp = Text(time.strftime("%H:%M:%S"))
+    try:
+        return Group(
+            stamp, render(fetch(admin, timeout_s=_WATCH_TIMEOUT_S), is_narrow=_is_narrow(console))
+        )
+    except AdminUnreachable as error:
+        return Group(stamp, Text(str(error)))
+
+
+def render(body: dict[str, Any], *, is_narrow: bool = False) -> RenderableType:
+    """Format the JSON of /status for a terminal. ``is_narrow`` leaves out some columns."""
+    state = parse_status(body)
+    if isinstance(state, UnformedStatus):
+        what = "this node takes no part" if state.is_damaged else "the cluster is not formed yet"
+        reasons = Text("\n  ".join([f"{state.node}: {what}", *state.waiting]))
+        return Group(_health_word("unavailable"), reasons)
+    ready = "ready" if state.ready else "NOT ready"
+    gap = "\n" if is_narrow else "  "
+    parts: list[RenderableType] = [
+        _summary_line(state),
+        Text(
+            f"cluster {state.cluster_id}  node {state.node} ({ready}){gap}"
+            f"leader {state.leader or 'none'}  term {state.term}  "
+            f"commit {state.commit_index}  applied {state.applied_index}"
+        ),
+    ]
+    if state.quorum_impossible:  # This comes first, because a small terminal may show no more.
+        names = ", ".join(state.quorum_impossible)
+        parts.append(
+            Text(f"no majority is possible without: {names}: `sos doctor` says what to do")
+        )
+    rows = state.members
+    if rows:
+        parts.append(_member_table(rows, is_narrow=is_narrow))
+        if is_narrow:
+            parts.append(Text(_version_line(rows)))
+    parts += capacity_parts(state)
+    parts += [
+        Text(f"{row.name}: {row.catalog_copy.describe()}") for row in rows if row.catalog_copy
+    ]
+    parts += [Text(_resync_line(row, row.resync)) for row in rows if row.resync]
+    parts += [
+        Text(f"{name} is in no list: it went down during a rebuild, or `sos recover` left it out")
+        for name in state.may_come_back
+    ]
+    if (tls := state.node_tls) is not None:
+        parts.append(Text(tls.describe()))
+        if tls.outdated_key and tls.key_rotation is None:
+            parts.append(Text(f"started with a former cluster key: {', '.join(tls.outdated_key)}"))
+    parts += [Text(line) for line in (_backup_line(state), state.describe_pauses()) if line]
+    if state.master_key is not None:
+        parts.append(Text(state.master_key.describe()))
+    parts += [Text(f"warning: {warning}") for warning in state.warnings]
+    return Group(*parts)
+
+
+def _health_word(health: str) -> Text:
+    return Text.assemble((health, f"bold {_HEALTH_STYLES[health]}"))
+
+
+def _summary_line(state: ClusterStatus) -> Text:
+    """The health and the space. A node of an earlier release reports no usable space."""
+    health = health_of(state)
+    facts = [
+        f"{state.objects:,} object{'' if state.objects == 1 else 's'}",
+        f"{decimal(state.object_bytes)} used",
+    ]
+    if state.usable_bytes is not None:
+        facts.append(f"{decimal(state.usable_bytes)} usable")
+    advice = "" if health == "healthy" else "  (see `sos doctor`)"
+    return _health_word(health).append(f"  {', '.join(facts)}{advice}")
+
+
+def _backup_line(state: ClusterStatus) -> str:
+    facts = []
+    if (last := state.last_backup) is not None:
+        size = decimal(last.size_bytes)
+        facts.append(f"last backup {last.describe_age()}: {size} at index {last.index}")
+    if count := state.backups_running:
+        facts.append("a backup is running" if count == 1 else f"{count} backups are running")
+    return "; ".join(facts)
+
+
+def _resync_line(row: MemberStatus, resync: ResyncProgress) -> str:
+    left = "" if row.eta_s is None else f", about {row.eta_s:.0f} s left"
+    return (
+        f"{row.name} gets blobs: {resync.blobs_done} of {resync.blobs_total}, "
+        f"{resync.bytes_done / _MIB:.1f} of {resync.bytes_total / _MIB:.1f} MiB, "
+        f"{resync.bytes_s / _MIB:.1f} MiB/s{left}"
+    )
+
+
+def _version_line(rows: list[MemberStatus]) -> str:
+    """List the members by release, for a table that is too narrow for that column."""
+    by_version: dict[str, list[str]] = {}
+    for row in rows:
+        by_version.setdefault(row.version or "?", []).append(row.name)
+    return "; ".join(
+        f"version {version}: {', '.join(names)}" for version, names in by_version.items()
+    )
+
+
+def s3_address(row: dict[str, Any]) -> str:
+    """Return the S3 address that clients dial, for a member row of the status JSON."""
+    return _dialable(row["s3"], row["address"])
+
+
+def _dialable(s3_listener: str, node_address: str) -> str:
+    """Replace a wildcard host in ``s3_listener`` with the host of ``node_address``."""
+    try:
+        return str(reachable_address(parse_address(s3_listener), parse_address(node_address).host))
+    except ValueError:  # A member list need not contain an S3 address.
+        return s3_listener
+
+
+def _role_suffix(row: MemberStatus) -> str:
+    if row.leaving:
+        return " (leaving)"
+    if row.role == "storage":
+        return " (storage)"
+    return "" if row.voter else " (no vote)"
+
+
+def _free_space(row: MemberStatus) -> str:
+    if row.has_no_blob_disk:
+        return "NO DISK"
+    low = " FULL" if row.disk_full else " LOW" if row.disk_low else ""
+    return "?" if row.blob_free_bytes is None else f"{row.blob_free_bytes / 1e9:.1f} GB{low}"
+
+
+def _member_table(rows: list[MemberStatus], *, is_narrow: bool) -> Table:
+    table = Table(box=None, pad_edge=False)
+    columns = ("member", "address", "reachable", "in sync", "blobs owed", "eta", "free")
+    for column in columns if is_narrow else (*columns, "applied", "s3", "version"):
+        table.add_column(column, overflow="fold")  # A truncated address would be useless.
+    for row in rows:
+        cells = [
+            row.name + _role_suffix(row),
+            row.address,
+            "yes" if row.reachable else "NO",
+            "yes" if row.in_sync else "no",
+            "?" if row.blobs_missing is None else str(row.blobs_missing),
+            "" if row.eta_s is None else f"{row.eta_s:.0f} s",
+            _free_space(row),
+            "?" if row.applied_index is None else str(row.applied_index),
+            _dialable(row.s3, row.address),
+            row.version or "?",
+        ]
+        # The brackets of an IPv6 address would be read as rich markup.
+        table.add_row(*map(escape, cells[: len(table.columns)]))
+    return table

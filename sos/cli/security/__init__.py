@@ -1,0 +1,1 @@
+"""The commands for accounts, access keys and encryption."""

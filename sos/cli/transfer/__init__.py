@@ -1,0 +1,1 @@
+"""The commands that copy data in and out: backup, restore and import."""

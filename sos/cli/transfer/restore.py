@@ -1,0 +1,260 @@
+"""`sos restore`: builds a node's data directory, or brings a bucket or missing blobs back."""
+
+from __future__ import annotations
+
+import os
+import tempfile
+from collections.abc import Awaitable, Callable
+from functools import partial
+from typing import TYPE_CHECKING, Final
+
+import click
+from click.core import ParameterSource
+
+from sos.base.bucket_names import check_bucket_name
+from sos.base.limits import KEY_BYTES_MAX
+from sos.cli.credentials import root_secret
+from sos.cli.options import DIRECTORY, TRIMMED, UserPath, admin_option, fail, require_linux
+from sos.cli.progress import TransferProgress
+from sos.cli.tool_runner import run_tool
+from sos.cli.transfer.backup_options import destination_options, read_passphrase
+from sos.cli.transfer.restore_report import RestoreReport
+from sos.config.master_key import MasterKeys, read_master_keys
+from sos.config.parsers import DIRECTORY_LIST
+from sos.net.address import Address
+from sos.tools.backup.repository import Repository
+from sos.tools.restore.bucket import BucketRequest, RestoredBucket, restore_bucket
+from sos.tools.restore.missing import RestoredBlobs, restore_missing
+from sos.tools.restore.staging import DamagedBackup
+from sos.tools.transfer.locations import open_destination
+from sos.tools.transfer.locks import LockKind, hold_lock
+
+if TYPE_CHECKING:
+    from sos.tools.restore.node import RestoredNode
+
+_INTERRUPTED: Final = "interrupted: run the same command again to continue"
+_Restore = Callable[..., Awaitable["RestoredNode | RestoredBucket | RestoredBlobs"]]
+_NODE: Final = "a new node in --data DIR"
+_BUCKET: Final = "--bucket NAME"
+_MISSING: Final = "--missing"
+# The options that only some kinds of restore use.
+_KINDS_OF_OPTION: Final = {
+    "name": (_NODE,),
+    "master_key_file": (_NODE,),
+    "blob_dirs": (_NODE,),
+    "reuse_disks": (_NODE,),
+    "metadata_only": (_NODE,),
+    "into": (_BUCKET,),
+    "prefix": (_BUCKET,),
+    "admin": (_BUCKET, _MISSING),
+    "backup_id": (_NODE, _BUCKET),
+    "skip_damaged": (_NODE, _BUCKET),
+}
+
+
+@click.command(short_help="Restore a cluster, one bucket or missing blobs from a backup.")
+@click.argument("source", metavar="SRC", type=TRIMMED)
+@click.option(
+    "--data",
+    metavar="DIR",
+    type=DIRECTORY,
+    help="The new or empty directory to fill. With --bucket or --missing, a running node's "
+    "directory, from which to read the root keys instead of SOS_ROOT_SECRET_KEY.",
+)
+@click.option("--name", metavar="NAME", type=TRIMMED, help="The new node's name. [default: n1]")
+@click.option(
+    "--blob-dir",
+    "blob_dirs",
+    metavar="DIR",
+    multiple=True,
+    help="A new or empty directory for the new node's blobs. Repeat the flag for each disk.",
+)
+@click.option(
+    "--reuse-disks",
+    is_flag=True,
+    help="Take over each --blob-dir of a node whose data directory is lost, and keep its blobs.",
+)
+@click.option(
+    "--metadata-only",
+    is_flag=True,
+    help="Leave out the blobs. Add nodes, and then restore the blobs with --missing.",
+)
+@click.option(
+    "--missing",
+    is_flag=True,
+    help="Restore the blobs that the running cluster at --admin lacks, from any backup in SRC.",
+)
+@click.option(
+    "--master-key-file",
+    metavar="FILE",
+    type=UserPath(readable=False),
+    help="The backup's master keys, instead of SOS_MASTER_KEY. They are checked, and used only to "
+    "write the new node's root-keys.",
+)
+@click.option(
+    "--backup",
+    "backup_id",
+    metavar="ID",
+    type=TRIMMED,
+    help="A backup that `sos backup list` shows. [default: the latest]",
+)
+@click.option("--bucket", metavar="NAME", type=TRIMMED, help="Restore only this bucket.")
+@click.option("--into", metavar="NEW", type=TRIMMED, help="The bucket that receives --bucket.")
+@click.option("--prefix", metavar="TEXT", help="Restore only the keys that start with this text.")
+@admin_option
+@click.option(
+    "--skip-damaged",
+    is_flag=True,
+    help="Restore everything else if some objects are damaged in the backup.",
+)
+@destination_options
+@click.option("--json", "as_json", is_flag=True, help="Print a JSON object.")
+def restore(
+    source: str,
+    *,
+    data: str | None,
+    name: str | None,
+    blob_dirs: tuple[str, ...],
+    reuse_disks: bool,
+    metadata_only: bool,
+    missing: bool,
+    master_key_file: str | None,
+    backup_id: str | None,
+    bucket: str | None,
+    into: str | None,
+    prefix: str | None,
+    admin: Address,
+    skip_damaged: bool,
+    endpoint: str | None,
+    passphrase_file: str | None,
+    as_json: bool,
+) -> None:
+    """Restore a backup from SRC, which is a directory or s3://BUCKET/PREFIX.
+
+    With --data, build the directory of a single node, which `sos serve DIR` starts. It is a new
+    cluster with the backup's keys, accounts and version ids, and it grows by --join. If the
+    backup is too large for one node, add --metadata-only.
+
+    With --missing, send the running cluster at --admin the blobs that it has lost, or that
+    --metadata-only left out. No key, version id or time changes.
+
+    With --bucket and --into, copy one bucket into the running cluster at --admin. The versions get
+    new ids. Nothing that a client wrote is replaced.
+
+    Except with --missing, lifecycle rules are paused until `sos lifecycle resume`. An interrupted
+    restore continues when it is run again. The exit code is 1 if something was not restored, except
+    for the damaged objects that --skip-damaged leaves out.
+    """
+    work: _Restore
+    if missing:
+        if bucket is not None:
+            raise click.UsageError("--missing covers all buckets: leave out --bucket")
+        _refuse_other_options(_MISSING)
+        work = partial(restore_missing, admin=admin, root_secret=root_secret(data))
+    elif bucket is None:
+        _refuse_other_options(_NODE)
+        if not data:
+            raise click.UsageError("give --data DIR, --missing, or --bucket NAME with --into NEW")
+        if reuse_disks and not blob_dirs:
+            raise click.UsageError("--reuse-disks needs a --blob-dir for each disk")
+        require_linux("sos restore --data")
+        from sos.tools.restore.node import NodeRequest, restore_node
+
+        node = NodeRequest(
+            data=data,
+            name="n1" if name is None else name,
+            blob_dirs=_parse_blob_dirs(blob_dirs),
+            reuses_disks=reuse_disks,
+            is_metadata_only=metadata_only,
+            skips_damaged=skip_damaged,
+            master_keys=_load_master_keys(master_key_file),
+        )
+        work = partial(restore_node, request=node)
+    else:
+        _refuse_other_options(_BUCKET)
+        if into is None:
+            raise click.UsageError("--bucket needs --into NEW, the bucket that receives it")
+        _check_names(bucket, into, prefix or "")
+        request = BucketRequest(
+            bucket=bucket,
+            into=into,
+            prefix=prefix or "",
+            skips_damaged=skip_damaged,
+            admin=admin,
+            root_secret=root_secret(data),
+        )
+        work = partial(restore_bucket, request=request)
+    passphrase = read_passphrase(passphrase_file)
+
+    async def run(report: RestoreReport) -> None:
+        async with (
+            open_destination(source, endpoint=endpoint) as destination,
+            hold_lock(destination, LockKind.READ, on_wait=partial(click.echo, err=True)),
+        ):
+            repository = await Repository.open(destination, passphrase)
+            report.manifest = manifest = await repository.manifest(backup_id)
+            with TransferProgress() as meter:
+                report.result = await work(
+                    repository, manifest, meter=meter, on_omission=report.add
+                )
+
+    with tempfile.TemporaryFile("w+", encoding="ascii") as spool:
+        report = RestoreReport(spool, as_json=as_json)
+        try:
+            run_tool(run(report), interrupted=_INTERRUPTED)
+        except DamagedBackup:
+            report.show()
+            raise
+        except OSError as error:
+            where = f"{error.filename}: " if error.filename else ""
+            fail(f"the restore is unfinished: {where}{error.strerror or error}; run it again")
+        report.show()
+    if isinstance(report.result, RestoredBlobs) and report.result.missing_count:
+        fail(
+            "some blobs are still missing: start any member that is down, try another SRC, or "
+            "replace or delete the objects listed"
+        )
+    if report.has_damage and not skip_damaged:
+        fail("the backup is damaged: try another --backup, or add --skip-damaged")
+    if report.has_others:
+        fail("not everything was restored: see the list above")
+
+
+def _refuse_other_options(kind: str) -> None:
+    context = click.get_current_context()
+    flags = {option.name: option.opts[0] for option in context.command.params}
+    for name, kinds in _KINDS_OF_OPTION.items():
+        if kind not in kinds and context.get_parameter_source(name) is ParameterSource.COMMANDLINE:
+            raise click.UsageError(
+                f"{flags[name]} applies only to {' and to '.join(kinds)}, not to {kind}"
+            )
+
+
+def _parse_blob_dirs(texts: tuple[str, ...]) -> tuple[str, ...]:
+    """Read the flags as `sos serve` does, which also accepts a list in one flag."""
+    try:
+        for text in texts:
+            DIRECTORY_LIST.parse(text)
+    except ValueError as error:
+        raise click.UsageError(f"--blob-dir: {error}") from error
+    return tuple(os.path.expanduser(path) for text in texts if text for path in text.split(","))
+
+
+def _load_master_keys(path: str | None) -> MasterKeys:
+    try:
+        if path is not None:
+            return MasterKeys(",".join(read_master_keys(path)))
+        return MasterKeys(os.environ.get("SOS_MASTER_KEY", "").strip())
+    except ValueError as error:
+        fail(f"{'SOS_MASTER_KEY' if path is None else f'--master-key-file {path}'}: {error}", 2)
+
+
+def _check_names(bucket: str, into: str, prefix: str) -> None:
+    try:
+        check_bucket_name(bucket)
+        check_bucket_name(into)
+    except ValueError as error:
+        raise click.UsageError(str(error)) from error
+    encoded = prefix.encode(errors="replace")
+    if encoded.decode() != prefix or len(encoded) > KEY_BYTES_MAX:
+        raise click.UsageError(f"--prefix must be UTF-8 text of at most {KEY_BYTES_MAX} bytes")

@@ -1,0 +1,162 @@
+"""Prints the outcome of `sos restore`, as text or JSON."""
+
+from __future__ import annotations
+
+import json
+import shlex
+from collections.abc import Iterator
+from dataclasses import asdict
+from datetime import UTC, datetime
+from typing import IO, TYPE_CHECKING, Any, Final
+
+import click
+
+from sos.base.key_wrapping import MASTER_KEY_SETTING
+from sos.catalog.schema.replicas.placement import FULL_REPLICATION
+from sos.tools.backup.manifest import Manifest
+from sos.tools.restore.bucket import RestoredBucket
+from sos.tools.restore.missing import RestoredBlobs
+from sos.tools.restore.staging import Omission
+from sos.tools.transfer.meter import format_bytes
+
+if TYPE_CHECKING:
+    from sos.tools.restore.node import RestoredNode
+
+_UNSEEN_CORRUPTION: Final = (
+    "A corrupt file counts as missing only after a read or `sos scrub --now` finds it."
+)
+
+
+class RestoreReport:
+    """The outcome of a restore. Omissions wait in a file, because there can be millions."""
+
+    def __init__(self, spool: IO[str], *, as_json: bool) -> None:
+        self._spool = spool
+        self._as_json = as_json
+        self.manifest: Manifest | None = None
+        self.result: RestoredNode | RestoredBucket | RestoredBlobs | None = None
+        self.has_damage = self.has_others = False
+
+    def add(self, omission: Omission) -> None:
+        self.has_damage |= omission.is_damaged
+        self.has_others |= not omission.is_damaged
+        self._spool.write(f"{json.dumps(asdict(omission))}\n")
+
+    def show(self) -> None:
+        manifest, result = self.manifest, self.result
+        assert manifest is not None
+        self._spool.seek(0)
+        if self._as_json:
+            self._show_json(manifest)
+            return
+        for line in self._spool:
+            click.echo(_describe_omission(Omission(**json.loads(line))))
+        if isinstance(result, RestoredBucket):
+            click.echo("\n".join(_describe_bucket(manifest, result)))
+        elif isinstance(result, RestoredBlobs):
+            click.echo("\n".join(_describe_blobs(result)))
+        elif result is not None:
+            click.echo("\n".join(_describe_node(manifest, result)))
+
+    def _show_json(self, manifest: Manifest) -> None:
+        fields: dict[str, Any] = {
+            "backup": manifest.backup_id,
+            "backup_index": manifest.index,
+            "backup_created_ms": manifest.created_ms,
+            "master_key_ids": manifest.master_key_ids,
+            "is_finished": self.result is not None,
+        }
+        if isinstance(self.result, RestoredBlobs):  # Its blobs come from any backup.
+            fields = {"is_finished": True, **asdict(self.result)}
+        elif self.result is not None:
+            fields |= {**asdict(self.result), "is_lifecycle_paused": True}
+        head = json.dumps(fields, indent=2).removesuffix("\n}")
+        click.echo(f'{head},\n  "omitted": [', nl=False)
+        for number, line in enumerate(self._spool):
+            click.echo(f"{',' if number else ''}\n    {line.rstrip()}", nl=False)
+        click.echo("\n  ]\n}")
+
+
+def _describe_omission(omission: Omission) -> str:
+    """Quote the names, which come from clients and may contain control characters."""
+    path = f"{omission.bucket}/{omission.key}" if omission.key else omission.bucket
+    version = f" (version {omission.version_id})" if omission.version_id else ""
+    effect = "; the key has gone back to an older version" if omission.has_gone_back else ""
+    return f"not restored: {path!r}{version}: {omission.reason}{effect}"
+
+
+def _describe_backup(manifest: Manifest) -> str:
+    try:
+        taken = f"{datetime.fromtimestamp(manifest.created_ms / 1000, UTC):%Y-%m-%d %H:%M:%S} UTC"
+    except (ValueError, OverflowError, OSError):
+        taken = "an unknown time"
+    return f"backup {manifest.backup_id} of {taken}"
+
+
+def _describe_node(manifest: Manifest, node: RestoredNode) -> Iterator[str]:
+    part = "the metadata of " if node.missing_count else ""
+    yield (
+        f"Restored {part}{_describe_backup(manifest)}: {manifest.bucket_count:,} buckets, "
+        f"{manifest.object_count:,} objects, {format_bytes(manifest.size_bytes)}."
+    )
+    yield f"This is node {node.node} of the new cluster {node.cluster_id}. Start it with:"
+    flags = [word for path in node.blob_dirs for word in ("--blob-dir", path)]
+    yield f"\n  sos serve {shlex.join([node.data, *flags])}\n"
+    if manifest.master_key_ids:
+        needed = " and ".join(manifest.master_key_ids)
+        yield f"The node starts only with master key {needed} in {MASTER_KEY_SETTING}."
+    if node.has_root_keys_file:
+        yield f"The keys are those of the backup. The root keys are in {node.data}/root-keys."
+    else:
+        yield "The keys are those of the backup. Without the master key, root-keys was not written."
+    yield "Keys that were revoked or rotated after the backup are valid again: revoke them again."
+    yield "Lifecycle rules are paused. Check them, then run `sos lifecycle resume`."
+    yield "Before you add nodes with --join, choose another cluster key than the old cluster's."
+    yield from _describe_replicas(node)
+    if node.missing_count:
+        yield (
+            f"{node.missing_count:,} blobs ({format_bytes(node.missing_bytes)}) are not restored "
+            "yet, so their objects cannot be read. Keep the backup. Once the nodes have joined "
+            "and `replicas` is set, run `sos restore SRC --missing`."
+        )
+    if node.lost_count:
+        yield "The objects listed above still exist, but cannot be read: delete or replace them."
+    yield from (f"warning: {warning}" for warning in node.warnings)
+
+
+def _describe_replicas(node: RestoredNode) -> Iterator[str]:
+    replicas = node.backup_replicas
+    if replicas == "all":
+        yield "The backup's cluster had `replicas all`, and so has this one."
+    else:
+        yield (
+            f"The backup's cluster had `replicas {replicas}`, but this one starts with `all`. Once "
+            f"it has enough nodes, run `sos cluster set replicas {replicas}`."
+        )
+    if (delay_s := node.backup_repair_after_s) != FULL_REPLICATION.away_s:
+        yield f"To keep its repair delay too, run `sos cluster set repair-after {delay_s}s`."
+
+
+def _describe_blobs(blobs: RestoredBlobs) -> Iterator[str]:
+    yield f"Restored {blobs.restored_count:,} blobs ({format_bytes(blobs.restored_bytes)})."
+    if blobs.missing_count:
+        yield f"{blobs.missing_count:,} of the cluster's {blobs.checked_count:,} blobs are missing."
+    else:
+        yield f"Each of the cluster's {blobs.checked_count:,} blobs is on a reachable member."
+    yield _UNSEEN_CORRUPTION
+
+
+def _describe_bucket(manifest: Manifest, bucket: RestoredBucket) -> Iterator[str]:
+    yield (
+        f"Restored {bucket.restored_count:,} versions ({format_bytes(bucket.restored_bytes)}) of "
+        f"{bucket.bucket} into {bucket.into}, from {_describe_backup(manifest)}."
+    )
+    if bucket.present_count:
+        yield f"{bucket.present_count:,} versions were already there."
+    if bucket.repaired_count:
+        yield f"{bucket.repaired_count:,} of their blobs were missing, and have been restored."
+    if bucket.present_count:
+        yield _UNSEEN_CORRUPTION
+    yield from bucket.notes
+    yield "Restored versions have new version ids."
+    yield f"Lifecycle rules are paused. Check them, then run `sos lifecycle resume {bucket.into}`."

@@ -1,0 +1,1 @@
+"""The commands for trying a store: demo, bench and prove."""

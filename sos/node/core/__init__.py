@@ -1,0 +1,1 @@
+"""The core process. Read ``lifecycle`` first, then ``wiring`` and ``replica``."""

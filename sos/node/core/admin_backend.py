@@ -1,0 +1,195 @@
+"""Answers the requests of the admin server from the state of the core."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any, Final, NoReturn
+
+from sos.admin.routing import Stores
+from sos.admin.stores.backups import GcHolds, LifecyclePauses
+from sos.admin.stores.buckets import Buckets
+from sos.admin.stores.compactions import Compactions
+from sos.admin.stores.keys import AccessKeys
+from sos.admin.stores.replication import ReplicationSettings
+from sos.admin.stores.webhooks import Webhooks
+from sos.base.clock import Clock, IdSource
+from sos.base.errors import Corruption
+from sos.base.status_warnings import StatusWarning, WarningCode, coded
+from sos.catalog.schema.model import NodeId
+from sos.cluster.bootstrap import single_node
+from sos.cluster.bootstrap.identity import DataDirectory, Empty
+from sos.cluster.disks.requests import NodeDisks
+from sos.cluster.recovery import rebuild
+from sos.cluster.reporting.metrics import CoreMetrics
+from sos.cluster.reporting.status import formed_status, waiting_status
+from sos.config.model import Config
+from sos.host.disk_interface import Disk
+from sos.link.server import LinkServer
+from sos.net.tls import CertificateWarnings
+from sos.node.core.replica import Replica
+from sos.node.core.state import CoreState
+from sos.peer.refusals import RefusalCode
+from sos.raft.transport.interface import LinkStatus
+from sos.raft.transport.node_transport import NodeTransport
+
+# A status request waits at most this long for the read barrier that decides readiness.
+_STATUS_BARRIER_S: Final = 1.0
+
+
+class CoreAdminBackend:
+    """The core's side of the admin routes. It also serves before the node belongs to a cluster."""
+
+    def __init__(
+        self,
+        state: CoreState,
+        *,
+        config: Config,
+        directory: DataDirectory,
+        disk: Disk,
+        clock: Clock,
+        transport: NodeTransport,
+        link: LinkServer,
+        metrics: CoreMetrics,
+        stop: Callable[[BaseException], NoReturn],
+    ) -> None:
+        self._state = state
+        self._config = config
+        self._directory = directory
+        self._node = directory.identity.node
+        self._disk = disk
+        self._clock = clock
+        self._transport = transport
+        self._link = link
+        self._metrics = metrics
+        self._stop = stop
+        self._stores: Stores | None = None
+        self._certificates = [
+            CertificateWarnings(section.tls_cert, section.tls_key, clock, port)
+            for port, section in (("s3", config.s3), ("admin", config.admin))
+            if section.tls_cert
+        ]
+        metrics.observe_certificates(self._certificates)
+
+    def open_stores(self, replica: Replica, disks: NodeDisks, ids: IdSource) -> None:
+        """Begin to serve the routes that need a cluster."""
+        member, clock = replica.member, self._clock
+        keys = AccessKeys(member, replica.root_key, ids=ids, clock=clock)
+        is_open = self._config.s3.new_bucket_acl == "open"
+        self._stores = Stores(
+            member=member,
+            master_key=replica.master_key,
+            disks=disks,
+            keys=keys,
+            buckets=Buckets(member, keys, clock=clock, opens_new_buckets=is_open),
+            compactions=Compactions(member),
+            holds=GcHolds(member, clock),
+            pauses=LifecyclePauses(member, clock),
+            replication=ReplicationSettings(member),
+            webhooks=Webhooks(member, clock),
+        )
+
+    async def is_ready(self) -> bool:
+        member = self._state.member
+        return member is not None and self._has_buckets() and await member.is_ready()
+
+    def _has_buckets(self) -> bool:
+        """Whether the buckets of ``--buckets`` have been created."""
+        replica = self._state.replica
+        return replica is not None and replica.first_readiness.has_buckets
+
+    async def status(self) -> dict[str, Any]:
+        member = self._state.member
+        if member is None:
+            return self._waiting_status()
+        # The answer must be quick, but a barrier could wait for an election or a long backlog.
+        can_serve = member.leader is not None and self._has_buckets()
+        is_ready = can_serve and await member.is_ready(within_s=_STATUS_BARRIER_S)
+        try:
+            warnings = self.node_warnings() + self.connection_warnings()
+            now_ms = self._clock.wall_ms()
+            return formed_status(member, is_ready=is_ready, warnings=warnings, now_ms=now_ms)
+        except Corruption as error:
+            self._stop(error)
+
+    async def scrape(self) -> bytes:
+        return await self._metrics.scrape(self._link.connections)
+
+    def stores(self) -> Stores | None:
+        return self._stores
+
+    def stop_now(self, error: BaseException) -> NoReturn:
+        self._stop(error)
+
+    def node_warnings(self) -> list[StatusWarning]:
+        """Return the warnings about this node that need an operator's attention.
+
+        Unreachable peers are not included, because they have metrics of their own.
+        """
+        replica = self._state.replica
+        is_member = replica is not None and replica.member.membership.discovery.is_listed
+        quarantined = rebuild.warnings(self._disk, self._config.node.data, is_member=is_member)
+        return [
+            *coded(WarningCode.DATA_IN_QUARANTINE, quarantined),
+            *coded(WarningCode.ROOT_KEY_REVOKED, replica.root_key.warnings() if replica else ()),
+            *coded(WarningCode.OTHER, self._other_warnings()),
+        ]
+
+    def _other_warnings(self) -> list[str]:
+        replica = self._state.replica
+        # Both ports may use the same certificate.
+        warnings = [*dict.fromkeys(text for one in self._certificates for text in one.warnings())]
+        if replica is None:
+            return warnings
+        member = replica.member
+        warnings += single_node.warnings(self._config.node, member.raft.members)
+        if self._state.disks is not None:
+            warnings += self._state.disks.monitor.warnings()
+        warnings += member.consensus.node_tls.local.warnings()
+        if member.storage.corrupt_bodies.exists():
+            warnings.append(
+                "inline bodies in this node's catalog are corrupt: they are repaired once a "
+                "majority is serving, or else the node rebuilds as an empty member; wait, and "
+                "check its disk"
+            )
+        if member.raft.is_recovering:
+            names = ", ".join(row.name for row in member.raft.members.members)
+            warnings.append(f"after `sos recover` the first election needs all survivors: {names}")
+        return warnings
+
+    def connection_warnings(self) -> list[StatusWarning]:
+        """Return one line for each peer connection that is down, with the reason."""
+        member = self._state.member
+        if member is None:
+            links = self._transport.status()
+        else:
+            links = self._transport.status(lambda peer: member.peers.clock_ms(NodeId(peer)))
+            links = tuple(map(member.membership.discovery.as_listed, links))
+        failing = [link for link in links if link.trouble is not None]
+        if member is not None and member.membership.discovery.is_listed:
+            # A member ignores an unanswered `--join` address, whose node may have been removed.
+            failing = [link for link in failing if link.name or link.refusal is not None]
+        return [
+            StatusWarning(_code_of(link), f"{link.where}: {link.trouble}", link.name)
+            for link in failing
+        ]
+
+    def _waiting_status(self) -> dict[str, Any]:
+        directory, waiting = self._directory, self._state.waiting_for
+        if directory.damage is not None:
+            waiting += tuple(one.text for one in self.connection_warnings())
+        elif isinstance(directory.identity.formation, Empty) and not waiting:
+            waiting = ("waiting for the other nodes of the seed list",)
+        quarantined = rebuild.warnings(self._disk, self._config.node.data, is_member=False)
+        return waiting_status(
+            node=self._node if directory.old is None else directory.old.node,
+            waiting=waiting,
+            is_damaged=directory.damage is not None,
+            warnings=coded(WarningCode.DATA_IN_QUARANTINE, quarantined),
+        )
+
+
+def _code_of(link: LinkStatus) -> WarningCode:
+    # The status of a join address, which has no name, does not say which side refused.
+    if link.refusal is RefusalCode.REMOVED and (link.refused_by_peer or not link.name):
+        return WarningCode.NODE_REMOVED
+    return WarningCode.PEER_DOWN if link.is_peer_down else WarningCode.OTHER

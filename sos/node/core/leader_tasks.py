@@ -1,0 +1,285 @@
+"""The periodic work that only the leader does."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Sequence
+
+from sos.base import features
+from sos.base.clock import Clock
+from sos.base.errors import OutcomeUnknown, Unavailable
+from sos.base.telemetry import log
+from sos.catalog.rules.placement import placement_policy
+from sos.catalog.schema.commands import EndHold, RaiseGcWatermark, RaiseLevel
+from sos.catalog.schema.model import NodeId
+from sos.catalog.schema.replicas.placement import RecordCapacities, SetNodeOut
+from sos.cluster import messages
+from sos.cluster.leader_transfer import DiskReport, LeaderTransferPolicy, Successor, fastest
+from sos.cluster.local_member import LocalMember
+from sos.cluster.reporting.member_status import leader_table, member_views, reporting_members
+from sos.cluster.schedulers.capacities import changed_capacities
+from sos.cluster.schedulers.feed_expiry import FeedExpiry
+from sos.cluster.schedulers.gc_watermark import HoldLeases, WatermarkSamples
+from sos.cluster.schedulers.leader_jobs import LEADER_JOBS, LeaderJobScheduler
+from sos.cluster.schedulers.resync import MemberView
+from sos.config.model import Config
+from sos.raft.epochs import count_of
+from sos.raft.messages import encode_members
+
+_Proposal = RaiseLevel | RaiseGcWatermark | EndHold | SetNodeOut | RecordCapacities
+
+
+class LeaderTasks:
+    """Drives membership, resync, lifecycle, the GC watermark, expiries and leader transfer.
+
+    One instance serves all terms, because the transfer back-off and the GC samples must outlive a
+    term. ``reset`` clears the state that belongs to a single term.
+    """
+
+    def __init__(self, member: LocalMember, *, clock: Clock, config: Config) -> None:
+        self._member = member
+        self._clock = clock
+        self._downgrade_window_s = config.test.downgrade_window_s
+        self._upgraded_at_s: float | None = None  # Since when all members have supported level 8.
+        self._transfer_policy = LeaderTransferPolicy(clock)
+        self._gc_samples = WatermarkSamples(clock=clock, age_s=config.test.orphan_age_s)
+        self._hold_leases = HoldLeases(clock)
+        self._jobs = [
+            LeaderJobScheduler(job, member.jobs, clock, job.pause_s(config)) for job in LEADER_JOBS
+        ]
+        self._feed_expiry = FeedExpiry(
+            clock=clock,
+            open_view=member.store.view,
+            propose=member.propose,
+            majority_time_ms=member.consensus.cluster_clock.majority_time_ms,
+        )
+        self._proposals: dict[type, asyncio.Task[None]] = {}  # Keyed by the command's type.
+        self._loop = asyncio.get_running_loop()
+
+    def on_step_down(self) -> None:
+        self._transfer_policy.stepped_down()
+
+    def reset(self) -> None:
+        """Discard the state of the last term. Called when this node gains or loses leadership."""
+        member = self._member
+        member.replication.resync_scheduler.reset()
+        member.replication.balance.reset()
+        for job in self._jobs:
+            job.reset()
+        member.replication.under_replication.reset()
+        member.membership.reconciler.reset()
+        member.membership.partitions.reset()
+        self._hold_leases.reset()
+        self._feed_expiry.reset()
+        self._upgraded_at_s = None
+
+    def run(self, own_disk: DiskReport, peers: Sequence[str]) -> None:
+        """Run the tasks that follow each report, then send the status table to ``peers``."""
+        member = self._member
+        self._record_recovery()
+        if (level := member.consensus.feature_gate.level_to_adopt()) is not None:
+            self._propose(RaiseLevel(level=level))
+        self._activate_part_counters()
+        self._follow_holder_index()
+        member.membership.reconciler.update(member_views(member))
+        views = member_views(member)  # Read again, because the reconciler may have added learners.
+        self._transfer_if_disk_is_bad(own_disk, views)
+        self._balance(views)
+        self._schedule_resyncs(views)
+        with member.store.view() as view:
+            for job in self._jobs:
+                job.update(view, member.consensus.cluster_clock.majority_time_ms())
+        self._expire_holds()
+        self._record_capacities()
+        if not member.consensus.proposer.is_blocked_by_full_disks:
+            self._feed_expiry.update()
+        to_remove = member.membership.changes.member_to_remove
+        member.replication.under_replication.update(views, to_remove)
+        member.membership.partitions.update(reporting_members(member), member.peers.unreached())
+        self._send_table(views, peers)
+
+    def advance_gc_watermark(self) -> None:
+        """Sample the applied index and, on the leader, raise the watermark to an old sample.
+
+        Followers sample too, so that a new leader can raise the watermark at once.
+        """
+        member = self._member
+        self._gc_samples.sample(member.raft.applied_index)
+        watermark = self._gc_samples.floor()
+        if not member.raft.is_leader or watermark is None:
+            return
+        with member.store.view() as view:
+            if watermark <= view.gc_watermark():
+                return
+        self._propose(RaiseGcWatermark(watermark_index=watermark))
+
+    def continue_deferred_releases(self) -> None:
+        """On the leader, propose an entry without effect while the catalog has deferred work.
+
+        Each applied entry releases or counts another batch of parts. An idle cluster has no other
+        entries, and clients write none while disks are full.
+        """
+        member = self._member
+        if member.raft.is_leader:
+            with member.store.view() as view:
+                if view.is_releasing() or view.backfill_position() is not None:
+                    self._propose(RaiseGcWatermark(watermark_index=view.gc_watermark()))
+
+    def transfer_before_compaction(self) -> bool:
+        """Transfer leadership to a member with free space, which will keep applying entries.
+
+        Return whether a transfer was started. On a follower, return False.
+        """
+        member = self._member
+        if not member.raft.is_leader:
+            return False
+        views = [view for view in member_views(member) if not view.is_disk_low]
+        target = fastest([one for one in self._successors(views) if not one.disk.is_rolled_back])
+        if target is None or not member.raft.transfer_leadership(target):
+            return False
+        log.info("core.leader.hands_over", to=target, why="the leader is compacting its catalog")
+        return True
+
+    def _expire_holds(self) -> None:
+        """End a hold whose backup has stopped renewing it. The next run ends the next one."""
+        with self._member.store.view() as view:
+            expired = self._hold_leases.expired(view.backups().holds)
+        if expired and self._propose(
+            EndHold(hold=expired[0].hold, if_renewals=expired[0].renewals)
+        ):
+            log.warning("backup.hold.expired", hold=expired[0].hold.hex(), index=expired[0].index)
+
+    def _record_capacities(self) -> None:
+        """Under partial replication, commit the zones and capacities that have changed."""
+        with self._member.store.view() as view:
+            policy = placement_policy(view)
+            if policy.replicas is None:
+                return
+            nodes = changed_capacities(policy, view.members(), self._member.peers.storage)
+        if nodes:
+            self._propose(RecordCapacities(nodes=nodes))
+
+    def _activate_part_counters(self) -> None:
+        """Raise an upgraded cluster to level 8 if it has parts to count.
+
+        This rules out a downgrade, so it waits until the upgrade has been complete for a while.
+        Without unfinished uploads, all counters are exact at any level.
+        """
+        member, now_s = self._member, self._clock.monotonic()
+        if not member.consensus.feature_gate.can_count_parts():
+            self._upgraded_at_s = None
+        elif self._upgraded_at_s is None:
+            self._upgraded_at_s = now_s
+        elif now_s - self._upgraded_at_s >= self._downgrade_window_s:
+            with member.store.view() as view:
+                if view.has_uploads():
+                    self._propose(RaiseLevel(level=features.LEVEL_QUOTAS))
+
+    def _follow_holder_index(self) -> None:
+        """Drive the backfill of the holder index, and the deletion of discarded lists."""
+        with self._member.store.view() as view:
+            if (state := view.holder_index()) is None:
+                return
+            if state.position is not None or view.discarded_lists():
+                no_op = RaiseGcWatermark(watermark_index=view.gc_watermark())
+                self._propose(no_op, then=self._follow_holder_index)
+
+    def _transfer_if_disk_is_bad(self, own: DiskReport, views: list[MemberView]) -> None:
+        """Transfer leadership if the local disk is slow, full or rolled back."""
+        target = self._transfer_policy.choose(own, self._successors(views))
+        if target is not None and self._member.raft.transfer_leadership(target):
+            log.warning(
+                "core.leader.hands_over",
+                to=target,
+                sync_s=own.sync_s,
+                is_full=own.is_full,
+                is_rolled_back=own.is_rolled_back,
+            )
+
+    def _successors(self, views: list[MemberView]) -> list[Successor]:
+        member = self._member
+        # A member that is about to be removed would transfer leadership back at once, and the
+        # pre-removal verification would start over.
+        rows = (
+            row
+            for row in member.raft.members.members
+            if row.name != member.membership.changes.member_to_remove
+        )
+        staying = {row.node for row in rows if row.is_voter and not row.leaving} - {member.node}
+        return [
+            Successor(node=view.node, disk=disk)
+            for view in views
+            if view.node in staying
+            and view.is_connected
+            and view.is_up_to_date
+            and view.is_fit
+            and (disk := member.peers.disk(view.node)) is not None
+        ]
+
+    def _schedule_resyncs(self, views: list[MemberView]) -> None:
+        raft = self._member.raft
+        leaving = {row.node for row in raft.members.members if row.leaving}
+        staying = [view for view in views if view.node not in leaving]
+        replication = self._member.replication
+        replication.resync_scheduler.update(
+            staying, replication.balance.plan, commit_index=raft.commit_index
+        )
+
+    def _balance(self, views: list[MemberView]) -> None:
+        """Keep repair and rebalancing running, and mark members as out or back."""
+        member = self._member
+        mark = member.replication.balance.update(views, member.membership.discovery.away_s())
+        if mark is not None and self._propose(mark):
+            log.warning("core.member.out" if mark.is_out else "core.member.back", member=mark.name)
+
+    def _send_table(self, views: list[MemberView], peers: Sequence[str]) -> None:
+        member = self._member
+        table = messages.Table(leader_table(member, views))
+        frames: dict[bool, bytes] = {}
+        for peer in peers:
+            is_released = not member.peers.supports(NodeId(peer), features.LEVEL_TRANSACTIONS)
+            if is_released not in frames:
+                frames[is_released] = table.encode_for_released() if is_released else table.encode()
+            member.raft.send_app(peer, frames[is_released])
+
+    def _record_recovery(self) -> None:
+        """After `sos recover`, commit the list of survivors before any other member list.
+
+        If every survivor supports it, the feature level that makes version ids unique across
+        epochs is committed first. See docs/internals/recovery.md.
+        """
+        raft, gate = self._member.raft, self._member.consensus.feature_gate
+        survivors = raft.list_to_record
+        if survivors is None or gate.awaits_reports():
+            return
+        if gate.applied_level() < features.LEVEL_RECOVERY_EPOCH:
+            if gate.supported_level() >= features.LEVEL_RECOVERY_EPOCH:
+                self._propose(RaiseLevel(level=features.LEVEL_RECOVERY_EPOCH))
+                return
+            log.warning("core.recovered.ids_may_repeat", why="a survivor runs an older release")
+        nodes = [row.node for row in survivors.members]
+        log.warning("core.recovered", members=nodes, epoch=count_of(survivors.epoch))
+        raft.propose(encode_members(survivors), lambda _: None)
+
+    def _propose(self, command: _Proposal, then: Callable[[], None] | None = None) -> bool:
+        """Propose in the background, unless one of this type is in flight or disks are full.
+
+        Return whether the command was proposed. A skipped or failed proposal is not retried here,
+        because the next run repeats it. ``then`` is called after the commit, on the leader.
+        """
+        kind = type(command)
+        if kind in self._proposals or self._member.consensus.proposer.is_blocked_by_full_disks:
+            return False
+        self._proposals[kind] = self._loop.create_task(self._commit(command, then))
+        return True
+
+    async def _commit(self, command: _Proposal, then: Callable[[], None] | None) -> None:
+        try:
+            await self._member.propose(command)
+        except (Unavailable, OutcomeUnknown) as error:
+            log.info("core.propose.later", command=type(command).__name__, why=str(error))
+            return
+        finally:
+            del self._proposals[type(command)]
+        if then is not None and self._member.raft.is_leader:
+            then()

@@ -1,0 +1,392 @@
+"""The lifecycle of the core process: start order, graceful shutdown and fatal stops."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import signal
+import traceback
+from collections.abc import Callable
+from contextlib import suppress
+from pathlib import Path
+from typing import Any, Final, NoReturn
+
+from sos.admin.channel import ChannelServer
+from sos.admin.server import AdminServer
+from sos.base.clock import Clock, IdSource
+from sos.base.errors import (
+    EXIT_BUG,
+    EXIT_DAMAGE,
+    EXIT_DISK,
+    EXIT_FULL,
+    EXIT_SHORT,
+    Corruption,
+    FatalStop,
+    MajorityLostWrites,
+    Shortage,
+    StartRefused,
+    is_shortage,
+)
+from sos.base.telemetry import log
+from sos.catalog.integrity.check_markers import suspect
+from sos.catalog.schema.model import FormationRecord, NodeId
+from sos.catalog.store.catalog_store import CatalogStore
+from sos.cluster.bootstrap import single_node
+from sos.cluster.bootstrap.formation import form
+from sos.cluster.bootstrap.formation_record import FormationConfig, member_nodes
+from sos.cluster.bootstrap.identity import DataDirectory, Formed, damaged_message
+from sos.cluster.disks.monitor import DiskMonitor
+from sos.cluster.disks.requests import NodeDisks
+from sos.cluster.disks.survey import check_flagged_disks
+from sos.cluster.health.disk_latency import MeasuredDisk
+from sos.cluster.node_tls.local import LocalTls
+from sos.cluster.recovery import rebuild
+from sos.cluster.recovery.directory_checks import OpenDirectory
+from sos.cluster.recovery.rebuild_quorum import RebuildQuorum
+from sos.cluster.reporting.metrics import CoreMetrics
+from sos.config.master_key import MasterKeys
+from sos.host.io_errors import (
+    is_caused_by_full_disk,
+    is_disk_fault,
+    misplaced_path_refusal,
+    start_refusal,
+)
+from sos.link.address import Address, LinkAddress
+from sos.link.server import LinkServer
+from sos.net.address import reachable_address
+from sos.node.core import startup
+from sos.node.core.admin_backend import CoreAdminBackend
+from sos.node.core.epoch_fencing import stop_left_behind
+from sos.node.core.link_handler import CoreLinkHandler
+from sos.node.core.state import CoreState
+from sos.node.core.wiring import CoreResources, build_replica
+from sos.node.inheritance import Inheritance
+from sos.raft.log.journal import FileJournal
+from sos.raft.transport.boot_numbers import PeerBoots
+from sos.raft.transport.identity_rules import LocalIdentity
+from sos.raft.transport.node_transport import NodeTransport
+
+_LEADER_TRANSFER_S: Final = 1.5  # How long a shutdown waits for another member to take over.
+OpenCatalog = Callable[[DataDirectory, FormationRecord, FileJournal, int], CatalogStore]
+
+
+class CoreProcess:
+    """Starts and stops one core. ``run`` returns the exit code, or raises StartRefused or
+    FatalStop.
+    """
+
+    def __init__(
+        self,
+        inheritance: Inheritance,
+        opened: OpenDirectory,
+        *,
+        clock: Clock,
+        ids: IdSource,
+        disk: MeasuredDisk,
+        open_catalog: OpenCatalog = startup.open_catalog,
+    ) -> None:
+        self._directory = opened.directory
+        self._lock = opened.lock  # The lock is held until the process exits.
+        self._listed = opened.listed
+        self._config = inheritance.config
+        self._inheritance = inheritance
+        self._clock = clock
+        self._ids = ids
+        self._disk = disk
+        self._open_catalog = open_catalog
+        self._journal: FileJournal | None = None
+        self._state = CoreState()
+        self._stopped = asyncio.Event()
+        self._catalog = Path(opened.directory.part("catalog"))
+        self._metrics = CoreMetrics()
+
+    async def run(self) -> int:
+        """Run until SIGTERM or SIGINT."""
+        loop = asyncio.get_running_loop()
+        loop.set_exception_handler(self._on_loop_error)
+        for number in (signal.SIGTERM, signal.SIGINT):
+            loop.add_signal_handler(number, self._stopped.set)
+        config = self._config
+        self._tls = LocalTls(config, disk=self._disk, clock=self._clock, ids=self._ids)
+        await self._start_link(LinkAddress(config.node.data), self._inheritance.link_token)
+        if self._directory.is_formed:
+            # The journal is checked before any peer can connect. Otherwise members that lost their
+            # disks would take this node for healthy, join its cluster, and wait for a leader that
+            # none of them can become.
+            self._journal = startup.open_log(config, self._directory, disk=self._disk)
+        self._make_transport()
+        self._make_admin_backend()
+        routes = AdminServer(
+            self._admin_backend,
+            clock=self._clock,
+            ids=self._ids,
+            cluster_key=self._tls.cluster_key,
+            directory=config.node.data,
+            protects_reads=config.admin.auth == "all",
+            token=config.secrets.admin_token,
+        )
+        admin = ChannelServer(routes.handle, listener=self._inheritance.sockets["private-admin"])
+        admin.start()
+        starting = loop.create_task(self._become_member())
+        stopping = loop.create_task(self._stopped.wait())
+        await asyncio.wait({starting, stopping}, return_when=asyncio.FIRST_COMPLETED)
+        if starting.done():
+            error = starting.exception()
+            if error is not None:
+                is_disk = isinstance(error, OSError) and start_refusal(config.node.data, error)
+                is_refusal = isinstance(error, StartRefused | FatalStop) or is_disk
+                if is_refusal and not is_caused_by_full_disk(error):
+                    raise error
+                self.stop_now(error)
+            await stopping
+        else:
+            starting.cancel()
+        await self._shut_down(admin)
+        return 0
+
+    async def _start_link(self, address: Address, token: str) -> None:
+        handler = CoreLinkHandler(
+            self._state, metrics=self._metrics, catalog=self._catalog, stop=self.stop_now
+        )
+        self._link = LinkServer(address=address, token=token, handler=handler)
+        await self._link.start()
+
+    def _make_admin_backend(self) -> None:
+        self._admin_backend = CoreAdminBackend(
+            self._state,
+            config=self._config,
+            directory=self._directory,
+            disk=self._disk,
+            clock=self._clock,
+            transport=self._transport,
+            link=self._link,
+            metrics=self._metrics,
+            stop=self.stop_now,
+        )
+
+    def _make_transport(self) -> None:
+        identity = self._directory.identity
+        formation = identity.formation
+        self._transport = NodeTransport(
+            identity=LocalIdentity(
+                node=identity.node,
+                boot=identity.boot,
+                cluster_id=formation.cluster_id if isinstance(formation, Formed) else None,
+                epoch=identity.epoch,
+            ),
+            credentials=self._tls.credentials,
+            listener=self._inheritance.sockets["node"],
+            clock=self._clock,
+            ids=self._ids,
+            boots=PeerBoots.load(self._disk, self._config.node.data),
+            left_behind=self._on_later_epoch,
+            stop=self.stop_now,
+        )
+        if self._directory.damage is not None and self._listed is not None:
+            self._transport.set_membership(members=self._listed, removed=())
+
+    def _on_later_epoch(self, epoch: int, by: str) -> None:
+        if self._directory.damage is not None:
+            data = self._config.node.data
+            stop_left_behind(self._directory, epoch, data=data, stop=self.stop_now)
+        # Before the replica exists the event is dropped, and the transport reports it again later.
+        elif self._state.replica is not None:
+            self._state.replica.epoch_fence.on_later_epoch(epoch, by)
+
+    async def _become_member(self) -> None:
+        config, directory = self._config, self._directory
+        was_formed = directory.is_formed
+        marked_disks = await check_flagged_disks(config, directory)
+        if not was_formed:
+            await self._transport.start()
+        record = await self._formation_record(marked_disks)
+        if directory.damage is not None:
+            await self._quarantine_when_safe()
+        disks = DiskMonitor(
+            config,
+            cluster_id=record.cluster_id,
+            incarnation=directory.identity.incarnation,
+            ids=self._ids,
+        )
+        await disks.open()
+        journal = self._journal
+        if journal is None:
+            journal = startup.open_log(config, directory, disk=self._disk)
+        store = self._open_catalog(directory, record, journal, config.test.dedupe_entries)
+        resources = CoreResources(
+            config=config,
+            directory=directory,
+            journal=journal,
+            store=store,
+            transport=self._transport,
+            tls=self._tls,
+            link=self._link,
+            position_page=self._inheritance.position_page,
+            clock=self._clock,
+            ids=self._ids,
+            disk=self._disk,
+            blob_disks=disks.usage,
+            is_new_cluster=not was_formed and directory.identity.node in member_nodes(record),
+            stop=self.stop_now,
+        )
+        replica = build_replica(resources)
+        replica.master_key.check_at_start()
+        replica.root_key.start()
+        log.info("core.formed", cluster=record.cluster_id, root_keys=replica.root_key.path)
+        self._state.replica = replica
+        self._state.waiting_for = ()
+        self._metrics.observe(replica.member, self._admin_backend.node_warnings)
+        self._state.disks = NodeDisks(
+            disks,
+            replica.member.jobs,
+            replica.member.consensus.feature_gate,
+            ids=self._ids,
+            on_change=replica.member.replication.inventory_generation.advance,
+        )
+        self._admin_backend.open_stores(replica, self._state.disks, self._ids)
+        self._state.disks.start()
+        replica.start()
+        # The transport starts only once it knows the current and the removed members, so that no
+        # other node can make this one stop.
+        if was_formed:
+            await self._transport.start()
+        log.info(
+            "core.started",
+            applied=store.applied()[0],
+            journal_first=journal.first_index,
+            journal_last=journal.last_index,
+            boot=directory.identity.boot,
+        )
+
+    async def _quarantine_when_safe(self) -> None:
+        """Wait until a majority runs without this node, then quarantine the damaged directory."""
+        config = self._config
+        assert self._directory.damage is not None
+        self._state.waiting_for = (damaged_message(self._directory.damage),)
+        log.warning("core.damaged.waits", why=self._directory.damage)
+        quorum = RebuildQuorum(config.node.name)
+        self._transport.set_raft_handler(quorum)
+        await quorum.reached.wait()
+        rebuild.replace_damaged(
+            self._directory, disk=self._disk, path=config.node.data, clock=self._clock
+        )
+        self._transport.notify_unformed_peers()
+
+    async def _formation_record(self, marked_disks: dict[str, bytes]) -> FormationRecord:
+        """Form or join the cluster. A formed node returns at once, and keeps answering unformed
+        peers.
+        """
+        config = self._config
+        return await form(
+            transport=self._transport,
+            directory=self._directory,
+            founder=FormationConfig(
+                name=config.node.name,
+                seeds=config.node.seeds,
+                blob_address=str(
+                    reachable_address(config.node.blob_listen, config.node.address.host)
+                ),
+                s3_address=str(config.s3.listen),
+                region=config.s3.region,
+                root_access_key=config.secrets.root_access_key or None,
+                root_secret_key=config.secrets.root_secret_key or None,
+                join=tuple(map(str, config.node.join)),
+                alone_s=single_node.listen_duration_s(config),
+                master_keys=MasterKeys(config.secrets.master_key),
+                marked_disks=tuple(marked_disks.items()),
+            ),
+            clock=self._clock,
+            ids=self._ids,
+            dial={over.name: str(over.address) for over in config.test.dial},
+            on_waiting=self._on_waiting,
+        )
+
+    def _on_waiting(self, reasons: tuple[str, ...]) -> None:
+        self._state.waiting_for = reasons
+
+    async def _shut_down(self, admin: ChannelServer) -> None:
+        """Transfer leadership, then close the parts in an order that acknowledges nothing too
+        early.
+        """
+        replica = self._state.replica
+        if replica is not None:
+            await replica.transfer_leadership(_LEADER_TRANSFER_S)
+            await replica.quiesce()
+        await admin.close()
+        if self._state.disks is not None:
+            self._state.disks.close()
+        await self._link.close()
+        await self._transport.close()
+        if replica is not None:
+            replica.close()
+            # The reason tells the operator what to do next, so it is repeated as the last line.
+            if (reason := replica.member_list.removal_reason) is not None:
+                log.error("core.stopped", why=reason)
+                return
+        log.info("core.stopped")
+
+    def stop_now(self, error: BaseException) -> NoReturn:
+        """Exit the process at once, because nothing may be acknowledged after a fatal error."""
+        code, error = EXIT_BUG, misplaced_path_refusal(error) or error
+        if is_shortage(error):
+            code = EXIT_SHORT
+            log.error("core.fatal", why=str(error) or repr(error), exit_code=code)
+        elif is_caused_by_full_disk(error):
+            code = EXIT_FULL
+            log.error("core.fatal", why=str(error), exit_code=code)
+        elif isinstance(error, FatalStop | StartRefused):
+            code = error.exit_code
+            log.error("core.fatal", why=str(error), exit_code=code)
+        elif is_disk_fault(error):
+            code = EXIT_DISK
+            log.error("core.fatal", why=str(error), exit_code=code)
+        elif isinstance(error, Corruption):
+            code = EXIT_DAMAGE
+            log.error("core.damaged", why=str(error), exit_code=code)
+        else:
+            text = "".join(traceback.format_exception(error))
+            log.error("core.bug", why=repr(error), traceback=text, exit_code=code)
+        try:
+            # Corruption can look like a bug. The marker makes the next start, and `sos recover`,
+            # check the whole catalog instead of a small part.
+            if code in (EXIT_DAMAGE, EXIT_BUG):
+                suspect(self._catalog)
+            if code == EXIT_DAMAGE:
+                self._note_damage(str(error))
+            if isinstance(error, MajorityLostWrites):
+                self._directory.write_knows_more()
+        finally:  # If a marker could not be written, the next start detects the problem again.
+            os._exit(code)
+
+    def _note_damage(self, why: str) -> None:
+        """Make the next start rebuild this node, if other members exist to rebuild it from."""
+        if self._directory.damage is not None:
+            return  # The damage is recorded already, and no new incarnation has started.
+        listed = self._listed
+        if (member := self._state.member) is not None:
+            listed = {NodeId(row.node) for row in member.raft.members.members}
+        # After a shortage the node stays down, because a restart might miss the damage and serve
+        # corrupt data.
+        with suppress(Shortage):
+            rebuild.note_damage(
+                self._config,
+                disk=self._disk,
+                identity=self._directory.identity,
+                listed=listed,
+                why=why,
+            )
+
+    def _on_loop_error(self, loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
+        """Stop the process if a callback or task failed.
+
+        An OSError that is not a disk fault comes from a socket or a resource shortage, and is only
+        logged.
+        """
+        error = context.get("exception")
+        if isinstance(error, asyncio.CancelledError):
+            return  # The loop cancels its own stream tasks when it shuts down.
+        if isinstance(error, BaseException) and (
+            is_disk_fault(error) or not isinstance(error, OSError)
+        ):
+            self.stop_now(error)
+        log.warning("core.loop", message=context.get("message"), why=repr(error))

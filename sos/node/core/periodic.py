@@ -1,0 +1,228 @@
+"""The periodic tasks of every member: the report to its peers, and local housekeeping."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from typing import Final
+
+from sos import __version__
+from sos.base import features
+from sos.base.clock import Clock
+from sos.base.errors import FatalStop
+from sos.base.telemetry import log
+from sos.catalog.schema.model import NodeId
+from sos.cluster import messages
+from sos.cluster.leader_transfer import DiskReport
+from sos.cluster.local_member import LocalMember
+from sos.cluster.messages import ConnectivityReport, NodeReport
+from sos.cluster.peer_state import REPORT_S
+from sos.cluster.reporting.member_status import reporting_members
+from sos.cluster.reporting.storage_report import own_storage
+from sos.config.model import Config
+from sos.node.core.gateway_state import GatewayState
+from sos.node.core.leader_tasks import LeaderTasks
+from sos.node.core.member_list_watcher import MemberListWatcher
+from sos.node.core.watchdogs import GatewayWatchdog
+
+_HOUSEKEEPING_S: Final = 1.0
+
+
+@dataclass(frozen=True, slots=True)
+class PeriodicTask:
+    """A function that runs every ``period_s`` seconds."""
+
+    period_s: float
+    run: Callable[[], None]
+
+
+def periodic_tasks(
+    member: LocalMember,
+    reporter: Reporter,
+    leader_tasks: LeaderTasks,
+    gateway_state: GatewayState,
+    *,
+    config: Config,
+) -> list[PeriodicTask]:
+    """Return every periodic task of a member, apart from the Raft tick."""
+    watchdog = GatewayWatchdog(os.getppid(), checks_max=round(config.test.stopped_reader_s))
+
+    def housekeeping() -> None:
+        _check_disk_space(member, gateway_state)
+        _compact_catalog(member, leader_tasks)
+        _compact_log(member)
+        _evict_stuck_readers(member, watchdog)
+        leader_tasks.continue_deferred_releases()
+        _compare_digests(member)
+
+    return [
+        PeriodicTask(REPORT_S, reporter.report),
+        PeriodicTask(_HOUSEKEEPING_S, housekeeping),
+        PeriodicTask(config.test.sweep_period_s, leader_tasks.advance_gc_watermark),
+    ]
+
+
+class Reporter:
+    """Reports this node's state to its peers, and runs the work that depends on fresh reports."""
+
+    def __init__(
+        self,
+        member: LocalMember,
+        leader_tasks: LeaderTasks,
+        member_list: MemberListWatcher,
+        gateway_state: GatewayState,
+        *,
+        clock: Clock,
+        settings: dict[str, str],
+        zone: str = "",
+    ) -> None:
+        """``settings``: the settings that should be equal on all members, by flag."""
+        self.member = member
+        self._leader_tasks = leader_tasks
+        self._member_list = member_list
+        self._gateway_state = gateway_state
+        self._clock = clock
+        self._settings = settings
+        self._zone = zone
+
+    def report(self) -> None:
+        """Send one round of reports. Runs twice a second, and when an apply backlog clears."""
+        member = self.member
+        report, disk = self._node_report(), self._disk_report()
+        peers = member.connected()
+        self._send_reports(peers, report, disk)
+        member.consensus.node_tls.report()
+        member.consensus.proposer.is_blocked_by_full_disks = (
+            member.storage.disk_admission.do_full_disks_block_commits(
+                member.raft.members, {*member.connected(), member.node}
+            )
+        )
+        member.membership.discovery.announce()
+        self._member_list.refresh()
+        self._report_to_leader()
+        if member.raft.is_leader:
+            self._leader_tasks.run(disk, peers)
+            if not member.consensus.proposer.is_blocked_by_full_disks:
+                member.consensus.node_tls.lead()
+        member.consensus.proposer.expire()
+        member.consensus.core_proposals.expire()
+        member.replication.scrubs.update()
+        self._gateway_state.publish()
+
+    def _node_report(self) -> NodeReport:
+        member = self.member
+        return NodeReport(
+            applied_index=member.raft.applied_index,
+            digests=member.consensus.digests.recent(),
+            is_disk_low=member.storage.disk.is_low,
+            # A node with corrupt bodies may still have to rebuild. Reporting it as unfit keeps a
+            # leader of any release from counting it as in sync.
+            is_fit=member.has_job_gateway
+            and not member.storage.corrupt_bodies.exists()
+            and not member.master_keys.missing(),
+            version=__version__,
+            free_bytes=member.storage.disk.free_bytes,
+            inventory_generation=member.replication.inventory_generation.value,
+            level=features.LEVEL,
+            settings=self._settings,
+            master_keys=member.master_keys.wrapper.key_ids(),
+            master_keys_needed=member.master_keys.needed(),
+        )
+
+    def _disk_report(self) -> DiskReport:
+        member = self.member
+        return DiskReport(
+            sync_s=member.storage.sync_times.typical_s(),
+            is_full=member.storage.disk.is_full,
+            is_rolled_back=bool(member.membership.discovery.rollback.accusers),
+            takes_rows=member.storage.disk_admission.is_low_but_accepts_rows(),
+            is_hung=any(gateway.is_disk_hung for gateway in member.link.connections),
+        )
+
+    def _send_reports(self, peers: Sequence[str], report: NodeReport, disk: DiskReport) -> None:
+        """Send the reports to ``peers``, and record them locally as if a peer had sent them."""
+        member, raft = self.member, self.member.raft
+        wall_ms = self._clock.wall_ms()
+        payloads = (
+            report.encode(),
+            messages.Disk.of(disk).encode(),
+            messages.WallClock(wall_ms).encode(),
+            messages.LogEnd(*raft.log_end, *raft.last_applied).encode(),
+        )
+        for peer in peers:
+            for payload in payloads:
+                raft.send_app(peer, payload)
+        member.peers.take_report(member.node, report, commit_index=raft.commit_index)
+        member.peers.take_disk(member.node, disk)
+        member.peers.take_clock(member.node, wall_ms)
+        member.consensus.cluster_clock.check_own_clock(wall_ms)
+
+    def _report_to_leader(self) -> None:
+        """Send the leader this node's connectivity, space and snapshot download progress."""
+        member = self.member
+        fit = [
+            row
+            for row in reporting_members(member)
+            if row.node != member.node
+            and (report := member.peers.report(NodeId(row.node)))
+            and report.is_fit
+        ]
+        probes = member.membership.blob_probes
+        probes.probe_members(
+            fit if member.membership.discovery.is_listed and member.has_job_gateway else ()
+        )
+        unreached = ConnectivityReport(
+            cores=tuple(member.membership.discovery.away_s()),
+            blob_ports=probes.failing_ports(),
+            tried=probes.confirmed_members(),
+        )
+        storage = own_storage(member, zone=self._zone)
+        member.peers.take_storage(member.node, storage)
+        if member.raft.is_leader:
+            member.peers.take_unreached(member.node, unreached)
+        elif (leader := member.raft.leader) is not None:
+            member.raft.send_app(leader, unreached.encode())
+            if member.peers.supports(NodeId(leader), features.LEVEL_TRANSACTIONS):
+                member.raft.send_app(leader, messages.Storage(storage).encode())
+            if (progress := member.storage.snapshots.progress()) is not None:
+                member.raft.send_app(leader, messages.SnapshotDownload(*progress).encode())
+
+
+def _check_disk_space(member: LocalMember, gateway_state: GatewayState) -> None:
+    if member.storage.disk.look():
+        log.warning(
+            "core.disk",
+            is_low=member.storage.disk.is_low,
+            free_bytes=member.storage.disk.free_bytes,
+        )
+        gateway_state.publish()
+
+
+def _compact_catalog(member: LocalMember, leader_tasks: LeaderTasks) -> None:
+    hand_over = leader_tasks.transfer_before_compaction
+    member.storage.compaction.update(hand_over)
+    member.storage.compaction_turns.update(hand_over, has_leader=member.leader is not None)
+
+
+def _compact_log(member: LocalMember) -> None:
+    member.storage.log_holds.update(member.peers.applied)
+    member.raft.compact(member.store.durable_index)
+
+
+def _evict_stuck_readers(member: LocalMember, watchdog: GatewayWatchdog) -> None:
+    member.store.clear_stale_readers()
+    reading = member.store.reading_processes()
+    silent = {gateway.pid for gateway in member.link.take_silent() if gateway.pid}
+    watchdog.look(reading, silent)
+
+
+def _compare_digests(member: LocalMember) -> None:
+    with member.store.view() as view:
+        digests = view.digests()
+    # The digest of the newest entry is included, so that an idle cluster compares all its data.
+    own = {**dict(digests.kept), digests.applied_index: digests.chain}
+    try:
+        member.consensus.digests.compare(own, member.raft.members)
+    except FatalStop as error:
+        member.stop(error)

@@ -1,0 +1,169 @@
+"""Runs Raft over the catalog: start and shutdown, the tick, and events from the transport."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+from sos.base.clock import Clock
+from sos.base.errors import FatalStop
+from sos.base.telemetry import log
+from sos.catalog.schema.model import NodeId
+from sos.cluster.inbox import Inbox
+from sos.cluster.local_member import LocalMember
+from sos.cluster.master_keys.rotation import MasterKeyRotation
+from sos.cluster.messages import LogEnd
+from sos.cluster.peer_state import ApplyBacklog
+from sos.cluster.root_key_sync import RootKeySync
+from sos.node.core.epoch_fencing import EpochFence
+from sos.node.core.first_readiness import FirstReadiness
+from sos.node.core.gateway_state import GatewayState
+from sos.node.core.leader_tasks import LeaderTasks
+from sos.node.core.member_list_watcher import MemberListWatcher
+from sos.node.core.periodic import PeriodicTask, Reporter
+from sos.node.core.position_publisher import PositionPublisher
+
+
+@dataclass(kw_only=True, eq=False)
+class Replica:
+    """This node's replica of the catalog. It drives the components in ``member``."""
+
+    member: LocalMember
+    inbox: Inbox
+    clock: Clock
+    root_key: RootKeySync
+    master_key: MasterKeyRotation
+    first_readiness: FirstReadiness
+    epoch_fence: EpochFence
+    member_list: MemberListWatcher
+    gateway_state: GatewayState
+    position: PositionPublisher
+    leader_tasks: LeaderTasks
+    reporter: Reporter
+    tasks: Sequence[PeriodicTask]
+
+    def __post_init__(self) -> None:
+        self._backlog = ApplyBacklog(clock=self.clock)
+        # The leadership as of the previous tick.
+        self._leader: str | None = None
+        self._is_leader = False
+        self._stepped_down = asyncio.Event()
+
+    def start(self) -> None:
+        """Dial the members, start Raft and the timers, and send the gateways their first state."""
+        member = self.member
+        member.storage.disk.look()
+        member.consensus.node_tls.follow_catalog()
+        self.member_list.refresh()
+        member.consensus.transport.set_raft_handler(self)
+        member.raft.begin()
+        member.consensus.ticker.start()
+        for task in self.tasks:
+            member.consensus.ticker.repeat(task.period_s, task.run)
+        self.gateway_state.publish()
+        self.master_key.start()
+        self.first_readiness.start()
+
+    async def transfer_leadership(self, timeout_s: float) -> None:
+        """Step down before a shutdown, if this node leads and another member can take over."""
+        self._stepped_down.clear()
+        if not self.member.raft.transfer_leadership():
+            return
+        try:
+            async with asyncio.timeout(timeout_s):
+                await self._stepped_down.wait()
+        except TimeoutError:
+            log.warning("core.drain.still_leader")
+
+    async def quiesce(self) -> None:
+        """Stop the timers, ignore further messages, and wait for a running compaction."""
+        self.root_key.stop()
+        self.master_key.stop()
+        self.first_readiness.stop()
+        self.member.consensus.ticker.stop()
+        await self.member.storage.compaction.wait()
+
+    def close(self) -> None:
+        """Reject queued operations, then close the journal and catalog. Call ``quiesce`` first."""
+        self.member.consensus.proposer.reject_queued()
+        self.member.raft.close()
+        self.member.store.close()
+
+    def tick(self) -> None:
+        """Run one Raft tick, then everything that depends on its outcome."""
+        member = self.member
+        raft = member.raft
+        try:
+            raft.tick()
+        except FatalStop as error:
+            member.stop(error)
+            return
+        member.link.applied_index = raft.applied_index
+        self.position.catch_up()
+        self.position.publish()
+        member.consensus.barriers.release()
+        member.consensus.feeds.release()
+        member.membership.reconciler.on_raft_tick()
+        if self._backlog.has_just_cleared(
+            applied_index=raft.applied_index, commit_index=raft.commit_index
+        ):
+            self.reporter.report()
+        if raft.members is not self.member_list.last_seen:
+            self.member_list.refresh()
+        leader = raft.leader
+        if leader != self._leader or raft.is_leader != self._is_leader:
+            self._on_leader_change(leader)
+
+    def _on_leader_change(self, leader: str | None) -> None:
+        member = self.member
+        self._leader = leader
+        member.consensus.proposer.abandon_forwarded(lambda target: target != leader)
+        if self._is_leader != member.raft.is_leader:
+            self._is_leader = member.raft.is_leader
+            if not self._is_leader:
+                self._stepped_down.set()
+                self.leader_tasks.on_step_down()
+                member.consensus.proposer.reject_queued()
+            self.leader_tasks.reset()
+        log.info("core.leader", leader=leader, term=member.raft.term, self_leads=self._is_leader)
+        self.gateway_state.publish()
+
+    # The transport calls the next three methods (``RaftHandler``).
+
+    def on_connected(self, peer: str) -> None:
+        member = self.member
+        if member.consensus.ticker.is_stopped:
+            return
+        # The log end goes first, so that a rolled-back disk is detected before its node can vote.
+        member.raft.send_app(peer, LogEnd(*member.raft.log_end, *member.raft.last_applied).encode())
+        member.raft.on_connected(peer)
+        member.consensus.feeds.announce(peer)
+        member.membership.discovery.silent_since[NodeId(peer)] = self.clock.monotonic()
+        self.gateway_state.publish()
+
+    def on_disconnected(self, peer: str) -> None:
+        member, node = self.member, NodeId(peer)
+        if member.consensus.ticker.is_stopped:
+            return
+        if member.membership.discovery.is_listed:
+            member.peers.record_durable_index(node, member.raft.durable_index_of(peer))
+        member.raft.on_disconnected(peer)
+        member.peers.forget(node)
+        member.consensus.feeds.set_peer_watches(peer, frozenset())
+        member.membership.discovery.announcements.forget(node)
+        member.membership.discovery.relocated.forget(node)
+        member.membership.discovery.silent_since.pop(node, None)
+        member.consensus.proposer.abandon_forwarded(lambda target: target == peer)
+        self.gateway_state.publish()
+
+    def on_frame(self, peer: str, frame: bytes) -> None:
+        """Pass a frame to Raft. Raises: MessageRefused, on which the transport disconnects."""
+        member = self.member
+        if member.consensus.ticker.is_stopped:
+            return
+        member.membership.discovery.silent_since.pop(NodeId(peer), None)
+        try:
+            member.raft.on_frame(peer, frame)
+        except FatalStop as error:
+            member.stop(error)

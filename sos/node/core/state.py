@@ -1,0 +1,26 @@
+"""The start-up progress of a core, shared by its lifecycle and its request handlers."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from sos.cluster.disks.requests import NodeDisks
+from sos.cluster.local_member import LocalMember
+from sos.node.core.replica import Replica
+
+
+@dataclass(slots=True)
+class CoreState:
+    """``CoreProcess`` writes this state. The link and admin handlers only read it.
+
+    The handlers serve before the node belongs to a cluster. Until then, ``replica`` and ``disks``
+    are None, and ``waiting_for`` gives the reasons.
+    """
+
+    replica: Replica | None = None
+    disks: NodeDisks | None = None
+    waiting_for: tuple[str, ...] = ()
+
+    @property
+    def member(self) -> LocalMember | None:
+        return None if self.replica is None else self.replica.member

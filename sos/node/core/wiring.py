@@ -1,0 +1,523 @@
+"""Builds the components of a cluster member and connects them to each other."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from functools import partial
+from pathlib import Path
+from typing import Final
+
+from sos.admin.stores.buckets import Buckets
+from sos.admin.stores.keys import AccessKeys
+from sos.base.clock import Clock, IdSource
+from sos.base.features import LEVEL_TRANSACTIONS
+from sos.base.limits import MIB
+from sos.base.values import value
+from sos.catalog.schema.codec import decode_formation, has_long_report
+from sos.catalog.schema.model import BlobId, NodeId
+from sos.catalog.store.catalog_store import CatalogStore
+from sos.cluster.bootstrap.identity import DataDirectory, Formed
+from sos.cluster.clocks import ClusterClock
+from sos.cluster.feature_gate import FeatureGate
+from sos.cluster.feed_notifier import FeedNotifier
+from sos.cluster.health.disk_latency import MeasuredDisk
+from sos.cluster.health.disk_space import DiskSpaceMonitor
+from sos.cluster.inbox import Inbox
+from sos.cluster.jobs import Jobs
+from sos.cluster.local_master_keys import LocalMasterKeys
+from sos.cluster.local_member import (
+    Consensus,
+    CorruptBodiesMarker,
+    InventoryGeneration,
+    LocalMember,
+    LocalStorage,
+    Membership,
+    Replication,
+)
+from sos.cluster.master_keys.rotation import MasterKeyRotation
+from sos.cluster.membership.discovery import PeerDiscovery
+from sos.cluster.membership.pending_change import PendingChange
+from sos.cluster.membership.reconciler import MembershipReconciler
+from sos.cluster.membership.removal_check import RemovalCheck
+from sos.cluster.membership.requests import ChangeRequests
+from sos.cluster.monitors.blob_probes import BlobProbes
+from sos.cluster.monitors.digests import DigestMonitor
+from sos.cluster.monitors.disk_admission import DiskAdmission
+from sos.cluster.monitors.partitions import PartitionDetector
+from sos.cluster.monitors.under_replication import UnderReplicationMonitor
+from sos.cluster.monitors.webhooks import WebhookMonitor
+from sos.cluster.node_tls.coordinator import TlsCoordinator
+from sos.cluster.node_tls.local import LocalTls
+from sos.cluster.peer_state import PeerState
+from sos.cluster.proposer import CoreProposals, Proposer
+from sos.cluster.read_barrier import Barriers
+from sos.cluster.reporting.member_status import member_views
+from sos.cluster.root_key_sync import RootKeySync
+from sos.cluster.schedulers.balance import BalanceScheduler
+from sos.cluster.schedulers.compaction import Compaction
+from sos.cluster.schedulers.compaction_turns import CompactionTurns
+from sos.cluster.schedulers.log_holds import LogHolds
+from sos.cluster.schedulers.replica_reports import ReplicaReportQueue
+from sos.cluster.schedulers.resync import MemberView, ResyncScheduler
+from sos.cluster.schedulers.scrub import ScrubScheduler
+from sos.cluster.schedulers.snapshot_install import SnapshotFetch, installed_at
+from sos.cluster.ticker import Ticker
+from sos.config.disk_sizes import disk_sizes
+from sos.config.master_key import MasterKeys
+from sos.config.model import Config, compared_settings
+from sos.host.disk_usage import DiskUsage
+from sos.link.position import Page
+from sos.link.server import LinkServer
+from sos.node.core.epoch_fencing import EpochFence
+from sos.node.core.first_readiness import FirstReadiness
+from sos.node.core.gateway_state import GatewayState
+from sos.node.core.leader_tasks import LeaderTasks
+from sos.node.core.member_list_watcher import MemberListWatcher
+from sos.node.core.periodic import Reporter, periodic_tasks
+from sos.node.core.position_publisher import PositionPublisher
+from sos.node.core.replica import Replica
+from sos.raft.api import RaftListener, RaftSettings
+from sos.raft.log.journal import FileJournal
+from sos.raft.member_list import MemberList
+from sos.raft.messages import decode_members
+from sos.raft.node import RaftNode
+from sos.raft.transport.node_transport import NodeTransport
+
+# Raft gathers entries for this long before it applies them in one catalog transaction. A
+# transaction has a fixed cost of about 0.9 ms of CPU, mostly in the kernel, so larger batches are
+# cheaper per write. Reads are not delayed, because a barrier forces the entries that it needs.
+_APPLY_GATHER_S: Final = 0.04
+
+
+@value()
+class CoreResources:
+    """What the core has opened before it runs as a member."""
+
+    config: Config
+    directory: DataDirectory
+    journal: FileJournal
+    store: CatalogStore
+    transport: NodeTransport
+    tls: LocalTls
+    link: LinkServer
+    position_page: Page
+    clock: Clock
+    ids: IdSource
+    disk: MeasuredDisk
+    blob_disks: Callable[[], Sequence[DiskUsage]]
+    is_new_cluster: bool
+    stop: Callable[[BaseException], None]
+
+
+def build_replica(given: CoreResources) -> Replica:
+    """Build a replica that has not started yet. Must be called on the event loop."""
+    # This is the only forward reference. It is safe because no constructor calls its callbacks.
+    events = _Events(lambda: replica)
+    replica: Replica = _build_drivers(given, _build_member(given, events))
+    return replica
+
+
+def _build_member(given: CoreResources, events: _Events) -> LocalMember:
+    config, formation = given.config, given.directory.identity.formation
+    assert isinstance(formation, Formed)
+    jobs = Jobs(given.link)
+    disk_space = DiskSpaceMonitor(
+        config.node.data, sizes=disk_sizes(config), blob_disks=given.blob_disks
+    )
+    consensus = _build_consensus(given, events, formation, disk_space.floor_bytes)
+    replication = _build_replication(given, jobs, consensus)
+    membership = _build_membership(given, events, jobs, consensus, replication)
+    return LocalMember(
+        consensus=consensus,
+        replication=replication,
+        membership=membership,
+        storage=_build_storage(given, events, jobs, consensus, membership.discovery, disk_space),
+        record=decode_formation(formation.record),
+        data=Path(config.node.data),
+        stop=given.stop,
+        link=given.link,
+        jobs=jobs,
+        master_keys=LocalMasterKeys(
+            MasterKeys(config.secrets.master_key, config.secrets.master_key_file), given.store
+        ),
+        webhooks=WebhookMonitor(given.store.view, given.clock),
+    )
+
+
+def _build_consensus(
+    given: CoreResources, events: _Events, formation: Formed, floor_bytes: int
+) -> Consensus:
+    identity = given.directory.identity
+    node, store, transport, clock = identity.node, given.store, given.transport, given.clock
+    listed = store.members()
+    raft = RaftNode(
+        self_id=node,
+        members=MemberList.of(listed.members, epoch=listed.epoch),
+        recovered=decode_members(identity.recovered) if identity.recovered else None,
+        journal=given.journal,
+        machine=store,
+        links=transport,
+        clock=clock,
+        ids=given.ids,
+        settings=RaftSettings(
+            apply_gather_s=_APPLY_GATHER_S,
+            entry_free_bytes_min=floor_bytes,
+            vote_free_bytes_min=min(floor_bytes // 8, MIB),
+        ),
+        installed_at=installed_at(store.boundary),
+        listener=events,
+    )
+    peers = PeerState(clock=clock)
+    feature_gate = FeatureGate(
+        node=node,
+        raft=raft,
+        store=store,
+        peers=peers,
+        connected=transport.connected,
+        is_new_cluster=given.is_new_cluster,
+    )
+    proposer = Proposer(
+        raft,
+        clock=clock,
+        lowest_level=feature_gate.supported_level,
+        awaits_level_reports=feature_gate.awaits_reports,
+    )
+    core_proposals = CoreProposals(
+        proposer, clock=clock, session=given.ids.random_bytes(8), applied=lambda: raft.applied_index
+    )
+    return Consensus(
+        node=node,
+        journal=given.journal,
+        store=store,
+        raft=raft,
+        transport=transport,
+        peers=peers,
+        feature_gate=feature_gate,
+        proposer=proposer,
+        core_proposals=core_proposals,
+        ticker=events.ticker,
+        digests=DigestMonitor(node, peers),
+        cluster_clock=ClusterClock(members=lambda: raft.members, clocks_ms=peers.clocks_ms),
+        barriers=Barriers(raft),
+        feeds=FeedNotifier(
+            raft,
+            take_changed=store.take_changed_feeds,
+            broadcast=partial(_broadcast, raft, transport),
+        ),
+        node_tls=TlsCoordinator(
+            given.tls,
+            node=node,
+            cluster_id=formation.cluster_id,
+            raft=raft,
+            store=store,
+            peers=peers,
+            feature_gate=feature_gate,
+            proposals=core_proposals,
+            connected=transport.connected,
+            stop=given.stop,
+        ),
+    )
+
+
+def _build_replication(given: CoreResources, jobs: Jobs, consensus: Consensus) -> Replication:
+    identity, node, store, clock = (
+        given.directory.identity,
+        consensus.node,
+        given.store,
+        given.clock,
+    )
+    inventory_generation = InventoryGeneration(identity.boot)
+    resync_scheduler = ResyncScheduler(
+        clock=clock, jobs=jobs, compare_period_s=given.config.test.compare_period_s
+    )
+    return Replication(
+        inventory_generation=inventory_generation,
+        replica_reports=ReplicaReportQueue(
+            consensus.core_proposals.propose,
+            node=node,
+            boot=identity.boot,
+            are_counted=partial(_are_replicas_recorded, store, node),
+            on_overflow=inventory_generation.advance,
+            last_sequence=partial(_last_report_sequence, store, node),
+        ),
+        resync_scheduler=resync_scheduler,
+        balance=BalanceScheduler(
+            clock=clock, open_view=store.view, jobs=jobs, resync=resync_scheduler
+        ),
+        scrubs=ScrubScheduler(
+            node=node,
+            jobs=jobs,
+            broadcast=partial(_broadcast, consensus.raft, consensus.transport),
+            clock=clock,
+            ids=given.ids,
+        ),
+        under_replication=UnderReplicationMonitor(
+            clock=clock,
+            jobs=jobs,
+            store=store,
+            storage=consensus.peers.storage,
+            is_compared=resync_scheduler.is_compared,
+        ),
+    )
+
+
+def _build_membership(
+    given: CoreResources,
+    events: _Events,
+    jobs: Jobs,
+    consensus: Consensus,
+    replication: Replication,
+) -> Membership:
+    node, raft, store, peers = consensus.node, consensus.raft, consensus.store, consensus.peers
+    clock = given.clock
+    discovery = PeerDiscovery(
+        node=node,
+        config=given.config,
+        raft=raft,
+        store=store,
+        transport=consensus.transport,
+        clock=clock,
+        peers=peers,
+    )
+    changes = PendingChange(clock=clock)
+    blob_probes = BlobProbes(jobs, clock)
+    reconciler = MembershipReconciler(
+        node=node,
+        clock=clock,
+        raft=raft,
+        store=store,
+        discovery=discovery,
+        peers=peers,
+        resync_scheduler=replication.resync_scheduler,
+        changes=changes,
+        views=events.member_views,
+        under_replication=replication.under_replication,
+        reach=blob_probes,
+        removal_check=RemovalCheck(replication.resync_scheduler, replication.scrubs),
+        progress=replication.balance.progress,
+        away_s_min=given.config.test.wiped_away_s,
+        # A learner must support every command that is in the catalog or on its way there.
+        level=lambda: max(consensus.feature_gate.applied_level(), consensus.proposer.level),
+        supported_level=consensus.feature_gate.supported_level,
+    )
+    return Membership(
+        discovery=discovery,
+        changes=changes,
+        blob_probes=blob_probes,
+        reconciler=reconciler,
+        partitions=PartitionDetector(clock),
+        change_requests=ChangeRequests(
+            raft,
+            changes,
+            barrier=consensus.barriers.request,
+            situation=reconciler.situation,
+            removed=events.removed_node,
+            claimed_leader=peers.table_sender,
+            running=partial(_reachable_members, consensus),
+            probe_identity=consensus.transport.probe_identity,
+            is_valid_root=events.is_valid_root,
+            reported_level=lambda: peers.lowest_reported_level(raft.members.nodes),
+        ),
+    )
+
+
+def _build_storage(
+    given: CoreResources,
+    events: _Events,
+    jobs: Jobs,
+    consensus: Consensus,
+    discovery: PeerDiscovery,
+    disk_space: DiskSpaceMonitor,
+) -> LocalStorage:
+    node, raft, store, peers = consensus.node, consensus.raft, consensus.store, consensus.peers
+    clock = given.clock
+    compaction = Compaction(
+        store=store, disk=disk_space, clock=clock, on_swapped=events.on_compacted
+    )
+    return LocalStorage(
+        disk=disk_space,
+        disk_admission=DiskAdmission(
+            disk=disk_space, store=store, peers=peers, compaction=compaction
+        ),
+        sync_times=given.disk.times,
+        corrupt_bodies=CorruptBodiesMarker(Path(given.config.node.data) / "catalog"),
+        compaction=compaction,
+        compaction_turns=CompactionTurns(
+            node=node,
+            compaction=compaction,
+            store=store,
+            disk=disk_space,
+            clock=clock,
+            settle_s=given.config.test.compaction_settle_s,
+            peers=partial(_peers_taking_turns, consensus.transport, peers),
+            send=raft.send_app,
+        ),
+        log_holds=LogHolds(raft=raft, store=store, clock=clock),
+        snapshots=SnapshotFetch(
+            raft=raft,
+            store=store,
+            sources=discovery.connected_members,
+            jobs=jobs,
+            on_installed=events.on_snapshot_installed,
+        ),
+    )
+
+
+def _build_drivers(given: CoreResources, member: LocalMember) -> Replica:
+    """Build the parts that drive the components of ``member``."""
+    config, clock = given.config, given.clock
+    root_key = RootKeySync(member, given=config.secrets, clock=clock)
+    gateway_state = GatewayState(member, domain=config.s3.domain)
+    member_list = MemberListWatcher(
+        member,
+        gateway_state,
+        disk=given.disk,
+        data=config.node.data,
+        was_member_at_start=any(row.node == member.node for row in member.store.members().members),
+    )
+    leader_tasks = LeaderTasks(member, clock=clock, config=config)
+    reporter = Reporter(
+        member,
+        leader_tasks,
+        member_list,
+        gateway_state,
+        clock=clock,
+        settings=compared_settings(config.s3),
+        zone=config.node.zone,
+    )
+    buckets = Buckets(
+        member,
+        AccessKeys(member, root_key, ids=given.ids, clock=clock),
+        clock=clock,
+        opens_new_buckets=config.s3.new_bucket_acl == "open",
+    )
+    epoch_fence = EpochFence(
+        member,
+        directory=given.directory,
+        data=config.node.data,
+        refresh_member_list=member_list.refresh,
+    )
+    return Replica(
+        member=member,
+        clock=clock,
+        root_key=root_key,
+        master_key=MasterKeyRotation(member, clock),
+        first_readiness=FirstReadiness(
+            member, config=config, clock=clock, ensure_bucket=buckets.create
+        ),
+        epoch_fence=epoch_fence,
+        inbox=Inbox(
+            raft=member.raft,
+            proposer=member.consensus.proposer,
+            peers=member.peers,
+            snapshots=member.storage.snapshots,
+            scrubs=member.replication.scrubs,
+            discovery=member.membership.discovery,
+            change_requests=member.membership.change_requests,
+            log_holds=member.storage.log_holds,
+            node_tls=member.consensus.node_tls,
+            feeds=member.consensus.feeds,
+            compaction_turns=member.storage.compaction_turns,
+        ),
+        member_list=member_list,
+        gateway_state=gateway_state,
+        position=PositionPublisher(
+            member, given.position_page, clock=clock, is_fenced=lambda: epoch_fence.is_checking
+        ),
+        leader_tasks=leader_tasks,
+        reporter=reporter,
+        tasks=periodic_tasks(member, reporter, leader_tasks, gateway_state, config=config),
+    )
+
+
+class _Events(RaftListener):
+    """Routes the calls that Raft and other components make to the parts built after them."""
+
+    def __init__(self, replica: Callable[[], Replica]) -> None:
+        self._replica = replica
+        self.ticker = Ticker(lambda: replica().tick())
+
+    def _member(self) -> LocalMember:
+        return self._replica().member
+
+    def on_snapshot_installed(self) -> None:
+        self._replica().gateway_state.switch_generation()
+
+    def on_compacted(self) -> None:
+        self._replica().gateway_state.switch_generation(keep_old_s=0.0)
+
+    def member_views(self) -> list[MemberView]:
+        return member_views(self._member())
+
+    def removed_node(self) -> NodeId | None:
+        return None if self._replica().member_list.removal_reason is None else self._member().node
+
+    def is_valid_root(self, access_key: str) -> bool:
+        return self._replica().root_key.is_valid(access_key)
+
+    def schedule_tick(self) -> None:
+        self.ticker.tick_soon()
+
+    def schedule_tick_after(self, delay_s: float) -> None:
+        self.ticker.tick_after(delay_s)
+
+    def on_app_message(self, peer: str, payload: bytes) -> None:
+        self._replica().inbox.receive(peer, payload)
+
+    def on_need_snapshot(self, leader: str, first_index: int) -> None:
+        self._member().storage.snapshots.need(NodeId(leader), first_index)
+
+    def publish_position(self) -> None:
+        self._replica().position.publish()
+
+    def on_applied(self, index: int) -> None:
+        self._member().consensus.feeds.on_applied(index)
+
+    def flush_results(self) -> None:
+        replica = self._replica()
+        replica.inbox.flush()
+        replica.member.link.flush()
+
+    def may_elect(self, last_index: int, last_term: int) -> bool:
+        return self._member().membership.discovery.may_elect(last_index, last_term)
+
+    def free_bytes(self) -> int:
+        return self._member().storage.disk.room_bytes()
+
+    def has_apply_space(self) -> bool:
+        return self._member().storage.disk_admission.can_apply()
+
+    def is_slow_to_apply(self, payload: bytes) -> bool:
+        return has_long_report(payload)
+
+
+def _are_replicas_recorded(store: CatalogStore, node: NodeId, blobs: Sequence[BlobId]) -> bool:
+    if not blobs:
+        return True
+    with store.view() as view:
+        return all(view.is_counted(node, blob) for blob in blobs)
+
+
+def _last_report_sequence(store: CatalogStore, node: NodeId) -> int:
+    with store.view() as view:
+        return view.report_sequence(node)
+
+
+def _broadcast(raft: RaftNode, transport: NodeTransport, payload: bytes) -> None:
+    for peer in transport.connected():
+        raft.send_app(peer, payload)
+
+
+def _peers_taking_turns(transport: NodeTransport, peers: PeerState) -> list[NodeId]:
+    """Return the connected peers whose release takes turns to compact."""
+    return [
+        peer
+        for peer in map(NodeId, transport.connected())
+        if (report := peers.report(peer)) and report.level >= LEVEL_TRANSACTIONS
+    ]
+
+
+def _reachable_members(consensus: Consensus) -> MemberList:
+    reachable = {consensus.node, *consensus.transport.connected()}
+    rows = consensus.raft.members.members
+    return MemberList(members=tuple(row for row in rows if row.node in reachable))

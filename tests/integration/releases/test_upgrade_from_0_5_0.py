@@ -1,0 +1,99 @@
+"""Repair during a rolling upgrade from 0.5.0, the way back, and the raise to feature level 10."""
+
+import compileall
+
+import pytest
+
+from tests.integration.releases.test_upgrade_from_0_3_0 import have_equal_digests
+from tests.support.cluster.balancing import is_balanced, set_replicas
+from tests.support.cluster.nodes import REPOSITORY, Cluster
+from tests.support.cluster.objects import (
+    blob_file,
+    blobs_on_disk,
+    catalog_view,
+    check_all,
+    content,
+    make_bucket,
+    put_ok,
+    referenced_blobs,
+)
+from tests.support.cluster.operator import refusal, run_json
+from tests.support.cluster.releases import RELEASE_0_5_0, checkout
+
+WAIT_S = 90
+
+
+class Upgrade:
+    def __init__(self, cluster):
+        self.cluster, self.objects = cluster, {}
+
+    def write(self, node):
+        for _ in range(6):
+            key = str(len(self.objects))
+            self.objects[key] = content(key, 20_000)
+            put_ok(node, key, self.objects[key])
+
+    def restart(self, node, program):
+        """Restart a node that has lost its blobs and missed writes, and wait for the repair."""
+        assert self.cluster.stop_node(node) == 0
+        for blob in blobs_on_disk(node):
+            blob_file(node, blob).unlink()
+        self.write(next(other for other in self.cluster.nodes if other is not node))
+        node.program = program
+        self.cluster.start_node(node)
+        self.cluster.wait_ready(deadline_s=WAIT_S)
+        self.wait_repaired()
+
+    def wait_repaired(self):
+        cluster = self.cluster
+        cluster.wait_in_sync()
+        leader = cluster.leader()
+        replicas = leader.status()["replication"]["replicas"]
+
+        def is_repaired():
+            files = {node.name: blobs_on_disk(node) for node in cluster.nodes}
+            return all(
+                len(record.holders) == (3 if replicas == "all" else replicas)
+                and all(record.blob in files[one.partition("@")[0]] for one in record.holders)
+                for record in referenced_blobs(leader)
+            )
+
+        cluster.wait(is_repaired, "every replica is back", deadline_s=WAIT_S)
+        cluster.wait(lambda: have_equal_digests(cluster), "all members agree")
+
+
+@pytest.mark.timeout(360)
+def test_either_release_repairs_the_other_until_the_level_is_raised(tmp_path):
+    (tmp_path / "old").mkdir()
+    old = checkout(RELEASE_0_5_0, tmp_path / "old")
+    compileall.compile_dir(old, quiet=1)
+    with Cluster(tmp_path) as cluster:
+        for node in cluster.nodes:
+            node.program = old
+        cluster.start(ready_s=WAIT_S)
+        upgrade, last = Upgrade(cluster), cluster.leader()
+        first, second = (node for node in cluster.nodes if node is not last)
+        make_bucket(last)
+        upgrade.write(last)
+
+        # The older release leads.
+        upgrade.restart(first, REPOSITORY)
+        assert "needs every member" in refusal(first, "cluster", "raise-level", "--yes")
+        set_replicas(last, 2)
+        upgrade.wait_repaired()
+        upgrade.restart(second, REPOSITORY)
+
+        # This release leads, and the last node goes back.
+        upgrade.restart(last, REPOSITORY)
+        upgrade.restart(last, old)
+        cluster.wait(lambda: is_balanced(first), "the substitutes are relieved", deadline_s=WAIT_S)
+        run_json(cluster.leader(), "cluster", "set", "replicas", "all")
+        upgrade.wait_repaired()
+        upgrade.restart(last, old)
+
+        upgrade.restart(last, REPOSITORY)
+        assert run_json(last, "cluster", "raise-level", "--yes") == {"previous": 9, "level": 10}
+        upgrade.restart(first, REPOSITORY)
+        with catalog_view(first) as view:
+            assert not view.lists_missing_replicas()
+        check_all(cluster, upgrade.objects)
