@@ -21,6 +21,7 @@ from sos.blob.store.disk_threads import DiskThreads, await_uncancelled
 from sos.blob.store.inventory import SortedIds
 from sos.blob.store.layout import (
     FAN_OUT,
+    PINS,
     TEMPORARY,
     blob_directory,
     blob_id_of_name,
@@ -113,6 +114,10 @@ class BlobDirectory:
     def is_behind(self, seconds: float) -> bool:
         """Return whether a read or write has been pending on this disk for ``seconds``."""
         return self._threads.is_behind(seconds)
+
+    async def is_present(self) -> bool:
+        """Return False if the directory is gone, or is only an empty mount point."""
+        return await self._threads.submit(self._disk.is_directory, f"{self._directory}/{PINS}")
 
     # --- write, read ------------------------------------------------------------------------------
     def create(

@@ -137,7 +137,12 @@ class BlobFiles:
         results = {}
         for disk in self.disks():
             with suppress(DiskLost):
-                results[disk.path] = await work(disk.directory)
+                try:
+                    results[disk.path] = await work(disk.directory)
+                except FileNotFoundError:
+                    # An unmounted disk stays in service until the core's next probe reports it.
+                    if disk.directory is self.home or await disk.directory.is_present():
+                        raise
         return results
 
     def is_behind(self, seconds: float) -> bool:

@@ -120,3 +120,32 @@ def test_upload_that_began_before_a_drain_does_not_fail_the_disk(tmp_path, is_re
     attached = AttachedDisks(str(tmp_path))
     with closing(BlobFiles(home, on_fatal=print, reserve_bytes=0, attached=attached)) as files:
         asyncio.run(run(files))
+
+
+@pytest.mark.parametrize("is_unmounted", [True, False])
+def test_cleanup_skips_an_unmounted_disk_that_is_still_in_service(tmp_path, is_unmounted):
+    blob_id, home = bytes(16), tmp_path / "blobs"
+    disk = _enrol(RECORD, tmp_path / "disk")
+    home.mkdir()
+    for path in (str(home), disk.path):
+        prepare_directories(path)
+    write_record(str(tmp_path), with_disk(RECORD, disk))
+    (home / "begun" / blob_id.hex()).touch()
+
+    async def run(files):
+        await files.attached.refresh()
+        if not is_unmounted:
+            (tmp_path / "disk" / "begun").rmdir()
+            with pytest.raises(FileNotFoundError):
+                await files.begun()
+            return
+        (tmp_path / "disk").rename(tmp_path / "away")
+        (tmp_path / "disk").mkdir()
+        assert await files.begun() == [blob_id]
+        assert [await files.remove_stale_partials() for _ in range(2)] == [0, 1]
+        assert await files.quarantined() == []
+        await files.remove_expired_pins()
+
+    attached = AttachedDisks(str(tmp_path))
+    with closing(BlobFiles(str(home), on_fatal=print, attached=attached)) as files:
+        asyncio.run(run(files))
