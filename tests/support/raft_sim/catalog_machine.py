@@ -17,8 +17,7 @@ from typing import Final
 from sos.base.errors import Corruption
 from sos.catalog.schema.codec import decode_entry, encode_command, encode_entry
 from sos.catalog.schema.commands import Command, Operation
-from sos.catalog.schema.model import FormationRecord, NodeId, RequestId, WriteCondition
-from sos.catalog.schema.model import Member as CatalogMember
+from sos.catalog.schema.model import FormationRecord, RequestId, WriteCondition
 from sos.catalog.store.catalog_store import CatalogStore, verify_snapshot
 from sos.catalog.store.environment import DATA_FILE
 from sos.cluster.schedulers.snapshot_install import decode_point, encode_point
@@ -208,16 +207,7 @@ class CatalogMachine:
 def _formation(record: FormationRecord, members: MemberList) -> FormationRecord:
     return FormationRecord(
         cluster_id=record.cluster_id,
-        members=tuple(
-            CatalogMember(
-                node=NodeId(member.node),
-                name=member.name,
-                address=member.address,
-                blob_address="",
-                s3_address="",
-            )
-            for member in members.members
-        ),
+        members=members.members,
         root_access_key=record.root_access_key,
         root_secret_key=record.root_secret_key,
         token_secret=record.token_secret,

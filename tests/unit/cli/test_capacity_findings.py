@@ -130,7 +130,7 @@ def test_disk_loss_is_survived_only_with_a_second_replica(state, survives):
 
 
 def test_resync_advice_counts_the_blob_disks_and_not_the_data_disk():
-    behind = {"in_sync": False, "blobs_owed": 1, "bytes_owed": 1000, "free_bytes": 10**12}
+    behind = {"in_sync": False, "blobs_missing": 1, "bytes_missing": 1000, "free_bytes": 10**12}
     storage = replace(STORAGE, disks=[DISK, replace(DISK, path="/b")])
     (finding,) = findings(status(behind | {"storage": storage}))
     assert "enlarge the disk" in finding.do

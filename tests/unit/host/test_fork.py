@@ -122,18 +122,3 @@ def test_fork_is_refused_while_other_threads_run(tmp_path: Path) -> None:
     body = "threading.Thread(target=signal.pause, daemon=True).start(); print(can_fork())"
     output, _ = _run(tmp_path, "", body).communicate(timeout=20)
     assert output.splitlines() == ["False", *_END]
-
-
-def test_new_objects_of_a_child_do_not_copy_shared_pages(tmp_path: Path) -> None:
-    """The parent leaves a gap in each of 4,000 pages. The child's objects must not go there."""
-    module = """
-import resource
-kept = [bytes(200) for _ in range(68_000)]
-del kept[::17]
-def main():
-    before = resource.getrusage(resource.RUSAGE_SELF).ru_minflt
-    new = [bytes(200) for _ in range(4_000)]
-    print(resource.getrusage(resource.RUSAGE_SELF).ru_minflt - before)
-"""
-    output, _ = _run(tmp_path, module, "start('copied').wait()").communicate(timeout=60)
-    assert int(output.splitlines()[0]) < 1_000

@@ -409,7 +409,7 @@ def test_addition_completes_while_another_member_is_lost() -> None:
     """Blobs that only a lost member holds must not block the command, but a restart is waited
     for.
     """
-    owed = {"blobs_owed": {_node("n3"): 24}, "in_sync": frozenset()}
+    owed = {"blobs_missing": {_node("n3"): 24}, "in_sync": frozenset()}
     gone = _away("n2", 24, for_s=61.0, **owed)
     answer = evaluate_change(_add("n3"), gone).answer
     assert answer.state is ChangeState.DONE
