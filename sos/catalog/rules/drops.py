@@ -15,7 +15,13 @@ from sos.catalog.rules.registry import rule_for
 from sos.catalog.rules.view import CatalogView, Decision, DeleteRow, PutRow, ReplaceBlob, Write
 from sos.catalog.schema.commands import Position, ReportHolders
 from sos.catalog.schema.model import BlobId, BlobRecord, NodeId
-from sos.catalog.schema.replicas.drop_tables import DROP_PROGRESS, DROPPED, Dropped, DropProgress
+from sos.catalog.schema.replicas.drop_tables import (
+    DROP_PROGRESS,
+    DROPPED,
+    Dropped,
+    DropProgress,
+    dropped_prefix,
+)
 from sos.catalog.schema.replicas.drops import ClearDropped, DropReplicas
 from sos.catalog.schema.results import Done
 from sos.catalog.schema.tables import PLACEMENT
@@ -40,6 +46,8 @@ def may_have_drops(view: CatalogView) -> bool:
 
 def fenced(view: CatalogView, node: NodeId, blobs: Iterable[BlobId]) -> frozenset[BlobId]:
     """Return the blobs for which ``node`` has a dropped row."""
+    if not view.has_rows(dropped_prefix(node)):  # One search usually proves all of them absent.
+        return frozenset()
     return frozenset(blob for blob in blobs if view.get(DROPPED, (node, blob)) is not None)
 
 

@@ -102,6 +102,10 @@ class RowReader:
         """Return a row of a declared table."""
         return self.read_row(table.row_key(key), table.decode)
 
+    def has_rows(self, prefix: bytes) -> bool:
+        """Return whether any database key starts with ``prefix``. Raises: Corruption."""
+        return next(self.scan_rows(prefix, prefix), None) is not None
+
     def has_manifest(self, upload: UploadId) -> bool:
         """Return whether an upload has a manifest, which is deleted after its last part."""
         return self.read_value(keys.manifest_key(upload)) is not None

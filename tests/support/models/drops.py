@@ -171,7 +171,10 @@ def _is_gain_refused(checked_index, dropped_at, cleared_through) -> bool:
     report = ReportHolders(
         node=NODES[0], sequence=1, gained=(_BLOB,), lost=(), checked_index=checked_index
     )
-    return bool(refused_gains(SimpleNamespace(get=lambda table, _: rows[table.prefix]), report))
+    view = SimpleNamespace(
+        get=lambda table, _: rows[table.prefix], has_rows=lambda _: bool(dropped_at)
+    )
+    return bool(refused_gains(view, report))
 
 
 def _apply_drop(rules: Rules, world: World, batch: Batch) -> World:
