@@ -60,33 +60,3 @@ class SystemIds:
 
     def random_bytes(self, count: int) -> bytes:
         return os.urandom(count)  # The same source as ``secrets``, with fewer calls.
-
-
-class ManualClock:
-    """A test clock that moves only through ``advance``."""
-
-    def __init__(self, *, monotonic: float = 1000.0, wall_ms: int = 1_760_000_000_000) -> None:
-        self._monotonic = monotonic
-        self._wall_ms = wall_ms
-
-    def monotonic(self) -> float:
-        return self._monotonic
-
-    def wall_ms(self) -> int:
-        return self._wall_ms
-
-    def advance(self, seconds: float) -> None:
-        """Move both clocks ``seconds`` ahead."""
-        self._monotonic += seconds
-        self._wall_ms += round(seconds * 1000)
-
-
-class ManualIds:
-    """Sequential ids for tests."""
-
-    def __init__(self) -> None:
-        self._count = 0
-
-    def random_bytes(self, count: int) -> bytes:
-        self._count += 1
-        return self._count.to_bytes(count, "big")

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from sos.base import failpoints
-from sos.base.clock import ManualIds, SystemClock, SystemIds
+from sos.base.clock import SystemClock, SystemIds
 from sos.base.errors import FatalStop
 from sos.base.failpoints import NAMES
 from sos.catalog.schema.codec import encode_formation
@@ -21,6 +21,7 @@ from sos.cluster.bootstrap.identity import DataDirectory
 from sos.cluster.bootstrap.quarantine import DamageNote
 from sos.cluster.recovery.rebuild import rejoin_empty
 from sos.host.disk import SystemDisk
+from tests.support.clock import ManualIds
 from tests.support.faults.points import armed
 from tests.support.samples.catalog import formation
 

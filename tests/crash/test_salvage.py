@@ -17,7 +17,7 @@ from pathlib import Path
 import lmdb
 import pytest
 
-from sos.base.clock import ManualClock, SystemIds
+from sos.base.clock import SystemIds
 from sos.base.errors import EXIT_DAMAGE, EXIT_SHORT, StartRefused
 from sos.base.limits import MIB
 from sos.blob.store.layout import blob_path, prepare_directories
@@ -49,6 +49,7 @@ from sos.raft.log.journal import open_journal
 from sos.raft.snapshot import SnapshotPoint, check_attached
 from sos.tools.verify.directory import verify_directory
 from sos.tools.verify.findings import Progress
+from tests.support.clock import ManualClock
 from tests.support.samples.catalog import (
     ROOT,
     Log,

@@ -8,7 +8,6 @@ from unittest.mock import create_autospec
 
 import pytest
 
-from sos.base.clock import ManualClock
 from sos.s3.access.policy_conditions import parse_conditions
 from sos.s3.auth.sigv4 import parse_signed_headers
 from sos.s3.documents import cors
@@ -19,6 +18,7 @@ from sos.s3.http.cooperative import TimeSlicer
 from sos.s3.http.parser import TransferDecoder, WireError
 from sos.s3.protocol import form
 from sos.s3.protocol.xml import parse_delete, render_error
+from tests.support.clock import ManualClock
 from tests.support.samples.catalog import with_calls
 
 

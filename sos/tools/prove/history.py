@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Collection, Iterable, Iterator, Mapping
-from dataclasses import asdict, dataclass
+from dataclasses import dataclass
 from enum import Enum
 
 ANY = "*"  # If-Match: *
@@ -130,8 +129,3 @@ def groups(ops: Iterable[Op]) -> Iterator[list[Op]]:
     for op in ops:
         found.setdefault(find(op.touched()[0]), []).append(op)
     yield from found.values()
-
-
-def to_json(op: Op) -> str:
-    """Serialize an operation as one line, so that a history can be stored and checked again."""
-    return json.dumps({**asdict(op), "kind": op.kind.value})

@@ -89,22 +89,6 @@ def _possible_values(ops: Iterable[Op], register: str) -> list[str | None]:
     return [value for value in named if value not in _NO_VALUES]
 
 
-def explain(group: list[Op], culprit: Op, *, context: int = 20) -> str:
-    """Format the culprit and the operations around it as text."""
-    ordered = sorted(group, key=lambda op: op.called)
-    at = ordered.index(culprit)
-    rows = []
-    for op in ordered[max(0, at - context) : at + context // 4]:
-        end = "unknown" if op.returned is None else f"{op.returned:.4f}"
-        seen = op.listed if op.kind is Kind.LIST else op.answer
-        mark = "  <-- no order of operations explains this response" if op is culprit else ""
-        rows.append(
-            f"{op.called:.4f}..{end} {op.node} {op.kind.value} {'+'.join(op.touched())}"
-            f" value={op.value or '-'} condition={op.condition or '-'} -> {seen}{mark}"
-        )
-    return "\n".join(rows)
-
-
 def noticed_values(ops: Iterable[Op]) -> set[str]:
     """Return the values that appear in a response or a condition."""
     noticed: set[str | None] = set()

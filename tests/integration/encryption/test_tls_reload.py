@@ -13,8 +13,9 @@ from pathlib import Path
 
 import pytest
 
-from sos.base.clock import ManualClock, SystemClock
+from sos.base.clock import SystemClock
 from sos.net.tls import Certificate, CertificateWarnings
+from tests.support.clock import ManualClock
 from tests.support.cluster.nodes import ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster
 from tests.support.cluster.objects import until
 from tests.support.s3.raw_client import Credentials, RawClient

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from sos.base.clock import Clock, ManualClock, SystemClock, SystemIds
+from sos.base.clock import Clock, SystemClock, SystemIds
 from sos.base.errors import FatalStop, StartRefused
 from sos.catalog.schema.model import FormationRecord
 from sos.cluster.bootstrap import formation
@@ -26,6 +26,7 @@ from sos.peer.credentials import NodeCredentials
 from sos.raft.transport.boot_numbers import PeerBoots
 from sos.raft.transport.identity_rules import LocalIdentity
 from sos.raft.transport.node_transport import NodeTransport
+from tests.support.clock import ManualClock
 from tests.support.cluster.node_ports import KEY, Recorder, address_of, listening_socket, until
 
 NAMES = ("n1", "n2", "n3")

@@ -15,7 +15,6 @@ from typing import Any
 import pytest
 import uvloop
 
-from sos.base.clock import ManualClock
 from sos.base.errors import FatalStop
 from sos.peer.refusals import Refusal, RefusalCode
 from sos.raft.epochs import next_epoch
@@ -23,6 +22,7 @@ from sos.raft.messages import MessageRefused
 from sos.raft.transport import dialer as dialing
 from sos.raft.transport.boot_numbers import PeerBoots
 from sos.raft.transport.interface import TransportSettings
+from tests.support.clock import ManualClock
 from tests.support.cluster.node_ports import (
     CLUSTER,
     KEY,

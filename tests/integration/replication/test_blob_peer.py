@@ -23,7 +23,7 @@ import pytest
 
 from sos.base import failpoints
 from sos.base.checksum import crc64nvme
-from sos.base.clock import ManualClock, SystemIds
+from sos.base.clock import SystemIds
 from sos.base.errors import Corruption, FatalStop, StorageFull, Unavailable
 from sos.base.limits import (
     BLOCK_BYTES,
@@ -52,6 +52,7 @@ from sos.net.tls_state import TlsState
 from sos.peer.compat.blob import Hello, Kind, encode_hello
 from sos.peer.credentials import NodeCredentials
 from sos.peer.stream import Role
+from tests.support.clock import ManualClock
 from tests.support.cluster.blob_nodes import (
     CLUSTER,
     DeafPeer,

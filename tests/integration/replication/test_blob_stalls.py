@@ -15,7 +15,6 @@ from typing import Any, cast
 
 import pytest
 
-from sos.base.clock import ManualClock
 from sos.base.limits import GIB, MIB
 from sos.blob import block_fetch as fetch
 from sos.blob import slow_peers
@@ -32,6 +31,7 @@ from sos.blob.upload_memory import UploadMemory
 from sos.catalog.schema.model import BlobId
 from sos.service.parts import PartsStream, Segment, SourceStream
 from sos.service.server_side_copy import one_piece
+from tests.support.clock import ManualClock
 from tests.support.cluster.blob_nodes import (
     DeafPeer,
     Node,

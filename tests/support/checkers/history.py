@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Iterable
+from dataclasses import asdict
 from pathlib import Path
 
-from sos.tools.prove.history import ANY, NONE, READS, WRITES, Kind, Op, groups, to_json
+from sos.tools.prove.history import ANY, NONE, READS, WRITES, Kind, Op, groups
 from sos.tools.prove.model import verdict
 
 __all__ = ["ANY", "NONE", "READS", "WRITES", "Kind", "Op", "groups", "verdict", "write_history"]
@@ -13,4 +15,5 @@ __all__ = ["ANY", "NONE", "READS", "WRITES", "Kind", "Op", "groups", "verdict", 
 
 def write_history(path: Path, ops: Iterable[Op]) -> None:
     """Write a history as JSON lines, so that a failed run can be checked again."""
-    path.write_text("".join(to_json(op) + "\n" for op in ops))
+    documents = ({**asdict(op), "kind": op.kind.value} for op in ops)
+    path.write_text("".join(json.dumps(document) + "\n" for document in documents))

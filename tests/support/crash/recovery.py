@@ -13,7 +13,7 @@ from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from typing import Any, Final
 
-from sos.base.clock import ManualIds, SystemClock
+from sos.base.clock import SystemClock
 from sos.base.errors import SosError
 from sos.base.telemetry import log
 from sos.blob.store.files import BlobFiles, prepare_directories
@@ -35,6 +35,7 @@ from sos.raft.apply import decode_entry
 from sos.raft.log.journal import FileJournal
 from sos.raft.member_list import MemberList
 from sos.raft.node import RaftNode
+from tests.support.clock import ManualIds
 from tests.support.node_sim.cluster import node_config
 
 ANY_SIZE: Final = -1  # The size of a blob that was reported without one.

@@ -19,7 +19,6 @@ from functools import cache, partial
 from itertools import combinations, pairwise, product
 from typing import Final, NamedTuple
 
-from sos.base.clock import ManualClock
 from sos.base.roles import Role
 from sos.catalog.census import Census, CensusMember, Departure, Scope, Tally
 from sos.catalog.schema.model import NodeId, Removal
@@ -37,6 +36,7 @@ from sos.cluster.membership.promotion import (
     was_wiped,
 )
 from sos.raft.member_list import MemberList, check_change
+from tests.support.clock import ManualClock
 from tests.support.models.raft import (
     SEARCH_S_MAX,
     Entry,

@@ -24,11 +24,12 @@ from sos.admin.routing import AdminBackend
 from sos.admin.server import AdminServer
 from sos.admin.signing import CHALLENGE_PATH
 from sos.admin.stores.keys import KeyLimits, KeyPair, KeyRow
-from sos.base.clock import ManualClock, SystemIds
+from sos.base.clock import SystemIds
 from sos.base.errors import EXIT_DAMAGE, FatalStop
 from sos.catalog.schema.model import AccessKeyRecord
 from sos.cli.commands import sos
 from sos.net.address import Address
+from tests.support.clock import ManualClock
 
 T = TypeVar("T")
 _ROOT: Final = "the root secret key"

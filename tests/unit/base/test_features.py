@@ -16,7 +16,6 @@ from pathlib import Path
 import pytest
 
 from sos.base import features
-from sos.base.clock import ManualClock, ManualIds
 from sos.base.errors import EXIT_USAGE, FeatureNotEnabled, NewerFormat, OutcomeUnknown
 from sos.base.features import (
     LEVEL_ACCESS_CONTROL,
@@ -64,6 +63,7 @@ from sos.raft.log.format import (
 from sos.raft.member_list import MemberList
 from sos.raft.messages import decode_members
 from sos.raft.transport.boot_numbers import decode_boots, encode_boots
+from tests.support.clock import ManualClock, ManualIds
 from tests.support.faults.simdisk import SimDisk
 from tests.support.samples.catalog import (
     COMMANDS,

@@ -8,9 +8,9 @@ import json
 
 import pytest
 
-from sos.base.clock import ManualClock
 from sos.base.metrics import Metrics, render
 from sos.base.telemetry import REQUEST_ID, Log, RateLimitedLog
+from tests.support.clock import ManualClock
 
 
 def test_log_lines_are_json_with_common_fields() -> None:

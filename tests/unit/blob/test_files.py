@@ -16,7 +16,6 @@ import pytest
 
 from sos.base import failpoints
 from sos.base.checksum import crc64nvme
-from sos.base.clock import ManualClock
 from sos.base.errors import EXIT_DISK, Corruption, DiskFull, FatalStop, Unavailable
 from sos.base.limits import BLOCK_BYTES, KIB, MIB
 from sos.blob.rpc.pins import PIN_S
@@ -26,6 +25,7 @@ from sos.blob.store.layout import QUARANTINE, TEMPORARY
 from sos.blob.store.writer import StoredBlob
 from sos.catalog.schema.model import BlobId
 from sos.host.disk import SystemDisk
+from tests.support.clock import ManualClock
 from tests.support.faults.calls import failing
 from tests.support.faults.threads import no_new_threads
 

@@ -4,8 +4,8 @@ import asyncio
 
 import pytest
 
-from sos.base.clock import ManualClock
 from sos.blob.rate_limit import BACKOFF_FACTOR, TokenBucket, average_throttle, resync_throttle
+from tests.support.clock import ManualClock
 
 
 def test_bucket_allows_a_short_burst_and_then_its_rate():

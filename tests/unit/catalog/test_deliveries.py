@@ -5,7 +5,6 @@ from dataclasses import replace
 
 import pytest
 
-from sos.base.clock import ManualClock
 from sos.catalog.schema.commands import DeleteBucket, PutBucketSetting
 from sos.catalog.schema.feed.changes import EventPosition
 from sos.catalog.schema.feed.deliveries import RecordDelivery
@@ -15,6 +14,7 @@ from sos.catalog.schema.results import Done
 from sos.catalog.schema.tables import DELIVERIES
 from sos.catalog.store.changes import newest_position
 from sos.cluster.monitors.webhooks import DELIVERIES_EXAMINED_MAX, WebhookMonitor
+from tests.support.clock import ManualClock
 from tests.unit.catalog.test_lifecycle import ROOT, Harness, create_bucket
 
 IGNORED = Done(existed=False)

@@ -11,7 +11,6 @@ from pathlib import Path
 
 import pytest
 
-from sos.base.clock import ManualClock
 from sos.catalog.schema.backups import LifecyclePause, PauseReason
 from sos.catalog.schema.commands import (
     Command,
@@ -50,6 +49,7 @@ from sos.catalog.schema.results import Done, Result, UploadCreated
 from sos.catalog.store.catalog_store import CatalogStore
 from sos.service.catalog_client import CatalogClient
 from sos.workers.lifecycle import LifecycleScan, scan_prefixes
+from tests.support.clock import ManualClock
 from tests.support.s3.endpoint import DirectLink, StoreViews
 from tests.support.samples.catalog import ROOT, Log, create_bucket, formation, put, run, with_calls
 

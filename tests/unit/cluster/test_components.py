@@ -13,7 +13,6 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from sos.base.clock import ManualClock
 from sos.base.errors import (
     FatalStop,
     FeatureNotEnabled,
@@ -46,6 +45,7 @@ from sos.cluster.schedulers.replica_reports import ReplicaReportQueue
 from sos.link.protocol import Answer
 from sos.link.server import GatewayConnection
 from sos.raft.api import Applied, ProposeOutcome, Refused, RefusedReason, Unknown
+from tests.support.clock import ManualClock
 
 N1, N2 = NodeId("n1@0000000000000001"), NodeId("n2@0000000000000002")
 

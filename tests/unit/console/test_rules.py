@@ -7,7 +7,6 @@ from types import SimpleNamespace
 
 import pytest
 
-from sos.base.clock import ManualClock
 from sos.base.metrics import Metrics, render
 from sos.config import parsers
 from sos.console import sessions
@@ -22,6 +21,7 @@ from sos.console.uploads import ABANDONED_AFTER_S, Upload, UploadTracker
 from sos.net.address import Address
 from sos.s3.auth.signer import Credentials
 from sos.s3.http.proxies import Origin
+from tests.support.clock import ManualClock
 
 KEY = Credentials("key", "secret")
 

@@ -8,7 +8,6 @@ from pathlib import Path
 
 import pytest
 
-from sos.base.clock import ManualClock
 from sos.base.errors import DiskFull, QueueFull
 from sos.base.limits import GIB, KIB, MIB, STREAMED_BYTES_MAX
 from sos.blob.replica_stream import Piece, ReplicaStream
@@ -20,6 +19,7 @@ from sos.host.memory_budget import gateways_for, memory_bytes, sizes_for
 from sos.s3.http.upload_admission import UploadAdmission
 from sos.s3.protocol.checksums import new_hasher
 from sos.service import server_side_copy
+from tests.support.clock import ManualClock
 
 
 def test_a_small_machine_gets_less_of_everything() -> None:

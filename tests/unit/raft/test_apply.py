@@ -7,11 +7,12 @@ from typing import Any, cast
 
 import pytest
 
-from sos.base.clock import Clock, ManualClock
+from sos.base.clock import Clock
 from sos.raft.api import Entry, LogEntry, RaftSettings
 from sos.raft.apply import Applier
 from sos.raft.engine import COMMAND, NO_OP
 from sos.raft.member_list import MemberList
+from tests.support.clock import ManualClock
 from tests.support.raft_sim.machine import MapMachine
 from tests.support.raft_sim.world import SimClock, World
 

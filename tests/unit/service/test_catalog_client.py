@@ -12,7 +12,6 @@ from typing import Any, cast
 
 import pytest
 
-from sos.base.clock import ManualClock
 from sos.base.errors import CorruptRow, Unavailable
 from sos.base.features import LEVEL_DEFERRED_CLEANUP
 from sos.base.limits import UPLOADS_AT_ONCE_MAX
@@ -27,6 +26,7 @@ from sos.service.buckets import BucketService
 from sos.service.catalog_client import CatalogClient
 from sos.service.session import SessionFactory
 from sos.workers.inline_repair import restore_inline_bodies
+from tests.support.clock import ManualClock
 from tests.support.faults.corruption import overwrite_bytes
 from tests.support.s3.endpoint import DirectLink, StoreViews
 from tests.support.samples.catalog import (

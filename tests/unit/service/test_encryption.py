@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from sos.base.clock import ManualClock, SystemIds
+from sos.base.clock import SystemIds
 from sos.base.errors import Corruption, FeatureNotEnabled
 from sos.base.key_wrapping import MasterKeyUnavailable
 from sos.base.limits import INLINE_BYTES_MAX, MIB
@@ -23,6 +23,7 @@ from sos.service.encryption.key_requests import SSE_S3, CustomerKey, NoMasterKey
 from sos.service.peers import MemberAddresses
 from sos.service.requests import FoundObject
 from sos.service.services import Services
+from tests.support.clock import ManualClock
 from tests.support.samples.catalog import object_record
 from tests.unit.service.test_objects import PUT, STORED, Body, RecordingWriter, ScriptedLink
 

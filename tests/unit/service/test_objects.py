@@ -12,7 +12,6 @@ from typing import Any, cast
 import pytest
 
 from sos.base import failpoints
-from sos.base.clock import ManualClock, ManualIds
 from sos.base.errors import Corruption, OutcomeUnknown, Unavailable
 from sos.base.limits import INLINE_BYTES_MAX
 from sos.blob.fanout import WrittenBlob
@@ -41,6 +40,7 @@ from sos.service.peers import MemberAddresses
 from sos.service.requests import CopyRequest, FoundObject, ObjectRef, PutRequest, UploadDigests
 from sos.service.server_side_copy import Copier
 from sos.service.services import Services
+from tests.support.clock import ManualClock, ManualIds
 from tests.support.faults.points import armed
 from tests.support.samples.members import member
 

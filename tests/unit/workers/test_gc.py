@@ -10,7 +10,6 @@ from typing import cast
 
 import pytest
 
-from sos.base.clock import ManualClock
 from sos.base.errors import Unavailable
 from sos.blob.store.files import BlobFiles
 from sos.blob.store.quarantine import QuarantinedFile
@@ -18,6 +17,7 @@ from sos.catalog.schema.commands import BeginHold, EndHold
 from sos.catalog.schema.model import BlobId, NodeId
 from sos.service.catalog_client import CatalogClient
 from sos.workers.gc import GarbageCollector
+from tests.support.clock import ManualClock
 from tests.support.samples.worker_catalog import MODES, worker_catalog
 
 N1, N2, N3, REMOVED = (NodeId(f"n{number}@{number:016x}") for number in range(1, 5))

@@ -13,7 +13,7 @@ from typing import Any, cast
 import pytest
 
 from sos.base.checksum import crc64nvme
-from sos.base.clock import ManualClock, SystemClock
+from sos.base.clock import SystemClock
 from sos.base.errors import Corruption, FatalStop, Unavailable
 from sos.base.limits import KIB, MIB
 from sos.blob.rate_limit import TokenBucket
@@ -34,6 +34,7 @@ from sos.workers.pull_protocol import Outcomes, Pulled
 from sos.workers.scrub import Scrub
 from sos.workers.scrub_repair import ScrubRepairer
 from sos.workers.scrub_state import Position, SavedScrubState, ScrubStateFile
+from tests.support.clock import ManualClock
 from tests.support.faults.calls import failing
 from tests.support.samples.catalog import (
     NODES,

@@ -14,7 +14,6 @@ from typing import Any, cast
 
 import pytest
 
-from sos.base.clock import ManualClock, ManualIds
 from sos.base.errors import EXIT_DISK, FatalStop, Unavailable
 from sos.base.limits import COPY_SYNC_BYTES, SNAPSHOT_KEPT_S
 from sos.blob.rate_limit import unthrottled
@@ -31,6 +30,7 @@ from sos.host.gateway_locks import GatewayLocks
 from sos.service.peers import MemberAddresses
 from sos.workers import snapshot_transfer
 from sos.workers.snapshot_transfer import SnapshotFetcher, SnapshotServer, verify_in_child
+from tests.support.clock import ManualClock, ManualIds
 from tests.support.samples.catalog import ROOT, Log, formation, run
 
 N2, N3 = NodeId("n2@0000000000000002"), NodeId("n3@0000000000000003")

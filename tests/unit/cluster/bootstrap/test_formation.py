@@ -9,7 +9,6 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 from msgspec import structs
 
-from sos.base.clock import ManualIds
 from sos.base.errors import StartRefused
 from sos.base.packing import pack
 from sos.base.wire import encode
@@ -33,6 +32,7 @@ from sos.cluster.bootstrap.formation_rules import FormationState, Phase, Promise
 from sos.config.parsers import Seed
 from sos.net.address import parse_address
 from sos.raft.messages import MessageRefused
+from tests.support.clock import ManualIds
 
 NAMES = ("n1", "n2", "n3")
 SEEDS = tuple(

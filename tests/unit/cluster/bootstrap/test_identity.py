@@ -8,7 +8,6 @@ from pathlib import Path
 
 import pytest
 
-from sos.base.clock import ManualIds
 from sos.base.errors import EXIT_DAMAGE, EXIT_DISK, FatalStop, StartRefused
 from sos.cluster.bootstrap.identity import (
     PARTS,
@@ -20,6 +19,7 @@ from sos.cluster.bootstrap.identity import (
 )
 from sos.host.atomic_file import decode_document, write_file
 from sos.host.disk import SystemDisk
+from tests.support.clock import ManualIds
 from tests.support.faults.simdisk import SimDisk
 
 CLUSTER = bytes(range(16))

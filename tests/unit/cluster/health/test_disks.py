@@ -11,7 +11,6 @@ from pathlib import Path
 
 import pytest
 
-from sos.base.clock import ManualClock
 from sos.base.limits import ENTRY_BYTES_MAX, GIB, JOURNAL_KEPT_BYTES_MIN, JOURNAL_SEGMENT_BYTES, MIB
 from sos.base.packing import pack
 from sos.catalog.schema.model import NodeId
@@ -23,6 +22,7 @@ from sos.cluster.messages import Disk, InvalidMessage
 from sos.cluster.reporting.metrics import directory_bytes
 from sos.config.disk_sizes import sizes_for
 from sos.config.model import TestConfig
+from tests.support.clock import ManualClock
 
 N2, N3 = NodeId("n2@0000000000000002"), NodeId("n3@0000000000000003")
 SLOW = DiskReport(sync_s=0.2, is_full=False)

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import pytest
 
-from sos.base.clock import ManualClock
 from sos.base.packing import pack
 from sos.catalog.schema.model import Member, NodeId
 from sos.cluster import messages
 from sos.cluster.messages import ConnectivityReport
 from sos.cluster.monitors.partitions import PartitionDetector
+from tests.support.clock import ManualClock
 
 _MEMBERS = [
     Member(

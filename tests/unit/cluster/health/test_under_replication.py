@@ -5,13 +5,13 @@ from dataclasses import replace
 
 import pytest
 
-from sos.base.clock import ManualClock
 from sos.catalog.census import Census
 from sos.catalog.schema.replicas.placement import SetReplicas
 from sos.cluster.health.capacity_types import StorageReport
 from sos.cluster.monitors.under_replication import UnderReplicationMonitor
 from sos.cluster.schedulers.resync import MemberView
 from sos.workers.unindexed import holder_sets
+from tests.support.clock import ManualClock
 from tests.support.job_gateway import JobGateway
 from tests.support.samples.catalog import NODES, blob_body, blob_id, put
 from tests.support.samples.worker_catalog import worker_catalog

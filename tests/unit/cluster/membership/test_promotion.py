@@ -6,7 +6,6 @@ from dataclasses import replace
 
 import pytest
 
-from sos.base.clock import ManualClock
 from sos.base.packing import pack, unpack
 from sos.catalog.schema.model import Member, NodeId, Removal
 from sos.cluster import messages
@@ -20,6 +19,7 @@ from sos.cluster.membership.promotion import (
     warnings,
 )
 from sos.raft.member_list import MemberList
+from tests.support.clock import ManualClock
 
 
 def _node(name: str, incarnation: int = 0) -> NodeId:

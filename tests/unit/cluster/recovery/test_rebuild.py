@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from sos.base.clock import ManualClock, SystemClock, SystemIds
+from sos.base.clock import SystemClock, SystemIds
 from sos.base.errors import (
     EXIT_DAMAGE,
     EXIT_DISK,
@@ -41,6 +41,7 @@ from sos.node.processes import NodeProcesses
 from sos.node.supervisor import RestartPolicy
 from sos.node.supervisor_loop import SupervisorLoop
 from sos.raft.transport.boot_numbers import PeerBoots
+from tests.support.clock import ManualClock
 from tests.support.samples.catalog import formation
 
 DISK = SystemDisk()

@@ -7,9 +7,9 @@ from typing import Any
 
 import pytest
 
-from sos.base.clock import ManualClock
 from sos.cluster.health.status_types import MemberStatus
 from sos.cluster.recovery.rollback_detection import ClusterObservation, RollbackDetector, can_spare
+from tests.support.clock import ManualClock
 
 
 def _rows(*old: int, count: int = 3, **away: Any) -> list[MemberStatus]:

@@ -8,13 +8,13 @@ from pathlib import Path
 
 import pytest
 
-from sos.base.clock import ManualClock
 from sos.base.limits import KIB, MIB
 from sos.catalog.store.catalog_store import CatalogStore
 from sos.cluster.health.disk_space import DiskSpaceMonitor
 from sos.cluster.schedulers.compaction import Compaction
 from sos.config.disk_sizes import sizes_for
 from sos.config.model import TestConfig as Settings
+from tests.support.clock import ManualClock
 from tests.support.samples.catalog import Log, create_bucket, delete, formation, inline_body, put
 
 

@@ -5,7 +5,6 @@ from contextlib import ExitStack, closing
 
 import pytest
 
-from sos.base.clock import ManualClock
 from sos.base.limits import GIB, KIB, MIB
 from sos.catalog.store.catalog_store import CatalogStore, Space
 from sos.cluster import messages
@@ -14,6 +13,7 @@ from sos.cluster.schedulers.compaction import Compaction
 from sos.cluster.schedulers.compaction_turns import PAUSE_S_MAX, CompactionTurns, IdleSpace
 from sos.config.disk_sizes import sizes_for
 from sos.config.model import TestConfig as Settings
+from tests.support.clock import ManualClock
 from tests.support.samples.catalog import Log, create_bucket, delete, formation, inline_body, put
 
 

@@ -4,7 +4,6 @@ import asyncio
 
 import pytest
 
-from sos.base.clock import ManualClock
 from sos.base.errors import Unavailable
 from sos.catalog.schema.commands import DeleteBucket
 from sos.catalog.schema.feed.change_commands import RenewFeedLease
@@ -18,6 +17,7 @@ from sos.catalog.schema.feed.changes import (
 )
 from sos.catalog.schema.feed.cursors import CursorExpired
 from sos.cluster.schedulers.feed_expiry import FEEDS_EXAMINED_MAX, FeedExpiry
+from tests.support.clock import ManualClock
 from tests.support.samples.catalog import ROOT, create_bucket, put, put_key, run, transact
 from tests.support.samples.feed import keys_of, read, set_feed, set_notification, timed_delete
 from tests.support.samples.uploads import NOW, open_catalog

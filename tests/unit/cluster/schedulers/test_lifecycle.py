@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import pytest
 
-from sos.base.clock import ManualClock
 from sos.catalog.schema.model import NodeId
 from sos.cluster.clocks import time_of_majority
 from sos.cluster.peer_state import PeerState
 from sos.cluster.schedulers.leader_jobs import LeaderJobScheduler
 from sos.workers.lifecycle import JOB, ExpireDue
+from tests.support.clock import ManualClock
 from tests.support.job_gateway import JobGateway
 
 

@@ -7,7 +7,6 @@ from typing import cast
 
 import pytest
 
-from sos.base.clock import ManualClock
 from sos.catalog.schema.model import NodeId
 from sos.catalog.schema.replicas.placement import NodePlacement, PlacementPolicy
 from sos.catalog.store.catalog_store import CatalogStore
@@ -16,6 +15,7 @@ from sos.cluster.schedulers.log_holds import LogHolds
 from sos.cluster.schedulers.resync import MemberView, Plan, ResyncScheduler
 from sos.raft.node import RaftNode
 from sos.workers.repair.messages import Backlog, Counts, Lost
+from tests.support.clock import ManualClock
 from tests.support.job_gateway import JobGateway
 
 N1, N2 = NodeId("n1@0000000000000001"), NodeId("n2@0000000000000002")

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from sos.base.clock import ManualClock
 from sos.base.limits import MIB
 from sos.catalog.schema.model import NodeId
 from sos.cli.operations.scrub import scrub_problems
@@ -12,6 +11,7 @@ from sos.cluster.membership.removal_check import RemovalCheck
 from sos.cluster.schedulers.resync import ResyncScheduler
 from sos.cluster.schedulers.scrub import ScrubScheduler
 from sos.raft.member_list import MemberList
+from tests.support.clock import ManualClock
 from tests.support.job_gateway import JobGateway
 
 N1, N2, N3 = (NodeId(f"n{n}@000000000000000{n}") for n in (1, 2, 3))

@@ -18,7 +18,6 @@ from unittest.mock import create_autospec
 import pytest
 import uvloop
 
-from sos.base.clock import ManualClock, ManualIds
 from sos.base.limits import HEADERS_S_MAX, KIB, MIB
 from sos.base.metrics import Metrics
 from sos.catalog.schema.model import ChecksumAlgorithm
@@ -35,6 +34,7 @@ from sos.s3.protocol.body import Upload
 from sos.s3.protocol.body_plan import BodyPlan
 from sos.s3.protocol.checksums import DigestPlan
 from sos.s3.settings import S3Settings
+from tests.support.clock import ManualClock, ManualIds
 from tests.support.s3.tls import make_certificate
 
 
