@@ -13,8 +13,7 @@ from typing import TYPE_CHECKING, Final
 from sos.base.errors import OutcomeUnknown, Unavailable
 from sos.base.values import value
 from sos.catalog.rules.feed.feed_state import feed_setting
-from sos.catalog.schema.feed.change_commands import RenewFeedLease
-from sos.catalog.schema.feed.changes import LEASE_RENEWAL_S, LEASE_S
+from sos.catalog.schema.feed.changes import LEASE_RENEWAL_S, LEASE_S, RenewFeedLease
 from sos.catalog.schema.results import Rejection
 from sos.catalog.store.changes import NOW, read_changes
 from sos.service.feed_waiters import FeedWaiters

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Final
 from sos.base.key_wrapping import MasterKeyUnavailable
 from sos.base.telemetry import log
 from sos.catalog.schema.feed.webhooks import WebhookRecord
-from sos.catalog.store.deliveries import list_deliveries
+from sos.catalog.store.changes import list_deliveries
 from sos.link.jobs import Job, Report
 from sos.workers.leader_job import JobServices, LeaderJob
 from sos.workers.subscription import Message, Subscription

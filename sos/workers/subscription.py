@@ -19,14 +19,13 @@ from sos.base.clock import Clock
 from sos.base.errors import OutcomeUnknown, Unavailable
 from sos.base.telemetry import log
 from sos.catalog.schema.feed.changes import EventPosition, FeedEntry
-from sos.catalog.schema.feed.deliveries import Delivery, RecordDelivery
 from sos.catalog.schema.feed.notifications import (
     EventSource,
     NotificationRule,
     matching_rule,
     unpack_notifications,
 )
-from sos.catalog.schema.feed.webhooks import WebhookRecord
+from sos.catalog.schema.feed.webhooks import Delivery, RecordDelivery, WebhookRecord
 from sos.catalog.schema.model import BucketRecord, BucketSetting
 from sos.catalog.schema.tables import DELIVERIES, WEBHOOKS
 from sos.catalog.store.changes import events_after, oldest_position

@@ -72,10 +72,20 @@ from sos.catalog.schema.commands import (
     UploadPart,
     WholeContent,
 )
-from sos.catalog.schema.feed.change_commands import EndFeedLease, RenewFeedLease, SetFeed, TrimFeed
-from sos.catalog.schema.feed.changes import KEEP_MAX_S, EventPosition
-from sos.catalog.schema.feed.deliveries import RecordDelivery
-from sos.catalog.schema.feed.webhooks import PutWebhook, RemoveWebhook, WebhookRecord
+from sos.catalog.schema.feed.changes import (
+    KEEP_MAX_S,
+    EndFeedLease,
+    EventPosition,
+    RenewFeedLease,
+    SetFeed,
+    TrimFeed,
+)
+from sos.catalog.schema.feed.webhooks import (
+    PutWebhook,
+    RecordDelivery,
+    RemoveWebhook,
+    WebhookRecord,
+)
 from sos.catalog.schema.keys import access_key_key
 from sos.catalog.schema.lifecycle import LifecycleRule, pack_rules
 from sos.catalog.schema.master_keys import RewrappedRow
@@ -109,12 +119,13 @@ from sos.catalog.schema.object_lock import DefaultRetention, pack_retention
 from sos.catalog.schema.replicas.drops import ClearDropped, DropReplicas, Surplus
 from sos.catalog.schema.replicas.placement import (
     NodeCapacity,
+    RebalancePass,
     RecordCapacities,
+    RecordRebalance,
     SetAwayTime,
     SetNodeOut,
     SetReplicas,
 )
-from sos.catalog.schema.replicas.rebalancing import RebalancePass, RecordRebalance
 from sos.catalog.schema.results import Rejection
 from sos.catalog.schema.signers import operator_id
 from sos.catalog.schema.transaction import CopyKey, DeleteKey, KeyCondition, PutKey, Transact

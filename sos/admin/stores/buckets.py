@@ -25,8 +25,7 @@ from sos.catalog.schema.commands import (
     SetDefaultEncryption,
 )
 from sos.catalog.schema.encryption_default import DEFAULT_WAIT_S
-from sos.catalog.schema.feed.change_commands import SetFeed
-from sos.catalog.schema.feed.changes import KEEP_DEFAULT_S, is_recording
+from sos.catalog.schema.feed.changes import KEEP_DEFAULT_S, SetFeed, is_recording
 from sos.catalog.schema.model import BucketRecord, BucketSetting, Quota, UploadId, account_number
 from sos.catalog.schema.results import Rejection
 from sos.catalog.schema.tables import LIFECYCLE_PAUSES, MASTER_KEYS, WHOLE_CLUSTER

@@ -27,10 +27,9 @@ from sos.catalog.rules import (  # noqa: F401
     object,  # noqa: A004
     placement,
     quota,
-    rebalancing,
     transaction,
 )
-from sos.catalog.rules.feed import changes, deliveries, webhooks  # noqa: F401
+from sos.catalog.rules.feed import changes, webhooks  # noqa: F401
 from sos.catalog.rules.registry import RULES, decide, rule_for
 from sos.catalog.rules.view import CatalogView, Decision
 from sos.catalog.schema.commands import COMMAND_REGISTRY, Position, RaiseLevel

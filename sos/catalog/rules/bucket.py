@@ -6,8 +6,8 @@ from dataclasses import replace
 from typing import Final, Protocol
 
 from sos.catalog.rules.access_keys import account_of, has_other_limits
-from sos.catalog.rules.feed.deliveries import delivery_writes
 from sos.catalog.rules.feed.feed_state import expire_events, setting_writes
+from sos.catalog.rules.feed.webhooks import delivery_writes
 from sos.catalog.rules.registry import rule_for
 from sos.catalog.rules.view import (
     AbandonUploads,

@@ -11,8 +11,8 @@ from dataclasses import replace
 from typing import NamedTuple
 
 from sos.catalog.rules.blob import decide_body, size_of
-from sos.catalog.rules.encryption import master_key_refusal
 from sos.catalog.rules.encryption_default import encryption_refusal
+from sos.catalog.rules.master_keys import master_key_refusal
 from sos.catalog.rules.multipart import Assembled, assemble
 from sos.catalog.rules.registry import rule_for
 from sos.catalog.rules.versions import BucketChange, has_lock, new_marker

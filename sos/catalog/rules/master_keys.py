@@ -1,4 +1,4 @@
-"""The rules for adopting a master key and for rewrapping. Pure.
+"""The rules for master keys: adopting one, rewrapping, and checking a wrapped data key. Pure.
 
 Apply never holds a key. The leader computes the new wrapped keys, and commands carry them.
 """
@@ -11,7 +11,8 @@ from sos.catalog.rules.registry import rule_for
 from sos.catalog.rules.view import CatalogView, Decision, RewrapRows, SetMasterKeys
 from sos.catalog.schema.commands import AdoptMasterKey, Position, RewrapKeys
 from sos.catalog.schema.master_keys import RETIRED_KEYS_KEPT, MasterKeyState
-from sos.catalog.schema.results import Done
+from sos.catalog.schema.model import Encryption, EncryptionMode
+from sos.catalog.schema.results import Done, Rejection
 from sos.catalog.schema.tables import MASTER_KEYS
 
 
@@ -50,3 +51,13 @@ def decide_rewrap_keys(view: CatalogView, command: RewrapKeys, position: Positio
         retired = (*old.retired, *old.previous)[-RETIRED_KEYS_KEPT:]
         state = replace(state, previous=(), retired=retired)
     return Decision(Done(), [RewrapRows(old.current, command.rows), SetMasterKeys(state)])
+
+
+def master_key_refusal(view: CatalogView, encryption: Encryption | None) -> Rejection | None:
+    """Reject a data key unless its master key is in use. Operators may destroy any other key."""
+    if encryption is None or encryption.mode is not EncryptionMode.SSE_S3:
+        return None
+    state = view.get(MASTER_KEYS, None)
+    if state is None or encryption.key_id not in state.key_ids:
+        return Rejection.MASTER_KEY_NOT_IN_USE
+    return None

@@ -28,8 +28,8 @@ from sos.catalog.rules.access_keys import account_in, ownership_refusal
 from sos.catalog.rules.blob import References, decide_body, size_of
 from sos.catalog.rules.bucket import authorized_bucket, recounted
 from sos.catalog.rules.conditions import write_refusal
-from sos.catalog.rules.encryption import master_key_refusal
 from sos.catalog.rules.encryption_default import encryption_refusal, upload_encryption_refusal
+from sos.catalog.rules.master_keys import master_key_refusal
 from sos.catalog.rules.quota import part_quota_refusal
 from sos.catalog.rules.registry import rule_for
 from sos.catalog.rules.versions import BucketChange, lifecycle, lock_refusal, stored

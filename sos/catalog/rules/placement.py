@@ -1,4 +1,4 @@
-"""The rules for the placement policy. Pure."""
+"""The rules for the placement policy, and for the rebalancing pass that follows it. Pure."""
 
 from __future__ import annotations
 
@@ -13,12 +13,13 @@ from sos.catalog.schema.replicas.placement import (
     NodePlacement,
     PlacementPolicy,
     RecordCapacities,
+    RecordRebalance,
     SetAwayTime,
     SetNodeOut,
     SetReplicas,
 )
 from sos.catalog.schema.results import Done, Rejection
-from sos.catalog.schema.tables import PLACEMENT
+from sos.catalog.schema.tables import PLACEMENT, REBALANCE_PASS
 
 
 def placement_policy(view: CatalogView) -> PlacementPolicy:
@@ -89,3 +90,14 @@ def _with_capacities(
 
 def _store(policy: PlacementPolicy) -> Decision:
     return Decision(Done(), [PutRow(PLACEMENT, None, policy)])
+
+
+@rule_for(RecordRebalance)
+def decide_record_rebalance(
+    view: CatalogView, command: RecordRebalance, position: Position
+) -> Decision:
+    """Store the position. A deposed leader may set it back, which only repeats some work."""
+    stored = view.get(REBALANCE_PASS, None)
+    if stored is not None and (stored == command.state or not command.state.covers(stored)):
+        return Decision(Done(existed=False))
+    return Decision(Done(), [PutRow(REBALANCE_PASS, None, command.state)])

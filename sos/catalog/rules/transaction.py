@@ -14,9 +14,9 @@ from sos.catalog.rules.access_keys import owner_of_object, ownership_refusal
 from sos.catalog.rules.blob import decide_body, size_of
 from sos.catalog.rules.bucket import authorized_bucket
 from sos.catalog.rules.conditions import key_allows, source_allows
-from sos.catalog.rules.encryption import master_key_refusal
 from sos.catalog.rules.encryption_default import encryption_refusal, requires_encryption
 from sos.catalog.rules.invocation import TRANSIENT_REJECTIONS
+from sos.catalog.rules.master_keys import master_key_refusal
 from sos.catalog.rules.registry import rule_for
 from sos.catalog.rules.versions import BucketChange
 from sos.catalog.rules.view import CatalogView, Decision, Write

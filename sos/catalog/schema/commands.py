@@ -37,15 +37,14 @@ from sos.base.key_wrapping import WrappedKey
 from sos.base.values import value
 from sos.catalog.schema.backups import CompletedBackup, HoldId, LifecyclePause, PauseReason
 from sos.catalog.schema.encryption import SALT_BYTES, encryption_fields, encryption_from
-from sos.catalog.schema.feed.change_commands import (
+from sos.catalog.schema.feed.changes import (
     EndFeedLease,
     FeedCommand,
     RenewFeedLease,
     SetFeed,
     TrimFeed,
 )
-from sos.catalog.schema.feed.deliveries import RecordDelivery
-from sos.catalog.schema.feed.webhooks import PutWebhook, RemoveWebhook
+from sos.catalog.schema.feed.webhooks import PutWebhook, RecordDelivery, RemoveWebhook
 from sos.catalog.schema.fields import (
     ALGORITHM_NUMBERS,
     ALGORITHMS,
@@ -107,11 +106,11 @@ from sos.catalog.schema.replicas.drops import ClearDropped, DropCommand, DropRep
 from sos.catalog.schema.replicas.placement import (
     PlacementCommand,
     RecordCapacities,
+    RecordRebalance,
     SetAwayTime,
     SetNodeOut,
     SetReplicas,
 )
-from sos.catalog.schema.replicas.rebalancing import RecordRebalance
 from sos.catalog.schema.signers import operator_account, operator_id
 from sos.catalog.schema.transaction import Transact, check_limits
 

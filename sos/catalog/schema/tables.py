@@ -16,15 +16,13 @@ from sos.base.values import value
 from sos.catalog.schema import keys, upload_records
 from sos.catalog.schema.backups import BackupState, LifecyclePause
 from sos.catalog.schema.encryption_default import ClusterEncryption
-from sos.catalog.schema.feed.deliveries import BucketDeliveries
-from sos.catalog.schema.feed.webhooks import WebhookNames, WebhookRecord
+from sos.catalog.schema.feed.webhooks import BucketDeliveries, WebhookNames, WebhookRecord
 from sos.catalog.schema.layout import Layout
 from sos.catalog.schema.master_keys import MasterKeyState
 from sos.catalog.schema.model import AccountRecord, Manifest, PartRecord, UploadId
 from sos.catalog.schema.node_tls import NodeTlsRecord
 from sos.catalog.schema.records import unseal_fields
-from sos.catalog.schema.replicas.placement import PlacementPolicy
-from sos.catalog.schema.replicas.rebalancing import RebalancePass
+from sos.catalog.schema.replicas.placement import PlacementPolicy, RebalancePass
 
 Key = TypeVar("Key")
 Record = TypeVar("Record")

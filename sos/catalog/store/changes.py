@@ -1,4 +1,4 @@
-"""Reads a bucket's change feed from a view.
+"""Reads a bucket's change feed, and the positions of its webhooks, from a view.
 
 Clients hold cursors, which expire with a recovery or a restore. A position that is stored in the
 catalog is recovered and restored together with the events, so its holder uses ``read_events``.
@@ -7,6 +7,7 @@ catalog is recovered and restored together with the events, so its holder uses `
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from itertools import islice
 from typing import Final
 
 from sos.base.errors import Corruption, SosError
@@ -14,7 +15,9 @@ from sos.base.values import value
 from sos.catalog.schema.feed.change_tables import EVENTS, FEEDS, event_position, events_prefix
 from sos.catalog.schema.feed.changes import Event, EventPosition, FeedEntry, FeedRange, is_recording
 from sos.catalog.schema.feed.cursors import CursorCodec, CursorExpired
+from sos.catalog.schema.feed.webhooks import BucketDeliveries
 from sos.catalog.schema.model import BucketRecord
+from sos.catalog.schema.tables import DELIVERIES
 from sos.catalog.store.seek import key_before
 from sos.catalog.store.views import View
 
@@ -169,3 +172,9 @@ def cursor_codec(view: View, bucket: BucketRecord) -> CursorCodec:
         bucket_id=bucket.bucket_id,
         bucket=bucket.name,
     )
+
+
+def list_deliveries(view: View, *, after: str = "", limit: int) -> list[BucketDeliveries]:
+    """Return the rows of the buckets after the name ``after``, sorted by name."""
+    rows = view.scan_rows(DELIVERIES.prefix, DELIVERIES.row_key(after) + b"\0")
+    return [DELIVERIES.decode(*row) for row in islice(rows, limit)]

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from sos.catalog.rules.placement import placement_policy
-from sos.catalog.schema.replicas.rebalancing import RebalancePass
+from sos.catalog.schema.replicas.placement import RebalancePass
 from sos.catalog.schema.tables import REBALANCE_PASS
 from sos.catalog.store.views import View
 

@@ -2,12 +2,32 @@
 
 from __future__ import annotations
 
+import json
+from collections.abc import Iterable
+from contextlib import AsyncExitStack
+from dataclasses import asdict
+from functools import partial
+from typing import Any
+
 import click
 
+from sos.base.log_text import printable
+from sos.cli.options import TRIMMED, fail
+from sos.cli.progress import TransferProgress
+from sos.cli.tool_runner import run_tool
 from sos.cli.transfer.backup_create import create
-from sos.cli.transfer.backup_list import list_backups
-from sos.cli.transfer.backup_prune import prune
-from sos.cli.transfer.backup_verify import verify
+from sos.cli.transfer.backup_options import destination_options, open_repository
+from sos.s3.protocol.dates import format_iso_ms
+from sos.tools.backup.damaged_objects import DamagedObject
+from sos.tools.backup.errors import DamagedFile
+from sos.tools.backup.inventory import Manifests, read_manifests
+from sos.tools.backup.manifest import Manifest
+from sos.tools.backup.prune import PruneSummary, prune_backups
+from sos.tools.backup.repository import DAMAGED
+from sos.tools.backup.retention import Retention
+from sos.tools.backup.verify import Verification, verify_backups
+from sos.tools.transfer.locks import WAIT_S_DEFAULT, LockKind, hold_lock
+from sos.tools.transfer.meter import format_bytes
 
 
 @click.group(short_help="Create, list, verify and prune backups.")
@@ -19,6 +39,249 @@ def backup() -> None:
 
 
 backup.add_command(create)
-backup.add_command(list_backups)
-backup.add_command(verify)
-backup.add_command(prune)
+
+
+@backup.command("list")
+@click.argument("location", metavar="DEST", type=TRIMMED)
+@destination_options
+@click.option("--json", "as_json", is_flag=True, help="Print the backups as JSON.")
+def list_backups(
+    location: str, endpoint: str | None, passphrase_file: str | None, as_json: bool
+) -> None:
+    """Show the finished backups in DEST, oldest first.
+
+    A backup is marked as incomplete if the cluster could not supply some of its blobs.
+    The exit code is 1 if the description of a backup is damaged.
+    """
+    manifests = run_tool(_read(location, endpoint, passphrase_file))
+    intact = [each for each in manifests.values() if isinstance(each, Manifest)]
+    if as_json:
+        click.echo(json.dumps([_as_json(manifest) for manifest in intact], indent=2))
+    elif intact:
+        heading = (
+            "id",
+            "taken (UTC)",
+            "index",
+            "buckets",
+            "objects",
+            "size",
+            "added",
+            "master key",
+            "",
+        )
+        lines = [heading, *map(_cells, intact)]
+        widths = [max(map(len, column)) for column in zip(*lines, strict=True)]
+        for line in lines:
+            click.echo("  ".join(map(str.ljust, line, widths)).rstrip())
+    elif not manifests:
+        click.echo("no complete backup: `sos backup create` resumes an interrupted one")
+    if errors := [str(each) for each in manifests.values() if isinstance(each, DamagedFile)]:
+        fail(f"{'; '.join(errors)}: run `sos backup verify`")
+
+
+async def _read(location: str, endpoint: str | None, passphrase_file: str | None) -> Manifests:
+    async with open_repository(location, endpoint, passphrase_file) as repository:
+        manifests = await read_manifests(repository, await repository.backup_ids())
+        if damaged := [file async for file in repository.files(DAMAGED)]:
+            click.echo(
+                f"sos: warning: damage was found in {len(damaged):,} of the packs:"
+                " `sos backup verify` names the affected backups",
+                err=True,
+            )
+        # This command takes no lock, so a prune may have removed some backups meanwhile.
+        remaining = set(await repository.backup_ids())
+        return {id_: manifest for id_, manifest in manifests.items() if id_ in remaining}
+
+
+def _cells(manifest: Manifest) -> tuple[str, ...]:
+    return (
+        manifest.backup_id,
+        format_iso_ms(manifest.created_ms).partition(".")[0].replace("T", " "),
+        str(manifest.index),
+        f"{manifest.bucket_count:,}",
+        f"{manifest.object_count:,}",
+        format_bytes(manifest.size_bytes),
+        format_bytes(manifest.written_bytes),
+        ",".join(manifest.master_key_ids) or "none",
+        f"INCOMPLETE: lacks {manifest.lost_count:,} of its blobs" if manifest.lost_count else "",
+    )
+
+
+def _as_json(manifest: Manifest) -> dict[str, Any]:
+    return {
+        "id": manifest.backup_id,
+        "created_ms": manifest.created_ms,
+        "cluster_id": manifest.cluster_id,
+        "index": manifest.index,
+        "sos_version": manifest.sos_version,
+        "bucket_count": manifest.bucket_count,
+        "object_count": manifest.object_count,
+        "size_bytes": manifest.size_bytes,
+        "blob_count": manifest.body_count,
+        "lost_blob_count": manifest.lost_count,
+        "written_bytes": manifest.written_bytes,
+        "master_key_ids": manifest.master_key_ids,
+    }
+
+
+@backup.command()
+@click.argument("location", metavar="DEST", type=TRIMMED)
+@click.option("--backup", "backup_id", metavar="ID", type=TRIMMED, help="Verify only this backup.")
+@destination_options
+@click.option("--json", "as_json", is_flag=True, help="Print the findings as JSON.")
+def verify(
+    location: str,
+    backup_id: str | None,
+    endpoint: str | None,
+    passphrase_file: str | None,
+    as_json: bool,
+) -> None:
+    """Read all of DEST, and name what could not be restored.
+
+    The exit code is 1 if anything is damaged. Damaged files are noted in DEST, unless it is
+    read-only, and the next backup sends their content again.
+    """
+
+    async def run() -> None:
+        async with AsyncExitStack() as stack:
+            enter = stack.enter_async_context
+            repository = await enter(open_repository(location, endpoint, passphrase_file))
+            on_wait = partial(click.echo, err=True)
+            lock = await enter(hold_lock(repository.destination, LockKind.READ, on_wait=on_wait))
+            with TransferProgress() as meter:
+                result = await enter(verify_backups(repository, lock, backup_id, meter))
+            (_print_json if as_json else _print_text)(result)
+            if not result.is_intact:
+                fail(_advice(result))
+
+    run_tool(run())
+
+
+def _print_text(result: Verification) -> None:
+    has_files = False
+    for name in result.damaged_files():
+        click.echo(f"damaged file: {name}")
+        has_files = True
+    for damaged in result.objects:
+        click.echo(_describe(damaged))
+    for backup_id, cause in sorted(result.damaged_backups.items()):
+        click.echo(f"damaged backup {backup_id}: {cause}")
+    if has_files and result.is_intact:
+        click.echo("no backup needs the damaged data: `sos backup prune` removes it")
+    intact_count = len(result.backups) - len(result.damaged_backups)
+    click.echo(
+        f"{intact_count} of {len(result.backups)} backups can be restored in full;"
+        f" read {format_bytes(result.read_bytes)}"
+    )
+
+
+def _describe(damaged: DamagedObject) -> str:
+    details = [f"version {damaged.version_id}" if damaged.version_id else "unfinished upload"]
+    if damaged.parts:
+        details.append(f"part {', '.join(map(str, damaged.parts))}")
+    details.append(f"in backup {', '.join(damaged.backups)}")
+    return f"damaged object: {damaged.bucket}/{printable(damaged.key)} ({'; '.join(details)})"
+
+
+def _print_json(result: Verification) -> None:
+    """Print one JSON document, without holding its lists in memory."""
+    head = {
+        "is_intact": result.is_intact,
+        "backups": result.backups,
+        "damaged_backups": result.damaged_backups,
+        "read_bytes": result.read_bytes,
+        "is_recorded": result.is_recorded,
+    }
+    click.echo(json.dumps(head, indent=2).removesuffix("\n}"), nl=False)
+    _print_list("damaged_files", result.damaged_files())
+    _print_list("damaged_objects", map(asdict, result.objects))
+    click.echo("\n}")
+
+
+def _print_list(name: str, items: Iterable[object]) -> None:
+    click.echo(f',\n  "{name}": [', nl=False)
+    separator = ""
+    for item in items:
+        click.echo(f"{separator}\n    {json.dumps(item)}", nl=False)
+        separator = ","
+    click.echo("\n  ]" if separator else "]", nl=False)
+
+
+def _advice(result: Verification) -> str:
+    if not result.is_recorded:
+        return (
+            "found damage, but cannot note it in a read-only or full destination: verify again with"
+            " write access, so that the next backup replaces the damaged files"
+        )
+    if not result.damaged_backups:
+        return "found damage that affects no backup: check the storage, and run `sos backup prune`"
+    return "found damage: run `sos backup create`, which sends again what the cluster still has"
+
+
+@backup.command()
+@click.argument("location", metavar="DEST", type=TRIMMED)
+@click.option("--keep-last", metavar="N", type=click.IntRange(0), help="Keep the N newest backups.")
+@click.option(
+    "--keep-daily",
+    metavar="N",
+    type=click.IntRange(0),
+    help="Keep the last backup of each of the N latest days (UTC) that have one.",
+)
+@click.option("--dry-run", is_flag=True, help="Only show what would be removed.")
+@click.option(
+    "--wait",
+    "wait_s",
+    metavar="SECONDS",
+    type=click.IntRange(0, 10**9),
+    default=int(WAIT_S_DEFAULT),
+    show_default=True,
+    help="How long to wait for a backup, restore or verification that uses DEST.",
+)
+@destination_options
+@click.option("--json", "as_json", is_flag=True, help="Print the result as JSON.")
+def prune(
+    location: str,
+    keep_last: int | None,
+    keep_daily: int | None,
+    dry_run: bool,
+    wait_s: int,
+    endpoint: str | None,
+    passphrase_file: str | None,
+    as_json: bool,
+) -> None:
+    """Remove old backups from DEST, and free their space.
+
+    A backup stays if either rule keeps it, and the newest always stays. The rules apply separately
+    to a cluster and to each cluster restored from it. It is safe to interrupt the command, and to
+    run it beside others.
+    """
+    if not keep_last and not keep_daily:
+        raise click.UsageError("give --keep-last or --keep-daily with a number above 0")
+    retention = Retention(last=keep_last or 0, daily=keep_daily or 0)
+    kind = LockKind.READ if dry_run else LockKind.PRUNE
+
+    async def run() -> PruneSummary:
+        on_wait = partial(click.echo, err=True)
+        async with (
+            open_repository(location, endpoint, passphrase_file) as repository,
+            hold_lock(repository.destination, kind, wait_s=wait_s, on_wait=on_wait) as lock,
+        ):
+            with TransferProgress() as meter:
+                return await prune_backups(repository, lock, retention, meter, is_dry_run=dry_run)
+
+    summary = run_tool(run(), interrupted="interrupted: the next prune frees the remaining space")
+    for warning in summary.warnings:
+        click.echo(f"sos: warning: {warning}", err=True)
+    if as_json:
+        click.echo(json.dumps({"is_dry_run": dry_run, **asdict(summary)}, indent=2))
+        return
+    removed, kept, freed = (
+        ("would remove", "would keep", "free") if dry_run else ("removed", "kept", "freed")
+    )
+    for backup_id in summary.removed:
+        click.echo(f"{removed} {backup_id}")
+    total = len(summary.kept) + len(summary.removed)
+    click.echo(
+        f"{kept} {len(summary.kept)} of {total} backups and {freed}"
+        f" {format_bytes(summary.freed_bytes)}"
+    )

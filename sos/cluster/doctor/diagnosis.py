@@ -10,10 +10,9 @@ from sos import __version__
 from sos.base.status_warnings import WarningCode
 from sos.cluster.doctor.capacity import check_capacity
 from sos.cluster.doctor.disks import check_disks
+from sos.cluster.doctor.encryption import check_master_keys, check_node_tls
 from sos.cluster.doctor.findings import Finding, Severity
-from sos.cluster.doctor.master_keys import check_master_keys
 from sos.cluster.doctor.members import check_cluster_size, check_members, own_name
-from sos.cluster.doctor.node_tls import check_node_tls
 from sos.cluster.doctor.runbooks import Runbook
 from sos.cluster.doctor.webhooks import check_webhooks
 from sos.cluster.health.status_types import (

@@ -8,10 +8,9 @@ from typing import Final, NamedTuple
 
 from sos.base.clock import Clock
 from sos.base.metrics import Metrics
-from sos.catalog.schema.feed.deliveries import BucketDeliveries, Delivery
+from sos.catalog.schema.feed.webhooks import BucketDeliveries, Delivery
 from sos.catalog.schema.tables import WEBHOOK_NAMES
-from sos.catalog.store.changes import events_after, oldest_position
-from sos.catalog.store.deliveries import list_deliveries
+from sos.catalog.store.changes import events_after, list_deliveries, oldest_position
 from sos.catalog.store.views import View
 from sos.cluster.health.status_types import WebhookStatus
 

@@ -11,9 +11,15 @@ from sos.base.clock import Clock
 from sos.base.errors import OutcomeUnknown, Unavailable
 from sos.base.telemetry import log
 from sos.catalog.rules.feed.feed_state import feed_setting, recording_bucket, retention_s
-from sos.catalog.schema.feed.change_commands import EndFeedLease, TrimFeed
 from sos.catalog.schema.feed.change_tables import FEEDS
-from sos.catalog.schema.feed.changes import LEASE_S, TRIM_ROWS_MAX, EventPosition, FeedRange
+from sos.catalog.schema.feed.changes import (
+    LEASE_S,
+    TRIM_ROWS_MAX,
+    EndFeedLease,
+    EventPosition,
+    FeedRange,
+    TrimFeed,
+)
 from sos.catalog.schema.results import Done, Result
 from sos.catalog.store.changes import events_after, feeds_from
 from sos.catalog.store.views import View

@@ -41,17 +41,16 @@ from sos.catalog.schema.commands import (
     SetDefaultEncryption,
     SetKeyLimits,
 )
-from sos.catalog.schema.feed.change_commands import EndFeedLease, RenewFeedLease, SetFeed, TrimFeed
-from sos.catalog.schema.feed.deliveries import RecordDelivery
-from sos.catalog.schema.feed.webhooks import PutWebhook, RemoveWebhook
+from sos.catalog.schema.feed.changes import EndFeedLease, RenewFeedLease, SetFeed, TrimFeed
+from sos.catalog.schema.feed.webhooks import PutWebhook, RecordDelivery, RemoveWebhook
 from sos.catalog.schema.replicas.drops import ClearDropped, DropReplicas
 from sos.catalog.schema.replicas.placement import (
     RecordCapacities,
+    RecordRebalance,
     SetAwayTime,
     SetNodeOut,
     SetReplicas,
 )
-from sos.catalog.schema.replicas.rebalancing import RecordRebalance
 from sos.catalog.schema.signers import revised_id
 
 if TYPE_CHECKING:

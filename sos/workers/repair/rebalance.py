@@ -19,7 +19,7 @@ from sos.base.errors import Unavailable
 from sos.base.limits import GIB
 from sos.base.node_id import name_of
 from sos.base.telemetry import log
-from sos.catalog.schema.replicas.rebalancing import RebalancePass, RecordRebalance
+from sos.catalog.schema.replicas.placement import RebalancePass, RecordRebalance
 from sos.catalog.store.rebalancing import current_pass
 from sos.catalog.store.views import View
 from sos.workers.repair.messages import Conditions, Counts, Order, Tally, Task, describe_failure

@@ -3,7 +3,7 @@
 import json
 from contextlib import closing
 
-from sos.cli.trials.demo_config import STATE_FILE, demo_configs
+from sos.cli.trials.demo import STATE_FILE, demo_configs
 from sos.testing import Cluster
 
 

@@ -10,8 +10,7 @@ from sos.blob.store.layout import blob_path
 from sos.catalog.placement import Placement
 from sos.catalog.schema.commands import RaiseGcWatermark
 from sos.catalog.schema.model import AccessKeyId, StoredHeaders
-from sos.catalog.schema.replicas.placement import SetAwayTime
-from sos.catalog.schema.replicas.rebalancing import RecordRebalance
+from sos.catalog.schema.replicas.placement import RecordRebalance, SetAwayTime
 from sos.catalog.store.rebalancing import current_pass
 from sos.service.requests import ObjectRef, PutRequest
 from sos.workers.pull_protocol import Outcomes, Pulled

@@ -24,8 +24,7 @@ from sos.base.errors import SosError
 from sos.base.telemetry import log
 from sos.catalog.rules import multipart
 from sos.catalog.schema.commands import RaiseLevel, SetVersioning
-from sos.catalog.schema.feed.change_commands import SetFeed
-from sos.catalog.schema.feed.changes import KEEP_MAX_S
+from sos.catalog.schema.feed.changes import KEEP_MAX_S, SetFeed
 from sos.catalog.schema.model import AccessKeyId, Stored, Versioning
 from sos.catalog.schema.replicas.placement import SetAwayTime
 from sos.catalog.schema.results import Done, Transacted

@@ -61,10 +61,19 @@ from sos.catalog.schema.commands import (
     UploadPart,
     WholeContent,
 )
-from sos.catalog.schema.feed.change_commands import EndFeedLease, RenewFeedLease, SetFeed, TrimFeed
-from sos.catalog.schema.feed.changes import EventPosition
-from sos.catalog.schema.feed.deliveries import RecordDelivery
-from sos.catalog.schema.feed.webhooks import PutWebhook, RemoveWebhook, WebhookRecord
+from sos.catalog.schema.feed.changes import (
+    EndFeedLease,
+    EventPosition,
+    RenewFeedLease,
+    SetFeed,
+    TrimFeed,
+)
+from sos.catalog.schema.feed.webhooks import (
+    PutWebhook,
+    RecordDelivery,
+    RemoveWebhook,
+    WebhookRecord,
+)
 from sos.catalog.schema.master_keys import RewrappedRow
 from sos.catalog.schema.model import (
     NULL_VERSION,
@@ -100,12 +109,13 @@ from sos.catalog.schema.node_tls import NodeTlsRecord, RotationPhase
 from sos.catalog.schema.replicas.drops import ClearDropped, DropReplicas, Surplus
 from sos.catalog.schema.replicas.placement import (
     NodeCapacity,
+    RebalancePass,
     RecordCapacities,
+    RecordRebalance,
     SetAwayTime,
     SetNodeOut,
     SetReplicas,
 )
-from sos.catalog.schema.replicas.rebalancing import RebalancePass, RecordRebalance
 from sos.catalog.schema.results import (
     Deleted,
     DeletedMany,

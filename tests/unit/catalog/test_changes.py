@@ -18,15 +18,17 @@ from sos.catalog.schema.commands import (
     PutObjectTags,
     SetVersioning,
 )
-from sos.catalog.schema.feed.change_commands import EndFeedLease, RenewFeedLease, TrimFeed
 from sos.catalog.schema.feed.change_tables import EVENTS, FEEDS
 from sos.catalog.schema.feed.changes import (
     Cause,
     CurrentVersion,
+    EndFeedLease,
     Event,
     EventPosition,
     FeedRange,
     FeedSetting,
+    RenewFeedLease,
+    TrimFeed,
 )
 from sos.catalog.schema.feed.cursors import CursorCodec, CursorExpired, MalformedCursor
 from sos.catalog.schema.model import BucketSetting, Versioning, WriteCondition

@@ -7,8 +7,8 @@ import pytest
 
 from sos.catalog.schema.commands import DeleteBucket, PutBucketSetting
 from sos.catalog.schema.feed.changes import EventPosition
-from sos.catalog.schema.feed.deliveries import RecordDelivery
 from sos.catalog.schema.feed.notifications import NotificationRule, pack_notifications
+from sos.catalog.schema.feed.webhooks import RecordDelivery
 from sos.catalog.schema.model import BucketSetting
 from sos.catalog.schema.results import Done
 from sos.catalog.schema.tables import DELIVERIES

@@ -11,9 +11,15 @@ from sos.catalog.rules.feed.feed_state import feed_setting, recording_bucket, se
 from sos.catalog.rules.registry import rule_for
 from sos.catalog.rules.view import CatalogView, Decision, DeleteRow, PutRow, Write
 from sos.catalog.schema.commands import Position
-from sos.catalog.schema.feed.change_commands import EndFeedLease, RenewFeedLease, SetFeed, TrimFeed
 from sos.catalog.schema.feed.change_tables import EVENTS, FEEDS
-from sos.catalog.schema.feed.changes import TRIM_ROWS_MAX, FeedSetting
+from sos.catalog.schema.feed.changes import (
+    TRIM_ROWS_MAX,
+    EndFeedLease,
+    FeedSetting,
+    RenewFeedLease,
+    SetFeed,
+    TrimFeed,
+)
 from sos.catalog.schema.model import BucketRecord, BucketSetting
 from sos.catalog.schema.results import Done, Rejection
 

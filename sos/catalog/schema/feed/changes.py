@@ -1,4 +1,4 @@
-"""The events of the change feed, and the state of each bucket's feed. Pure.
+"""The change feed: its events, each bucket's state, and the commands that control it. Pure.
 
 See docs/internals/change-feed.md.
 """
@@ -10,7 +10,7 @@ from typing import Annotated, Final, NamedTuple
 
 from sos.base.packing import pack, unpack
 from sos.base.values import value
-from sos.catalog.schema.fields import Codec, number, refuse
+from sos.catalog.schema.fields import BucketName, Codec, number, refuse
 from sos.catalog.schema.model import BucketRecord, BucketSetting, VersionNumber
 
 KEEP_DEFAULT_S: Final = 7 * 86_400
@@ -140,3 +140,46 @@ class FeedRange:
 
     bucket: str
     floor: EventPosition  # Every change after this position has an event. Older rows are garbage.
+
+
+def _keep_s(item: object) -> int:
+    if (keep_s := number(item)) > KEEP_MAX_S:
+        raise refuse("retention")
+    return keep_s
+
+
+@value()
+class SetFeed:
+    """Enable the feed or change its retention. A ``keep_s`` of 0 disables the feed."""
+
+    bucket: BucketName
+    keep_s: Annotated[int, Codec(_keep_s)]
+
+
+@value()
+class RenewFeedLease:
+    """Record the bucket's changes for ``LEASE_S`` from now on. All listeners share one lease."""
+
+    bucket: BucketName
+
+
+@value()
+class EndFeedLease:
+    """End the listeners' lease, if its last renewal is still ``lease``."""
+
+    bucket: BucketName
+    lease: int
+
+
+@value()
+class TrimFeed:
+    """Expire the events up to ``through``, and delete up to ``TRIM_ROWS_MAX`` expired rows.
+
+    The command names the bucket by its id, because the events outlive a deleted bucket.
+    """
+
+    bucket_id: int
+    through: EventPosition
+
+
+FeedCommand = SetFeed | RenewFeedLease | EndFeedLease | TrimFeed

@@ -1,4 +1,4 @@
-"""The webhooks that the operator has registered as targets of event notifications. Pure."""
+"""The registered webhooks, and how far each has received the events of each bucket. Pure."""
 
 from __future__ import annotations
 
@@ -9,7 +9,8 @@ from typing import Annotated, Final
 
 from sos.base.key_wrapping import KeyWrapper, WrappedKey
 from sos.base.values import value
-from sos.catalog.schema.fields import Codec, refuse, text
+from sos.catalog.schema.feed.changes import EventPosition
+from sos.catalog.schema.fields import BucketName, Codec, refuse, text
 
 WEBHOOKS_MAX: Final = 100
 SECRET_PREFIX: Final = "whsec_"  # noqa: S105 - not a secret
@@ -92,3 +93,38 @@ class RemoveWebhook:
     """The command that removes a webhook from the registry."""
 
     name: WebhookName
+
+
+@value()
+class Delivery:
+    """The progress of one webhook in one bucket's feed."""
+
+    webhook: WebhookName
+    position: EventPosition  # Every event up to here was delivered, filtered out or in a gap.
+    error: str | None = None  # Why the event after ``position`` could not be delivered.
+    failing_since_ms: int | None = None
+    gaps: int = 0  # How often events were trimmed before their delivery.
+    last_gap_ms: int | None = None
+
+
+@value()
+class BucketDeliveries:
+    """One ``Delivery`` for each webhook that the bucket's notification configuration names."""
+
+    bucket: str
+    deliveries: tuple[Delivery, ...]
+
+    def find(self, webhook: str) -> Delivery | None:
+        return next((each for each in self.deliveries if each.webhook == webhook), None)
+
+
+@value()
+class RecordDelivery:
+    """The command that advances a ``Delivery``, and sets or clears its error."""
+
+    bucket: BucketName
+    webhook: WebhookName
+    position: EventPosition
+    now_ms: int
+    error: str | None = None
+    ends_gap: bool = False  # Events before ``position`` were trimmed before their delivery.

@@ -6,13 +6,13 @@ import pytest
 
 from sos.base.errors import Unavailable
 from sos.catalog.schema.commands import DeleteBucket
-from sos.catalog.schema.feed.change_commands import RenewFeedLease
 from sos.catalog.schema.feed.change_tables import EVENTS, FEEDS
 from sos.catalog.schema.feed.changes import (
     KEEP_DEFAULT_S,
     LEASE_S,
     LISTENER_KEEP_S,
     TRIM_ROWS_MAX,
+    RenewFeedLease,
     is_recording,
 )
 from sos.catalog.schema.feed.cursors import CursorExpired
