@@ -314,6 +314,9 @@ class PlacementInjector(Injector):
         cluster = self._cluster
         if self._destroys != "disks" or machine is cluster.changing or not cluster.is_serving():
             return False
+        # Elections need every survivor of a forced recovery until their logs have the new list.
+        if any(one.member and one.member.raft.is_recovering for one in cluster.machines.values()):
+            return False
         others = {one.node_id for one in cluster.machines.values() if one is not machine}
         others &= cluster.watch.staying()
         voters = [one for one in cluster.watch.members if one.is_voter and one.node in others]
