@@ -318,9 +318,9 @@ def test_resent_request_is_deduplicated_after_a_snapshot_install() -> None:
         index = run.ask(partial(_put, b"first")).commit_index
         leader = cluster.leader()
         assert leader is not None
-        assert leader.consensus.journal is not None
+        assert leader.journal is not None
         assert leader.member is not None
-        ((command, _, _),) = leader.consensus.journal.read_entries(index, 1, MIB)
+        ((command, _, _),) = leader.journal.read_entries(index, 1, MIB)
         run.ask(partial(_put, b"second"))
         PATHS["install"].prepare(run)
         run.machine.start()

@@ -102,8 +102,8 @@ def test_long_conflicting_tail_is_replaced_in_one_step() -> None:
         for _ in range(50):
             bed.write(leader)
         bed.world.run_for(0.03)
-    assert leader.consensus.journal is not None
-    assert leader.consensus.journal.last_index > 900
+    assert leader.journal is not None
+    assert leader.journal.last_index > 900
     bed.world.run_for(4.0)
     new = bed.wait_leader()
     assert new is not leader
@@ -473,7 +473,7 @@ def test_a_wiped_member_is_admitted_by_two_entries() -> None:
     bed, leader, others = _ready()
     old, other = others
     new = _wiped(bed, old)
-    last = leader.consensus.journal.last_index if leader.consensus.journal is not None else 0
+    last = leader.journal.last_index if leader.journal is not None else 0
 
     # An unlisted node is connected, but receives no entries.
     assert new.name not in [peer.node for peer in _raft(leader).peers()]
@@ -842,8 +842,8 @@ def test_an_io_error_at_the_close_stops_with_its_code(monkeypatch: pytest.Monkey
     def fail() -> None:
         raise OSError(errno.EIO, "simulated")
 
-    assert leader.consensus.journal is not None
-    monkeypatch.setattr(leader.consensus.journal, "close", fail)
+    assert leader.journal is not None
+    monkeypatch.setattr(leader.journal, "close", fail)
     with pytest.raises(FatalStop) as stop:
         _raft(leader).close()
 

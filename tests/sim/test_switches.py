@@ -136,7 +136,7 @@ def late_reply(bed: Bed) -> None:
     leader, one, _ = _three(bed)
     bed.network.isolate(leader.name)
     _write(bed, leader, 3, 0.01)
-    last = leader.consensus.journal.last_index if leader.consensus.journal is not None else 0
+    last = leader.journal.last_index if leader.journal is not None else 0
     leader.frame(one.name, encode(AppendReply(_raft(leader).term - 1, last + 1, False, True)))
     bed.world.run_for(0.05)
 
