@@ -189,7 +189,6 @@ class CoreAdminBackend:
 
 
 def _code_of(link: LinkStatus) -> WarningCode:
-    # The status of a join address, which has no name, does not say which side refused.
-    if link.refusal is RefusalCode.REMOVED and (link.refused_by_peer or not link.name):
+    if link.refusal is RefusalCode.REMOVED and link.refused_by_peer:
         return WarningCode.NODE_REMOVED
     return WarningCode.PEER_DOWN if link.is_peer_down else WarningCode.OTHER

@@ -95,6 +95,7 @@ class Joins:
                 trouble=None if join.trouble is None else join.trouble.text,
                 refusal=None if join.trouble is None else join.trouble.refusal,
                 skew_ms=None,
+                refused_by_peer=join.trouble is not None and join.trouble.by_peer,
             )
             for address, join in self._joins.items()
             if not self._is_connected(join.answered)

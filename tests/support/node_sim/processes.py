@@ -135,7 +135,7 @@ class SimCore(CoreProcess):
         return await self._admin_backend.status()
 
     def access_keys(self):
-        return self._state.access_keys
+        return self._admin_backend.stores().keys
 
     def connection_warnings(self):
         return self._admin_backend.connection_warnings()

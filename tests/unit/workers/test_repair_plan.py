@@ -81,6 +81,7 @@ def test_blobs_that_cannot_be_repaired_have_a_reason():
 
 
 def test_replicas_in_one_zone_spread_when_the_other_returns():
+    """P1: otherwise, the loss of one zone would lose acknowledged writes."""
     holders, other_zone = [NODES[0], NODES[2]], set(NODES[1::2])
     assert not planner_of(replicas=2, zones=2, down=other_zone).candidates(holders)
     planner = planner_of(replicas=2, zones=2)
