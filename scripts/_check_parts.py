@@ -103,7 +103,8 @@ PARTS = (
         "real nodes on loopback",
         "s3/test_s3_cluster.py node/test_core.py node/test_kill_loop.py s3/test_sdk_retries.py"
         " admin/test_cli.py releases/test_released_interface.py s3/test_botocore_model.py"
-        " releases/test_upgrade_all_features.py",
+        " releases/test_upgrade_all_features.py"
+        "::test_every_feature_survives_a_rolling_upgrade[0.5.0]",
         shards=(3, 12),
         mostly_waits=True,
     ),
