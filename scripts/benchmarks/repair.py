@@ -5,6 +5,7 @@ The CPU time that the same processes use while idle is subtracted.
 
 from __future__ import annotations
 
+import asyncio
 import compileall
 import os
 import shutil
@@ -31,9 +32,10 @@ from sos.catalog.store.environment import begin, open_writer
 from sos.catalog.store.views import View
 from sos.catalog.store.writer import RowWriter
 from tests.support.cluster import balancing
-from tests.support.cluster.nodes import Cluster, TestNode
+from tests.support.cluster.nodes import ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster, TestNode
 from tests.support.cluster.objects import BUCKET, blobs_on_disk, make_bucket
 from tests.support.cluster.releases import RELEASE_0_5_0, checkout
+from tests.support.s3.load_client import Connection, Credentials
 from tests.support.samples.catalog import NODES, formation
 
 _BLOBS: Final = 3000
@@ -100,6 +102,9 @@ def _wiped_node(home: Path, tree: Path, count: int) -> dict[str, float]:
         meter = _Meter(_pids(cluster))
         _fill(cluster.nodes, count)
         put_s = meter.busy_s()
+        meter.start()
+        uvloop.run(_read(cluster.nodes, count))
+        get_s = meter.busy_s()
         wiped = next(node for node in cluster.nodes if node is not leader)
         wiped.kill()
         shutil.rmtree(wiped.data)
@@ -111,6 +116,7 @@ def _wiped_node(home: Path, tree: Path, count: int) -> dict[str, float]:
         meter.pids = _pids(cluster)
         return {
             "three nodes, CPU per PUT of a blob": put_s / count,
+            "three nodes, CPU per GET of a blob": get_s / count,
             "three nodes, CPU per blob of a wiped node's return": meter.busy_s() / count,
         }
 
@@ -119,6 +125,19 @@ def _fill(nodes: list[TestNode], count: int) -> None:
     make_bucket(nodes[0])
     uvloop.run(write_objects(nodes, f"/{BUCKET}", size_bytes=20 * KIB, total=count))
     time.sleep(1)  # The last replicas are reported after the last response.
+
+
+async def _read(nodes: list[TestNode], count: int) -> None:
+    credentials = Credentials(access_key=ROOT_ACCESS_KEY, secret_key=ROOT_SECRET_KEY)
+    numbers = iter(range(count))
+
+    async def read(node: TestNode) -> None:
+        with closing(Connection(node.host, node.s3_port, credentials)) as client:
+            for number in numbers:
+                answer = await client.request("GET", f"/{BUCKET}/{number:06d}")
+                assert answer.status == 200, answer.status
+
+    await asyncio.gather(*map(read, nodes * 3))
 
 
 def _pids(cluster: Cluster) -> list[int]:
