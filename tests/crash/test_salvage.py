@@ -111,9 +111,7 @@ def _member(
     disk = SystemDisk()
     directory = DataDirectory.create(disk, str(path), name="n1", ids=SystemIds())
     own, *others = formation().members
-    own = replace(
-        own, name="n1", node=directory.identity.node if is_listed else NodeId(f"n1@{0:016x}")
-    )
+    own = replace(own, node=directory.identity.node if is_listed else NodeId(f"n1@{0:016x}"))
     record = replace(formation(), members=(own, *others))
     directory.write_formed(cluster_id=record.cluster_id, record=encode_formation(record))
     store = CatalogStore.create(path / "catalog", record)
