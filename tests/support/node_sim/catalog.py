@@ -173,11 +173,19 @@ class SharedReader(CatalogReader):
         self._opens = catalog.opens
         super().__init__(catalog.directory)
 
+    def refresh(self) -> bool:
+        self._follow_core()
+        return super().refresh()
+
     def _begin(self) -> Any:
+        self._follow_core()
+        return super()._begin()
+
+    def _follow_core(self) -> None:
+        """Replace an environment that the core has closed. A real gateway has its own."""
         if self._opens != self._catalog.opens:
             self._opens = self._catalog.opens
             self._generation, self._environment = self._open_current()
-        return super()._begin()
 
     def _open_current(self) -> tuple[int, Environment]:
         generation = read_pointer(self._directory)
