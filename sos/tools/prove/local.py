@@ -13,6 +13,7 @@ import sys
 import tempfile
 import time
 from collections.abc import Awaitable, Callable, Sequence
+from contextlib import ExitStack
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
@@ -20,7 +21,7 @@ from typing import Any
 from sos.tools.prove.client import Connection, ConnectionLost, Credentials
 from sos.tools.prove.disk import enter_private_mounts, mount_small_disk, unmount
 from sos.tools.prove.links import Links
-from sos.tools.prove.processes import free_ports, is_alive, signal_tree
+from sos.tools.prove.processes import is_alive, reserve_ports, signal_tree
 from sos.tools.prove.s3 import Endpoint, parse_endpoint
 
 NODES = 3
@@ -87,14 +88,15 @@ class LocalCluster:
 
     def __init__(self) -> None:
         self.directory = Path(tempfile.mkdtemp(prefix="sos-prove-"))
-        pairs = free_ports(NODES, in_a_row=2)
-        others = free_ports(2 * NODES, beside=pairs)
+        # Another program could otherwise take a port while its node is starting or killed.
+        self._reserved = ExitStack()
+        ports = [self._reserved.enter_context(reserve_ports(4)) for _ in range(NODES)]
         self.nodes = [
             LocalNode(
-                name=f"n{n + 1}", data=self.directory / f"n{n + 1}", node_port=pairs[n],
-                s3_port=others[2 * n], admin_port=others[2 * n + 1],
+                name=f"n{n}", data=self.directory / f"n{n}", node_port=port,
+                s3_port=port + 2, admin_port=port + 3,
             )
-            for n in range(NODES)
+            for n, port in enumerate(ports, 1)
         ]  # fmt: skip
         self.links = Links()
         self.credentials = Credentials(access_key="SOSPROVE", secret_key=secrets.token_hex(20))
@@ -166,6 +168,7 @@ class LocalCluster:
             if node.has_small_disk:
                 unmount(node.data)
         await self.links.close()
+        self._reserved.close()
         shutil.rmtree(self.directory, ignore_errors=True)
 
     # --- waiting ---
