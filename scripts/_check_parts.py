@@ -118,6 +118,7 @@ PARTS = (
         "crash",
         "the states that a crash can leave on disk",
         "test_journal.py test_blob_write.py test_put_failpoints.py",
+        shards=(1, 4),
     ),
     _layer(
         "chaos",

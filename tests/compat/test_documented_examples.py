@@ -151,7 +151,7 @@ class Machine:
             yield
 
     def wait_until(self, condition):
-        deadline = time.monotonic() + READY_S
+        deadline = time.monotonic() + 2.5 * READY_S  # The demo's walkthrough starts a node twice.
         intervals_s = poll_intervals_s()
         while not condition():
             assert self.process.poll() is None, self.node.log_tail()

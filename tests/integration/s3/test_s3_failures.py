@@ -145,7 +145,7 @@ def test_damage_in_the_catalog_is_reported_and_not_served(
     answer = client.request("GET", f"/{BUCKET}/small")
 
     assert answer.status == 503
-    assert endpoint.link.damage == ["table inline, key 00"]
+    eventually(lambda: endpoint.link.damage == ["table inline, key 00"])
 
 
 def test_a_damaged_only_replica_is_never_served(endpoint: Endpoint, client: RawClient) -> None:
