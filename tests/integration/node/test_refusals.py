@@ -210,7 +210,14 @@ def test_low_memory_refuses_new_uploads_and_finishes_running_ones(cluster: Clust
     cluster.wait_ready([node])
     gateway = node.children()["gateway-0"]
     with ExitStack() as stack:
-        clients = {f"upload-{n}": _begin_upload(node, f"upload-{n}", stack) for n in range(120)}
+        clients, sent = {}, {}
+        for number in range(120):
+            key = f"upload-{number}"
+            clients[key], sent[key] = _begin_upload(node, key, stack), MIB
+            # On a slow machine, the first uploads would otherwise time out as idle.
+            for key, client in clients.items() if number % 30 == 29 else ():
+                if not select.select([client], [], [], 0.0)[0]:
+                    sent[key] += client.send(LARGE[sent[key] : sent[key] + 1])
 
         def refused() -> int:
             """Remove refused uploads from ``clients``, and return how many were refused so far."""
@@ -231,7 +238,7 @@ def test_low_memory_refuses_new_uploads_and_finishes_running_ones(cluster: Clust
         kept = {"while-short": LARGE}
         assert refused() <= 90
         for key, client in clients.items():
-            client.sendall(LARGE[MIB:])
+            client.sendall(LARGE[sent[key] :])
             response = client.recv(4096)
             assert response.startswith(b"HTTP/1.1 200 "), response.decode()
             kept[key] = LARGE
