@@ -235,6 +235,7 @@ def test_damaged_inline_body_is_repaired_from_another_member(tmp_path):
         node = cluster.nodes[0]
         make_bucket(node)
         put(node, "small", "sse-c", small)
+        cluster.wait(lambda: node.status()["objects"], "the node has applied the write")
         with catalog_view(node) as view:
             bucket_id = view.bucket(BUCKET).bucket_id
             ciphertext = view.inline_body(view.object(bucket_id, "small").blob)
