@@ -108,6 +108,7 @@ def _wiped_node(home: Path, tree: Path, count: int) -> dict[str, float]:
         wiped = next(node for node in cluster.nodes if node is not leader)
         wiped.kill()
         shutil.rmtree(wiped.data)
+        meter.pids = _pids(cluster)  # The killed processes take their CPU time with them.
         meter.start()
         cluster.start_node(wiped)
         cluster.wait_ready(deadline_s=_WAIT_S)
@@ -141,7 +142,8 @@ async def _read(nodes: list[TestNode], count: int) -> None:
 
 
 def _pids(cluster: Cluster) -> list[int]:
-    return [pid for node in cluster.nodes for pid in process_tree(node.process.pid)]
+    running = [node.process for node in cluster.nodes if node.process is not None]
+    return [pid for process in running for pid in process_tree(process.pid)]
 
 
 def _wait(condition: Callable[[], bool], every_s: float = 0.1) -> None:
