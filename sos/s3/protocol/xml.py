@@ -14,6 +14,7 @@ from dataclasses import dataclass
 from itertools import islice
 from typing import TYPE_CHECKING, Final, TypeAlias
 
+from sos.base.errors import Unavailable
 from sos.base.limits import DELETE_KEYS_MAX, KEY_BYTES_MAX, PARTS_MAX
 from sos.base.text_input import decode_text
 from sos.catalog.schema.commands import DeleteEntry
@@ -95,9 +96,12 @@ def parse_document(data: bytes, root: str, *, tags_max: int = _TAGS_MAX) -> XmlN
     The returned tree has canonical element names and values. Namespaces are ignored. DTDs and
     entities are refused.
 
-    Raises: MalformedXML, NotImplemented.
+    Raises: MalformedXML, NotImplemented, Unavailable.
     """
-    from lxml import etree  # Imported late: it costs 2 MiB, and few requests have a document.
+    try:
+        from lxml import etree  # Imported late: it costs 2 MiB, and few requests have a document.
+    except OSError as error:
+        raise Unavailable(f"the XML parser cannot be loaded: {error.strerror}") from error
 
     data = _to_utf8(data)
     if b"<!DOCTYPE" in data:  # checked before parsing, so that no entity is ever expanded
