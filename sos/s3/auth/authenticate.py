@@ -71,14 +71,14 @@ class Authenticator:
         self._cache_expiry_s = 0.0
 
     async def authenticate(
-        self, head: RequestHead, target: Target
+        self, head: RequestHead, target: Target, service: str = "s3"
     ) -> tuple[Verified, AccessKeyRecord]:
         """Verify the signature, and return the result with the record of the access key.
 
         The record may come from the cache. Authorization detects if its limits are out of date.
         Raises: S3Error, Unavailable.
         """
-        claim = self._parse_claim(head, target)
+        claim = self._parse_claim(head, target, service)
         if isinstance(claim, Anonymous):
             await self.check_anonymous(target.bucket)
             return as_anonymous(head), ANONYMOUS_KEY
@@ -139,15 +139,17 @@ class Authenticator:
             raise InvalidAccessKeyId(record.access_key, message="The access key has expired.")
         return record
 
-    def _parse_claim(self, head: RequestHead, target: Target) -> Claim | sigv2.ClaimV2 | Anonymous:
+    def _parse_claim(
+        self, head: RequestHead, target: Target, service: str
+    ) -> Claim | sigv2.ClaimV2 | Anonymous:
         settings, now_ms = self._settings, self._clock.wall_ms()
-        if sigv2.is_used(head):
+        if service == "s3" and sigv2.is_used(head):
             return sigv2.parse_claim(head, target, settings, now_ms)
         others: Container[str] = EVERY_REGION
-        if not settings.any_region:
+        if service == "s3" and not settings.any_region:
             others = _GLOBAL_REGION if target.discovers_region else ()
         return parse_authorization(
-            head, region=settings.region, now_ms=now_ms, other_regions=others
+            head, region=settings.region, now_ms=now_ms, other_regions=others, service=service
         )
 
     def _verify(self, claim: Claim | sigv2.ClaimV2, secret_key: str, head: RequestHead) -> Verified:

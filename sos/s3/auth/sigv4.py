@@ -134,6 +134,7 @@ class Claim:
     payload: Payload
     scope: str
     presigned: bool = False
+    service: str = "s3"
 
 
 class Verified(NamedTuple):
@@ -199,15 +200,15 @@ class SigningKeys:
     """A gateway's cache of signing keys. It is cleared when full, which drops past days' keys."""
 
     def __init__(self) -> None:
-        self._keys: dict[tuple[str, str, str], SigningKey] = {}
+        self._keys: dict[tuple[str, str, str, str], SigningKey] = {}
 
-    def derive(self, secret_key: str, date: str, region: str) -> SigningKey:
+    def derive(self, secret_key: str, date: str, region: str, service: str = "s3") -> SigningKey:
         """Return the signing key for one day and region, derived with SigV4's HMAC chain."""
-        wanted = (secret_key, date, region)
+        wanted = (secret_key, date, region, service)
         signing_key = self._keys.get(wanted)
         if signing_key is None:
             key = f"AWS4{secret_key}".encode()
-            for step in (date, region, "s3", "aws4_request"):
+            for step in (date, region, service, "aws4_request"):
                 key = hmac.digest(key, step.encode(), "sha256")
             if len(region) > _CACHED_CHARS_MAX:  # The sender chooses the region name.
                 return SigningKey(key)
@@ -232,7 +233,12 @@ def has_sigv4_query(head: RequestHead) -> bool:
 
 
 def parse_authorization(
-    head: RequestHead, *, region: str, now_ms: int, other_regions: Container[str] = _NO_REGIONS
+    head: RequestHead,
+    *,
+    region: str,
+    now_ms: int,
+    other_regions: Container[str] = _NO_REGIONS,
+    service: str = "s3",
 ) -> Claim | Anonymous:
     """Parse the request's credentials. Check the syntax, the region and service, and then the date.
 
@@ -245,9 +251,9 @@ def parse_authorization(
     if header:
         if head.params and (has_sigv4_query(head) or has_sigv2_query(head)):
             raise InvalidArgument("Authorization", printable(header), message=_ONE_MECHANISM)
-        return _parse_header(head, header, region, other_regions, now_ms)
+        return _parse_header(head, header, region, other_regions, now_ms, service)
     if has_sigv4_query(head):
-        return _parse_query(head, region, other_regions, now_ms)
+        return _parse_query(head, region, other_regions, now_ms, service)
     if head.headers.get("x-amz-content-sha256", "").startswith("STREAMING-AWS4-HMAC"):
         raise InvalidRequest(message="Anonymous requests cannot use a signed streaming payload.")
     return Anonymous()
@@ -267,16 +273,21 @@ class _Credential:
 
 
 def _parse_header(
-    head: RequestHead, header: str, region: str, other_regions: Container[str], now_ms: int
+    head: RequestHead,
+    header: str,
+    region: str,
+    other_regions: Container[str],
+    now_ms: int,
+    service: str,
 ) -> Claim:
     beginning, mark, signature = header.rpartition(",Signature=")
     if not mark:
         beginning, mark, signature = header.rpartition(", Signature=")
     credential = None
     if len(beginning) <= _CACHED_CHARS_MAX and signature and "," not in signature:
-        credential = _known_credential(beginning)
+        credential = _known_credential(beginning, service)
     if credential is None:
-        credential, signature = _parse_credential(header)
+        credential, signature = _parse_credential(header, service)
     if credential.region != region and credential.region not in other_regions:
         raise AuthorizationHeaderMalformed(region, message=wrong_region(credential.region, region))
     if head.params or "x-amz-security-token" in head.headers:
@@ -300,11 +311,12 @@ def _parse_header(
         signature,
         _header_payload(head),
         credential.scope,
+        service=service,
     )
 
 
 @lru_cache(maxsize=1024)
-def _known_credential(beginning: str) -> _Credential | None:
+def _known_credential(beginning: str, service: str) -> _Credential | None:
     """Parse and cache a header up to its signature.
 
     Returns None if it is malformed. The caller then uses ``_parse_credential`` to report the cause.
@@ -313,22 +325,24 @@ def _known_credential(beginning: str) -> _Credential | None:
     parts = dict(piece.strip().partition("=")[::2] for piece in rest.split(","))
     if scheme != ALGORITHM or not parts.get("Credential") or not parts.get("SignedHeaders"):
         return None
-    scope = parse_scope(parts["Credential"])
+    scope = parse_scope(parts["Credential"], service)
     if isinstance(scope, str):
         return None
-    return _credential(scope, parse_signed_headers(parts["SignedHeaders"]))
+    return _credential(scope, service, parse_signed_headers(parts["SignedHeaders"]))
 
 
-def _credential(parts: tuple[str, str, str], signed_headers: tuple[str, ...]) -> _Credential:
+def _credential(
+    parts: tuple[str, str, str], service: str, signed_headers: tuple[str, ...]
+) -> _Credential:
     access_key, date, region = parts
-    return _Credential(access_key, date, region, signed_headers, _scope(date, region))
+    return _Credential(access_key, date, region, signed_headers, _scope(date, region, service))
 
 
-def _scope(date: str, region: str) -> str:
-    return f"{date}/{region}/s3/aws4_request"
+def _scope(date: str, region: str, service: str) -> str:
+    return f"{date}/{region}/{service}/aws4_request"
 
 
-def _parse_credential(header: str) -> tuple[_Credential, str]:
+def _parse_credential(header: str, service: str) -> tuple[_Credential, str]:
     """Parse a whole header into its credential and its signature, without the cache."""
     scheme, _, rest = header.partition(" ")
     if scheme != ALGORITHM:
@@ -352,15 +366,15 @@ def _parse_credential(header: str) -> tuple[_Credential, str]:
             raise AuthorizationHeaderMalformed(
                 message=f"The authorization header is malformed; missing {needed}."
             )
-    scope = parse_scope(parts["Credential"])
+    scope = parse_scope(parts["Credential"], service)
     if isinstance(scope, str):
         raise AuthorizationHeaderMalformed(message=_malformed(scope))
     signed_headers = parse_signed_headers(parts["SignedHeaders"])
-    return _credential(scope, signed_headers), parts["Signature"]
+    return _credential(scope, service, signed_headers), parts["Signature"]
 
 
 def _parse_query(
-    head: RequestHead, region: str, other_regions: Container[str], now_ms: int
+    head: RequestHead, region: str, other_regions: Container[str], now_ms: int, service: str
 ) -> Claim:
     params = head.params
     for name in _QUERY_NAMES:
@@ -374,7 +388,7 @@ def _parse_query(
         raise AuthorizationQueryParametersError(
             message='X-Amz-Algorithm only supports "AWS4-HMAC-SHA256"'
         )
-    scope = parse_scope(params["X-Amz-Credential"])
+    scope = parse_scope(params["X-Amz-Credential"], service)
     if isinstance(scope, str):
         raise AuthorizationQueryParametersError(
             message=f"Error parsing the X-Amz-Credential parameter; {scope}"
@@ -409,11 +423,12 @@ def _parse_query(
         signature=params["X-Amz-Signature"],
         presigned=True,
         payload=_presigned_payload(head, signed_headers),
-        scope=_scope(date, claimed_region),
+        scope=_scope(date, claimed_region, service),
+        service=service,
     )
 
 
-def parse_scope(credential: str) -> tuple[str, str, str] | str:
+def parse_scope(credential: str, expected_service: str = "s3") -> tuple[str, str, str] | str:
     """Return the access key, date and region of a credential, or an error message if it is
     invalid.
     """
@@ -429,8 +444,8 @@ def parse_scope(credential: str) -> tuple[str, str, str] | str:
             f'incorrect date format "{date}". This date in the credential must be in the format'
             ' "yyyyMMdd".'
         )
-    if service != "s3":
-        return f'incorrect service "{service}". This endpoint belongs to "s3".'
+    if service != expected_service:
+        return f'incorrect service "{service}". This endpoint belongs to "{expected_service}".'
     if terminator != "aws4_request":
         return f'incorrect terminal "{terminator}". This endpoint uses "aws4_request".'
     return access_key, date, region
@@ -566,7 +581,7 @@ def verify(
     if not secret_key:
         raise InvalidAccessKeyId(claim.access_key)
     _check_all_signed(claim, head)
-    signing_key = keys.derive(secret_key, claim.date, claim.region)
+    signing_key = keys.derive(secret_key, claim.date, claim.region, claim.service)
     provided = claim.signature.encode("utf-8", "replace")
     for canonical in _candidates(claim, head, minio_compat=minio_compat):
         to_sign = string_to_sign(claim, canonical)
