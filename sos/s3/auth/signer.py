@@ -21,10 +21,11 @@ _DATE_CHARS: Final = len("YYYYMMDD")
 
 @dataclass(frozen=True, slots=True)
 class Credentials:
-    """An access key and its secret."""
+    """An access key and its secret. Temporary credentials also have a session token."""
 
     access_key: str
     secret_key: str = field(repr=False)
+    session_token: str = field(default="", repr=False)
 
 
 def object_path(bucket: str = "", key: str = "") -> str:
@@ -69,6 +70,8 @@ class Signer:
         timestamp = _timestamp(now_ms)
         signed = {name.lower(): value for name, value in headers.items()}
         signed |= {"host": host, "x-amz-date": timestamp, "x-amz-content-sha256": payload_hash}
+        if credentials.session_token:
+            signed["x-amz-security-token"] = credentials.session_token
         canonical = _canonical_request(method, path, query, signed, payload_hash)
         signed["authorization"] = (
             f"{ALGORITHM} Credential={credentials.access_key}/{self._scope(timestamp)}, "
@@ -98,6 +101,8 @@ class Signer:
             ("X-Amz-Expires", str(expires_s)),
             ("X-Amz-SignedHeaders", "host"),
         ]
+        if credentials.session_token:
+            query.append(("X-Amz-Security-Token", credentials.session_token))
         canonical = _canonical_request(method, path, query, {"host": host}, UNSIGNED_PAYLOAD)
         signature = self._signature(credentials, timestamp, canonical)
         return f"{path}?{encode_query(query)}&X-Amz-Signature={signature}"
