@@ -150,7 +150,7 @@ def install(group: str) -> Path:
         return home
     shutil.rmtree(home, ignore_errors=True)
     say(f"installing the clients of {pins.name}")
-    if group in ("conda", "stores"):
+    if group in ("conda", "stores", "opentofu"):
         channel = ("--override-channels", "-c", "conda-forge")
         _run(["micromamba", "create", "-y", "-q", "-p", str(home), *channel, "-f", str(pins)])
     elif group == "javascript":
@@ -168,7 +168,7 @@ def install(group: str) -> Path:
 
 def install_for_checks() -> None:
     """Install the clients and the other stores that the tests run, where possible."""
-    for group in ("small", "conda", "stores", "javascript"):
+    for group in ("small", "conda", "stores", "opentofu", "javascript"):
         try:
             install(group)
         except NotInstalled as error:
