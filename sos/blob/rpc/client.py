@@ -364,12 +364,17 @@ class PeerClient:
                     raise
                 self._forget_connections(peer.node)
         self._forget_unusable()
-        connection = await self._connect(peer)
-        try:
-            return connection, await _ask(connection, head, answer_s_max)
-        except PeerUnreachable:
-            self.suspect(peer, down=True)
-            raise
+        while True:
+            credentials = self._identity.credentials.state
+            try:
+                connection = await self._connect(peer)
+                return connection, await _ask(connection, head, answer_s_max)
+            except (PeerUnreachable, PeerRefused) as error:
+                if credentials is not self._identity.credentials.state:
+                    continue  # A rotation may have retired the key of this attempt.
+                if isinstance(error, PeerUnreachable):
+                    self.suspect(peer, down=True)
+                raise
 
     async def _connect(self, peer: PeerAddress) -> BlobConnection:
         """Wait for a slot and dial. Waiting calls fail as soon as an earlier dial has failed."""
@@ -381,7 +386,6 @@ class PeerClient:
                 return await self._dial(peer)
             except PeerUnreachable:
                 self._failed_dials[peer.node] += 1
-                self.suspect(peer, down=True)
                 raise
 
     async def _dial(self, peer: PeerAddress) -> BlobConnection:

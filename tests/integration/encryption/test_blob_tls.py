@@ -133,6 +133,25 @@ def test_key_rotation_fails_no_request(tmp_path):
     run(tmp_path, 2, test)
 
 
+def test_key_rotation_during_a_handshake_fails_no_request(tmp_path):
+    """On a busy machine, a whole rotation can pass at any step of a new connection."""
+
+    async def test(made):
+        client, server = made
+        for steps in range(40):
+            for node in made:
+                node.set_tls(keys=(KEY,))
+            request = asyncio.create_task(client.peers.ping(server.address))
+            for _ in range(steps):
+                await asyncio.sleep(0)
+            for node in made:
+                node.set_tls(keys=(NEW_KEY,))
+            await request
+            assert not client.peers.is_suspect(server.id)
+
+    run(tmp_path, 2, test)
+
+
 @pytest.mark.parametrize("is_busy", [False, True])
 def test_connection_under_a_retired_key_takes_no_further_request(tmp_path, is_busy):
     async def test(made):
