@@ -9,9 +9,10 @@ import shutil
 
 import pytest
 
+from sos.base.node_id import name_of
 from sos.cluster.doctor.diagnosis import diagnose
 from sos.cluster.doctor.runbooks import Runbook
-from tests.support.cluster.balancing import set_replicas
+from tests.support.cluster.balancing import has_weights, is_balanced, set_replicas
 from tests.support.cluster.disks import (
     WAIT_S,
     blob_names,
@@ -24,7 +25,15 @@ from tests.support.cluster.disks import (
     wait_state,
 )
 from tests.support.cluster.nodes import MASTER_KEY, Cluster
-from tests.support.cluster.objects import KIB, MIB, enable_versioning, make_bucket, metric, until
+from tests.support.cluster.objects import (
+    KIB,
+    MIB,
+    enable_versioning,
+    make_bucket,
+    metric,
+    referenced_blobs,
+    until,
+)
 from tests.support.cluster.operator import refusal, run, run_json
 from tests.support.faults import tmpfs
 from tests.support.faults.capabilities import needs
@@ -163,10 +172,17 @@ def test_member_with_the_only_replicas_on_a_missing_disk_is_not_removed(tmp_path
         cluster.wait_in_sync()
         asked, (node,) = cluster.leader(), _followers(cluster)
         set_replicas(asked, 1)
+        until(lambda: has_weights(asked), "the placement is settled", WAIT_S)
         make_bucket(asked)
         objects = store_objects(asked, "a", 24)
-        disk = max(_disks(node), key=lambda one: len(blob_names(one)))
-        count = len(blob_names(disk))
+        # The first blobs may still move, and the file of a dropped replica stays for a while.
+        until(lambda: is_balanced(asked), "each blob is only on its target", WAIT_S)
+        held = {
+            record.blob.hex()
+            for record in referenced_blobs(asked)
+            if name_of(record.holders[0]) == node.name
+        }
+        count, disk = max((len(blob_names(one) & held), one) for one in _disks(node))
         away = unmount(disk)
         wait_state(cluster, node, disk, "missing")
 

@@ -36,6 +36,12 @@ def _policy(node):
         return placement_policy(view)
 
 
+def has_weights(node):
+    """Return whether each member's capacity is recorded. Until then, targets may change."""
+    with catalog_view(node) as view:
+        return all(placement_policy(view).node(one.name).weight for one in view.members())
+
+
 def is_out(node, name):
     return _policy(node).node(name).is_out
 
