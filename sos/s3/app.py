@@ -55,6 +55,7 @@ if TYPE_CHECKING:
     from sos.s3.http.connection import Connection
     from sos.s3.http.parser import WireError, WireHead
     from sos.s3.http.request_body import RequestBody
+    from sos.s3.other_apis import OtherApi
     from sos.s3.settings import S3Settings
 
 # An unread body occupies two TLS buffers, which never shrink, and its own queue.
@@ -107,6 +108,7 @@ class S3App:
         self._dispatch: Callable[[Exchange], Awaitable[Response]] | None = None
         self._cors: SettingHandlers | None = None
         self._forms: PostHandlers | None = None
+        self._other_apis: Sequence[OtherApi] = ()
         self._settings = settings
         self._ids = RequestIds(ids)
         self._sender = ResponseSender(streamed_bytes_max)
@@ -127,12 +129,14 @@ class S3App:
         *,
         cors: SettingHandlers,
         forms: PostHandlers,
+        other_apis: Sequence[OtherApi] = (),
     ) -> None:
         """Start serving requests. Call this once the cluster is formed."""
         self._authenticator = authenticator
         self._dispatch = dispatch
         self._cors = cors
         self._forms = forms
+        self._other_apis = other_apis
 
     # --- called by a connection -------------------------------------------------------------------
     async def handle(self, wire: WireHead, body: RequestBody, connection: Connection) -> None:
@@ -227,6 +231,8 @@ class S3App:
         record.error_code = failure.code
         if failure.close:
             connection.close_after_response()
+        if record.other_api is not None:
+            return record.other_api.error_response(failure, record)
         response = self._error_response(failure, record.resource, record.request_id)
         if wire.method == "HEAD" and failure.status in _STATUSES_WITH_REGION:
             region = ("x-amz-bucket-region", self._settings.region)
@@ -263,15 +269,16 @@ class S3App:
         ):
             body.is_throttled = True
             await self._check_host(host)
+        for api in self._other_apis:
+            if api.claims(head):
+                record.other_api, body.is_throttled = api, True
+                return await api.answer(head, body, record)
+        if self._dispatch is None and (head.method, head.path) == ("POST", "/"):
+            raise _starting()  # An STS client would not retry S3's answer, which is 405.
         target = parse_target(head, self._settings)
         record.operation, record.bucket, record.key = target.label, target.bucket, target.key
         if self._authenticator is None or self._dispatch is None:
-            # Close the connection, so that a load balancer can send the retry to another node.
-            raise ServiceUnavailable(
-                message="This node is starting, or its cluster is not formed yet.",
-                headers=_WAIT_FOR_START,
-                close=True,
-            )
+            raise _starting()
         body.is_throttled = True  # until its TLS memory is reserved
         if "origin" in head.headers and self._cors is not None:
             record.cors = await self._cors.cors_headers(head, target)
@@ -386,6 +393,15 @@ async def _send_chunks(
             await connection.drain()
     if is_chunked:
         connection.write(b"0\r\n\r\n")
+
+
+def _starting() -> ServiceUnavailable:
+    # Close the connection, so that a load balancer can send the retry to another node.
+    return ServiceUnavailable(
+        message="This node is starting, or its cluster is not formed yet.",
+        headers=_WAIT_FOR_START,
+        close=True,
+    )
 
 
 def _as_s3_error(error: Exception, wire: WireHead, record: RequestRecord) -> S3Error:

@@ -19,6 +19,7 @@ if TYPE_CHECKING:
     from sos.s3.http.connection import Connection
     from sos.s3.http.head import RequestHead
     from sos.s3.http.parser import WireHead
+    from sos.s3.other_apis import OtherApi
     from sos.service.session import CatalogSession
 
 _PATH_CHARS_MAX: Final = 1200  # a bucket and a key fit; a request line may have 16 KiB
@@ -51,6 +52,7 @@ class RequestRecord:
         "is_probe",
         "key",
         "operation",
+        "other_api",
         "request_id",
         "resource",
         "scheme",
@@ -71,6 +73,7 @@ class RequestRecord:
         self.cors: Sequence[tuple[str, str]] = ()
         self.session: CatalogSession | None = None
         self.is_probe = False
+        self.other_api: OtherApi | None = None  # None for an S3 request
         self.waiting_since_s: float | None = None  # by ``time.perf_counter``
         self.operation = "None"
         self.resource = self.bucket = self.key = self.error_code = ""

@@ -1,4 +1,4 @@
-"""Signature Version 4 requests without ``x-amz-content-sha256``, for ``--s3-compat minio``.
+"""Signature Version 4 requests without ``x-amz-content-sha256``, for STS, IAM and MinIO mode.
 
 Generic signers, such as ``curl --aws-sigv4`` before version 8, sign the SHA-256 of the body but do
 not send it. The signature can then be verified only after the body has been read, so a sender
@@ -35,16 +35,31 @@ async def add_payload_hash(head: RequestHead, raw: RawBody) -> tuple[RequestHead
 
     Raises: InvalidRequest for a body over BUFFERED_BYTES_MAX, IncompleteBody, RequestTimeout.
     """
+    data = await read_small_body(head, raw)
+    if data is None:
+        raise _too_large()
+    return with_payload_hash(head, data), _BufferedBody(data) if has_body(head.headers) else raw
+
+
+async def read_small_body(head: RequestHead, raw: RawBody) -> bytes | None:
+    """Read the body of a request that is not authenticated yet.
+
+    Returns None for a body over BUFFERED_BYTES_MAX. Raises: IncompleteBody, RequestTimeout.
+    """
     data = bytearray()
     if has_body(head.headers):
         if int(head.headers.get("content-length", "0")) > BUFFERED_BYTES_MAX:
-            raise _too_large()
+            return None
         while piece := await read_piece(raw):
             data += piece
             if len(data) > BUFFERED_BYTES_MAX:
-                raise _too_large()
-        raw = _BufferedBody(bytes(data))
-    return head._replace(headers=head.headers | {_HEADER: hashlib.sha256(data).hexdigest()}), raw
+                return None
+    return bytes(data)
+
+
+def with_payload_hash(head: RequestHead, body: bytes) -> RequestHead:
+    """Return a head whose signature is valid only if it covers ``body``."""
+    return head._replace(headers=head.headers | {_HEADER: hashlib.sha256(body).hexdigest()})
 
 
 def _too_large() -> InvalidRequest:
