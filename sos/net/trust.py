@@ -13,7 +13,22 @@ def verifying_context(ca_path: str | None = None) -> ssl.SSLContext:
 
     Raises: OSError.
     """
-    context = ssl.create_default_context() if ca_path is None else _trusting(ca_path)
+    return _lenient(ssl.create_default_context() if ca_path is None else _trusting(ca_path))
+
+
+def context_trusting(ca_pem: str) -> ssl.SSLContext:
+    """Like ``verifying_context``, for certificates that are given as text.
+
+    Raises: ssl.SSLError, ValueError.
+    """
+    if not ca_pem:
+        return verifying_context()
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.load_verify_locations(cadata=clean_pem(ca_pem.encode()).decode("ascii", "ignore"))
+    return _lenient(context)
+
+
+def _lenient(context: ssl.SSLContext) -> ssl.SSLContext:
     # Python 3.13 sets this flag, which rejects the CA that a plain `openssl req -x509` makes.
     # The chain, the validity period and the host name are verified without it.
     context.verify_flags &= ~ssl.VERIFY_X509_STRICT

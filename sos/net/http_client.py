@@ -1,0 +1,79 @@
+"""The HTTP client with which a node calls other programs: webhooks and OpenID Connect issuers.
+
+This module imports aiohttp, so load it on first use.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+import ssl
+from collections.abc import Mapping
+from typing import Final
+
+import aiohttp
+from aiohttp.abc import AbstractResolver, ResolveResult
+
+from sos import __version__
+from sos.net.resolver import Resolver, reason_of
+
+_WRONG_HOST_CODES: Final = (62, 64)  # X509_V_ERR_HOSTNAME_MISMATCH and IP_ADDRESS_MISMATCH
+
+
+def open_session(tls: ssl.SSLContext, headers: Mapping[str, str]) -> aiohttp.ClientSession:
+    """Return a session without proxies, cookies or compression. The caller sets time limits."""
+    return aiohttp.ClientSession(
+        connector=aiohttp.TCPConnector(resolver=_OwnThreadResolver(), ssl=tls),
+        cookie_jar=aiohttp.DummyCookieJar(),
+        trust_env=False,
+        timeout=aiohttp.ClientTimeout(),
+        auto_decompress=False,
+        skip_auto_headers=("Accept-Encoding",),
+        headers={**headers, "User-Agent": f"sos/{__version__}"},
+    )
+
+
+class _OwnThreadResolver(AbstractResolver):
+    """Keeps a hanging DNS lookup out of the thread pool that the gateway's requests need."""
+
+    def __init__(self) -> None:
+        self._resolvers: dict[tuple[str, int], Resolver] = {}
+
+    async def resolve(
+        self, host: str, port: int = 0, family: socket.AddressFamily = socket.AF_INET
+    ) -> list[ResolveResult]:
+        resolver = self._resolvers.setdefault((host, port), Resolver(host, port))
+        found = await resolver.addresses(asyncio.get_running_loop())
+        flags = socket.AI_NUMERICHOST | socket.AI_NUMERICSERV
+        return [
+            ResolveResult(hostname=host, host=ip, port=port, family=kind, proto=0, flags=flags)
+            for kind, (ip, _) in found
+        ]
+
+    async def close(self) -> None:
+        """Do nothing, because the thread of a lookup ends by itself."""
+
+
+def cause_of(error: Exception, timeout_s: float) -> str:
+    """Say why a request failed, without quoting the URL or text that the server sent."""
+    match error:
+        case TimeoutError():
+            return f"no response within {timeout_s:.0f} s"
+        case aiohttp.ClientConnectorCertificateError(
+            certificate_error=ssl.SSLCertVerificationError() as failure
+        ):
+            if failure.verify_code in _WRONG_HOST_CODES:  # Their messages quote the host.
+                return "the TLS certificate is for another host"
+            return f"the TLS certificate is not trusted: {failure.verify_message}"
+        case aiohttp.ClientSSLError() | ssl.SSLError():
+            return "the TLS connection failed"
+        case aiohttp.ClientConnectorDNSError():
+            return "the host name has no address"
+        case OSError() if error.errno:
+            return f"the connection failed: {reason_of(error)}"
+        case OSError() | aiohttp.ClientConnectionError():
+            return "the connection closed without a response"
+        case ValueError():
+            return "the URL is not valid"
+        case _:
+            return "the response is not valid HTTP"

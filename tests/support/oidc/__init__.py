@@ -1,0 +1,1 @@
+"""OpenID Connect issuers that the tests start on loopback."""
