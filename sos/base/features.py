@@ -32,7 +32,9 @@ LEVEL_QUOTAS: Final = 8
 LEVEL_TRANSACTIONS: Final = 9
 # The holder index exists under every replica count, and replaces the missing-replica rows.
 LEVEL_HOLDER_INDEX: Final = 10
-LEVEL: Final = LEVEL_HOLDER_INDEX  # The highest level that this build can apply.
+# Users, groups, roles, policies, OpenID Connect issuers and temporary credentials.
+LEVEL_IDENTITIES: Final = 11
+LEVEL: Final = LEVEL_IDENTITIES  # The highest level that this build can apply.
 LEVEL_UNKNOWN: Final = 1 << 16  # The level of anything that this build does not recognize.
 
 

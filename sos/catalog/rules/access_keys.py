@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from sos.base.key_wrapping import WrappedKey
+from sos.catalog.rules.fencing import account_of
 from sos.catalog.rules.registry import rule_for
 from sos.catalog.rules.view import (
     CatalogView,
@@ -23,8 +24,6 @@ from sos.catalog.schema.commands import (
     SetKeyLimits,
 )
 from sos.catalog.schema.model import (
-    ANONYMOUS,
-    NOBODY,
     ROOT_ACCOUNT,
     AccessKeyId,
     AccessKeyRecord,
@@ -35,27 +34,7 @@ from sos.catalog.schema.model import (
     account_number,
 )
 from sos.catalog.schema.results import Done, Rejection
-from sos.catalog.schema.signers import operator_account, plain_id, revised_id
 from sos.catalog.schema.tables import ACCOUNTS, MASTER_KEYS
-
-
-def account_of(view: CatalogView, access_key: AccessKeyId) -> AccountId | None:
-    """Return the account of an access key, or None if the key is unknown or revoked.
-
-    A revocation takes effect at its own log position.
-    """
-    if access_key == ANONYMOUS:
-        return NOBODY
-    record = view.access_key(plain_id(access_key))
-    if record is None:
-        return operator_account(access_key)
-    return record.account if record.enabled else None
-
-
-def has_other_limits(view: CatalogView, access_key: AccessKeyId) -> bool:
-    """Return whether a key's limits have changed since they authorized the command."""
-    record = view.access_key(plain_id(access_key))
-    return record is not None and revised_id(record) != access_key
 
 
 def owner_of_object(

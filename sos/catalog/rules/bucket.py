@@ -5,9 +5,9 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import Final, Protocol
 
-from sos.catalog.rules.access_keys import account_of, has_other_limits
 from sos.catalog.rules.feed.feed_state import expire_events, setting_writes
 from sos.catalog.rules.feed.webhooks import delivery_writes
+from sos.catalog.rules.fencing import account_of, has_other_rights, is_outdated_identity
 from sos.catalog.rules.registry import rule_for
 from sos.catalog.rules.view import (
     AbandonUploads,
@@ -77,7 +77,7 @@ def authorized_bucket(view: CatalogView, command: AuthorizedCommand) -> BucketRe
         return Rejection.NO_SUCH_BUCKET
     if not is_still_authorized(bucket, account, command.access_epoch):
         return Rejection.ACCESS_CHANGED
-    if has_other_limits(view, command.access_key):
+    if has_other_rights(view, command.access_key):
         return Rejection.ACCESS_CHANGED
     return bucket
 
@@ -95,6 +95,8 @@ def decide_create_bucket(view: CatalogView, command: CreateBucket, position: Pos
     owner = account_of(view, command.access_key)
     if owner is None or owner == NOBODY:
         return Decision(Rejection.INVALID_ACCESS_KEY)
+    if is_outdated_identity(view, command.access_key):
+        return Decision(Rejection.ACCESS_CHANGED)
     there = view.bucket(command.bucket)
     if there is not None:
         is_own = there.owner == owner

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from sos.base.limits import INVOCATION_KEPT_MS
-from sos.catalog.rules.access_keys import account_of
+from sos.catalog.rules.fencing import account_of, is_outdated_identity
 from sos.catalog.rules.registry import decide, rule_for
 from sos.catalog.rules.view import CatalogView, Decision, SaveInvocation
 from sos.catalog.schema.commands import ConditionalWrite, Idempotent, Position
@@ -45,6 +45,8 @@ def decide_idempotent(view: CatalogView, command: Idempotent, position: Position
     """
     if account_of(view, command.write.access_key) is None:
         return Decision(Rejection.INVALID_ACCESS_KEY)
+    if is_outdated_identity(view, command.write.access_key):
+        return Decision(Rejection.ACCESS_CHANGED)
     saved = view.invocation(command.fingerprint)
     if saved is not None and command.now_ms < saved.expires_ms:
         return Decision(replayed_result(command.write, saved.result))

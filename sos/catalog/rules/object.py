@@ -11,11 +11,12 @@ from dataclasses import replace
 from typing import NamedTuple
 
 from sos.base.limits import OBJECT_BYTES_MAX
-from sos.catalog.rules.access_keys import account_of, owner_of_object, ownership_refusal
+from sos.catalog.rules.access_keys import owner_of_object, ownership_refusal
 from sos.catalog.rules.blob import decide_body, size_of
 from sos.catalog.rules.bucket import authorized_bucket, is_still_authorized
 from sos.catalog.rules.conditions import source_allows, write_refusal
 from sos.catalog.rules.encryption_default import encryption_refusal
+from sos.catalog.rules.fencing import account_of
 from sos.catalog.rules.imports import with_client_changes
 from sos.catalog.rules.master_keys import master_key_refusal
 from sos.catalog.rules.registry import rule_for

@@ -41,6 +41,10 @@ class CatalogView(Protocol):
 
     def has_rows(self, prefix: bytes) -> bool: ...
 
+    def scan_rows(self, table: bytes, start: bytes) -> Iterator[tuple[bytes, bytes]]:
+        """Yield the rows whose database keys begin with ``table``, from ``start`` on."""
+        ...
+
     def bucket(self, name: str) -> BucketRecord | None: ...
 
     def usage(self, bucket: BucketRecord) -> BucketUsage:

@@ -27,6 +27,7 @@ from sos.base.features import (
     LEVEL_DEFERRED_CLEANUP,
     LEVEL_HOLDER_INDEX,
     LEVEL_IDEMPOTENT_WRITES,
+    LEVEL_IDENTITIES,
     LEVEL_MULTIPART,
     LEVEL_PAGED_INLINE,
     LEVEL_QUOTAS,
@@ -74,6 +75,7 @@ from sos.catalog.schema.fields import (
     refuse,
     text,
 )
+from sos.catalog.schema.identities import ChangeIdentities
 from sos.catalog.schema.layout import Computed, Layout, Registry, Version, codec_of
 from sos.catalog.schema.master_keys import RewrappedRow, wrapped_key_fields, wrapped_key_from
 from sos.catalog.schema.model import (
@@ -775,6 +777,7 @@ class RaiseGcWatermark:
     Version(4, LEVEL_QUOTAS, implies=("level", LEVEL_QUOTAS)),
     Version(5, LEVEL_TRANSACTIONS, implies=("level", LEVEL_TRANSACTIONS)),
     Version(6, LEVEL_HOLDER_INDEX, implies=("level", LEVEL_HOLDER_INDEX)),
+    Version(7, LEVEL_IDENTITIES, implies=("level", LEVEL_IDENTITIES)),
     layout="",
 )
 @value()
@@ -944,6 +947,9 @@ class CreateAccount:
     account: AccountId
     name: str
     created_ms: int
+
+
+command(49, Version(1, LEVEL_IDENTITIES))(ChangeIdentities)
 
 
 # --- master keys ----------------------------------------------------------------------------------
@@ -1183,6 +1189,7 @@ Command = (
     | RecordRebalance
     | Expire
     | CreateAccount
+    | ChangeIdentities
     | SetVersioning
     | PutBucketSetting
     | SetBucketQuota

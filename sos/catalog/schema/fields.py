@@ -48,7 +48,11 @@ NUMBER_MAX: Final = (1 << 63) - 1
 # fail on every node.
 _BLOB_BYTES_MAX: Final = 1 << 46
 
-_ACCESS_KEY: Final = re.compile(r"[!-~]{1,128}( [0-9]{1,19})?")  # ``signers`` adds the number.
+# A key's id, and what ``signers`` adds for a revised id or an identity id.
+_ACCESS_KEY: Final = re.compile(
+    r"[!-~]{1,128}"
+    r"( [0-9]{1,19}|( [0-9]{1,19}){3} @([0-9a-f]{64})?( [!-~]{1,128} [0-9]{1,19}){0,8})?"
+)
 
 # These numbers are stored in every object row. Never reuse one.
 ALGORITHM_NUMBERS: Final = {

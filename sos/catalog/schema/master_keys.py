@@ -64,3 +64,8 @@ def with_plain_secret(record: AccessKeyRecord, wrapper: KeyWrapper) -> AccessKey
         return record
     secret_key = wrapper.unwrap(record.sealed_secret).decode()
     return replace(record, secret_key=secret_key, sealed_secret=None)
+
+
+def plain_secret(secret: WrappedKey, wrapper: KeyWrapper) -> bytes:
+    """Decrypt a secret, unless its key id is "". Raises: MasterKeyUnavailable."""
+    return wrapper.unwrap(secret) if secret.key_id else secret.ciphertext

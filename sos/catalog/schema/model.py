@@ -351,6 +351,9 @@ class AccessKeyRecord:
     delete buckets. ``revision`` counts the changes of these limits.
 
     With a master key, ``secret_key`` is empty and ``sealed_secret`` holds the secret.
+
+    A *managed* key is written by ``ChangeIdentities``, and can be deleted and created again. Apply
+    gives it a new ``incarnation`` with every new secret. All other keys are *standalone*.
     """
 
     access_key: AccessKeyId
@@ -367,6 +370,16 @@ class AccessKeyRecord:
     expires_ms: int = 0  # 0 if the key never expires.
     revision: int = 0
     sealed_secret: WrappedKey | None = None
+    incarnation: int = 0  # 0 for a standalone key, which has none of the fields below.
+    user: str = ""  # The owner's unique id, or "" if the key acts for its account.
+    active: bool = True  # Unlike ``enabled``, this can be turned on again.
+    policy: str = ""  # Narrows the owner's rights, unless it is empty.
+    description: str = ""
+
+    @property
+    def is_usable(self) -> bool:
+        """Whether the key is neither revoked nor inactive."""
+        return self.enabled and self.active
 
     def is_expired(self, now_ms: int) -> bool:
         return 0 < self.expires_ms <= now_ms

@@ -474,8 +474,13 @@ def encode_access_key(record: AccessKeyRecord) -> bytes:
     plain = (record.secret_key, record.root, record.enabled, record.created_ms)
     more = (record.name, record.account, record.read_only, record.buckets, record.prefixes)
     limits = (record.objects_only, record.expires_ms, record.revision)
-    if (sealed := record.sealed_secret) is not None:
-        return pack((41, 5, *plain, *more, *limits, (sealed.key_id, sealed.ciphertext)))
+    secret = record.sealed_secret
+    sealed = None if secret is None else (secret.key_id, secret.ciphertext)
+    if record.incarnation:
+        managed = [getattr(record, name) for name in _MANAGED_KEY_FIELDS]
+        return pack((41, 6, *plain, *more, *limits, sealed, managed))
+    if sealed is not None:
+        return pack((41, 5, *plain, *more, *limits, sealed))
     if record.expires_ms or record.revision:
         return pack((41, 4, *plain, *more, *limits))
     if record.objects_only:
@@ -484,11 +489,13 @@ def encode_access_key(record: AccessKeyRecord) -> bytes:
 
 
 _PLAIN_ACCESS_KEY: Final = ("", AccountId(""), False, (), ())
+_MANAGED_KEY_FIELDS: Final = ("incarnation", "user", "active", "policy", "description")
 
 
 def decode_access_key(row_key: bytes, value: bytes) -> AccessKeyRecord:
-    fields = unseal_fields(row_key, value, 41, 4, 9, 10, 12, 13)
-    _, _, secret_key, root, enabled, created_ms, *more = fields
+    fields = unseal_fields(row_key, value, 41, 4, 9, 10, 12, 13, 14)
+    _, version, secret_key, root, enabled, created_ms, *more = fields
+    managed = dict(zip(_MANAGED_KEY_FIELDS, more.pop(), strict=True)) if version == 6 else {}
     more += (*_PLAIN_ACCESS_KEY, False, 0, 0, None)[len(more) :]
     name, account, read_only, buckets, prefixes, objects_only, expires_ms, revision, sealed = more
     return AccessKeyRecord(
@@ -506,6 +513,7 @@ def decode_access_key(row_key: bytes, value: bytes) -> AccessKeyRecord:
         expires_ms=expires_ms,
         revision=revision,
         sealed_secret=None if sealed is None else WrappedKey(*sealed),
+        **managed,
     )
 
 

@@ -5,16 +5,22 @@
 - A *revised id* names a key and the revision of its limits that authorized the request. It is a
   fencing token: apply rejects the command if the limits have changed since. Revision 0 is the plain
   id, so this form appears only after a ``SetKeyLimits`` has activated its feature level.
+- An *identity id* is the fencing token of a managed key or a session. ``IdentitySigner`` has its
+  parts. Either needs a row that ``ChangeIdentities`` wrote, so that feature level is active.
 
-No access key can have an id of either form.
+No access key can have an id of these forms.
 """
 
 from __future__ import annotations
 
-from typing import Final
+from collections.abc import Iterable
+from functools import lru_cache
+from typing import Final, NamedTuple
 
+from sos.catalog.schema.identities import IdentityRecord
 from sos.catalog.schema.model import AccessKeyId, AccessKeyRecord, AccountId
 
+NO_KEY: Final = AccessKeyId("!session")  # The key in the identity id of a web identity.
 _OPERATOR_PREFIX: Final = "!operator:"
 _REVISION_SEPARATOR: Final = " "
 
@@ -39,5 +45,48 @@ def revised_id(key: AccessKeyRecord) -> AccessKeyId:
 
 
 def plain_id(signer: AccessKeyId) -> AccessKeyId:
-    """Return the id of the key that a revised id names."""
+    """Return the id of the key that a revised id or an identity id names."""
     return AccessKeyId(signer.partition(_REVISION_SEPARATOR)[0])
+
+
+class IdentitySigner(NamedTuple):
+    """The state of the catalog that authorized a request by a managed key or a session."""
+
+    access_key: AccessKeyId
+    key_revision: int
+    incarnation: int
+    epoch: int  # ``IdentityState.epoch``
+    account: AccountId  # A role's account can differ from that of the key that assumed it.
+    identities: tuple[tuple[str, int], ...]  # Unique ids and revisions.
+
+
+def identity_id(
+    account: AccountId,
+    key: AccessKeyRecord | None,
+    identities: Iterable[IdentityRecord],
+    epoch: int,
+) -> AccessKeyId:
+    """Return the id of a caller that acts in ``account``. All arguments come from one view.
+
+    ``key`` signed the request or began its session. ``identities`` are the key's user and the
+    session's role, as far as they exist.
+    """
+    named = f"{NO_KEY} 0 0" if key is None else f"{key.access_key} {key.revision} {key.incarnation}"
+    revisions = "".join(f" {record.unique_id} {record.revision}" for record in identities)
+    return AccessKeyId(f"{named} {epoch} @{account}{revisions}")
+
+
+@lru_cache(maxsize=256)
+def parse_identity_id(signer: AccessKeyId) -> IdentitySigner | None:
+    """Return the parts of an identity id, or None for any other id."""
+    if " @" not in signer:
+        return None
+    key, revision, incarnation, epoch, account, *rest = signer.split(" ")
+    return IdentitySigner(
+        access_key=AccessKeyId(key),
+        key_revision=int(revision),
+        incarnation=int(incarnation),
+        epoch=int(epoch),
+        account=AccountId(account.removeprefix("@")),
+        identities=tuple(zip(rest[::2], map(int, rest[1::2]), strict=True)),
+    )

@@ -18,6 +18,7 @@ from sos.catalog.schema import keys, records
 from sos.catalog.schema.codec import encode_result
 from sos.catalog.schema.commands import FINGERPRINT_BYTES
 from sos.catalog.schema.feed.change_tables import EVENTS, FEEDS
+from sos.catalog.schema.identity_tables import ACCESS_KEYS
 from sos.catalog.schema.keys import PIECE
 from sos.catalog.schema.model import (
     AccessKeyId,
@@ -207,9 +208,13 @@ class RowWriter(RowReader):
             self.changed_feeds.add(write.key[0])
         elif write.table is FEEDS:
             self.changed_feeds.add(write.key)
+        elif write.table is ACCESS_KEYS:
+            self._access_keys[write.key] = write.record
 
     def _delete_row(self, write: writes.DeleteRow[Any]) -> None:
         self.take(write.table.row_key(write.key))
+        if write.table is ACCESS_KEYS:
+            self._access_keys[write.key] = None
 
     def _write_bucket(self, write: writes.PutBucket) -> None:
         record = write.record

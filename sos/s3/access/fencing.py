@@ -43,6 +43,7 @@ from sos.catalog.schema.commands import (
 )
 from sos.catalog.schema.feed.changes import EndFeedLease, RenewFeedLease, SetFeed, TrimFeed
 from sos.catalog.schema.feed.webhooks import PutWebhook, RecordDelivery, RemoveWebhook
+from sos.catalog.schema.identities import ChangeIdentities
 from sos.catalog.schema.replicas.drops import ClearDropped, DropReplicas
 from sos.catalog.schema.replicas.placement import (
     RecordCapacities,
@@ -88,7 +89,7 @@ def with_token(command: Command, token: FencingToken) -> Command:
             return command
         case SetBucketQuota() | SetDefaultEncryption() | DropReplicas() | ClearDropped():
             return command
-        case SetKeyLimits() | AdoptMasterKey() | RewrapKeys():
+        case SetKeyLimits() | AdoptMasterKey() | RewrapKeys() | ChangeIdentities():
             return command
         case SetReplicas() | SetAwayTime() | RecordCapacities() | SetNodeOut() | RecordRebalance():
             return command

@@ -7,7 +7,7 @@ from sos.catalog.schema.commands import Position
 from sos.catalog.schema.feed.change_tables import EVENTS
 from sos.catalog.schema.feed.changes import Cause, CurrentVersion, Event, EventPosition
 from sos.catalog.schema.model import ANONYMOUS, AccessKeyId, BucketRecord, ObjectRecord, Versioning
-from sos.catalog.schema.signers import operator_account, plain_id
+from sos.catalog.schema.signers import NO_KEY, operator_account, plain_id
 
 
 class EventRecorder:
@@ -37,7 +37,7 @@ class EventRecorder:
         self._is_versioned = bucket.versioning is not Versioning.NEVER
         self._number = position.number
         self._now_ms = now_ms
-        is_key = signer != ANONYMOUS and operator_account(signer) is None
+        is_key = plain_id(signer) not in (ANONYMOUS, NO_KEY) and operator_account(signer) is None
         self._access_key = plain_id(signer) if is_key else ""
         self._in_transaction = in_transaction
 
