@@ -9,8 +9,9 @@ from typing import Any
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from sos.s3.access.policy import Effect, PolicyRequest, parse_bucket_policy
-from sos.s3.access.policy_conditions import Pattern
+from sos.s3.access.policy import Effect, PolicyRequest
+from sos.s3.access.policy_parser import parse_bucket_policy
+from sos.s3.access.policy_patterns import Pattern
 
 BUCKET = "buk"
 ALICE, BOB = "0a" * 32, "0b" * 32
@@ -191,7 +192,8 @@ def test_policy_matches_the_naive_evaluator(
     policy = parse_bucket_policy(json.dumps(document).encode(), BUCKET)
     names = frozenset() if caller is None else frozenset({caller, NUMBERS[caller]})
 
-    effect = policy.evaluate(PolicyRequest(names, action, f"{BUCKET}/{key}", context))
+    deciding = policy.deciding_statement(PolicyRequest(names, action, f"{BUCKET}/{key}", context))
+    effect = deciding and deciding.effect
 
     expected = naive(document, caller, action, f"{BUCKET}/{key}", context)
     assert (None if effect is None else effect.value) == expected

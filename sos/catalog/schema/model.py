@@ -195,6 +195,10 @@ class Versioning(Enum):
     SUSPENDED = 2
 
 
+# A stored policy starts like this if it needs identities (``sos.s3.access.policy_binding``).
+BOUND_POLICY_START: Final = b'{"Bindings":'
+
+
 class BucketSetting(Enum):
     """A kind of bucket configuration document. Each has its own row. The value is stored."""
 

@@ -55,7 +55,7 @@ _UNUSED: Final = {
         *("replicateobject", "replicatetags", "restoreobject"),
     ),
 }
-# Every action that a policy may name, and the type of resource that it applies to.
+# Every action that a bucket policy may name, and the type of resource that it applies to.
 ACTIONS: Final[dict[str, str]] = {
     **{f"s3:{name}": kind for kind, names in _UNUSED.items() for name in names},
     **{
@@ -65,6 +65,43 @@ ACTIONS: Final[dict[str, str]] = {
     },
     BYPASS: OBJECT,
 }
+# AWS's actions for features that SOS lacks, and then MinIO's. No request requires them.
+_FOREIGN: Final = """
+    associateaccessgrantsidentitycenter createaccessgrant createaccessgrantsinstance
+    createaccessgrantslocation createaccesspoint createaccesspointforobjectlambda createjob
+    createmultiregionaccesspoint createstoragelensgroup deleteaccessgrant deleteaccessgrantsinstance
+    deleteaccessgrantsinstanceresourcepolicy deleteaccessgrantslocation deleteaccesspoint
+    deleteaccesspointforobjectlambda deleteaccesspointpolicy deleteaccesspointpolicyforobjectlambda
+    deletejobtagging deletemultiregionaccesspoint deletestoragelensconfiguration
+    deletestoragelensconfigurationtagging deletestoragelensgroup describejob
+    describemultiregionaccesspointoperation dissociateaccessgrantsidentitycenter getaccessgrant
+    getaccessgrantsinstance getaccessgrantsinstanceforprefix getaccessgrantsinstanceresourcepolicy
+    getaccessgrantslocation getaccesspoint getaccesspointconfigurationforobjectlambda
+    getaccesspointforobjectlambda getaccesspointpolicy getaccesspointpolicyforobjectlambda
+    getaccesspointpolicystatus getaccesspointpolicystatusforobjectlambda getaccountpublicaccessblock
+    getbucketabac getdataaccess getjobtagging getmultiregionaccesspoint
+    getmultiregionaccesspointpolicy getmultiregionaccesspointpolicystatus
+    getmultiregionaccesspointroutes getstoragelensconfiguration getstoragelensconfigurationtagging
+    getstoragelensdashboard getstoragelensgroup listaccessgrants listaccessgrantsinstances
+    listaccessgrantslocations listaccesspoints listaccesspointsforobjectlambda
+    listcalleraccessgrants listjobs listmultiregionaccesspoints liststoragelensconfigurations
+    liststoragelensgroups listtagsforresource pausereplication putaccessgrantsinstanceresourcepolicy
+    putaccesspointconfigurationforobjectlambda putaccesspointpolicy
+    putaccesspointpolicyforobjectlambda putaccesspointpublicaccessblock putaccountpublicaccessblock
+    putbucketabac putjobtagging putmultiregionaccesspointpolicy putstoragelensconfiguration
+    putstoragelensconfigurationtagging submitmultiregionaccesspointroutes tagresource untagresource
+    updateaccessgrantslocation updatebucketmetadatainventorytableconfiguration
+    updatebucketmetadatajournaltableconfiguration updatejobpriority updatejobstatus
+    updateobjectencryption updatestoragelensgroup
+
+    forcedeletebucket headbucket listennotification putobjectfanout resetbucketreplicationstate
+"""
+LISTEN: Final = "s3:listenbucketnotification"  # MinIO's; SOS requires LIST instead
+# Every S3 action that an identity or session policy may name.
+IDENTITY_ACTIONS: Final = frozenset(
+    {*ACTIONS, "s3:createbucket", "s3:listallmybuckets", LISTEN}
+    | {f"s3:{name}" for name in _FOREIGN.split()}
+)
 
 
 def required_permissions(operation: ops.Operation) -> tuple[Permission, ...]:

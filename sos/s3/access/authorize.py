@@ -20,24 +20,18 @@ from sos.catalog.schema.model import NOBODY, ROOT_ACCOUNT, AccountId
 from sos.catalog.schema.results import Rejection
 from sos.s3.access.acl import NO_OP_ACLS
 from sos.s3.access.actions import Permission, entry_permissions
+from sos.s3.access.decisions import Grant
 from sos.s3.access.evaluation import WITH_DOCUMENT, Evaluator, SharedState, SourceAccess
 from sos.s3.access.fencing import FencingToken, with_key_revision, with_token
 from sos.s3.access.limited_keys import allows_key, check_limits
-from sos.s3.access.permissions import (
-    BucketRules,
-    Grant,
-    Principal,
-    check_acl,
-    find_grant,
-    may,
-    owner_of,
-)
+from sos.s3.access.permissions import BucketRules, check_acl, find_grant, may, owner_of
 from sos.s3.access.policy_context import (
     context_of_object,
     has_existing_tag_keys,
     with_entry,
     with_version,
 )
+from sos.s3.access.principal import Principal
 from sos.s3.errors import AccessDenied
 from sos.s3.routing import operations as ops
 

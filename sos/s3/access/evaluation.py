@@ -29,24 +29,21 @@ from sos.s3.access.actions import (
     source_permission,
     source_tags_permission,
 )
+from sos.s3.access.decisions import Grant
 from sos.s3.access.fencing import FencingToken
 from sos.s3.access.permissions import (
     CONTENT_ACTIONS,
     BucketRules,
-    Grant,
-    Principal,
     denial_error,
     find_grant,
     is_denied,
     may,
     may_list_key,
-    principal_of,
     stored_acl,
 )
 from sos.s3.access.policy_context import (
     context_of_object,
     context_of_operation,
-    context_of_principal,
     context_of_request,
     context_of_tags,
     has_existing_tag_keys,
@@ -54,6 +51,7 @@ from sos.s3.access.policy_context import (
     with_encryption,
     with_version,
 )
+from sos.s3.access.principal import Principal, principal_of
 from sos.s3.errors import AccessDenied, InvalidArgument
 from sos.s3.routing import operations as ops
 
@@ -371,7 +369,6 @@ class Evaluator:
                 region=self._shared.cluster.constants.region,
                 now_ms=now_ms,
             ),
-            **context_of_principal(self.principal),
             **context_of_operation(self._operation, now_ms),
             **(self._document_context or _NO_CONTEXT),
             **self._overrides,

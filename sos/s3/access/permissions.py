@@ -1,17 +1,16 @@
 """Evaluates one permission against a bucket's policy, ACLs and public access block. Pure.
 
 The bucket's owner is allowed unless the policy denies it. Other accounts need a grant from the
-policy or an ACL (S3 User Guide, How Amazon S3 authorizes a request). The restrictions of an access
-key are checked separately.
+policy or an ACL (S3 User Guide, How Amazon S3 authorizes a request). ``decisions`` then applies the
+policies of a user, role or session. The limits of an access key are checked separately.
 """
 
 from __future__ import annotations
 
-from enum import Enum, auto
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from sos.base.errors import NotAllowed
-from sos.catalog.schema.model import NOBODY, ROOT_ACCOUNT, AccountId, account_number
+from sos.catalog.schema.model import NOBODY, ROOT_ACCOUNT, AccountId
 from sos.s3.access.acl import (
     ALL_USERS,
     AUTHENTICATED_USERS,
@@ -29,7 +28,9 @@ from sos.s3.access.bucket_settings import (
     acls_disabled,
     public_access_blocked,
 )
-from sos.s3.access.policy import Effect, Policy, PolicyRequest
+from sos.s3.access.decisions import AS_OWNER, Decision, Grant, combine, decision_of
+from sos.s3.access.policy import Effect, Policy, PolicyRequest, Statement
+from sos.s3.access.principal import Principal
 from sos.s3.errors import AccessDenied, MethodNotAllowed
 
 if TYPE_CHECKING:
@@ -42,6 +43,10 @@ if TYPE_CHECKING:
 
 _LISTING_KEYS: Final = frozenset({"s3:prefix", "s3:delimiter", "s3:max-keys"})
 _FOLDERS_MAX: Final = 8  # each costs one evaluation of the policy
+_BY_ACL: Final = Decision(Grant.ACL, cause="an ACL allows it")
+_NOT_SHARED: Final = Decision(
+    None, cause="the resource belongs to another account, which has not granted it"
+)
 
 
 class BucketRules(NamedTuple):
@@ -57,31 +62,6 @@ class BucketRules(NamedTuple):
     @property
     def has_acls(self) -> bool:
         return self.ownership is not Ownership.ENFORCED
-
-
-class Principal(NamedTuple):
-    """The account that sent a request. ``names`` are its ids in policies; anonymous has none."""
-
-    account: AccountId
-    names: frozenset[str]
-    number: str = ""
-
-
-def principal_of(account: AccountId, root_id: str) -> Principal:
-    """Return the principal for ``account``. ``root_id`` is the root account's canonical id."""
-    if account == NOBODY:
-        return Principal(account, frozenset())
-    canonical = AccountId(account or root_id)
-    number = account_number(canonical)
-    return Principal(account, frozenset({canonical, number}), number)
-
-
-class Grant(Enum):
-    """The reason why a request is allowed."""
-
-    OWNER = auto()  # the principal owns the bucket
-    POLICY = auto()
-    ACL = auto()
 
 
 def may(
@@ -103,33 +83,59 @@ def find_grant(
     record: ObjectRecord | None = None,
 ) -> Grant | None:
     """Return the strongest grant of ``permission``, or None. The arguments are as in ``may``."""
+    return decide_s3(principal, rules, permission, context, record).grant
+
+
+def decide_s3(
+    principal: Principal,
+    rules: BucketRules,
+    permission: Permission,
+    context: Mapping[str, str],
+    record: ObjectRecord | None = None,
+) -> Decision:
+    """Decide ``permission``, and say why. The arguments are as in ``may``."""
+    request = _request(principal, permission, context)
     is_owner = principal.account == rules.owner
-    if permission.action in POLICY_ACTIONS:
-        return Grant.OWNER if is_owner else None
-    is_foreign_object = rules.has_acls and record is not None and record.owner != ""
-    effect = _effect(principal, rules, permission, context)
-    if effect is Effect.DENY:
-        return None
+    if permission.action in POLICY_ACTIONS and not (is_owner and principal.identity_id):
+        return combine(principal, request, AS_OWNER if is_owner else _NOT_SHARED)
+    statement = _bucket_statement(principal, rules, request)
+    if statement is not None and statement.effect is Effect.DENY:
+        return decision_of(statement)
+    has_acls = rules.has_acls
+    is_foreign_object = has_acls and record is not None and record.owner != ""
+    direct = None
     if is_owner and not (is_foreign_object and permission.action in CONTENT_ACTIONS):
-        return Grant.OWNER
-    if effect is Effect.ALLOW and not is_foreign_object:
-        return Grant.POLICY
-    return (
-        Grant.ACL if rules.has_acls and _acls_allow(principal, rules, permission, record) else None
-    )
+        for_account = AS_OWNER
+        if statement is not None and not statement.is_delegated(principal.identity_id):
+            direct = decision_of(statement)
+        elif has_acls and principal.identity_id:
+            is_open = _acls_grant(_groups_of(principal, rules), rules, permission, record)
+            direct = _BY_ACL if is_open else None
+    elif statement is not None and not is_foreign_object:
+        for_account = decision_of(statement)
+    elif has_acls and _acls_allow(principal, rules, permission, record):
+        for_account = _BY_ACL
+    else:
+        for_account = _NOT_SHARED
+    return combine(principal, request, for_account, direct)
 
 
-def _effect(
-    principal: Principal, rules: BucketRules, permission: Permission, context: Mapping[str, str]
-) -> Effect | None:
-    """Return the effect of the bucket policy, after RestrictPublicBuckets is applied."""
-    policy = rules.policy
-    if policy is None:
-        return None
+def _request(
+    principal: Principal, permission: Permission, context: Mapping[str, str]
+) -> PolicyRequest:
     resource = f"{permission.bucket}/{permission.key}" if permission.key else permission.bucket
-    effect = policy.evaluate(PolicyRequest(principal.names, permission.action, resource, context))
+    return principal.request(permission.action, resource, context)
+
+
+def _bucket_statement(
+    principal: Principal, rules: BucketRules, request: PolicyRequest
+) -> Statement | None:
+    """Return the bucket policy's deciding statement, after RestrictPublicBuckets is applied."""
+    policy = rules.policy
+    if policy is None or (statement := policy.deciding_statement(request)) is None:
+        return None
     is_restricted = principal.account != rules.owner and rules.block.restrict and policy.is_public
-    return None if effect is Effect.ALLOW and is_restricted else effect
+    return None if statement.effect is Effect.ALLOW and is_restricted else statement
 
 
 def may_list_key(
@@ -137,7 +143,8 @@ def may_list_key(
 ) -> bool:
     """Whether ``principal`` may send a listing that would show ``key``."""
     permission = Permission(LIST, rules.name)
-    if rules.policy is None or rules.policy.condition_keys.isdisjoint(_LISTING_KEYS):
+    bucket_keys = () if rules.policy is None else rules.policy.condition_keys
+    if _LISTING_KEYS.isdisjoint(principal.condition_keys.union(bucket_keys)):
         return may(principal, rules, permission, context)
     # The request's own ?prefix= says nothing about the key.
     common = {name: value for name, value in context.items() if name not in _LISTING_KEYS}
@@ -170,14 +177,24 @@ def denial_error(
     A policy cannot give other accounts access to the policy itself. They get a 405 (S3 API:
     PutBucketPolicy).
     """
-    if (
-        permission.action in POLICY_ACTIONS
-        and _effect(principal, rules, permission, context) is Effect.ALLOW
-    ):
-        return MethodNotAllowed(method, "BUCKETPOLICY", headers=(("Allow", ""),))
+    request = _request(principal, permission, context)
+    statement = _bucket_statement(principal, rules, request)
+    effect = None if statement is None else statement.effect
     if principal.account != rules.owner:
+        if permission.action in POLICY_ACTIONS and effect is Effect.ALLOW:
+            return MethodNotAllowed(method, "BUCKETPOLICY", headers=(("Allow", ""),))
         return AccessDenied()  # the cause would reveal the bucket's configuration
-    if is_denied(principal, rules, permission, context):
+    if principal.is_restricted:
+        # The object is left out, so that the message does not reveal whether a key exists.
+        decision = decide_s3(principal, rules, permission, context)
+        reason = decision.reason
+        if decision.is_allowed:
+            reason = "the object is another account's, or is missing and s3:ListBucket is denied"
+        return AccessDenied(
+            message=f"Access Denied: {principal.arn} is not authorized to perform"
+            f" {permission.action}: {reason}."
+        )
+    if effect is Effect.DENY:
         return AccessDenied(
             message="Access Denied: the bucket policy denies this request. Change the policy with"
             " PutBucketPolicy or DeleteBucketPolicy."
@@ -193,8 +210,8 @@ def denial_error(
 def is_denied(
     principal: Principal, rules: BucketRules, permission: Permission, context: Mapping[str, str]
 ) -> bool:
-    """Whether the policy explicitly denies ``permission``, which overrides every grant."""
-    return _effect(principal, rules, permission, context) is Effect.DENY
+    """Whether a policy explicitly denies ``permission``, which overrides every grant."""
+    return decide_s3(principal, rules, permission, context).is_explicit_deny
 
 
 # On an object of another account, the bucket's owner needs an ACL grant for these actions.
@@ -209,20 +226,34 @@ CONTENT_ACTIONS: Final = frozenset(
 def _acls_allow(
     principal: Principal, rules: BucketRules, permission: Permission, record: ObjectRecord | None
 ) -> bool:
-    grantees = set(principal.names)
-    if not rules.block.ignore_acls:
-        grantees.add(ALL_USERS)
-        if principal.account != NOBODY:
-            grantees.add(AUTHENTICATED_USERS)
+    """Whether the principal's account owns the object, or has a grant in an ACL."""
+    grantees = principal.names | _groups_of(principal, rules)
     if principal.account == rules.owner:
-        grantees.add(BUCKET_OWNER)
-    if acl_allows(rules.acl, permission.action, frozenset(grantees), of_object=False):
+        grantees |= {BUCKET_OWNER}
+    owns_object = record is not None and principal.account == owner_of(record, rules)
+    if owns_object and permission.action in CONTENT_ACTIONS:
+        return True
+    return _acls_grant(grantees, rules, permission, record)
+
+
+def _groups_of(principal: Principal, rules: BucketRules) -> frozenset[str]:
+    if rules.block.ignore_acls:
+        return frozenset()
+    is_anonymous = principal.account == NOBODY
+    return frozenset({ALL_USERS} if is_anonymous else {ALL_USERS, AUTHENTICATED_USERS})
+
+
+def _acls_grant(
+    grantees: frozenset[str],
+    rules: BucketRules,
+    permission: Permission,
+    record: ObjectRecord | None,
+) -> bool:
+    if acl_allows(rules.acl, permission.action, grantees, of_object=False):
         return True
     if record is None or permission.action not in CONTENT_ACTIONS:
         return False
-    return principal.account == owner_of(record, rules) or acl_allows(
-        record.acl, permission.action, frozenset(grantees), of_object=True
-    )
+    return acl_allows(record.acl, permission.action, grantees, of_object=True)
 
 
 def owner_of(record: ObjectRecord | ListedObject, rules: BucketRules) -> AccountId:

@@ -1,8 +1,6 @@
-"""Parses and evaluates the conditions of bucket policies. Pure.
+"""Parses and evaluates the conditions of policies (IAM User Guide, condition operators). Pure.
 
-SOS can evaluate only the keys and operators in this module's tables, so PutBucketPolicy rejects all
-others. Sources: IAM User Guide, condition operators; AWS's "Actions, resources, and condition keys
-for Amazon S3".
+A policy with an operator that is not in this module's tables is rejected.
 """
 
 from __future__ import annotations
@@ -12,98 +10,27 @@ import re
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
-from enum import Enum, auto
 from typing import Final
 
+from sos.s3.access.policy_keys import (
+    SEPARATOR,
+    KeyTypes,
+    Kind,
+    basic_key_type,
+    is_claim,
+    is_multivalued,
+    normalize_key,
+)
+from sos.s3.access.policy_patterns import Pattern, Template
 from sos.s3.errors import MalformedPolicy
 
 Test = Callable[[str], bool]
+_Compare = Callable[[Template, str, Mapping[str, str]], bool]
 
 _NUMBER: Final = re.compile(r"-?\d{1,18}(\.\d{1,9})?", re.ASCII)
-# Stands for a literal character (IAM User Guide, policy variables: special characters).
-ESCAPE: Final = re.compile(r"\$\{([*?$])\}")
-# Escaped wildcards are held as lone surrogates, which neither a policy nor a key can contain.
-_HIDDEN: Final = {"*": "\ud800", "?": "\ud801", "$": "$"}
-_REVEALED: Final = str.maketrans({hidden: plain for plain, hidden in _HIDDEN.items()})
 _VALUES_MAX: Final = 1000
 
 
-class Kind(Enum):
-    """The value type of a condition key."""
-
-    TEXT = auto()
-    NUMBER = auto()
-    DATE = auto()
-    FLAG = auto()
-    ADDRESS = auto()
-
-
-# The condition keys, in lower case because their names are case-insensitive. ``policy_context``
-# computes their values for a request.
-KEYS: Final[dict[str, Kind]] = {
-    "aws:currenttime": Kind.DATE,
-    "aws:epochtime": Kind.DATE,
-    "aws:principalaccount": Kind.TEXT,
-    "aws:principalarn": Kind.TEXT,
-    "aws:principalisawsservice": Kind.FLAG,
-    "aws:principaltype": Kind.TEXT,
-    "aws:referer": Kind.TEXT,
-    "aws:requestedregion": Kind.TEXT,
-    "aws:securetransport": Kind.FLAG,
-    "aws:sourceip": Kind.ADDRESS,
-    "aws:useragent": Kind.TEXT,
-    "aws:userid": Kind.TEXT,
-    "aws:viaawsservice": Kind.FLAG,
-    "s3:authtype": Kind.TEXT,
-    "s3:delimiter": Kind.TEXT,
-    "s3:if-match": Kind.TEXT,
-    "s3:if-none-match": Kind.TEXT,
-    "s3:max-keys": Kind.NUMBER,
-    "s3:object-lock-legal-hold": Kind.TEXT,
-    "s3:object-lock-mode": Kind.TEXT,
-    "s3:object-lock-remaining-retention-days": Kind.NUMBER,
-    "s3:object-lock-retain-until-date": Kind.DATE,
-    "s3:objectcreationoperation": Kind.FLAG,
-    "s3:prefix": Kind.TEXT,
-    "s3:requestobjecttagkeys": Kind.TEXT,
-    "s3:signatureage": Kind.NUMBER,
-    "s3:signatureversion": Kind.TEXT,
-    "s3:tlsversion": Kind.NUMBER,
-    "s3:versionid": Kind.TEXT,
-    "s3:x-amz-acl": Kind.TEXT,
-    "s3:x-amz-content-sha256": Kind.TEXT,
-    "s3:x-amz-copy-source": Kind.TEXT,
-    "s3:x-amz-grant-full-control": Kind.TEXT,
-    "s3:x-amz-grant-read": Kind.TEXT,
-    "s3:x-amz-grant-read-acp": Kind.TEXT,
-    "s3:x-amz-grant-write": Kind.TEXT,
-    "s3:x-amz-grant-write-acp": Kind.TEXT,
-    "s3:x-amz-metadata-directive": Kind.TEXT,
-    "s3:x-amz-server-side-encryption": Kind.TEXT,
-    "s3:x-amz-server-side-encryption-aws-kms-key-id": Kind.TEXT,
-    "s3:x-amz-server-side-encryption-customer-algorithm": Kind.TEXT,
-    "s3:x-amz-storage-class": Kind.TEXT,
-    # These keys are always absent, because SOS has no VPCs, organizations, roles or AWS services.
-    "aws:multifactorauthage": Kind.NUMBER,
-    "aws:multifactorauthpresent": Kind.FLAG,
-    "aws:principalorgid": Kind.TEXT,
-    "aws:sourceaccount": Kind.TEXT,
-    "aws:sourcearn": Kind.TEXT,
-    "aws:sourceorgid": Kind.TEXT,
-    "aws:sourcevpc": Kind.TEXT,
-    "aws:sourcevpce": Kind.TEXT,
-    "aws:tokenissuetime": Kind.DATE,
-    "aws:username": Kind.TEXT,
-    "aws:vpcsourceip": Kind.ADDRESS,
-    "s3:dataaccesspointaccount": Kind.TEXT,
-    "s3:dataaccesspointarn": Kind.TEXT,
-}
-# The two prefixes that end with a slash are followed by a tag key.
-EXISTING_TAG_PREFIX: Final = "s3:existingobjecttag/"
-REQUEST_TAG_PREFIX: Final = "s3:requestobjecttag/"
-TAG_KEYS: Final = "s3:requestobjecttagkeys"
-LOCK_KEY_PREFIX: Final = "s3:object-lock-"
-SEPARATOR: Final = "\n"  # joins the values of TAG_KEYS; a tag cannot contain it
 # A statement for the principal "*" is not public if it requires a fixed value for one of these keys
 # (S3 User Guide, Block Public Access).
 _NARROWING: Final = frozenset(
@@ -117,93 +44,27 @@ _NARROWING: Final = frozenset(
 _PREFIX_BITS_MIN: Final = {4: 8, 6: 32}
 
 
-def escape_pattern(text: str) -> str:
-    """Return the pattern with escapes that matches exactly ``text``."""
-    return re.sub(r"[*?]|\$(?=\{)", r"${\g<0>}", text)
-
-
-def unescape_pattern(pattern: str) -> str:
-    """Replace each escape with its character."""
-    return ESCAPE.sub(r"\1", pattern)
-
-
-class Pattern:
-    """A wildcard pattern, in which ``*`` matches any characters and ``?`` matches one.
-
-    Matching takes O(len(subject) * len(pattern)) time at worst. Only segments with a ``?`` are
-    compiled to a regular expression. Compiling costs about a thousand matches, so a policy may
-    contain only a limited number of ``?``.
-    """
-
-    __slots__ = ("_first", "_last", "_middle", "_star_count", "text")
-
-    def __init__(self, text: str, *, has_escapes: bool = False) -> None:
-        self.text = text
-        if has_escapes:
-            text = ESCAPE.sub(lambda found: _HIDDEN[found[1]], text)
-        first, *others = re.sub(r"\*+", "*", text).split("*")
-        self._star_count = len(others)
-        self._first = _Segment(first)
-        self._last = _Segment(others.pop() if others else "")
-        self._middle = tuple([_Segment(piece) for piece in others])
-
-    def matches(self, subject: str) -> bool:
-        """Whether all of ``subject`` matches. Each segment takes its leftmost possible position."""
-        if not self._first.is_at(subject, 0):
-            return False
-        end = self._first.chars
-        if not self._star_count:
-            return end == len(subject)
-        for piece in self._middle:
-            start = piece.find(subject, end)
-            if start < 0:
-                return False
-            end = start + piece.chars
-        last = len(subject) - self._last.chars
-        return last >= end and self._last.is_at(subject, last)
-
-
-class _Segment:
-    """The part of a pattern between two ``*``."""
-
-    __slots__ = ("_compiled", "_text", "chars")
-
-    def __init__(self, text: str) -> None:
-        self._text = text if text.isascii() else text.translate(_REVEALED)
-        self.chars = len(text)
-        self._compiled = None
-        if "?" in text:
-            literals = (re.escape(each.translate(_REVEALED)) for each in text.split("?"))
-            self._compiled = re.compile(".".join(literals), re.DOTALL)
-
-    def is_at(self, subject: str, start: int) -> bool:
-        if self._compiled is None:
-            return subject.startswith(self._text, start)
-        return self._compiled.match(subject, start) is not None
-
-    def find(self, subject: str, start: int) -> int:
-        """Return the index of the first match at or after ``start``, or -1."""
-        if self._compiled is None:
-            return subject.find(self._text, start)
-        found = self._compiled.search(subject, start)
-        return -1 if found is None else found.start()
-
-
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Condition:
     """One operator applied to one condition key.
 
     ``when_absent`` is the result for a request without the key. ``narrows`` means that the
     condition keeps a statement for ``*`` from being public. For a key with several values,
-    ``requires_all`` requires all of them to match instead of any.
+    ``requires_all`` requires all of them to match instead of any. Each of the listed ``values``
+    has a test or, if it contains variables, a template.
     """
 
+    operator: str
     key: str
+    values: tuple[str, ...]
     tests: tuple[Test, ...]
     is_negated: bool
     when_absent: bool
     narrows: bool
     requires_all: bool = False
+    is_multivalued: bool = False
+    templates: tuple[Template, ...] = ()
+    compare: _Compare = Template.equals
     # Caches the last value and its result, because all keys of a DeleteObjects share one value.
     _last: dict[str, bool] = field(default_factory=dict, init=False, repr=False, compare=False)
 
@@ -212,17 +73,20 @@ class Condition:
         value = context.get(self.key)
         if value is None:
             return self.when_absent
-        if self.key != TAG_KEYS:
-            return self._meets(value)
-        return (all if self.requires_all else any)(map(self._meets, value.split(SEPARATOR)))
+        if not self.is_multivalued:
+            return self._meets(value, context)
+        results = (self._meets(each, context) for each in value.split(SEPARATOR))
+        return all(results) if self.requires_all else any(results)
 
-    def _meets(self, value: str) -> bool:
-        meets = self._last.get(value)
-        if meets is None:
-            meets = any(test(value) for test in self.tests) is not self.is_negated
+    def _meets(self, value: str, context: Mapping[str, str]) -> bool:
+        matches = self._last.get(value)
+        if matches is None:
+            matches = any(test(value) for test in self.tests)
             self._last.clear()
-            self._last[value] = meets
-        return meets
+            self._last[value] = matches
+        if self.templates and not matches:
+            matches = any(self.compare(each, value, context) for each in self.templates)
+        return matches is not self.is_negated
 
 
 # --- operators ------------------------------------------------------------------------------------
@@ -306,6 +170,12 @@ _OPERATORS: Final[dict[str, tuple[frozenset[Kind], _Maker]]] = {
         for order, holds in _ORDERS.items()
     },
 }
+# Only the string and ARN operators take variables.
+_WITH_VARIABLES: Final[dict[_Maker, _Compare]] = {
+    _equal: Template.equals,
+    _equal_ignoring_case: Template.equals_ignoring_case,
+    _like: Template.matches,
+}
 _NEGATED: Final = {
     "StringNotEquals": "StringEquals",
     "StringNotEqualsIgnoreCase": "StringEqualsIgnoreCase",
@@ -328,7 +198,9 @@ _QUANTIFIERS: Final[dict[str, Callable[[bool], bool]]] = {
 
 
 # --- parsing --------------------------------------------------------------------------------------
-def parse_conditions(block: object) -> tuple[Condition, ...]:
+def parse_conditions(
+    block: object, key_types: KeyTypes = basic_key_type, *, has_variables: bool = False
+) -> tuple[Condition, ...]:
     """Parse a statement's conditions, all of which must hold. Raises: MalformedPolicy."""
     if not isinstance(block, dict):
         raise MalformedPolicy(message="Conditions must be an object")
@@ -336,15 +208,19 @@ def parse_conditions(block: object) -> tuple[Condition, ...]:
     for operator, keys in block.items():
         if not isinstance(keys, dict) or not keys:
             raise MalformedPolicy(message=f"Invalid Condition type : {operator}")
-        found += [_parse_condition(operator, key, values) for key, values in keys.items()]
+        found += [
+            _parse_condition(operator, key, values, key_types, has_variables=has_variables)
+            for key, values in keys.items()
+        ]
     return tuple(found)
 
 
-def _parse_condition(operator: str, key: str, values: object) -> Condition:
-    name = key.lower()
-    is_tag = name.startswith((EXISTING_TAG_PREFIX, REQUEST_TAG_PREFIX)) and not name.endswith("/")
-    kind = Kind.TEXT if is_tag else KEYS.get(name)
-    if kind is None:
+def _parse_condition(
+    operator: str, key: str, values: object, key_types: KeyTypes, *, has_variables: bool
+) -> Condition:
+    name = normalize_key(key)
+    kind = key_types(name)
+    if kind is None or (has_variables and "${" in key):
         raise MalformedPolicy(message=f"Policy has an invalid condition key: {key}")
     texts = _texts(values)
     if operator == "Null":
@@ -355,20 +231,31 @@ def _parse_condition(operator: str, key: str, values: object) -> Condition:
     kinds, make = _OPERATORS.get(_NEGATED.get(plain, plain), (frozenset(), _equal))
     if kind not in kinds or quantifier not in _QUANTIFIERS:
         raise MalformedPolicy(message=f"Invalid Condition type : {operator} of {key}")
+    takes_variables = has_variables and make in _WITH_VARIABLES
+    templates = {
+        text: Template(text, key_types) for text in texts if takes_variables and "${" in text
+    }
     try:
-        tests = tuple([make(text) for text in texts])
+        tests = tuple([make(text) for text in texts if text not in templates])
     except ValueError as error:
         raise MalformedPolicy(message=f"Invalid value in {operator} of {key}") from error
     return Condition(
+        operator=operator,
         key=name,
+        values=tuple(texts),
         tests=tests,
+        templates=tuple(templates.values()),
+        compare=_WITH_VARIABLES.get(make, Template.equals),
+        is_multivalued=is_multivalued(name),
         is_negated=is_negated,
         when_absent=single != plain or _QUANTIFIERS[quantifier](is_negated),
-        requires_all=quantifier == _FOR_ALL,
+        # A plain StringNotEquals on a list of groups means "in none of these groups".
+        requires_all=quantifier == _FOR_ALL or (is_negated and not quantifier and is_claim(name)),
         narrows=(
             name in _NARROWING
             and operator == plain
             and not is_negated
+            and not templates
             and all(_is_narrow(kind, text) for text in texts)
         ),
     )
@@ -380,7 +267,9 @@ def _parse_null(name: str, texts: list[str]) -> Condition:
         raise MalformedPolicy(message="Null takes true or false")
     is_absent = texts[0] == "true"
     return Condition(
+        operator="Null",
         key=name,
+        values=tuple(texts),
         tests=(lambda _: not is_absent,),
         is_negated=False,
         when_absent=is_absent,

@@ -1,4 +1,4 @@
-"""Computes the values of the policy condition keys (``policy_conditions.KEYS``). Pure.
+"""Computes the values of the policy condition keys (``policy_keys``). Pure.
 
 Sources: IAM User Guide, global condition context keys; AWS's "Actions, resources, and condition
 keys for Amazon S3".
@@ -10,12 +10,16 @@ from typing import TYPE_CHECKING, Final
 
 from sos.catalog.schema.lifecycle import DAY_MS
 from sos.catalog.schema.model import EncryptionMode
-from sos.s3.access.policy_conditions import (
+from sos.s3.access.policy_keys import (
     EXISTING_TAG_PREFIX,
     LOCK_KEY_PREFIX,
     REQUEST_TAG_PREFIX,
     SEPARATOR,
+    SESSION_CLAIMS,
+    SESSION_TAG_KEYS,
+    SESSION_TAG_PREFIX,
     TAG_KEYS,
+    claim_key,
 )
 from sos.s3.auth import sigv2
 from sos.s3.auth.sigv4 import ALGORITHM, has_sigv4_query
@@ -25,12 +29,11 @@ from sos.s3.protocol.encryption import AES256, ALGORITHM_HEADER, SSE_HEADER
 from sos.s3.routing import operations as ops
 
 if TYPE_CHECKING:
-    from collections.abc import Container, Mapping
+    from collections.abc import Container, Iterable, Mapping
 
     from sos.catalog.schema.commands import DeleteEntry
     from sos.catalog.schema.model import ObjectLock
     from sos.s3.access.actions import Permission
-    from sos.s3.access.permissions import Principal
     from sos.s3.client import Client
     from sos.s3.documents.tagging import Tags
     from sos.s3.http.head import RequestHead
@@ -113,18 +116,54 @@ def context_of_signature(head: RequestHead, *, is_form: bool, now_ms: int) -> di
     }
 
 
-def context_of_principal(principal: Principal) -> dict[str, str]:
-    """Return the keys that describe the principal. Each access key acts as its account's root
-    user.
-    """
-    if not principal.number:
-        return {"aws:principaltype": "Anonymous"}
-    return {
-        "aws:principaltype": "Account",
-        "aws:principalaccount": principal.number,
-        "aws:principalarn": f"arn:aws:iam::{principal.number}:root",
-        "aws:userid": principal.number,
-    }
+def context_of_session(issued_ms: int, issuer_url: str = "", subject: str = "") -> dict[str, str]:
+    """Return the keys that describe temporary credentials."""
+    found = {"aws:tokenissuetime": str(issued_ms / 1000)}
+    if issuer_url:
+        found |= {claim_key(issuer_url, "sub"): subject, "jwt:sub": subject}
+    return found
+
+
+def context_of_assume_role(
+    session_name: str, external_id: str | None = None, tags: Iterable[tuple[str, str]] = ()
+) -> dict[str, str]:
+    """Return the keys for the parameters of a request for a role."""
+    found = {"sts:rolesessionname": session_name}
+    if external_id:
+        found["sts:externalid"] = external_id
+    if by_key := dict(tags):
+        found[SESSION_TAG_KEYS] = SEPARATOR.join(by_key)
+    return found | {f"{SESSION_TAG_PREFIX}{key.lower()}": value for key, value in by_key.items()}
+
+
+def context_of_claims(
+    issuer_url: str, claims: Mapping[str, object], audience: str
+) -> dict[str, str]:
+    """Return a trust policy's keys for a token that was verified for ``audience``."""
+    found = {}
+    # Keys ignore case. In sorted order, "sub" comes after and replaces a claim named "Sub".
+    for name, claim in sorted({**claims, "aud": audience}.items()):
+        items = claim if isinstance(claim, list | tuple) else [claim]
+        texts = [_claim_text(item) for item in items if isinstance(item, str | int)]
+        if texts and name.isascii():
+            found[claim_key(issuer_url, name)] = SEPARATOR.join(texts)
+    return found
+
+
+def _claim_text(value: str | int) -> str:
+    if isinstance(value, str):
+        return value.replace(SEPARATOR, "\N{REPLACEMENT CHARACTER}")  # one value stays one value
+    return str(value).lower()
+
+
+def context_of_web_session(
+    issuer_url: str, claims: Mapping[str, object], audience: str
+) -> dict[str, str]:
+    """Return the keys that a session keeps from the token that it was exchanged for."""
+    kept = {f"jwt:{name}": claims.get(name) for name in SESSION_CLAIMS}
+    kept["jwt:aud"] = kept[claim_key(issuer_url, "aud")] = audience
+    kept[claim_key(issuer_url, "sub")] = claims.get("sub")
+    return {key: value for key, value in kept.items() if isinstance(value, str) and value}
 
 
 def context_of_operation(operation: ops.BucketOperation, now_ms: int) -> dict[str, str]:

@@ -12,7 +12,7 @@ from contextlib import suppress
 from typing import Any, Final
 
 from sos.base.text_input import decode_text
-from sos.s3.access.policy import (
+from sos.s3.access.policy_parser import (
     POLICY_BYTES_MAX,
     POLICY_FIELDS,
     PRINCIPAL_FIELDS,
@@ -65,6 +65,8 @@ def _to_utf8(data: bytes) -> bytes:
 
 
 def _validate(text: bytes, bucket: str) -> None:
+    if "Bindings" in load_policy_json(text):
+        raise MalformedPolicy(message="Unknown field Bindings")
     parse_bucket_policy(text, bucket)
     if b"\\u" in text:  # an escape such as \u0024 could hide a policy variable from the check
         parse_bucket_policy(_serialize(load_policy_json(text)), bucket)

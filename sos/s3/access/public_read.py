@@ -11,8 +11,9 @@ import json
 from typing import Any, Final
 
 from sos.s3.access.bucket_settings import BLOCKED, PublicAccessBlock
-from sos.s3.access.policy import ARN_PREFIX, WITH_VARIABLES, load_policy_json, parse_bucket_policy
-from sos.s3.access.policy_conditions import escape_pattern, unescape_pattern
+from sos.s3.access.policy import ARN_PREFIX
+from sos.s3.access.policy_parser import WITH_VARIABLES, load_policy_json, parse_bucket_policy
+from sos.s3.access.policy_patterns import escape_pattern, unescape_pattern
 from sos.s3.errors import S3Error
 
 SID: Final = "SosPublicRead"

@@ -31,7 +31,7 @@ from sos.s3.access.bucket_settings import (
     render_block,
     render_ownership,
 )
-from sos.s3.access.policy import parse_bucket_policy
+from sos.s3.access.policy_parser import parse_bucket_policy
 from sos.s3.access.policy_text import normalize_policy
 from sos.s3.documents.cors import (
     CorsRule,
@@ -87,7 +87,8 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
 
     from sos.s3.access.authorize import Check
-    from sos.s3.access.permissions import BucketRules, Principal
+    from sos.s3.access.permissions import BucketRules
+    from sos.s3.access.principal import Principal
     from sos.s3.exchange import Exchange
     from sos.s3.handlers.common import BucketChecker
     from sos.s3.http.head import RequestHead

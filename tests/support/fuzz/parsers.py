@@ -22,9 +22,10 @@ from sos.s3.access.bucket_settings import (
     render_block,
     render_ownership,
 )
-from sos.s3.access.policy import PolicyRequest, parse_bucket_policy
-from sos.s3.access.policy_conditions import KEYS
-from sos.s3.access.policy_conditions import Kind as ValueKind
+from sos.s3.access.policy import PolicyRequest
+from sos.s3.access.policy_keys import KEYS
+from sos.s3.access.policy_keys import Kind as ValueKind
+from sos.s3.access.policy_parser import parse_bucket_policy
 from sos.s3.auth import sigv2
 from sos.s3.auth.post_policy import check_policy, parse_policy
 from sos.s3.auth.sigv4 import parse_authorization, parse_payload
@@ -203,7 +204,9 @@ def _bucket_policy(data: bytes) -> object:
         {key: "10.0.0.1" if kind is ValueKind.ADDRESS else "1" for key, kind in KEYS.items()},
     ):
         for resource in ("b", "b/k"):
-            policy.evaluate(PolicyRequest(frozenset({"1"}), "s3:getobject", resource, context))
+            policy.deciding_statement(
+                PolicyRequest(frozenset({"1"}), "s3:getobject", resource, context)
+            )
     return policy.is_public, policy.principals
 
 

@@ -1,0 +1,34 @@
+"""The managed policies that every account has. They cover all buckets, and no configuration."""
+
+from __future__ import annotations
+
+import json
+from typing import Final
+
+_READ: Final = (
+    *("GetBucketLocation", "GetBucketObjectLockConfiguration", "GetBucketVersioning"),
+    *("GetObject*", "ListAllMyBuckets", "ListBucket", "ListBucketVersions"),
+)
+_WRITE: Final = (
+    *("AbortMultipartUpload", "GetBucketLocation", "ListMultipartUploadParts"),
+    *("PutObject", "PutObjectTagging"),
+)
+_MANAGE: Final = (
+    "CreateBucket",
+    "DeleteObject*",
+    "ListBucketMultipartUploads",
+    "PutObjectVersionTagging",
+)
+
+
+def _allowing(sid: str, *names: str) -> str:
+    actions = sorted({f"s3:{name}" for name in names})
+    statement = {"Sid": sid, "Effect": "Allow", "Action": actions, "Resource": "*"}
+    return json.dumps({"Version": "2012-10-17", "Statement": [statement]}, indent=2)
+
+
+BUILTIN_POLICIES: Final = {
+    "read-only": _allowing("ReadOnly", *_READ),
+    "write-only": _allowing("WriteOnly", *_WRITE),
+    "read-write": _allowing("ReadWrite", *_READ, *_WRITE, *_MANAGE),
+}
