@@ -7,6 +7,7 @@ sent.
 from __future__ import annotations
 
 import os
+import secrets
 from collections.abc import Callable
 from typing import Any, TypeVar
 
@@ -14,6 +15,7 @@ import click
 
 from sos.admin.client import AdminRefused, request_json
 from sos.admin.messages import JsonObject
+from sos.admin.signing import RANDOM_BYTES, seal_secret
 from sos.cli.options import DIRECTORY, fail
 from sos.config import root_keys_file
 from sos.config.assembly import read_cluster_key
@@ -74,24 +76,29 @@ def _stored_secret(data: str) -> str:
 
 def environment_root_secret() -> str:
     """Return SOS_ROOT_SECRET_KEY, parsed as a node parses it, or "" if it is not set."""
-    return parse_root_secret(_from_environment(root_keys_file.SECRET_VARIABLE))
+    return parse_root_secret(from_environment(root_keys_file.SECRET_VARIABLE))
 
 
 def cluster_key(path: str | None) -> str:
     """Return the cluster key from the file ``path`` or the environment, or "" if there is none."""
     if path is None:
-        return plain_key(_from_environment("SOS_CLUSTER_KEY"))
+        return plain_key(from_environment("SOS_CLUSTER_KEY"))
     try:
         return plain_key(read_cluster_key(path))
     except ValueError as error:
         fail(f"--cluster-key-file {path}: {error}", 2)
 
 
-def _from_environment(variable: str) -> str:
+def from_environment(variable: str) -> str:
     text = os.environ.get(variable, "")
     if text.encode(errors="replace").decode() != text:
         fail(f"{variable} is not UTF-8 text", 2)
     return text
+
+
+def seal_for_node(data: str | None, secret: str) -> str:
+    """Encrypt a secret for a request body, which is signed but may travel in clear."""
+    return seal_secret(root_secret(data), secret, salt=secrets.token_bytes(RANDOM_BYTES))
 
 
 def request_as_root(

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable
-from typing import Final
+from typing import BinaryIO, Final
 
 from sos.base.text_input import BYTE_ORDER_MARK, decode_text, trim
 
@@ -37,9 +37,14 @@ def read_file(path: str) -> bytes:
     """The content of a small file. Raises: ValueError that names the cause."""
     try:
         with open(path, "rb") as stream:
-            content = stream.read(_FILE_BYTES_MAX + 1)
+            return read_stream(stream)
     except OSError as error:
         raise ValueError(error.strerror) from error
+
+
+def read_stream(stream: BinaryIO) -> bytes:
+    """The content of a small open file. Raises: ValueError if it is too large."""
+    content = stream.read(_FILE_BYTES_MAX + 1)
     if len(content) > _FILE_BYTES_MAX:
         raise ValueError("the file is larger than 1 MiB")
     return content

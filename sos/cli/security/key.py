@@ -3,14 +3,11 @@
 from __future__ import annotations
 
 import json
-import secrets
-import sys
 from contextlib import suppress
 from functools import partial
 from typing import Final
 
 import click
-from rich.cells import cell_len, set_cell_size
 
 from sos.admin.authentication import ROTATE_ROOT_PATH
 from sos.admin.client import (
@@ -23,25 +20,22 @@ from sos.admin.client import (
 )
 from sos.admin.directory_proof import placed_secret
 from sos.admin.messages import ACCESS_LEVELS, JsonObject
-from sos.admin.signing import RANDOM_BYTES, seal_secret
 from sos.base.bucket_names import is_bucket_name
 from sos.base.errors import SosError
-from sos.base.text_input import decode_text, trim
 from sos.cli.credentials import (
     cluster_key,
     data_option,
     environment_root_secret,
     list_as_root,
     request_as_root,
-    root_secret,
+    seal_for_node,
 )
-from sos.cli.options import TRIMMED, CommandFailed, UserPath, admin_option, fail
+from sos.cli.options import TRIMMED, CommandFailed, Function, UserPath, admin_option, fail
 from sos.cli.quantities import DURATION_S
+from sos.cli.text import TEXT_FILE, columns, read_secret
 from sos.config import root_keys_file
-from sos.host.user_files import read_file
 from sos.net.address import Address
 
-_STDIN_BYTES_MAX = 4096
 # The flag behind each request field that an older node refuses as unknown.
 _NEWER_FLAGS = {"access": "--access write", "expires_s": "--expires", "access_key": "--access-key"}
 _RESPONSE_S_MAX: Final = 30.0  # the node needs two read barriers and a commit
@@ -49,6 +43,29 @@ _IF_DONE: Final = (
     "if so, DATA/root-keys on each node has the new pair, and this command can be repeated with "
     "--data DIR or the cluster key"
 )
+
+
+def import_options(function: Function) -> Function:
+    """Add the flags that import an existing pair. ``sealed_import`` reads them."""
+    access_key = click.option(
+        "--access-key", metavar="ID", type=TRIMMED, help="Import an existing pair with this id."
+    )
+    secret_key_file = click.option(
+        "--secret-key-file",
+        metavar="FILE",
+        type=TEXT_FILE,
+        help="The file with the secret of --access-key, or - for standard input.",
+    )
+    return access_key(secret_key_file(function))
+
+
+def sealed_import(data: str | None, access_key: str | None, path: str | None) -> str | None:
+    """Return the sealed secret of the pair to import, or None if there is no import."""
+    if (access_key is None) != (path is None):
+        raise click.UsageError("an import needs both --access-key and --secret-key-file")
+    if path is None:
+        return None
+    return seal_for_node(data, read_secret("--secret-key-file", path, "secret key"))
 
 
 @click.group()
@@ -68,18 +85,15 @@ def list_keys(admin: Address, data: str | None, as_json: bool) -> None:
     if as_json:
         click.echo(json.dumps(rows, indent=2))
         return
-    # A rich table would take a millisecond per row, and truncate ids to the terminal's width.
-    lines = [("access key", "name", "account", "kind", "state", "may"), *map(_cells, rows)]
-    widths = [max(map(cell_len, column)) for column in zip(*lines, strict=True)]
-    for *cells, permissions in lines:
-        click.echo("  ".join([*map(set_cell_size, cells, widths), permissions]))
+    heading = ("access key", "name", "account", "kind", "state", "may")
+    click.echo("\n".join(columns([heading, *map(_cells, rows)])))
 
 
 def _cells(row: JsonObject) -> tuple[str, ...]:
     kind = "root" if row["root"] else "user"
     state = "revoked" if not row["enabled"] else "expired" if row.get("is_expired") else "enabled"
     names = (row["access_key"], row.get("name", ""), row.get("account", "root"))
-    return tuple(map(for_terminal, (*names, kind, state, _permissions(row))))
+    return (*names, kind, state, _permissions(row))
 
 
 @key.command()
@@ -111,15 +125,7 @@ def _cells(row: JsonObject) -> tuple[str, ...]:
 @click.option(
     "--expires", "expires_s", type=DURATION_S, help="The key's lifetime, such as 12h or 30d."
 )
-@click.option(
-    "--access-key", metavar="ID", type=TRIMMED, help="Import an existing pair with this id."
-)
-@click.option(
-    "--secret-key-file",
-    metavar="FILE",
-    type=UserPath(readable=False),
-    help="The file with the secret of --access-key, or - for standard input.",
-)
+@import_options
 @click.option("--json", "as_json", is_flag=True, help="Print a JSON object.")
 def create(
     admin: Address,
@@ -137,8 +143,6 @@ def create(
 ) -> None:
     """Create an access key and print it. The secret is shown only once."""
     _check_buckets(buckets)
-    if (access_key is None) != (secret_key_file is None):
-        raise click.UsageError("an import needs both --access-key and --secret-key-file")
     if read_only and access not in (None, "read"):
         raise click.UsageError(f"--read-only contradicts --access {access}: give one of them")
     limits = {
@@ -152,10 +156,8 @@ def create(
         "expires_s": expires_s,
     }
     body: JsonObject = {field: value for field, value in limits.items() if value}
-    if secret_key_file is not None:
-        secret, salt = _read_secret(secret_key_file), secrets.token_bytes(RANDOM_BYTES)
-        body["access_key"] = access_key
-        body["sealed_secret_key"] = seal_secret(root_secret(data), secret, salt=salt)
+    if sealed := sealed_import(data, access_key, secret_key_file):
+        body |= {"access_key": access_key, "sealed_secret_key": sealed}
     try:
         pair = request_as_root(admin, data, "POST", "/keys", body)
     except AdminRefused as error:
@@ -163,27 +165,13 @@ def create(
         if flag := _NEWER_FLAGS.get(unknown[0]):
             fail(f"the node at {admin} is too old for {flag}: upgrade every member first")
         raise
-    _print_pair(pair, as_json)
+    print_pair(pair, as_json)
 
 
 def _check_buckets(buckets: tuple[str, ...]) -> None:
     for bucket in buckets:
         if not is_bucket_name(bucket):
             raise click.UsageError(f"--bucket {bucket!r}: no bucket can have this name")
-
-
-def _read_secret(path: str) -> str:
-    try:
-        content = sys.stdin.buffer.read(_STDIN_BYTES_MAX) if path == "-" else read_file(path)
-        text = decode_text(content)
-    except ValueError as error:
-        fail(f"--secret-key-file {path}: {error}", 2)
-    secret = trim(text)
-    if not 0 < len(secret) < _STDIN_BYTES_MAX:
-        fail(f"--secret-key-file {path}: expected one line with the secret key", 2)
-    if secret != text.strip("\n"):
-        click.echo("sos: warning: the blanks around the secret key are not part of it", err=True)
-    return secret
 
 
 @key.command()
@@ -251,7 +239,7 @@ def limit(
 def rotate(admin: Address, data: str | None, revoke: bool, as_json: bool, access_key: str) -> None:
     """Create a key with the limits of ACCESS_KEY, which stays valid until it is revoked."""
     body = {"access_key": access_key}
-    _print_pair(request_as_root(admin, data, "POST", "/keys/rotate", body), as_json)
+    print_pair(request_as_root(admin, data, "POST", "/keys/rotate", body), as_json)
     # The old key is revoked last, because the response with the new secret could have been lost.
     if revoke:
         try:
@@ -281,7 +269,7 @@ def rotate_root(
 
     If the root key is revoked or lost, give the cluster key, or --data of the node at --admin.
     """
-    _print_pair(rotate_root_key(admin, data, cluster_key_file), as_json)
+    print_pair(rotate_root_key(admin, data, cluster_key_file), as_json)
 
 
 def _permissions(row: JsonObject) -> str:
@@ -296,7 +284,7 @@ def _permissions(row: JsonObject) -> str:
     return " ".join(words)
 
 
-def _print_pair(body: JsonObject, as_json: bool) -> None:
+def print_pair(body: JsonObject, as_json: bool) -> None:
     if as_json:
         click.echo(json.dumps(body, indent=2))
         return
