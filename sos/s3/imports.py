@@ -28,7 +28,6 @@ from sos.catalog.schema.model import (
     AccountId,
     BucketSetting,
     Versioning,
-    account_number,
 )
 from sos.catalog.schema.object_lock import pack_retention
 from sos.catalog.schema.results import Done, Rejection
@@ -36,10 +35,11 @@ from sos.catalog.schema.signers import operator_id
 from sos.catalog.schema.tables import MASTER_KEYS
 from sos.s3.access.acl import OWNER_ONLY_ACLS, accounts_in, is_public
 from sos.s3.access.bucket_settings import Ownership, block_of, ownership_of
+from sos.s3.access.policy_binding import find_account
 from sos.s3.access.policy_parser import parse_bucket_policy
 from sos.s3.documents.create_bucket import initial_settings
 from sos.s3.documents.tagging import OBJECT_TAGS_MAX, check_tags
-from sos.s3.handlers.bucket_config import stored_setting
+from sos.s3.handlers.bucket_config import bound_policy, stored_setting
 from sos.s3.protocol.metadata import STORAGE_CLASS_HEADER, parse_storage_class
 from sos.service.ingest.messages import (
     IMPORTED_SETTINGS,
@@ -60,7 +60,6 @@ if TYPE_CHECKING:
     from sos.service.session import CatalogSession
 
 _TIME_MS_MAX: Final = 253_402_300_799_999  # The end of 9999, after which no date can be rendered.
-_ACCOUNT_NUMBER: Final = re.compile(r"[0-9]{12}")
 _ETAG: Final = re.compile(r"[\w.+/=:-]{1,128}", re.ASCII)
 _HEADER_NAME: Final = re.compile(r"[0-9a-z!#$%&'*+.^_`|~-]*")  # RFC 9110, section 5.6.2
 _system_headers: Final = attrgetter(
@@ -195,7 +194,7 @@ class BucketImports:
         """Create the bucket, or add the versioning and lock that it lacks. Raises: ValueError."""
         check_bucket_name(new.name)
         _check_time(new.created_ms or 0)
-        owner = await session.read(lambda view: _find_account(view, new.account))
+        owner = await session.read(lambda view: find_account(view, new.account))
         if owner is None:
             return Outcome(status=Status.NOT_FOUND, reason=f"there is no account {new.account}")
         operator = operator_id(owner)
@@ -234,6 +233,8 @@ class BucketImports:
         found = (await self.find(session, name)).bucket
         if found is None:
             return outcome_of(Rejection.NO_SUCH_BUCKET)
+        if new.setting is BucketSetting.POLICY:
+            document = await bound_policy(session, name, document)
         present = {one.setting: one.document for one in found.settings}
         if present.get(new.setting) == document:
             return UNCHANGED
@@ -244,12 +245,6 @@ class BucketImports:
         if new.setting in present and not (replaces or is_plain_lock):
             return Outcome(status=Status.CLIENT_WROTE, reason="the bucket has another one in SOS")
         _check_against_others(name, new.setting, present | {new.setting: document})
-        if new.setting is BucketSetting.POLICY:
-            principals = parse_bucket_policy(document, name).principals
-            unknown = await session.read(
-                lambda view: sorted(one for one in principals if _find_account(view, one) is None)
-            )
-            _require(not unknown, f"the policy names unknown accounts: {', '.join(unknown)}")
         if new.setting is BucketSetting.ENCRYPTION:
             master_keys = await session.read(lambda view: view.get(MASTER_KEYS, None))
             _require(master_keys, f"the cluster has no master key: set {MASTER_KEY_SETTING}")
@@ -271,16 +266,6 @@ def _info(view: View, bucket: BucketRecord) -> BucketInfo:
         is_empty=not (bucket.object_count or bucket.version_count),
         settings=tuple(settings),
     )
-
-
-def _find_account(view: View, name: str) -> AccountId | None:
-    """Return the account with this canonical id or number, where "" is the root account."""
-    root = AccountId(view.formation().owner_id)
-    if name in ("", root, account_number(root)):
-        return AccountId("")
-    number = account_number(AccountId(name)) if CANONICAL_ID.fullmatch(name) else name
-    record = view.account(number) if _ACCOUNT_NUMBER.fullmatch(number) else None
-    return record.account if record is not None and name in (record.account, number) else None
 
 
 def _to_stored(new: Setting, bucket: str) -> bytes:

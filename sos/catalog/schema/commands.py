@@ -81,6 +81,7 @@ from sos.catalog.schema.master_keys import RewrappedRow, wrapped_key_fields, wra
 from sos.catalog.schema.model import (
     ALWAYS,
     ANONYMOUS,
+    BOUND_POLICY_START,
     SOURCE_ALWAYS,
     STANDARD_CLASS,
     AccessKeyId,
@@ -190,6 +191,12 @@ def _needs_level_8(change: PutBucketSetting) -> bool:
     return is_policy and b"${" in document and b"2012-10-17" in document
 
 
+def _has_bindings(change: PutBucketSetting) -> bool:
+    """Whether the change is a policy that names users or roles, or uses their keys or variables."""
+    document = change.document or b""
+    return change.setting is BucketSetting.POLICY and document.startswith(BOUND_POLICY_START)
+
+
 # All versions have the same fields. They keep a setting from nodes that would not enforce it.
 @command(
     30,
@@ -205,6 +212,7 @@ def _needs_level_8(change: PutBucketSetting) -> bool:
         LEVEL_TRANSACTIONS,
         when=lambda c: c.setting in (BucketSetting.CHANGES, BucketSetting.NOTIFICATION),
     ),
+    Version(5, LEVEL_IDENTITIES, when=_has_bindings),
 )
 @value()
 class PutBucketSetting:

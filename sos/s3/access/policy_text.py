@@ -19,6 +19,7 @@ from sos.s3.access.policy_parser import (
     STATEMENT_FIELDS,
     load_policy_json,
     parse_bucket_policy,
+    with_bindings,
 )
 from sos.s3.errors import MalformedPolicy, PolicyTooLarge
 
@@ -31,7 +32,8 @@ _LIST: Final = "s3:ListBucket"
 def normalize_policy(data: bytes, bucket: str, *, minio_compat: bool) -> bytes:
     """Validate the policy of ``bucket`` and return the bytes to store.
 
-    A policy in plain UTF-8 and AWS's spelling is stored byte for byte.
+    A policy in plain UTF-8 and AWS's spelling is stored byte for byte, but for its bindings, which
+    ``policy_binding`` fills in.
 
     Raises: PolicyTooLarge, MalformedPolicy.
     """
@@ -39,18 +41,16 @@ def normalize_policy(data: bytes, bucket: str, *, minio_compat: bool) -> bytes:
     document = load_policy_json(text)
     respelled = _with_aws_spelling(document)
     if respelled == document:
-        _validate(text, bucket)
-        return text
+        return _stored_form(text, bucket)
     if minio_compat:
-        text = _serialize(respelled)
+        text = serialize_policy(respelled)
     try:
-        _validate(text, bucket)
+        return _stored_form(text, bucket)
     except MalformedPolicy as error:
         if not minio_compat and _is_valid(respelled, bucket):
             message = f"{error.message}. SOS accepts this spelling with --s3-compat minio."
             raise MalformedPolicy(message=message) from error
         raise
-    return text
 
 
 def _to_utf8(data: bytes) -> bytes:
@@ -64,23 +64,39 @@ def _to_utf8(data: bytes) -> bytes:
     return data if differs_in_line_ends_only else text
 
 
-def _validate(text: bytes, bucket: str) -> None:
+def _stored_form(text: bytes, bucket: str) -> bytes:
+    """Validate a policy, and give it empty bindings if it exceeds the basic grammar."""
+    refuse_bindings(text)
+    with suppress(MalformedPolicy):
+        parse_bucket_policy(text, bucket)
+        if b"\\u" in text:  # an escape such as \u0024 could hide a policy variable from the check
+            parse_bucket_policy(serialize_policy(load_policy_json(text)), bucket)
+        return text
+    stored = with_bindings(text, {})
+    parse_bucket_policy(stored, bucket)
+    return stored
+
+
+def refuse_bindings(text: bytes) -> None:
+    """Refuse a client's policy that has the field which only SOS adds. Raises: MalformedPolicy."""
     if "Bindings" in load_policy_json(text):
         raise MalformedPolicy(message="Unknown field Bindings")
-    parse_bucket_policy(text, bucket)
-    if b"\\u" in text:  # an escape such as \u0024 could hide a policy variable from the check
-        parse_bucket_policy(_serialize(load_policy_json(text)), bucket)
 
 
 def _is_valid(document: dict[str, Any], bucket: str) -> bool:
     with suppress(MalformedPolicy, PolicyTooLarge):
-        _validate(_serialize(document), bucket)
+        _stored_form(serialize_policy(document), bucket)
         return True
     return False
 
 
-def _serialize(document: dict[str, Any]) -> bytes:
+def serialize_policy(document: dict[str, Any]) -> bytes:
     return json.dumps(document, ensure_ascii=False, separators=(",", ":")).encode()
+
+
+def statements_of(document: dict[str, Any]) -> list[dict[str, Any]]:
+    statements = document.get("Statement", [])
+    return statements if isinstance(statements, list) else [statements]
 
 
 def _with_aws_spelling(document: dict[str, Any]) -> dict[str, Any]:

@@ -12,8 +12,9 @@ from typing import Any, Final
 
 from sos.s3.access.bucket_settings import BLOCKED, PublicAccessBlock
 from sos.s3.access.policy import ARN_PREFIX
-from sos.s3.access.policy_parser import WITH_VARIABLES, load_policy_json, parse_bucket_policy
+from sos.s3.access.policy_parser import WITH_VARIABLES, parse_bucket_policy
 from sos.s3.access.policy_patterns import escape_pattern, unescape_pattern
+from sos.s3.access.policy_text import serialize_policy, statements_of
 from sos.s3.errors import S3Error
 
 SID: Final = "SosPublicRead"
@@ -40,8 +41,8 @@ def with_public_read(
     prefixes = public_prefixes(policy, bucket)
     if policy is not None and prefix in prefixes:
         return policy
-    document = {"Version": WITH_VARIABLES} if policy is None else load_policy_json(policy)
-    others = [each for each in _statements(document) if not _prefixes_of(each, bucket)]
+    document = {"Version": WITH_VARIABLES} if policy is None else json.loads(policy)
+    others = [each for each in statements_of(document) if not _prefixes_of(each, bucket)]
     patterns = [escape_pattern(each) for each in (*prefixes, prefix)]
     if patterns != [*prefixes, prefix] and document.get("Version") != WITH_VARIABLES:
         if "${" in json.dumps(others):
@@ -51,7 +52,9 @@ def with_public_read(
             )
         document["Version"] = WITH_VARIABLES
     resources = [f"{ARN_PREFIX}{bucket}/{pattern}*" for pattern in patterns]
-    changed = _serialize({**document, "Statement": [*others, {**_GRANT, "Resource": resources}]})
+    changed = serialize_policy(
+        {**document, "Statement": [*others, {**_GRANT, "Resource": resources}]}
+    )
     try:
         parse_bucket_policy(changed, bucket)
     except S3Error as error:
@@ -63,17 +66,17 @@ def without_public_read(policy: bytes | None) -> bytes | None:
     """Return the policy without the public-read statement, or None if nothing else is left."""
     if policy is None:
         return None
-    document = load_policy_json(policy)
-    statements = _statements(document)
+    document = json.loads(policy)
+    statements = statements_of(document)
     others = [each for each in statements if (each.get("Sid"), each["Effect"]) != (SID, "Allow")]
     if others == statements:
         return policy
-    return _serialize({**document, "Statement": others}) if others else None
+    return serialize_policy({**document, "Statement": others}) if others else None
 
 
 def public_prefixes(policy: bytes | None, bucket: str) -> list[str]:
     """Return the prefixes that ``with_public_read`` has added. "" is the whole bucket."""
-    statements = [] if policy is None else _statements(load_policy_json(policy))
+    statements = [] if policy is None else statements_of(json.loads(policy))
     return [prefix for each in statements for prefix in _prefixes_of(each, bucket)]
 
 
@@ -84,7 +87,7 @@ def public_statements(policy: bytes | None, bucket: str) -> list[str]:
     parsed = parse_bucket_policy(policy, bucket).statements
     return [
         f"statement {row['Sid']!r}" if row.get("Sid") else f"statement {index + 1}"
-        for index, row in enumerate(_statements(load_policy_json(policy)))
+        for index, row in enumerate(statements_of(json.loads(policy)))
         if parsed[index].is_public
     ]
 
@@ -114,12 +117,3 @@ def _prefixes_of(statement: _Json, bucket: str) -> list[str]:
     prefixes = [unescape_pattern(each.removeprefix(start)[:-1]) for each in resources]
     is_intact = resources == [f"{start}{escape_pattern(prefix)}*" for prefix in prefixes]
     return prefixes if is_intact else []
-
-
-def _statements(document: _Json) -> list[_Json]:
-    statements = document.get("Statement", [])
-    return statements if isinstance(statements, list) else [statements]
-
-
-def _serialize(document: _Json) -> bytes:
-    return json.dumps(document, ensure_ascii=False, separators=(",", ":")).encode()

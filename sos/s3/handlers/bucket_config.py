@@ -19,7 +19,7 @@ from sos.catalog.schema.feed.notifications import (
 )
 from sos.catalog.schema.feed.webhooks import webhook_arn
 from sos.catalog.schema.lifecycle import pack_rules, unpack_rules
-from sos.catalog.schema.model import BucketSetting
+from sos.catalog.schema.model import BOUND_POLICY_START, BucketSetting
 from sos.catalog.schema.object_lock import pack_retention, unpack_retention
 from sos.catalog.schema.results import Done, Rejection
 from sos.s3.access.bucket_settings import (
@@ -31,6 +31,7 @@ from sos.s3.access.bucket_settings import (
     render_block,
     render_ownership,
 )
+from sos.s3.access.policy_binding import bind_principals, shown_policy
 from sos.s3.access.policy_parser import parse_bucket_policy
 from sos.s3.access.policy_text import normalize_policy
 from sos.s3.documents.cors import (
@@ -67,7 +68,6 @@ from sos.s3.documents.tagging import (
 from sos.s3.errors import (
     AccessForbidden,
     InvalidBucketAclWithObjectOwnership,
-    MalformedPolicy,
     NoSuchBucketPolicy,
     NoSuchCORSConfiguration,
     NoSuchLifecycleConfiguration,
@@ -96,7 +96,7 @@ if TYPE_CHECKING:
     from sos.s3.settings import S3Settings
     from sos.service.buckets import BucketService
     from sos.service.encryption.defaults import EncryptionDefaults
-    from sos.service.session import SessionFactory
+    from sos.service.session import CatalogSession, SessionFactory
 
 _CORS_REFUSED: Final = (
     "CORSResponse: This CORS request is not allowed. No CORS rule of the bucket matches its Origin,"
@@ -246,11 +246,24 @@ def stored_setting(setting: BucketSetting, data: bytes, bucket: str, *, is_store
     if is_stored:
         if data == kind.removed:
             return data
+        if _has_bindings(setting, data):
+            parse_bucket_policy(data, bucket)
+            return data
         try:
             data = kind.to_document(data)
         except (TypeError, LookupError) as error:
             raise ValueError("the stored document cannot be decoded") from error
     return kind.to_stored(data, bucket, True)
+
+
+def _has_bindings(setting: BucketSetting, stored: bytes) -> bool:
+    return setting is BucketSetting.POLICY and stored.startswith(BOUND_POLICY_START)
+
+
+async def bound_policy(session: CatalogSession, bucket: str, document: bytes) -> bytes:
+    """Bind the principals of a bucket policy, which must exist. Raises: MalformedPolicy."""
+    policy = parse_bucket_policy(document, bucket)
+    return await session.read(lambda view: bind_principals(view, document, policy))
 
 
 class SettingHandlers:
@@ -291,6 +304,9 @@ class SettingHandlers:
         if stored is None or stored == kind.removed:
             assert kind.missing is not None
             raise kind.missing(operation.bucket)
+        if _has_bindings(operation.setting, stored):
+            text = stored.decode()
+            stored = await exchange.session.read(lambda view: shown_policy(view, text).encode())
         return Response(
             headers=[("Content-Type", kind.content_type), *kind.headers],
             body=kind.to_document(stored),
@@ -306,7 +322,7 @@ class SettingHandlers:
         data = await read_document(exchange, operation.body)
         document = kind.to_stored(data, bucket, self._settings.minio_compat)
         if operation.setting is BucketSetting.POLICY:
-            await self._check_principals(exchange, bucket, document)
+            document = await bound_policy(exchange.session, bucket, document)
         elif operation.setting is BucketSetting.ENCRYPTION:
             await self._defaults.check_master_key()
         elif operation.setting is BucketSetting.NOTIFICATION:
@@ -333,15 +349,6 @@ class SettingHandlers:
             if not record.configured >> setting.value & 1:
                 return
         await self._change(exchange, bucket, setting, _DOCUMENT_TYPES[setting].removed)
-
-    async def _check_principals(self, exchange: Exchange, bucket: str, policy: bytes) -> None:
-        """Check that all principals exist. Accounts are never removed. Raises: MalformedPolicy."""
-        names = parse_bucket_policy(policy, bucket).principals
-        known = await self._buckets.find_accounts(exchange.session, exchange.access_key, names)
-        if isinstance(known, Rejection):
-            raise rejected(known, exchange, bucket)
-        if names - known:
-            raise MalformedPolicy(message="Invalid principal in policy")
 
     async def _change(
         self, exchange: Exchange, bucket: str, setting: BucketSetting, document: bytes | None

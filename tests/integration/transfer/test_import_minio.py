@@ -311,7 +311,7 @@ def test_bucket_settings_are_carried_over(node, old, new, bucket, run):
 def test_unsupported_settings_are_reported_and_no_policy_is_widened(node, old, bucket, run):
     old.create_bucket(Bucket=bucket)
     put(old, bucket, "k")
-    deny = {"Effect": "Deny", "Resource": f"arn:aws:s3:::{bucket}/${{aws:username}}*"}
+    deny = {"Effect": "Deny", "Resource": f"arn:aws:s3:::{bucket}/${{ldap:username}}*"}
     put_policy(old, bucket, public_read(bucket), public_read(bucket) | deny)
 
     def has_website(request):

@@ -110,7 +110,7 @@ def test_minio_policy_is_stored_in_aws_spelling(written, meant):
         (json.dumps(policy_with(Action=[], NotAction=[])), "both Action and NotAction"),
         (json.dumps(policy_with(Effect="Deny ")), "'Deny '"),
         (json.dumps(policy_with(Action="s3:GetObjects")), "'s3:GetObjects'"),
-        (json.dumps(POLICY).replace("/*", "/\\u0024{aws:userid}"), "variables"),
+        (json.dumps(POLICY).replace("/*", "/\\u0024{aws:nobody}"), "variable: aws:nobody"),
         ('{\n"Version": "2012-10-17",,}', "line 2"),
     ],
 )
