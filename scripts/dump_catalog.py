@@ -14,6 +14,7 @@ from pathlib import Path
 
 from sos.base.errors import Corruption
 from sos.base.packing import PackingError, unpack
+from sos.catalog.integrity.identity_audit import IDENTITY_TABLES
 from sos.catalog.schema import keys, records
 from sos.catalog.schema.tables import ACCOUNTS
 from sos.catalog.store.environment import (
@@ -23,20 +24,21 @@ from sos.catalog.store.environment import (
     open_reader,
     read_pointer,
 )
+from sos.catalog.store.wrapped_keys import SECRET_TABLES
 
 NUMBER_AND_BYTES = (keys.REQUEST[0], keys.DIGEST[0])
-SECRET_TABLES = (keys.ACCESS_KEY[0],)
+SECRET_PREFIXES = tuple(table.prefix for table in SECRET_TABLES)
 SECRET_ROWS = (keys.FORMATION_KEY,)
 BYTES_SHOWN = 48
 
 
-def plain(value: object) -> object:
+def plain(value: object, *, hides_bytes: bool = False) -> object:
     """Convert ``value`` for JSON, truncating long byte strings."""
     if isinstance(value, bytes):
         tail = f"... {len(value)} bytes" if len(value) > BYTES_SHOWN else ""
-        return value[:BYTES_SHOWN].hex() + tail
+        return "left out" if hides_bytes else value[:BYTES_SHOWN].hex() + tail
     if isinstance(value, list):
-        return [plain(item) for item in value]
+        return [plain(item, hides_bytes=hides_bytes) for item in value]
     return value
 
 
@@ -45,7 +47,7 @@ def readable_key(row_key: bytes) -> str:
     rest = row_key[keys.PREFIX_BYTES :]
     if row_key.startswith(keys.OBJECT):
         return f"{int.from_bytes(rest[:8], 'big')}/{rest[8:].decode(errors='backslashreplace')}"
-    if row_key.startswith((keys.META, keys.BUCKET, keys.MEMBER, keys.ACCESS_KEY, ACCOUNTS.prefix)):
+    if row_key.startswith((keys.META, keys.BUCKET, keys.MEMBER, ACCOUNTS.prefix, *IDENTITY_TABLES)):
         return rest.decode(errors="backslashreplace")
     return rest[:16].hex() if row_key.startswith(keys.INLINE) else rest.hex()
 
@@ -61,9 +63,9 @@ def content(row_key: bytes, value: bytes) -> object:
     if row_key.startswith(keys.REQUESTS_OF):
         return plain([body[at : at + 16] for at in range(0, len(body), 16)])
     fields = unpack(body)
-    if row_key[0] in SECRET_TABLES:
+    if row_key.startswith(keys.ACCESS_KEY):
         fields[2] = "left out"
-    return plain(fields)
+    return plain(fields, hides_bytes=row_key.startswith(SECRET_PREFIXES))
 
 
 def rows(path: Path) -> Iterator[tuple[bytes, bytes]]:

@@ -8,6 +8,7 @@ from typing import Final
 from sos.base.features import (
     LEVEL_HOLDER_INDEX,
     LEVEL_IDEMPOTENT_WRITES,
+    LEVEL_IDENTITIES,
     LEVEL_PAGED_INLINE,
     LEVEL_QUOTAS,
     LEVEL_TRANSACTIONS,
@@ -20,6 +21,7 @@ from sos.raft.node import RaftNode
 
 # The levels that a new cluster can adopt, highest first.
 _ADOPTED_LEVELS: Final = (
+    LEVEL_IDENTITIES,
     LEVEL_HOLDER_INDEX,
     LEVEL_TRANSACTIONS,
     LEVEL_QUOTAS,

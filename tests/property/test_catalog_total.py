@@ -86,6 +86,8 @@ from sos.catalog.schema.feed.webhooks import (
     RemoveWebhook,
     WebhookRecord,
 )
+from sos.catalog.schema.identities import ChangeIdentities, DeletedRow, SeenRows
+from sos.catalog.schema.identity_tables import ACCESS_KEYS, IDENTITIES
 from sos.catalog.schema.keys import access_key_key
 from sos.catalog.schema.lifecycle import LifecycleRule, pack_rules
 from sos.catalog.schema.master_keys import RewrappedRow
@@ -131,6 +133,7 @@ from sos.catalog.schema.signers import operator_id
 from sos.catalog.schema.transaction import CopyKey, DeleteKey, KeyCondition, PutKey, Transact
 from sos.catalog.store.catalog_store import CatalogStore
 from tests.support.samples.catalog import NODES, ROOT, Entry, Log, blob_body, formation, put, run
+from tests.support.samples.identities import KEY, POLICY, PROVIDER, SEAL, identity
 
 WIDE = "\U0010ffff"  # four bytes of UTF-8
 numbers = st.sampled_from([0, 1, 2, 5, 1 << 32, (1 << 46) - 1, 1 << 46, (1 << 63) - 1])
@@ -514,6 +517,32 @@ key_and_operator_commands = st.one_of(
             joined_index=numbers,
             after=st.none() | st.binary(max_size=16),
         ),
+    ),
+    st.builds(
+        ChangeIdentities,
+        access_key=st.sampled_from([ROOT, ANONYMOUS, "!session 0 0 0 @", "ANN 1 1 0 @ a 1"]),
+        seen=st.just(()) | st.tuples(st.builds(SeenRows, row_keys, row_keys, st.binary())),
+        identities=st.lists(
+            st.builds(
+                identity,
+                st.sampled_from(["a", "A", "é" * 150]),
+                unique_id=st.sampled_from(["a", "b" * 128]),
+                groups=st.sampled_from([(), ("a", "a"), ("b" * 128,)]),
+            ),
+            max_size=3,
+        ).map(tuple),
+        policies=st.sampled_from([(), (POLICY,)]),
+        providers=st.sampled_from([(), (PROVIDER,)]),
+        seals=st.sampled_from([(), (SEAL,)]),
+        keys=st.sampled_from([(), (replace(KEY, user=""),)]),
+        deleted=st.lists(
+            st.builds(
+                DeletedRow,
+                st.sampled_from([IDENTITIES.prefix, ACCESS_KEYS.prefix, b""]),
+                st.sampled_from(["a", "ANN", ROOT]),
+            ),
+            max_size=2,
+        ).map(tuple),
     ),
     st.builds(PutWebhook, record=webhooks, replaces=st.booleans()),
     st.builds(RemoveWebhook, name=webhook_names),

@@ -109,6 +109,7 @@ def _key_document(row: KeyRow) -> JsonObject:
     """Return a key in the released JSON format, which omits the root account and no expiry."""
     document = asdict(row)
     del document["objects_only"], document["expires_ms"], document["is_expired"]
+    document |= document.pop("managed") or {}
     if row.expires_ms:
         expires = datetime.fromtimestamp(row.expires_ms // 1000, UTC)
         document |= {"expires": f"{expires:%Y-%m-%dT%H:%M:%SZ}", "is_expired": row.is_expired}
@@ -200,7 +201,10 @@ async def limit_key(call: Call, limits: NewLimits) -> Response:
     audit=Audit("key.rotate", arguments=("access_key",), result=("access_key",)),
 )
 async def rotate_key(call: Call, key: ExistingKey) -> Response:
-    """Create a key with the limits and the expiry time of an existing key, which stays valid."""
+    """Create a key with the limits and the expiry time of an existing key, which stays valid.
+
+    A user's key gives 409.
+    """
     pair = await call.stores.keys.rotate(key.access_key)
     if pair is None:
         message = f"no such access key that can be rotated: {key.access_key}"

@@ -17,6 +17,7 @@ from sos.catalog.schema.commands import (
     RotateRootKey,
     SetKeyLimits,
 )
+from sos.catalog.schema.identity_tables import IDENTITIES
 from sos.catalog.schema.model import (
     CANONICAL_ID,
     AccessKeyId,
@@ -46,6 +47,15 @@ class KeyPair(NamedTuple):
 
 
 @value()
+class ManagedKey:
+    """What a listing adds for a key that policies govern."""
+
+    user: str  # the owner's name, or "" if the key acts for its account
+    active: bool
+    has_policy: bool
+
+
+@value()
 class KeyRow:
     """An access key in a listing, without its secret."""
 
@@ -60,6 +70,7 @@ class KeyRow:
     account: str = ROOT_ACCOUNT  # the account's name
     expires_ms: int = 0  # 0 if the key never expires
     is_expired: bool = False
+    managed: ManagedKey | None = None
 
 
 @value()
@@ -234,12 +245,18 @@ class AccessKeys:
     async def rotate(self, access_key: str) -> KeyPair | None:
         """Create a key with the limits of ``access_key``, which stays valid.
 
-        Returns None if ``access_key`` is unknown, revoked, expired or a root key.
+        Returns None if ``access_key`` is unknown, revoked, expired or a root key. Raises: Conflict,
+        for a managed key, because the new key would be free of its policies.
         """
         with await self._current_view() as view:
             old = view.access_key(AccessKeyId(access_key))
         if old is None or old.root or not old.enabled or old.is_expired(self._clock.wall_ms()):
             return None
+        if old.incarnation:
+            raise Conflict(
+                f"{access_key} gets its rights from policies, which a rotated key would not have: "
+                "use `sos user key create`, and then `sos user key delete`"
+            )
         pair = self._new_pair()
         await self._create(pair, old, old.account, old.expires_ms)
         return pair
@@ -312,6 +329,11 @@ class AccessKeys:
 
 def _key_row(view: View, key: AccessKeyRecord, now_ms: int) -> KeyRow:
     account = view.account(account_number(key.account)) if key.account else None
+    managed = None
+    if key.incarnation:
+        user = view.get(IDENTITIES, key.user)
+        name = "" if user is None else user.name
+        managed = ManagedKey(user=name, active=key.active, has_policy=bool(key.policy))
     return KeyRow(
         access_key=key.access_key,
         root=key.root,
@@ -324,6 +346,7 @@ def _key_row(view: View, key: AccessKeyRecord, now_ms: int) -> KeyRow:
         account=ROOT_ACCOUNT if account is None else account.name,
         expires_ms=key.expires_ms,
         is_expired=key.is_expired(now_ms),
+        managed=managed,
     )
 
 

@@ -15,6 +15,7 @@ from sos.base.errors import Corruption
 from sos.base.features import LEVEL_QUOTAS
 from sos.base.packing import PackingError
 from sos.catalog.integrity.holder_audit import HOLDER_TABLES, HolderAudit
+from sos.catalog.integrity.identity_audit import IDENTITY_TABLES, identity_problem
 from sos.catalog.schema import keys, records, upload_records
 from sos.catalog.schema.feed.change_tables import EVENTS, FEEDS
 from sos.catalog.schema.feed.changes import is_recording
@@ -202,6 +203,8 @@ def _take_upload(transaction: Transaction, totals: _Totals, row_key: bytes, valu
         upload_records.decode_finished_upload(row_key, value)
     elif table in (UPLOAD_PART_BYTES.prefix, BUCKET_PART_BYTES.prefix):
         totals.part_counters[row_key] = TABLES_BY_PREFIX[table].decode(row_key, value).size_bytes
+    elif table in IDENTITY_TABLES:
+        return identity_problem(RowReader(transaction), row_key, value)
     elif table in TABLES_BY_PREFIX:
         TABLES_BY_PREFIX[table].decode(row_key, value)
     return ""

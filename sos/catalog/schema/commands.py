@@ -59,6 +59,7 @@ from sos.catalog.schema.fields import (
     PartChecksum,
     PartNumber,
     Tags,
+    access_key_id,
     account_id,
     bucket_name,
     check_checksum_type,
@@ -114,7 +115,7 @@ from sos.catalog.schema.replicas.placement import (
     SetNodeOut,
     SetReplicas,
 )
-from sos.catalog.schema.signers import operator_account, operator_id
+from sos.catalog.schema.signers import operator_account, operator_id, parse_identity_id
 from sos.catalog.schema.transaction import Transact, check_limits
 
 COMMAND_REGISTRY: Final[Registry[Command]] = Registry("command")
@@ -868,6 +869,17 @@ class ResumeLifecycle:
 
 
 # --- access keys and accounts ---------------------------------------------------------------------
+
+
+def _key_id(item: object) -> AccessKeyId:
+    """Validate a field that names a key and not a signer."""
+    access_key = access_key_id(item)
+    if parse_identity_id(access_key) is not None:
+        raise refuse("access key")
+    return access_key
+
+
+_KeyId = Annotated[AccessKeyId, Codec(_key_id)]
 _OptionalAccount = Annotated[
     AccountId,
     Codec(lambda item: "" if item is None else account_id(item), lambda account: account or None),
@@ -895,7 +907,7 @@ def _check_surplus(fields: dict[str, Any]) -> None:
 class CreateAccessKey:
     """Create an access key. ``AccessKeyRecord`` describes the restrictions."""
 
-    access_key: AccessKeyId
+    access_key: _KeyId
     secret_key: str
     created_ms: int
     name: str = ""
@@ -913,7 +925,7 @@ class CreateAccessKey:
 class SetKeyLimits:
     """Replace the name and the limits of a key, unless they have changed since ``revision``."""
 
-    access_key: AccessKeyId
+    access_key: _KeyId
     revision: int
     name: str
     read_only: bool
@@ -927,7 +939,7 @@ class SetKeyLimits:
 class RevokeAccessKey:
     """Disable an access key permanently."""
 
-    access_key: AccessKeyId
+    access_key: _KeyId
 
 
 @command(
@@ -940,10 +952,10 @@ class RevokeAccessKey:
 class RotateRootKey:
     """Make a new pair the root key and revoke ``replaces``, which must be the current root key."""
 
-    access_key: AccessKeyId
+    access_key: _KeyId
     secret_key: str
     created_ms: int
-    replaces: AccessKeyId
+    replaces: _KeyId
     sealed_secret: WrappedKey | None = None
 
 

@@ -173,7 +173,7 @@ def id_of(record: AnyRecord) -> str:
 def secret_of(record: AnyRecord | None) -> WrappedKey | None:
     """Return the secret that a record holds, if it has one."""
     match record:
-        case AccessKeyRecord():
+        case AccessKeyRecord() if record.sealed_secret or record.secret_key:
             return record.sealed_secret or WrappedKey("", record.secret_key.encode())
         case TokenSeal():
             return record.secret

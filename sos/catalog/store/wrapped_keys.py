@@ -14,7 +14,9 @@ from sos.catalog.rules import view as writes
 from sos.catalog.schema import keys, records, upload_records
 from sos.catalog.schema.commands import RewrapKeys
 from sos.catalog.schema.feed.webhooks import WebhookRecord
-from sos.catalog.schema.master_keys import MasterKeyState, RewrappedRow
+from sos.catalog.schema.identities import ProviderRecord, TokenSeal, secret_of
+from sos.catalog.schema.identity_tables import ACCESS_KEYS, PROVIDERS, TOKEN_SEALS
+from sos.catalog.schema.master_keys import MasterKeyState, RewrappedRow, plain_secret
 from sos.catalog.schema.model import AccessKeyRecord, ObjectRecord, UploadRecord
 from sos.catalog.schema.tables import MASTER_KEYS, WEBHOOKS
 from sos.catalog.store.row_reader import RowReader
@@ -23,10 +25,12 @@ from sos.catalog.store.writer import Handlers, RowWriter
 # A batch is computed and applied on Raft's event loop, and takes a few milliseconds there.
 _SCANNED_ROWS_MAX: Final = 1000
 _REWRAPPED_ROWS_MAX: Final = 200
-_UNENCRYPTED: Final = WrappedKey("", b"")  # Stands for a secret that predates the master key.
+# These tables hold secrets, which are unencrypted if they predate the master key.
+SECRET_TABLES: Final = (ACCESS_KEYS, WEBHOOKS, PROVIDERS, TOKEN_SEALS)
 
-_Record = AccessKeyRecord | ObjectRecord | UploadRecord | WebhookRecord
-# Apply accepts a webhook only under the current key, so its writes are not listed.
+_Record = AccessKeyRecord | ObjectRecord | UploadRecord | WebhookRecord | ProviderRecord | TokenSeal
+# Apply accepts the new secret of a webhook or an identity only under the current key, so those
+# writes are not listed.
 _RECORD_WRITES: Final = (
     writes.PutObjectRow,
     writes.AddVersionRow,
@@ -47,9 +51,8 @@ _TABLES: Final = {
     keys.OBJECT: _OBJECTS._replace(pointer_key_bytes=_POINTER_BYTES + 8),
     keys.OBJECT_DEEP: _OBJECTS._replace(pointer_key_bytes=_POINTER_BYTES + keys.NODE_BYTES),
     keys.VERSION: _OBJECTS,
-    keys.ACCESS_KEY: _Table(records.decode_access_key, records.encode_access_key),
     keys.UPLOAD: _Table(upload_records.decode_upload, upload_records.encode_upload),
-    WEBHOOKS.prefix: _Table(WEBHOOKS.decode, WEBHOOKS.encode),
+    **{table.prefix: _Table(table.decode, table.encode) for table in SECRET_TABLES},
 }
 
 
@@ -66,21 +69,15 @@ def next_batch(reader: RowReader, state: MasterKeyState, wrapper: KeyWrapper) ->
         old = None if record is None else _wrapped_key(record)
         if old is None or old.key_id == state.current:
             continue
-        if isinstance(record, AccessKeyRecord) and old is _UNENCRYPTED:
-            plaintext = record.secret_key.encode()
-        elif isinstance(record, WebhookRecord) and old is _UNENCRYPTED:
-            plaintext = record.target.ciphertext
-        else:
-            plaintext = wrapper.unwrap(old)
-        new = wrapper.wrap(state.current, plaintext)
-        rows.append(RewrappedRow(row_key, old.ciphertext, new.ciphertext))
+        new = wrapper.wrap(state.current, plain_secret(old, wrapper))
+        rows.append(RewrappedRow(row_key, _logged(old), new.ciphertext))
     return RewrapKeys(step=state.step, rows=tuple(rows), rows_scanned=scanned, position=position)
 
 
 def _remaining_rows(reader: RowReader, state: MasterKeyState) -> Iterator[tuple[bytes, bytes]]:
     assert state.position is not None
     # Without a previous key, only unencrypted secrets can need wrapping.
-    for table in sorted(_TABLES) if state.previous else (keys.ACCESS_KEY, WEBHOOKS.prefix):
+    for table in sorted(_TABLES if state.previous else [one.prefix for one in SECRET_TABLES]):
         if state.position < keys.behind(table):
             yield from reader.scan_rows(table, max(table, state.position))
 
@@ -124,7 +121,7 @@ class KeyRewrapper:
             table = _TABLES.get(row_key[: keys.PREFIX_BYTES])
             record = None if table is None else self._rows.read_row(row_key, _decode)
             wrapped = None if record is None else _wrapped_key(record)
-            if table is None or record is None or wrapped is None or wrapped.ciphertext != old:
+            if table is None or record is None or wrapped is None or _logged(wrapped) != old:
                 continue
             record = _with_wrapped_key(record, WrappedKey(write.key_id, new))
             if isinstance(record, AccessKeyRecord):
@@ -138,12 +135,17 @@ def _decode(row_key: bytes, value: bytes) -> _Record | None:
     return None if len(row_key) == table.pointer_key_bytes else table.decode(row_key, value)
 
 
+def _logged(wrapped: WrappedKey) -> bytes:
+    """Return ``RewrappedRow.old``, which must not put an unencrypted secret into the log."""
+    return wrapped.ciphertext if wrapped.key_id else b""
+
+
 def _wrapped_key(record: _Record) -> WrappedKey | None:
     """Return the part of ``record`` that belongs under a master key, if it has one."""
-    if isinstance(record, AccessKeyRecord):
-        return record.sealed_secret or (_UNENCRYPTED if record.secret_key else None)
     if isinstance(record, WebhookRecord):
-        return record.target if record.target.key_id else _UNENCRYPTED
+        return record.target
+    if not isinstance(record, (ObjectRecord, UploadRecord)):
+        return secret_of(record)
     encryption = record.encryption
     if encryption is None or not encryption.key_id:  # A customer's key has no id.
         return None
@@ -155,6 +157,11 @@ def _with_wrapped_key(record: _Record, wrapped: WrappedKey) -> _Record:
         return replace(record, secret_key="", sealed_secret=wrapped)
     if isinstance(record, WebhookRecord):
         return replace(record, target=wrapped)
+    if isinstance(record, TokenSeal):
+        return replace(record, secret=wrapped)
+    if isinstance(record, ProviderRecord):
+        assert record.sign_in is not None
+        return replace(record, sign_in=replace(record.sign_in, client_secret=wrapped))
     assert record.encryption is not None
     encryption = record.encryption._replace(key_id=wrapped.key_id, wrapped_key=wrapped.ciphertext)
     return replace(record, encryption=encryption)

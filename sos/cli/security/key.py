@@ -279,6 +279,10 @@ def _permissions(row: JsonObject) -> str:
         words.append(f"in {', '.join(buckets)}")
     if prefixes := row.get("prefixes"):
         words.append(f"below {', '.join(prefixes)}")
+    if user := row.get("user"):
+        words.append(f"as far as the policies of user {user} allow")
+    if row.get("has_policy"):
+        words.append("within its own policy")
     if expires := row.get("expires"):
         words.append(f"until {expires}")
     return " ".join(words)

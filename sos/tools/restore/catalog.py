@@ -1,7 +1,7 @@
 """Turns a backup's rows into the catalog of a new cluster with one member.
 
-Rows about the old cluster's members, log, replicas and webhooks are dropped. All other rows are
-copied, even those of tables that this module does not know.
+Rows about the old cluster's members, log, replicas, webhooks and token seals are dropped. All other
+rows are copied, even those of tables that this module does not know.
 """
 
 from __future__ import annotations
@@ -29,6 +29,7 @@ from sos.catalog.schema.codec import (
 )
 from sos.catalog.schema.commands import Position
 from sos.catalog.schema.feed.notifications import unpack_notifications, webhooks_of
+from sos.catalog.schema.identity_tables import IDENTITY_INDEX, SEAL_NUMBERS, TOKEN_SEALS
 from sos.catalog.schema.model import (
     BlobId,
     BucketSetting,
@@ -73,19 +74,19 @@ from sos.tools.restore.staging import (
     parts_of,
 )
 
-_DROPPED_TABLES: Final = frozenset(
-    {
-        *(keys.MEMBER, keys.MISSING_REPLICA, keys.FORGOTTEN, keys.TOMBSTONE, keys.DIGEST),
-        *(keys.REQUEST, keys.REQUESTS_OF, keys.INVOCATION, keys.INVOCATION_EXPIRY),
-        *(DROPPED.prefix, DROP_PROGRESS.prefix),
-        # One member holds every blob, so the new cluster starts with full replication.
-        *(PLACEMENT.prefix, HOLDER_INDEX.prefix, HOLDER_SETS.prefix, BLOBS_BY_HOLDERS),
-        REBALANCE_PASS.prefix,
-        BACKUPS.prefix,
-        NODE_TLS.prefix,
-        # A restored copy must not call the webhooks of a cluster that may still run.
-        *(WEBHOOKS.prefix, WEBHOOK_NAMES.prefix),
-    }
+_DROPPED_PREFIXES: Final = (
+    *(keys.MEMBER, keys.MISSING_REPLICA, keys.FORGOTTEN, keys.TOMBSTONE, keys.DIGEST),
+    *(keys.REQUEST, keys.REQUESTS_OF, keys.INVOCATION, keys.INVOCATION_EXPIRY),
+    *(DROPPED.prefix, DROP_PROGRESS.prefix),
+    # One member holds every blob, so the new cluster starts with full replication.
+    *(PLACEMENT.prefix, HOLDER_INDEX.prefix, HOLDER_SETS.prefix, BLOBS_BY_HOLDERS),
+    REBALANCE_PASS.prefix,
+    BACKUPS.prefix,
+    NODE_TLS.prefix,
+    # A restored copy must not call the webhooks of a cluster that may still run.
+    *(WEBHOOKS.prefix, WEBHOOK_NAMES.prefix),
+    # Neither cluster may accept the other's session tokens. The first token creates a new seal.
+    *(TOKEN_SEALS.prefix, IDENTITY_INDEX.row_key(SEAL_NUMBERS)),
 )
 _DROPPED_ROWS: Final = frozenset(
     {keys.STATE_KEY, keys.FORMATION_KEY, keys.MEMBERS_KEY, keys.REMOVED_KEY, keys.DROPPING_KEY}
@@ -158,7 +159,7 @@ async def copy_rows(rows: AsyncIterator[Row], staging: Staging, bodies: BodyRest
     """Append the rows that the new cluster keeps, and restore the bodies that they name."""
     batch: list[Row] = []
     async for row_key, stored in rows:
-        if row_key[: keys.PREFIX_BYTES] not in _DROPPED_TABLES and row_key not in _DROPPED_ROWS:
+        if not row_key.startswith(_DROPPED_PREFIXES) and row_key not in _DROPPED_ROWS:
             batch.append((row_key, stored))
         if len(batch) == _BATCH_ROWS:
             await _copy_batch(batch, staging, bodies)

@@ -1,0 +1,67 @@
+"""Sample records of the identity tables."""
+
+from sos.base.key_wrapping import WrappedKey
+from sos.catalog.schema.commands import RaiseLevel
+from sos.catalog.schema.identities import (
+    ChangeIdentities,
+    DeletedRow,
+    IdentityKind,
+    IdentityRecord,
+    PolicyRecord,
+    PolicyVersion,
+    ProviderRecord,
+    SeenRows,
+    SignInSettings,
+    TokenSeal,
+)
+from sos.catalog.schema.identity_tables import IDENTITIES
+from sos.catalog.schema.model import AccessKeyRecord
+from sos.catalog.schema.signers import identity_id
+
+
+def identity(name, kind=IdentityKind.USER, **fields):
+    fields = {"unique_id": f"id-{name}", "account": "", **fields}
+    return IdentityRecord(name=name, kind=kind, created_ms=1, **fields)
+
+
+POLICY = PolicyRecord(
+    unique_id="id-policy",
+    account="",
+    name="policy",
+    created_ms=1,
+    versions=(PolicyVersion(number=1, document="{}", created_ms=1),),
+)
+GROUP = identity("staff", IdentityKind.GROUP, attached_policies=(POLICY.unique_id,))
+USER = identity("ann", groups=(GROUP.unique_id,), inline_policies=(("own", "{}"),))
+ROLE = identity("deploy", IdentityKind.ROLE, trust_policy="{}", tags=(("team", "web"),))
+KEY = AccessKeyRecord(
+    access_key="ANN",
+    secret_key="hidden-key",
+    root=False,
+    enabled=True,
+    created_ms=1,
+    user=USER.unique_id,
+)
+PROVIDER = ProviderRecord(
+    unique_id="id-provider",
+    url="https://issuer.example",
+    created_ms=1,
+    audiences=("sos",),
+    sign_in=SignInSettings(client_id="console", client_secret=WrappedKey("", b"hidden-client")),
+)
+SEAL = TokenSeal(number=1, secret=WrappedKey("", b"hidden-seal"), created_ms=1)
+RECORDS = (POLICY, GROUP, USER, ROLE, KEY, PROVIDER, SEAL)
+
+ELEVENTH_COMMANDS = {
+    "raise_level_11": RaiseLevel(level=11),
+    "change_identities": ChangeIdentities(
+        access_key=identity_id("", KEY, [USER, ROLE], 3),
+        seen=(SeenRows(IDENTITIES.row_key("a"), IDENTITIES.row_key("b"), bytes(16)),),
+        identities=(USER, GROUP, ROLE),
+        policies=(POLICY,),
+        providers=(PROVIDER,),
+        seals=(SEAL,),
+        keys=(KEY,),
+        deleted=(DeletedRow(IDENTITIES.prefix, "id-bob"),),
+    ),
+}
