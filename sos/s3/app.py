@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Final
 from sos.base.errors import BlobLost, Corruption, NotAllowed, OutcomeUnknown, Unavailable
 from sos.base.limits import GIB, MIB, STREAMED_BYTES_MAX
 from sos.base.telemetry import REQUEST_ID, log
-from sos.catalog.schema.model import ANONYMOUS, AccessKeyId
+from sos.catalog.schema.model import ANONYMOUS
 from sos.s3.auth.payload_hash import add_payload_hash, lacks_payload_hash
 from sos.s3.error_map import unavailable_error
 from sos.s3.errors import (
@@ -298,13 +298,19 @@ class S3App:
             head, raw_body = await add_payload_hash(head, body)
         ahead_bytes = self._reserve_tls_memory(body)
         try:
-            verified, key = await self._authenticator.authenticate(head, target)
+            verified, caller = await self._authenticator.authenticate(head, target)
             if verified.access_key != ANONYMOUS:
-                record.note_access_key(verified.access_key, is_verified=True)
-            access_key = AccessKeyId(verified.access_key)
+                record.note_caller(caller)
             return await self._dispatch(
                 Exchange(
-                    head, target, verified, access_key, key, raw_body, record, self._is_memory_short
+                    head,
+                    target,
+                    verified,
+                    caller.service_id,
+                    caller,
+                    raw_body,
+                    record,
+                    self._is_memory_short,
                 )
             )
         finally:

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Protocol
 if TYPE_CHECKING:
     import asyncio
 
+    from sos.s3.auth.caller import Caller
     from sos.service.session import CatalogSession
 
 
@@ -49,6 +50,10 @@ class Client(Protocol):
         """
         ...
 
-    def note_access_key(self, access_key: str, *, is_verified: bool) -> None:
-        """Record the access key for the request log, and whether its signature was verified."""
+    def note_claim(self, access_key: str) -> None:
+        """Record an access key whose signature is not verified yet, for the request log."""
+        ...
+
+    def note_caller(self, caller: Caller) -> None:
+        """Record the authenticated caller, for the request log."""
         ...

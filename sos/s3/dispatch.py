@@ -13,7 +13,7 @@ from sos.s3.access.evaluation import SourceAccess
 from sos.s3.access.limited_keys import allows_key
 from sos.s3.access.policy_context import PRESIGNED, SIGNED
 from sos.s3.access.transactions import equivalent_copy
-from sos.s3.auth.authenticate import ANONYMOUS_KEY
+from sos.s3.auth.caller import ANONYMOUS_CALLER
 from sos.s3.cluster_info import ClusterInfo
 from sos.s3.handlers.acl import AclHandlers
 from sos.s3.handlers.bucket import BucketHandlers
@@ -63,7 +63,7 @@ class Handlers:
         cluster = ClusterInfo(sessions.catalog)
         checker = BucketChecker(buckets, cluster)
         defaults = EncryptionDefaults(services.keys, clock)
-        self.authorizer = Authorizer(sessions, cluster, clock)
+        self.authorizer = Authorizer(sessions, cluster, clock, gate.callers)
         self.forms = PostHandlers(
             objects, defaults, gate, self.authorizer, cluster, settings, clock
         )
@@ -104,9 +104,10 @@ class Handlers:
             is_https=exchange.client.scheme == "https",
         )
         auth_type = PRESIGNED if verified.presigned else SIGNED
-        if exchange.key is ANONYMOUS_KEY:
+        caller = exchange.caller
+        if caller is ANONYMOUS_CALLER:
             auth_type = ""
-        elif not exchange.key.root and self.authorizer.needs_current_key(exchange.key, operation):
+        elif not caller.is_root and self.authorizer.needs_current_key(caller.key, operation):
             return self._resolve_with_current_key(exchange, operation, auth_type)
         return self._resolve(exchange, operation, auth_type)
 
@@ -163,18 +164,18 @@ class _Resolver:
         A key that the caller has no permission for counts as absent, so the answer does not
         reveal whether it exists. A key that a policy explicitly denies ends the search.
         """
-        source, key = operation.source, exchange.key
+        source, caller = operation.source, exchange.caller
         permitted = [
             replace(operation, source=each)
             for each in (source, *source.alternatives)
-            if allows_key(key, each.key)
+            if allows_key(caller.key, each.key)
         ]
 
         def choose(view: View) -> ops.CopyObject | ops.UploadPartCopy:
             missing = []
             for copy in permitted:
                 authorization = RequestAuthorization(
-                    self._authorizer.shared, key, copy, exchange.head, exchange.client, auth_type
+                    self._authorizer.shared, caller, copy, exchange.head, exchange.client, auth_type
                 )
                 access = authorization.source_access(view, self._catalog.lookups)
                 if access in (SourceAccess.READABLE, SourceAccess.DENIED):

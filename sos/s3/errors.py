@@ -126,9 +126,12 @@ class InvalidToken(
     S3Error,
     status=400,
     message="The provided token is malformed or otherwise invalid.",
-    fields=("Token-0",),
 ):
-    """SOS does not accept temporary credentials."""
+    """The session token is not authentic, or its session has ended. The token is not quoted."""
+
+
+class ExpiredToken(S3Error, status=400, message="The provided token has expired."):
+    """The temporary credentials are past their expiry time."""
 
 
 class RequestTimeTooSkewed(

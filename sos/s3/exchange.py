@@ -10,8 +10,10 @@ if TYPE_CHECKING:
     from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
 
     from sos.base.clock import IdSource
-    from sos.catalog.schema.model import AccessKeyId, AccessKeyRecord
+    from sos.catalog.schema.model import AccessKeyId
+    from sos.s3.access.account import AccountAuthorization
     from sos.s3.access.authorize import RequestAuthorization
+    from sos.s3.auth.caller import Caller
     from sos.s3.auth.sigv4 import Verified
     from sos.s3.client import Client
     from sos.s3.http.head import RequestHead
@@ -56,19 +58,20 @@ class Exchange:
 
     ``session`` and ``authorization`` do not exist until ``Authorizer.begin`` sets them, so a
     handler that is reached without authorization fails at its first use of the catalog.
-    ListBuckets and CreateBucket get a session but no ``authorization``.
+    ListBuckets and CreateBucket get an ``account_authorization`` instead of an ``authorization``.
     """
 
     head: RequestHead
     target: Target
     verified: Verified
-    access_key: AccessKeyId
-    key: AccessKeyRecord
+    access_key: AccessKeyId  # ``Caller.service_id``
+    caller: Caller
     raw_body: RawBody
     client: Client
     is_memory_short: Callable[[], bool]  # whether the gateway is low on memory
     session: CatalogSession = field(init=False, repr=False)
     authorization: RequestAuthorization = field(init=False, repr=False)
+    account_authorization: AccountAuthorization = field(init=False, repr=False)
 
 
 class Response(NamedTuple):

@@ -1,7 +1,7 @@
 """The record of one request, and its ``s3.request.done`` log line.
 
 Every value is a JSON string or number of bounded length. The query string and the
-``Authorization`` header are never logged, because they hold signatures.
+``Authorization`` header are never logged, because they hold signatures. Nor is a session token.
 """
 
 from __future__ import annotations
@@ -16,6 +16,7 @@ if TYPE_CHECKING:
     import asyncio
     from collections.abc import Sequence
 
+    from sos.s3.auth.caller import Caller
     from sos.s3.http.connection import Connection
     from sos.s3.http.head import RequestHead
     from sos.s3.http.parser import WireHead
@@ -40,7 +41,7 @@ class RequestRecord:
     """
 
     __slots__ = (
-        "_access_key",
+        "_caller",
         "_claimed_access_key",
         "_connection",
         "address",
@@ -64,7 +65,8 @@ class RequestRecord:
     def __init__(self, connection: Connection, request_id: str) -> None:
         self.request_id = request_id
         self._connection = connection
-        self._access_key = self._claimed_access_key = ""
+        self._caller: Caller | None = None
+        self._claimed_access_key = ""
         self.address = connection.address
         self.is_private = connection.is_private
         self.scheme = connection.scheme
@@ -86,11 +88,11 @@ class RequestRecord:
         self.waiting_since_s = time.perf_counter()
         return interrupt
 
-    def note_access_key(self, access_key: str, *, is_verified: bool) -> None:
-        if is_verified:
-            self._access_key = access_key
-        else:
-            self._claimed_access_key = access_key
+    def note_claim(self, access_key: str) -> None:
+        self._claimed_access_key = access_key
+
+    def note_caller(self, caller: Caller) -> None:
+        self._caller = caller
 
     def write_log(
         self, wire: WireHead, *, status: int, seconds: float, received_bytes: int, sent_bytes: int
@@ -103,7 +105,7 @@ class RequestRecord:
             "resource": self.resource[:_PATH_CHARS_MAX],
             "status": status,
             "ms": int(seconds * 1e6) / 1000,
-            "access_key": self._access_key,
+            "access_key": "" if self._caller is None else self._caller.access_key,
             "client": self.address,
             "bucket": self.bucket[:_TEXT_CHARS_MAX],
             "key": self.key,
@@ -112,7 +114,9 @@ class RequestRecord:
             "error_code": self.error_code,
             "user_agent": wire.headers.get("user-agent", "")[:_TEXT_CHARS_MAX],
         }
-        if not self._access_key and (claim := self._claim()):
+        if self._caller is not None:
+            fields |= self._caller.log_fields
+        elif claim := self._claim():
             fields["claimed_access_key"] = claim
         if self.address != self._connection.address:
             fields["proxy"] = self._connection.address or "console"

@@ -15,6 +15,9 @@ if TYPE_CHECKING:
     from sos.catalog.store.views import View
 
 _ROWS_MAX: Final = 4096
+# Starts the id of a caller that is more than an access key, such as a user or a session. The
+# request's authorization validates such a caller in each view, and replaces the id in each command.
+CALLER_PREFIX: Final = "!caller:"
 
 
 class Lookups:
@@ -27,7 +30,11 @@ class Lookups:
 
     def is_valid_key(self, view: View, access_key: AccessKeyId) -> bool:
         """Whether the key exists and is enabled in ``view``. The anonymous key is always valid."""
-        return access_key == ANONYMOUS or self.enabled_key(view, access_key) is not None
+        return (
+            access_key == ANONYMOUS
+            or self.enabled_key(view, access_key) is not None
+            or access_key.startswith(CALLER_PREFIX)
+        )
 
     def enabled_key(self, view: View, access_key: AccessKeyId) -> AccessKeyRecord | None:
         """Return the key with this id in ``view``, unless it is revoked."""
@@ -35,7 +42,7 @@ class Lookups:
             return self._keys[access_key]
         self._make_room(view)
         record = view.access_key(access_key)
-        key = self._keys[access_key] = record if record is not None and record.enabled else None
+        key = self._keys[access_key] = record if record is not None and record.is_usable else None
         return key
 
     def bucket(self, view: View, name: str) -> BucketRecord | None:

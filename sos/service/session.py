@@ -85,6 +85,10 @@ class Authorization(Protocol):
         """Check the request against ``view``. Raises: NotAllowed."""
         ...
 
+    def has_valid_caller(self, view: View) -> bool:
+        """Whether the caller's credentials are still valid in ``view``, whatever they allow."""
+        ...
+
     def fence(self, command: Command) -> Command:
         """Return ``command`` with the fencing token of the last ``authorize``."""
         ...
@@ -284,6 +288,8 @@ class CatalogSession:
             assert attempt is not None
             saved = view.invocation(attempt.fingerprint)
             if saved is None or attempt.now_ms >= saved.expires_ms:
+                return None
+            if self._authorization is not None and not self._authorization.has_valid_caller(view):
                 return None
             return saved.result if self.lookups.is_valid_key(view, attempt.access_key) else None
 

@@ -15,7 +15,8 @@ from sos.s3.access.authorize import RequestAuthorization
 from sos.s3.access.bucket_settings import REMOVED
 from sos.s3.access.evaluation import SharedState
 from sos.s3.access.rules_cache import RulesCache
-from sos.s3.auth.authenticate import ANONYMOUS_KEY
+from sos.s3.auth.caller import ANONYMOUS_CALLER
+from sos.s3.auth.callers import Callers
 from sos.service.requests import FoundObject, ObjectRef, PutRequest
 from sos.service.services import Services
 from sos.service.session import CatalogSession
@@ -29,6 +30,7 @@ from tests.support.samples.catalog import PLAIN
 SECONDS: Final = 12.0  # duration of the faults, in virtual time
 ANSWER_S: Final = 40.0
 ROUNDS_MIN: Final = 5
+ANONYMOUS_KEY: Final = ANONYMOUS_CALLER.key
 OWNER: Final = AccessKeyRecord(
     access_key=AccessKeyId(ACCESS_KEY), secret_key="s", root=True, enabled=True, created_ms=1
 )
@@ -85,12 +87,18 @@ class Workload:
 
         async def authorized(cases: Services) -> object:
             client = FakeClient()
-            shared = SharedState(client, self.cluster.machines["n1"].clock, RulesCache())
+            clock = self.cluster.machines["n1"].clock
+            shared = SharedState(client, clock, RulesCache(), Callers(clock=clock))
+            caller = ANONYMOUS_CALLER
+            if key is not ANONYMOUS_KEY:
+                caller = cases.sessions.catalog.peek(
+                    lambda view: shared.callers.find_key(view, key.access_key)
+                )
             headers = {"content-length": "0"} if method == "PUT" else {}
             operation = find_operation(method, target, headers)
             auth_type = "" if key is ANONYMOUS_KEY else "REST-HEADER"
             head = make_head(method, target, headers)
-            authorization = RequestAuthorization(shared, key, operation, head, client, auth_type)
+            authorization = RequestAuthorization(shared, caller, operation, head, client, auth_type)
             return await ask(cases, cases.sessions.for_request(authorization))
 
         return authorized

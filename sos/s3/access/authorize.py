@@ -4,8 +4,11 @@
 each command that it proposes. ``sos.s3.access.evaluation`` evaluates policies and ACLs.
 
 A bucket whose access settings have never changed has access epoch 0. Only its owner may use it, so
-the common case needs one comparison. The ``Authorizer`` checks the limits of the access key
-beforehand. They are checked again here if a view has a newer revision of them.
+the common case needs one comparison. That shortcut never applies to a restricted caller, whose
+identity or session policies must allow each request.
+
+The ``Authorizer`` checks the limits of the access key beforehand. They are checked again here if
+the caller has changed in a view.
 """
 
 from __future__ import annotations
@@ -22,7 +25,7 @@ from sos.s3.access.acl import NO_OP_ACLS
 from sos.s3.access.actions import Permission, entry_permissions
 from sos.s3.access.decisions import Grant
 from sos.s3.access.evaluation import WITH_DOCUMENT, Evaluator, SharedState, SourceAccess
-from sos.s3.access.fencing import FencingToken, with_key_revision, with_token
+from sos.s3.access.fencing import FencingToken, with_signer, with_token
 from sos.s3.access.limited_keys import allows_key, check_limits
 from sos.s3.access.permissions import BucketRules, check_acl, find_grant, may, owner_of
 from sos.s3.access.policy_context import (
@@ -32,16 +35,17 @@ from sos.s3.access.policy_context import (
     with_version,
 )
 from sos.s3.access.principal import Principal
-from sos.s3.errors import AccessDenied
+from sos.s3.errors import AccessDenied, S3Error
 from sos.s3.routing import operations as ops
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
 
     from sos.catalog.schema.commands import Command, DeleteEntry
-    from sos.catalog.schema.model import AccessKeyRecord, BucketRecord, ObjectRecord, UploadRecord
+    from sos.catalog.schema.model import BucketRecord, ObjectRecord, UploadRecord
     from sos.catalog.schema.results import ListedObject, Result
     from sos.catalog.store.views import View
+    from sos.s3.auth.caller import Caller
     from sos.s3.client import Client
     from sos.s3.http.head import RequestHead
     from sos.service.lookups import Lookups
@@ -64,18 +68,19 @@ class RequestAuthorization:
     _owner: AccountId | None = None  # the bucket's owner; None means the caller
     _requested_acl = ""  # for the bucket or for an existing object
     _evaluator: Evaluator | None = None  # created on first use
+    _is_waiting = False  # whether the request waits for events, and so can outlive its credentials
 
     def __init__(
         self,
         shared: SharedState,
-        key: AccessKeyRecord,
+        caller: Caller,
         operation: ops.BucketOperation,
         head: RequestHead,
         client: Client,
         auth_type: str,
     ) -> None:
         self._shared = shared
-        self._key = key
+        self._caller = caller
         self._operation = operation
         self._head = head
         self._client = client
@@ -86,10 +91,16 @@ class RequestAuthorization:
         return self._operation.bucket
 
     @property
+    def is_restricted(self) -> bool:
+        """Whether identity or session policies apply to the caller."""
+        return self._caller.is_restricted
+
+    @property
     def needs_precheck(self) -> bool:
         """Whether more must be checked than bucket ownership, which apply checks by itself."""
         return (
-            self._checks != ()
+            self._caller.is_restricted
+            or self._checks != ()
             or getattr(self._operation, "acl", "") not in NO_OP_ACLS
             or self._requested_acl not in NO_OP_ACLS
             or (self._evaluator is not None and self._evaluator.has_document)
@@ -125,33 +136,37 @@ class RequestAuthorization:
 
     def renew_time(self) -> None:
         """Make the next ``authorize`` evaluate the conditions of a policy at its own time."""
+        self._is_waiting = True
         if self._evaluator is not None:
             self._evaluator.renew_time()
 
     # --- called by the session --------------------------------------------------------------------
     def authorize(self, view: View, lookups: Lookups) -> None:
         """Check that the request is allowed in ``view``. Raises: NotAllowed."""
-        if self._auth_type and not self._key.root:
-            self._follow_key_limits(view, lookups)
+        if self._auth_type and not self._caller.is_root:
+            self._follow_caller(view, lookups)
         bucket = lookups.bucket(view, self._operation.bucket)
         if (
             bucket is None
             or bucket.access_epoch
-            or bucket.owner != self._key.account
+            or bucket.owner != self._caller.account
             or self.needs_precheck
             or type(self._operation) in WITH_SOURCE
         ):
             self._authorize_fully(view, lookups, bucket)
-        elif self._epoch:  # the bucket was deleted and created again
+        elif self._rules is not None:  # The bucket was created again, or the caller has changed.
             self._epoch, self._rules, self._owner = 0, None, None
         self.is_authorized = True
 
     def _authorize_fully(self, view: View, lookups: Lookups, bucket: BucketRecord | None) -> None:
         if bucket is None:
-            if self._key.account == NOBODY:  # Other callers get NoSuchBucket later.
+            if self._caller.account == NOBODY:  # Other callers get NoSuchBucket later.
                 raise NotAllowed(AccessDenied())
-            return
-        rules, evaluator = self._shared.rules.of(view, bucket), self._evaluation()
+            if not self._caller.is_restricted:
+                return
+            bucket = self._evaluation().missing_bucket(self.bucket)
+        evaluator = self._evaluation()
+        rules = evaluator.rules_of(view, bucket)
         self._owner, self._epoch, self._rules = bucket.owner, bucket.access_epoch, rules
         evaluator.check_operation(view, lookups, bucket, rules)
         if self._requested_acl:
@@ -164,7 +179,7 @@ class RequestAuthorization:
         if self._evaluator is None:
             self._evaluator = Evaluator(
                 self._shared,
-                self._key.account,
+                self._caller,
                 self._operation,
                 self._head,
                 self._client,
@@ -172,15 +187,29 @@ class RequestAuthorization:
             )
         return self._evaluator
 
-    def _follow_key_limits(self, view: View, lookups: Lookups) -> None:
-        key = lookups.enabled_key(view, self._key.access_key)
-        if key is None or key.revision <= self._key.revision:
-            return
+    def _follow_caller(self, view: View, lookups: Lookups) -> None:
+        """Adopt the caller's rights in ``view``. Raises: NotAllowed."""
+        caller, callers = self._caller, self._shared.callers
+        if caller.is_plain:  # The services reject a revoked key.
+            key = lookups.enabled_key(view, caller.access_key)
+            if key is None or key.revision <= caller.key.revision:
+                return
         try:
-            check_limits(key, self._operation)
-        except AccessDenied as error:
+            caller = callers.refresh(view, caller)
+            if self._is_waiting and not caller.is_plain:
+                caller.check_expiry(self._shared.clock.wall_ms())
+            if caller is self._caller:
+                return
+            check_limits(caller.key, self._operation)
+        except S3Error as error:
             raise NotAllowed(error) from error
-        self._key = key
+        self._caller = caller
+        if self._evaluator is not None:
+            self._evaluator.principal = caller.principal
+
+    def has_valid_caller(self, view: View) -> bool:
+        """Whether the caller's credentials are still valid in ``view``."""
+        return not self._auth_type or self._shared.callers.is_valid(view, self._caller)
 
     def fence(self, command: Command) -> Command:
         """Return ``command`` with the fencing token of the last ``authorize``."""
@@ -188,9 +217,11 @@ class RequestAuthorization:
         if type(self._operation) in WITH_DOCUMENT:
             assert evaluator is not None, "fenced before the body was read"
             assert evaluator.has_document, "fenced before the body's condition keys were read"
-        if self._key.revision:
-            command = with_key_revision(command, self._key)
-        if evaluator is None or not (self._epoch or evaluator.source_epoch):
+        caller = self._caller
+        if caller.signer != caller.service_id:
+            assert self.is_authorized or not caller.is_restricted, "fenced before it was authorized"
+            command = with_signer(command, caller.signer)
+        if evaluator is None or not (self._epoch or evaluator.source_epoch or caller.is_restricted):
             return command
         self._copies_any_version = (
             isinstance(command, CopyObject) and command.expect_commit_index is None
@@ -199,6 +230,8 @@ class RequestAuthorization:
 
     def is_stale(self, result: Result) -> bool:
         """Whether apply rejected the command only because its fencing token was stale."""
+        if result is Rejection.INVALID_ACCESS_KEY:
+            return not self._caller.is_plain  # The next ``authorize`` names the cause.
         return result is Rejection.ACCESS_CHANGED or (
             result is Rejection.SOURCE_CHANGED and self._copies_any_version
         )
@@ -206,6 +239,8 @@ class RequestAuthorization:
     # --- called by handlers -----------------------------------------------------------------------
     def source_access(self, view: View, lookups: Lookups) -> SourceAccess:
         """Authorize only the source of a copy, and report whether it exists in ``view``."""
+        if not self._caller.is_plain:
+            self._follow_caller(view, lookups)
         return self._evaluation().source_access(view, lookups)
 
     def authorize_entry(self, entry: DeleteEntry) -> DeleteEntry | None:
@@ -213,7 +248,7 @@ class RequestAuthorization:
 
         Returns the entry to propose, or None if the key is denied.
         """
-        if not allows_key(self._key, entry.key):
+        if not allows_key(self._caller.key, entry.key):
             return None
         if self._rules is None:
             return entry
@@ -230,8 +265,8 @@ class RequestAuthorization:
 
     @property
     def allows_every_key(self) -> bool:
-        """Whether the last ``authorize`` found the bucket's owner, with no rule or key prefix."""
-        return self.is_authorized and self._rules is None and not self._key.prefixes
+        """Whether the last ``authorize`` found the bucket's owner, with no policy or key prefix."""
+        return self.is_authorized and self._rules is None and not self._caller.key.prefixes
 
     def authorize_part(
         self,
@@ -245,11 +280,11 @@ class RequestAuthorization:
         ``context`` replaces condition keys of the request. Raises: NotAllowed.
         """
         try:
-            check_limits(self._key, operation)
+            check_limits(self._caller.key, operation)
         except AccessDenied as error:
             raise NotAllowed(error) from error
         part = RequestAuthorization(
-            self._shared, self._key, operation, self._head, self._client, self._auth_type
+            self._shared, self._caller, operation, self._head, self._client, self._auth_type
         )
         evaluator = part._evaluation()
         evaluator.override_context(context)
@@ -276,7 +311,7 @@ class RequestAuthorization:
 
     def owner_id(self, record: ObjectRecord | ListedObject | None = None) -> str:
         """Return the canonical id of the owner of ``record``, or of the bucket."""
-        owner = self._key.account if self._owner is None else self._owner
+        owner = self._caller.account if self._owner is None else self._owner
         if record is not None and self._rules is not None and self._rules.has_acls:
             owner = owner_of(record, self._rules)
         return self._shared.cluster.canonical_id(owner)

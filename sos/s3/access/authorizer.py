@@ -4,16 +4,19 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
+from sos.s3.access.account import AccountAuthorization
 from sos.s3.access.authorize import WITH_SOURCE, RequestAuthorization
 from sos.s3.access.evaluation import SharedState
 from sos.s3.access.limited_keys import check_limits, is_limited
 from sos.s3.access.rules_cache import RulesCache
-from sos.s3.errors import AccessDenied, InvalidAccessKeyId, InvalidRequest
+from sos.s3.errors import AccessDenied, InvalidRequest
 from sos.s3.routing import operations as ops
 
 if TYPE_CHECKING:
     from sos.base.clock import Clock
     from sos.catalog.schema.model import AccessKeyRecord
+    from sos.s3.auth.caller import Caller
+    from sos.s3.auth.callers import Callers
     from sos.s3.client import Client
     from sos.s3.cluster_info import ClusterInfo
     from sos.s3.exchange import Exchange
@@ -34,9 +37,11 @@ class Authorizer:
     request. The methods raise AccessDenied or InvalidRequest.
     """
 
-    def __init__(self, sessions: SessionFactory, cluster: ClusterInfo, clock: Clock) -> None:
+    def __init__(
+        self, sessions: SessionFactory, cluster: ClusterInfo, clock: Clock, callers: Callers
+    ) -> None:
         self._sessions = sessions
-        self.shared = SharedState(cluster, clock, RulesCache())
+        self.shared = SharedState(cluster, clock, RulesCache(), callers)
 
     def needs_current_key(self, key: AccessKeyRecord, operation: Operation) -> bool:
         """Whether ``refresh_key`` must precede ``begin``, because ``key`` may be out of date.
@@ -54,37 +59,43 @@ class Authorizer:
         return False
 
     async def refresh_key(self, exchange: Exchange) -> None:
-        """Read the request's key after a read barrier. Raises: InvalidAccessKeyId, Unavailable."""
-        catalog, access_key = self._sessions.catalog, exchange.access_key
-        key = await catalog.read(lambda view: catalog.lookups.enabled_key(view, access_key))
-        if key is None:
-            raise InvalidAccessKeyId(access_key)
-        exchange.key = key
+        """Resolve the caller again after a read barrier. Raises: S3Error, Unavailable."""
+        exchange.caller = await self._sessions.catalog.read(
+            lambda view: self.shared.callers.refresh(view, exchange.caller)
+        )
 
     def begin(self, exchange: Exchange, operation: Operation, auth_type: str) -> None:
         """Give ``exchange`` the session that authorizes ``operation`` in each read and write."""
-        key, client = exchange.key, exchange.client
-        _check_credentials(key, operation, client, auth_type)
+        caller, client = exchange.caller, exchange.client
+        _check_credentials(caller.key, operation, client, auth_type)
         if isinstance(operation, _ACCOUNT_OPERATIONS):
-            session = self._sessions.internal()
+            exchange.account_authorization = AccountAuthorization(
+                self.shared, caller, operation, exchange.head, client, auth_type
+            )
+            if caller.is_plain:
+                session = self._sessions.internal()
+            else:
+                session = self._sessions.for_request(exchange.account_authorization)
         else:
             authorization = exchange.authorization = RequestAuthorization(
-                self.shared, key, operation, exchange.head, client, auth_type
+                self.shared, caller, operation, exchange.head, client, auth_type
             )
             session = self._sessions.for_request(authorization)
         exchange.session = client.session = session
 
     def begin_form(
         self,
-        key: AccessKeyRecord,
+        caller: Caller,
         operation: ops.PostObject,
         head: RequestHead,
         client: Client,
         auth_type: str,
     ) -> CatalogSession:
         """Return the session for a PostObject, which is authenticated by its form fields."""
-        _check_credentials(key, operation, client, auth_type)
-        authorization = RequestAuthorization(self.shared, key, operation, head, client, auth_type)
+        _check_credentials(caller.key, operation, client, auth_type)
+        authorization = RequestAuthorization(
+            self.shared, caller, operation, head, client, auth_type
+        )
         session = client.session = self._sessions.for_request(authorization)
         return session
 

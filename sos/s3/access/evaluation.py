@@ -1,4 +1,4 @@
-"""Evaluates the bucket policies and ACLs that apply to one request.
+"""Evaluates the policies and ACLs that apply to one request.
 
 ``sos.s3.access.authorize`` decides when a request needs that, and fences its commands.
 """
@@ -6,12 +6,18 @@
 from __future__ import annotations
 
 from enum import Enum, auto
-from functools import cached_property
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from sos.base.errors import NotAllowed
 from sos.catalog.schema.commands import SeenSource
-from sos.catalog.schema.model import NOBODY, ROOT_ACCOUNT, AccountId, EncryptionMode, account_number
+from sos.catalog.schema.model import (
+    NOBODY,
+    ROOT_ACCOUNT,
+    AccountId,
+    BucketRecord,
+    EncryptionMode,
+    account_number,
+)
 from sos.s3.access.acl import (
     BUCKET_OWNER,
     accounts_in,
@@ -51,7 +57,7 @@ from sos.s3.access.policy_context import (
     with_encryption,
     with_version,
 )
-from sos.s3.access.principal import Principal, principal_of
+from sos.s3.access.rules_cache import read_rules
 from sos.s3.errors import AccessDenied, InvalidArgument
 from sos.s3.routing import operations as ops
 
@@ -59,9 +65,11 @@ if TYPE_CHECKING:
     from collections.abc import Mapping
 
     from sos.base.clock import Clock
-    from sos.catalog.schema.model import BucketRecord, ObjectRecord
+    from sos.catalog.schema.model import ObjectRecord
     from sos.catalog.store.views import View
     from sos.s3.access.rules_cache import RulesCache
+    from sos.s3.auth.caller import Caller
+    from sos.s3.auth.callers import Callers
     from sos.s3.client import Client
     from sos.s3.cluster_info import ClusterInfo
     from sos.s3.documents.tagging import Tags
@@ -69,6 +77,7 @@ if TYPE_CHECKING:
     from sos.service.lookups import Lookups
 
 _NO_CONTEXT: Final[dict[str, str]] = {}
+_NO_BUCKET: Final = -1  # No bucket has this id.
 WITH_DOCUMENT: Final = (ops.PutObjectTagging, ops.PutObjectLock)  # The body has condition keys.
 _WithAcl = ops.PutObject | ops.PostObject | ops.CopyObject | ops.CreateMultipartUpload
 
@@ -88,6 +97,7 @@ class SharedState(NamedTuple):
     cluster: ClusterInfo
     clock: Clock
     rules: RulesCache
+    callers: Callers
 
 
 class Evaluator:
@@ -112,22 +122,18 @@ class Evaluator:
     def __init__(
         self,
         shared: SharedState,
-        account: AccountId,
+        caller: Caller,
         operation: ops.BucketOperation,
         head: RequestHead,
         client: Client,
         auth_type: str,
     ) -> None:
         self._shared = shared
-        self._account = account
+        self.principal = caller.principal
         self._operation = operation
         self._head = head
         self._client = client
         self._auth_type = auth_type
-
-    @cached_property
-    def principal(self) -> Principal:
-        return principal_of(self._account, self._shared.cluster.constants.owner_id)
 
     @property
     def has_document(self) -> bool:
@@ -145,6 +151,26 @@ class Evaluator:
     def renew_time(self) -> None:
         """Make the next check evaluate the conditions of a policy at its own time."""
         self._context = None
+
+    def missing_bucket(self, name: str) -> BucketRecord:
+        """Return an empty bucket of the caller's account, which stands in for a missing one.
+
+        The bucket may exist by the time a write is applied, so the caller's policies must decide.
+        """
+        self.depends_on_object = True
+        return BucketRecord(
+            name=name,
+            bucket_id=_NO_BUCKET,
+            created_ms=0,
+            object_count=0,
+            size_bytes=0,
+            owner=self.principal.account,
+        )
+
+    def rules_of(self, view: View, bucket: BucketRecord) -> BucketRules:
+        if bucket.bucket_id == _NO_BUCKET:
+            return read_rules(view, bucket)
+        return self._shared.rules.of(view, bucket)
 
     def check_operation(
         self, view: View, lookups: Lookups, bucket: BucketRecord, rules: BucketRules
@@ -180,7 +206,7 @@ class Evaluator:
         bucket = lookups.bucket(view, permission.bucket)
         if bucket is None:
             return SourceAccess.MISSING
-        rules = self._shared.rules.of(view, bucket)
+        rules = self.rules_of(view, bucket)
         if is_denied(
             self.principal, rules, permission, with_version(self.context_for(rules), permission)
         ):
@@ -205,11 +231,12 @@ class Evaluator:
                 raise NotAllowed(AccessDenied())
             canonical_id = self._shared.cluster.canonical_id
             bucket_owner_id = canonical_id(rules.owner)
-            owners = {BUCKET_OWNER, bucket_owner_id, canonical_id(self._account)}
-            needs_grant = self._grant is Grant.POLICY and not grants_nothing_but_to(owners, acl)
+            owners = {BUCKET_OWNER, bucket_owner_id, canonical_id(self.principal.account)}
+            is_by_policy = self._grant is Grant.POLICY or self.principal.is_restricted
+            needs_grant = is_by_policy and not grants_nothing_but_to(owners, acl)
             if needs_grant and not may(self.principal, rules, permission, context):
                 raise NotAllowed(AccessDenied())
-            owner = self._account if rules.has_acls else rules.owner
+            owner = self.principal.account if rules.has_acls else rules.owner
             acl = simplified(acl, owner_id=canonical_id(owner), bucket_owner_id=bucket_owner_id)
             self.check_grantees(view, acl)
         self._new_object_acl = stored_acl(self.principal, rules, acl)
@@ -230,12 +257,16 @@ class Evaluator:
         self.source_epoch, self._seen_index, self._seen_source = 0, None, None
         self._copied_tags = ()
         permission = source_permission(self._operation)
-        bucket = None if permission is None else lookups.bucket(view, permission.bucket)
-        if permission is None or bucket is None:
+        if permission is None:
             return ()
+        bucket = lookups.bucket(view, permission.bucket)
+        if bucket is None:
+            if not self.principal.is_restricted:
+                return ()
+            bucket = self.missing_bucket(permission.bucket)
         self.source_epoch = bucket.access_epoch
         record = self._check_permission(view, bucket, permission)
-        if not (access_epoch or self.source_epoch):
+        if not (access_epoch or self.source_epoch or self.principal.is_restricted):
             return ()
         # The decision used this version's tags and ACL, so apply must copy exactly this version.
         self._seen_index = 0 if record is None else record.commit_index
@@ -252,21 +283,22 @@ class Evaluator:
         self, view: View, bucket: BucketRecord, permission: Permission
     ) -> ObjectRecord | None:
         """Check one permission. Return its object if the decision used it. Raises: NotAllowed."""
-        rules, principal = self._shared.rules.of(view, bucket), self.principal
+        rules, principal = self.rules_of(view, bucket), self.principal
         policy = rules.policy
-        if self._awaits_document and policy is not None and policy.uses_document_keys:
+        if self._awaits_document and (
+            principal.uses_document_keys or (policy is not None and policy.uses_document_keys)
+        ):
             return None  # checked after the body is read; ``fence`` asserts that
         context = with_version(self.context_for(rules), permission)
-        if (
-            permission.action == PUT
-            and policy is not None
-            and uses_encryption_keys(policy.condition_keys)
+        if permission.action == PUT and (
+            uses_encryption_keys(principal.condition_keys)
+            or (policy is not None and uses_encryption_keys(policy.condition_keys))
         ):
             context = self._with_upload_encryption(view, rules, permission, context)
         reads = permission.key != "" and permission.action.startswith("s3:getobject")
         sees_tags = (
-            policy is not None and policy.uses_object_tags and has_existing_tag_keys(permission)
-        )
+            principal.uses_object_tags or (policy is not None and policy.uses_object_tags)
+        ) and has_existing_tag_keys(permission)
         record = None
         if reads or sees_tags or permission.action in CONTENT_ACTIONS:
             record = self._find(view, bucket, permission)
@@ -277,14 +309,16 @@ class Evaluator:
         if permission.action in (PUT, DELETE):
             self._grant = grant
         is_allowed = grant is not None
-        if reads and record is not None and principal.account != bucket.owner:
+        is_owner = principal.account == bucket.owner and not principal.is_restricted
+        if reads and record is not None and not is_owner:
             # The key may be gone in a newer view, and only a caller who may list it may learn that.
             self.depends_on_object = True
-        if reads and record is None:
+        if reads and record is None and bucket.bucket_id != _NO_BUCKET:
             # Exactly the callers who may list a key learn that it is missing (S3 API: GetObject). A
             # conditional delete still needs its grant, because the key may exist when it is
             # applied.
-            if rules.has_acls or not isinstance(self._operation, ops.DeleteObject):
+            has_acl_grants = rules.has_acls and not principal.is_restricted
+            if has_acl_grants or not isinstance(self._operation, ops.DeleteObject):
                 is_allowed |= not is_denied(principal, rules, permission, context)
             is_allowed = is_allowed and may_list_key(principal, rules, permission.key, context)
         if not is_allowed and self._is_own_upload(view, bucket):
@@ -319,7 +353,11 @@ class Evaluator:
 
         See S3 User Guide, Multipart upload API and permissions. A missing upload counts as the
         caller's if the caller may write the key, so that an abort can be retried.
+
+        An upload records only the account that started it, so a restricted caller needs the grant.
         """
+        if self.principal.is_restricted:
+            return False
         operation = self._operation
         if not isinstance(operation, ops.AbortMultipartUpload | ops.ListParts):
             return False
@@ -327,9 +365,9 @@ class Evaluator:
         upload = view.upload(operation.upload)
         if upload is None:
             permission = Permission(PUT, operation.bucket, operation.key)
-            rules = self._shared.rules.of(view, bucket)
+            rules = self.rules_of(view, bucket)
             return may(self.principal, rules, permission, self.context_for(rules))
-        account = self._account or ROOT_ACCOUNT
+        account = self.principal.account or ROOT_ACCOUNT
         return upload.bucket_id == bucket.bucket_id and upload.initiator == account != NOBODY
 
     @property
@@ -339,6 +377,8 @@ class Evaluator:
     def _find(
         self, view: View, bucket: BucketRecord, permission: Permission
     ) -> ObjectRecord | None:
+        if bucket.bucket_id == _NO_BUCKET:
+            return None
         if permission.version_id is None:
             record = view.object(bucket.bucket_id, permission.key)
             return None if record is None or record.is_marker else record
@@ -349,8 +389,9 @@ class Evaluator:
         return view.version(bucket.bucket_id, permission.key, version)
 
     def context_for(self, rules: BucketRules) -> Mapping[str, str]:
-        """Return the request's condition keys, or none if the policy has no conditions."""
-        if rules.policy is None or not rules.policy.condition_keys:
+        """Return the request's condition keys, or none if no policy uses them."""
+        has_conditions = rules.policy is not None and rules.policy.condition_keys
+        if not (has_conditions or self.principal.needs_request_context):
             return _NO_CONTEXT
         if self._context is None:
             self._context = self._read_context()

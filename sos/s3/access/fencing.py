@@ -52,11 +52,10 @@ from sos.catalog.schema.replicas.placement import (
     SetNodeOut,
     SetReplicas,
 )
-from sos.catalog.schema.signers import revised_id
 
 if TYPE_CHECKING:
     from sos.catalog.schema.commands import Command, SeenSource
-    from sos.catalog.schema.model import AccessKeyRecord
+    from sos.catalog.schema.model import AccessKeyId
 
 
 class FencingToken(NamedTuple):
@@ -74,9 +73,9 @@ class FencingToken(NamedTuple):
     seen_source: SeenSource | None
 
 
-def with_key_revision(command: Command, key: AccessKeyRecord) -> Command:
-    """Return a client's ``command``, marked with the revision of the limits that allowed it."""
-    return cast("Command", replace(cast("Any", command), access_key=revised_id(key)))
+def with_signer(command: Command, signer: AccessKeyId) -> Command:
+    """Return a client's ``command``, marked with the state of its caller that allowed it."""
+    return cast("Command", replace(cast("Any", command), access_key=signer))
 
 
 def with_token(command: Command, token: FencingToken) -> Command:

@@ -29,11 +29,11 @@ class RulesCache:
         if rules is None:
             if len(self._rules) >= _RULES_MAX:
                 self._rules.clear()
-            rules = self._rules[cache_key] = _read_rules(view, bucket)
+            rules = self._rules[cache_key] = read_rules(view, bucket)
         return rules
 
 
-def _read_rules(view: View, bucket: BucketRecord) -> BucketRules:
+def read_rules(view: View, bucket: BucketRecord) -> BucketRules:
     def stored(setting: BucketSetting) -> bytes | None:
         if not bucket.configured >> setting.value & 1:
             return None

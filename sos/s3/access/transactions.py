@@ -90,7 +90,7 @@ class TransactionAuthorizer:
             version_id=None,
         )
         token = self._whole.authorize_part(view, self._lookups, head, _context_of(ALWAYS))
-        return condition._replace(seen=_seen(token, self._current(view, condition.key)))
+        return condition._replace(seen=self._seen(token, self._current(view, condition.key)))
 
     def _put(self, view: View, step: PutData) -> PutData:
         tested, condition = self._write_condition(step.key, is_delete=False)
@@ -121,7 +121,7 @@ class TransactionAuthorizer:
         if step.is_move:
             self._conditions.setdefault(step.source, []).append(step.source_condition)
             own_objects_only |= self._delete(view, step.source).own_objects_only
-        seen = _seen(token, source)
+        seen = self._seen(token, source)
         return replace(step, seen=seen, acl=token.acl, own_objects_only=own_objects_only)
 
     def _write(
@@ -152,6 +152,10 @@ class TransactionAuthorizer:
                 return each, WriteCondition(if_match=etags[0])
         return None, ALWAYS
 
+    def _seen(self, token: FencingToken, record: ObjectRecord | None) -> SeenVersion | None:
+        """Pin the version that a read was authorized on, if any policy or ACL may apply."""
+        return seen_version(record) if token.access_epoch or self._whole.is_restricted else None
+
     def _current(self, view: View, key: str) -> ObjectRecord | None:
         bucket = self._lookups.bucket(view, self._bucket)
         record = None if bucket is None else view.object(bucket.bucket_id, key)
@@ -176,11 +180,6 @@ def equivalent_copy(
         storage_class=STANDARD_CLASS,
         acl=acl,
     )
-
-
-def _seen(token: FencingToken, record: ObjectRecord | None) -> SeenVersion | None:
-    """Pin the version that a read was authorized on, if the bucket has any access settings."""
-    return seen_version(record) if token.access_epoch else None
 
 
 def _context_of(condition: WriteCondition) -> dict[str, str | None]:

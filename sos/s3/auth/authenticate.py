@@ -1,58 +1,54 @@
 """Establishes who sent a request. Every S3 request passes through here before its handler.
 
-Access keys are cached, with their secrets decrypted. A stale entry can only let a request proceed,
-because the services check the key again in the view or log entry that decides the request. A key is
-rejected only after a lookup behind a read barrier. A key's expiry time never changes, and this
-node's clock decides it.
+Callers are cached, with their secrets decrypted. A stale entry can only let a request proceed,
+because the caller is checked again in the view or log entry that decides the request. Well-formed
+credentials are rejected only after a lookup behind a read barrier. This node's clock decides their
+expiry.
 """
 
 from __future__ import annotations
 
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from sos.base.key_wrapping import KeyWrapper, MasterKeyUnavailable
-from sos.catalog.schema.master_keys import with_plain_secret
-from sos.catalog.schema.model import ANONYMOUS, NOBODY, AccessKeyId, AccessKeyRecord
-from sos.config.master_key import MasterKeys
 from sos.s3.auth import sigv2
+from sos.s3.auth.caller import ANONYMOUS_CALLER, Caller
+from sos.s3.auth.callers import Callers
+from sos.s3.auth.post_policy import FormClaim, verify_form
+from sos.s3.auth.session_token import decode_token
 from sos.s3.auth.sigv4 import (
     EVERY_REGION,
     Anonymous,
+    Claim,
     SigningKeys,
     as_anonymous,
     parse_authorization,
     verify,
 )
-from sos.s3.errors import AccessDenied, InvalidAccessKeyId, S3Error
+from sos.s3.errors import AccessDenied, InvalidAccessKeyId, InvalidToken, S3Error
 
 if TYPE_CHECKING:
-    from collections.abc import Container
+    from collections.abc import Callable, Container
 
     from sos.base.clock import Clock
     from sos.catalog.store.views import View
-    from sos.s3.auth.sigv4 import Claim, Verified
+    from sos.s3.auth.sigv4 import Verified
     from sos.s3.http.head import RequestHead
     from sos.s3.routing.target import Target
     from sos.s3.settings import S3Settings
     from sos.service.catalog_client import CatalogClient
 
-_RECORDS_MAX: Final = 4096
-# Changed limits apply at once, but cost each request a retry or a barrier until the cache has them.
-_CACHE_LIFETIME_S: Final = 1.0
+_CALLERS_MAX: Final = 2048
+# Bounds how long revoked credentials count as authenticated in requests that read no catalog.
+_RECHECK_S: Final = 1.0
 # A client that does not know the region yet signs these requests for the global endpoint of AWS.
 _GLOBAL_REGION: Final = ("us-east-1",)
-ANONYMOUS_KEY: Final = AccessKeyRecord(
-    access_key=ANONYMOUS,
-    secret_key="",  # ``verify`` rejects an empty secret
-    root=False,
-    enabled=True,
-    created_ms=0,
-    account=NOBODY,
-)
+_AnyClaim = Claim | sigv2.ClaimV2 | FormClaim
 
 
 class Authenticator:
-    """Verifies request signatures against the access keys in the catalog."""
+    """Verifies request signatures of access keys and of temporary credentials."""
 
     def __init__(
         self,
@@ -63,40 +59,41 @@ class Authenticator:
         master_keys: KeyWrapper | None = None,
     ) -> None:
         self._catalog = catalog
-        self._master_keys = master_keys or MasterKeys()
+        self.callers = Callers(master_keys, clock)
         self._settings = settings
         self._clock = clock
         self._keys = SigningKeys()
-        self._records: dict[str, AccessKeyRecord] = {}
-        self._cache_expiry_s = 0.0
+        # By access key and session token, with the time at which to check the caller again.
+        self._cache: dict[tuple[str, str], tuple[Caller, float]] = {}
 
     async def authenticate(
         self, head: RequestHead, target: Target, service: str = "s3"
-    ) -> tuple[Verified, AccessKeyRecord]:
-        """Verify the signature, and return the result with the record of the access key.
+    ) -> tuple[Verified, Caller]:
+        """Verify the signature, and return the result with the caller.
 
-        The record may come from the cache. Authorization detects if its limits are out of date.
+        The caller may be out of date. Use ``callers.refresh`` in the view that decides.
         Raises: S3Error, Unavailable.
         """
         claim = self._parse_claim(head, target, service)
         if isinstance(claim, Anonymous):
             await self.check_anonymous(target.bucket)
-            return as_anonymous(head), ANONYMOUS_KEY
-        if (now_s := self._clock.monotonic()) > self._cache_expiry_s:
-            self._records.clear()
-            self._cache_expiry_s = now_s + _CACHE_LIFETIME_S
-        cached = self._records.get(claim.access_key)
-        record = cached or self._peek(claim.access_key)
-        if record is not None:
-            try:
-                verified = self._verify(claim, record.secret_key, head)
-            except S3Error:
-                self._records.pop(claim.access_key, None)
-            else:
-                if cached is None:
-                    self._cache(record)
-                return verified, self._unless_expired(record)
-        return await self._authenticate_after_barrier(claim, head)
+            return as_anonymous(head), ANONYMOUS_CALLER
+        try:
+            caller = self._find_locally(claim)
+            return self._verify(claim, caller, head), caller
+        except (S3Error, MasterKeyUnavailable):  # A stale catalog may name a retired master key.
+            self._cache.pop((claim.access_key, claim.token), None)
+        caller = await self._catalog.read(self._lookup(claim))
+        return self._verify(claim, caller, head), caller
+
+    async def authenticate_form(self, claim: FormClaim) -> Caller:
+        """Verify the signature of a form. Raises: S3Error, Unavailable."""
+        caller = await self._catalog.read(self._lookup(claim))
+        if not caller.secret_key:
+            raise InvalidAccessKeyId(claim.access_key)
+        caller.check_expiry(self._clock.wall_ms())
+        verify_form(claim, caller.secret_key, self._keys)
+        return caller
 
     async def check_anonymous(self, bucket: str) -> None:
         """Reject an anonymous request unless the bucket's access settings have ever been changed.
@@ -115,29 +112,29 @@ class Authenticator:
             return
         raise AccessDenied
 
-    async def find_key(self, access_key: str) -> AccessKeyRecord | None:
-        """Look up an enabled access key for a signed form.
+    def _find_locally(self, claim: _AnyClaim) -> Caller:
+        """Return the caller from the cache, or from the local catalog without a read barrier."""
+        credentials, now_s = (claim.access_key, claim.token), self._clock.monotonic()
+        caller, recheck_s = self._cache.get(credentials, (None, 0.0))
+        if caller is None:
+            caller = self._catalog.peek(self._lookup(claim))
+            if len(self._cache) >= _CALLERS_MAX:
+                del self._cache[next(iter(self._cache))]
+        elif now_s < recheck_s and not caller.is_outdated:
+            return caller
+        else:
+            caller = self._catalog.peek(partial(self.callers.refresh, caller=caller))
+        self._cache[credentials] = caller, now_s + _RECHECK_S
+        return caller
 
-        Raises: InvalidAccessKeyId if the key has expired; Unavailable.
-        """
-        record = await self._read(access_key)
-        return None if record is None else self._unless_expired(record)
-
-    def _peek(self, access_key: str) -> AccessKeyRecord | None:
-        record = self._catalog.peek(lambda view: _enabled(view, access_key))
-        try:
-            return None if record is None else with_plain_secret(record, self._master_keys)
-        except MasterKeyUnavailable:  # A stale catalog may name a key that has been retired.
-            return None
-
-    async def _read(self, access_key: str) -> AccessKeyRecord | None:
-        record = await self._catalog.read(lambda view: _enabled(view, access_key))
-        return None if record is None else with_plain_secret(record, self._master_keys)
-
-    def _unless_expired(self, record: AccessKeyRecord) -> AccessKeyRecord:
-        if record.expires_ms and record.is_expired(self._clock.wall_ms()):
-            raise InvalidAccessKeyId(record.access_key, message="The access key has expired.")
-        return record
+    def _lookup(self, claim: _AnyClaim) -> Callable[[View], Caller]:
+        """Return the query that finds the caller. Raises: InvalidToken for a malformed token."""
+        if not claim.token:
+            return lambda view: self.callers.find_key(view, claim.access_key)
+        sealed = decode_token(claim.token)
+        if sealed is None:
+            raise InvalidToken
+        return lambda view: self.callers.find_session(view, claim.access_key, sealed)
 
     def _parse_claim(
         self, head: RequestHead, target: Target, service: str
@@ -152,25 +149,14 @@ class Authenticator:
             head, region=settings.region, now_ms=now_ms, other_regions=others, service=service
         )
 
-    def _verify(self, claim: Claim | sigv2.ClaimV2, secret_key: str, head: RequestHead) -> Verified:
+    def _verify(self, claim: Claim | sigv2.ClaimV2, caller: Caller, head: RequestHead) -> Verified:
+        """Check the signature, and then the expiry of the credentials."""
         if isinstance(claim, sigv2.ClaimV2):
-            return sigv2.verify(claim, secret_key)
-        return verify(claim, secret_key, head, self._keys, minio_compat=self._settings.minio_compat)
-
-    async def _authenticate_after_barrier(
-        self, claim: Claim | sigv2.ClaimV2, head: RequestHead
-    ) -> tuple[Verified, AccessKeyRecord]:
-        record = await self._read(claim.access_key)
-        if record is None:
-            raise InvalidAccessKeyId(claim.access_key)
-        return self._verify(claim, record.secret_key, head), self._unless_expired(record)
-
-    def _cache(self, record: AccessKeyRecord) -> None:
-        if len(self._records) >= _RECORDS_MAX:
-            self._records.clear()
-        self._records[record.access_key] = record
-
-
-def _enabled(view: View, access_key: str) -> AccessKeyRecord | None:
-    record = view.access_key(AccessKeyId(access_key))
-    return record if record is not None and record.enabled else None
+            verified = sigv2.verify(claim, caller.secret_key)
+        else:
+            verified = verify(
+                claim, caller.secret_key, head, self._keys, minio_compat=self._settings.minio_compat
+            )
+        if caller.expires_ms:
+            caller.check_expiry(self._clock.wall_ms())
+        return verified

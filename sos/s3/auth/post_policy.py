@@ -24,7 +24,6 @@ from sos.s3.auth.sigv4 import (
     ALGORITHM,
     SigningKeys,
     parse_scope,
-    refuse_session_token,
     wrong_region,
 )
 from sos.s3.errors import (
@@ -207,6 +206,7 @@ class FormClaim(NamedTuple):
     policy: str
     signature: str
     scope: tuple[str, str] | None  # the date and the region; None for Version 2
+    token: str = ""  # the session token
 
 
 def claimed_access_key(fields: Mapping[str, str]) -> str:
@@ -217,17 +217,19 @@ def claimed_access_key(fields: Mapping[str, str]) -> str:
 def parse_form_claim(fields: Mapping[str, str], settings: S3Settings) -> FormClaim | None:
     """Read the signature fields, whose names are in lower case. Returns None for an anonymous form.
 
-    Raises: InvalidArgument, InvalidRequest, InvalidToken.
+    Raises: InvalidArgument, InvalidRequest.
     """
-    refuse_session_token(fields.get("x-amz-security-token"))
+    token = fields.get("x-amz-security-token", "")
     is_v4 = any(name in fields for name in _V4_FIELDS)
     if any(name in fields for name in _V2_FIELDS):
         if is_v4:
             raise InvalidRequest(message="A form takes the fields of one signature version only.")
         sigv2.check_enabled(settings)
         _require(fields, "policy", *_V2_FIELDS)
-        return FormClaim(fields["awsaccesskeyid"], fields["policy"], fields["signature"], None)
-    if not is_v4 and "policy" not in fields:
+        return FormClaim(
+            fields["awsaccesskeyid"], fields["policy"], fields["signature"], None, token
+        )
+    if not (is_v4 or token or "policy" in fields):
         return None
     _require(fields, "policy", *_V4_FIELDS)
     if fields["x-amz-algorithm"] != ALGORITHM:
@@ -240,7 +242,7 @@ def parse_form_claim(fields: Mapping[str, str], settings: S3Settings) -> FormCla
     if region != settings.region and not settings.any_region:
         message = f"Invalid credential; {wrong_region(region, settings.region)}"
         raise InvalidArgument("x-amz-credential", credential, message=message)
-    return FormClaim(access_key, fields["policy"], fields["x-amz-signature"], (date, region))
+    return FormClaim(access_key, fields["policy"], fields["x-amz-signature"], (date, region), token)
 
 
 def _require(fields: Mapping[str, str], *names: str) -> None:

@@ -16,7 +16,7 @@ from operator import itemgetter
 from typing import Final, NamedTuple
 
 from sos.s3.auth.canonical import canonical_paths
-from sos.s3.auth.redaction import without_customer_keys
+from sos.s3.auth.redaction import without_secrets
 from sos.s3.auth.sigv4 import (
     UNSIGNED,
     Payload,
@@ -25,7 +25,6 @@ from sos.s3.auth.sigv4 import (
     has_sigv4_query,
     header_timestamp,
     parse_payload,
-    refuse_session_token,
     without_chunk_signatures,
 )
 from sos.s3.errors import (
@@ -69,6 +68,7 @@ class ClaimV2(NamedTuple):
     presigned: bool
     payload: Payload
     strings_to_sign: tuple[str, ...]
+    token: str = ""  # the session token
 
 
 def is_used(head: RequestHead) -> bool:
@@ -93,7 +93,7 @@ def check_enabled(settings: S3Settings) -> None:
 def parse_claim(head: RequestHead, target: Target, settings: S3Settings, now_ms: int) -> ClaimV2:
     """Check the form and the date of a request for which ``is_used`` is true.
 
-    Raises: InvalidRequest, InvalidArgument, InvalidToken, AccessDenied, RequestTimeTooSkewed.
+    Raises: InvalidRequest, InvalidArgument, AccessDenied, RequestTimeTooSkewed.
     """
     check_enabled(settings)
     if target.selector and target.selector not in SIGNED_PARAMETERS:
@@ -109,7 +109,6 @@ def parse_claim(head: RequestHead, target: Target, settings: S3Settings, now_ms:
         access_key, signature, dates = _parse_query(head.params, now_ms)
     else:
         access_key, signature, dates = _parse_header(head, now_ms)
-    refuse_session_token(headers.get("x-amz-security-token"))
     content = f"{headers.get('content-md5', '')}\n{headers.get('content-type', '')}"
     amz_lines = "".join(
         [f"{name}:{headers[name]}\n" for name in sorted(headers) if name.startswith("x-amz-")]
@@ -120,6 +119,7 @@ def parse_claim(head: RequestHead, target: Target, settings: S3Settings, now_ms:
         signature=signature,
         presigned=presigned,
         payload=_parse_payload(headers),
+        token=headers.get("x-amz-security-token", ""),
         strings_to_sign=tuple(
             f"{head.method}\n{content}\n{date}\n{amz_lines}{path}{query}"
             for date in dates
@@ -224,7 +224,7 @@ def verify(claim: ClaimV2, secret_key: str) -> Verified:
             return without_chunk_signatures(
                 claim.access_key, claim.payload, presigned=claim.presigned
             )
-    shown = without_customer_keys(claim.strings_to_sign[0].encode())
+    shown = without_secrets(claim.strings_to_sign[0].encode())
     raise SignatureDoesNotMatch(claim.access_key, shown.decode(), claim.signature, shown.hex(" "))
 
 

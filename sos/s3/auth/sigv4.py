@@ -23,7 +23,7 @@ from sos.base.limits import CLOCK_SKEW_S_MAX
 from sos.base.values import value
 from sos.catalog.schema.model import ANONYMOUS
 from sos.s3.auth.canonical import canonical_request, canonical_requests, with_removed_headers
-from sos.s3.auth.redaction import HIDDEN, without_customer_keys
+from sos.s3.auth.redaction import HIDDEN, without_secrets
 from sos.s3.errors import (
     AccessDenied,
     AuthorizationHeaderMalformed,
@@ -32,7 +32,6 @@ from sos.s3.errors import (
     InvalidAccessKeyId,
     InvalidArgument,
     InvalidRequest,
-    InvalidToken,
     RequestExpired,
     RequestTimeTooSkewed,
     SignatureDoesNotMatch,
@@ -135,6 +134,7 @@ class Claim:
     scope: str
     presigned: bool = False
     service: str = "s3"
+    token: str = ""  # the session token; an empty ``AWS_SESSION_TOKEN`` counts as none
 
 
 class Verified(NamedTuple):
@@ -244,7 +244,7 @@ def parse_authorization(
 
     ``other_regions`` are accepted besides ``region``. The caller handles Signature Version 2 first.
 
-    Raises: InvalidArgument, InvalidRequest, InvalidToken, AuthorizationHeaderMalformed,
+    Raises: InvalidArgument, InvalidRequest, AuthorizationHeaderMalformed,
     AuthorizationQueryParametersError, AccessDenied, RequestExpired, RequestTimeTooSkewed.
     """
     header = head.headers.get("authorization", "")
@@ -290,8 +290,6 @@ def _parse_header(
         credential, signature = _parse_credential(header, service)
     if credential.region != region and credential.region not in other_regions:
         raise AuthorizationHeaderMalformed(region, message=wrong_region(credential.region, region))
-    if head.params or "x-amz-security-token" in head.headers:
-        _refuse_session_token(head)
     timestamp = header_timestamp(head)
     date = credential.date
     if timestamp[:8] != date:
@@ -311,7 +309,9 @@ def _parse_header(
         signature,
         _header_payload(head),
         credential.scope,
-        service=service,
+        False,
+        service,
+        _session_token(head),
     )
 
 
@@ -400,7 +400,6 @@ def _parse_query(
             message="Error parsing the X-Amz-Credential parameter;"
             f" {wrong_region(claimed_region, region)}",
         )
-    _refuse_session_token(head)
     timestamp = params["X-Amz-Date"]
     start_s = parse_amz_date(timestamp)
     if start_s is None:
@@ -425,6 +424,7 @@ def _parse_query(
         payload=_presigned_payload(head, signed_headers),
         scope=_scope(date, claimed_region, service),
         service=service,
+        token=_session_token(head),
     )
 
 
@@ -475,16 +475,8 @@ def _parse_signed_headers_once(text: str) -> tuple[str, ...]:
     return tuple(sorted({name.strip().lower() for name in text.split(";")}))
 
 
-def _refuse_session_token(head: RequestHead) -> None:
-    refuse_session_token(
-        head.headers.get("x-amz-security-token") or head.params.get("X-Amz-Security-Token")
-    )
-
-
-def refuse_session_token(token: str | None) -> None:
-    """Raise InvalidToken for a session token. An empty ``AWS_SESSION_TOKEN`` counts as none."""
-    if token:
-        raise InvalidToken(printable(token))
+def _session_token(head: RequestHead) -> str:
+    return head.headers.get("x-amz-security-token") or head.params.get("X-Amz-Security-Token", "")
 
 
 def header_timestamp(head: RequestHead) -> str:
@@ -621,7 +613,7 @@ def _mismatch(claim: Claim, head: RequestHead, *, minio_compat: bool) -> Signatu
         # could read it from this error.
         masked = head._replace(headers=head.headers | {"cookie": HIDDEN})
         canonical = canonical_request(masked, claim.signed_headers, claim.payload.text)
-    canonical = without_customer_keys(canonical)
+    canonical = without_secrets(canonical)
     message = SignatureDoesNotMatch.default_message
     sent = {name for name, _ in raw_headers(head.header_lines)}
     if not minio_compat and "transfer-encoding" in set(claim.signed_headers) - sent:

@@ -136,7 +136,7 @@ class AclHandlers:
             authorization = exchange.authorization
             owner_id = authorization.owner_id(found.record)
             acl = _requested_acl(operation, data, owner_id, authorization.owner_id())
-            check_object_acl(exchange.key, acl)
+            check_object_acl(exchange.caller.key, acl)
             authorization.require_acl(acl)
             result = await self._objects.put_acl(exchange.session, target, acl, found.record)
             if result is not Rejection.ACCESS_CHANGED:

@@ -78,6 +78,7 @@ class BucketHandlers:
         if operation.body is not None:
             asked = parse_create_bucket(await read_document(exchange, operation.body))
         check_location(asked.constraint, self._settings)
+        exchange.account_authorization.add_configuration(asked)
         bucket = operation.bucket
         acl = await self._first_acl(exchange, operation.acl)
         settings = initial_settings(
@@ -88,7 +89,7 @@ class BucketHandlers:
         if asked.tags:
             settings += ((BucketSetting.TAGGING, pack_tags(asked.tags)),)
         result: Result
-        if exchange.key.objects_only:
+        if exchange.caller.key.objects_only:
             result = await self._reject_as_existing(exchange, bucket)
         else:
             result = await self._buckets.create(
@@ -116,7 +117,7 @@ class BucketHandlers:
             raise needs_admin("create a bucket")
         if isinstance(found, Rejection):
             return found
-        if found.owner == exchange.key.account:
+        if found.owner == exchange.caller.account:
             return Rejection.BUCKET_ALREADY_OWNED_BY_YOU
         return Rejection.BUCKET_ALREADY_EXISTS
 
@@ -146,7 +147,7 @@ class BucketHandlers:
             raise rejected(known, exchange)
         for canonical_id in sorted(named - known):
             raise unknown_grantee(canonical_id)
-        owner_id = self._cluster.canonical_id(exchange.key.account)
+        owner_id = self._cluster.canonical_id(exchange.caller.account)
         return simplified(acl, owner_id=owner_id, bucket_owner_id=owner_id)
 
     @handles(HeadBucket)

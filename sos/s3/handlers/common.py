@@ -115,6 +115,6 @@ def rejected(
     """Return the S3 error for a rejection. Any other ``result`` here is a bug."""
     assert isinstance(result, Rejection), f"the catalog answered {type(result).__name__}"
     subject = Subject(
-        bucket=bucket, key=key, access_key=exchange.access_key, version_id=version_id or ""
+        bucket=bucket, key=key, access_key=exchange.caller.access_key, version_id=version_id or ""
     )
     return s3_error_for(result, subject)

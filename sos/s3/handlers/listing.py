@@ -59,11 +59,11 @@ class ListingHandlers:
         records = await self._buckets.list_all(exchange.session, exchange.access_key)
         if isinstance(records, Rejection):
             raise rejected(records, exchange)
-        limits = exchange.key.buckets
+        limits = exchange.caller.key.buckets
         records = [
             record
             for record in records
-            if record.owner == exchange.key.account and (not limits or record.name in limits)
+            if record.owner == exchange.caller.account and (not limits or record.name in limits)
         ]
         region = self._settings.region
         if self._settings.any_region:  # every region name is an alias of this cluster
@@ -82,7 +82,7 @@ class ListingHandlers:
             render_list_buckets(
                 operation,
                 page,
-                owner_id=self._cluster.canonical_id(exchange.key.account),
+                owner_id=self._cluster.canonical_id(exchange.caller.account),
                 region=region,
             )
         )

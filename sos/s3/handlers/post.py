@@ -7,26 +7,24 @@ from urllib.parse import urlencode, urlsplit
 
 from sos.base.bucket_names import is_bucket_name
 from sos.base.limits import KEY_BYTES_MAX, OBJECT_BYTES_MAX
-from sos.catalog.schema.model import AccessKeyId, Stored
+from sos.catalog.schema.model import Stored
 from sos.catalog.schema.results import Rejection
 from sos.s3.access.policy_context import FORM
-from sos.s3.auth.authenticate import ANONYMOUS_KEY
+from sos.s3.auth.caller import ANONYMOUS_CALLER, Caller
 from sos.s3.auth.post_policy import (
     check_policy,
     claimed_access_key,
     expand_file_name,
     parse_form_claim,
     parse_policy,
-    verify_form,
 )
-from sos.s3.auth.sigv4 import UNSIGNED, SigningKeys
+from sos.s3.auth.sigv4 import UNSIGNED
 from sos.s3.documents.object_lock import LOCK_HEADERS, parse_lock_headers
 from sos.s3.documents.tagging import OBJECT_TAGS_MAX, parse_tagging
 from sos.s3.error_map import Subject, s3_error_for
 from sos.s3.errors import (
     EntityTooLarge,
     EntityTooSmall,
-    InvalidAccessKeyId,
     InvalidArgument,
     KeyTooLongError,
     MalformedPOSTRequest,
@@ -50,7 +48,7 @@ if TYPE_CHECKING:
     from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping
 
     from sos.base.clock import Clock
-    from sos.catalog.schema.model import AccessKeyRecord, StoredHeaders
+    from sos.catalog.schema.model import StoredHeaders
     from sos.s3.access.authorizer import Authorizer
     from sos.s3.auth.authenticate import Authenticator
     from sos.s3.auth.post_policy import PostPolicy
@@ -88,7 +86,6 @@ class PostHandlers:
         self._cluster = cluster
         self._settings = settings
         self._clock = clock
-        self._keys = SigningKeys()
 
     async def authorize_form(
         self, head: RequestHead, target: RequestTarget, raw: RawBody, client: Client
@@ -108,7 +105,7 @@ class PostHandlers:
                 "key", "", message="Bucket POST must contain a field named 'key'."
             )
         client.key = fields["key"]
-        key, policy = await self._authenticate(fields, bucket, client)
+        caller, policy = await self._authenticate(fields, bucket, client)
         fields = expand_file_name(fields, parser.file_name, policy)
         if policy is not None:
             check_policy(policy, fields, bucket=bucket, now_ms=self._clock.wall_ms())
@@ -126,7 +123,7 @@ class PostHandlers:
         policy_head = _head_for_policies(head, fields)
         operation = PostObject(bucket=bucket, key=name, acl=acl, tags=tags, lock=lock)
         session = self._authorizer.begin_form(
-            key, operation, policy_head, client, "" if policy is None else FORM
+            caller, operation, policy_head, client, "" if policy is None else FORM
         )
         body = _FormFile(
             parser,
@@ -136,12 +133,12 @@ class PostHandlers:
             None if policy is None else policy.length,
         )
         request = PutRequest(
-            target=ObjectRef(AccessKeyId(key.access_key), bucket, name),
+            target=ObjectRef(caller.service_id, bucket, name),
             headers=headers,
             tags=tags,
             lock=lock,
         )
-        subject = Subject(bucket=bucket, key=name, access_key=key.access_key)
+        subject = Subject(bucket=bucket, key=name, access_key=caller.access_key)
         rejection = await self._objects.check_write(session, request.target, request.condition)
         if rejection is not None:
             raise s3_error_for(rejection, subject)
@@ -160,23 +157,20 @@ class PostHandlers:
 
     async def _authenticate(
         self, fields: Mapping[str, str], bucket: str, client: Client
-    ) -> tuple[AccessKeyRecord, PostPolicy | None]:
-        """Return the key that signed the form, and its policy. An unsigned form is anonymous.
+    ) -> tuple[Caller, PostPolicy | None]:
+        """Return the caller that signed the form, and its policy. An unsigned form is anonymous.
 
         Raises: AccessDenied, InvalidAccessKeyId, SignatureDoesNotMatch and other S3 errors.
         """
         if access_key := claimed_access_key(fields):
-            client.note_access_key(access_key, is_verified=False)
+            client.note_claim(access_key)
         claim = parse_form_claim(fields, self._settings)
         if claim is None:
             await self._authenticator.check_anonymous(bucket)
-            return ANONYMOUS_KEY, None
-        key = await self._authenticator.find_key(claim.access_key)
-        if key is None or not key.secret_key:
-            raise InvalidAccessKeyId(claim.access_key)
-        verify_form(claim, key.secret_key, self._keys)
-        client.note_access_key(claim.access_key, is_verified=True)
-        return key, parse_policy(claim.policy)
+            return ANONYMOUS_CALLER, None
+        caller = await self._authenticator.authenticate_form(claim)
+        client.note_caller(caller)
+        return caller, parse_policy(claim.policy)
 
     def _response(
         self,

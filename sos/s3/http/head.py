@@ -30,6 +30,7 @@ PLAIN_NAMES: Final = frozenset(
         *("accept", "accept-encoding", "amz-sdk-invocation-id", "amz-sdk-request"),
         *("authorization", "connection", "content-length", "content-type", "date", "expect"),
         *("host", "user-agent", "x-amz-content-sha256", "x-amz-date", "x-amz-user-agent"),
+        "x-amz-security-token",
     }
 )
 _SIGNATURE_PARAMETERS: Final = frozenset(

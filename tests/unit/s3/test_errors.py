@@ -57,6 +57,7 @@ STATUS: dict[str, int] = {  # the status of each error code
     "InvalidStorageClass": 400,
     "InvalidTag": 400,
     "InvalidToken": 400,
+    "ExpiredToken": 400,
     "InvalidURI": 400,
     "KeyTooLongError": 400,
     "MalformedACLError": 400,

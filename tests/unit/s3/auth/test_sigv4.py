@@ -434,7 +434,6 @@ HEADER_FAILURES: list[tuple[str, Any, int, str]] = [
     ("date unreadable", lambda: header_head(x_amz_date="yesterday"), 403, "AccessDenied"),
     ("payload missing", lambda: header_head(x_amz_content_sha256=None), 400, "InvalidRequest"),
     ("payload unknown", lambda: header_head(x_amz_content_sha256="x"), 400, "InvalidArgument"),
-    ("session token", lambda: header_head(x_amz_security_token="t"), 400, "InvalidToken"),
 ]
 
 

@@ -1,0 +1,118 @@
+"""Authorizes ListBuckets and CreateBucket, which only the caller's own policies decide."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+from sos.base.errors import NotAllowed
+from sos.catalog.schema.results import Rejection
+from sos.s3.access.acl import NO_OP_ACLS
+from sos.s3.access.decisions import decide
+from sos.s3.access.fencing import with_signer
+from sos.s3.access.limited_keys import check_limits
+from sos.s3.access.policy_context import context_of_request
+from sos.s3.errors import AccessDenied, S3Error
+from sos.s3.routing import operations as ops
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from sos.catalog.schema.commands import Command
+    from sos.catalog.schema.results import Result
+    from sos.catalog.store.views import View
+    from sos.s3.access.evaluation import SharedState
+    from sos.s3.auth.caller import Caller
+    from sos.s3.client import Client
+    from sos.s3.documents.create_bucket import BucketConfiguration
+    from sos.s3.http.head import RequestHead
+    from sos.service.lookups import Lookups
+
+_ARN_PREFIX: Final = "arn:aws:s3:::"
+
+
+class AccountAuthorization:
+    """The authorization state of one request. Implements ``sos.service.session.Authorization``."""
+
+    needs_precheck = True
+    depends_on_object = False
+    handler_retries = False
+
+    def __init__(
+        self,
+        shared: SharedState,
+        caller: Caller,
+        operation: ops.ListBuckets | ops.CreateBucket,
+        head: RequestHead,
+        client: Client,
+        auth_type: str,
+    ) -> None:
+        self._shared = shared
+        self._caller = caller
+        self._operation = operation
+        self._head = head
+        self._client = client
+        self._auth_type = auth_type
+        self._configuration: BucketConfiguration | None = None
+        self.bucket = operation.bucket if isinstance(operation, ops.CreateBucket) else "*"
+        self.is_authorized = False
+
+    def add_configuration(self, configuration: BucketConfiguration) -> None:
+        """Add the body of a CreateBucket, and require a new ``authorize``."""
+        self._configuration = configuration
+        self.is_authorized = False
+
+    def authorize(self, view: View, lookups: Lookups) -> None:
+        """Check that the request is allowed in ``view``. Raises: NotAllowed."""
+        try:
+            self._caller = self._shared.callers.refresh(view, self._caller)
+            check_limits(self._caller.key, self._operation)
+        except S3Error as error:
+            raise NotAllowed(error) from error
+        principal, context = self._caller.principal, self._context()
+        resource = _ARN_PREFIX + self.bucket
+        for action in self._actions():
+            decision = decide(principal, action.lower(), resource, context)
+            if not decision.is_allowed:
+                message = (
+                    f"Access Denied: {principal.arn} may not perform {action} on {resource}:"
+                    f" {decision.reason}."
+                )
+                raise NotAllowed(AccessDenied(message=message))
+        self.is_authorized = True
+
+    def has_valid_caller(self, view: View) -> bool:
+        return self._shared.callers.is_valid(view, self._caller)
+
+    def fence(self, command: Command) -> Command:
+        return with_signer(command, self._caller.signer)
+
+    def is_stale(self, result: Result) -> bool:
+        return result in (Rejection.ACCESS_CHANGED, Rejection.INVALID_ACCESS_KEY)
+
+    def _actions(self) -> Iterator[str]:
+        """Each setting of a new bucket needs its own permission (S3 API: CreateBucket)."""
+        operation = self._operation
+        if isinstance(operation, ops.ListBuckets):
+            yield "s3:ListAllMyBuckets"
+            return
+        yield "s3:CreateBucket"
+        if operation.acl not in NO_OP_ACLS:
+            yield "s3:PutBucketAcl"
+        if operation.ownership:
+            yield "s3:PutBucketOwnershipControls"
+        if operation.has_lock:
+            yield from ("s3:PutBucketObjectLockConfiguration", "s3:PutBucketVersioning")
+        if self._configuration is not None and self._configuration.tags:
+            yield "s3:PutBucketTagging"
+
+    def _context(self) -> dict[str, str]:
+        context = context_of_request(
+            self._head,
+            self._client,
+            auth_type=self._auth_type,
+            region=self._shared.cluster.constants.region,
+            now_ms=self._shared.clock.wall_ms(),
+        )
+        if self._configuration is not None and self._configuration.constraint:
+            context["s3:locationconstraint"] = self._configuration.constraint
+        return context

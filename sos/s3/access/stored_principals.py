@@ -1,0 +1,98 @@
+"""Builds the principal of a user, an access key or a session from the catalog's records. Pure."""
+
+from __future__ import annotations
+
+from functools import lru_cache
+from typing import TYPE_CHECKING
+
+from sos.s3.access.builtin_policies import BUILTIN_POLICIES
+from sos.s3.access.policy import Policy, PolicyKind, merge_policies
+from sos.s3.access.policy_parser import parse_policy
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator
+
+    from sos.catalog.rules.identity_reader import IdentityReader
+    from sos.catalog.schema.identities import IdentityRecord
+    from sos.catalog.schema.model import AccessKeyRecord
+    from sos.s3.access.principal import Principal
+    from sos.s3.auth.session_token import SessionClaims
+
+_parsed = lru_cache(maxsize=1024)(parse_policy)
+
+
+def as_user(account: Principal, reader: IdentityReader, user: IdentityRecord) -> Principal:
+    """Return ``user`` with its own policies and those of its enabled groups."""
+    groups = [group for group in map(reader.identity, user.groups) if group and group.enabled]
+    return account.as_user(
+        unique_id=user.unique_id,
+        arn=_arn(account, user),
+        name=user.name,
+        policies=[policy for each in (user, *groups) for policy in _policies_of(reader, each)],
+        tags=user.tags,
+    )
+
+
+def as_role(
+    account: Principal, reader: IdentityReader, role: IdentityRecord, session_name: str
+) -> Principal:
+    return account.as_role(
+        unique_id=role.unique_id,
+        arn=_arn(account, role),
+        session_name=session_name,
+        policies=_policies_of(reader, role),
+        tags=role.tags,
+    )
+
+
+def as_signed_in(account: Principal, reader: IdentityReader, claims: SessionClaims) -> Principal:
+    """Return a person who has signed in to the console.
+
+    There is no ``aws:username``, because a name at the issuer must not pass as that of a user.
+    """
+    person = account.as_role(
+        unique_id=f"{claims.provider_id}:sign-in",
+        arn=f"arn:aws:sts::{account.number}:federated-user/{claims.subject}",
+        session_name=claims.subject,
+        policies=_managed(reader, claims.granted_policy_ids),
+    )
+    return person.with_context({"aws:principaltype": "FederatedUser"})
+
+
+def narrowed_by_key(principal: Principal, key: AccessKeyRecord) -> Principal:
+    if not key.policy:
+        return principal
+    return principal.narrowed(_parsed(key.policy, PolicyKind.IDENTITY, "the access key's policy"))
+
+
+def narrowed_by_session(
+    principal: Principal, reader: IdentityReader, claims: SessionClaims
+) -> Principal:
+    if not (claims.policy or claims.policy_ids):
+        return principal
+    policies = list(_managed(reader, claims.policy_ids))
+    if len(policies) < len(claims.policy_ids):
+        policies = []  # A deleted policy may have had a Deny, so the session keeps no rights.
+    elif claims.policy:
+        policies.append(_parsed(claims.policy, PolicyKind.SESSION, "the session policy"))
+    return principal.narrowed(merge_policies(policies))
+
+
+def _arn(account: Principal, record: IdentityRecord) -> str:
+    return f"arn:aws:iam::{account.number}:{record.kind.name.lower()}{record.path}{record.name}"
+
+
+def _policies_of(reader: IdentityReader, record: IdentityRecord) -> Iterator[Policy]:
+    owner = f"{record.kind.name.lower()} {record.name}"
+    for name, document in record.inline_policies:
+        yield _parsed(document, PolicyKind.IDENTITY, f"inline policy {name} of {owner}")
+    yield from _managed(reader, record.attached_policies)
+
+
+def _managed(reader: IdentityReader, unique_ids: Iterable[str]) -> Iterator[Policy]:
+    """Yield the managed policies that still exist."""
+    for unique_id in unique_ids:
+        if unique_id in BUILTIN_POLICIES:
+            yield _parsed(BUILTIN_POLICIES[unique_id], PolicyKind.IDENTITY, f"policy {unique_id}")
+        elif (record := reader.policy(unique_id)) is not None:
+            yield _parsed(record.document, PolicyKind.IDENTITY, f"policy {record.name}")
