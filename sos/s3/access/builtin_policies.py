@@ -1,4 +1,4 @@
-"""The managed policies that every account has. They cover all buckets, and no configuration."""
+"""The managed policies that every account has. They cover all buckets."""
 
 from __future__ import annotations
 
@@ -31,4 +31,7 @@ BUILTIN_POLICIES: Final = {
     "read-only": _allowing("ReadOnly", *_READ),
     "write-only": _allowing("WriteOnly", *_WRITE),
     "read-write": _allowing("ReadWrite", *_READ, *_WRITE, *_MANAGE),
+    # Configurations that were written for AWS attach these two. They also cover bucket settings.
+    "AmazonS3FullAccess": _allowing("FullAccess", "*"),
+    "AmazonS3ReadOnlyAccess": _allowing("ReadOnlyAccess", "Get*", "List*"),
 }

@@ -1,0 +1,16 @@
+"""The IAM actions. Importing this package declares all of them in ``ACTIONS``."""
+
+from sos.iam.actions import (  # noqa: F401
+    absent,
+    attachments,
+    groups,
+    identities,
+    keys,
+    policies,
+    providers,
+    roles,
+    seals,
+)
+from sos.iam.declaration import ACTIONS
+
+__all__ = ["ACTIONS"]

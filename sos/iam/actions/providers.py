@@ -1,0 +1,208 @@
+"""The actions for OpenID Connect providers, which all accounts share. None contacts the issuer."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from datetime import datetime
+from typing import Annotated, Final
+
+from msgspec import Meta
+
+from sos.base.limits import KIB
+from sos.catalog.schema.identities import ProviderRecord, SignInSettings
+from sos.iam.declaration import On, action
+from sos.iam.errors import EntityAlreadyExists, InvalidInput, LimitExceeded
+from sos.iam.oidc.issuers import Issuer, check_issuer
+from sos.iam.scope import Scope
+from sos.iam.shapes import (
+    Arn,
+    Page,
+    Paging,
+    Shape,
+    Single,
+    Tag,
+    TagKeys,
+    Tags,
+    Text,
+    Word,
+    date_of,
+    shown_tags,
+    single,
+    with_tags,
+    without_tags,
+)
+
+PROVIDERS_MAX: Final = 100
+AUDIENCES_MAX: Final = 100
+
+_Thumbprint = Annotated[str, Meta(pattern=r"\A[0-9A-Fa-f]{40}\Z")]
+_Thumbprints = Annotated[tuple[_Thumbprint, ...], Meta(max_length=5)]
+
+
+class SignIn(Shape, frozen=True):
+    client_id: str
+    scopes: tuple[str, ...]
+    policy_claim: str
+    display_name: str
+
+
+class Provider(Shape, frozen=True):
+    url: str
+    client_id_list: tuple[str, ...]
+    thumbprint_list: tuple[str, ...]
+    create_date: datetime
+    tags: list[Tag]
+    certificate: str | None = None
+    sign_in: SignIn | None = None
+
+
+class NewProvider(Shape, frozen=True):
+    provider_arn: str
+    tags: list[Tag]
+
+
+def _store(scope: Scope, record: ProviderRecord) -> None:
+    audiences = tuple(dict.fromkeys(record.audiences))
+    if len(audiences) > AUDIENCES_MAX:
+        raise LimitExceeded(message=f"A provider has at most {AUDIENCES_MAX} client ids.")
+    try:
+        check_issuer(Issuer(record.url, record.ca_certificate))
+    except ValueError as error:
+        raise InvalidInput(message=str(error)) from error
+    scope.draft.put(replace(record, audiences=audiences))
+
+
+@action("CreateOpenIDConnectProvider", On.ROOT_ONLY)
+def create_provider(
+    scope: Scope,
+    *,
+    url: Word,
+    client_id_list: tuple[Word, ...] = (),
+    thumbprint_list: _Thumbprints = (),
+    tags: Tags = (),
+) -> NewProvider:
+    """Register an issuer, and the audiences that its tokens may have."""
+    record = ProviderRecord(
+        unique_id=scope.new_id("AOPA"),
+        url=url.rstrip("/"),
+        created_ms=scope.now_ms,
+        audiences=client_id_list,
+        thumbprints=thumbprint_list,
+        tags=with_tags((), tags),
+    )
+    if scope.draft.provider_named(record.url) is not None:
+        raise EntityAlreadyExists(message=f"The provider {record.name} already exists.")
+    if len(scope.draft.providers()) >= PROVIDERS_MAX:
+        raise LimitExceeded(message=f"A cluster has at most {PROVIDERS_MAX} providers.")
+    _store(scope, record)
+    return NewProvider(scope.arn_of(record), shown_tags(record.tags))
+
+
+@action("GetOpenIDConnectProvider", On.PROVIDER)
+def get_provider(scope: Scope, *, provider_arn: Arn) -> Provider:
+    """Return a provider. The operator also gets its CA certificate and sign-in settings."""
+    record = scope.provider(provider_arn)
+    sign_in = None
+    if scope.is_operator and (stored := record.sign_in):
+        sign_in = SignIn(stored.client_id, stored.scopes, stored.policy_claim, stored.display_name)
+    return Provider(
+        url=record.url if scope.is_operator else record.name,
+        client_id_list=record.audiences,
+        thumbprint_list=record.thumbprints,
+        create_date=date_of(record.created_ms),
+        tags=shown_tags(record.tags),
+        certificate=(record.ca_certificate or None) if scope.is_operator else None,
+        sign_in=sign_in,
+    )
+
+
+@action("ListOpenIDConnectProviders", On.ANYTHING)
+def list_providers(scope: Scope) -> Single[list[Single[str]]]:
+    """List the ARNs of all providers."""
+    arns = [single("Arn", scope.arn_of(record)) for record in scope.draft.providers()]
+    return single("OpenIDConnectProviderList", arns)
+
+
+@action("DeleteOpenIDConnectProvider", On.ROOT_ONLY)
+def delete_provider(scope: Scope, *, provider_arn: Arn) -> None:
+    """Delete a provider, which ends its sessions."""
+    scope.draft.delete(scope.provider(provider_arn))
+
+
+@action("AddClientIDToOpenIDConnectProvider", On.ROOT_ONLY)
+def add_audience(scope: Scope, *, provider_arn: Arn, client_id: Word) -> None:
+    """Accept tokens with another audience."""
+    record = scope.provider(provider_arn)
+    _store(scope, replace(record, audiences=(*record.audiences, client_id)))
+
+
+@action("RemoveClientIDFromOpenIDConnectProvider", On.ROOT_ONLY)
+def remove_audience(scope: Scope, *, provider_arn: Arn, client_id: Word) -> None:
+    """Stop accepting tokens with an audience."""
+    record = scope.provider(provider_arn)
+    audiences = tuple(other for other in record.audiences if other != client_id)
+    _store(scope, replace(record, audiences=audiences))
+
+
+@action("UpdateOpenIDConnectProviderThumbprint", On.ROOT_ONLY)
+def set_thumbprints(scope: Scope, *, provider_arn: Arn, thumbprint_list: _Thumbprints) -> None:
+    """Replace a provider's thumbprints, which never make a certificate trusted."""
+    _store(scope, replace(scope.provider(provider_arn), thumbprints=thumbprint_list))
+
+
+@action("TagOpenIDConnectProvider", On.ROOT_ONLY)
+def tag_provider(scope: Scope, *, provider_arn: Arn, tags: Tags) -> None:
+    """Add or replace tags of a provider."""
+    record = scope.provider(provider_arn)
+    _store(scope, replace(record, tags=with_tags(record.tags, tags)))
+
+
+@action("UntagOpenIDConnectProvider", On.ROOT_ONLY)
+def untag_provider(scope: Scope, *, provider_arn: Arn, tag_keys: TagKeys) -> None:
+    """Remove tags from a provider."""
+    record = scope.provider(provider_arn)
+    _store(scope, replace(record, tags=without_tags(record.tags, tag_keys)))
+
+
+@action("ListOpenIDConnectProviderTags", On.PROVIDER)
+def list_provider_tags(scope: Scope, paging: Paging, *, provider_arn: Arn) -> Page[Tag]:
+    """List a provider's tags."""
+    return paging.page("Tags", shown_tags(scope.provider(provider_arn).tags), lambda tag: tag.key)
+
+
+# --- for the operator -----------------------------------------------------------------------------
+@action("SetOpenIDConnectProviderCertificate", On.OPERATOR_ONLY)
+def set_certificate(
+    scope: Scope, *, provider_arn: Arn, certificate: Annotated[str, Meta(max_length=32 * KIB)]
+) -> None:
+    """Set the issuer's CA certificate, in PEM format. An empty one selects the system's CAs."""
+    _store(scope, replace(scope.provider(provider_arn), ca_certificate=certificate))
+
+
+@action("EnableSignIn", On.OPERATOR_ONLY)
+def enable_sign_in(
+    scope: Scope,
+    *,
+    provider_arn: Arn,
+    client_id: Word,
+    client_secret: Text = "",
+    scopes: Annotated[tuple[Word, ...], Meta(max_length=20)] = (),
+    policy_claim: Word = "policy",
+    display_name: Text = "",
+) -> None:
+    """Let people sign in to the console through a provider. This replaces earlier settings."""
+    secret = scope.draft.wrap(client_secret.encode(), scope.master_keys) if client_secret else None
+    settings = SignInSettings(
+        client_id=client_id,
+        client_secret=secret,
+        scopes=scopes,
+        policy_claim=policy_claim,
+        display_name=display_name,
+    )
+    _store(scope, replace(scope.provider(provider_arn), sign_in=settings))
+
+
+@action("DisableSignIn", On.OPERATOR_ONLY)
+def disable_sign_in(scope: Scope, *, provider_arn: Arn) -> None:
+    """Remove a provider's sign-in settings."""
+    _store(scope, replace(scope.provider(provider_arn), sign_in=None))

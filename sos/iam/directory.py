@@ -1,0 +1,154 @@
+"""Runs IAM actions against the catalog: in a gateway for the IAM API, in the core for operators.
+
+An attempt authorizes and decides in one view, and commits its changes only if what it read is still
+current. Otherwise the next attempt starts from a newer view.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import Final, NamedTuple, Protocol, TypeVar
+
+from msgspec import Struct, to_builtins
+
+from sos.base.clock import Clock, IdSource
+from sos.base.errors import FeatureNotEnabled, Unavailable
+from sos.base.key_wrapping import KeyWrapper
+from sos.base.limits import COMMAND_BYTES_MAX
+from sos.base.telemetry import log
+from sos.catalog.rules.identity_draft import IdentityDraft
+from sos.catalog.schema.codec import encode_command
+from sos.catalog.schema.commands import Command
+from sos.catalog.schema.identities import ChangeIdentities
+from sos.catalog.schema.model import account_number
+from sos.catalog.schema.results import Rejection, Result
+from sos.catalog.store.views import View
+from sos.iam.actors import Actor, SignedCaller
+from sos.iam.declaration import Step
+from sos.iam.errors import ConcurrentModification, LimitExceeded
+from sos.iam.scope import Scope
+from sos.s3.errors import S3Error
+
+T = TypeVar("T")
+
+# An attempt loses only to a change that committed, so this many concurrent callers all succeed.
+_ATTEMPTS_MAX: Final = 64
+_BACKOFF_STEP_S: Final = 0.005
+# If the caller's key is no longer valid, the next attempt raises the error that says why.
+_OUTDATED: Final = (Rejection.ACCESS_CHANGED, Rejection.INVALID_ACCESS_KEY)
+_DIGESTED_ARGUMENTS: Final = ("PolicyDocument", "AssumeRolePolicyDocument", "Certificate")
+
+
+class Catalog(Protocol):
+    async def read(self, query: Callable[[View], T]) -> T:
+        """Run ``query`` after a read barrier. Raises: Unavailable."""
+        ...
+
+    async def propose(self, command: Command) -> Result:
+        """Commit ``command``. Raises: Unavailable, OutcomeUnknown."""
+        ...
+
+
+class _Plan(NamedTuple):
+    results: list[Struct | None]
+    command: ChangeIdentities | None
+
+
+class Directory:
+    """The cluster's identities. Methods raise S3Error, Unavailable or OutcomeUnknown."""
+
+    def __init__(
+        self, catalog: Catalog, master_keys: KeyWrapper, *, clock: Clock, ids: IdSource
+    ) -> None:
+        self._catalog = catalog
+        self._master_keys = master_keys
+        self._clock = clock
+        self._ids = ids
+
+    async def run(self, actor: Actor, step: Step, client: str = "") -> Struct | None:
+        """Run one action. ``client`` is the address for the audit log."""
+        (result,) = await self.run_all(actor, [step], client)
+        return result
+
+    async def run_all(
+        self, actor: Actor, steps: Sequence[Step], client: str = ""
+    ) -> list[Struct | None]:
+        """Run several actions as one atomic change. Each one sees the effects of those before."""
+        outcome = "unknown"  # This stays if the proposal times out or the request is cancelled.
+        plan = _Plan([], None)
+        try:
+            for attempt in range(_ATTEMPTS_MAX):
+                plan = await self._catalog.read(partial(self._plan, actor, steps))
+                if plan.command is None or await self._commit(plan.command):
+                    outcome = "done"
+                    return plan.results
+                jitter = self._ids.random_bytes(1)[0] / 255
+                await asyncio.sleep(attempt * _BACKOFF_STEP_S * jitter)
+            raise ConcurrentModification
+        except (S3Error, Unavailable) as error:
+            outcome = error.code if isinstance(error, S3Error) else "ServiceUnavailable"
+            plan = _Plan([], None)
+            raise
+        finally:
+            for step in steps:
+                if step.action.is_write:
+                    _audit(actor, client, step, plan, outcome)
+
+    def _plan(self, actor: Actor, steps: Sequence[Step], view: View) -> _Plan:
+        if isinstance(actor, SignedCaller):
+            actor = actor.refreshed(view)
+        draft = IdentityDraft(view)
+        scope = Scope(
+            actor=actor,
+            view=view,
+            draft=draft,
+            now_ms=self._clock.wall_ms(),
+            ids=self._ids,
+            master_keys=self._master_keys,
+        )
+        results = [step.run(scope) for step in steps]
+        return _Plan(results, draft.command(actor.signer) if draft.has_changes else None)
+
+    async def _commit(self, command: ChangeIdentities) -> bool:
+        """Return False if another change came first."""
+        if len(encode_command(command)) > COMMAND_BYTES_MAX:
+            raise LimitExceeded(message="The change is too large. Make it in several steps.")
+        try:
+            result = await self._catalog.propose(command)
+        except FeatureNotEnabled as error:
+            raise FeatureNotEnabled(
+                "identities need every member to run this release, and nothing was changed: "
+                "upgrade or start the members that `sos status` shows as older or not reachable"
+            ) from error
+        assert result in _OUTDATED or not isinstance(result, Rejection), result
+        return result not in _OUTDATED
+
+
+def _audit(actor: Actor, client: str, step: Step, plan: _Plan, outcome: str) -> None:
+    line: dict[str, object] = {
+        "action": step.action.name,
+        "outcome": outcome,
+        "account": account_number(actor.account) if actor.account else "root",
+        "principal": "operator",
+        "client": client,
+    }
+    if isinstance(actor, SignedCaller):
+        line |= {"principal": actor.caller.principal.arn, "access_key": actor.caller.access_key}
+        line |= actor.caller.log_fields
+    # The arguments of a refused request may hold a secret that was pasted in place of an id.
+    if plan.results:
+        line["arguments"] = {
+            name: _digest(value) if name in _DIGESTED_ARGUMENTS else value
+            for name, value in to_builtins(step.arguments).items()
+            if name not in step.action.secret_arguments
+        }
+    if plan.command is not None and plan.command.keys:
+        line["stored_keys"] = [key.access_key for key in plan.command.keys]
+    log.info("iam.action", **line)
+
+
+def _digest(document: str) -> str:
+    return "sha256:" + hashlib.sha256(document.encode()).hexdigest()

@@ -1,0 +1,142 @@
+"""The parameter types and result shapes that several IAM actions share. Pure.
+
+Wire names are those of the IAM API Reference. In a wire name, ``{}`` stands for a word that differs
+between actions, such as ``User``, ``Group`` or ``Role``.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from datetime import UTC, datetime
+from functools import cache
+from typing import Annotated, Any, Final, Generic, TypeVar, cast
+
+from msgspec import Meta, Struct, defstruct, field, structs
+
+from sos.iam.errors import InvalidInput, LimitExceeded
+
+T = TypeVar("T")
+Row = TypeVar("Row")
+
+TAGS_MAX: Final = 50
+_TEXT: Final = r"\A[^\x00-\x08\x0b-\x1f\x7f-\x9f\ud800-\udfff\ufffe\uffff]*\Z"
+_NAME: Final = r"\A[A-Za-z0-9_+=,.@-]+\Z"
+_TAG: Final = r"\A[\w .:/=+@-]*\Z"
+
+Name = Annotated[str, Meta(pattern=_NAME, max_length=64)]
+PolicyName = Annotated[str, Meta(pattern=_NAME, max_length=128)]
+Path = Annotated[str, Meta(pattern=r"\A/([A-Za-z0-9_+=,.@-]+/)*\Z", max_length=512)]
+Text = Annotated[str, Meta(pattern=_TEXT, max_length=1000)]
+Word = Annotated[str, Meta(pattern=r"\A[!-~]+\Z", max_length=255)]
+Arn = Annotated[str, Meta(pattern=r"\A[!-~]+\Z", max_length=1000)]
+TagKey = Annotated[str, Meta(pattern=_TAG, min_length=1, max_length=128)]
+
+_IRREGULAR_NAMES: Final = {
+    "name": "{}Name",
+    "new_name": "New{}Name",
+    "unique_id": "{}Id",
+    "content": "{}",
+    "provider_arn": "OpenIDConnectProviderArn",
+    "client_id": "ClientID",
+    "client_id_list": "ClientIDList",
+}
+
+
+def wire_name(name: str) -> str:
+    return _IRREGULAR_NAMES.get(name) or name.title().replace("_", "")
+
+
+class Shape(Struct, frozen=True, rename=wire_name, omit_defaults=True, forbid_unknown_fields=True):
+    """The base of arguments and results. A result's field that is None is left out."""
+
+
+def named(shape: type[T], word: str) -> type[T]:
+    """Return the variant of ``shape`` that has ``word`` for ``{}`` in its wire names."""
+    return cast("type[T]", _variant(cast("Any", shape), word))
+
+
+@cache
+def _variant(shape: type[Shape], word: str) -> type[Struct]:
+    fields = [
+        (old.name, old.type, field(default=old.default, name=old.encode_name.format(word)))
+        for old in structs.fields(shape)
+    ]
+    return defstruct(shape.__name__, fields, bases=(shape,))
+
+
+def date_of(time_ms: int) -> datetime:
+    return datetime.fromtimestamp(time_ms // 1000, UTC)
+
+
+class Single(Shape, Generic[T], frozen=True):
+    content: T
+
+
+def single(element: str, content: T) -> Single[T]:
+    """Return a result that consists of one element."""
+    return named(Single, element)(content)
+
+
+# --- listings -------------------------------------------------------------------------------------
+class Page(Shape, Generic[T], frozen=True):
+    content: list[T]
+    is_truncated: bool
+    marker: str | None = None
+
+
+class Paging(Shape, frozen=True):
+    """The two parameters of every listing. The marker is the sort key of the last row read."""
+
+    marker: Text = ""
+    max_items: Annotated[int, Meta(ge=1, le=1000)] = 100
+
+    @property
+    def limit(self) -> int:
+        """The number of rows to read. The extra row shows whether the listing continues."""
+        return self.max_items + 1
+
+    def cut(self, rows: Iterable[Row], key: Callable[[Row], str]) -> tuple[list[Row], str | None]:
+        """Return this page's rows, and the next page's marker if there is one."""
+        rest = sorted((row for row in rows if key(row) > self.marker), key=key)
+        kept = rest[: self.max_items]
+        return kept, key(kept[-1]) if len(rest) > len(kept) else None
+
+    def page(self, element: str, rows: Iterable[T], key: Callable[[T], str]) -> Page[T]:
+        return page_of(element, *self.cut(rows, key))
+
+
+def page_of(element: str, content: list[T], marker: str | None) -> Page[T]:
+    return named(Page, element)(content, marker is not None, marker)
+
+
+# --- tags -----------------------------------------------------------------------------------------
+class Tag(Shape, frozen=True):
+    key: TagKey
+    value: Annotated[str, Meta(pattern=_TAG, max_length=256)]
+
+
+Tags = Annotated[tuple[Tag, ...], Meta(max_length=TAGS_MAX)]
+TagKeys = Annotated[tuple[TagKey, ...], Meta(max_length=TAGS_MAX)]
+StoredTags = tuple[tuple[str, str], ...]
+
+
+def shown_tags(stored: StoredTags) -> list[Tag]:
+    return [Tag(key, value) for key, value in stored]
+
+
+def without_tags(stored: StoredTags, keys: Iterable[str]) -> StoredTags:
+    removed = {key.lower() for key in keys}
+    return tuple((key, value) for key, value in stored if key.lower() not in removed)
+
+
+def with_tags(stored: StoredTags, tags: Tags) -> StoredTags:
+    """Add or replace tags. Keys ignore case, as condition keys do."""
+    keys = {tag.key.lower() for tag in tags}
+    if len(keys) < len(tags):
+        raise InvalidInput(message="Two tags have the same key. Tag keys ignore case.")
+    if any(key.startswith("aws:") for key in keys):
+        raise InvalidInput(message="Tag keys that begin with aws: are reserved.")
+    merged = (*without_tags(stored, keys), *((tag.key, tag.value) for tag in tags))
+    if len(merged) > TAGS_MAX:
+        raise LimitExceeded(message=f"An entity has at most {TAGS_MAX} tags.")
+    return merged
