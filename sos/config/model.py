@@ -280,6 +280,12 @@ class S3Config:
             is_compared=True,
         ),
     ] = ()
+    iam_api: Annotated[
+        bool,
+        Option(
+            "--s3-iam-api", parsers.BOOLEAN, "Serve the IAM API on the S3 port.", is_compared=True
+        ),
+    ] = True
     tls_cert: Annotated[
         str,
         Option(

@@ -125,6 +125,7 @@ async def _run(inheritance: Inheritance) -> None:
             any_region=config.s3.any_region,
             minio_compat=config.s3.compat == "minio",
             sigv2=config.s3.sigv2,
+            iam_api=config.s3.iam_api,
         )
         sizes = memory_sizes(config)
         memory = MemoryMonitor(sizes.short_at, forget_unneeded)

@@ -43,7 +43,9 @@ from sos.host.disk_interface import Disk
 from sos.host.gateway_locks import GatewayLocks
 from sos.host.memory_budget import MemorySizes, sizes_for
 from sos.host.thread_pool import ThreadPool
+from sos.iam.query.api import QueryApi
 from sos.link import CoreLink, NodeState
+from sos.node.gateway_identities import IdentityServices
 from sos.node.inheritance import Inheritance
 from sos.peer.credentials import NodeCredentials
 from sos.s3.app import S3App
@@ -107,6 +109,7 @@ class Gateway:
     snapshots: SnapshotServer
     self_id: NodeId
     master_keys: KeyWrapper
+    identities: IdentityServices
 
     @property
     def clock(self) -> Clock:
@@ -242,10 +245,19 @@ async def open_gateway(
     orders.serve(peer_server)
     await peer_server.start(inheritance.sockets["blob"])
     stack.push_async_callback(peer_server.close)
+    master_keys = MasterKeys(config.secrets.master_key, config.secrets.master_key_file)
     return Gateway(
         config=config,
         platform=platform,
-        master_keys=MasterKeys(config.secrets.master_key, config.secrets.master_key_file),
+        master_keys=master_keys,
+        identities=IdentityServices(
+            access,
+            master_keys,
+            clock=platform.clock,
+            ids=platform.ids,
+            metrics=metrics,
+            minio_compat=config.s3.compat == "minio",
+        ),
         number=inheritance.gateway,
         link=link,
         reader=reader,
@@ -333,7 +345,14 @@ def open_app(app: S3App, gateway: Gateway, settings: S3Settings, stack: AsyncExi
         clock=gateway.clock,
         admission=UploadAdmission(executor, memory_sizes(gateway.config).uploads),
     )
-    app.open(gate, handlers.dispatch, cors=handlers.settings, forms=handlers.forms)
+    query_api = QueryApi(gate, gateway.identities.handlers, settings=settings, clock=gateway.clock)
+    app.open(
+        gate,
+        handlers.dispatch,
+        cors=handlers.settings,
+        forms=handlers.forms,
+        other_apis=[query_api],
+    )
     app.probes.open(gateway.access)
     return services
 

@@ -17,3 +17,4 @@ class S3Settings:
     any_region: bool = False  # accept signatures for every region name, not only for ``region``
     minio_compat: bool = False  # also accept what MinIO accepts and AWS refuses
     sigv2: bool = True  # accept Signature Version 2
+    iam_api: bool = True  # serve the IAM API

@@ -32,3 +32,23 @@ def policy(*statements):
 
 def allow(action, resource="*", **more):
     return {"Effect": "Allow", "Action": action, "Resource": resource, **more}
+
+
+def trust(principal, action="sts:AssumeRole", **more):
+    return policy({"Effect": "Allow", "Principal": principal, "Action": action, **more})
+
+
+def create_user(iam, name, *statements):
+    """Create a user with an inline policy. Returns its ARN and an access key."""
+    arn = iam.create_user(UserName=name)["User"]["Arn"]
+    if statements:
+        iam.put_user_policy(UserName=name, PolicyName="own", PolicyDocument=policy(*statements))
+    return arn, iam.create_access_key(UserName=name)["AccessKey"]
+
+
+def create_role(iam, name, trust_policy, *statements):
+    """Create a role with an inline policy, and return its ARN."""
+    arn = iam.create_role(RoleName=name, AssumeRolePolicyDocument=trust_policy)["Role"]["Arn"]
+    if statements:
+        iam.put_role_policy(RoleName=name, PolicyName="own", PolicyDocument=policy(*statements))
+    return arn

@@ -1,0 +1,225 @@
+"""Decides who gets which session, and for how long. Pure.
+
+A refusal is an ``S3Error``. Every ``Caller`` here must be current in the view.
+"""
+
+from __future__ import annotations
+
+import re
+from typing import TYPE_CHECKING, Final
+
+from msgspec.structs import replace
+
+from sos.catalog.rules.identity_reader import IdentityReader
+from sos.catalog.schema.identities import IdentityKind
+from sos.iam.errors import MalformedPolicyDocument, ValidationError
+from sos.iam.query.errors import excerpt
+from sos.iam.sts.messages import PackedPolicyTooLarge
+from sos.s3.access.builtin_policies import BUILTIN_POLICIES
+from sos.s3.access.decisions import decide, decide_trust, decide_web_identity
+from sos.s3.access.policy import PolicyKind
+from sos.s3.access.policy_binding import find_account
+from sos.s3.access.policy_context import (
+    context_of_assume_role,
+    context_of_claims,
+    context_of_web_session,
+)
+from sos.s3.access.policy_keys import PRINCIPAL_TAG_PREFIX
+from sos.s3.access.policy_parser import parse_policy
+from sos.s3.access.principal import principal_of
+from sos.s3.auth.session_token import SessionClaims, SessionKind
+from sos.s3.errors import AccessDenied, MalformedPolicy, PolicyTooLarge
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+
+    from sos.catalog.schema.identities import IdentityRecord, ProviderRecord
+    from sos.catalog.schema.model import AccountId
+    from sos.catalog.store.views import View
+    from sos.iam.oidc.tokens import WebIdentity
+    from sos.iam.sts.messages import AssumeRole, AssumeRoleWithWebIdentity, SessionRequest
+    from sos.s3.access.policy import Policy
+    from sos.s3.auth.caller import Caller
+
+_DEFAULT_SESSION_S: Final = 3600
+_ARN: Final = re.compile(
+    r"arn:aws:iam::(?P<account>[0-9]{12}|aws|):(?P<kind>role|policy)/(.*/)?(?P<name>[^/]+)"
+)
+
+
+class SessionRules:
+    """The rules in one view, for one request, whose condition keys are ``context``."""
+
+    def __init__(self, view: View, context: Mapping[str, str], now_ms: int) -> None:
+        self._view = view
+        self._reader = IdentityReader(view)
+        self._context = dict(context)
+        self._now_ms = now_ms
+
+    def key_session(self, caller: Caller, duration_s: int) -> SessionClaims:
+        """Return a session with the rights and the limits of the caller's key."""
+        if caller.session is not None:
+            raise AccessDenied(message="Temporary credentials cannot call GetSessionToken.")
+        return SessionClaims(
+            kind=SessionKind.KEY,
+            account=caller.account,
+            issued_ms=self._now_ms,
+            expires_ms=self._expiry_ms(duration_s, caller.expires_ms),
+            parent_key=caller.key.access_key,
+            parent_incarnation=caller.key.incarnation,
+        )
+
+    def assume_role(
+        self, caller: Caller, request: AssumeRole, *, minio_compat: bool
+    ) -> SessionClaims:
+        """Return a session of the role, or of the caller itself if the request names no role."""
+        tags = [(tag.key, tag.value) for tag in request.tags]
+        context = self._context | context_of_assume_role(
+            request.role_session_name, request.external_id, tags
+        )
+        arn = request.role_arn
+        if arn is None or (minio_compat and self._role_named(arn) is None):
+            claims = self._own_session(caller, request, context)
+        else:
+            claims = self._role_session(caller, arn, request, context)
+        return self._narrowed(claims, request)
+
+    def web_session(
+        self, provider: ProviderRecord, identity: WebIdentity, request: AssumeRoleWithWebIdentity
+    ) -> SessionClaims:
+        """Return a session of the role for the subject of a verified token."""
+        role = self._role(request.role_arn)
+        trust = _trust_policy(role)
+        context = self._context | context_of_assume_role(request.role_session_name)
+        decisions = {
+            audience: decide_web_identity(
+                trust,
+                provider.unique_id,
+                context_of_claims(provider.url, identity.claims, audience) | context,
+            )
+            for audience in identity.audiences
+        }
+        # A Deny for any of the token's audiences wins. Otherwise one Allow is enough.
+        audience, decision = max(
+            decisions.items(), key=lambda each: (each[1].is_explicit_deny, each[1].is_allowed)
+        )
+        if not decision.is_allowed:
+            raise AccessDenied(
+                message=f"The subject {identity.subject!r} may not assume the role {role.name}:"
+                f" {decision.reason}."
+            )
+        claims = SessionClaims(
+            kind=SessionKind.WEB_IDENTITY,
+            account=role.account,
+            issued_ms=self._now_ms,
+            expires_ms=self._expiry_ms(_role_duration_s(role, request)),
+            name=request.role_session_name,
+            role_id=role.unique_id,
+            provider_id=provider.unique_id,
+            subject=identity.subject,
+            context=tuple(context_of_web_session(provider.url, identity.claims, audience).items()),
+        )
+        return self._narrowed(claims, request)
+
+    def _own_session(
+        self, caller: Caller, request: AssumeRole, context: Mapping[str, str]
+    ) -> SessionClaims:
+        """The request's tags do not become principal tags, because those could add rights."""
+        decision = decide(caller.principal, "sts:AssumeRole", "*", context)
+        if decision.is_explicit_deny:
+            raise AccessDenied(message=f"sts:AssumeRole is not allowed: {decision.reason}.")
+        duration_s = request.duration_seconds or _DEFAULT_SESSION_S
+        if caller.session is None:
+            return replace(self.key_session(caller, duration_s), name=request.role_session_name)
+        if caller.session.policy or caller.session.policy_ids:
+            raise AccessDenied(message="A session with a session policy cannot begin another one.")
+        # Policies can depend on the name and the time of issue, so those stay.
+        return replace(caller.session, expires_ms=self._expiry_ms(duration_s, caller.expires_ms))
+
+    def _role_session(
+        self, caller: Caller, arn: str, request: AssumeRole, context: Mapping[str, str]
+    ) -> SessionClaims:
+        if caller.session is not None or (caller.is_plain and not caller.is_root):
+            who = "A session" if caller.session else "A key that belongs to no user"
+            raise AccessDenied(
+                message=f"{who} cannot assume a role. Omit RoleArn to narrow its own rights."
+            )
+        role = self._role(arn)
+        trust = _trust_policy(role)
+        # The request may spell the ARN in several ways, and a Deny must cover all of them.
+        number = principal_of(role.account, self._view.formation().owner_id).number
+        arn = f"arn:aws:iam::{number}:role{role.path}{role.name}"
+        for action in ("sts:AssumeRole", "sts:TagSession") if request.tags else ("sts:AssumeRole",):
+            decision = decide_trust(caller.principal, trust, action, arn, context)
+            if not decision.is_allowed:
+                raise AccessDenied(
+                    message=f"{caller.principal.arn} is not authorized to perform {action} on"
+                    f" {arn}: {decision.reason}."
+                )
+        return replace(
+            self.key_session(caller, _role_duration_s(role, request)),
+            kind=SessionKind.ROLE,
+            account=role.account,
+            name=request.role_session_name,
+            role_id=role.unique_id,
+            context=tuple((PRINCIPAL_TAG_PREFIX + t.key.lower(), t.value) for t in request.tags),
+        )
+
+    def _expiry_ms(self, duration_s: int, limit_ms: int = 0) -> int:
+        wanted_ms = (self._now_ms // 1000 + duration_s) * 1000  # Clients see whole seconds.
+        return min(wanted_ms, limit_ms or wanted_ms)
+
+    def _role_named(self, arn: str) -> IdentityRecord | None:
+        """Find a role by its account and its name, which is unique whatever its path."""
+        parts = _ARN.fullmatch(arn)
+        if parts is None or parts["kind"] != "role":
+            return None
+        account = find_account(self._view, parts["account"])
+        if account is None:
+            return None
+        return self._reader.identity_named(account, IdentityKind.ROLE, parts["name"])
+
+    def _role(self, arn: str) -> IdentityRecord:
+        role = self._role_named(arn)
+        if role is None or not role.enabled:
+            raise AccessDenied(
+                message=f"The role {excerpt(arn)} does not exist or is disabled."
+                " `sos role show NAME` prints a role's ARN."
+            )
+        return role
+
+    def _narrowed(self, claims: SessionClaims, request: SessionRequest) -> SessionClaims:
+        if request.policy is not None:
+            try:
+                parse_policy(request.policy, PolicyKind.SESSION, "the session policy")
+            except PolicyTooLarge as error:
+                raise PackedPolicyTooLarge(message=error.message) from error
+            except MalformedPolicy as error:
+                raise MalformedPolicyDocument(message=error.message) from error
+        ids = {self._policy_id(claims.account, each.arn) for each in request.policy_arns}
+        return replace(claims, policy=request.policy or "", policy_ids=tuple(sorted(ids)))
+
+    def _policy_id(self, account: AccountId, arn: str) -> str:
+        parts = _ARN.fullmatch(arn)
+        if parts is not None and parts["kind"] == "policy":
+            if parts["account"] == "aws" and parts["name"] in BUILTIN_POLICIES:
+                return parts["name"]
+            record = self._reader.policy_named(account, parts["name"])
+            if record is not None and find_account(self._view, parts["account"]) == account:
+                return record.unique_id
+        raise MalformedPolicyDocument(
+            message=f"PolicyArns names {excerpt(arn)}, which is no policy of the session's account."
+        )
+
+
+def _trust_policy(role: IdentityRecord) -> Policy:
+    return parse_policy(role.trust_policy, PolicyKind.TRUST, "the role's trust policy")
+
+
+def _role_duration_s(role: IdentityRecord, request: SessionRequest) -> int:
+    duration_s = request.duration_seconds or min(_DEFAULT_SESSION_S, role.max_session_s)
+    if duration_s > role.max_session_s:
+        raise ValidationError(
+            message=f"DurationSeconds exceeds the role's MaxSessionDuration of {role.max_session_s}."
+        )
+    return duration_s
