@@ -35,11 +35,11 @@ from sos.catalog.schema.signers import operator_id
 from sos.catalog.schema.tables import MASTER_KEYS
 from sos.s3.access.acl import OWNER_ONLY_ACLS, accounts_in, is_public
 from sos.s3.access.bucket_settings import Ownership, block_of, ownership_of
-from sos.s3.access.policy_binding import find_account
+from sos.s3.access.policy_binding import bind_principals, find_account
 from sos.s3.access.policy_parser import parse_bucket_policy
 from sos.s3.documents.create_bucket import initial_settings
 from sos.s3.documents.tagging import OBJECT_TAGS_MAX, check_tags
-from sos.s3.handlers.bucket_config import bound_policy, stored_setting
+from sos.s3.handlers.bucket_config import stored_setting
 from sos.s3.protocol.metadata import STORAGE_CLASS_HEADER, parse_storage_class
 from sos.service.ingest.messages import (
     IMPORTED_SETTINGS,
@@ -234,7 +234,8 @@ class BucketImports:
         if found is None:
             return outcome_of(Rejection.NO_SUCH_BUCKET)
         if new.setting is BucketSetting.POLICY:
-            document = await bound_policy(session, name, document)
+            policy = parse_bucket_policy(document, name)
+            document = await session.read(lambda view: bind_principals(view, document, policy))
         present = {one.setting: one.document for one in found.settings}
         if present.get(new.setting) == document:
             return UNCHANGED

@@ -84,6 +84,7 @@ class Statement:
     policy_name: str
     position: int  # from 1
     sid: str
+    text: str  # as JSON
     effect: Effect
     principals: frozenset[str] | None
     is_not_principals: bool

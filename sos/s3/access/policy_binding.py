@@ -43,7 +43,7 @@ def bind_principals(view: View, data: bytes, policy: Policy) -> bytes:
     bindings = dict(kept or {})
     for name in sorted(policy.principals.difference(bindings.values())):
         is_arn = name.startswith("arn:")
-        found = _unique_id(view, name) if is_arn else find_account(view, name)
+        found = unique_id_of(view, name) if is_arn else find_account(view, name)
         if found is None:
             raise MalformedPolicy(message=f"Invalid principal in policy: {name} does not exist")
         if is_arn:
@@ -57,7 +57,7 @@ def shown_policy(view: View, stored: str) -> str:
     changed = {
         arn: _current_name(view, arn, unique_id)
         for arn, unique_id in (bindings or {}).items()
-        if _unique_id(view, arn) != unique_id
+        if unique_id_of(view, arn) != unique_id
     }
     if not changed:
         return text.decode()
@@ -85,7 +85,8 @@ def find_account(view: View, name: str) -> AccountId | None:
     return record.account if record is not None and name in (record.account, number) else None
 
 
-def _unique_id(view: View, arn: str) -> str | None:
+def unique_id_of(view: View, arn: str) -> str | None:
+    """Return the id of the user, role or OIDC provider with this ARN."""
     scope, resource = split_arn(arn)
     account = find_account(view, scope.rpartition(":")[2])
     if account is None:

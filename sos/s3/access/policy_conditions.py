@@ -116,6 +116,18 @@ def _date(text: str) -> float:
     return (moment if moment.tzinfo else moment.replace(tzinfo=UTC)).timestamp()
 
 
+def check_value(kind: Kind, text: str) -> None:
+    """Check that a request could have ``text`` for a key of this type. Raises: ValueError."""
+    if kind is Kind.ADDRESS:
+        ipaddress.ip_address(text)
+    elif kind is Kind.NUMBER:
+        _number(text)
+    elif kind is Kind.DATE:
+        _date(text)
+    elif kind is Kind.FLAG and text not in ("true", "false"):
+        raise ValueError(text)
+
+
 def _flag(wanted: str) -> Test:
     if wanted.lower() not in ("true", "false"):
         raise ValueError(wanted)

@@ -67,15 +67,9 @@ def context_of_request(
     """Return the keys from the head and the connection. ``auth_type`` is empty if anonymous."""
     if auth_type == PRESIGNED:
         head = with_query_headers(head)
-    now_s = str(now_ms / 1000)
-    found = {
-        "aws:currenttime": now_s,
-        "aws:epochtime": now_s,
-        "aws:securetransport": "true" if client.scheme == "https" else "false",
-        "aws:principalisawsservice": "false",
-        "aws:requestedregion": region,
-        "aws:viaawsservice": "false",
-    }
+    found = context_of_time(now_ms)
+    found["aws:securetransport"] = "true" if client.scheme == "https" else "false"
+    found["aws:requestedregion"] = region
     if client.address:
         found["aws:sourceip"] = client.address
     if client.tls_version:
@@ -92,6 +86,17 @@ def context_of_request(
     }
     return found | {
         f"s3:{name}": value for name, value in head.headers.items() if name.startswith("x-amz-")
+    }
+
+
+def context_of_time(now_ms: int) -> dict[str, str]:
+    """Return the keys that are the same for all requests at one time."""
+    now_s = str(now_ms / 1000)
+    return {
+        "aws:currenttime": now_s,
+        "aws:epochtime": now_s,
+        "aws:principalisawsservice": "false",
+        "aws:viaawsservice": "false",
     }
 
 

@@ -55,6 +55,7 @@ _PRINCIPAL_ARNS: Final = {
     "Federated": re.compile(r"arn:aws:iam::\d{12}:oidc-provider/[^*?\s]+", re.ASCII),
 }
 _ACTION: Final = re.compile(r"\*|(?:\*|[a-z0-9-]+):[a-z0-9*?-]+")
+_SCOPE: Final = re.compile(r"arn:[a-z0-9:*?-]+")
 _SERVICES_WITH_RESOURCES: Final = ("*", "s3:", "iam:")
 _SERVICES: Final = (*_SERVICES_WITH_RESOURCES, "sts:", "admin:")
 _EVERYTHING: Final = Resource(Pattern("*"), Pattern("*"))
@@ -228,6 +229,7 @@ def _parse_statement(row: object, position: int, grammar: _Grammar) -> Statement
         policy_name=grammar.name,
         position=position,
         sid=row.get("Sid", ""),
+        text=json.dumps(row, ensure_ascii=False),
         effect=effect,
         principals=principals and frozenset([grammar.bindings.get(one, one) for one in principals]),
         is_not_principals="NotPrincipal" in row,
@@ -326,12 +328,10 @@ def _parse_resource(text: str, grammar: _Grammar) -> Resource:
     if not path and text.endswith("*"):  # a final * also covers the remaining fields
         path = "*"
     scope_pattern = _S3_SCOPE if scope == S3_SCOPE else Pattern(scope)
-    is_bucket = scope.endswith(":s3::")
-    if (
-        not (path and scope.startswith("arn:"))
-        or "${" in scope
-        or (is_bucket and not scope_pattern.matches(S3_SCOPE))
-    ):
+    # A Deny would silently miss a bucket's ARN that lacks a colon or has another partition.
+    is_misspelt = ":s3::" in scope and not scope_pattern.matches(S3_SCOPE)
+    is_misspelt &= not scope.rpartition(":")[2].isdigit()  # an access point has an account
+    if not path or not _SCOPE.fullmatch(scope) or is_misspelt:
         raise MalformedPolicy(
             message=f"Policy has invalid resource: {text!r}. Use * or an ARN such as"
             f" {ARN_PREFIX}BUCKET/*"

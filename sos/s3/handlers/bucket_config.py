@@ -86,6 +86,7 @@ from sos.s3.routing.operations import DeleteBucketSetting, GetBucketSetting, Put
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
 
+    from sos.catalog.store.views import View
     from sos.s3.access.authorize import Check
     from sos.s3.access.permissions import BucketRules
     from sos.s3.access.principal import Principal
@@ -96,7 +97,7 @@ if TYPE_CHECKING:
     from sos.s3.settings import S3Settings
     from sos.service.buckets import BucketService
     from sos.service.encryption.defaults import EncryptionDefaults
-    from sos.service.session import CatalogSession, SessionFactory
+    from sos.service.session import SessionFactory
 
 _CORS_REFUSED: Final = (
     "CORSResponse: This CORS request is not allowed. No CORS rule of the bucket matches its Origin,"
@@ -260,10 +261,16 @@ def _has_bindings(setting: BucketSetting, stored: bytes) -> bool:
     return setting is BucketSetting.POLICY and stored.startswith(BOUND_POLICY_START)
 
 
-async def bound_policy(session: CatalogSession, bucket: str, document: bytes) -> bytes:
+async def _bound_policy(exchange: Exchange, bucket: str, document: bytes) -> bytes:
     """Bind the principals of a bucket policy, which must exist. Raises: MalformedPolicy."""
     policy = parse_bucket_policy(document, bucket)
-    return await session.read(lambda view: bind_principals(view, document, policy))
+
+    def query(view: View) -> bytes:
+        if not exchange.session.lookups.is_valid_key(view, exchange.access_key):
+            raise rejected(Rejection.INVALID_ACCESS_KEY, exchange, bucket)
+        return bind_principals(view, document, policy)
+
+    return await exchange.session.read(query)
 
 
 class SettingHandlers:
@@ -322,7 +329,7 @@ class SettingHandlers:
         data = await read_document(exchange, operation.body)
         document = kind.to_stored(data, bucket, self._settings.minio_compat)
         if operation.setting is BucketSetting.POLICY:
-            document = await bound_policy(exchange.session, bucket, document)
+            document = await _bound_policy(exchange, bucket, document)
         elif operation.setting is BucketSetting.ENCRYPTION:
             await self._defaults.check_master_key()
         elif operation.setting is BucketSetting.NOTIFICATION:

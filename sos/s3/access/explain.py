@@ -1,0 +1,155 @@
+"""Says whether a user or role may perform an action, by the decisions that requests use."""
+
+from __future__ import annotations
+
+import re
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from sos.catalog.rules.identity_reader import IdentityReader
+from sos.catalog.schema.identities import IdentityKind, IdentityRecord
+from sos.s3.access import stored_principals
+from sos.s3.access.actions import ACTIONS, BUCKET, IDENTITY_ACTIONS, OBJECT, Permission
+from sos.s3.access.decisions import Decision, decide, decide_trust
+from sos.s3.access.permissions import decide_s3
+from sos.s3.access.policy import ARN_PREFIX, PolicyKind, split_arn
+from sos.s3.access.policy_binding import unique_id_of
+from sos.s3.access.policy_conditions import check_value
+from sos.s3.access.policy_context import context_of_object, context_of_time, has_existing_tag_keys
+from sos.s3.access.policy_keys import (
+    EXISTING_TAG_PREFIX,
+    normalize_key,
+    permission_key_type,
+    trust_key_type,
+)
+from sos.s3.access.policy_parser import parse_policy
+from sos.s3.access.policy_trust import TRUST_ACTIONS
+from sos.s3.access.principal import Principal, principal_of
+from sos.s3.access.rules_cache import RulesCache
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+
+    from sos.catalog.store.views import View
+
+_OTHER_ACTION: Final = re.compile(r"(?:iam|sts|admin):[a-z]{1,100}")
+_BUCKET_NAME: Final = re.compile(r"[\w.-]{1,255}", re.ASCII)
+_KEY_BYTES_MAX: Final = 1024
+
+
+class Explanation(NamedTuple):
+    is_allowed: bool
+    reason: str
+    statement: str = ""  # the deciding statement as JSON, if there is one
+    notes: tuple[str, ...] = ()  # what the answer assumes
+
+
+def explain(
+    view: View,
+    record: IdentityRecord,
+    action: str,
+    resource: str,
+    context: Mapping[str, str],
+    *,
+    now_ms: int,
+) -> Explanation:
+    """Decide ``action`` on ``resource``, which is empty, ``BUCKET[/KEY]`` or an ARN.
+
+    ``context`` holds condition keys of the request. Raises: ValueError.
+    """
+    name = action.lower() if ":" in action else f"s3:{action.lower()}"
+    if name not in IDENTITY_ACTIONS and not _OTHER_ACTION.fullmatch(name):
+        raise ValueError(f"unknown action {action!r}: name one action, such as s3:GetObject")
+    principal = _principal(view, record).with_context(context_of_time(now_ms) | _checked(context))
+    question = _Question(view, principal, name)
+    if name.startswith("s3:"):
+        decision = question.about_s3(resource.removeprefix(ARN_PREFIX).removeprefix("s3://"))
+    else:
+        decision = question.about_arn(resource or "*")
+    if not record.enabled:
+        return Explanation(False, f"the {record.kind.name.lower()} {record.name} is disabled")
+    statement = "" if decision.statement is None else decision.statement.text
+    return Explanation(decision.is_allowed, decision.reason, statement, question.notes())
+
+
+def _principal(view: View, record: IdentityRecord) -> Principal:
+    account, reader = principal_of(record.account, view.formation().owner_id), IdentityReader(view)
+    if record.kind is IdentityKind.ROLE:
+        return stored_principals.as_role(account, reader, record, "explain")
+    return stored_principals.as_user(account, reader, record)
+
+
+def _checked(context: Mapping[str, str]) -> dict[str, str]:
+    found = {}
+    for given, value in context.items():
+        key = normalize_key(given)
+        kind = permission_key_type(key) or trust_key_type(key)
+        if kind is None:
+            raise ValueError(f"unknown condition key {given!r}")
+        try:
+            check_value(kind, value)
+        except ValueError as error:
+            raise ValueError(f"{value!r} is not a valid value of {given}") from error
+        found[key] = value
+    return found
+
+
+class _Question:
+    """Decides one action, and collects what the decision assumes."""
+
+    def __init__(self, view: View, principal: Principal, action: str) -> None:
+        self._view = view
+        self._principal = principal
+        self._action = action
+        self._policies = list(principal.policies or ())
+        self._notes: list[str] = []
+
+    def about_s3(self, path: str) -> Decision:
+        action = self._action
+        if action not in ACTIONS and action != "s3:createbucket":
+            return decide(self._principal, action, "*", {})
+        name, _, key = path.partition("/")
+        needs_key = ACTIONS.get(action, BUCKET) is OBJECT
+        if not _BUCKET_NAME.fullmatch(name) or needs_key != bool(key):
+            form = "BUCKET/KEY" if needs_key else "BUCKET, with any s3:prefix as context"
+            raise ValueError(f"{action} needs the resource as {form}")
+        if len(key.encode()) > _KEY_BYTES_MAX:
+            raise ValueError(f"a key has at most {_KEY_BYTES_MAX} bytes")
+        bucket = self._view.bucket(name)
+        if bucket is None:
+            self._notes.append(f"the bucket {name} does not exist")
+        if bucket is None or action not in ACTIONS:
+            return decide(self._principal, action, ARN_PREFIX + (path if key else name), {})
+        rules, permission = RulesCache().of(self._view, bucket), Permission(action, name, key)
+        if rules.policy is not None:
+            self._policies.append(rules.policy)
+        uses_object = has_existing_tag_keys(permission)
+        record = self._view.object(bucket.bucket_id, key) if uses_object else None
+        if record is None or record.is_marker:
+            return decide_s3(self._principal, rules, permission, {})
+        return decide_s3(self._principal, rules, permission, context_of_object(record.tags), record)
+
+    def about_arn(self, arn: str) -> Decision:
+        action, path = self._action, split_arn(arn)[1]
+        if action not in TRUST_ACTIONS:
+            if not path and arn != "*":
+                raise ValueError(f"{action} needs the resource as an ARN")
+            return decide(self._principal, action, arn, {})
+        role_id = unique_id_of(self._view, arn) if path.startswith("role/") else None
+        role = IdentityReader(self._view).identity(role_id) if role_id else None
+        if role is None:
+            raise ValueError(f"{action} needs the ARN of an existing role")
+        if not role.enabled:
+            return Decision(None, cause=f"the role {role.name} is disabled")
+        trust = parse_policy(role.trust_policy, PolicyKind.TRUST)
+        self._policies.append(trust)
+        return decide_trust(self._principal, trust, action, arn, {})
+
+    def notes(self) -> tuple[str, ...]:
+        statements = (one for each in self._policies for one in each.statements)
+        used = {key for one in statements if one.covers(self._action) for key in one.condition_keys}
+        absent = [
+            f"a policy uses {key}, which was not given and counts as absent"
+            for key in sorted(used - self._principal.context.keys())
+            if not key.startswith(EXISTING_TAG_PREFIX)
+        ]
+        return (*self._notes, *absent)
