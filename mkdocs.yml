@@ -79,6 +79,7 @@ nav:
       - Metrics: reference/metrics.md
       - Exit codes: reference/exit-codes.md
       - S3 compatibility: reference/s3-compatibility.md
+      - Policies: reference/policies.md
       - Consistency: reference/consistency.md
       - Limits: reference/limits.md
       - Benchmarks: reference/benchmarks.md

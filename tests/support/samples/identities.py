@@ -1,7 +1,7 @@
 """Sample records of the identity tables."""
 
 from sos.base.key_wrapping import WrappedKey
-from sos.catalog.schema.commands import RaiseLevel
+from sos.catalog.schema.commands import PutBucketSetting, RaiseLevel
 from sos.catalog.schema.identities import (
     ChangeIdentities,
     DeletedRow,
@@ -15,7 +15,7 @@ from sos.catalog.schema.identities import (
     TokenSeal,
 )
 from sos.catalog.schema.identity_tables import IDENTITIES
-from sos.catalog.schema.model import AccessKeyRecord
+from sos.catalog.schema.model import AccessKeyRecord, BucketSetting
 from sos.catalog.schema.signers import identity_id
 
 
@@ -54,6 +54,12 @@ RECORDS = (POLICY, GROUP, USER, ROLE, KEY, PROVIDER, SEAL)
 
 ELEVENTH_COMMANDS = {
     "raise_level_11": RaiseLevel(level=11),
+    "policy_with_bindings": PutBucketSetting(
+        access_key="ROOTKEY",
+        bucket="bucket",
+        setting=BucketSetting.POLICY,
+        document=b'{"Bindings":{}}',
+    ),
     "change_identities": ChangeIdentities(
         access_key=identity_id("", KEY, [USER, ROLE], 3),
         seen=(SeenRows(IDENTITIES.row_key("a"), IDENTITIES.row_key("b"), bytes(16)),),
