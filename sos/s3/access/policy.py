@@ -104,7 +104,11 @@ class Statement:
         """Whether the principal, resource and all conditions match. ``covers`` tests the action."""
         if self._names(request) is self.is_not_principals:
             return False
-        if any(each.matches(request) for each in self.resources) is self.is_not_resources:
+        is_listed = False
+        for resource in self.resources:  # a loop costs less than any() with a generator
+            if is_listed := resource.matches(request):
+                break
+        if is_listed is self.is_not_resources:
             return False
         return not self.conditions or all(each.holds(request.context) for each in self.conditions)
 

@@ -34,12 +34,17 @@ class Pattern:
     for, so matching takes O(len(subject) * search_cost) time at worst.
     """
 
-    __slots__ = ("_first", "_last", "_middle", "_star_count", "text")
+    __slots__ = ("_first", "_last", "_middle", "_prefix", "_star_count", "text")
 
     def __init__(self, text: str, *, has_escapes: bool = False) -> None:
         self.text = text
         if has_escapes:
             text = ESCAPE.sub(lambda found: _HIDDEN[found[1]], text)
+        # Most patterns are a prefix and a final *, and need no segments.
+        self._prefix = None
+        if text.endswith("*") and text.count("*") == 1 and "?" not in text:
+            self._prefix = _reveal(text[:-1])
+            return
         first, *others = text.split("*")
         self._star_count = len(others)
         self._first = _Segment(first)
@@ -48,6 +53,8 @@ class Pattern:
 
     def matches(self, subject: str) -> bool:
         """Whether all of ``subject`` matches. Each segment takes its leftmost possible position."""
+        if self._prefix is not None:
+            return subject.startswith(self._prefix)
         if not self._first.is_at(subject, 0):
             return False
         end = self._first.chars
