@@ -124,6 +124,7 @@ def _option(option: click.Option, context: click.Context) -> tuple[str, str]:
 # --- Admin API ------------------------------------------------------------------------------------
 _JSON_TYPES = {
     msgspec.inspect.DataclassType: "object",
+    msgspec.inspect.StructType: "object",
     msgspec.inspect.BoolType: "boolean",
     msgspec.inspect.IntType: "integer",
     msgspec.inspect.NoneType: "null",

@@ -19,6 +19,7 @@ if TYPE_CHECKING:
     from sos.admin.stores.backups import GcHolds, LifecyclePauses
     from sos.admin.stores.buckets import Buckets
     from sos.admin.stores.compactions import Compactions
+    from sos.admin.stores.identities import Identities
     from sos.admin.stores.keys import AccessKeys
     from sos.admin.stores.replication import ReplicationSettings
     from sos.admin.stores.webhooks import Webhooks
@@ -42,6 +43,7 @@ class Stores:
     master_key: MasterKeyRotation
     disks: NodeDisks
     keys: AccessKeys
+    identities: Callable[[], Awaitable[Identities]]  # loads the IAM package on first use
     buckets: Buckets
     compactions: Compactions
     holds: GcHolds
@@ -83,6 +85,7 @@ class Call:
 
     stores: Stores
     caller: Caller
+    client: str  # the address, for the audit log
 
 
 PublicHandler = Callable[[PublicCall], Awaitable[Response]]

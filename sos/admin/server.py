@@ -100,7 +100,7 @@ class AdminServer:
         except NotAuthenticated as error:
             self._audit.refusal(route.audit, request, error)
             return error_response(error.status, str(error))
-        call = Call(stores=stores, caller=caller)
+        call = Call(stores=stores, caller=caller, client=request.client)
         response = await self._map_errors(request, _call_handler(route, call, request.body))
         self._audit.action(route.audit, request, caller, response)
         return _sealed(response, caller)

@@ -35,7 +35,7 @@ ROOT_ACCOUNT: Final = "root"  # the account that every cluster has from its form
 _SECRET_BYTES = 30
 # Raft shares this event loop. Listing thousands of keys at once would delay its heartbeats long
 # enough to cause an election.
-_PAGE_ROWS = 100
+PAGE_ROWS = 100
 _ACCOUNT_NUMBER = re.compile("[0-9]{12}")
 
 
@@ -130,7 +130,7 @@ class AccessKeys:
     async def list_accounts(self, after: str) -> list[AccountRow]:
         """Return a page in order of account number. The root account precedes the first page."""
         with await self._current_view() as view:
-            accounts = view.accounts(after=after, limit=_PAGE_ROWS)
+            accounts = view.accounts(after=after, limit=PAGE_ROWS)
         rows = [_account_row(account.name, account.account) for account in accounts]
         return rows if after else [self._root_account(), *rows]
 
@@ -166,7 +166,7 @@ class AccessKeys:
     async def list_keys(self, after: str) -> list[KeyRow]:
         """Return the page of keys after the id ``after``. An empty page is the end."""
         with await self._current_view() as view:
-            keys = view.access_keys(after=after, limit=_PAGE_ROWS)
+            keys = view.access_keys(after=after, limit=PAGE_ROWS)
             return [_key_row(view, key, self._clock.wall_ms()) for key in keys]
 
     async def _current_view(self) -> View:

@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable
-from typing import Any, Final, NoReturn
+from functools import partial
+from importlib import import_module
+from typing import TYPE_CHECKING, Any, Final, NoReturn
 
 from sos.admin.routing import Stores
 from sos.admin.stores.backups import GcHolds, LifecyclePauses
@@ -19,6 +22,7 @@ from sos.catalog.schema.model import NodeId
 from sos.cluster.bootstrap import single_node
 from sos.cluster.bootstrap.identity import DataDirectory, Empty
 from sos.cluster.disks.requests import NodeDisks
+from sos.cluster.local_member import LocalMember
 from sos.cluster.recovery import rebuild
 from sos.cluster.reporting.metrics import CoreMetrics
 from sos.cluster.reporting.status import formed_status, waiting_status
@@ -31,6 +35,9 @@ from sos.node.core.state import CoreState
 from sos.peer.refusals import RefusalCode
 from sos.raft.transport.interface import LinkStatus
 from sos.raft.transport.node_transport import NodeTransport
+
+if TYPE_CHECKING:
+    from sos.admin.stores.identities import Identities
 
 # A status request waits at most this long for the read barrier that decides readiness.
 _STATUS_BARRIER_S: Final = 1.0
@@ -80,6 +87,7 @@ class CoreAdminBackend:
             master_key=replica.master_key,
             disks=disks,
             keys=keys,
+            identities=partial(_open_identities, member, keys, clock, ids),
             buckets=Buckets(member, keys, clock=clock, opens_new_buckets=is_open),
             compactions=Compactions(member),
             holds=GcHolds(member, clock),
@@ -186,6 +194,16 @@ class CoreAdminBackend:
             is_damaged=directory.damage is not None,
             warnings=coded(WarningCode.DATA_IN_QUARANTINE, quarantined),
         )
+
+
+async def _open_identities(
+    member: LocalMember, keys: AccessKeys, clock: Clock, ids: IdSource
+) -> Identities:
+    # In the event loop, this large import would delay Raft's heartbeats.
+    await asyncio.to_thread(import_module, "sos.admin.stores.identities")
+    from sos.admin.stores.identities import Identities
+
+    return Identities(member, keys, clock=clock, ids=ids)
 
 
 def _code_of(link: LinkStatus) -> WarningCode:

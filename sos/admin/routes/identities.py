@@ -1,0 +1,100 @@
+"""The routes that run IAM actions for the operator, and explain access decisions."""
+
+from __future__ import annotations
+
+from typing import Annotated, Final
+
+from msgspec import Meta, Struct
+
+from sos.admin.audit import Audit
+from sos.admin.messages import JsonObject, Response, json_response
+from sos.admin.routes.table import ROUTES
+from sos.admin.routing import Call
+from sos.admin.stores.keys import ROOT_ACCOUNT
+from sos.catalog.schema.identities import IdentityKind
+
+# The actions of a request run without a pause, in the event loop that Raft shares.
+_ACTIONS_MAX: Final = 100
+
+_Account = Annotated[str, Meta(description="The account's name, number or canonical id.")]
+
+
+class NamedAction(Struct, frozen=True, forbid_unknown_fields=True):
+    action: Annotated[str, Meta(max_length=64)]
+    arguments: JsonObject = {}
+    sealed_arguments: dict[str, str] = {}
+
+
+class Actions(Struct, frozen=True, forbid_unknown_fields=True):
+    actions: Annotated[
+        tuple[NamedAction, ...],
+        Meta(
+            description="Up to 100, each with `action` and `arguments`. Secrets go in "
+            "`sealed_arguments`, encrypted like `sealed_secret_key`."
+        ),
+    ]
+    account: _Account = ROOT_ACCOUNT
+
+    def __post_init__(self) -> None:
+        if not 0 < len(self.actions) <= _ACTIONS_MAX:
+            raise ValueError(f"one request makes 1 to {_ACTIONS_MAX} changes")
+
+
+@ROUTES.route("POST", "/iam", body=Actions, audit=Audit("iam.run", arguments=("account",)))
+async def run_actions(call: Call, body: Actions) -> Response:
+    """Run [IAM actions](iam-api.md) as one atomic change, and return their `results` in order.
+
+    Arguments and results are JSON objects with IAM's field names. Only one action may be a read,
+    and a listing returns at most 100 rows. A refused action's `error` starts with IAM's error code.
+    The route also works when the IAM API is off.
+    """
+    identities = await call.stores.identities()
+    steps = [
+        identities.step(one.action, one.arguments, one.sealed_arguments) for one in body.actions
+    ]
+    return await identities.run(body.account, steps, client=call.client)
+
+
+class Question(Struct, frozen=True, forbid_unknown_fields=True):
+    name: Annotated[str, Meta(max_length=128, description="The name of a user.")]
+    action: Annotated[str, Meta(max_length=128, description="Such as `s3:GetObject`.")]
+    resource: Annotated[
+        str, Meta(max_length=2048, description="`BUCKET`, `BUCKET/KEY` or an ARN.")
+    ] = ""
+    is_role: Annotated[bool, Meta(description="Whether `name` is that of a role.")] = False
+    context: Annotated[
+        tuple[Annotated[str, Meta(max_length=2048)], ...],
+        Meta(max_length=50, description="Condition keys, each as `KEY=VALUE`."),
+    ] = ()
+    account: _Account = ROOT_ACCOUNT
+
+
+@ROUTES.route(
+    "POST",
+    "/iam/explain",
+    body=Question,
+    audit=Audit("policy.explain", arguments=("account", "name", "action")),
+)
+async def explain_access(call: Call, question: Question) -> Response:
+    """Evaluate an action, and return `is_allowed`, `reason`, the `statement` and `notes`."""
+    identities = await call.stores.identities()
+    explanation = await identities.explain(
+        question.account,
+        IdentityKind.ROLE if question.is_role else IdentityKind.USER,
+        question.name,
+        action=question.action,
+        resource=question.resource,
+        context=_parse_context(question.context),
+    )
+    return json_response(explanation._asdict())
+
+
+def _parse_context(pairs: tuple[str, ...]) -> dict[str, str]:
+    context = {}
+    for pair in pairs:
+        key, separator, value = pair.partition("=")
+        key = key.strip()
+        if not separator or key in context:
+            raise ValueError(f"{pair!r}: give each condition key once, as KEY=VALUE")
+        context[key] = value
+    return context

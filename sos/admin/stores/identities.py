@@ -1,0 +1,112 @@
+"""Runs IAM actions for the operator, and explains decisions. The core imports this on first use."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Mapping, Sequence
+from typing import Final, TypeVar
+
+import msgspec
+
+from sos.admin.messages import JsonObject, Response, error_response, json_response
+from sos.admin.signing import unseal_secret
+from sos.admin.stores.catalog import OperatorCatalog
+from sos.admin.stores.keys import PAGE_ROWS, AccessKeys
+from sos.base.clock import Clock, IdSource
+from sos.base.errors import NotFound
+from sos.catalog.rules.identity_reader import IdentityReader
+from sos.catalog.schema.commands import Command
+from sos.catalog.schema.identities import IdentityKind
+from sos.catalog.schema.results import Result
+from sos.catalog.store.views import View
+from sos.cluster.local_member import LocalMember
+from sos.iam.actions import ACTIONS
+from sos.iam.actors import Operator
+from sos.iam.declaration import Step
+from sos.iam.directory import Directory
+from sos.iam.shapes import Paging
+from sos.s3.access.explain import Explanation, explain
+from sos.s3.errors import S3Error
+
+T = TypeVar("T")
+
+_MISMATCH: Final = re.compile(r"Expected `str` matching regex '\\\\A\[(A-Z[^]]*)]\+\\\\Z'")
+
+
+class Identities:
+    """The identities of every account. Methods raise ValueError, Unavailable or OutcomeUnknown."""
+
+    def __init__(
+        self, member: LocalMember, keys: AccessKeys, *, clock: Clock, ids: IdSource
+    ) -> None:
+        self._member = member
+        self._keys = keys
+        self._clock = clock
+        self._directory = Directory(self, member.master_keys.wrapper, clock=clock, ids=ids)
+
+    async def read(self, query: Callable[[View], T]) -> T:
+        with await OperatorCatalog(self._member).view() as view:
+            return query(view)
+
+    async def propose(self, command: Command) -> Result:
+        return await self._member.propose(command)
+
+    def step(self, name: str, plain: JsonObject, sealed: Mapping[str, str]) -> Step:
+        """Unseal and validate the arguments of the action ``name``."""
+        action = ACTIONS.get(name)
+        if action is None:
+            raise ValueError(f"InvalidAction: this node has no action {name}")
+        if exposed := plain.keys() & action.secret_arguments:
+            raise ValueError(f"ValidationError: {exposed.pop()} belongs in sealed_arguments")
+        fields = plain | {field: self._unseal(text) for field, text in sealed.items()}
+        try:
+            arguments = msgspec.convert(fields, action.arguments)
+        except msgspec.ValidationError as error:
+            raise ValueError(f"ValidationError: {_readable(error)}") from error
+        if isinstance(arguments, Paging) and arguments.max_items > PAGE_ROWS:
+            arguments = msgspec.structs.replace(arguments, max_items=PAGE_ROWS)
+        return action.step(arguments)
+
+    def _unseal(self, text: str) -> str:
+        secret = unseal_secret(self._keys.root_key().secret_key, text)
+        if secret is None:
+            raise ValueError("sealed_arguments were not sealed with the root secret key")
+        return secret
+
+    async def run(self, account: str, steps: Sequence[Step], *, client: str) -> Response:
+        """Run ``steps`` as one change, and answer with their results or with IAM's error."""
+        if sum(not step.action.is_write for step in steps) > 1:
+            raise ValueError("only one action of a request may be a read")
+        operator = Operator(await self._keys.find_account(account))
+        try:
+            results = await self._directory.run_all(operator, steps, client)
+        except S3Error as error:
+            return error_response(error.status, f"{error.code}: {error.message}")
+        return json_response({"results": [msgspec.to_builtins(one) or {} for one in results]})
+
+    async def explain(
+        self,
+        account: str,
+        kind: IdentityKind,
+        name: str,
+        *,
+        action: str,
+        resource: str,
+        context: Mapping[str, str],
+    ) -> Explanation:
+        account_id = await self._keys.find_account(account)
+
+        def decide(view: View) -> Explanation:
+            record = IdentityReader(view).identity_named(account_id, kind, name)
+            if record is None:
+                raise NotFound(f"the account {account} has no {kind.name.lower()} {name}")
+            return explain(view, record, action, resource, context, now_ms=self._clock.wall_ms())
+
+        return await self.read(decide)
+
+
+def _readable(error: msgspec.ValidationError) -> str:
+    """Put the field first, and replace the pattern of a name by the characters that it allows."""
+    problem, _, field = str(error).partition(" - at `$.")
+    problem = _MISMATCH.sub(r"Expected one or more of the characters \1", problem)
+    return f"{field.rstrip('`')}: {problem}" if field else problem
