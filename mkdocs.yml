@@ -43,6 +43,7 @@ nav:
       - Transactions and rename: guides/transactions.md
       - Change feed: guides/change-feed.md
       - Managing buckets: guides/buckets.md
+      - Users, groups and roles: guides/users.md
       - Keys and access control: guides/access-control.md
       - Versioning, lifecycle and locks: guides/versioning.md
       - Encrypting objects: guides/encryption.md

@@ -45,10 +45,16 @@ _LAZY: Final = {
     "encryption": _Lazy(
         "security.encryption", "encryption", "Encrypt new objects in every bucket by default."
     ),
+    "group": _Lazy(
+        "identity.group", "group", "Manage groups, whose policies apply to all their members."
+    ),
     "import": _Lazy(
         "transfer.importer",
         "import_buckets",
         "Copy buckets from another S3 store, with their versions and settings.",
+    ),
+    "issuer": _Lazy(
+        "identity.issuer", "issuer", "Register OpenID Connect issuers, and set up single sign-on."
     ),
     "key": _Lazy("security.key", "key", "List, create, limit, rotate and revoke access keys."),
     "lifecycle": _Lazy("buckets.lifecycle", "lifecycle", "Pause and resume lifecycle rules."),
@@ -59,6 +65,11 @@ _LAZY: Final = {
         "operations.member",
         "member",
         "List, add, remove, replace, move, promote or demote members.",
+    ),
+    "policy": _Lazy(
+        "identity.policy",
+        "policy",
+        "Manage policies, and explain why a request is allowed or denied.",
     ),
     "prove": _Lazy("trials.prove", "prove", "Check the consistency guarantees of any S3 endpoint."),
     "recover": _Lazy(
@@ -76,8 +87,17 @@ _LAZY: Final = {
         "restore",
         "Restore a cluster, one bucket or missing blobs from a backup.",
     ),
+    "role": _Lazy(
+        "identity.role",
+        "role",
+        "Manage roles, which users and workloads assume for temporary credentials.",
+    ),
     "scrub": _Lazy("operations.scrub", "scrub", "Show or start the verification of replicas."),
+    "session": _Lazy(
+        "identity.role", "session", "Rotate the seal of temporary credentials, or end all sessions."
+    ),
     "status": _Lazy("operations.status", "status", "Show the cluster as one node sees it."),
+    "user": _Lazy("identity.user", "user", "Manage users, their policies and their access keys."),
     "verify": _Lazy("offline.verify", "verify", "Check the directory of a stopped node."),
     "watch": _Lazy(
         "buckets.watch", "watch", "Print the changes to a bucket's objects as they happen."

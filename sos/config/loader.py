@@ -35,7 +35,12 @@ _BY_KEY: Final = {setting.key: setting for setting in SETTINGS}
 _BY_ENV: Final = {setting.variable: setting for setting in SETTINGS}
 _BY_FLAG: Final = {one.option.flag: one for one in SETTINGS if not one.option.is_secret}
 # The file's name, and the variables of other commands that may run in the same shell.
-_OTHER_ENV: Final = ("SOS_CONFIG", "SOS_ADMIN_CA", "SOS_BACKUP_PASSPHRASE")
+_OTHER_ENV: Final = (
+    "SOS_CONFIG",
+    "SOS_ADMIN_CA",
+    "SOS_BACKUP_PASSPHRASE",
+    "SOS_OIDC_CLIENT_SECRET",
+)
 # Variables of the test harness, and those that Kubernetes sets for a Service named "sos".
 _FOREIGN_ENV: Final = ("SOS_SIM_", "SOS_TEST_", "SOS_SERVICE_", "SOS_PORT")
 # Kubernetes sets these for every Service in the namespace, here for one named sos-s3:

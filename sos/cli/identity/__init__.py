@@ -1,0 +1,1 @@
+"""The commands that manage users, groups, roles, policies and OpenID Connect issuers."""

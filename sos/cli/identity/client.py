@@ -1,0 +1,123 @@
+"""What every identity command shares: its flags, its requests to `POST /iam`, and its output."""
+
+from __future__ import annotations
+
+import functools
+import json
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass
+from typing import Final
+
+import click
+
+from sos.admin.client import AdminRefused, for_terminal
+from sos.admin.messages import JsonObject
+from sos.cli.credentials import data_option, request_as_root
+from sos.cli.options import TRIMMED, admin_option, fail
+from sos.cli.text import read_text
+from sos.net.address import Address
+
+_DOCUMENT_BYTES_MAX: Final = 40 * 1024  # above every policy limit, and below the admin port's
+
+
+def action(name: str, **arguments: object) -> JsonObject:
+    """Return one action of a request, without the arguments that are None."""
+    given = {field: value for field, value in arguments.items() if value is not None}
+    return {"action": name, "arguments": given}
+
+
+@dataclass(frozen=True, slots=True)
+class Client:
+    """Runs IAM actions in one account as the operator. Any failure ends the command."""
+
+    admin: Address
+    data: str | None
+    account: str
+    as_json: bool
+
+    def post(self, path: str, body: JsonObject) -> JsonObject:
+        body = {"account": self.account, **body}
+        return request_as_root(self.admin, self.data, "POST", path, body)
+
+    def run_all(self, actions: Iterable[JsonObject]) -> list[JsonObject]:
+        """Run the actions as one change, and return their results."""
+        return list(self.post("/iam", {"actions": list(actions)})["results"])
+
+    def run(self, name: str, **arguments: object) -> JsonObject:
+        return self.run_all([action(name, **arguments)])[0]
+
+    def pages(self, name: str, **arguments: object) -> list[JsonObject]:
+        pages = [self.run(name, **arguments)]
+        while pages[-1].get("IsTruncated"):
+            pages.append(self.run(name, **arguments, Marker=pages[-1]["Marker"]))
+        return pages
+
+    def rows(self, name: str, field: str, **arguments: object) -> list[JsonObject]:
+        """Return the list ``field`` of every page of a listing."""
+        return [row for page in self.pages(name, **arguments) for row in page[field]]
+
+    def delete(self, noun: str, force: bool, **arguments: object) -> None:
+        """Delete a "User", "Group", "Role" or "Policy". ``force`` also removes its dependents."""
+        try:
+            self.run(f"Purge{noun}" if force else f"Delete{noun}", **arguments)
+        except AdminRefused as error:
+            if force or "DeleteConflict: " not in str(error):
+                raise
+            fail(f"{error} --force does that for you.")
+
+    def report(self, document: object, *lines: str) -> None:
+        """Print ``document`` under --json, and otherwise ``lines``."""
+        if self.as_json:
+            click.echo(json.dumps(document, indent=2))
+        else:
+            click.echo("\n".join(map(for_terminal, lines)))
+
+    def report_change(self, message: str) -> None:
+        self.report({"message": message}, message)
+
+
+def pass_cluster_client(function: Callable[..., None]) -> Callable[..., None]:
+    """Add the shared flags. The command receives them as its first argument, a ``Client``."""
+
+    @admin_option
+    @data_option
+    @click.option("--json", "as_json", is_flag=True, help="Print JSON.")
+    @functools.wraps(function)
+    def command(
+        admin: Address, data: str | None, as_json: bool, account: str = "root", **flags: object
+    ) -> None:
+        function(Client(admin, data, account, as_json), **flags)
+
+    return command
+
+
+def pass_client(function: Callable[..., None]) -> Callable[..., None]:
+    """Like ``pass_cluster_client``, for a command that works in one account."""
+    account_option = click.option(
+        "--account", type=TRIMMED, default="root", help="The account (default: the root account)."
+    )
+    return account_option(pass_cluster_client(function))
+
+
+name_argument = click.argument("name", type=TRIMMED)
+prefix_option = click.option("--prefix", type=TRIMMED, help="Show only names that start with this.")
+
+
+def read_policy(path: str) -> str:
+    """Return the text of a JSON file. The node checks that it is a valid policy."""
+    text = read_text("the policy file", path)
+    try:
+        json.loads(text)
+    except (ValueError, RecursionError) as error:
+        fail(f"the policy file {path} is not valid JSON: {error}", 2)
+    if len(json.dumps(text)) > _DOCUMENT_BYTES_MAX:
+        fail(f"the policy file {path} is too large: split it into several policies", 2)
+    return text
+
+
+def policy_lines(text: str) -> list[str]:
+    return json.dumps(json.loads(text), indent=2, ensure_ascii=False).split("\n")
+
+
+def names(rows: Iterable[JsonObject], field: str) -> str:
+    return ", ".join(row[field] for row in rows) or "none"

@@ -1,0 +1,53 @@
+"""`sos group`: manages groups and their members."""
+
+from __future__ import annotations
+
+import click
+
+from sos.cli.identity.client import Client, action, name_argument, pass_client
+from sos.cli.identity.shared_commands import GROUP, add_shared_commands, policy_options
+from sos.cli.options import TRIMMED
+
+
+@click.group()
+def group() -> None:
+    """Manage groups, whose policies apply to all their members."""
+
+
+add_shared_commands(group, GROUP)
+
+
+@group.command()
+@pass_client
+@policy_options
+@name_argument
+def create(client: Client, policies: tuple[str, ...], policy_file: str | None, name: str) -> None:
+    """Create the group NAME.
+
+    Example: `sos group create analysts --policy read-only`
+    """
+    actions = [action("CreateGroup", GroupName=name), *GROUP.grants(name, policies, policy_file)]
+    client.report(client.run_all(actions)[0], f"created group {name}")
+
+
+@group.command()
+@pass_client
+@name_argument
+@click.argument("users", type=TRIMMED, nargs=-1, required=True)
+def add(client: Client, name: str, users: tuple[str, ...]) -> None:
+    """Add users to the group NAME.
+
+    Example: `sos group add analysts alice bob`
+    """
+    client.run_all(action("AddUserToGroup", GroupName=name, UserName=user) for user in users)
+    client.report_change(f"added {', '.join(users)} to group {name}")
+
+
+@group.command()
+@pass_client
+@name_argument
+@click.argument("users", type=TRIMMED, nargs=-1, required=True)
+def remove(client: Client, name: str, users: tuple[str, ...]) -> None:
+    """Remove users from the group NAME, with immediate effect."""
+    client.run_all(action("RemoveUserFromGroup", GroupName=name, UserName=user) for user in users)
+    client.report_change(f"removed {', '.join(users)} from group {name}")

@@ -1,0 +1,133 @@
+"""`sos policy`: manages the policies that users, groups and roles share, and explains decisions."""
+
+from __future__ import annotations
+
+import json
+
+import click
+
+from sos.cli.identity.client import (
+    Client,
+    action,
+    name_argument,
+    names,
+    pass_client,
+    policy_lines,
+    prefix_option,
+    read_policy,
+)
+from sos.cli.identity.shared_commands import GROUP, ROLE, USER
+from sos.cli.options import TRIMMED
+from sos.cli.text import TEXT_FILE, columns
+
+
+@click.group()
+def policy() -> None:
+    """Manage policies, and explain why a request is allowed or denied."""
+
+
+@policy.command("list")
+@pass_client
+@prefix_option
+def list_policies(client: Client, prefix: str | None) -> None:
+    """Show the built-in policies and those of the account."""
+    rows = client.rows("ListPolicies", "Policies", NamePrefix=prefix)
+    cells = [(row["PolicyName"], str(row.get("AttachmentCount", "-")), row["Arn"]) for row in rows]
+    client.report(rows, *columns([("name", "attached", "arn"), *cells]))
+
+
+@policy.command()
+@pass_client
+@click.option("--document", is_flag=True, help="Print only the document, for editing.")
+@name_argument
+def show(client: Client, document: bool, name: str) -> None:
+    """Show the policy NAME, and where it is attached."""
+    details = client.run("GetPolicy", PolicyArn=name)
+    found = details["Policy"]
+    details |= client.run("GetPolicyVersion", PolicyArn=name, VersionId=found["DefaultVersionId"])
+    text = details["PolicyVersion"]["Document"]
+    if document:
+        click.echo(json.dumps(json.loads(text), indent=2))
+        return
+    facts = [("policy", found["PolicyName"]), ("arn", found["Arn"])]
+    if description := found.get("Description"):
+        facts.append(("description", description))
+    pages = client.pages("ListEntitiesForPolicy", PolicyArn=name)
+    for kind in (USER, GROUP, ROLE):
+        field = f"Policy{kind.title}s"
+        details[field] = [row for page in pages for row in page[field]]
+        facts.append((f"{kind}s", names(details[field], kind.name_field)))
+    client.report(details, *columns(facts), "", *policy_lines(text))
+
+
+@policy.command()
+@pass_client
+@click.option("--description", help="A note that `sos policy show` prints.")
+@name_argument
+@click.argument("file", type=TEXT_FILE)
+def create(client: Client, description: str | None, name: str, file: str) -> None:
+    """Create the policy NAME from a JSON file, or from standard input if FILE is -.
+
+    Example: `sos policy create uploads uploads.json`
+    """
+    created = client.run(
+        "CreatePolicy", PolicyName=name, PolicyDocument=read_policy(file), Description=description
+    )
+    client.report(created, f"created policy {name}")
+
+
+@policy.command()
+@pass_client
+@name_argument
+@click.argument("file", type=TEXT_FILE)
+def update(client: Client, name: str, file: str) -> None:
+    """Replace the document of the policy NAME, with immediate effect.
+
+    FILE has the policy as JSON, or is - for standard input.
+    """
+    put = action("PutPolicy", PolicyName=name, PolicyDocument=read_policy(file))
+    # GetPolicy refuses a mistyped name, which PutPolicy alone would create.
+    client.run_all([action("GetPolicy", PolicyArn=name), put])
+    client.report_change(f"updated policy {name}")
+
+
+@policy.command()
+@pass_client
+@click.option("--force", is_flag=True, help="Delete it even if it is attached.")
+@name_argument
+def delete(client: Client, force: bool, name: str) -> None:
+    """Delete the policy NAME."""
+    client.delete("Policy", force, PolicyArn=name)
+    client.report_change(f"deleted policy {name}")
+
+
+@policy.command()
+@pass_client
+@click.option("--role", "is_role", is_flag=True, help="USER is the name of a role.")
+@click.option(
+    "--context",
+    "pairs",
+    metavar="KEY=VALUE",
+    multiple=True,
+    help="A condition key of the request, such as aws:SourceIp=10.0.0.7 (repeatable).",
+)
+@click.argument("user", type=TRIMMED)
+@click.argument("permission", metavar="ACTION", type=TRIMMED)
+@click.argument("resource", metavar="[BUCKET[/KEY]]", default="")
+def explain(
+    client: Client, is_role: bool, pairs: tuple[str, ...], user: str, permission: str, resource: str
+) -> None:
+    """Say whether USER may perform ACTION, and name the statement that decides.
+
+    The exit code is 0 if the action is allowed, and 1 if it is denied.
+
+    Example: `sos policy explain alice s3:GetObject reports/2026/q1.csv`
+    """
+    question = {"name": user, "is_role": is_role, "action": permission, "resource": resource}
+    answer = client.post("/iam/explain", {**question, "context": pairs})
+    lines = [f"{'allowed' if answer['is_allowed'] else 'denied'}: {answer['reason']}"]
+    if answer["statement"]:
+        lines += policy_lines(answer["statement"])
+    client.report(answer, *lines, *(f"note: {note}" for note in answer["notes"]))
+    if not answer["is_allowed"]:
+        raise SystemExit(1)

@@ -1,0 +1,104 @@
+"""`sos role` and `sos session`: manage roles, and the temporary credentials that SOS issues."""
+
+from __future__ import annotations
+
+from functools import partial
+
+import click
+
+from sos.cli.identity.client import (
+    Client,
+    action,
+    name_argument,
+    pass_client,
+    pass_cluster_client,
+    read_policy,
+)
+from sos.cli.identity.shared_commands import ROLE, add_shared_commands, policy_options
+from sos.cli.quantities import DURATION_S
+from sos.cli.text import TEXT_FILE
+
+_trust_option = partial(
+    click.option,
+    "--trust",
+    metavar="FILE",
+    type=TEXT_FILE,
+    help="The trust policy, which says who may assume the role, or - for standard input.",
+)
+_max_session_option = click.option(
+    "--max-session",
+    "max_session_s",
+    type=DURATION_S,
+    help="The longest lifetime of a session, from 1h (the default of a new role) to 12h.",
+)
+
+
+@click.group()
+def role() -> None:
+    """Manage roles, which users and workloads assume for temporary credentials."""
+
+
+add_shared_commands(role, ROLE)
+
+
+@role.command()
+@pass_client
+@_trust_option(required=True)
+@policy_options
+@_max_session_option
+@name_argument
+def create(
+    client: Client,
+    trust: str,
+    policies: tuple[str, ...],
+    policy_file: str | None,
+    max_session_s: int | None,
+    name: str,
+) -> None:
+    """Create the role NAME, and print the ARN by which clients assume it.
+
+    Example: `sos role create ci --trust trust.json --policy read-write`
+    """
+    if trust == policy_file == "-":
+        raise click.UsageError("only one of --trust and --policy-file can read standard input")
+    new_role = action(
+        "CreateRole",
+        RoleName=name,
+        AssumeRolePolicyDocument=read_policy(trust),
+        MaxSessionDuration=max_session_s,
+    )
+    created = client.run_all([new_role, *ROLE.grants(name, policies, policy_file)])[0]
+    client.report(created, f"created role {name}", f"arn {created['Role']['Arn']}")
+
+
+@role.command()
+@pass_client
+@_trust_option()
+@_max_session_option
+@name_argument
+def update(client: Client, trust: str | None, max_session_s: int | None, name: str) -> None:
+    """Change who may assume the role NAME, and for how long."""
+    actions = []
+    if trust is not None:
+        text = read_policy(trust)
+        actions.append(action("UpdateAssumeRolePolicy", RoleName=name, PolicyDocument=text))
+    if max_session_s is not None:
+        actions.append(action("UpdateRole", RoleName=name, MaxSessionDuration=max_session_s))
+    if not actions:
+        raise click.UsageError("nothing to change: give --trust or --max-session")
+    client.run_all(actions)
+    client.report_change(f"updated role {name}")
+
+
+@click.group()
+def session() -> None:
+    """Rotate the seal of temporary credentials, or end all sessions."""
+
+
+@session.command("rotate-seal")
+@pass_cluster_client
+@click.option("--end-sessions", is_flag=True, help="Also invalidate all temporary credentials.")
+def rotate_seal(client: Client, end_sessions: bool) -> None:
+    """Replace the cluster's secret that seals the session tokens of every account."""
+    client.run("RotateTokenSeal", EndSessions=end_sessions)
+    client.report_change("rotated the seal" + (" and ended all sessions" if end_sessions else ""))

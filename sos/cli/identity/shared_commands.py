@@ -1,0 +1,214 @@
+"""The commands that `sos user`, `sos group` and `sos role` have in common."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from copy import copy
+from dataclasses import dataclass
+from functools import partial
+from typing import Final
+
+import click
+
+from sos.admin.messages import JsonObject
+from sos.cli.identity.client import (
+    Client,
+    action,
+    name_argument,
+    names,
+    pass_client,
+    policy_lines,
+    prefix_option,
+    read_policy,
+)
+from sos.cli.options import TRIMMED
+from sos.cli.quantities import format_duration
+from sos.cli.text import TEXT_FILE, columns
+
+
+@dataclass(frozen=True, slots=True)
+class Kind:
+    """Users, groups or roles. IAM names their actions and fields alike."""
+
+    title: str  # as in CreateUser and UserName
+
+    def __str__(self) -> str:
+        return self.title.lower()
+
+    @property
+    def name_field(self) -> str:
+        return f"{self.title}Name"
+
+    def action(self, template: str, name: str, **arguments: object) -> JsonObject:
+        """Return an action on the identity ``name``. ``template`` is like "Attach{}Policy"."""
+        return action(template.format(self.title), **{self.name_field: name}, **arguments)
+
+    def grants(self, name: str, policies: tuple[str, ...], file: str | None) -> list[JsonObject]:
+        """Return the actions that carry out ``policy_options``."""
+        actions = [self.action("Attach{}Policy", name, PolicyArn=policy) for policy in policies]
+        if file is not None:
+            text = read_policy(file)
+            actions += [self.action("Put{}Policy", name, PolicyName="inline", PolicyDocument=text)]
+        return actions
+
+
+USER: Final = Kind("User")
+GROUP: Final = Kind("Group")
+ROLE: Final = Kind("Role")
+
+_templates = click.Group()
+
+
+def add_shared_commands(group: click.Group, kind: Kind) -> None:
+    """Add a copy of each command below, bound to ``kind``."""
+    for template in _templates.commands.values():
+        assert template.callback is not None
+        command = copy(template)
+        command.callback = partial(template.callback, kind=kind)
+        command.help = str(template.help).format(kind=kind)
+        group.add_command(command)
+
+
+def policy_options(function: Callable[..., None]) -> Callable[..., None]:
+    """Add the flags that give a new identity its policies."""
+    attach = click.option(
+        "--policy",
+        "policies",
+        type=TRIMMED,
+        multiple=True,
+        help="Attach this managed policy, such as read-only or read-write (repeatable).",
+    )
+    inline = click.option(
+        "--policy-file",
+        metavar="FILE",
+        type=TEXT_FILE,
+        help="Store this file, or - for standard input, as the inline policy `inline`.",
+    )
+    return attach(inline(function))
+
+
+def _state(identity: JsonObject) -> str:
+    return "enabled" if identity["Enabled"] else "disabled"
+
+
+@_templates.command("list")
+@pass_client
+@prefix_option
+def list_identities(client: Client, kind: Kind, prefix: str | None) -> None:
+    """Show every {kind} of the account."""
+    rows = client.rows(f"List{kind.title}s", f"{kind.title}s", NamePrefix=prefix)
+    cells = [(row[kind.name_field], _state(row), row["CreateDate"], row["Arn"]) for row in rows]
+    client.report(rows, *columns([("name", "state", "created", "arn"), *cells]))
+
+
+@_templates.command()
+@pass_client
+@name_argument
+def show(client: Client, kind: Kind, name: str) -> None:
+    """Show the {kind} NAME with its policies."""
+    [details] = client.run_all([kind.action("Describe{}", name)])
+    if kind is GROUP:
+        details["Users"] = client.rows("GetGroup", "Users", GroupName=name)
+    lines = columns(_facts(kind, details))
+    if kind is ROLE:
+        lines += ["", "trust policy", *policy_lines(details["Role"]["AssumeRolePolicyDocument"])]
+    for policy in details["InlinePolicies"]:
+        lines += ["", f"inline policy {policy['PolicyName']}"]
+        lines += policy_lines(policy["PolicyDocument"])
+    client.report(details, *lines)
+
+
+def _facts(kind: Kind, details: JsonObject) -> Iterator[tuple[str, str]]:
+    identity = details[kind.title]
+    yield str(kind), identity[kind.name_field]
+    yield "arn", identity["Arn"]
+    yield "state", _state(identity)
+    yield "created", identity["CreateDate"]
+    for tag in identity.get("Tags") or ():
+        yield "tag", f"{tag['Key']}={tag['Value']}"
+    yield "policies", names(details["AttachedPolicies"], "PolicyName")
+    if kind is USER:
+        yield "groups", ", ".join(details["Groups"]) or "none"
+        yield "keys", names(details["AccessKeys"], "AccessKeyId")
+    elif kind is GROUP:
+        yield "members", names(details["Users"], "UserName")
+    else:
+        yield "max session", format_duration(identity["MaxSessionDuration"])
+
+
+@_templates.command()
+@pass_client
+@click.option("--force", is_flag=True, help="Also remove what belongs to it or is attached to it.")
+@name_argument
+def delete(client: Client, kind: Kind, force: bool, name: str) -> None:
+    """Delete the {kind} NAME. A new {kind} of the same name inherits nothing."""
+    client.delete(kind.title, force, **{kind.name_field: name})
+    client.report_change(f"deleted {kind} {name}")
+
+
+@_templates.command()
+@pass_client
+@name_argument
+def disable(client: Client, kind: Kind, name: str) -> None:
+    """Suspend the {kind} NAME on every node, with immediate effect."""
+    client.run_all([kind.action("Set{}Status", name, Enabled=False)])
+    client.report_change(f"disabled {kind} {name}")
+
+
+@_templates.command()
+@pass_client
+@name_argument
+def enable(client: Client, kind: Kind, name: str) -> None:
+    """Enable the {kind} NAME again."""
+    client.run_all([kind.action("Set{}Status", name, Enabled=True)])
+    client.report_change(f"enabled {kind} {name}")
+
+
+@_templates.command()
+@pass_client
+@name_argument
+@click.argument("policies", type=TRIMMED, nargs=-1, required=True)
+def attach(client: Client, kind: Kind, name: str, policies: tuple[str, ...]) -> None:
+    """Attach managed policies to the {kind} NAME.
+
+    Example: `sos {kind} attach reports read-only`
+    """
+    client.run_all(kind.grants(name, policies, None))
+    client.report_change(f"attached {', '.join(policies)} to {kind} {name}")
+
+
+@_templates.command()
+@pass_client
+@name_argument
+@click.argument("policies", type=TRIMMED, nargs=-1, required=True)
+def detach(client: Client, kind: Kind, name: str, policies: tuple[str, ...]) -> None:
+    """Detach managed policies from the {kind} NAME."""
+    client.run_all(kind.action("Detach{}Policy", name, PolicyArn=policy) for policy in policies)
+    client.report_change(f"detached {', '.join(policies)} from {kind} {name}")
+
+
+@_templates.command("put-policy")
+@pass_client
+@name_argument
+@click.argument("policy", type=TRIMMED)
+@click.argument("file", type=TEXT_FILE)
+def put_policy(client: Client, kind: Kind, name: str, policy: str, file: str) -> None:
+    """Create or replace the inline policy POLICY of the {kind} NAME.
+
+    FILE has the policy as JSON, or is - for standard input.
+
+    Example: `sos {kind} put-policy reports uploads uploads.json`
+    """
+    text = read_policy(file)
+    client.run_all([kind.action("Put{}Policy", name, PolicyName=policy, PolicyDocument=text)])
+    client.report_change(f"stored inline policy {policy} of {kind} {name}")
+
+
+@_templates.command("delete-policy")
+@pass_client
+@name_argument
+@click.argument("policy", type=TRIMMED)
+def delete_policy(client: Client, kind: Kind, name: str, policy: str) -> None:
+    """Delete the inline policy POLICY of the {kind} NAME."""
+    client.run_all([kind.action("Delete{}Policy", name, PolicyName=policy)])
+    client.report_change(f"deleted inline policy {policy} of {kind} {name}")
