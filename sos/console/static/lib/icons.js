@@ -45,6 +45,7 @@ const PATHS = {
   text: `${SHEET}M9 13h6M9 17h6`,
   trash: "M4 7h16M9 7V4h6v3M6 7l1 13h10l1-13M10 11v5M14 11v5",
   upload: "M12 16V5M7 9.5l5-5 5 5M4 17v3h16v-3",
+  user: "M8 8a4 4 0 1 0 8 0a4 4 0 1 0-8 0M4.5 20.5c1-7 14-7 15 0",
 };
 
 /** Returns a decorative icon; the control that holds it carries the label. */

@@ -4,20 +4,21 @@ import { encodeQuery } from "./api.js";
 
 const ROUTES = [
   { pattern: /^\/buckets$/, page: "buckets", section: "buckets" },
-  { pattern: /^\/buckets\/([^/]+)\/objects$/, page: "objects", section: "buckets" },
-  { pattern: /^\/buckets\/([^/]+)\/settings$/, page: "bucket-settings", section: "buckets" },
+  { pattern: /^\/buckets\/(?<bucket>[^/]+)\/objects$/, page: "objects", section: "buckets" },
+  { pattern: /^\/buckets\/(?<bucket>[^/]+)\/settings$/, page: "bucket-settings", section: "buckets" },
+  { pattern: /^\/(?<kind>users|groups|roles|policies)$/, page: "identities", section: "users" },
   { pattern: /^\/keys$/, page: "keys", section: "keys" },
   { pattern: /^\/webhooks$/, page: "webhooks", section: "webhooks" },
   { pattern: /^\/cluster$/, page: "cluster", section: "cluster" },
 ];
 
-/** Returns {page, section, params} for the address bar, or null. `params` includes `bucket`. */
+/** Returns {page, section, params} for the address bar, or null. `params` includes named groups. */
 export function currentRoute() {
   const [, path, query] = location.hash.match(/^#?([^?]*)\??(.*)$/);
   for (const { pattern, page, section } of ROUTES) {
     const match = (path.length > 1 ? path : "/buckets").match(pattern);
     if (!match) continue;
-    const params = { ...Object.fromEntries(new URLSearchParams(query)), bucket: match[1] };
+    const params = { ...Object.fromEntries(new URLSearchParams(query)), ...match.groups };
     return { page, section, params };
   }
   return null;

@@ -85,7 +85,7 @@ function describe(key) {
 }
 
 /** Only this dialog holds the secret, and closing removes it from the document. */
-function showSecret(pair, note) {
+export function showSecret(pair, note) {
   const dialog = openDialog({
     title: "Your new key",
     content: [
