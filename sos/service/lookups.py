@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Final
 from sos.catalog.schema.model import ANONYMOUS
 
 if TYPE_CHECKING:
-    from sos.catalog.schema.model import AccessKeyId, AccessKeyRecord, BucketRecord
+    from sos.catalog.schema.model import AccessKeyId, AccessKeyRecord, BucketRecord, ObjectRecord
     from sos.catalog.store.views import View
 
 _ROWS_MAX: Final = 4096
@@ -27,6 +27,8 @@ class Lookups:
         self._position = (0, 0)
         self._keys: dict[AccessKeyId, AccessKeyRecord | None] = {}
         self._buckets: dict[str, BucketRecord | None] = {}
+        # The view, bucket id and key of the object that an authorization has just read.
+        self.handed_over: tuple[tuple[View, int, str], ObjectRecord] | None = None
 
     def is_valid_key(self, view: View, access_key: AccessKeyId) -> bool:
         """Whether the key exists and is enabled in ``view``. The anonymous key is always valid."""
@@ -52,6 +54,11 @@ class Lookups:
         self._make_room(view)
         record = self._buckets[name] = view.bucket(name)
         return record
+
+    def take_object(self, view: View, bucket_id: int, key: str) -> ObjectRecord | None:
+        """Return the current version of ``key`` if it was handed over, to save a second read."""
+        handed, self.handed_over = self.handed_over, None
+        return handed[1] if handed and handed[0] == (view, bucket_id, key) else None
 
     def _make_room(self, view: View) -> None:
         """Empty the cache if it is full, or if its rows are from another state than ``view``."""

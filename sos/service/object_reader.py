@@ -85,7 +85,10 @@ class ObjectReader:
             bucket = lookups.bucket(view, target.bucket)
             if bucket is None:
                 return Rejection.NO_SUCH_BUCKET
-            record = find_record(view, bucket, target)
+            known = None
+            if lookups.handed_over and target.version is None:
+                known = lookups.take_object(view, bucket.bucket_id, target.key)
+            record = known or find_record(view, bucket, target)
             if isinstance(record, Rejection):
                 return record
             found = self._locate(view, record) if with_body else _without_location(record)

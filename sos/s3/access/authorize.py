@@ -143,9 +143,14 @@ class RequestAuthorization:
     # --- called by the session --------------------------------------------------------------------
     def authorize(self, view: View, lookups: Lookups) -> None:
         """Check that the request is allowed in ``view``. Raises: NotAllowed."""
-        if self._auth_type and not self._caller.is_root:
+        caller = self._caller
+        may_differ = not caller.is_root and (caller.valid_at != view.position or self._is_waiting)
+        if may_differ and self._auth_type:
             self._follow_caller(view, lookups)
         bucket = lookups.bucket(view, self._operation.bucket)
+        if caller.readable_prefixes and bucket and self._allows_plain_read(view, lookups, bucket):
+            self.is_authorized = True
+            return
         if (
             bucket is None
             or bucket.access_epoch
@@ -157,6 +162,25 @@ class RequestAuthorization:
         elif self._rules is not None:  # The bucket was created again, or the caller has changed.
             self._epoch, self._rules, self._owner = 0, None, None
         self.is_authorized = True
+
+    def _allows_plain_read(self, view: View, lookups: Lookups, bucket: BucketRecord) -> bool:
+        """Whether this reads an existing object of the caller's account, in a readable prefix."""
+        operation, caller = self._operation, self._caller
+        if (
+            not isinstance(operation, _PLAIN_READS)
+            or operation.version_id is not None
+            or bucket.owner != caller.account
+            or not f"{bucket.name}/{operation.key}".startswith(caller.readable_prefixes)
+        ):
+            return False
+        self._rules = self._shared.rules.of(view, bucket)  # ``may_disclose`` needs them
+        if self._rules.policy is not None:
+            return False
+        record = view.object(bucket.bucket_id, operation.key)
+        if record is None or record.is_marker or record.owner:
+            return False
+        lookups.handed_over = (view, bucket.bucket_id, operation.key), record
+        return True
 
     def _authorize_fully(self, view: View, lookups: Lookups, bucket: BucketRecord | None) -> None:
         if bucket is None:
@@ -331,6 +355,7 @@ class RequestAuthorization:
         }
 
 
+_PLAIN_READS: Final = (ops.GetObject, ops.HeadObject)
 _HANDLER_RETRIES: Final = (
     ops.DeleteObjects,
     ops.PutObjectAcl,

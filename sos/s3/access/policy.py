@@ -158,7 +158,7 @@ class Policy:
     def deciding_statement(self, request: PolicyRequest) -> Statement | None:
         """Return a matching Deny, or else a matching Allow, if possible one not delegated."""
         delegated = None
-        for statement in self._covering(request.action):
+        for statement in self.covering(request.action):
             if not statement.applies(request):
                 continue
             if statement.effect is Effect.DENY or not statement.is_delegated(request.identity_id):
@@ -166,7 +166,7 @@ class Policy:
             delegated = delegated or statement
         return delegated
 
-    def _covering(self, action: str) -> list[Statement]:
+    def covering(self, action: str) -> list[Statement]:
         found = self._by_action.get(action)
         if found is None:
             found = [each for each in self.statements if each.covers(action)]

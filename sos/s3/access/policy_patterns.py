@@ -6,6 +6,7 @@ import re
 from collections.abc import Mapping
 from typing import Final
 
+from sos.base.limits import KEY_BYTES_MAX
 from sos.s3.access.policy_keys import KeyTypes, Kind, is_multivalued, normalize_key
 from sos.s3.errors import MalformedPolicy
 
@@ -68,6 +69,11 @@ class Pattern:
         last = len(subject) - self._last.chars
         return last >= end and self._last.is_at(subject, last)
 
+    def open_prefix(self, context: Mapping[str, str]) -> str | None:
+        """Return P if the pattern is the literal text P and a final ``*``."""
+        is_open = self._star_count and not (self._middle or self._last.chars)
+        return self._first.literal if is_open else None
+
 
 class _Segment:
     """The part of a pattern between two ``*``."""
@@ -78,6 +84,11 @@ class _Segment:
         self._literals = [_reveal(each) for each in text.split("?")]
         self.chars = len(text)
         self._compiled: re.Pattern[str] | None = None
+
+    @property
+    def literal(self) -> str | None:
+        """The text of the segment, unless it has a ``?``."""
+        return self._literals[0] if len(self._literals) == 1 else None
 
     def is_at(self, subject: str, start: int) -> bool:
         for literal in self._literals:
@@ -135,6 +146,13 @@ class Template:
         """Whether ``subject`` matches the text as a wildcard pattern."""
         filled = self._fill(context, len(subject))
         return filled is not None and Pattern(filled).matches(subject)
+
+    def open_prefix(self, context: Mapping[str, str]) -> str | None:
+        """As for a ``Pattern``, if ``context`` has a value for each variable."""
+        if any(key not in context for key in self.keys):
+            return None
+        filled = self._fill(context, KEY_BYTES_MAX)
+        return None if filled is None else Pattern(filled).open_prefix(context)
 
     def equals(self, subject: str, context: Mapping[str, str]) -> bool:
         filled = self._fill(context, len(subject))
