@@ -100,6 +100,7 @@ class RequestAuthorization:
         """Whether more must be checked than bucket ownership, which apply checks by itself."""
         return (
             self._caller.is_restricted
+            or (self._rules is not None and not self.is_authorized)  # an earlier check failed
             or self._checks != ()
             or getattr(self._operation, "acl", "") not in NO_OP_ACLS
             or self._requested_acl not in NO_OP_ACLS
@@ -183,6 +184,7 @@ class RequestAuthorization:
         return True
 
     def _authorize_fully(self, view: View, lookups: Lookups, bucket: BucketRecord | None) -> None:
+        self.is_authorized = False  # The fencing token changes below, even if a check fails.
         if bucket is None:
             if self._caller.account == NOBODY:  # Other callers get NoSuchBucket later.
                 raise NotAllowed(AccessDenied())

@@ -8,8 +8,11 @@ import boto3
 import pytest
 
 from sos.base.telemetry import log
+from sos.catalog.schema.identities import IdentityKind
+from sos.s3.auth.session_token import SessionKind
 from sos.s3.settings import S3Settings
 from tests.support.s3.endpoint import ACCESS_KEY, SECRET_KEY, serve
+from tests.support.s3.identities import Identities
 from tests.support.s3.raw_client import Credentials, RawClient
 
 
@@ -174,3 +177,16 @@ def test_key_and_user_agent_stay_data(client, line_of):
     line = line_of(unsigned(client, f"/logs/{quote(key)}", f"User-Agent: {agent}"))
 
     assert (line["key"], line["user_agent"], line["access_key"]) == (key, agent[:256], "")
+
+
+def test_line_names_the_user_and_the_session_but_not_the_token(endpoint, line_of):
+    ids = Identities(endpoint)
+    user, role = ids.identity(IdentityKind.USER), ids.identity(IdentityKind.ROLE)
+    parent = ids.key(user=user.unique_id).access_key
+    with ids.session(parent, SessionKind.ROLE, role_id=role.unique_id, name="job") as client:
+        line = line_of(client.request("GET", "/logs/a"))
+
+    assert (line["user"], line["role"], line["session"]) == (user.name, role.name, "job")
+    assert line["access_key"] == client.credentials.access_key
+    assert line["parent_access_key"] == parent
+    assert client.credentials.token not in json.dumps(line)

@@ -78,6 +78,7 @@ class Credentials:
     access_key: str
     secret_key: str
     region: str = "us-east-1"
+    token: str = ""  # ``RawClient`` sends it as a header
 
 
 def quote(text: str | bytes, safe: str = "-._~") -> str:
@@ -306,6 +307,8 @@ class RawClient:
         all_headers = {"host": self.authority, "x-amz-date": stamp}
         payload = hashlib.sha256(body).hexdigest() if mode is Mode.SIGNED else mode.value
         all_headers["x-amz-content-sha256"] = payload
+        if self.signer.credentials.token:
+            all_headers["x-amz-security-token"] = self.signer.credentials.token
         is_chunked = mode not in (Mode.SIGNED, Mode.UNSIGNED)
         if is_chunked:
             all_headers["x-amz-decoded-content-length"] = str(len(body))
