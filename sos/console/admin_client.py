@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import secrets
-from dataclasses import asdict, replace
+from dataclasses import replace
 
 from sos.admin import console_calls
 from sos.admin.messages import JsonObject, Request, RequestHandler, Response
@@ -22,7 +22,8 @@ class AdminClient:
 
     async def is_root(self, credentials: Credentials) -> bool:
         """Whether this is the valid root key in the node's catalog. Raises: ConsoleError."""
-        answer = await self.ask_core("GET", console_calls.IS_ROOT, asdict(credentials))
+        key = {"access_key": credentials.access_key, "secret_key": credentials.secret_key}
+        answer = await self.ask_core("GET", console_calls.IS_ROOT, key)
         return bool(answer["is_root"])
 
     async def ask_core(self, method: str, path: str, arguments: JsonObject) -> JsonObject:
