@@ -307,7 +307,7 @@ CLIENTS = (
     ),
     Client(
         name="pyiceberg",
-        what="table, four appends, scan, history",
+        what="table, four appends, scan, history, credentials for one table",
         prepare=python_script("pyiceberg_client.py"),
     ),
     Client(

@@ -48,13 +48,15 @@ def wire_code(error: S3Error) -> tuple[str, int]:
 def render_error(error: S3Error, namespace: str, request_id: str) -> Response:
     """Return the ``ErrorResponse`` document."""
     code, status = wire_code(error)
+    # A message may quote the request, and XML cannot hold control characters.
+    printable_message = "".join(filter(str.isprintable, error.message[:_MESSAGE_CHARS_MAX]))
     fields = (
         element("Type", "Sender" if status < 500 else "Receiver")
         + element("Code", code)
-        + element("Message", error.message[:_MESSAGE_CHARS_MAX])
+        + element("Message", printable_message)
     )
     document = (
         f'<ErrorResponse xmlns="{namespace}"><Error>{fields}</Error>'
         f"{element('RequestId', request_id)}</ErrorResponse>"
     )
-    return Response(status, [TEXT_XML, *error.headers], document.encode(errors="replace"))
+    return Response(status, [TEXT_XML, *error.headers], document.encode())

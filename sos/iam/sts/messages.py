@@ -14,7 +14,7 @@ SESSION_S_MAX: Final = 7 * 24 * 3600
 _TAGS_MAX: Final = 50
 _POLICY_ARNS_MAX: Final = 10
 
-_Arn = Annotated[str, Meta(min_length=1, max_length=2048)]
+_Arn = Annotated[str, Meta(max_length=2048)]
 _Duration = Annotated[int, Meta(ge=SESSION_S_MIN, le=SESSION_S_MAX)]
 _SessionName = Annotated[str, Meta(pattern=r"^[A-Za-z0-9_+=,.@-]{2,64}\Z")]
 

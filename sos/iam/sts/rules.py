@@ -220,6 +220,6 @@ def _role_duration_s(role: IdentityRecord, request: SessionRequest) -> int:
     duration_s = request.duration_seconds or min(_DEFAULT_SESSION_S, role.max_session_s)
     if duration_s > role.max_session_s:
         raise ValidationError(
-            message=f"DurationSeconds exceeds the role's MaxSessionDuration of {role.max_session_s}."
+            message=f"DurationSeconds exceeds the role's maximum of {role.max_session_s} s."
         )
     return duration_s

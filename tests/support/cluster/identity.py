@@ -20,6 +20,7 @@ def aws_client(node, service, credentials=ROOT, *, region="us-east-1"):
         aws_session_token=credentials.get("SessionToken"),
         region_name=region,
         config=Config(
+            parameter_validation=service != "sts",  # boto3 would insist on a RoleArn.
             retries={"max_attempts": 0},
             **({"signature_version": "s3v4"} if service == "s3" else {}),
         ),
