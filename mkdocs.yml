@@ -45,6 +45,7 @@ nav:
       - Managing buckets: guides/buckets.md
       - Users, groups and roles: guides/users.md
       - Keys and access control: guides/access-control.md
+      - Temporary credentials: guides/temporary-credentials.md
       - Versioning, lifecycle and locks: guides/versioning.md
       - Encrypting objects: guides/encryption.md
       - Event notifications: guides/notifications.md

@@ -9,9 +9,10 @@ from sos.catalog.schema.identities import TokenSeal
 from sos.iam.declaration import On, action
 from sos.iam.errors import LimitExceeded
 from sos.iam.scope import Scope
+from sos.iam.sts.messages import SESSION_S_MAX
 
 SEALS_MAX: Final = 16
-_KEPT_MS: Final = 8 * 86400 * 1000  # Longer than any session.
+_KEPT_MS: Final = (SESSION_S_MAX + 86400) * 1000  # The extra day allows for clock skew.
 
 
 @action("RotateTokenSeal", On.OPERATOR_ONLY)
