@@ -71,8 +71,7 @@ class Pattern:
 
     def open_prefix(self, context: Mapping[str, str]) -> str | None:
         """Return P if the pattern is the literal text P and a final ``*``."""
-        is_open = self._star_count and not (self._middle or self._last.chars)
-        return self._first.literal if is_open else None
+        return self._prefix
 
 
 class _Segment:
@@ -84,11 +83,6 @@ class _Segment:
         self._literals = [_reveal(each) for each in text.split("?")]
         self.chars = len(text)
         self._compiled: re.Pattern[str] | None = None
-
-    @property
-    def literal(self) -> str | None:
-        """The text of the segment, unless it has a ``?``."""
-        return self._literals[0] if len(self._literals) == 1 else None
 
     def is_at(self, subject: str, start: int) -> bool:
         for literal in self._literals:
