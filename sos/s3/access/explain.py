@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from sos.base.limits import KEY_BYTES_MAX
 from sos.catalog.rules.identity_reader import IdentityReader
 from sos.catalog.schema.identities import IdentityKind, IdentityRecord
 from sos.s3.access import stored_principals
@@ -33,7 +34,6 @@ if TYPE_CHECKING:
 
 _OTHER_ACTION: Final = re.compile(r"(?:iam|sts|admin):[a-z]{1,100}")
 _BUCKET_NAME: Final = re.compile(r"[\w.-]{1,255}", re.ASCII)
-_KEY_BYTES_MAX: Final = 1024
 
 
 class Explanation(NamedTuple):
@@ -112,8 +112,8 @@ class _Question:
         if not _BUCKET_NAME.fullmatch(name) or needs_key != bool(key):
             form = "BUCKET/KEY" if needs_key else "BUCKET, with any s3:prefix as context"
             raise ValueError(f"{action} needs the resource as {form}")
-        if len(key.encode()) > _KEY_BYTES_MAX:
-            raise ValueError(f"a key has at most {_KEY_BYTES_MAX} bytes")
+        if len(key.encode()) > KEY_BYTES_MAX:
+            raise ValueError(f"a key has at most {KEY_BYTES_MAX} bytes")
         bucket = self._view.bucket(name)
         if bucket is None:
             self._notes.append(f"the bucket {name} does not exist")
