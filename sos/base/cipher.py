@@ -1,4 +1,4 @@
-"""Wraps ``cryptography``: AES-GCM, ChaCha20-Poly1305 (RFC 8439) and certificate fields. Pure."""
+"""Wraps ``cryptography``: AES-GCM, AES-SIV, ChaCha20-Poly1305 and certificate fields. Pure."""
 
 from __future__ import annotations
 
@@ -7,10 +7,11 @@ from datetime import datetime
 from typing import Final
 
 from cryptography.exceptions import InvalidTag
-from cryptography.hazmat.primitives.ciphers.aead import AESGCM, ChaCha20Poly1305
+from cryptography.hazmat.primitives.ciphers.aead import AESGCM, AESSIV, ChaCha20Poly1305
 
 __all__ = [
     "AESGCM",
+    "AESSIV",
     "NONCE_BYTES",
     "ChaCha20Poly1305",
     "InvalidTag",

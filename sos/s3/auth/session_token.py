@@ -15,9 +15,8 @@ from enum import IntEnum
 from typing import Final
 
 import msgspec
-from cryptography.exceptions import InvalidTag
-from cryptography.hazmat.primitives.ciphers.aead import AESSIV
 
+from sos.base.cipher import AESSIV, InvalidTag
 from sos.catalog.schema.model import AccessKeyId, AccountId
 from sos.s3.auth.signer import Credentials
 

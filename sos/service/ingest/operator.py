@@ -38,6 +38,9 @@ class OperatorAuthorization:
         self._access_epoch = 0 if record is None else record.access_epoch
         self.is_authorized = True
 
+    def has_valid_caller(self, view: View) -> bool:
+        return True
+
     def fence(self, command: Command) -> Command:
         if isinstance(
             command, SetVersioning | PutBucketSetting | CreateUpload | UploadPart | AbortUpload
