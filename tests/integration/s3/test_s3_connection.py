@@ -288,6 +288,11 @@ def test_a_port_before_formation_answers_503(tmp_path: Path) -> None:
         assert answer.header("retry-after") == "1"
 
 
+def test_sts_client_can_retry_while_the_node_starts(tmp_path):
+    with serve(tmp_path, is_open=False) as endpoint, endpoint.client() as client:
+        assert client.request("POST", "/").status == 503
+
+
 def test_finished_requests_are_freed_without_the_garbage_collector(client: RawClient) -> None:
     """A reference cycle per request would cost memory and collection time under load."""
     gc.collect()
