@@ -31,13 +31,14 @@ _REQUIRED_LAYERS = {
     range(70, 71): [_SIM],
     range(71, 72): [_SIM],
     range(72, 75): [_UNIT],
+    range(75, 79): [_SIM],
 }
 
 each_mutant = pytest.mark.parametrize("mutant", MUTANTS, ids=lambda mutant: mutant.name)
 
 
 def test_mutants_are_numbered_without_gaps():
-    assert [mutant.name for mutant in MUTANTS] == [f"M{number}" for number in range(1, 75)]
+    assert [mutant.name for mutant in MUTANTS] == [f"M{number}" for number in range(1, 79)]
 
 
 @each_mutant

@@ -21,9 +21,11 @@ from sos.service.requests import FoundObject, ObjectRef, PutRequest
 from sos.service.services import Services
 from sos.service.session import CatalogSession
 from tests.support.node_sim.cluster import ACCESS_KEY, Cluster
-from tests.support.node_sim.faults import Injector
-from tests.support.node_sim.schedule import capturing_logs, draw_faults
+from tests.support.node_sim.faults import Fault, Injector
+from tests.support.node_sim.schedule import capturing_logs, draw_faults, run_plain
+from tests.support.node_sim.workloads.access_changes import REVOCATIONS
 from tests.support.node_sim.workloads.clients import BUCKET, Body
+from tests.support.node_sim.workloads.users import FakeClient
 from tests.support.s3.requests import find_operation, make_head
 from tests.support.samples.catalog import PLAIN
 
@@ -51,22 +53,6 @@ FAULTS: Final = frozenset(
     }
 )
 Ask = Callable[[Services, CatalogSession], Coroutine[Any, Any, Any]]
-
-
-class FakeClient:
-    """Stands in for both the ``Client`` and the ``ClusterInfo`` of an authorization."""
-
-    address = "10.0.0.1"
-    scheme = "http"
-    tls_version = ""
-    owner_id = "0a" * 32
-
-    def note_authenticated(self) -> None:
-        pass
-
-    @property
-    def constants(self) -> FakeClient:
-        return self
 
 
 class Workload:
@@ -219,3 +205,23 @@ def _run(cluster: Cluster, seed: int) -> None:
     assert not [data for data in workload.seen if data.startswith(b"secret")]
     assert {b"for all", b"anonymous"} <= set(workload.seen), "the bucket was never public"
     assert workload.denied, "the bucket was never private"
+
+
+@pytest.mark.timeout(240)
+def test_revocations_hold_for_users_sessions_and_uploads_in_progress():
+    """P28: every kind of revocation races with requests, across a failover."""
+    faults = [Fault(2.0, "isolate", "n2", "", 1.0), Fault(5.0, "hand_over", "leader", "", 0.0)]
+
+    report = run_plain(
+        1,
+        faults=faults,
+        identities=True,
+        encryption=True,
+        seconds=15.0,
+        load="light",
+        timers="short",
+    )
+
+    assert not report.violations, str(report.violations[0])
+    events = ["user_allowed", "upload_revoked", *(f"access_{kind}" for kind in REVOCATIONS)]
+    assert [event for event in events if not report.counts[event]] == []

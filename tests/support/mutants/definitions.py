@@ -42,6 +42,7 @@ _ELECTION: Final = "test_voter_rejects_a_candidate_without_acknowledged_entries"
 _FOLLOWER_BEHIND: Final = "test_follower_that_missed_a_write_does_not_serve_its_old_catalog"
 _DEPOSED_LEADER: Final = "test_deposed_leader_does_not_serve_its_old_catalog"
 _BANK_SIMULATION: Final = "test_total_and_replay_survive_failovers_and_restarts"
+_REVOCATIONS: Final = "test_revocations_hold_for_users_sessions_and_uploads_in_progress"
 
 MUTANTS: Final = (
     # Quorums and durability
@@ -1078,5 +1079,34 @@ MUTANTS: Final = (
         promises=("P1",),
         edits=[Edit("Planner.shortfall", "redundancy.missing_zones(...)", "0")],
         tests={"unit": ["test_replicas_in_one_zone_spread_when_the_other_returns"]},
+    ),
+    # Identities
+    Mutant(
+        name="M75",
+        bug="A change of a user or a role does not reach the callers that depend on it.",
+        promises=("P28",),
+        edits=[Edit("has_other_rights", "signer.identities", "()")],
+        tests={"sim": [_REVOCATIONS]},
+    ),
+    Mutant(
+        name="M76",
+        bug="A change of a group, a policy, an issuer or a seal does not advance the epoch.",
+        promises=("P28",),
+        edits=[Edit("decide_change_identities", "_is_shared(...)", "False")],
+        tests={"sim": [_REVOCATIONS]},
+    ),
+    Mutant(
+        name="M77",
+        bug="Apply accepts an upload whose permission was revoked while its body arrived.",
+        promises=("P28",),
+        edits=[Edit("authorized_bucket", "has_other_rights(...)", "False")],
+        tests={"sim": [_REVOCATIONS]},
+    ),
+    Mutant(
+        name="M78",
+        bug="A session outlives its key if a new key has the same id.",
+        promises=("P28",),
+        edits=[Edit("_parent_key", "key.incarnation != claims.parent_incarnation", "False")],
+        tests={"sim": [_REVOCATIONS]},
     ),
 )

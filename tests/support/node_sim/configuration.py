@@ -36,6 +36,10 @@ class Configuration:
     versioning: bool = _choice("versioned buckets", {False: 2, True: 1})
     transactions: bool = _choice("bank transfers", {False: 3, True: 1})
     feed: bool = _choice("consumers of the change feeds", {False: 2, True: 1})
+    identities: bool = _choice(
+        "users and sessions whose access changes, once the newest level is active",
+        {False: 4, True: 1},
+    )
     level: str = _choice(
         "the newest feature level, or the level without a holder index, raised mid-run or kept",
         {"newest": 3, "raised": 2, "kept": 1},

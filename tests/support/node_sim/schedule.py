@@ -52,6 +52,7 @@ from tests.support.node_sim.workloads.clients import BUCKET, Clients
 from tests.support.node_sim.workloads.cold_objects import COLD, COLD_MAX, ColdReader, put_cold
 from tests.support.node_sim.workloads.feed_consumer import FeedConsumer
 from tests.support.node_sim.workloads.multi_key_clients import MultiKeyClients
+from tests.support.node_sim.workloads.users import TEAM, Users
 from tests.support.raft_sim.checks import Violation
 from tests.support.raft_sim.world import START_S
 
@@ -300,6 +301,8 @@ def _start_load(cluster: PlacedCluster, *, is_calm: bool) -> tuple[Clients, list
     world, chosen = cluster.world, cluster.configuration
     load = _LOADS[chosen.load]
     buckets = (BUCKET, BANK) if chosen.transactions else (BUCKET,)
+    if chosen.identities:
+        buckets += (TEAM,)
     for bucket in (*buckets, COLD):
         _create_bucket(cluster, bucket)
     if chosen.replica_count or chosen.changes:
@@ -321,6 +324,8 @@ def _start_load(cluster: PlacedCluster, *, is_calm: bool) -> tuple[Clients, list
     if chosen.transactions:
         bank.start(clients)
         checks.append(bank.check)
+    if chosen.identities:
+        checks.append(Users(cluster, clients).check)
     if chosen.feed:
         checks += [FeedConsumer(clients, world, bucket).check for bucket in buckets]
     return clients, checks

@@ -46,6 +46,8 @@ EXPECTED: Final[tuple[str, ...]] = (
     "level_raised",
     "transferred",
     "feed_compared",
+    "user_allowed",
+    "upload_revoked",
     "status_checked",
 )
 
