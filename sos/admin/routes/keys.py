@@ -100,7 +100,10 @@ class ExistingKey(Struct, frozen=True):
 
 @ROUTES.route("GET", "/keys", body=Page, audit=Audit("key.list"))
 async def list_keys(call: Call, page: Page) -> Response:
-    """Return one page of `keys`, without secrets. An empty page ends the listing."""
+    """Return one page of `keys`, without secrets. An empty page ends the listing.
+
+    A user's key also has `user`, `active` and `has_policy`.
+    """
     rows = await call.stores.keys.list_keys(page.after)
     return json_response({"keys": [_key_document(row) for row in rows]})
 

@@ -78,10 +78,10 @@ def decide_change_identities(
             writes.append(DeleteRow(table, key))
         else:
             writes.append(PutRow(table, key, _revised(old, new, position)))
-    state = identity_state(view)
-    epoch = state.epoch + any(_is_shared(change.old) for change in changes)
-    state = IdentityState(changes=state.changes + 1, epoch=epoch)
-    return Decision(Done(), [*writes, PutRow(IDENTITY_STATE, None, state)])
+    if any(_is_shared(change.old) for change in changes):
+        state = IdentityState(epoch=identity_state(view).epoch + 1)
+        writes.append(PutRow(IDENTITY_STATE, None, state))
+    return Decision(Done(), writes)
 
 
 def _is_well_formed(command: ChangeIdentities) -> bool:

@@ -146,12 +146,8 @@ class TokenSeal:
 
 @value()
 class IdentityState:
-    """Counters that apply maintains. ``changes`` counts the applied ``ChangeIdentities``.
+    """``epoch`` counts the commands that edited or deleted a group, policy, issuer or seal."""
 
-    ``epoch`` counts those that edited or deleted a group, a managed policy, an issuer or a seal.
-    """
-
-    changes: int = 0
     epoch: int = 0
 
 

@@ -18,7 +18,7 @@ from sos.catalog.schema.identities import (
 from sos.catalog.schema.model import AccessKeyRecord, AccountId
 from sos.catalog.schema.tables import Table, declare_table
 
-# This table has one row after the first change.
+# This table has one row once the epoch is above 0.
 IDENTITY_STATE: Final[Table[None, IdentityState]] = declare_table(
     0x90, "identity_state", IdentityState, tag=210, key=lambda _: b"state"
 )

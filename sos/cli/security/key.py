@@ -92,6 +92,8 @@ def list_keys(admin: Address, data: str | None, as_json: bool) -> None:
 def _cells(row: JsonObject) -> tuple[str, ...]:
     kind = "root" if row["root"] else "user"
     state = "revoked" if not row["enabled"] else "expired" if row.get("is_expired") else "enabled"
+    if state == "enabled" and not row.get("active", True):
+        state = "inactive"
     names = (row["access_key"], row.get("name", ""), row.get("account", "root"))
     return (*names, kind, state, _permissions(row))
 

@@ -110,6 +110,7 @@ def _describe_node(manifest: Manifest, node: RestoredNode) -> Iterator[str]:
     else:
         yield "The keys are those of the backup. Without the master key, root-keys was not written."
     yield "Keys that were revoked or rotated after the backup are valid again: revoke them again."
+    yield "Users and policies are as in the backup too. Temporary credentials must be renewed."
     yield "Lifecycle rules are paused. Check them, then run `sos lifecycle resume`."
     yield "Before you add nodes with --join, choose another cluster key than the old cluster's."
     yield from _describe_replicas(node)

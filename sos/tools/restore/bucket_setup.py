@@ -15,7 +15,7 @@ from sos.base.errors import SosError, StartRefused
 from sos.base.failpoints import hit
 from sos.catalog.schema.encryption_default import BucketEncryption
 from sos.catalog.schema.feed.changes import FeedSetting
-from sos.catalog.schema.model import BucketRecord, BucketSetting, Versioning
+from sos.catalog.schema.model import BOUND_POLICY_START, BucketRecord, BucketSetting, Versioning
 from sos.catalog.store.row_reader import RowReader
 from sos.net.address import Address
 from sos.s3.access.acl import OWNER_ONLY_ACLS
@@ -180,6 +180,11 @@ class BucketSetup:
                     )
             if document is None and (document := _GUARDS.get(setting)) is None:
                 continue
+            if setting is BucketSetting.POLICY and document.startswith(BOUND_POLICY_START):
+                self.notes.append(
+                    "The policy names users or roles of the backup. It neither allows nor denies "
+                    "anything to others of the same name."
+                )
             if setting is BucketSetting.CHANGES:  # ``finish`` enables the feed.
                 continue
             if setting is BucketSetting.NOTIFICATION:  # Each restored version would be an event.

@@ -45,9 +45,10 @@ def refused_start(cluster, node):
     return node.log_path.read_text()[before:]
 
 
-def files_with(node, text):
+def files_with(node, secret):
+    data = secret.encode() if isinstance(secret, str) else secret
     files = [path for path in (*node.data.rglob("*"), node.log_path) if path.is_file()]
-    return [path.name for path in files if text.encode() in path.read_bytes()]
+    return [path.name for path in files if data in path.read_bytes()]
 
 
 def test_new_cluster_stores_no_secret_and_starts_only_with_its_key(tmp_path):

@@ -1,13 +1,16 @@
-"""Repair during a rolling upgrade from 0.5.0, the way back, and the raise to feature level 10."""
+"""Repair and identities during a rolling upgrade from 0.5.0, the way back, and the new level."""
 
 import compileall
 
 import pytest
+from botocore.exceptions import ClientError
 
 from tests.integration.releases.test_upgrade_from_0_3_0 import have_equal_digests
 from tests.support.cluster.balancing import is_balanced, set_replicas
+from tests.support.cluster.identity import aws_client
 from tests.support.cluster.nodes import REPOSITORY, Cluster
 from tests.support.cluster.objects import (
+    BUCKET,
     blob_file,
     blobs_on_disk,
     catalog_view,
@@ -62,6 +65,16 @@ class Upgrade:
         cluster.wait(lambda: have_equal_digests(cluster), "all members agree")
 
 
+def check_identities_must_wait(node):
+    assert "every member" in refusal(node, "user", "create", "ann")
+    with pytest.raises(ClientError, match="every member"):
+        aws_client(node, "iam").create_user(UserName="ann")
+    with pytest.raises(ClientError, match="every (member|node)"):
+        aws_client(node, "sts").get_session_token()
+    assert aws_client(node, "sts").get_caller_identity()["Arn"].endswith(":root")
+    assert node.status()["level"] == 9
+
+
 @pytest.mark.timeout(360)
 def test_either_release_repairs_the_other_until_the_level_is_raised(tmp_path):
     (tmp_path / "old").mkdir()
@@ -79,6 +92,7 @@ def test_either_release_repairs_the_other_until_the_level_is_raised(tmp_path):
         # The older release leads.
         upgrade.restart(first, REPOSITORY)
         assert "needs every member" in refusal(first, "cluster", "raise-level", "--yes")
+        check_identities_must_wait(first)
         set_replicas(last, 2)
         upgrade.wait_repaired()
         upgrade.restart(second, REPOSITORY)
@@ -86,14 +100,22 @@ def test_either_release_repairs_the_other_until_the_level_is_raised(tmp_path):
         # This release leads, and the last node goes back.
         upgrade.restart(last, REPOSITORY)
         upgrade.restart(last, old)
+        check_identities_must_wait(first)
         cluster.wait(lambda: is_balanced(first), "the substitutes are relieved", deadline_s=WAIT_S)
         run_json(cluster.leader(), "cluster", "set", "replicas", "all")
         upgrade.wait_repaired()
         upgrade.restart(last, old)
 
         upgrade.restart(last, REPOSITORY)
-        assert run_json(last, "cluster", "raise-level", "--yes") == {"previous": 9, "level": 10}
+        assert run_json(last, "cluster", "raise-level", "--yes") == {"previous": 9, "level": 11}
+        run_json(last, "user", "create", "ann", "--policy", "read-write", "--no-key")
+        key = aws_client(last, "iam").create_access_key(UserName="ann")["AccessKey"]
+        session = aws_client(second, "sts", key).get_session_token()["Credentials"]
         upgrade.restart(first, REPOSITORY)
+        upgrade.objects["0"] = b"written in a session"
+        aws_client(first, "s3", session).put_object(
+            Bucket=BUCKET, Key="0", Body=upgrade.objects["0"]
+        )
         with catalog_view(first) as view:
             assert not view.lists_missing_replicas()
         check_all(cluster, upgrade.objects)

@@ -163,7 +163,7 @@ def test_change_of_access_fences_a_write_in_flight(catalog, stored, deleted, res
     signer = catalog.signer()
     assert isinstance(catalog.write_as(signer), Stored)
     catalog.change(*stored, deleted=deleted)
-    assert catalog.write_as(signer, 2) is result, "P22: the write outlived its permission"
+    assert catalog.write_as(signer, 2) is result, "P28: the write outlived its permission"
 
 
 def test_key_that_is_created_again_does_not_adopt_writes_of_the_former(catalog):

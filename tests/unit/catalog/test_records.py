@@ -39,6 +39,7 @@ from sos.catalog.schema.model import (
     account_number,
 )
 from sos.catalog.schema.results import MemberReplicas
+from sos.catalog.schema.signers import operator_id
 from sos.catalog.schema.tables import ACCOUNTS, BUCKET_PART_BYTES, UPLOAD_PART_BYTES, PartBytes
 from sos.catalog.store.catalog_store import CatalogStore
 from tests.support.samples.catalog import (
@@ -54,6 +55,7 @@ from tests.support.samples.catalog import (
     put,
     run,
 )
+from tests.support.samples.identities import ELEVENTH_COMMANDS
 
 GOLDEN: dict[str, str] = json.loads(
     (Path(__file__).parents[1] / "golden" / "catalog_records.json").read_text()
@@ -450,6 +452,11 @@ def test_the_dump_shows_every_row_and_no_secret(tmp_path: Path) -> None:
     store = CatalogStore.create(tmp_path / "catalog", formation())
     run(store, log, *COMMANDS.values())
     run(store, log, create_bucket(), put("k" * 900, None), put("a\x9b2J", None))
+    run(
+        store,
+        log,
+        replace(ELEVENTH_COMMANDS["change_identities"], access_key=operator_id(""), seen=()),
+    )
     script = Path(__file__).parents[3] / "scripts" / "dump_catalog.py"
     store.copy_snapshot(tmp_path / "copy")
 
@@ -464,6 +471,8 @@ def test_the_dump_shows_every_row_and_no_secret(tmp_path: Path) -> None:
     assert dumps[0].stdout == dumps[1].stdout == dumps[2].stdout
     tables = {json.loads(line)["table"] for line in dumps[0].stdout.splitlines()}
     assert {"meta", "buckets", "objects", "objects_deep", "requests", "access_keys"} <= tables
-    assert "root-secret" not in dumps[0].stdout
+    assert {"identities", "oidc_providers", "token_seals"} <= tables
+    for secret in ("root-secret", "hidden", b"hidden".hex()):
+        assert secret not in dumps[0].stdout
     assert "\x9b" not in dumps[0].stdout, "a terminal obeys it"
     assert ROOT in dumps[0].stdout

@@ -27,7 +27,8 @@ export async function render(container, _params, signal) {
     const rank = (key) => (!isActive(key) ? 2 : key.root ? 0 : 1);
     const rows = await listKeys(signal);
     rows.sort((a, b) => rank(a) - rank(b) || a.name.localeCompare(b.name));
-    const searchText = (key) => [key.name, key.access_key, key.account, ...key.buckets].join(" ");
+    const searchText = (key) =>
+      [key.name, key.user, key.access_key, key.account, ...key.buckets].join(" ");
     return [
       filteredTable({ noun: "keys", columns: columns(run), rows, searchText }),
       rows.every((key) => key.root) && notice("info", withCode(ONLY_ROOT)),
@@ -50,7 +51,7 @@ function columns(run) {
   const actions = (key) =>
     !key.root && [
       isActive(key) && action(key, "edit", "Limit", limitKey),
-      isActive(key) && action(key, "refresh", "Rotate", rotateKey),
+      isActive(key) && !("user" in key) && action(key, "refresh", "Rotate", rotateKey),
       key.enabled && action(key, "trash", "Revoke", revokeKey),
     ];
   const expires = (key) => formatTime(key.expires) || h("span", { class: "muted" }, "Never");
@@ -66,10 +67,11 @@ function columns(run) {
 function nameCell(key) {
   const name = key.root ? "Root key" : visible(key.name) || "Unnamed key";
   const state = !key.enabled ? badge("Revoked", "danger") : key.is_expired && badge("Expired");
+  const inactive = key.active === false && badge("Inactive");
   return h(
     "div",
     { class: "two-lines" },
-    h("div", { class: "row" }, h("b", {}, name), state),
+    h("div", { class: "row" }, h("b", {}, name), state || inactive),
     h("span", { class: "mono muted" }, key.access_key),
     h("div", { class: "phone-only" }, accessCell(key)),
     key.expires && h("div", { class: "phone-only hint" }, `Until ${formatTime(key.expires)}`),
@@ -77,14 +79,17 @@ function nameCell(key) {
 }
 
 function accessCell(key) {
+  const level = key.root ? "Manage the cluster" : ACCESS_LEVELS[key.access].label;
+  const policies = key.user ? `Policies of ${visible(key.user)}` : key.has_policy && "Its policy";
   const scope = [
+    policies ? `At most: ${level}` : "",
     key.buckets.length > 0 ? `in ${key.buckets.join(", ")}` : "in all buckets",
     key.prefixes.length > 0 ? `below ${key.prefixes.map(visible).join(", ")}` : "",
   ];
   return h(
     "div",
     { class: "two-lines" },
-    h("span", {}, key.root ? "Manage the cluster" : ACCESS_LEVELS[key.access].label),
-    !key.root && h("span", { class: "hint" }, scope.join(" ")),
+    h("span", {}, policies || level),
+    !key.root && h("span", { class: "hint" }, scope.join(" ").trim()),
   );
 }
