@@ -49,6 +49,7 @@ nav:
       - Versioning, lifecycle and locks: guides/versioning.md
       - Encrypting objects: guides/encryption.md
       - Event notifications: guides/notifications.md
+      - Single sign-on: guides/single-sign-on.md
       - The web console: guides/console.md
       - Objects in the console: guides/console-objects.md
       - Buckets, keys and cluster in the console: guides/console-administration.md

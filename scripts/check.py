@@ -130,6 +130,8 @@ def main() -> int:
         if any(part.name == "compat" for part in chosen):
             _install_proxies()
             install_for_checks()
+        elif any(part.name == "console" for part in chosen):
+            install_for_checks(("oidc",))
     signal.signal(signal.SIGTERM, signal.default_int_handler)  # so that the commands are killed
     start, steal = time.monotonic(), StealTime()
     try:

@@ -37,6 +37,8 @@ from _environment import ROOT, install_debian_packages, is_root_on_debian, run_i
 HERE = ROOT / "tests" / "compat" / "clients"
 SCENARIOS = HERE / "scenarios"
 HOME = ROOT / ".clients"
+CHECKED_GROUPS = ("small", "conda", "stores", "opentofu", "javascript", "oidc")
+NPM_LOCKS = {"javascript": "package-lock.json", "oidc": "oidc/package-lock.json"}
 SCENARIO_S_MAX = 420.0
 INSTALL_S_MAX = 1500.0
 RESTARTS_MIN = 2
@@ -132,9 +134,7 @@ def _run(command: list[str], *, cwd: Path | None = None) -> None:
 
 # --- installation ---------------------------------------------------------------------------------
 def _pins(group: str) -> Path:
-    return (
-        HERE / "requirements" / ("package-lock.json" if group == "javascript" else f"{group}.txt")
-    )
+    return HERE / "requirements" / NPM_LOCKS.get(group, f"{group}.txt")
 
 
 def is_installed(group: str) -> bool:
@@ -153,7 +153,7 @@ def install(group: str) -> Path:
     if group in ("conda", "stores", "opentofu"):
         channel = ("--override-channels", "-c", "conda-forge")
         _run(["micromamba", "create", "-y", "-q", "-p", str(home), *channel, "-f", str(pins)])
-    elif group == "javascript":
+    elif group in NPM_LOCKS:
         home.mkdir(parents=True)
         for file in (pins, pins.with_name("package.json")):
             shutil.copy(file, home)
@@ -166,9 +166,9 @@ def install(group: str) -> Path:
     return home
 
 
-def install_for_checks() -> None:
+def install_for_checks(groups: tuple[str, ...] = CHECKED_GROUPS) -> None:
     """Install the clients and the other stores that the tests run, where possible."""
-    for group in ("small", "conda", "stores", "opentofu", "javascript"):
+    for group in groups:
         try:
             install(group)
         except NotInstalled as error:

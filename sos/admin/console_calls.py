@@ -11,13 +11,19 @@ import json
 from dataclasses import asdict
 from typing import Final
 
+import msgspec
+
+from sos.admin.console_messages import Person
 from sos.admin.messages import JsonObject, Request, Response, json_response
 from sos.admin.routing import AdminBackend, NotInCluster
 from sos.admin.stores.keys import AccessKeys
-from sos.base.errors import NotFound
+from sos.base.errors import Refusal
 
 IS_ROOT: Final = "/console-calls/is-root"
-KEY_LIMITS: Final = "/console-calls/key-limits"
+PROFILE: Final = "/console-calls/profile"
+PROVIDERS: Final = "/console-calls/providers"
+CLIENT: Final = "/console-calls/client"
+SIGN_IN: Final = "/console-calls/sign-in"
 BUCKETS: Final = "/console-calls/buckets"
 BUCKET: Final = "/console-calls/bucket"
 ABORT_UPLOAD: Final = "/console-calls/abort"
@@ -33,8 +39,15 @@ async def answer_console(backend: AdminBackend, request: Request) -> Response:
     try:
         if request.path == IS_ROOT:
             answer = {"is_root": _is_root(keys, **arguments)}
-        elif request.path == KEY_LIMITS:
-            answer = await _limits(keys, **arguments)
+        elif request.path == PROFILE:
+            answer = asdict((await stores.logins()).profile(**arguments))
+        elif request.path == PROVIDERS:
+            answer = {"providers": await (await stores.logins()).providers()}
+        elif request.path == CLIENT:
+            answer = await (await stores.logins()).client(**arguments)
+        elif request.path == SIGN_IN:
+            logins, person = await stores.logins(), msgspec.convert(arguments, Person)
+            answer = asdict(await logins.sign_in(await stores.identities(), person))
         elif request.path == BUCKETS:
             answer = {"buckets": [asdict(row) for row in await buckets.list_buckets(**arguments)]}
         elif request.path == BUCKET:
@@ -42,7 +55,7 @@ async def answer_console(backend: AdminBackend, request: Request) -> Response:
         else:
             assert request.path == ABORT_UPLOAD
             await buckets.abort_upload(**arguments)
-    except NotFound as error:
+    except Refusal as error:
         return json_response({"error": str(error)}, error.status)
     return json_response(answer)
 
@@ -52,13 +65,3 @@ def _is_root(keys: AccessKeys, access_key: str, secret_key: str) -> bool:
     root = keys.root_key()
     is_same_secret = hmac.compare_digest(root.secret_key.encode(), secret_key.encode())
     return root.enabled and root.access_key == access_key and is_same_secret
-
-
-async def _limits(keys: AccessKeys, access_key: str) -> JsonObject:
-    after = access_key[:-1]
-    while after < access_key and (rows := await keys.list_keys(after)):
-        for row in rows:
-            if row.access_key == access_key:
-                return {"buckets": row.buckets, "prefixes": row.prefixes}
-        after = rows[-1].access_key
-    raise NotFound("no such access key")

@@ -21,6 +21,7 @@ if TYPE_CHECKING:
     from sos.admin.stores.compactions import Compactions
     from sos.admin.stores.identities import Identities
     from sos.admin.stores.keys import AccessKeys
+    from sos.admin.stores.logins import ConsoleLogins
     from sos.admin.stores.replication import ReplicationSettings
     from sos.admin.stores.webhooks import Webhooks
     from sos.base.errors import FatalStop
@@ -44,6 +45,7 @@ class Stores:
     disks: NodeDisks
     keys: AccessKeys
     identities: Callable[[], Awaitable[Identities]]  # loads the IAM package on first use
+    logins: Callable[[], Awaitable[ConsoleLogins]]  # loads the evaluator on first use
     buckets: Buckets
     compactions: Compactions
     holds: GcHolds

@@ -7,6 +7,7 @@ import enum
 import hashlib
 import re
 from collections.abc import Awaitable, Callable
+from dataclasses import asdict
 from importlib import resources
 from typing import Final, NamedTuple
 
@@ -35,6 +36,7 @@ from sos.console.s3_client import S3Client
 from sos.console.s3_proxy import S3Proxy
 from sos.console.sessions import Sessions
 from sos.console.share import Sharing
+from sos.console.single_sign_on import SingleSignOn
 from sos.console.uploads import UploadTracker
 from sos.s3.auth.signer import Signer
 from sos.s3.http.proxies import Origin
@@ -88,9 +90,16 @@ class Console:
         self._logins = Logins(self._sessions, s3, admin, clock)
         self._uploads = UploadTracker(self._sessions, s3, admin, clock, directory=config.node.data)
         proxy = S3Proxy(s3, self._logins, self._uploads)
-        buckets = BucketRoutes(s3, admin)
+        buckets = BucketRoutes(s3, admin, self._logins)
         cluster = ClusterRoutes(config, admin, self._logins, clock)
-        sharing = Sharing(config.s3, s3, signer, clock)
+        sharing = Sharing(config.s3, s3, self._logins, signer, clock)
+        single_sign_on = SingleSignOn(self._logins, admin, clock)
+        self._sign_in_routes = {
+            ("POST", "session"): self._sign_in,
+            ("GET", "sso"): single_sign_on.list_providers,
+            ("POST", "sso/start"): single_sign_on.start,
+            ("POST", "sso/finish"): single_sign_on.finish,
+        }
         self._routes = {
             ("GET", "session"): _Route(self._show_session, _KeyCheck.IF_AVAILABLE),
             ("DELETE", "session"): _Route(self._sign_out, _KeyCheck.BY_HANDLER),
@@ -142,11 +151,8 @@ class Console:
     async def _serve_api(
         self, raw: web.BaseRequest, browser: Browser, name: str
     ) -> web.StreamResponse:
-        if (raw.method, name) == ("POST", "session"):
-            session = await self._logins.sign_in(raw, browser)
-            response = await self._show_session(Call(raw=raw, browser=browser, session=session))
-            set_cookie(response, browser, session)
-            return response
+        if handler := self._sign_in_routes.get((raw.method, name)):
+            return await handler(raw, browser)
         session = self._logins.authenticate(raw, browser)
         self._backend.mark_authenticated(raw)
         route = self._routes.get((raw.method, name))
@@ -161,10 +167,16 @@ class Console:
             await self._logins.check_key_if_available(call)
         return await route.handler(call)
 
+    async def _sign_in(self, raw: web.BaseRequest, browser: Browser) -> web.StreamResponse:
+        session = await self._logins.sign_in(raw, browser)
+        response = await self._show_session(Call(raw=raw, browser=browser, session=session))
+        set_cookie(response, browser, session.id)
+        return response
+
     async def _sign_out(self, call: Call) -> web.StreamResponse:
         self._sessions.end(call.session)
         response = respond_json({})
-        set_cookie(response, call.browser, None)
+        set_cookie(response, call.browser, "")
         return response
 
     async def _show_session(self, call: Call) -> web.StreamResponse:
@@ -173,7 +185,7 @@ class Console:
             {
                 "access_key": session.credentials.access_key,
                 "is_root": await self._admin.is_root(session.credentials),
-                **await self._logins.limits_of(call.caller),
+                **asdict(await self._logins.profile(call)),
                 "csrf_token": session.csrf_token,
                 "node": config.node.name,
                 "version": __version__,

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Mapping
 from contextlib import suppress
 from typing import Annotated, Final
 
@@ -13,6 +14,7 @@ from sos.admin import console_calls
 from sos.admin.messages import JsonObject
 from sos.console.admin_client import AdminClient
 from sos.console.call import Call, Caller, read_json
+from sos.console.logins import Logins
 from sos.console.responses import ConsoleError, respond_json
 from sos.console.s3_client import S3Client, S3Request
 from sos.s3.access import public_read
@@ -23,10 +25,29 @@ from sos.s3.access.bucket_settings import (
     parse_block,
     render_block,
 )
+from sos.s3.auth.signer import Query
+from sos.s3.probes import UNCOUNTED_HEADER
 
 _CONCURRENT_CHECKS_MAX: Final = 8
 _POLICY: Final = (("policy", ""),)
 _BLOCK: Final = (("publicAccessBlock", ""),)
+_LISTING: Final = (("list-type", "2"), ("max-keys", "1"))
+_USAGE_FIELDS: Final = (
+    *("account", "created", "objects", "bytes", "versions"),
+    *("uploads", "upload_bytes", "is_counting", "quota"),
+)
+# For the other fields of a bucket's row, the S3 subresources that a user must be allowed to read.
+_LISTED_SETTINGS: Final[Mapping[str, tuple[str, ...]]] = {
+    "versioning": ("versioning",),
+    "is_public": ("policyStatus",),
+}
+_ALL_SETTINGS: Final[Mapping[str, tuple[str, ...]]] = {
+    **_LISTED_SETTINGS,
+    "public_prefixes": ("policy",),
+    "public_grants": ("policy", "acl"),
+    "lifecycle_paused": ("lifecycle",),
+    "default_encryption": ("encryption",),
+}
 
 
 class _PublicAccess(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -38,9 +59,10 @@ class _PublicAccess(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 class BucketRoutes:
     """Serves the routes ``buckets`` and ``public``."""
 
-    def __init__(self, s3: S3Client, admin: AdminClient) -> None:
+    def __init__(self, s3: S3Client, admin: AdminClient, logins: Logins) -> None:
         self._s3 = s3
         self._admin = admin
+        self._logins = logins
         # S3 has no conditional write of a policy, so two changes could overwrite each other.
         self._changing_access = asyncio.Lock()
 
@@ -49,12 +71,23 @@ class BucketRoutes:
         name = call.raw.query.get("name", "")
         if await self._admin.is_root(call.session.credentials):
             return respond_json({"buckets": await self._rows_with_usage(name)})
-        rows = await self._listed_rows(call.caller, name)
+        try:
+            rows = await self._listed_rows(call.caller, name)
+        except ConsoleError as error:
+            if error.status != 403:
+                raise
+            return respond_json({"buckets": await self._named_rows(call, name), "may_list": False})
         with suppress(ConsoleError):  # The names are useful alone.
             # Only the core has the counters. S3 decides which of them the key may see.
-            usage = {row["name"]: row for row in await self._rows_with_usage(name)}
+            full_rows = {row["name"]: row for row in await self._rows_with_usage(name)}
+            settings = _ALL_SETTINGS if name else _LISTED_SETTINGS
             slots = asyncio.Semaphore(_CONCURRENT_CHECKS_MAX)
-            await asyncio.gather(*(self._add_usage(call.caller, row, usage, slots) for row in rows))
+
+            async def complete(row: JsonObject) -> None:
+                async with slots:
+                    row |= await self._visible_fields(call, full_rows[row["name"]], settings)
+
+            await asyncio.gather(*(complete(row) for row in rows if row["name"] in full_rows))
         return respond_json({"buckets": rows})
 
     async def set_public(self, call: Call) -> web.StreamResponse:
@@ -100,18 +133,36 @@ class BucketRoutes:
                 return rows
             query = [("prefix", name), ("continuation-token", token)]
 
-    async def _add_usage(
-        self,
-        caller: Caller,
-        row: JsonObject,
-        usage: dict[str, JsonObject],
-        slots: asyncio.Semaphore,
-    ) -> None:
-        """Complete ``row`` if the key may list the whole bucket, and so could count it itself."""
-        listing = S3Request(bucket=row["name"], query=(("list-type", "2"), ("max-keys", "1")))
-        async with slots:
-            if (await self._s3.fetch(caller, listing)).status == 200:
-                row |= usage.get(row["name"], {})
+    async def _named_rows(self, call: Call, name: str) -> list[JsonObject]:
+        """Describe a bucket of the login's own account without ``s3:ListAllMyBuckets``."""
+        rows = await self._rows_with_usage(name) if name else []
+        if not rows or rows[0]["account"] != (await self._logins.profile(call)).account:
+            return []
+        fields = await self._visible_fields(call, rows[0], _ALL_SETTINGS)
+        return [{"name": name, **fields}] if fields else []
+
+    async def _visible_fields(
+        self, call: Call, row: JsonObject, settings: Mapping[str, tuple[str, ...]]
+    ) -> JsonObject:
+        """Return the part of the core's ``row`` that the login could find out through S3."""
+        may_count = await self._may_read(call, row["name"], _LISTING)
+        if call.session.is_plain_key:
+            return row if may_count else {}
+        readable = {
+            subresource
+            for subresource in set().union(*settings.values())
+            if await self._may_read(call, row["name"], [(subresource, "")])
+        }
+        fields = [field for field, needed in settings.items() if readable.issuperset(needed)]
+        if may_count:
+            fields += _USAGE_FIELDS
+        return {field: row[field] for field in fields}
+
+    async def _may_read(self, call: Call, bucket: str, query: Query) -> bool:
+        """S3 answers 404 for a setting that may be read, but is not set."""
+        request = S3Request(bucket=bucket, query=query, headers={UNCOUNTED_HEADER: "1"})
+        reply = await self._s3.fetch(call.caller, request)
+        return reply.status in (200, 404) and reply.text("Code") != "NoSuchBucket"
 
     async def _make_public(
         self, caller: Caller, wanted: _PublicAccess, policy: bytes | None, block: PublicAccessBlock

@@ -13,6 +13,7 @@ from typing import Annotated, Final, Literal
 import msgspec
 from aiohttp import web
 
+from sos.admin.console_messages import CLUSTER_ACTION
 from sos.admin.messages import JsonObject
 from sos.base.clock import Clock
 from sos.base.errors import Unavailable
@@ -45,7 +46,7 @@ class _DemoAction(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class ClusterRoutes:
-    """Every key may see the cluster's state, which names no key and no object."""
+    """The cluster's state names no key and no object. A user needs a permission to see it."""
 
     def __init__(self, config: Config, admin: AdminClient, logins: Logins, clock: Clock) -> None:
         self._config = config
@@ -57,6 +58,7 @@ class ClusterRoutes:
 
     async def overview(self, call: Call) -> web.StreamResponse:
         """Return the cluster's status and scrub progress, and this node's traffic."""
+        await self._require_cluster_access(call)
         status, scrub, _ = await asyncio.gather(
             self._document("/status"), self._document("/scrub"), self._sample_traffic()
         )
@@ -67,6 +69,7 @@ class ClusterRoutes:
 
     async def doctor(self, call: Call) -> web.StreamResponse:
         """Return the findings of `sos doctor`."""
+        await self._require_cluster_access(call)
         findings = [
             {
                 "severity": finding.severity.value,
@@ -106,6 +109,10 @@ class ClusterRoutes:
     async def _require_root(self, call: Call) -> None:
         if not await self._admin.is_root(call.session.credentials):
             raise ConsoleError(403, "Only the root key may manage keys, quotas and the cluster.")
+
+    async def _require_cluster_access(self, call: Call) -> None:
+        if not (call.session.is_plain_key or (await self._logins.profile(call)).may_see_cluster):
+            raise ConsoleError(403, f"The cluster's state needs the permission {CLUSTER_ACTION}.")
 
     async def _document(self, path: str) -> JsonObject:
         document: JsonObject = json.loads((await self._admin.read_state(path)).body)

@@ -2,16 +2,16 @@
 
 from __future__ import annotations
 
-import asyncio
 import hmac
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import Final
 
 import msgspec
 from aiohttp import web
 
 from sos.admin import console_calls
-from sos.admin.messages import JsonObject
+from sos.admin.console_messages import Profile
 from sos.base.clock import Clock
 from sos.base.telemetry import RateLimitedLog, log
 from sos.console.admin_client import AdminClient
@@ -23,14 +23,20 @@ from sos.console.sessions import Session, Sessions, SignInLimit
 from sos.s3.auth.signer import Credentials
 from sos.s3.probes import UNCOUNTED_HEADER
 
+_COOKIE: Final = "sos_console"
 _COOKIE_PATH: Final = "/console/api/"
 _CSRF_HEADER: Final = "X-CSRF-Token"
 _KEY_CHARS_MAX: Final = 1024
 _CHECK_S_MAX: Final = 15.0
 _LOOKUP_S_MAX: Final = 3.0
 _QUICK_CHECK_S_MAX: Final = 0.5
-# No limit and no policy denies ListBuckets. S3 checks its key behind a read barrier.
-_KEY_CHECK: Final = S3Request(query=(("max-buckets", "1"),), headers={UNCOUNTED_HEADER: "1"})
+# No limit and no policy denies this call. The gateway checks its key behind a read barrier.
+_KEY_CHECK: Final = S3Request(
+    service="sts",
+    method="POST",
+    headers={"content-type": "application/x-www-form-urlencoded", UNCOUNTED_HEADER: "1"},
+    body=b"Action=GetCallerIdentity&Version=2011-06-15",
+)
 
 
 class _SignIn(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -51,24 +57,41 @@ class Logins:
 
     async def sign_in(self, raw: web.BaseRequest, browser: Browser) -> Session:
         """Start a session for the key in the request's body. Raises: ConsoleError."""
-        if browser.sign_in_refusal:
-            raise NotSignedIn(browser.sign_in_refusal, can_sign_in=False, status=403)
+        require_privacy(browser)
         form = await read_json(raw, _SignIn)
         credentials = Credentials(form.access_key.strip(), form.secret_key)
-        self._limit.take(browser.address)
-        if not await self._may_sign_in(Caller(credentials=credentials, browser=browser)):
-            # The access key is not logged, because users paste secrets into the wrong field.
-            self._throttled_log.warning(
-                "console.sign_in.refused", browser.address, client=browser.address
-            )
-            raise NotSignedIn(
-                "The access key or the secret key is wrong, or the key is revoked or has expired."
-            )
-        self._limit.refund(browser.address)
+        with self.attempt(browser):
+            if not await self._may_sign_in(Caller(credentials=credentials, browser=browser)):
+                # The access key is not logged, because users paste secrets into the wrong field.
+                raise NotSignedIn(
+                    "The access key or the secret key is wrong, or the key is disabled, is revoked "
+                    "or has expired."
+                )
+        log.info("console.sign_in", access_key=credentials.access_key, client=browser.address)
+        return self.start(raw, browser, credentials)
+
+    @contextmanager
+    def attempt(self, browser: Browser) -> Iterator[None]:
+        """Enclose the checks of a sign-in, to limit and log failures. Raises: ConsoleError."""
+        client = browser.address
+        self._limit.take(client)
+        try:
+            yield
+        except ConsoleError as error:
+            if error.status != 503:
+                self._throttled_log.warning(
+                    "console.sign_in.refused", client, client=client, reason=str(error)
+                )
+            raise
+        self._limit.refund(client)
+
+    def start(
+        self, raw: web.BaseRequest, browser: Browser, credentials: Credentials, owner: str = ""
+    ) -> Session:
+        """Start a session for checked credentials, in place of the browser's former session."""
         if (former := self._session_of(raw, browser)) is not None:
             self._sessions.end(former)
-        log.info("console.sign_in", access_key=credentials.access_key, client=browser.address)
-        return self._sessions.start(credentials)
+        return self._sessions.start(credentials, owner)
 
     def authenticate(self, raw: web.BaseRequest, browser: Browser) -> Session:
         """Return the request's session, and check a write's CSRF token. Raises: ConsoleError."""
@@ -78,7 +101,7 @@ class Logins:
         if session is None:
             raise NotSignedIn("You are not signed in.")
         is_read = raw.method in ("GET", "HEAD")
-        if not is_read and not _is_equal(raw.headers.get(_CSRF_HEADER, ""), session.csrf_token):
+        if not is_read and not is_equal(raw.headers.get(_CSRF_HEADER, ""), session.csrf_token):
             raise ConsoleError(403, f"The {_CSRF_HEADER} header is wrong. Reload the page.")
         return session
 
@@ -96,22 +119,26 @@ class Logins:
         except NodeUnavailable:
             self._is_available = False
 
-    async def limits_of(self, caller: Caller) -> JsonObject:
-        """Return the key's ``buckets`` and ``prefixes``, which tell the page where to start.
+    async def profile(self, call: Call) -> Profile:
+        """Describe the login. Check its key first, which updates the node's catalog.
 
-        S3 enforces the limits, so they are left empty if the core does not answer promptly.
+        Raises: ConsoleError.
         """
-        arguments = {"access_key": caller.credentials.access_key}
-        with suppress(ConsoleError, TimeoutError):
-            async with asyncio.timeout(_LOOKUP_S_MAX):
-                if not await self._admin.is_root(caller.credentials):
-                    return await self._admin.ask_core("GET", console_calls.KEY_LIMITS, arguments)
-        return {"buckets": [], "prefixes": []}
+        arguments = {
+            "access_key": call.session.credentials.access_key,
+            "session_token": call.session.credentials.session_token,
+            "address": call.browser.address,
+            "scheme": call.browser.scheme,
+        }
+        answer = await self._admin.ask_core("GET", console_calls.PROFILE, arguments)
+        profile = msgspec.convert(answer, Profile)
+        call.session.is_plain_key = profile.is_plain_key
+        return profile
 
     async def _check_key(self, call: Call, timeout_s: float) -> None:
         if not await self._is_valid(call.caller, timeout_s):
             self._sessions.end(call.session)
-            raise NotSignedIn("The access key was revoked or replaced, or it has expired.")
+            raise NotSignedIn("The login's credentials were revoked or replaced, or have expired.")
 
     async def _may_sign_in(self, caller: Caller) -> bool:
         credentials = caller.credentials
@@ -134,15 +161,27 @@ class Logins:
         return reply.status == 200
 
     def _session_of(self, raw: web.BaseRequest, browser: Browser) -> Session | None:
-        return self._sessions.use(raw.cookies.get(_cookie_name(browser), ""))
+        return self._sessions.use(cookie_of(raw, browser))
 
 
-def set_cookie(response: web.StreamResponse, browser: Browser, session: Session | None) -> None:
-    """Set the session's cookie, or delete the cookie if ``session`` is None."""
+def require_privacy(browser: Browser) -> None:
+    """Refuse to sign in over a connection that others can read. Raises: NotSignedIn."""
+    if browser.sign_in_refusal:
+        raise NotSignedIn(browser.sign_in_refusal, can_sign_in=False, status=403)
+
+
+def cookie_of(raw: web.BaseRequest, browser: Browser, *, name: str = _COOKIE) -> str:
+    return raw.cookies.get(_cookie_name(name, browser), "")
+
+
+def set_cookie(
+    response: web.StreamResponse, browser: Browser, value: str, *, name: str = _COOKIE
+) -> None:
+    """Set a cookie, by default the session's. An empty ``value`` deletes the cookie."""
     response.set_cookie(
-        _cookie_name(browser),
-        "" if session is None else session.id,
-        max_age=0 if session is None else None,
+        _cookie_name(name, browser),
+        value,
+        max_age=None if value else 0,
         path=_COOKIE_PATH,
         httponly=True,
         samesite="Strict",
@@ -150,10 +189,10 @@ def set_cookie(response: web.StreamResponse, browser: Browser, session: Session 
     )
 
 
-def _cookie_name(browser: Browser) -> str:
+def _cookie_name(name: str, browser: Browser) -> str:
     """The ports of a host share their cookies, and each port may be another node."""
-    return f"sos_console_{browser.port}"
+    return f"{name}_{browser.port}"
 
 
-def _is_equal(left: str, right: str) -> bool:
+def is_equal(left: str, right: str) -> bool:
     return hmac.compare_digest(left.encode(errors="replace"), right.encode(errors="replace"))

@@ -20,6 +20,7 @@ from sos.console.backend import S3_HOST
 from sos.console.call import Caller
 from sos.console.responses import ConsoleError, NodeUnavailable
 from sos.s3.auth.signer import Query, Signer, encode_query, object_path
+from sos.s3.auth.sigv4 import UNSIGNED_PAYLOAD
 
 _SILENCE_S_MAX: Final = 900.0  # a large server-side copy sends nothing until it is complete
 _FETCH_S_MAX: Final = 20.0
@@ -31,6 +32,7 @@ _NO_ANSWER: Final = "This node's S3 service did not answer. Try again, or use an
 class S3Request:
     """A request before signing. A streamed body needs ``content-length`` in ``headers``."""
 
+    service: str = "s3"
     method: str = "GET"
     bucket: str = ""
     key: str = ""
@@ -101,6 +103,10 @@ class S3Client:
         if isinstance(request.body, bytes) and request.method in ("PUT", "POST"):
             digest = hashlib.md5(request.body, usedforsecurity=False).digest()
             headers["content-md5"] = b64encode(digest).decode()
+        payload_hash = UNSIGNED_PAYLOAD
+        if request.service != "s3":  # Only S3 accepts an unsigned body.
+            assert isinstance(request.body, bytes)
+            payload_hash = hashlib.sha256(request.body).hexdigest()
         headers = self._signer.sign(
             caller.credentials,
             method=request.method,
@@ -108,6 +114,8 @@ class S3Client:
             path=path,
             query=request.query,
             headers=headers,
+            payload_hash=payload_hash,
+            service=request.service,
             now_ms=self._clock.wall_ms(),
         )
         headers["x-forwarded-for"] = caller.browser.address or "unknown"

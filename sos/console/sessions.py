@@ -9,11 +9,11 @@ from dataclasses import dataclass, field
 from ipaddress import ip_network
 from typing import Final
 
+from sos.admin.console_messages import SESSION_S_MAX
 from sos.base.clock import Clock
 from sos.console.responses import ConsoleError
 from sos.s3.auth.signer import Credentials
 
-SESSION_S_MAX: Final = 12 * 3600
 SESSION_IDLE_S_MAX: Final = 2 * 3600
 SESSIONS_MAX: Final = 1024
 SIGN_IN_BURST: Final = 10
@@ -31,8 +31,10 @@ class Session:
     """One login. The browser holds ``id`` in a cookie, and never holds the secret key."""
 
     credentials: Credentials
+    owner: str  # the access key, or the person who has signed in through an issuer
     started_s: float
     used_s: float
+    is_plain_key: bool = False  # known to be a key that no identity policy can ever restrict
     id: str = field(default_factory=_new_token, repr=False)
     csrf_token: str = field(default_factory=_new_token, repr=False)
 
@@ -44,15 +46,16 @@ class Sessions:
         self._clock = clock
         self._by_id: dict[str, Session] = {}
 
-    def start(self, credentials: Credentials) -> Session:
-        """Start a session. At the limit, the key with the most sessions loses its idlest one."""
+    def start(self, credentials: Credentials, owner: str = "") -> Session:
+        """Start a session. At the limit, the owner with the most sessions loses the idlest one."""
         self.remove_expired()
         if len(self._by_id) >= SESSIONS_MAX:
             sessions = self._by_id.values()
-            counts = Counter(session.credentials for session in sessions)
-            self.end(min(sessions, key=lambda each: (-counts[each.credentials], each.used_s)))
+            counts = Counter(session.owner for session in sessions)
+            self.end(min(sessions, key=lambda each: (-counts[each.owner], each.used_s)))
         now_s = self._clock.monotonic()
-        session = Session(credentials=credentials, started_s=now_s, used_s=now_s)
+        owner = owner or credentials.access_key
+        session = Session(credentials=credentials, owner=owner, started_s=now_s, used_s=now_s)
         self._by_id[session.id] = session
         return session
 

@@ -11,6 +11,7 @@ from aiohttp import web
 from sos.base.clock import Clock
 from sos.config.model import S3Config
 from sos.console.call import Call, read_json
+from sos.console.logins import Logins
 from sos.console.origin import DEFAULT_PORTS, Browser, authority, is_loopback_host
 from sos.console.responses import ConsoleError, respond_json
 from sos.console.s3_client import S3Client, S3Request
@@ -32,14 +33,17 @@ class _Link(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 class Sharing:
     """Serves the route ``presign``."""
 
-    def __init__(self, config: S3Config, s3: S3Client, signer: Signer, clock: Clock) -> None:
+    def __init__(
+        self, config: S3Config, s3: S3Client, logins: Logins, signer: Signer, clock: Clock
+    ) -> None:
         self._config = config
         self._s3 = s3
+        self._logins = logins
         self._signer = signer
         self._clock = clock
 
     async def presign(self, call: Call) -> web.StreamResponse:
-        """Return a link to an object that the session's key can read."""
+        """Return a link to an object that the session's key can read. It ends with the key."""
         link = await read_json(call.raw, _Link)
         query = [("versionId", link.version_id)] if link.version_id else []
         request = S3Request(method="HEAD", bucket=link.bucket, key=link.key, query=query)
@@ -47,22 +51,27 @@ class Sharing:
         if reply.status == 404:
             raise ConsoleError(404, "The object does not exist.")
         if reply.status == 403:
-            raise ConsoleError(403, "This key may not read the object, so it cannot share it.")
+            raise ConsoleError(403, "You may not read the object, so you cannot share it.")
         reply.checked()
         scheme, host, port = s3_endpoint(self._config, call.browser)
+        ends_ms = (await self._logins.profile(call)).expires_ms
         now_ms = self._clock.wall_ms()
+        expires_s = link.expires_s
+        if ends_ms:
+            expires_s = max(1, min(expires_s, ends_ms // 1000 - now_ms // 1000))
         target = self._signer.presign(
             call.session.credentials,
             method="GET",
             host=authority(scheme, host, port),
             path=object_path(link.bucket, link.key),
             query=query,
-            expires_s=link.expires_s,
+            expires_s=expires_s,
             now_ms=now_ms,
         )
         document = {
             "url": f"{scheme}://{authority(scheme, host, port)}{target}",
-            "expires_at": format_iso(now_ms // 1000 + link.expires_s),
+            "expires_at": format_iso(now_ms // 1000 + expires_s),
+            "is_shortened": expires_s < link.expires_s,
         }
         if is_loopback_host(host):
             document["warning"] = (

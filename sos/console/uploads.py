@@ -127,7 +127,7 @@ class UploadTracker:
         with suppress(ConsoleError):
             for upload in list(uploads):
                 status = 403 if caller is None else await self._abort_through_s3(caller, upload)
-                if status == 403:  # A revoked key cannot abort its own upload.
+                if status in (400, 403):  # An ended token or key cannot abort its own upload.
                     status = await self._abort_through_core(upload)
                 if status == 204:
                     log.info("console.upload.aborted", **upload._asdict())

@@ -60,7 +60,7 @@ def _load_aiohttp() -> None:
     """Import the HTTP server without the system's CA certificates.
 
     Importing aiohttp parses them twice for its client, which takes a third of the import's time.
-    This process makes no TLS connection.
+    The console loads them itself when it first contacts an issuer.
     """
     former = os.environ.get("SSL_CERT_FILE")
     os.environ["SSL_CERT_FILE"] = os.devnull

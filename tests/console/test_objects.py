@@ -219,7 +219,7 @@ def test_key_limited_to_a_prefix_reaches_its_data(s3, bucket, admin, open_consol
     key = admin("POST", "/keys", {"access": "read", "buckets": [bucket], "prefixes": ["team/"]})
     page = open_console((key["access_key"], key["secret_key"]))
     browse(page, bucket)
-    expect(page.get_by_text("This key cannot list this folder")).to_be_visible()
+    expect(page.get_by_text("You cannot list this folder")).to_be_visible()
     click(page, "team/", "link")
     expect(open_object(page, "a").locator("pre")).to_have_text("team/a")
 

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import http.client
 import json
+import os
 import re
 from contextlib import closing
 from dataclasses import dataclass
 from typing import Any
 from urllib.parse import quote, urlencode
 
+from sos.admin.signing import RANDOM_BYTES, seal_secret
 from tests.support.cluster.nodes import ROOT_ACCESS_KEY, ROOT_SECRET_KEY, TestNode
 
 
@@ -58,10 +60,23 @@ class ConsoleClient:
     def admin(self, method: str, path: str, body=None) -> Reply:
         return self.api("POST", "admin", {"method": method, "path": path, "body": body})
 
+    def iam(self, action: str, **arguments) -> Any:
+        """Run one identity action as root, and return its result."""
+        step = {"action": action, "arguments": arguments}
+        if secret := arguments.pop("ClientSecret", None):
+            sealed = seal_secret(ROOT_SECRET_KEY, secret, salt=os.urandom(RANDOM_BYTES))
+            step["sealed_arguments"] = {"ClientSecret": sealed}
+        reply = self.admin("POST", "/iam", {"actions": [step]})
+        assert reply.status == 200, reply.body
+        return reply.json["results"][0]
+
+    def keep_cookie(self, reply: Reply) -> None:
+        self.headers["Cookie"] = reply.headers["Set-Cookie"].partition(";")[0]
+
     def try_sign_in(self, access_key=ROOT_ACCESS_KEY, secret_key=ROOT_SECRET_KEY) -> Reply:
         reply = self.api("POST", "session", {"access_key": access_key, "secret_key": secret_key})
         if reply.status == 200:
-            self.headers["Cookie"] = reply.headers["Set-Cookie"].partition(";")[0]
+            self.keep_cookie(reply)
             self.headers["X-CSRF-Token"] = reply.json["csrf_token"]
         return reply
 
@@ -75,6 +90,15 @@ class ConsoleClient:
         reply = self.admin("POST", "/keys", limits)
         assert reply.status == 200, reply.body
         return {name: reply.json[name] for name in ("access_key", "secret_key")}
+
+    def new_user(self, name: str, *statements) -> dict[str, str]:
+        """Like ``new_key``, for a user whose inline policy "own" has ``statements``."""
+        self.iam("CreateUser", UserName=name)
+        if statements:
+            document = json.dumps({"Version": "2012-10-17", "Statement": statements})
+            self.iam("PutUserPolicy", UserName=name, PolicyName="own", PolicyDocument=document)
+        key = self.iam("CreateAccessKey", UserName=name)["AccessKey"]
+        return {"access_key": key["AccessKeyId"], "secret_key": key["SecretAccessKey"]}
 
 
 def s3_path(bucket="", key="", query="") -> str:

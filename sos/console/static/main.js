@@ -4,6 +4,7 @@ import { api, session, unreachableError } from "./lib/api.js";
 import { closeDialogs, formDialog } from "./lib/dialog.js";
 import { fill, h } from "./lib/dom.js";
 import { currentRoute } from "./lib/router.js";
+import { finishSingleSignOn } from "./lib/single-sign-on.js";
 import { toast } from "./lib/toast.js";
 import { button, emptyState, errorState, loadingState } from "./lib/ui.js";
 import { confirmLeaving, hasUnsavedEdits } from "./lib/unsaved.js";
@@ -122,4 +123,5 @@ window.addEventListener("session-ended", () => {
   cancelAll();
   showSignIn({ message: "Your login has ended. Sign in again to continue." });
 });
-start();
+fill(app, loadingState());
+finishSingleSignOn().then(start, (error) => showSignIn({ failure: error.message }));

@@ -11,7 +11,7 @@ const SECTIONS = [
   { name: "users", label: "Users", icon: "user", needsRoot: true },
   { name: "keys", label: "Keys", icon: "key", needsRoot: true },
   { name: "webhooks", label: "Webhooks", icon: "link", needsRoot: true },
-  { name: "cluster", label: "Cluster", icon: "cluster" },
+  { name: "cluster", label: "Cluster", icon: "cluster", isHidden: () => !session.may_see_cluster },
 ];
 
 export function brand() {
@@ -42,16 +42,25 @@ function switchTheme() {
   }
 }
 
+function signedInAs() {
+  const { access_key: accessKey, name, issuer, account } = session;
+  const line = (tag, text, attributes) => h(tag, { title: text, ...attributes }, text);
+  if (issuer) return [line("b", name), line("small", `Through ${issuer}`)];
+  if (name) return [line("b", name), line("small", `User in account ${account}`)];
+  const kind = session.is_root ? "Root key" : "Access key";
+  return [line("span", accessKey, { class: "mono" }), line("small", kind)];
+}
+
 /** Returns the frame, with `main` as its content area. */
 export function shell(main, signOut) {
   const link = (section) =>
     h("a", { href: `#/${section.name}` }, icon(section.icon), section.label);
-  const links = SECTIONS.filter((section) => session.is_root || !section.needsRoot).map(link);
+  const isShown = (section) => session.is_root || !(section.needsRoot || section.isHidden?.());
+  const links = SECTIONS.filter(isShown).map(link);
   const identity = h(
     "div",
     { class: "identity" },
-    h("span", { class: "mono", title: session.access_key }, session.access_key),
-    h("small", {}, session.is_root ? "Root key" : "Access key"),
+    signedInAs(),
     h("small", {}, `Node ${session.node} · SOS ${session.version}`),
   );
   const leave = iconButton("sign-out", "Sign out", { onclick: signOut });

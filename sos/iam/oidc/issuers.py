@@ -56,6 +56,7 @@ class Discovery(msgspec.Struct, frozen=True):
     token_endpoint: str = ""
     userinfo_endpoint: str = ""
     token_endpoint_auth_methods_supported: tuple[str, ...] = ("client_secret_basic",)
+    authorization_response_iss_parameter_supported: bool = False
 
 
 class _KeySet(msgspec.Struct, frozen=True):

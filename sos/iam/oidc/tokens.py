@@ -71,11 +71,16 @@ class WebIdentity:
     audiences: tuple[str, ...]  # those of the token that are registered; never empty
     claims: Mapping[str, Any]
 
-    def values(self, claim: str) -> tuple[str, ...]:
-        """Return the strings of a claim. Dots select a nested claim, as in ``realm.roles``."""
+    def claim(self, name: str) -> object:
+        """Return a claim, or None. Dots select a nested claim, as in ``realm_access.roles``."""
         value: object = self.claims
-        for name in [claim] if claim in self.claims else claim.split("."):
-            value = value.get(name) if isinstance(value, Mapping) else None
+        for part in [name] if name in self.claims else name.split("."):
+            value = value.get(part) if isinstance(value, Mapping) else None
+        return value
+
+    def values(self, name: str) -> tuple[str, ...]:
+        """Return the strings of a claim, which may be one string or a list."""
+        value = self.claim(name)
         items = value if isinstance(value, list) else [value]
         return tuple(item for item in items if isinstance(item, str))
 

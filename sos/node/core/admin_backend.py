@@ -38,6 +38,7 @@ from sos.raft.transport.node_transport import NodeTransport
 
 if TYPE_CHECKING:
     from sos.admin.stores.identities import Identities
+    from sos.admin.stores.logins import ConsoleLogins
 
 # A status request waits at most this long for the read barrier that decides readiness.
 _STATUS_BARRIER_S: Final = 1.0
@@ -88,6 +89,7 @@ class CoreAdminBackend:
             disks=disks,
             keys=keys,
             identities=partial(_open_identities, member, keys, clock, ids),
+            logins=partial(_open_logins, member, self._config.s3.region, clock, ids),
             buckets=Buckets(member, keys, clock=clock, opens_new_buckets=is_open),
             compactions=Compactions(member),
             holds=GcHolds(member, clock),
@@ -204,6 +206,15 @@ async def _open_identities(
     from sos.admin.stores.identities import Identities
 
     return Identities(member, keys, clock=clock, ids=ids)
+
+
+async def _open_logins(
+    member: LocalMember, region: str, clock: Clock, ids: IdSource
+) -> ConsoleLogins:
+    await asyncio.to_thread(import_module, "sos.admin.stores.logins")
+    from sos.admin.stores.logins import ConsoleLogins
+
+    return ConsoleLogins(member, region=region, clock=clock, ids=ids)
 
 
 def _code_of(link: LinkStatus) -> WarningCode:

@@ -67,11 +67,7 @@ def context_of_request(
     """Return the keys from the head and the connection. ``auth_type`` is empty if anonymous."""
     if auth_type == PRESIGNED:
         head = with_query_headers(head)
-    found = context_of_time(now_ms)
-    found["aws:securetransport"] = "true" if client.scheme == "https" else "false"
-    found["aws:requestedregion"] = region
-    if client.address:
-        found["aws:sourceip"] = client.address
+    found = context_of_connection(client.address, client.scheme, region=region, now_ms=now_ms)
     if client.tls_version:
         found["s3:tlsversion"] = client.tls_version
     if auth_type:
@@ -87,6 +83,16 @@ def context_of_request(
     return found | {
         f"s3:{name}": value for name, value in head.headers.items() if name.startswith("x-amz-")
     }
+
+
+def context_of_connection(address: str, scheme: str, *, region: str, now_ms: int) -> dict[str, str]:
+    """Return the keys that do not depend on what a client asks for."""
+    found = context_of_time(now_ms)
+    found["aws:securetransport"] = "true" if scheme == "https" else "false"
+    found["aws:requestedregion"] = region
+    if address:
+        found["aws:sourceip"] = address
+    return found
 
 
 def context_of_time(now_ms: int) -> dict[str, str]:

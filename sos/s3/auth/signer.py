@@ -64,6 +64,7 @@ class Signer:
         query: Query = (),
         headers: Mapping[str, str],
         payload_hash: str = UNSIGNED_PAYLOAD,
+        service: str = "s3",
         now_ms: int,
     ) -> dict[str, str]:
         """Return ``headers`` with lower-case names, and with the headers that authenticate them."""
@@ -74,9 +75,9 @@ class Signer:
             signed["x-amz-security-token"] = credentials.session_token
         canonical = _canonical_request(method, path, query, signed, payload_hash)
         signed["authorization"] = (
-            f"{ALGORITHM} Credential={credentials.access_key}/{self._scope(timestamp)}, "
+            f"{ALGORITHM} Credential={credentials.access_key}/{self._scope(timestamp, service)}, "
             f"SignedHeaders={';'.join(sorted(signed))}, "
-            f"Signature={self._signature(credentials, timestamp, canonical)}"
+            f"Signature={self._signature(credentials, timestamp, canonical, service)}"
         )
         return signed
 
@@ -107,13 +108,17 @@ class Signer:
         signature = self._signature(credentials, timestamp, canonical)
         return f"{path}?{encode_query(query)}&X-Amz-Signature={signature}"
 
-    def _scope(self, timestamp: str) -> str:
-        return f"{timestamp[:_DATE_CHARS]}/{self._region}/s3/aws4_request"
+    def _scope(self, timestamp: str, service: str = "s3") -> str:
+        return f"{timestamp[:_DATE_CHARS]}/{self._region}/{service}/aws4_request"
 
-    def _signature(self, credentials: Credentials, timestamp: str, canonical: str) -> str:
+    def _signature(
+        self, credentials: Credentials, timestamp: str, canonical: str, service: str = "s3"
+    ) -> str:
         digest = hashlib.sha256(canonical.encode()).hexdigest()
-        key = self._keys.derive(credentials.secret_key, timestamp[:_DATE_CHARS], self._region)
-        return key.sign("\n".join((ALGORITHM, timestamp, self._scope(timestamp), digest)))
+        key = self._keys.derive(
+            credentials.secret_key, timestamp[:_DATE_CHARS], self._region, service
+        )
+        return key.sign("\n".join((ALGORITHM, timestamp, self._scope(timestamp, service), digest)))
 
 
 def _timestamp(now_ms: int) -> str:

@@ -1,6 +1,6 @@
 /** The client of the console's HTTP API, and the current login. */
 
-/** The login: {access_key, is_root, csrf_token, node, version, is_demo}. */
+/** The login: {access_key, name, issuer, is_root, csrf_token, node, version, is_demo, ...}. */
 export const session = {};
 
 /** A failed request. `status` is 0 if no answer came; `code` is S3's error code, if any. */

@@ -140,7 +140,7 @@ export function emptyState(iconName, title, text, ...actions) {
 
 export function errorState(error, retry) {
   const isDenied = error.status === 403;
-  const title = isDenied ? "This key has no access" : "This could not be loaded";
+  const title = isDenied ? "You have no access" : "This could not be loaded";
   const actions = retry ? [button("Try again", { icon: "refresh", onclick: retry })] : [];
   const state = emptyState(isDenied ? "lock" : "alert", title, error.message, ...actions);
   state.classList.add("failed");

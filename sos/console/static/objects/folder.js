@@ -74,8 +74,8 @@ export function prefixChooser(error, hrefOf) {
   };
   const open = button("Open prefix", { type: "submit" });
   const form = h("form", { class: "row nowrap", onsubmit }, input, open);
-  const state = emptyState("lock", "This key cannot list this folder", error.message);
-  const hint = h("p", {}, "If the key is limited to a prefix, open that prefix.");
+  const state = emptyState("lock", "You cannot list this folder", error.message);
+  const hint = h("p", {}, "If your access is limited to a prefix, open that prefix.");
   state.append(hint, h("div", { class: "row" }, known.length > 0 ? known : form));
   return state;
 }

@@ -30,7 +30,7 @@ export async function head(object) {
   } catch (error) {
     // The answer to a HEAD request has no body that could explain the status.
     if (error.status === 404) error.message = "The object does not exist, or has been deleted.";
-    if (error.status === 403) error.message = "This key may not read the object.";
+    if (error.status === 403) error.message = "You may not read the object.";
     if (error.status === 400 && (await needsCustomerKey(object))) {
       Object.assign(error, { needsCustomerKey: true, message: CUSTOMER_KEY_NEEDED });
     }

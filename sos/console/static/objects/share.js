@@ -26,9 +26,12 @@ export function share({ bucket, key, versionId }) {
       const link = await api("POST", "presign", { body, signal: request.signal });
       const terms =
         `Anyone with the link can download the object until ${formatTime(link.expires_at)}. ` +
-        "The link stops working earlier if your key is revoked.";
+        "The link stops working earlier if you lose access to the object.";
+      const shortened =
+        link.is_shortened && notice("info", "The link ends sooner, when your credentials expire.");
       const warning = link.warning && notice("warning", link.warning);
-      fill(result, copyField("Link", link.url), h("p", { class: "hint" }, terms), warning);
+      const hint = h("p", { class: "hint" }, terms);
+      fill(result, copyField("Link", link.url), hint, shortened, warning);
     } catch (error) {
       if (error.name === "AbortError") return;
       fill(result, errorState(error, sign));

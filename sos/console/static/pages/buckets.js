@@ -23,9 +23,14 @@ export async function render(container, _params, signal) {
   }
 
   async function list() {
-    const { buckets } = await api("GET", "buckets", { signal });
+    const { buckets, may_list: mayList = true } = await api("GET", "buckets", { signal });
+    if (!mayList) {
+      const text = "That needs s3:ListAllMyBuckets. You can still open a bucket that you may use.";
+      const open = button("Open a bucket by name", { kind: "primary", onclick: openBucketDialog });
+      return h("div", { class: "card" }, emptyState("lock", "You cannot list buckets", text, open));
+    }
     if (buckets.length === 0) {
-      const text = "A bucket holds objects. Create one, or open one that is shared with this key.";
+      const text = "A bucket holds objects. Create one, or open one that is shared with you.";
       const first = createButton("Create your first bucket");
       return h("div", { class: "card" }, emptyState("bucket", "No buckets yet", text, first));
     }

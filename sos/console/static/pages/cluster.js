@@ -2,12 +2,12 @@
 
 import { api, session } from "../lib/api.js";
 import { fill, h } from "../lib/dom.js";
-import { loadingState, notice, pageHeader } from "../lib/ui.js";
+import { errorState, loadingState, notice, pageHeader } from "../lib/ui.js";
 import { capacityCard } from "./cluster/capacity.js";
 import { doctorCard } from "./cluster/doctor.js";
 import { nodeCards } from "./cluster/nodes.js";
 import { otherConsoles } from "./cluster/demo.js";
-import { poll } from "./cluster/poll.js";
+import { poll, refill } from "./cluster/poll.js";
 import { scrubCard } from "./cluster/scrub.js";
 import { summaryPanel } from "./cluster/summary.js";
 import { trafficCharts } from "./cluster/traffic.js";
@@ -36,6 +36,11 @@ export function render(container, _params, signal) {
   }
 
   function showOutage(error) {
+    if (error.status === 403) {
+      panels.hidden = true;
+      refill(outage, errorState(error));
+      return;
+    }
     if (panels.inert) return;
     panels.inert = true;
     summary.showUnknown();

@@ -2,10 +2,12 @@
 
 import { api } from "../lib/api.js";
 import { fill, h } from "../lib/dom.js";
+import { startSingleSignOn } from "../lib/single-sign-on.js";
 import { button, field, notice } from "../lib/ui.js";
 import { brand, themeButton } from "../shell.js";
+import { attempt } from "./shared/widgets.js";
 
-export function signInPage({ canSignIn, message, onSignedIn }) {
+export function signInPage({ canSignIn, message, failure, onSignedIn }) {
   document.title = "Sign in · SOS";
   return h(
     "main",
@@ -17,10 +19,29 @@ export function signInPage({ canSignIn, message, onSignedIn }) {
       { class: "card stack" },
       h("h1", {}, "Sign in"),
       message && notice("info", message),
-      canSignIn ? signInForm(onSignedIn) : insecureNotice(),
+      canSignIn ? [providerButtons(failure), signInForm(onSignedIn)] : insecureNotice(),
     ),
     h("p", { class: "hint" }, "Any access key works. You can do exactly what that key can."),
   );
+}
+
+/** One button for each issuer with sign-in. `failure` says why the last attempt has failed. */
+function providerButtons(failure) {
+  const problem = h("div", { class: "slot" }, failure && notice("danger", failure));
+  const buttons = h("div", { class: "slot stack providers" });
+  const providerButton = ({ id, name }) => {
+    const onclick = () => attempt(control, problem, () => startSingleSignOn(id));
+    const control = button(`Continue with ${name}`, { onclick });
+    return control;
+  };
+  const show = ({ providers }) => {
+    const divider = h("p", { class: "hint divider" }, "or use an access key");
+    if (providers.length > 0) fill(buttons, providers.map(providerButton), divider);
+  };
+  const warn = (error) =>
+    fill(buttons, notice("warning", `Single sign-on is unavailable. ${error.message}`));
+  api("GET", "sso").then(show, warn);
+  return [problem, buttons];
 }
 
 function signInForm(onSignedIn) {

@@ -44,7 +44,7 @@ export function openBucketDialog() {
   return formDialog({
     title: "Open bucket",
     content: [
-      field("Name", name, "A bucket that this key may read, even if the list does not show it."),
+      field("Name", name, "A bucket that you may read, even if the list does not show it."),
       field("Prefix (optional)", prefix, "Needed if the key is limited to a prefix."),
     ],
     submitLabel: "Open",

@@ -23,7 +23,7 @@ export function publicAccessCard(bucket, describe, onChange) {
   function show() {
     const isKnown = typeof bucket.is_public === "boolean";
     fill(state, isKnown && (bucket.is_public ? badge("Public", "warning") : badge("Private")));
-    fill(explanation, isKnown ? explain(bucket) : "This key may not see who has access.");
+    fill(explanation, isKnown ? explain(bucket) : "You may not see who has access.");
     fill(open, icon("globe"), bucket.is_public ? "Publish more" : "Make public");
     close.hidden = bucket.is_public === false;
   }
@@ -71,6 +71,7 @@ export function publicAccessCard(bucket, describe, onChange) {
 
 function explain({ is_public: isPublic, public_prefixes: prefixes, public_grants: grants }) {
   if (!isPublic) return "Reading an object needs a key or a presigned link.";
+  if (!grants) return "You may not see the policy or the ACL that makes this bucket public.";
   const items = grants.map((grant) => h("li", {}, visible(grant)));
   const scope = prefixes.includes("") ? "every object" : `below ${visible(prefixes.join(", "))}`;
   return [

@@ -26,7 +26,7 @@ export function quotaCard(bucket, describe) {
 }
 
 function usage(bucket) {
-  if (!hasUsage(bucket)) return notice("info", "Usage needs a key that may list the whole bucket.");
+  if (!hasUsage(bucket)) return notice("info", "Usage needs permission to list the whole bucket.");
   const bars = quotaBars(bucket);
   const partBytes = bucket.upload_bytes > 0 && formatBytes(bucket.upload_bytes);
   return [

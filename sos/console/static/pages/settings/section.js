@@ -13,7 +13,7 @@ export function section(produce) {
       fill(element, await produce());
     } catch (error) {
       if (error.status === 403) {
-        fill(element, notice("info", "This key may not read this setting."));
+        fill(element, notice("info", "You may not read this setting."));
       } else if (error.name !== "AbortError") {
         const retry = button("Try again", { icon: "refresh", onclick: load });
         fill(element, notice("danger", error.message), h("div", {}, retry));

@@ -1,0 +1,36 @@
+"""What the console and the core tell each other about a login, in ``console_calls``."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Final
+
+SESSION_S_MAX: Final = 12 * 3600
+CLUSTER_ACTION: Final = "admin:ServerInfo"  # the permission to see the cluster's state
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Profile:
+    """Who is signed in, and what the page should offer them."""
+
+    is_plain_key: bool  # a key of `sos key`, to which no identity policy applies
+    may_see_cluster: bool
+    buckets: tuple[str, ...]  # the key's limits, which tell the page where to start
+    prefixes: tuple[str, ...]
+    expires_ms: int  # 0 for never
+    name: str = ""  # of a user or a person
+    issuer: str = ""  # the display name of a person's issuer
+    account: str = ""  # empty for a plain key
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Person:
+    """What a verified token says, and the issuer's settings under which it was verified."""
+
+    provider_id: str
+    client_id: str
+    policy_claim: str
+    subject: str
+    name: str
+    policy_names: tuple[str, ...]
+    context: dict[str, str]  # condition keys

@@ -1,0 +1,174 @@
+"""The catalog's side of the console's logins. The core imports this on first use."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from functools import partial
+from typing import TYPE_CHECKING, Final
+
+from sos.admin.console_messages import CLUSTER_ACTION, SESSION_S_MAX, Person, Profile
+from sos.admin.messages import JsonObject
+from sos.admin.stores import keys
+from sos.admin.stores.catalog import OperatorCatalog
+from sos.base.clock import Clock, IdSource
+from sos.base.errors import Conflict, NotFound, Refusal
+from sos.catalog.rules.identity_reader import IdentityReader
+from sos.catalog.schema.identities import ProviderRecord, SignInSettings
+from sos.catalog.schema.master_keys import plain_secret
+from sos.catalog.schema.model import AccountId
+from sos.catalog.schema.tables import ACCOUNTS
+from sos.catalog.store.views import View
+from sos.cluster.local_member import LocalMember
+from sos.iam.sessions import SessionIssuer
+from sos.s3.access.builtin_policies import BUILTIN_POLICIES
+from sos.s3.access.decisions import decide
+from sos.s3.access.policy_context import context_of_connection
+from sos.s3.auth.caller import Caller
+from sos.s3.auth.callers import Callers
+from sos.s3.auth.session_token import SessionClaims, SessionKind, TokenTooLarge, decode_token
+from sos.s3.auth.signer import Credentials
+from sos.s3.errors import S3Error
+
+if TYPE_CHECKING:
+    from sos.iam.directory import Catalog
+
+POLICIES_MAX: Final = 50  # Their ids must fit in a session token.
+_ROOT_ACCOUNT_ID: Final = AccountId("")
+_LISTING_BARRIER_S: Final = 2.0
+
+
+class _NotSignedIn(Refusal):
+    status = 401
+
+
+class ConsoleLogins:
+    """Methods raise Refusal or Unavailable. ``profile`` and ``providers`` work without a majority."""
+
+    def __init__(self, member: LocalMember, *, region: str, clock: Clock, ids: IdSource) -> None:
+        self._member = member
+        self._region = region
+        self._clock = clock
+        self._ids = ids
+        self._master_keys = member.master_keys.wrapper
+        self._callers = Callers(self._master_keys, clock)
+
+    def profile(self, access_key: str, session_token: str, address: str, scheme: str) -> Profile:
+        """Describe credentials that a gateway has accepted, for a browser at ``address``."""
+        with self._member.store.view() as view:
+            reader = IdentityReader(view)
+            key = None if session_token else reader.access_key(access_key)
+            if key is not None and key.is_usable and not key.incarnation:
+                return Profile(
+                    is_plain_key=True,
+                    may_see_cluster=True,
+                    buckets=key.buckets,
+                    prefixes=key.prefixes,
+                    expires_ms=key.expires_ms,
+                )
+            caller = self._caller(view, access_key, session_token)
+            name, issuer = caller.user.name if caller.user else "", ""
+            if caller.session is not None:
+                name = caller.session.name
+                issuer = _display_name(*_provider(view, caller.session.provider_id))
+            account = view.get(ACCOUNTS, caller.principal.number)
+        context = context_of_connection(
+            address, scheme, region=self._region, now_ms=self._clock.wall_ms()
+        )
+        return Profile(
+            is_plain_key=False,
+            may_see_cluster=decide(caller.principal, CLUSTER_ACTION, "*", context).is_allowed,
+            buckets=caller.key.buckets,
+            prefixes=caller.key.prefixes,
+            expires_ms=caller.expires_ms,
+            name=name,
+            issuer=issuer,
+            account=account.name if account else keys.ROOT_ACCOUNT,
+        )
+
+    async def providers(self) -> list[JsonObject]:
+        """List the issuers through which people can sign in. The result is public."""
+        # Without a majority, a stale list is good enough: a sign-in checks its issuer again.
+        await self._member.passes_barrier(within_s=_LISTING_BARRIER_S)
+        with self._member.store.view() as view:
+            return [
+                {"id": provider.unique_id, "name": _display_name(provider, provider.sign_in)}
+                for provider in IdentityReader(view).providers()
+                if provider.sign_in is not None
+            ]
+
+    async def client(self, provider_id: str) -> JsonObject:
+        """Return the fields of ``code_flow.Client``, which include the client's secret."""
+        with await OperatorCatalog(self._member).view() as view:
+            provider, settings = _provider(view, provider_id)
+        secret = settings.client_secret
+        return {
+            "provider_id": provider_id,
+            "issuer": (provider.url, provider.ca_certificate),
+            "client_id": settings.client_id,
+            "client_secret": plain_secret(secret, self._master_keys).decode() if secret else "",
+            "scopes": settings.scopes,
+            "policy_claim": settings.policy_claim,
+        }
+
+    async def sign_in(self, catalog: Catalog, person: Person) -> Credentials:
+        """Issue credentials for a person whose token the console has verified."""
+        sessions = SessionIssuer(catalog, self._master_keys, self._ids)
+        try:
+            _, credentials = await sessions.issue(partial(self._claims, person))
+        except TokenTooLarge as error:
+            raise _NotSignedIn("Your claims are too long for a session token.") from error
+        return credentials
+
+    def _claims(self, person: Person, view: View) -> SessionClaims:
+        _, settings = _provider(view, person.provider_id)
+        if (settings.client_id, settings.policy_claim) != (person.client_id, person.policy_claim):
+            raise Conflict("The issuer's settings have just changed. Sign in again.")
+        policy_ids = tuple(_policy_ids(IdentityReader(view), person.policy_names))
+        if not policy_ids:
+            found = ", ".join(person.policy_names) or "missing or empty"
+            raise _NotSignedIn(
+                f"The issuer knows you as {person.name}, but your claim {person.policy_claim!r} "
+                f"names no policy of this cluster ({found:.300}). Ask an administrator for access."
+            )
+        if len(policy_ids) > POLICIES_MAX:
+            raise _NotSignedIn(f"Your claim names more than {POLICIES_MAX} policies.")
+        now_ms = self._clock.wall_ms()
+        return SessionClaims(
+            kind=SessionKind.SIGN_IN,
+            account=_ROOT_ACCOUNT_ID,
+            issued_ms=now_ms,
+            expires_ms=now_ms + SESSION_S_MAX * 1000,
+            name=person.name,
+            provider_id=person.provider_id,
+            subject=person.subject,
+            granted_policy_ids=policy_ids,
+            context=tuple(person.context.items()),
+        )
+
+    def _caller(self, view: View, access_key: str, session_token: str) -> Caller:
+        try:
+            if sealed := decode_token(session_token):
+                return self._callers.find_session(view, access_key, sealed)
+            return self._callers.find_key(view, access_key)
+        except S3Error as error:
+            raise _NotSignedIn(error.message) from error
+
+
+def _provider(view: View, provider_id: str) -> tuple[ProviderRecord, SignInSettings]:
+    provider = IdentityReader(view).provider(provider_id)
+    if provider is None or provider.sign_in is None:
+        raise NotFound("Sign-in through this issuer is not enabled.")
+    return provider, provider.sign_in
+
+
+def _display_name(provider: ProviderRecord, settings: SignInSettings) -> str:
+    return settings.display_name or provider.name
+
+
+def _policy_ids(reader: IdentityReader, names: tuple[str, ...]) -> Iterator[str]:
+    """Names must match exactly, because an issuer can have groups that differ only in case."""
+    for name in dict.fromkeys(names):
+        if name in BUILTIN_POLICIES:
+            yield name
+        elif (policy := reader.policy_named(_ROOT_ACCOUNT_ID, name)) and policy.name == name:
+            yield policy.unique_id

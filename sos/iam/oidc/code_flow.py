@@ -1,0 +1,125 @@
+"""The client's side of the authorization code flow with PKCE.
+
+Sources: OpenID Connect Core 1.0, section 3.1; RFC 7636 (PKCE); RFC 9207 (the parameter ``iss``).
+"""
+
+from __future__ import annotations
+
+import base64
+import hashlib
+from dataclasses import dataclass, field, replace
+from typing import Any, NamedTuple
+from urllib.parse import quote, urlencode
+
+import msgspec
+
+from sos.base.clock import Clock
+from sos.iam.oidc.issuers import (
+    Discovery,
+    Issuer,
+    Issuers,
+    IssuerUnavailable,
+    check_endpoint,
+    request,
+)
+from sos.iam.oidc.tokens import TokenRefused, WebIdentity, parse_token, verify
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Client:
+    """The console's registration at an issuer."""
+
+    provider_id: str
+    issuer: Issuer
+    client_id: str
+    client_secret: str = field(repr=False)  # empty for a public client
+    scopes: tuple[str, ...]
+    policy_claim: str
+
+
+class Attempt(NamedTuple):
+    """The values that tie the two halves of one sign-in together."""
+
+    redirect_uri: str
+    state: str
+    nonce: str
+    code_verifier: str
+
+
+class _Tokens(msgspec.Struct, frozen=True):
+    id_token: str
+    access_token: str = ""
+
+
+class CodeFlow:
+    """Methods raise IssuerUnavailable or TokenRefused."""
+
+    def __init__(self, issuers: Issuers, clock: Clock) -> None:
+        self._issuers = issuers
+        self._clock = clock
+
+    async def authorization_url(self, client: Client, attempt: Attempt) -> str:
+        """Return the issuer's page at which the person signs in."""
+        endpoint = (await self._issuers.cached(client.issuer)).discovery.authorization_endpoint
+        if not endpoint:
+            raise IssuerUnavailable("The issuer has no sign-in page (authorization_endpoint).")
+        check_endpoint(client.issuer, endpoint)
+        challenge = hashlib.sha256(attempt.code_verifier.encode()).digest()
+        query = {
+            "response_type": "code",
+            "client_id": client.client_id,
+            "redirect_uri": attempt.redirect_uri,
+            "scope": " ".join(dict.fromkeys(("openid", *client.scopes))),
+            "state": attempt.state,
+            "nonce": attempt.nonce,
+            "code_challenge": base64.urlsafe_b64encode(challenge).decode().rstrip("="),
+            "code_challenge_method": "S256",
+        }
+        return endpoint + ("&" if "?" in endpoint else "?") + urlencode(query)
+
+    async def redeem(self, client: Client, attempt: Attempt, code: str, iss: str) -> WebIdentity:
+        """Exchange the ``code`` and ``iss`` that the browser has brought back for an identity."""
+        issuer = client.issuer
+        discovery = (await self._issuers.cached(issuer)).discovery
+        has_iss = iss or discovery.authorization_response_iss_parameter_supported
+        if has_iss and not issuer.is_named(iss):
+            raise TokenRefused("The answer is not from the issuer at which the sign-in started.")
+        tokens = await _request_tokens(client, discovery, attempt, code)
+        token = parse_token(tokens.id_token)
+        identity = await verify(token, issuer, [client.client_id], self._issuers, self._clock)
+        if identity.claim("nonce") != attempt.nonce:
+            raise TokenRefused("The token's nonce is not that of this sign-in.")
+        if identity.claim("azp") not in (None, client.client_id):
+            raise TokenRefused("The token was issued to another client (azp).")
+        if identity.claim(client.policy_claim) is not None or not discovery.userinfo_endpoint:
+            return identity
+        # In this flow, an issuer may keep the claims of scopes out of the ID token (section 5.4).
+        bearer = f"Bearer {tokens.access_token}"
+        more = await request(
+            issuer, discovery.userinfo_endpoint, dict[str, Any], authorization=bearer
+        )
+        if more.get("sub") != identity.subject:
+            raise TokenRefused("The issuer's user info is about another subject than its token.")
+        return replace(identity, claims={**more, **identity.claims})
+
+
+async def _request_tokens(
+    client: Client, discovery: Discovery, attempt: Attempt, code: str
+) -> _Tokens:
+    form = {
+        "grant_type": "authorization_code",
+        "code": code,
+        "redirect_uri": attempt.redirect_uri,
+        "code_verifier": attempt.code_verifier,
+    }
+    authorization = ""
+    if not client.client_secret:
+        form["client_id"] = client.client_id
+    elif "client_secret_basic" in discovery.token_endpoint_auth_methods_supported:
+        pair = f"{quote(client.client_id, safe='')}:{quote(client.client_secret, safe='')}"
+        authorization = f"Basic {base64.b64encode(pair.encode()).decode()}"
+    else:
+        form |= {"client_id": client.client_id, "client_secret": client.client_secret}
+    return await request(
+        client.issuer, discovery.token_endpoint, _Tokens, form=form, authorization=authorization
+    )

@@ -1,0 +1,215 @@
+"""The console's API for users' keys, and for people who sign in through an issuer."""
+
+import itertools
+import json
+import time
+from contextlib import closing
+from datetime import datetime
+from http.client import HTTPConnection
+from urllib.parse import parse_qsl, urlsplit
+
+import pytest
+
+from tests.support.cluster.nodes import MASTER_KEY, Cluster
+from tests.support.console_client import ConsoleClient
+from tests.support.oidc.issuer import LoopbackIssuer
+
+SOURCES = (f"127.0.1.{number}" for number in itertools.count(1))  # each has its own rate limit
+
+
+@pytest.fixture(scope="module")
+def clock_file(tmp_path_factory):
+    path = tmp_path_factory.mktemp("clock") / "offset"
+    path.write_text("0")
+    return path
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory, clock_file):
+    environment = {"SOS_MASTER_KEY": MASTER_KEY, "SOS_TEST_CLOCK_FILE": str(clock_file)}
+    with Cluster(tmp_path_factory.mktemp("logins"), count=1, environment=environment) as started:
+        started.start()
+        yield started
+
+
+@pytest.fixture(scope="module")
+def root(cluster):
+    client = ConsoleClient(cluster.nodes[0]).sign_in()
+    for bucket in ("team", "other"):
+        assert client.s3("PUT", bucket).status == 200
+        assert client.s3("PUT", bucket, "file", body=b"text").status == 200
+    return client
+
+
+@pytest.fixture
+def issuer(root):
+    with LoopbackIssuer(algorithm="ES256") as started:
+        for name in ("authorization", "token", "userinfo"):
+            started.discovery[f"{name}_endpoint"] = f"{started.url}/{name}"
+        started.discovery["token_endpoint_auth_methods_supported"] = ["client_secret_post"]
+        register(root, started)
+        yield started
+        root.iam("DeleteOpenIDConnectProvider", OpenIDConnectProviderArn=started.url)
+
+
+def register(root, issuer):
+    root.iam("CreateOpenIDConnectProvider", Url=issuer.url, ClientIDList=["sos"])
+    client = {"ClientID": "console", "ClientSecret": "client secret"}
+    root.iam("EnableSignIn", OpenIDConnectProviderArn=issuer.url, **client)
+
+
+def allow(action, resource="*", **more):
+    return {"Effect": "Allow", "Action": action, "Resource": f"arn:aws:s3:::{resource}", **more}
+
+
+def start(root, issuer, **claims):
+    """Start a sign-in in a new browser. Return the browser, and the issuer's answer to it."""
+    client = ConsoleClient(root.node, source=next(SOURCES))
+    [provider] = client.api("GET", "sso").json["providers"]
+    reply = client.api("POST", "sso/start", {"provider": provider["id"]})
+    client.keep_cookie(reply)
+    query = dict(parse_qsl(urlsplit(reply.json["url"]).query))
+    usual = {"aud": "console", "nonce": query["nonce"], "policy": "unknown, read-write"}
+    tokens = {"id_token": issuer.token(**usual | claims), "access_token": "opaque"}
+    issuer.responses["/token"] = (200, {}, json.dumps(tokens).encode())
+    return client, {"state": query["state"], "code": "code"}
+
+
+def sign_in(root, issuer, **claims):
+    client, answer = start(root, issuer, **claims)
+    reply = client.api("POST", "sso/finish", answer)
+    assert reply.status == 200, reply.body
+    client.keep_cookie(reply)
+    client.headers["X-CSRF-Token"] = client.api("GET", "session").json["csrf_token"]
+    return client
+
+
+def refusal(client, answer):
+    reply = client.api("POST", "sso/finish", answer)
+    assert "Set-Cookie" not in reply.headers
+    return reply.json["error"]
+
+
+def share(client):
+    return client.api("POST", "presign", {"bucket": "team", "key": "file", "expires_s": 604_800})
+
+
+def status_of(url):
+    parts = urlsplit(url)
+    with closing(HTTPConnection(parts.netloc, timeout=60)) as connection:
+        connection.request("GET", f"{parts.path}?{parts.query}")
+        return connection.getresponse().status
+
+
+def test_user_without_a_policy_signs_in_and_learns_nothing(root):
+    user = ConsoleClient(root.node).sign_in(**root.new_user("nobody"))
+    for route in ("buckets", "buckets?name=team", "buckets?name=missing"):
+        assert user.api("GET", route).json == {"buckets": [], "may_list": False}
+    replies = [
+        *(
+            user.api("GET", route)
+            for route in ("cluster", "doctor", "preview?bucket=team&key=file")
+        ),
+        user.api("POST", "public", {"bucket": "team", "is_public": True}),
+        user.admin("GET", "/status"),
+        user.s3("GET", "team", "file"),
+        user.s3("PUT", "new"),
+        share(user),
+    ]
+    assert [reply.status for reply in replies] == [403] * len(replies)
+    assert user.api("GET", "session").json["name"] == "nobody"
+    root.iam("SetUserStatus", UserName="nobody", Enabled=False)
+    assert user.api("GET", "session").status == 401
+
+
+def test_each_fact_about_a_bucket_needs_its_permission(root):
+    statements = [allow("s3:ListAllMyBuckets"), allow("s3:ListBucket", "team")]
+    key = root.new_user("lister", *statements, allow("s3:GetBucketVersioning", "other"))
+    user = ConsoleClient(root.node).sign_in(**key)
+    other, team = user.api("GET", "buckets").json["buckets"]
+    assert set(other) == {"name", "created", "versioning"}
+    assert "objects" in team
+    [team] = user.api("GET", "buckets?name=team").json["buckets"]
+    assert not {"versioning", "is_public", "public_grants", "changes"} & set(team)
+
+    owner = ConsoleClient(root.node).sign_in(**root.new_user("owner", allow("s3:*", "team")))
+    [team] = owner.api("GET", "buckets?name=team").json["buckets"]
+    assert (team["is_public"], team["public_grants"]) == (False, [])
+
+
+def test_cluster_state_follows_the_policy_and_its_conditions(root):
+    condition = {"IpAddress": {"aws:SourceIp": "127.0.0.1/32"}}
+    statement = {"Effect": "Allow", "Action": "admin:ServerInfo", "Condition": condition}
+    key = root.new_user("watcher", statement)
+    user = ConsoleClient(root.node).sign_in(**key)
+    assert user.api("GET", "cluster").status == 200
+    elsewhere = ConsoleClient(root.node, source=next(SOURCES)).sign_in(**key)
+    assert elsewhere.api("GET", "cluster").status == 403
+    root.iam("DeleteUserPolicy", UserName="watcher", PolicyName="own")
+    assert user.api("GET", "cluster").status == 403
+
+
+def test_claim_selects_policies_that_can_use_the_persons_name(root, issuer):
+    statement = allow("s3:PutObject", "team/${jwt:preferred_username}/*")
+    document = json.dumps({"Version": "2012-10-17", "Statement": [statement]})
+    root.iam("PutPolicy", PolicyName="home", PolicyDocument=document)
+    person = sign_in(root, issuer, policy=["home"], preferred_username="ada")
+    assert dict(parse_qsl(issuer.last_post[1]))["client_secret"] == "client secret"
+    assert person.s3("PUT", "team", "ada/a").status == 200
+    assert person.s3("PUT", "team", "bob/a").status == 403
+    assert person.admin("GET", "/keys").status == 403
+    root.iam("PurgePolicy", PolicyArn="home")
+    root.iam("PutPolicy", PolicyName="home", PolicyDocument=document)
+    assert person.s3("PUT", "team", "ada/a").status == 403
+
+
+def test_login_with_its_links_and_uploads_ends_with_the_issuer(cluster, root, issuer):
+    person = sign_in(root, issuer, name="Zoë <b>\n")
+    link = share(person).json
+    assert link["is_shortened"]
+    assert 11 < (datetime.fromisoformat(link["expires_at"]).timestamp() - time.time()) / 3600 <= 12
+    assert status_of(link["url"]) == 200
+    assert person.s3("POST", "team", "large", "uploads").status == 200
+
+    root.iam("DeleteOpenIDConnectProvider", OpenIDConnectProviderArn=issuer.url)
+    register(root, issuer)
+    assert status_of(link["url"]) in (400, 403)
+    assert person.s3("GET", "team", "file").status == 401
+    cluster.wait(lambda: not root.s3("GET", "team", query="uploads").texts("UploadId"), "the abort")
+
+
+def test_each_refusal_of_a_token_names_its_check(root, issuer):
+    issuer.responses["/userinfo"] = (200, {}, b'{"sub": "another", "policy": "read-write"}')
+    for claims, reason in [
+        ({"nonce": "other"}, "nonce"),
+        ({"nonce": None}, "nonce"),
+        ({"aud": "sos"}, "audience"),
+        ({"azp": "other"}, "azp"),
+        ({"exp": 1}, "expired"),
+        ({"policy": ["x,read-write", "Read-Write", "", "x" * 600]}, "names no policy"),
+        ({"policy": None}, "another subject"),
+    ]:
+        assert reason in refusal(*start(root, issuer, **claims))
+
+
+def test_answer_must_belong_to_the_browser_and_its_issuer(root, issuer):
+    other, _ = start(root, issuer)
+    client, answer = start(root, issuer)
+    for browser in (other, ConsoleClient(root.node, source=next(SOURCES))):
+        assert "not started in this browser" in refusal(browser, answer)
+    assert "not from the issuer" in refusal(client, answer | {"iss": issuer.url + "/other"})
+    assert "/token" not in issuer.requests
+    issuer.is_down = True
+    assert "HTTP 503" in refusal(client, answer)
+    root.iam("DisableSignIn", OpenIDConnectProviderArn=issuer.url)
+    assert "not enabled" in refusal(client, answer)
+    assert client.api("GET", "sso").json == {"providers": []}
+    for headers in ({"Via": "proxy"}, {"Sec-Fetch-Site": "cross-site"}):
+        assert client.api("POST", "sso/finish", answer, headers).status == 403
+
+
+def test_attempt_expires(root, issuer, clock_file):
+    client, answer = start(root, issuer)
+    clock_file.write_text("601")
+    assert "over 10 minutes" in refusal(client, answer)
+    clock_file.write_text("0")
