@@ -28,6 +28,7 @@ from tests.support.s3.load_client import Connection, Credentials
 
 _ROOT_KEY: Final = Credentials(access_key=ROOT_ACCESS_KEY, secret_key=ROOT_SECRET_KEY)
 _USERS: Final = 10_000
+_READY_S: Final = 120  # The release has no bytecode yet.
 _CONNECTIONS: Final = 32
 _GETS_PER_TURN: Final = 1600
 _ROUNDS_PER_RUN: Final = 7
@@ -64,8 +65,8 @@ def measure(figures: Figures, options: Options) -> None:
     ):
         new, old = current.nodes[0], released.nodes[0]
         old.program = checkout(RELEASE_0_5_0, source)
-        current.start()
-        released.start()
+        current.start(ready_s=_READY_S)
+        released.start(ready_s=_READY_S)
         _create_users(new, max(1, int(_USERS * options.scale)))
         aws_client(new, "iam").attach_user_policy(
             UserName="user-0", PolicyArn="arn:aws:iam::aws:policy/read-write"
@@ -80,7 +81,8 @@ def measure(figures: Figures, options: Options) -> None:
         ]
         for node in (new, old):
             _store_objects(node)
-        uvloop.run(_take_turns(figures, senders, options.runs * _ROUNDS_PER_RUN))
+        gets = max(10 * _CONNECTIONS, int(_GETS_PER_TURN * options.scale))
+        uvloop.run(_take_turns(figures, senders, options.runs * _ROUNDS_PER_RUN, gets))
 
 
 def _root_client(node: TestNode) -> raw_client.RawClient:
@@ -135,11 +137,11 @@ def _call(client: raw_client.RawClient, service: str, fields: dict[str, str]) ->
     return {each.tag.rpartition("}")[2]: each.text or "" for each in response.xml().iter()}
 
 
-async def _take_turns(figures: Figures, senders: list[_Sender], rounds: int) -> None:
+async def _take_turns(figures: Figures, senders: list[_Sender], rounds: int, gets: int) -> None:
     for number in range(rounds):
         say(f"  round {number + 1} of {rounds}")
         first = number % len(senders)
-        costs_s = {one.name: await _cost_s(one) for one in senders[first:] + senders[:first]}
+        costs_s = {one.name: await _cost_s(one, gets) for one in senders[first:] + senders[:first]}
         for name, baseline, *_ in senders:
             figures.add(f"{name}: CPU of a GET", costs_s[name] * 1e6, "us")
             if baseline:
@@ -147,7 +149,7 @@ async def _take_turns(figures: Figures, senders: list[_Sender], rounds: int) -> 
                 figures.add(f"{name}: CPU added against {baseline}", 100 * added, "%")
 
 
-async def _cost_s(sender: _Sender) -> float:
+async def _cost_s(sender: _Sender, gets: int) -> float:
     """Return the node's CPU time for one GET."""
     pids = process_tree(sender.node.process.pid)
     port = sender.node.s3_port
@@ -160,9 +162,9 @@ async def _cost_s(sender: _Sender) -> float:
             assert reply.body == _BODY, reply.body[:300]
 
     await asyncio.gather(*(get(client, [0]) for client in clients))  # Connect first.
-    before_s, numbers = cpu_s(pids), iter(range(_GETS_PER_TURN))
+    before_s, numbers = cpu_s(pids), iter(range(gets))
     await asyncio.gather(*(get(client, numbers) for client in clients))
     used_s = cpu_s(pids) - before_s
     for client in clients:
         client.close()
-    return used_s / _GETS_PER_TURN
+    return used_s / gets
