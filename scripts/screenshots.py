@@ -53,6 +53,9 @@ ROUTES = {
     "buckets": "/buckets",
     "objects": "/buckets/product-assets/objects",
     "settings": "/buckets/product-assets/settings",
+    "users": "/users",
+    "user": "/users?name=alice",
+    "policies": "/policies",
     "keys": "/keys",
 }
 CHART_HISTORY_S = 36
@@ -87,6 +90,9 @@ def _fill(demo: Demo) -> Any:  # noqa: ANN401 - boto3 has no types
     _call_admin(demo, "/buckets/quota", {"name": "database-backups", "bytes": 40 * MIB})
     for key in KEYS:
         _call_admin(demo, "/keys", key)
+    for action in ("CreateUser", "IssueAccessKey"):
+        step = {"action": action, "arguments": {"UserName": "alice"}}
+        _call_admin(demo, "/iam", {"actions": [step]})
     _call_admin(demo, "/scrub", {})
     return s3
 

@@ -119,7 +119,7 @@ def explain(
 ) -> None:
     """Say whether USER may perform ACTION, and name the statement that decides.
 
-    The exit code is 0 if the action is allowed, and 1 if it is denied.
+    The exit code is 0 if the action is allowed, and 1 if it is denied or the node cannot answer.
 
     Example: `sos policy explain alice s3:GetObject reports/2026/q1.csv`
     """

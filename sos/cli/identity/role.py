@@ -18,6 +18,13 @@ from sos.cli.identity.shared_commands import ROLE, add_shared_commands, policy_o
 from sos.cli.quantities import DURATION_S
 from sos.cli.text import TEXT_FILE
 
+
+def _check_max_session(_: click.Context, __: click.Parameter, seconds: int | None) -> int | None:
+    if seconds is not None and not 3600 <= seconds <= 12 * 3600:
+        raise click.BadParameter("expected a duration from 1h to 12h")
+    return seconds
+
+
 _trust_option = partial(
     click.option,
     "--trust",
@@ -29,6 +36,7 @@ _max_session_option = click.option(
     "--max-session",
     "max_session_s",
     type=DURATION_S,
+    callback=_check_max_session,
     help="The longest lifetime of a session, from 1h (the default of a new role) to 12h.",
 )
 

@@ -150,6 +150,8 @@ def test_policy_file_may_come_from_any_editor(sos, name, encoding):
         ("user list --account absent", None, 1, "no account absent"),
         ("user list --account ''", None, 1, "no account"),
         ("role update r", None, 2, "nothing to change"),
+        ("role update r --max-session 15m", None, 2, "from 1h to 12h"),
+        ("issuer add https://127.0.0.1 --audience a --ca-file -", "", 2, "expected PEM"),
         ("issuer add http://login.invalid --audience a", None, 1, "HTTPS"),
     ],
     ids=lambda value: str(value)[:30],

@@ -105,13 +105,9 @@ export function inlineCard(entry, policies) {
 
 export function keysCard(entry, keys) {
   function name({ AccessKeyId, Status, Expiration }) {
-    return h(
-      "div",
-      { class: "row" },
-      h("span", { class: "mono" }, AccessKeyId),
-      Status !== "Active" && badge("Disabled", "danger"),
-      Expiration && new Date(Expiration) <= new Date() && badge("Expired"),
-    );
+    const isExpired = Expiration && new Date(Expiration) <= new Date();
+    const state = Status !== "Active" && badge(isExpired ? "Expired" : "Disabled", "danger");
+    return h("div", { class: "row" }, h("span", { class: "mono" }, AccessKeyId), state);
   }
 
   function controls({ AccessKeyId, Status: current }) {

@@ -27,7 +27,7 @@ export function explainCard({ directory, kind, name }) {
       outcome,
       notice(tone, h("b", {}, word), visible(answer.reason)),
       answer.statement && policyView(answer.statement),
-      answer.notes.map(muted),
+      answer.notes.map((note) => muted(`Note: ${visible(note)}.`)),
     );
   }
 
