@@ -45,6 +45,8 @@ def test_only_changes_of_level_8_wait_for_the_last_member(tmp_path):
             with pytest.raises(AdminRefused, match="a backup needs every member"):
                 asyncio.run(begin_backup(asked))
         assert "older release" in refusal(old, "bucket", "list")
+        assert "older release" in refusal(old, "user", "list")
+        assert "every member to run this release" in refusal(node, "user", "create", "alice")
         assert "too old for --expires" in refusal(old, "key", "create", "--expires", "1d")
 
         s3_client(old, "imported", "long enough").put_object(Bucket="mixed", Key="a")
