@@ -231,8 +231,8 @@ class S3App:
         record.error_code = failure.code
         if failure.close:
             connection.close_after_response()
-        if record.other_api is not None:
-            return record.other_api.error_response(failure, record)
+        if record.render_error is not None:
+            return record.render_error(failure, record)
         response = self._error_response(failure, record.resource, record.request_id)
         if wire.method == "HEAD" and failure.status in _STATUSES_WITH_REGION:
             region = ("x-amz-bucket-region", self._settings.region)
@@ -271,7 +271,8 @@ class S3App:
             await self._check_host(host)
         for api in self._other_apis:
             if api.claims(head):
-                record.other_api, body.is_throttled = api, True
+                record.render_error = api.error_response
+                body.is_throttled = True
                 return await api.answer(head, body, record)
         if self._dispatch is None and (head.method, head.path) == ("POST", "/"):
             raise _starting()  # An STS client would not retry S3's answer, which is 405.

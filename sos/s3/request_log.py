@@ -14,13 +14,14 @@ from sos.base.telemetry import log
 
 if TYPE_CHECKING:
     import asyncio
-    from collections.abc import Sequence
+    from collections.abc import Callable, Sequence
 
     from sos.s3.auth.caller import Caller
+    from sos.s3.errors import S3Error
+    from sos.s3.exchange import Response
     from sos.s3.http.connection import Connection
     from sos.s3.http.head import RequestHead
     from sos.s3.http.parser import WireHead
-    from sos.s3.other_apis import OtherApi
     from sos.service.session import CatalogSession
 
 _PATH_CHARS_MAX: Final = 1200  # a bucket and a key fit; a request line may have 16 KiB
@@ -53,7 +54,7 @@ class RequestRecord:
         "is_probe",
         "key",
         "operation",
-        "other_api",
+        "render_error",
         "request_id",
         "resource",
         "scheme",
@@ -75,7 +76,8 @@ class RequestRecord:
         self.cors: Sequence[tuple[str, str]] = ()
         self.session: CatalogSession | None = None
         self.is_probe = False
-        self.other_api: OtherApi | None = None  # None for an S3 request
+        # Set if the request is for another API than S3.
+        self.render_error: Callable[[S3Error, RequestRecord], Response] | None = None
         self.waiting_since_s: float | None = None  # by ``time.perf_counter``
         self.operation = "None"
         self.resource = self.bucket = self.key = self.error_code = ""

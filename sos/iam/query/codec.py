@@ -6,6 +6,7 @@ the key of the first tag is the parameter ``Tags.member.1.Key``.
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from datetime import UTC, datetime
 from enum import Enum
 from functools import cache
@@ -20,7 +21,7 @@ from sos.s3.protocol.xml import escape
 
 T = TypeVar("T")
 
-_type_info: Final = cache(inspect.type_info)
+_type_info: Final[Callable[[type], inspect.Type]] = cache(inspect.type_info)
 
 
 def decode_arguments(parameters: dict[str, str], shape: type[T]) -> T:

@@ -1,4 +1,4 @@
-"""The errors that STS and IAM have in common, and their document. Pure."""
+"""The errors that STS and IAM have in common, and their document."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Decides who gets which session, and for how long. Pure.
+"""Decides who gets which session, and for how long.
 
 A refusal is an ``S3Error``. Every ``Caller`` here must be current in the view.
 """
