@@ -42,7 +42,7 @@ class _NotSignedIn(Refusal):
 
 
 class ConsoleLogins:
-    """Methods raise Refusal or Unavailable. ``profile`` and ``providers`` work without a majority."""
+    """Methods raise Refusal or Unavailable. ``profile`` and ``providers`` need no majority."""
 
     def __init__(self, member: LocalMember, *, region: str, clock: Clock, ids: IdSource) -> None:
         self._member = member

@@ -167,7 +167,8 @@ def enable_sign_in(
 ) -> None:
     """Let people sign in to the console through the registered issuer URL.
 
-    The command replaces all earlier sign-in settings. A public client needs no secret.
+    The command replaces all earlier sign-in settings. A public client needs no secret. At the
+    issuer, register the console's address as the redirect URI: `https://HOST:9400/console/`.
 
     Example: `sos issuer enable-sign-in https://login.example.com --client-id sos`
     """

@@ -174,7 +174,7 @@ def _is_signed_by(token: UnverifiedToken, key: Jwk) -> bool:
         raise TokenRefused("The issuer's RSA key is shorter than 2,048 bits.")
     registry = jws.JWSRegistry(algorithms=ALGORITHMS, strict_check_header=False)
     registry.max_header_length = TOKEN_CHARS_MAX  # A header may carry a certificate chain.
-    public = {name: key[name] for name in ("kty", "n", "e", "crv", "x", "y") if name in key}
+    public: Jwk = {name: key[name] for name in ("kty", "n", "e", "crv", "x", "y") if name in key}
     try:
         jws.deserialize_compact(token.text, jwk.import_key(public), registry=registry)
     except BadSignatureError:
