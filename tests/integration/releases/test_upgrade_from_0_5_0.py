@@ -69,7 +69,7 @@ def check_identities_must_wait(node):
     assert "every member" in refusal(node, "user", "create", "ann")
     with pytest.raises(ClientError, match="every member"):
         aws_client(node, "iam").create_user(UserName="ann")
-    with pytest.raises(ClientError, match="every (member|node)"):
+    with pytest.raises(ClientError, match=r"every (member|node)"):
         aws_client(node, "sts").get_session_token()
     assert aws_client(node, "sts").get_caller_identity()["Arn"].endswith(":root")
     assert node.status()["level"] == 9
