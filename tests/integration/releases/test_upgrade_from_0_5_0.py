@@ -7,7 +7,7 @@ from botocore.exceptions import ClientError
 
 from tests.integration.releases.test_upgrade_from_0_3_0 import have_equal_digests
 from tests.support.cluster.balancing import is_balanced, set_replicas
-from tests.support.cluster.identity import aws_client
+from tests.support.cluster.identity import allow, aws_client, policy
 from tests.support.cluster.nodes import REPOSITORY, Cluster
 from tests.support.cluster.objects import (
     BUCKET,
@@ -71,6 +71,9 @@ def check_identities_must_wait(node):
         aws_client(node, "iam").create_user(UserName="ann")
     with pytest.raises(ClientError, match=r"every (member|node)"):
         aws_client(node, "sts").get_session_token()
+    home = allow("s3:*", f"arn:aws:s3:::{BUCKET}/${{aws:username}}", Principal="*", Effect="Deny")
+    with pytest.raises(ClientError, match="needs every node"):
+        aws_client(node, "s3").put_bucket_policy(Bucket=BUCKET, Policy=policy(home))
     assert aws_client(node, "sts").get_caller_identity()["Arn"].endswith(":root")
     assert node.status()["level"] == 9
 
