@@ -176,12 +176,22 @@ class ScrubRepairer:
         """
         while True:
             before = len(self.lost_blobs)
-            page, self._scanned = self._access.peek(self._next_candidates)
+            page, scanned = self._access.peek(self._next_candidates)
+            if any(map(self._seems_newly_lost, page)):
+                try:  # A catalog that is catching up lists holders that are no longer members.
+                    await self._access.read(lambda _: None)
+                except Unavailable:
+                    return
+            self._scanned = scanned
             for blob in page:
                 self.lost_blobs.note(blob, self._record(blob))
             if self.has_scanned_missing or len(self.lost_blobs) <= before:
                 return
             await asyncio.sleep(0)  # Yield to client requests.
+
+    def _seems_newly_lost(self, blob: BlobId) -> bool:
+        record = None if blob in self.lost_blobs else self._record(blob)
+        return record is not None and not self._members.has_any(record.holders)
 
     def _next_candidates(self, view: View) -> tuple[list[BlobId], _ScanPosition]:
         """Return the next blobs that may be lost, and the position after them.

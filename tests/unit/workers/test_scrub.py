@@ -496,6 +496,30 @@ def test_restarted_gateway_finds_lost_blobs(bed: Bed) -> None:
     assert bed.reports[0]["damaged_blobs"] == 1199
 
 
+@pytest.mark.parametrize("has_majority", [True, False])
+def test_node_that_replays_the_log_reports_no_lost_blob(bed, monkeypatch, has_majority):
+    """A stale catalog lists holders that have since been replaced."""
+    bed.catalog.add(blob(1), holders=())
+    read = bed.catalog.read
+
+    async def catch_up(query):
+        if not has_majority:
+            raise Unavailable("no majority")
+        bed.catalog.set_holders(blob(1), holders={N2})
+        return await read(query)
+
+    async def first_report():
+        reports = asyncio.Queue()
+        task = asyncio.create_task(bed.make(start_s=1000.0).run_rate_limited(reports.put_nowait))
+        try:
+            return await reports.get()
+        finally:
+            task.cancel()
+
+    monkeypatch.setattr(bed.catalog, "read", catch_up)
+    assert bed.run(first_report())["damaged_blobs"] == 0
+
+
 def test_watch_loop_survives_an_error(bed: Bed, monkeypatch: pytest.MonkeyPatch) -> None:
     """Otherwise the status and ``sos doctor`` would silently keep a stale count of damaged
     blobs.
