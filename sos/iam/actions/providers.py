@@ -105,8 +105,10 @@ def get_provider(scope: Scope, *, provider_arn: Arn) -> Provider:
     sign_in = None
     if scope.is_operator and (stored := record.sign_in):
         sign_in = SignIn(stored.client_id, stored.scopes, stored.policy_claim, stored.display_name)
+    # AWS omits the scheme. Terraform cannot parse that with a port, and would replace the provider.
+    has_port = ":" in record.name.partition("/")[0]
     return Provider(
-        url=record.url if scope.is_operator else record.name,
+        url=record.url if scope.is_operator or has_port else record.name,
         client_id_list=record.audiences,
         thumbprint_list=record.thumbprints,
         create_date=date_of(record.created_ms),
