@@ -2,8 +2,10 @@
 
 import json
 import shutil
+import signal
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -83,31 +85,46 @@ def test_ten_callers_on_three_nodes_all_succeed(tmp_path):
             assert len(admin.list_access_keys()["AccessKeyMetadata"]) == 11
 
 
+def installed(group):
+    if not clients.is_installed(group):
+        pytest.skip(f"{group} clients are not installed: run python3 scripts/clients.py --install")
+    return clients.HOME / group
+
+
 @pytest.fixture
-def program(node, tmp_path):
-    """``program(group, name)`` returns a function that runs a client with the root key."""
-    environment = clients.client_environment(str(tmp_path), (ROOT_ACCESS_KEY, ROOT_SECRET_KEY))
-    environment |= {"AWS_ENDPOINT_URL": node.endpoint, "TF_INPUT": "0", "TF_CLI_ARGS": "-no-color"}
-
-    def find(group, name):
-        if not clients.is_installed(group):
-            pytest.skip(f"{name} is not installed: run python3 scripts/clients.py --install")
-
-        def run(*arguments):
-            command = [clients.HOME / group / "bin" / name, *arguments]
-            done = subprocess.run(
-                command, env=environment, cwd=tmp_path, capture_output=True, text=True
-            )
-            assert done.returncode == 0, done.stdout + done.stderr
-            return done.stdout
-
-        return run
-
-    return find
+def environment(node, tmp_path):
+    found = clients.client_environment(str(tmp_path), (ROOT_ACCESS_KEY, ROOT_SECRET_KEY))
+    kept = {name: value for name, value in found.items() if not name.startswith("TF_")}
+    return kept | {"AWS_ENDPOINT_URL": node.endpoint}
 
 
-def test_aws_cli_creates_and_lists_users(program, iam, name):
-    aws = program("small", "aws")
+def run(environment, *command):
+    done = subprocess.run(
+        command, env=environment, cwd=environment["HOME"], capture_output=True, text=True
+    )
+    assert done.returncode == 0, done.stdout + done.stderr
+    return done.stdout
+
+
+@pytest.fixture
+def tofu(environment):
+    """Runs OpenTofu. All commands share one provider process, which takes seconds to start."""
+    home = installed("opentofu")
+    (binary,) = home.glob("plugins/**/terraform-provider-aws_*")
+    environment |= {"TF_INPUT": "0", "TF_CLI_ARGS": "-no-color", "GOGC": "300"}
+    environment |= dict.fromkeys(("TF_LOG_SDK", "TF_LOG_PROVIDER_AWS"), "off")
+    output = {"stdout": subprocess.PIPE, "stderr": subprocess.DEVNULL, "text": True}
+    with subprocess.Popen([binary, "-debug"], env=environment, **output) as provider:
+        try:
+            line = next(line for line in provider.stdout if "TF_REATTACH_PROVIDERS=" in line)
+            environment["TF_REATTACH_PROVIDERS"] = line.split("'")[1]
+            yield partial(run, environment, home / "bin" / "tofu")
+        finally:
+            provider.send_signal(signal.SIGINT)
+
+
+def test_aws_cli_creates_and_lists_users(environment, iam, name):
+    aws = partial(run, environment, installed("small") / "bin" / "aws")
     aws("iam", "create-user", "--user-name", f"{name}-a", "--path", f"/{name}/")
     iam.create_user(UserName=f"{name}-b", Path=f"/{name}/")
     listed = json.loads(aws("iam", "list-users", "--path-prefix", f"/{name}/", "--page-size", "1"))
@@ -115,14 +132,12 @@ def test_aws_cli_creates_and_lists_users(program, iam, name):
 
 
 @pytest.mark.timeout(600)
-def test_opentofu_applies_updates_and_destroys(program, node, iam, s3, connect, name, tmp_path):
-    tofu = program("opentofu", "tofu")
+def test_opentofu_applies_updates_and_destroys(tofu, node, iam, s3, connect, name, tmp_path):
     shutil.copy(HERE / "identities.tf", tmp_path)
     (tmp_path / "terraform.tfvars.json").write_text(
         json.dumps({"endpoint": node.endpoint, "name": name})
     )
     s3.create_bucket(Bucket=name)
-    tofu("init", f"-plugin-dir={clients.HOME / 'opentofu' / 'plugins'}")
 
     tofu("apply", "-auto-approve", "-var=edition=1")
     state = json.loads((tmp_path / "terraform.tfstate").read_text())

@@ -27,7 +27,10 @@ def test_parameters_are_those_of_aws():
         assert {f.encode_name for f in ours if f.required} <= set(theirs.required_members), name
         refused |= set(theirs.members) - {field.encode_name for field in ours}
         added |= {field.encode_name for field in ours} - set(theirs.members)
-    assert refused == {"PermissionsBoundary", "ServiceName", "AllUsers"}
+    assert refused == {
+        *("PermissionsBoundary", "ServiceName", "AllUsers", "ContextProvider"),
+        *("IdentityCenterInstanceArn", "MaxSigninSessionDuration", "ResetMaxSigninSessionDuration"),
+    }
     assert added == {"NamePrefix"}
 
 
