@@ -78,6 +78,7 @@ nav:
       - Configuration: reference/configuration.md
       - Command line: reference/command-line.md
       - Admin API: reference/admin-api.md
+      - IAM API: reference/iam-api.md
       - Python API: reference/python-api.md
       - Metrics: reference/metrics.md
       - Exit codes: reference/exit-codes.md

@@ -23,6 +23,8 @@ from sos.cli.commands import sos
 from sos.config.model import SETTINGS
 from sos.config.rendering import literal_default
 from sos.config.settings import Setting
+from sos.iam.actions import ACTIONS
+from sos.iam.declaration import Action
 
 
 def _table(header: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
@@ -181,6 +183,22 @@ def _json_type(info: Any) -> str:  # noqa: ANN401 - any class of msgspec.inspect
     return _JSON_TYPES[type(info)]
 
 
+# --- IAM API --------------------------------------------------------------------------------------
+def _iam_actions() -> str:
+    actions = sorted(ACTIONS.values(), key=lambda action: (action.is_operator_only, action.name))
+    return _table(("Action", "Parameters", "Permission on", "Effect"), map(_iam_action, actions))
+
+
+def _iam_action(action: Action) -> tuple[str, ...]:
+    parameters = ", ".join(
+        f"**{field.encode_name}**" if field.required else field.encode_name
+        for field in sorted(msgspec.structs.fields(action.arguments), key=lambda f: not f.required)
+    )
+    resource = action.on.value.format("policy" if action.kind is None else action.kind.name.lower())
+    summary = _required(action.summary, f"the IAM action {action.name}")
+    return f"`{action.name}`", parameters, resource, summary
+
+
 # --- Metrics and exit codes -----------------------------------------------------------------------
 def _metrics() -> str:
     rows = (
@@ -198,6 +216,7 @@ SECTIONS = {
     "configuration.md": _settings,
     "command-line.md": _commands,
     "admin-api.md": _routes,
+    "iam-api.md": _iam_actions,
     "metrics.md": _metrics,
     "exit-codes.md": _exit_codes,
 }
