@@ -1,6 +1,7 @@
 """The IAM API of real nodes, with boto3, the AWS CLI and OpenTofu."""
 
 import json
+import os
 import shutil
 import signal
 import subprocess
@@ -85,12 +86,6 @@ def test_ten_callers_on_three_nodes_all_succeed(tmp_path):
             assert len(admin.list_access_keys()["AccessKeyMetadata"]) == 11
 
 
-def installed(group):
-    if not clients.is_installed(group):
-        pytest.skip(f"{group} clients are not installed: run python3 scripts/clients.py --install")
-    return clients.HOME / group
-
-
 @pytest.fixture
 def environment(node, tmp_path):
     found = clients.client_environment(str(tmp_path), (ROOT_ACCESS_KEY, ROOT_SECRET_KEY))
@@ -109,7 +104,7 @@ def run(environment, *command):
 @pytest.fixture
 def tofu(environment):
     """Runs OpenTofu. All commands share one provider process, which takes seconds to start."""
-    home = installed("opentofu")
+    home = clients.install("opentofu")
     (binary,) = home.glob("plugins/**/terraform-provider-aws_*")
     environment |= {"TF_INPUT": "0", "TF_CLI_ARGS": "-no-color", "GOGC": "300"}
     environment |= dict.fromkeys(("TF_LOG_SDK", "TF_LOG_PROVIDER_AWS"), "off")
@@ -124,14 +119,20 @@ def tofu(environment):
 
 
 def test_aws_cli_creates_and_lists_users(environment, iam, name):
-    aws = partial(run, environment, installed("small") / "bin" / "aws")
+    if not clients.is_installed("small"):
+        pytest.skip("the AWS CLI is not installed: run python3 scripts/clients.py --install")
+    aws = partial(run, environment, clients.HOME / "small" / "bin" / "aws")
     aws("iam", "create-user", "--user-name", f"{name}-a", "--path", f"/{name}/")
     iam.create_user(UserName=f"{name}-b", Path=f"/{name}/")
     listed = json.loads(aws("iam", "list-users", "--path-prefix", f"/{name}/", "--page-size", "1"))
     assert [user["UserName"] for user in listed["Users"]] == [f"{name}-a", f"{name}-b"]
 
 
-@pytest.mark.timeout(600)
+@pytest.mark.skipif(
+    os.environ.get("SOS_TEST_OPENTOFU") != "1",
+    reason="the AWS provider needs minutes of CPU time: set SOS_TEST_OPENTOFU=1",
+)
+@pytest.mark.timeout(1800)
 def test_opentofu_applies_updates_and_destroys(tofu, node, iam, s3, connect, name, tmp_path):
     shutil.copy(HERE / "identities.tf", tmp_path)
     (tmp_path / "terraform.tfvars.json").write_text(
