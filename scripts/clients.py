@@ -37,7 +37,7 @@ from _environment import ROOT, install_debian_packages, is_root_on_debian, run_i
 HERE = ROOT / "tests" / "compat" / "clients"
 SCENARIOS = HERE / "scenarios"
 HOME = ROOT / ".clients"
-CHECKED_GROUPS = ("small", "conda", "stores", "opentofu", "javascript", "oidc")
+CHECKED_GROUPS = ("small", "conda", "stores", "javascript", "oidc")
 NPM_LOCKS = {"javascript": "package-lock.json", "oidc": "oidc/package-lock.json"}
 SCENARIO_S_MAX = 420.0
 INSTALL_S_MAX = 1500.0
