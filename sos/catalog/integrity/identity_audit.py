@@ -11,7 +11,7 @@ from sos.catalog.schema.model import AccessKeyRecord
 from sos.catalog.schema.tables import TABLES_BY_PREFIX
 from sos.catalog.store.row_reader import RowReader
 
-IDENTITY_TABLES: Final = frozenset(table.prefix for table in (IDENTITY_INDEX, *TABLE_OF.values()))
+IDENTITY_TABLES: Final = {IDENTITY_INDEX.prefix, *(table.prefix for table in TABLE_OF.values())}
 
 
 def identity_problem(rows: RowReader, row_key: bytes, stored: bytes) -> str:
