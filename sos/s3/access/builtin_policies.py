@@ -1,4 +1,4 @@
-"""The managed policies that every account has. They cover all buckets."""
+"""The managed policies that every account has. Pure."""
 
 from __future__ import annotations
 
