@@ -1,9 +1,9 @@
-"""Test docs/deploy/compose.yaml under Docker.
+"""Test deploy/compose.yaml under Docker.
 
     python3 scripts/containers.py
 
 The script kills containers, swaps their addresses, deletes their volumes and recreates them. It
-needs `docker compose`, the base image of docs/deploy/Dockerfile, and ports 9000 to 9002. It creates
+needs `docker compose`, the base image of the Dockerfile, and ports 9000 to 9002. It creates
 its own Compose project and removes it afterwards. The exit code is 0 if, after each step, every
 node returned all acknowledged writes and `sos doctor` passed.
 """

@@ -1,58 +1,12 @@
-# Three nodes on one machine, for evaluation. A production cluster uses the same settings, with one
-# node per machine.
-#
-#   export COMPOSE_FILE=docs/deploy/compose.yaml SOS_CLUSTER_KEY=$(openssl rand -hex 32)    # Save this key.
-#   docker compose up --detach --wait                    # S3 at http://127.0.0.1:9000, 9001 and 9002
-#   docker compose exec n1 cat /var/lib/sos/root-keys    # Prints the S3 credentials.
-#   docker compose exec n1 sos doctor                    # Commands that make changes need
-#                                                        # --data /var/lib/sos
-#
-# The console is not published, because signing in through a published port needs a certificate.
-# See docs/guides/console.md.
-#
-# For a fourth node, set SOS_JOIN instead of SOS_SEEDS, and put its host name in SOS_LISTEN.
-x-node: &node
-  build:
-    context: ../..
-    dockerfile: docs/deploy/Dockerfile
-  # With on-failure, the nodes would stay down after a reboot.
-  restart: unless-stopped
-  # SOS logs each request, and the default driver keeps logs until the disk is full.
-  logging: {driver: local}
-  stop_grace_period: 20s
-  environment: &environment
-    SOS_CLUSTER_KEY: ${SOS_CLUSTER_KEY:?set SOS_CLUSTER_KEY to a secret of your own}
-    SOS_ROOT_ACCESS_KEY: ${SOS_ROOT_ACCESS_KEY:-}
-    SOS_ROOT_SECRET_KEY: ${SOS_ROOT_SECRET_KEY:-}
-    # Buckets to create, such as photos,logs. A node is healthy only once they exist.
-    SOS_BUCKETS: ${SOS_BUCKETS:-}
-    SOS_SEEDS: n1=n1:7000,n2=n2:7000,n3=n3:7000
-    # Listen on all interfaces, because a container's address can change while it runs.
-    SOS_LISTEN: 0.0.0.0:7000
-    SOS_S3: 0.0.0.0:9000
-    SOS_ADMIN: 127.0.0.1:9400
-  healthcheck:
-    test: ["CMD", "python", "-c", "import urllib.request as u; u.urlopen('http://127.0.0.1:9400/readyz', timeout=5)"]
-    interval: 5s
-    timeout: 6s
-    start_period: 20s
-
+# Another path to deploy/compose.yaml, with the same project name and volumes. A symbolic link
+# would resolve the build context from the wrong directory.
 services:
   n1:
-    <<: *node
-    environment: {<<: *environment, SOS_NAME: n1}
-    ports: ["127.0.0.1:9000:9000"]
-    volumes: ["n1:/var/lib/sos"]
+    extends: {file: ../../deploy/compose.yaml, service: n1}
   n2:
-    <<: *node
-    environment: {<<: *environment, SOS_NAME: n2}
-    ports: ["127.0.0.1:9001:9000"]
-    volumes: ["n2:/var/lib/sos"]
+    extends: {file: ../../deploy/compose.yaml, service: n2}
   n3:
-    <<: *node
-    environment: {<<: *environment, SOS_NAME: n3}
-    ports: ["127.0.0.1:9002:9000"]
-    volumes: ["n3:/var/lib/sos"]
+    extends: {file: ../../deploy/compose.yaml, service: n3}
 
 volumes:
   n1:

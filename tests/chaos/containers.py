@@ -1,4 +1,4 @@
-"""Tests docs/deploy/compose.yaml on a real Docker engine. ``scripts/containers.py`` runs it."""
+"""Tests deploy/compose.yaml on a real Docker engine. ``scripts/containers.py`` runs it."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from botocore.config import Config
 
 from sos.base.limits import KIB, MIB
 
-_FILE = Path(__file__).parents[2] / "docs" / "deploy" / "compose.yaml"
+_FILE = Path(__file__).parents[2] / "deploy" / "compose.yaml"
 _PORTS = {"n1": 9000, "n2": 9001, "n3": 9002}
 _BUCKET = "containers"
 _SIZES = (100, 70 * KIB, 3 * MIB)

@@ -1,4 +1,4 @@
-"""docs/deploy/kubernetes.yaml is consistent, and real nodes run with its settings.
+"""deploy/kubernetes.yaml is consistent, and real nodes run with its settings.
 
 No Kubernetes cluster is involved. The tests resolve each pod's environment as the kubelet would.
 """
@@ -15,7 +15,7 @@ from sos.cli.options import given_flags
 from sos.config.loader import load
 from tests.support.cluster.nodes import CLUSTER_KEY, REPOSITORY, Cluster
 
-DEPLOY = REPOSITORY / "docs" / "deploy"
+DEPLOY = REPOSITORY / "deploy"
 RESOURCES = {
     (resource["kind"], resource["metadata"]["name"]): resource["spec"]
     for resource in yaml.safe_load_all((DEPLOY / "kubernetes.yaml").read_text())
@@ -118,7 +118,9 @@ def test_resources_refer_to_each_other():
     assert budget["selector"] == STATEFUL_SET["selector"] == {"matchLabels": labels}
     assert budget["maxUnavailable"] < len(POD_NAMES) / 2
     assert claim["metadata"]["name"] == MOUNT["name"]
-    assert f"\nUSER {POD['securityContext']['runAsUser']}\n" in (DEPLOY / "Dockerfile").read_text()
+    assert (
+        f"\nUSER {POD['securityContext']['runAsUser']}\n" in (REPOSITORY / "Dockerfile").read_text()
+    )
 
 
 def test_pods_are_live_without_a_quorum_and_ready_once_the_cluster_forms(tmp_path):

@@ -17,7 +17,7 @@ from sos.cluster.doctor.diagnosis import diagnose
 from tests.support.cluster.nodes import REPOSITORY, Cluster, TestNode
 from tests.support.cluster.objects import get, make_bucket, put_ok
 
-DEPLOY = REPOSITORY / "docs" / "deploy"
+DEPLOY = REPOSITORY / "deploy"
 RUNBOOKS = REPOSITORY / "docs" / "operating" / "runbooks.md"
 _NAME = re.compile(r"\bsos_[a-z0-9_]*[a-z0-9]\b(?!_\*)")
 

@@ -21,7 +21,6 @@ from tests.support.cluster.nodes import REPOSITORY, Cluster
 from tests.support.cluster.objects import BUCKET, ROOT, check_all, content, make_bucket, put_ok
 from tests.support.s3.raw_client import RawClient
 
-DEPLOY = REPOSITORY / "docs" / "deploy"
 
 # Libraries select their code by platform, so they are imported before the platform is faked.
 _AS_ON_MACOS = """
@@ -167,7 +166,7 @@ def test_catalog_outgrows_its_first_map_under_a_limit_while_clients_read(tmp_pat
 
 def test_default_command_of_the_image_serves_as_its_user(tmp_path):
     """The test replaces paths and ports. Everything else comes from the Dockerfile."""
-    dockerfile = (DEPLOY / "Dockerfile").read_text()
+    dockerfile = (REPOSITORY / "Dockerfile").read_text()
     (command,) = map(json.loads, re.findall(r"^CMD (.+)$", dockerfile, re.MULTILINE))
     (user,) = map(int, re.findall(r"^USER (.+)$", dockerfile, re.MULTILINE))
     copies = {to: of for of, to in re.findall(r"^COPY (\S+) (\S+)$", dockerfile, re.MULTILINE)}

@@ -1,4 +1,4 @@
-"""The files in docs/deploy use valid settings, and Prometheus accepts the alerts and queries."""
+"""The files in deploy/ use valid settings, and Prometheus accepts the alerts and queries."""
 
 from __future__ import annotations
 
@@ -11,6 +11,7 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 import pytest
+import yaml
 
 from sos.base.errors import EXIT_BUG, EXIT_DAMAGE, EXIT_REMOVED
 from sos.cli.commands import serve
@@ -18,7 +19,8 @@ from sos.cli.options import given_flags
 from sos.config.loader import load
 from sos.config.model import Config
 
-DEPLOY = Path(__file__).parents[3] / "docs" / "deploy"
+REPOSITORY = Path(__file__).parents[3]
+DEPLOY = REPOSITORY / "deploy"
 _SEEDS = "n1=10.0.0.1:7000,n2=10.0.0.2:7000,n3=10.0.0.3:7000"
 # `scripts/check.py` installs promtool beside the interpreter.
 _PROMTOOL = shutil.which("promtool") or shutil.which("promtool", path=Path(sys.executable).parent)
@@ -70,7 +72,7 @@ def test_systemd_understands_the_service(tmp_path: Path) -> None:
 def test_service_can_write_to_the_blob_disks_of_the_manual() -> None:
     (listed,) = re.findall(r"^ReadWritePaths=(.+)$", (DEPLOY / "sos.service").read_text(), re.M)
     writable = tuple(f"{path.lstrip('-')}/" for path in listed.split())
-    manual = "".join(page.read_text() for page in DEPLOY.parent.glob("operating/*.md"))
+    manual = "".join(page.read_text() for page in REPOSITORY.glob("docs/operating/*.md"))
 
     disks = re.findall(r"--blob-dir (/\S+)", manual)
 
@@ -81,7 +83,9 @@ def test_service_can_write_to_the_blob_disks_of_the_manual() -> None:
 def test_containers_use_valid_settings() -> None:
     """The three nodes list each other, and each has its own name, volume and port."""
     compose = (DEPLOY / "compose.yaml").read_text()
-    (command,) = re.findall(r"^CMD (\[.+\])$", (DEPLOY / "Dockerfile").read_text(), re.MULTILINE)
+    (command,) = re.findall(
+        r"^CMD (\[.+\])$", (REPOSITORY / "Dockerfile").read_text(), re.MULTILINE
+    )
     shared = dict(re.findall(r"^    (SOS_\w+): (.+)$", compose, re.MULTILINE))
     assert shared["SOS_CLUSTER_KEY"].startswith("${SOS_CLUSTER_KEY:?")
     assert shared["SOS_ROOT_SECRET_KEY"] == "${SOS_ROOT_SECRET_KEY:-}"
@@ -133,3 +137,19 @@ def test_prometheus_understands_every_query_of_the_dashboard(tmp_path: Path) -> 
     file.write_text(json.dumps({"groups": [{"name": "dashboard", "rules": rules}]}))
 
     _promtool("check", "rules", file)
+
+
+def test_paths_below_docs_give_the_same_files() -> None:
+    """The Dockerfile is a copy, because a builder may not follow a link out of its directory."""
+    aliases = {path.name: path.read_text() for path in (REPOSITORY / "docs/deploy").iterdir()}
+    compose = yaml.safe_load((DEPLOY / "compose.yaml").read_text())
+
+    assert aliases.pop("Dockerfile") == (REPOSITORY / "Dockerfile").read_text()
+    assert yaml.safe_load(aliases.pop("compose.yaml")) == {
+        "services": {
+            name: {"extends": {"file": "../../deploy/compose.yaml", "service": name}}
+            for name in compose["services"]
+        },
+        "volumes": compose["volumes"],
+    }
+    assert aliases == {name: (DEPLOY / name).read_text() for name in aliases}

@@ -48,7 +48,7 @@ def _broken_references(text):
 
 def test_alerts_and_findings_name_exactly_the_runbooks_that_exist():
     """A ``Finding`` cannot be built without a ``Runbook``, so the enum covers every finding."""
-    rules = (ROOT / "docs/deploy/alerts.yml").read_text().split("- alert: ")[1:]
+    rules = (ROOT / "deploy/alerts.yml").read_text().split("- alert: ")[1:]
     of_alerts = {rule.split()[0]: re.findall(r"(?m)^ +runbook: (\S+)$", rule) for rule in rules}
 
     assert [alert for alert, named in of_alerts.items() if len(named) != 1] == []
@@ -56,7 +56,7 @@ def test_alerts_and_findings_name_exactly_the_runbooks_that_exist():
     assert named == {f"{_RUNBOOKS}#{anchor}" for anchor in _anchors(_RUNBOOKS, marks="###")}
 
 
-@pytest.mark.parametrize("folder", ["sos", "scripts", "tests", "docs/deploy"])
+@pytest.mark.parametrize("folder", ["sos", "scripts", "tests", "deploy"])
 def test_cited_pages_and_headings_exist(folder):
     files = [
         file
