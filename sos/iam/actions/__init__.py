@@ -6,6 +6,7 @@ from sos.iam.actions import (  # noqa: F401
     groups,
     identities,
     keys,
+    minio,
     policies,
     providers,
     roles,

@@ -21,9 +21,9 @@ KEYS_PER_USER_MAX: Final = 100
 _LIFETIME_MS_MAX: Final = 100 * 365 * 86400 * 1000
 
 # Signature Version 4 separates the fields of a credential with the characters that are left out.
-_KeyId = Annotated[str, Meta(pattern=r"\A[A-Za-z0-9._@+:~-]{3,128}\Z")]
-_Secret = Annotated[str, Meta(min_length=8, max_length=128)]
-_Time = Annotated[datetime, Meta(tz=True)]
+KeyId = Annotated[str, Meta(pattern=r"\A[A-Za-z0-9._@+:~-]{3,128}\Z")]
+Secret = Annotated[str, Meta(min_length=8, max_length=128)]
+Time = Annotated[datetime, Meta(tz=True)]
 
 
 class AccessKey(Shape, frozen=True):
@@ -80,7 +80,7 @@ def list_keys(scope: Scope, paging: Paging, *, name: Name = "") -> Page[AccessKe
 
 @action("UpdateAccessKey", On.IDENTITY, USER)
 def update_key(
-    scope: Scope, *, access_key_id: _KeyId, status: Literal["Active", "Inactive"], name: Name = ""
+    scope: Scope, *, access_key_id: KeyId, status: Literal["Active", "Inactive"], name: Name = ""
 ) -> None:
     """Activate or deactivate a key."""
     key = replace(_key(scope, name, access_key_id), active=status == "Active")
@@ -90,7 +90,7 @@ def update_key(
 
 
 @action("DeleteAccessKey", On.IDENTITY, USER)
-def delete_key(scope: Scope, *, access_key_id: _KeyId, name: Name = "") -> None:
+def delete_key(scope: Scope, *, access_key_id: KeyId, name: Name = "") -> None:
     """Delete a key, which ends its sessions."""
     scope.draft.delete(_key(scope, name, access_key_id))
 
@@ -101,9 +101,9 @@ def issue_key(
     scope: Scope,
     *,
     name: Name = "",
-    access_key_id: _KeyId = "",
-    secret_access_key: _Secret = "",
-    expiration: _Time | None = None,
+    access_key_id: KeyId = "",
+    secret_access_key: Secret = "",
+    expiration: Time | None = None,
     policy_document: str = "",
     description: Text = "",
 ) -> Single[AccessKey]:
@@ -134,10 +134,10 @@ def issue_key(
 def edit_key(
     scope: Scope,
     *,
-    access_key_id: _KeyId,
+    access_key_id: KeyId,
     name: Name = "",
-    secret_access_key: _Secret = "",
-    expiration: _Time | UnsetType | None = UNSET,
+    secret_access_key: Secret = "",
+    expiration: Time | UnsetType | None = UNSET,
     policy_document: str | None = None,
     description: Text | None = None,
 ) -> Single[AccessKey]:

@@ -18,6 +18,7 @@ from typing import Any, Final, NamedTuple
 
 from sos.catalog.schema.model import BOUND_POLICY_START, CANONICAL_ID
 from sos.s3.access.actions import ACTIONS, IDENTITY_ACTIONS, LIST, LISTEN, OBJECT
+from sos.s3.access.minio_policy import DIALECT_FIELD, MINIO, in_aws_terms, whole_buckets
 from sos.s3.access.policy import (
     ARN_PREFIX,
     S3_SCOPE,
@@ -39,6 +40,7 @@ POLICY_BYTES_MAX: Final = 20 * 1024
 _QUESTION_MARKS_MAX: Final = 100
 _VARIABLES_MAX: Final = 100
 _SEARCH_COST_MAX: Final = 256
+_WITH_DIALECTS: Final = (PolicyKind.IDENTITY, PolicyKind.SESSION)
 _VERSIONS: Final = ("2012-10-17", "2008-10-17")
 WITH_VARIABLES: Final = "2012-10-17"
 _ACCOUNT: Final = re.compile(r"(?:arn:aws:iam::)?(\d{12})(?::root)?", re.ASCII)
@@ -99,7 +101,11 @@ def parse_policy(
     bindings = None
     if kind in (PolicyKind.BUCKET, PolicyKind.TRUST):
         bindings, data = split_bindings(data)
-    document = _checked(load_policy_json(data), POLICY_FIELDS)
+    document = load_policy_json(data)
+    is_minio = kind in _WITH_DIALECTS and document.get(DIALECT_FIELD) == MINIO
+    if is_minio:
+        del document[DIALECT_FIELD]
+    _checked(document, POLICY_FIELDS)
     if data.count(b"?") > _QUESTION_MARKS_MAX:
         raise MalformedPolicy(message="The policy has too many wildcards")
     version = document.get("Version", "2008-10-17")
@@ -122,7 +128,15 @@ def parse_policy(
     name = name or f"the {kind.value}"
     grammar = _Grammar(kind, name, bucket, bindings or {}, is_basic, has_escapes)
     parsed = [_parse_statement(row, position, grammar) for position, row in enumerate(rows, 1)]
+    if is_minio:
+        parsed = [one for each in parsed if each for one in _from_minio(each, grammar)]
     return Policy(name=name, statements=tuple([each for each in parsed if each is not None]))
+
+
+def _from_minio(statement: Statement, grammar: _Grammar) -> Iterator[Statement]:
+    row = json.loads(statement.text)
+    arns = whole_buckets(_resource_texts(row, [], grammar.kind))
+    return in_aws_terms(statement, [_parse_resource(arn, grammar) for arn in arns])
 
 
 def with_bindings(text: bytes, bindings: Mapping[str, str]) -> bytes:

@@ -12,11 +12,13 @@ from contextlib import suppress
 from typing import Any, Final
 
 from sos.base.text_input import decode_text
+from sos.s3.access.minio_policy import DIALECT_FIELD, MINIO
 from sos.s3.access.policy_parser import (
     POLICY_BYTES_MAX,
     POLICY_FIELDS,
     PRINCIPAL_FIELDS,
     STATEMENT_FIELDS,
+    WITH_VARIABLES,
     load_policy_json,
     parse_bucket_policy,
     with_bindings,
@@ -97,6 +99,28 @@ def serialize_policy(document: dict[str, Any]) -> bytes:
 def statements_of(document: dict[str, Any]) -> list[dict[str, Any]]:
     statements = document.get("Statement", [])
     return statements if isinstance(statements, list) else [statements]
+
+
+def in_minio_dialect(text: str) -> str:
+    """Return the stored form of an identity or session policy that was written for MinIO.
+
+    The caller still has to parse the result. Raises: PolicyTooLarge, MalformedPolicy.
+    """
+    text = text.replace("aws:userid", "aws:username")  # A MinIO user's id is its name.
+    given = _set_fields(load_policy_json(text.encode(errors="surrogatepass")), POLICY_FIELDS)
+    policy = {"Version": WITH_VARIABLES, **given, DIALECT_FIELD: MINIO}
+    if "Statement" in policy:
+        policy["Statement"] = [
+            _set_fields(row, STATEMENT_FIELDS) if isinstance(row, dict) else row
+            for row in statements_of(policy)
+        ]
+    return json.dumps(policy, ensure_ascii=False, separators=(",", ":"))
+
+
+def _set_fields(fields: dict[str, Any], known: frozenset[str]) -> dict[str, Any]:
+    """Drop what MinIO ignores in an identity policy: empty fields, and a principal."""
+    respelled = _respell(fields, known)
+    return {name: value for name, value in respelled.items() if value and name != "Principal"}
 
 
 def _with_aws_spelling(document: dict[str, Any]) -> dict[str, Any]:

@@ -1,0 +1,65 @@
+"""Gives the statements of a policy with ``"Dialect": "MinIO"`` their meaning in MinIO. Pure.
+
+The differences from AWS are listed in docs/reference/minio-admin.md, "Policies".
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Iterator
+from dataclasses import replace
+from typing import Final
+
+from sos.s3.access.actions import ACTIONS, OBJECT
+from sos.s3.access.policy import Effect, Resource, Statement
+from sos.s3.access.policy_conditions import parse_conditions
+from sos.s3.access.policy_keys import basic_key_type
+from sos.s3.access.policy_patterns import Pattern
+
+DIALECT_FIELD: Final = "Dialect"
+MINIO: Final = "MinIO"
+_WHOLE_BUCKET: Final = re.compile(r"(arn:aws:s3:::[^/]+)/\**")
+_PATTERNS: Final = {
+    name: Pattern(name) for name in (*ACTIONS, "s3:createbucket", "s3:listallmybuckets")
+}
+_DURING_UPLOAD: Final = parse_conditions(
+    {"Null": {"s3:ObjectCreationOperation": "false"}}, basic_key_type, has_variables=False
+)
+
+
+def whole_buckets(arns: Iterable[str]) -> list[str]:
+    """Return the ARN of the bucket for each ARN of the form ``BUCKET/*``."""
+    return [found[1] for arn in arns if (found := _WHOLE_BUCKET.fullmatch(arn))]
+
+
+def in_aws_terms(statement: Statement, buckets: Iterable[Resource]) -> Iterator[Statement]:
+    """Yield the statements that replace ``statement``. ``buckets`` are its ``whole_buckets``."""
+    covered = [name for name in _PATTERNS if _covers(statement, name)]
+    on_objects = [name for name in covered if ACTIONS.get(name) is OBJECT]
+    on_buckets = _with_actions(statement, [name for name in covered if name not in on_objects])
+    yield _with_actions(statement, on_objects)
+    yield replace(on_buckets, resources=(*statement.resources, *buckets))
+    allows_upload = statement.effect is Effect.ALLOW and "s3:putobject" in covered
+    if allows_upload and "s3:putobjecttagging" not in covered:
+        tagging = _with_actions(statement, ["s3:putobjecttagging"])
+        yield replace(tagging, conditions=(*statement.conditions, *_DURING_UPLOAD))
+    if statement.is_not_actions:
+        yield replace(statement, actions=(*statement.actions, Pattern("s3:*")))
+        return
+    if not statement.is_not_resources:
+        yield statement  # for the actions of other services
+    if admin := tuple([each for each in statement.actions if each.text.startswith("admin:")]):
+        yield replace(statement, actions=admin, resources=(), is_not_resources=True)
+
+
+def _covers(statement: Statement, action: str) -> bool:
+    """An action, such as s3:GetObject, includes its counterpart for versions."""
+    plain = action.replace("objectversion", "object").replace("bucketversions", "bucket")
+    if statement.is_not_actions:
+        return statement.covers(action) and statement.covers(plain)
+    return statement.covers(action) or statement.covers(plain)
+
+
+def _with_actions(statement: Statement, names: list[str]) -> Statement:
+    actions = tuple([_PATTERNS[name] for name in names])
+    return replace(statement, actions=actions, is_not_actions=False)
