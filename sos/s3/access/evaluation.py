@@ -48,6 +48,7 @@ from sos.s3.access.permissions import (
     stored_acl,
 )
 from sos.s3.access.policy_context import (
+    context_of_listing,
     context_of_object,
     context_of_operation,
     context_of_request,
@@ -410,6 +411,7 @@ class Evaluator:
                 region=self._shared.cluster.constants.region,
                 now_ms=now_ms,
             ),
+            **context_of_listing(self._operation, self._head.params),
             **context_of_operation(self._operation, now_ms),
             **(self._document_context or _NO_CONTEXT),
             **self._overrides,

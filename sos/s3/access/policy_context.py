@@ -27,6 +27,7 @@ from sos.s3.http.head import with_query_headers
 from sos.s3.protocol.dates import parse_request_date
 from sos.s3.protocol.encryption import AES256, ALGORITHM_HEADER, SSE_HEADER
 from sos.s3.routing import operations as ops
+from sos.s3.routing.registry import declaration_of
 
 if TYPE_CHECKING:
     from collections.abc import Container, Iterable, Mapping
@@ -46,7 +47,7 @@ _HEADERS: Final = {
     "if-match": "s3:if-match",
     "if-none-match": "s3:if-none-match",
 }
-_PARAMETERS: Final = ("prefix", "delimiter", "max-keys")
+_LISTING_PARAMETERS: Final = ("prefix", "delimiter", "max-keys")
 _CREATING: Final = (
     ops.PutObject,
     ops.PostObject,
@@ -77,9 +78,6 @@ def context_of_request(
     if head.method in ("PUT", "POST") and found.get("s3:if-none-match") != "*":
         # Policies require this key in order to forbid overwrites, which only "*" prevents.
         found.pop("s3:if-none-match", None)
-    found |= {
-        f"s3:{name.lower()}": head.params[name] for name in _PARAMETERS if name in head.params
-    }
     return found | {
         f"s3:{name}": value for name, value in head.headers.items() if name.startswith("x-amz-")
     }
@@ -175,6 +173,18 @@ def context_of_web_session(
     kept["jwt:aud"] = kept[claim_key(issuer_url, "aud")] = audience
     kept[claim_key(issuer_url, "sub")] = claims.get("sub")
     return {key: value for key, value in kept.items() if isinstance(value, str) and value}
+
+
+def context_of_listing(operation: ops.BucketOperation, params: Mapping[str, str]) -> dict[str, str]:
+    """Return the keys for the parameters that narrow a listing, a feed or a listener.
+
+    A parameter that the operation ignores must not satisfy a condition.
+    """
+    return {
+        f"s3:{name}": params[name]
+        for name in _LISTING_PARAMETERS
+        if name in params and name in declaration_of(operation).parameters
+    }
 
 
 def context_of_operation(operation: ops.BucketOperation, now_ms: int) -> dict[str, str]:
