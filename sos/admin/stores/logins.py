@@ -166,9 +166,14 @@ def _display_name(provider: ProviderRecord, settings: SignInSettings) -> str:
 
 
 def _policy_ids(reader: IdentityReader, names: tuple[str, ...]) -> Iterator[str]:
-    """Names must match exactly, because an issuer can have groups that differ only in case."""
+    """Names must match exactly, because an issuer can have groups that differ only in case.
+
+    The path must be ``/``, so that the right to create policies under a path grants no access.
+    """
     for name in dict.fromkeys(names):
         if name in BUILTIN_POLICIES:
             yield name
-        elif (policy := reader.policy_named(_ROOT_ACCOUNT_ID, name)) and policy.name == name:
+            continue
+        policy = reader.policy_named(_ROOT_ACCOUNT_ID, name)
+        if policy is not None and (policy.path, policy.name) == ("/", name):
             yield policy.unique_id

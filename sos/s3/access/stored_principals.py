@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from functools import lru_cache
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from sos.s3.access.builtin_policies import BUILTIN_POLICIES
 from sos.s3.access.policy import Policy, PolicyKind, merge_policies
@@ -19,6 +19,8 @@ if TYPE_CHECKING:
     from sos.s3.auth.session_token import SessionClaims
 
 _parsed = lru_cache(maxsize=1024)(parse_policy)
+# A deleted policy may have had a Deny, so a session that names one keeps no rights.
+_AFTER_DELETION: Final = Policy(name="a session with a deleted policy", statements=())
 
 
 def as_user(account: Principal, reader: IdentityReader, user: IdentityRecord) -> Principal:
@@ -50,12 +52,15 @@ def as_signed_in(account: Principal, reader: IdentityReader, claims: SessionClai
 
     There is no ``aws:username``, because a name at the issuer must not pass as that of a user.
     """
+    policies = list(_managed(reader, claims.granted_policy_ids))
     person = account.as_role(
         unique_id=f"{claims.provider_id}:sign-in",
         arn=f"arn:aws:sts::{account.number}:federated-user/{claims.subject}",
         session_name=claims.subject,
-        policies=_managed(reader, claims.granted_policy_ids),
+        policies=policies,
     )
+    if len(policies) < len(claims.granted_policy_ids):
+        person = person.narrowed(_AFTER_DELETION)
     return person.with_context({"aws:principaltype": "FederatedUser"})
 
 
@@ -72,8 +77,8 @@ def narrowed_by_session(
         return principal
     policies = list(_managed(reader, claims.policy_ids))
     if len(policies) < len(claims.policy_ids):
-        policies = []  # A deleted policy may have had a Deny, so the session keeps no rights.
-    elif claims.policy:
+        return principal.narrowed(_AFTER_DELETION)
+    if claims.policy:
         policies.append(_parsed(claims.policy, PolicyKind.SESSION, "the session policy"))
     return principal.narrowed(merge_policies(policies))
 

@@ -178,6 +178,23 @@ def test_conditions_hold_without_a_bucket_policy(ids, root):
     assert client.request("GET", f"/{BUCKET}").status == 403
 
 
+def test_listing_keys_come_only_from_parameters_that_the_operation_uses(ids):
+    query = [("prefix", "in/"), ("delimiter", "/")]
+    for key, value in query:
+        client = ids.user(allow("s3:*", Condition={"StringEquals": {f"s3:{key}": value}}))
+        assert client.request("GET", f"/{BUCKET}", query=query).status == 200
+        for method, path in (("GET", SECRET), ("PUT", f"{SECRET}-2"), ("PUT", "/another")):
+            assert client.request(method, path, query=query).status == 403
+
+
+def test_sign_in_has_no_rights_once_one_of_its_policies_is_deleted(ids):
+    for granted, status in ((("read-only",), 200), (("read-only", "gone"), 403)):
+        client = ids.session(
+            kind=SessionKind.SIGN_IN, provider_id="issuer", granted_policy_ids=granted
+        )
+        assert client.request("GET", SECRET).status == status
+
+
 def test_bucket_policy_denies_what_an_identity_policy_allows(ids, root):
     client = ids.user(EVERYTHING)
     assert client.request("PUT", "/denying").status == 200

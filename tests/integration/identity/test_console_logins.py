@@ -149,6 +149,12 @@ def test_cluster_state_follows_the_policy_and_its_conditions(root):
     assert user.api("GET", "cluster").status == 403
 
 
+def test_claim_selects_no_policy_under_a_path(root, issuer):
+    document = json.dumps({"Version": "2012-10-17", "Statement": [allow("s3:*")]})
+    root.iam("CreatePolicy", PolicyName="interns", Path="/sandbox/", PolicyDocument=document)
+    assert "names no policy" in refusal(*start(root, issuer, policy=["interns"]))
+
+
 def test_claim_selects_policies_that_can_use_the_persons_name(root, issuer):
     statement = allow("s3:PutObject", "team/${jwt:preferred_username}/*")
     document = json.dumps({"Version": "2012-10-17", "Statement": [statement]})
