@@ -25,6 +25,7 @@ Jwk = dict[str, Any]
 
 FRESH_S: Final = 300.0  # A key that its issuer has withdrawn is accepted for at most this long.
 STALE_S_MAX: Final = 24 * 3600.0  # While an issuer is down, its last keys are used for this long.
+OUTAGE_S: Final = 60.0  # After a failed fetch, the issuer counts as down for this long.
 # Anyone can send a token that names an unknown key, so a token bucket limits the fetches.
 FETCH_BURST: Final = 3
 FETCH_INTERVAL_S: Final = 10.0
@@ -79,6 +80,7 @@ class _Entry:
     published: Published | None = None
     fetched_s: float = -math.inf
     failure: str = ""  # why the last fetch failed; empty if it succeeded
+    failed_s: float = -math.inf
     bucket_full_at_s: float = -math.inf
     fetching: asyncio.Task[None] | None = None
 
@@ -100,7 +102,8 @@ class Issuers:
         if self._age_s(entry) >= FRESH_S:
             fetching = self._start_fetch(issuer, entry)
             # Once an outage is known, requests do not wait for the next attempt to time out.
-            if fetching and (not entry.failure or self._age_s(entry) >= STALE_S_MAX):
+            is_down = self._clock.monotonic() - entry.failed_s < OUTAGE_S
+            if fetching and (not is_down or self._age_s(entry) >= STALE_S_MAX):
                 await asyncio.shield(fetching)
         if entry.published is None or self._age_s(entry) >= STALE_S_MAX:
             raise IssuerUnavailable(entry.failure)
@@ -131,7 +134,7 @@ class Issuers:
             entry.published = await _fetch_published(issuer)
             entry.fetched_s, entry.failure = self._clock.monotonic(), ""
         except IssuerUnavailable as error:
-            entry.failure = str(error)
+            entry.failed_s, entry.failure = self._clock.monotonic(), str(error)
             self._failures.add()
             log.warning("oidc.fetch.failed", issuer=issuer.url, reason=entry.failure)
         finally:

@@ -149,6 +149,19 @@ def test_known_keys_outlast_an_outage_for_a_day(verifier, issuer):
     assert verifier.verify(issuer, issuer.token()).subject == "job"
 
 
+def test_past_outage_does_not_keep_a_withdrawn_key_working(verifier, issuer):
+    token = issuer.token()
+    verifier.verify(issuer, token)
+    issuer.is_down = True
+    verifier.clock.advance(issuers.FRESH_S)
+    verifier.verify(issuer, token)
+    issuer.is_down = False
+    issuer.rotate()
+    verifier.clock.advance(issuers.FRESH_S)
+    with pytest.raises(TokenRefused, match="no ES256 signing key"):
+        verifier.verify(issuer, token)
+
+
 def test_unusable_answers_are_reported(verifier, issuer, monkeypatch):
     for response, reason in [
         ((302, {"Location": issuer.url + "/moved"}, b""), "redirects are not followed"),
