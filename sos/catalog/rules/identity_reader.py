@@ -84,18 +84,15 @@ class IdentityReader:
         return self._list(tables.POLICIES, scope + folded(prefix), scope + folded(after), limit)
 
     def referrers(
-        self, unique_id: str, *, after: str = "", limit: int | None = None
+        self, account: AccountId, unique_id: str, *, after: str = "", limit: int | None = None
     ) -> list[IdentityRecord]:
-        """List a group's members, or the identities that have a policy attached, by unique id.
-
-        For a built-in policy, these are the identities of all accounts.
-        """
-        scope = tables.referrers(unique_id)
+        """List a group's members, or the identities that have a policy attached, by unique id."""
+        scope = tables.referrers(account, unique_id)
         return self._list(IDENTITIES, scope, scope + after.encode(), limit)
 
-    def referrer_count(self, unique_id: str) -> int:
+    def referrer_count(self, account: AccountId, unique_id: str) -> int:
         """Return the number of ``referrers``, without reading their records."""
-        scope = tables.referrers(unique_id)
+        scope = tables.referrers(account, unique_id)
         return len(self._targets(scope, scope, None))
 
     def keys_of(self, account: AccountId, user: str) -> list[AccessKeyRecord]:

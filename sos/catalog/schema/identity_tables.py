@@ -62,9 +62,9 @@ def policy_names(account: AccountId) -> bytes:
     return f"policy {account} ".encode()
 
 
-def referrers(unique_id: str) -> bytes:
+def referrers(account: AccountId, unique_id: str) -> bytes:
     """Return the scope of a group's members, or of the identities that have a policy attached."""
-    return f"refers {unique_id} ".encode()
+    return f"refers {account} {unique_id} ".encode()
 
 
 def owned_keys(account: AccountId, user: str) -> bytes:
@@ -81,7 +81,9 @@ def index_keys(record: AnyRecord | None) -> set[bytes]:
     match record:
         case IdentityRecord():
             targets = (*record.groups, *record.attached_policies)
-            links = {referrers(target) + record.unique_id.encode() for target in targets}
+            links = {
+                referrers(record.account, target) + record.unique_id.encode() for target in targets
+            }
             return {identity_names(record.account, record.kind) + folded(record.name), *links}
         case PolicyRecord():
             return {policy_names(record.account) + folded(record.name)}

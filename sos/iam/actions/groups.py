@@ -31,7 +31,9 @@ def create_group(scope: Scope, *, name: Name, path: Path = "/") -> Single[Identi
 def get_group(scope: Scope, paging: Paging, *, name: Name) -> GroupPage:
     """Return a group and a page of its members."""
     group = scope.identity(GROUP, name)
-    members = scope.draft.referrers(group.unique_id, after=paging.marker, limit=paging.limit)
+    members = scope.draft.referrers(
+        scope.account, group.unique_id, after=paging.marker, limit=paging.limit
+    )
     members, marker = paging.cut(members, lambda user: user.unique_id)
     users = [shown_identity(scope, user) for user in members]
     return GroupPage(shown_identity(scope, group), users, marker is not None, marker)

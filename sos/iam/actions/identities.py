@@ -149,7 +149,7 @@ def delete(scope: Scope, kind: IdentityKind, *, name: Name) -> None:
         "inline policies": record.inline_policies,
         "attached policies": scope.policies_of(record),
         "group memberships": scope.groups_of(record),
-        "members": scope.draft.referrers(record.unique_id, limit=1),
+        "members": scope.draft.referrers(scope.account, record.unique_id, limit=1),
     }
     if remaining := " and ".join(what for what, found in dependents.items() if found):
         raise DeleteConflict(

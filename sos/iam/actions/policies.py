@@ -53,7 +53,9 @@ class Policy(Shape, frozen=True):
 
 
 def _shown(scope: Scope, record: PolicyRecord) -> Policy:
-    is_builtin = record.unique_id in BUILTIN_RECORDS
+    attachments = None
+    if record.unique_id not in BUILTIN_RECORDS:
+        attachments = scope.draft.referrer_count(scope.account, record.unique_id)
     return Policy(
         policy_name=record.name,
         policy_id=record.unique_id,
@@ -63,7 +65,7 @@ def _shown(scope: Scope, record: PolicyRecord) -> Policy:
         is_attachable=True,
         create_date=date_of(record.created_ms),
         update_date=date_of(record.versions[-1].created_ms),
-        attachment_count=None if is_builtin else scope.draft.referrer_count(record.unique_id),
+        attachment_count=attachments,
         description=record.description or None,
         tags=shown_tags(record.tags) or None,
     )
@@ -133,19 +135,14 @@ def list_policies(
 
 
 def _is_attached(scope: Scope, policy: PolicyRecord) -> bool:
-    after = ""
-    while holders := scope.draft.referrers(policy.unique_id, after=after, limit=16):
-        if any(holder.account == scope.account for holder in holders):
-            return True
-        after = holders[-1].unique_id
-    return False
+    return bool(scope.draft.referrers(scope.account, policy.unique_id, limit=1))
 
 
 @action("DeletePolicy", On.POLICY)
 def delete_policy(scope: Scope, *, policy_arn: Arn) -> None:
     """Delete a managed policy that is not attached and has one version."""
     record = scope.own_policy(policy_arn)
-    if holders := scope.draft.referrers(record.unique_id, limit=1):
+    if holders := scope.draft.referrers(scope.account, record.unique_id, limit=1):
         raise DeleteConflict(
             message=f"The policy {record.name} is attached to the {noun(holders[0].kind)} "
             f"{holders[0].name}. Detach it first."
@@ -183,13 +180,14 @@ def list_holders(
     policy = scope.policy(policy_arn)
     if policy_usage_filter == "PermissionsBoundary":
         return Holders([], [], [], is_truncated=False)
-    records = scope.draft.referrers(policy.unique_id, after=paging.marker, limit=paging.limit)
+    records = scope.draft.referrers(
+        scope.account, policy.unique_id, after=paging.marker, limit=paging.limit
+    )
     records, marker = paging.cut(records, lambda record: record.unique_id)
     found: dict[IdentityKind, list[Holder]] = {USER: [], GROUP: [], ROLE: []}
     for record in records:
         word = record.kind.name.title()
-        is_wanted = entity_filter in (None, word) and record.path.startswith(path_prefix)
-        if is_wanted and record.account == scope.account:
+        if entity_filter in (None, word) and record.path.startswith(path_prefix):
             found[record.kind].append(named(Holder, word)(record.name, record.unique_id))
     return Holders(found[USER], found[GROUP], found[ROLE], marker is not None, marker)
 

@@ -110,9 +110,9 @@ def test_draft_lists_what_the_catalog_will_list(catalog, options, expected):
 
 
 def test_deleted_user_leaves_no_key_and_no_membership(catalog):
-    assert catalog.read(lambda reader: reader.referrer_count(GROUP.unique_id)) == 1
+    assert catalog.read(lambda reader: reader.referrer_count("", GROUP.unique_id)) == 1
     catalog.change(identity("ann", unique_id="second"), deleted=[USER])
-    assert catalog.read(lambda reader: reader.referrers(GROUP.unique_id)) == []
+    assert catalog.read(lambda reader: reader.referrers("", GROUP.unique_id)) == []
     assert catalog.read(lambda reader: reader.access_key(KEY.access_key)) is None
 
 
@@ -121,7 +121,11 @@ def test_deleted_user_leaves_no_key_and_no_membership(catalog):
     [
         (lambda draft: draft.identity(USER.unique_id), replace(USER, path="/a/"), CHANGED),
         (lambda draft: draft.identity_named("", BOB.kind, "BOB"), BOB, CHANGED),
-        (lambda draft: draft.referrers(GROUP.unique_id), replace(BOB, groups=USER.groups), CHANGED),
+        (
+            lambda draft: draft.referrers("", GROUP.unique_id),
+            replace(BOB, groups=USER.groups),
+            CHANGED,
+        ),
         (lambda draft: draft.keys_of("", USER.unique_id), replace(KEY, access_key="B"), CHANGED),
         (None, identity("NEW"), CHANGED),
         (lambda draft: draft.identity(USER.unique_id), BOB, Done()),
