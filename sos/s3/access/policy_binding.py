@@ -1,4 +1,4 @@
-"""Binds the users, roles and OIDC providers that a policy names to their unique ids.
+"""Binds the users, roles and OIDC providers that a policy names to their unique ids. Pure.
 
 A deleted name that is created again has another id, so it inherits nothing. As at AWS, the policy
 then shows the old id in place of the ARN, and cannot be stored again until that is replaced.
@@ -59,14 +59,19 @@ def shown_policy(view: View, stored: str) -> str:
         for arn, unique_id in (bindings or {}).items()
         if unique_id_of(view, arn) != unique_id
     }
+    return with_principals_replaced(text, changed).decode()
+
+
+def with_principals_replaced(text: bytes, changed: dict[str, str]) -> bytes:
+    """Return the policy ``text``, with each principal that ``changed`` maps replaced."""
     if not changed:
-        return text.decode()
+        return text
     document = json.loads(text)
     for statement in statements_of(document):
         principal = statement.get("Principal") or statement["NotPrincipal"]
         if principal != "*":
             principal |= {field: _replaced(given, changed) for field, given in principal.items()}
-    return serialize_policy(document).decode()
+    return serialize_policy(document)
 
 
 def _replaced(given: object, changed: dict[str, str]) -> object:

@@ -9,6 +9,7 @@ from sos.catalog.schema.model import BucketRecord, BucketSetting
 from sos.catalog.store.row_reader import RowReader
 from sos.s3.access.bucket_settings import Ownership, block_of, ownership_of
 from sos.s3.access.policy import ARN_PREFIX
+from sos.s3.access.policy_binding import with_principals_replaced
 from sos.s3.access.policy_patterns import Pattern
 from sos.tools.restore.staging import decoding_rows
 from sos.tools.transfer.ingest_client import IngestClient
@@ -38,8 +39,11 @@ async def lacking_restriction(
 
 
 def _denials(policy: bytes | None) -> set[str]:
-    """The Deny statements of a policy, in a comparable form."""
-    statements = json.loads(policy)["Statement"] if policy else []
+    """The Deny statements of a policy in a comparable form, with users and roles by unique id."""
+    if not policy:
+        return set()
+    bindings = json.loads(policy).get("Bindings", {})
+    statements = json.loads(with_principals_replaced(policy, bindings))["Statement"]
     return {
         json.dumps(statement, sort_keys=True)
         for statement in (statements if isinstance(statements, list) else [statements])

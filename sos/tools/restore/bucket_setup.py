@@ -100,6 +100,11 @@ class BucketSetup:
             await self._put_settings(rows, on_omission)
         if not self._is_own:
             self.notes.append(f"{self._name} existed, and keeps its owner, settings and quota.")
+        if self._name != self._source.name:
+            self.notes.append(
+                "Policies of users, groups, roles and keys were not changed: a Deny that names "
+                f"{self._source.name} does not protect {self._name}."
+            )
         if count := self._source.upload_count:
             self.notes.append(f"Unfinished multipart uploads ({count:,}) were not restored.")
 

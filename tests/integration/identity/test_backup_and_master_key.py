@@ -85,7 +85,9 @@ def test_restored_bucket_policy_names_the_same_user_and_not_a_namesake(node, tmp
     backups.succeed("backup", "create", tmp_path, *backups.admin(node))
     restore = ("restore", tmp_path, *backups.admin(node), "--bucket", "bob", "--into")
 
-    assert "users or roles" in json.dumps(backups.succeed(*restore, "first"))
+    report = json.dumps(backups.succeed(*restore, "first"))
+    assert "users or roles" in report
+    assert "does not protect first" in report
     assert read(node, key, "first") == b"body"
 
     iam = aws_client(node, "iam")

@@ -17,7 +17,7 @@ from sos.s3.access.policy_parser import POLICY_BYTES_MAX, parse_bucket_policy, w
 from sos.s3.access.policy_text import normalize_policy
 from sos.s3.errors import MalformedPolicy
 from sos.s3.handlers.bucket_config import stored_setting
-from sos.tools.restore.access import renamed_policy
+from sos.tools.restore.access import _denials, renamed_policy
 from tests.support.samples.catalog import ROOT, formation
 from tests.support.samples.identities import PROVIDER, identity
 from tests.support.samples.policies import S3, allow, deny, document
@@ -105,6 +105,15 @@ def test_bindings_survive_public_read_and_a_restore(catalog):
     data = stored_setting(BucketSetting.POLICY, saved, "copy", is_stored=True)
     restored = catalog.call(bind_principals, data, parse_bucket_policy(data, "copy"))
     assert parse_bucket_policy(restored, "copy").principals == {"id-ann"}
+
+
+def test_restore_compares_denials_by_the_user_that_they_bind():
+    def denials(arn, unique_id):
+        text = document(deny("s3:GetObject", f"{S3}bucket/*", Principal={"AWS": arn}))
+        return _denials(with_bindings(text, {arn: unique_id}))
+
+    assert denials(ANN_ARN, "id-ann") != denials(ANN_ARN, "id-namesake")
+    assert denials(ANN_ARN, "id-ann") == denials(f"{IAM}:user/renamed", "id-ann")
 
 
 def test_trust_policy_is_bound(catalog):
