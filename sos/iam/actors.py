@@ -4,14 +4,18 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
+from typing import TYPE_CHECKING
 
+from sos.catalog.rules.identity_reader import IdentityReader
 from sos.catalog.schema.model import AccessKeyId, AccountId
 from sos.catalog.schema.signers import operator_id
-from sos.catalog.store.views import View
 from sos.s3.access.decisions import decide
-from sos.s3.auth.caller import Caller
-from sos.s3.auth.callers import Callers
 from sos.s3.errors import AccessDenied
+
+if TYPE_CHECKING:
+    from sos.catalog.store.views import View
+    from sos.s3.auth.caller import Caller
+    from sos.s3.auth.callers import Callers
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,19 +65,40 @@ class SignedCaller:
                 message=f"{principal.arn} is not authorized to perform {permission}: {cause}."
             )
 
-    def require_permanent_key(self) -> None:
-        """Refuse credentials that are limited in time or in scope. Raises: AccessDenied.
+    def require_unnarrowed(self) -> None:
+        """Refuse narrowed credentials, and sessions without a role. Raises: AccessDenied.
 
-        Almost any change could lift such a limit: a new key or trust policy, an attached policy,
-        a tag that a condition reads, or a deleted Deny.
+        Almost any change could lift a limit: a new key or trust policy, an attached policy, a tag
+        that a condition reads, or a deleted Deny.
         """
-        key = self.caller.key
+        caller, key = self.caller, self.caller.key
         has_limits = key.read_only or key.objects_only or key.buckets or key.prefixes
-        if self.caller.session is not None or key.expires_ms or key.policy or has_limits:
+        if caller.principal.narrowing or has_limits:
             raise AccessDenied(
-                message="Temporary credentials, and keys with an expiry time, a policy or limits "
-                "of their own, cannot change identities. Use a permanent key."
+                message="Credentials that are narrowed by a session policy, or by a key's policy "
+                "or limits, cannot change identities."
             )
+        if caller.session is not None and caller.role is None:
+            raise AccessDenied(
+                message="A session without a role cannot change identities. Use an access key, or "
+                "assume a role."
+            )
+
+    def check_own_identity_unchanged(self, draft: IdentityReader) -> None:
+        """Keep credentials that expire from changing their user or role. Raises: AccessDenied."""
+        if not self.caller.expires_ms:
+            return
+        stored = IdentityReader(draft.view)
+        for own in filter(None, (self.caller.user, self.caller.role)):
+            before, after = (
+                (reader.identity(own.unique_id), reader.keys_of(own.account, own.unique_id))
+                for reader in (stored, draft)
+            )
+            if before != after:
+                raise AccessDenied(
+                    message="Credentials that expire cannot change their own "
+                    f"{own.kind.name.lower()} {own.name}. Use a permanent key."
+                )
 
 
 Actor = Operator | SignedCaller

@@ -84,7 +84,10 @@ class Step:
             _authorize(scope, scope.actor, self.action, arguments)
         if isinstance(self.arguments, Paging):
             arguments["paging"] = Paging(arguments.pop("marker"), arguments.pop("max_items"))
-        return self.action.function(scope, **arguments)
+        result = self.action.function(scope, **arguments)
+        if isinstance(scope.actor, SignedCaller) and scope.draft.has_changes:
+            scope.actor.check_own_identity_unchanged(scope.draft)
+        return result
 
 
 ACTIONS: Final[dict[str, Action]] = {}
@@ -138,7 +141,7 @@ def _authorize(
     if action.name.startswith("Create") and arguments.get("tags"):
         scope.require(action.name.replace("Create", "Tag"), resource)
     if action.is_write:
-        actor.require_permanent_key()
+        actor.require_unnarrowed()
 
 
 def _resource(scope: Scope, action: Action, arguments: dict[str, Any]) -> str:

@@ -2,7 +2,11 @@
 
 from __future__ import annotations
 
+from typing import Final
+
 from sos.s3.errors import S3Error
+
+_EXCERPT_CHARS_MAX: Final = 128
 
 
 class NoSuchEntity(S3Error, status=404, message="The entity does not exist."):
@@ -39,3 +43,8 @@ class InvalidInput(S3Error, status=400, message="A parameter is invalid."):
 
 class ValidationError(S3Error, status=400, message="A parameter is missing or malformed."):
     """A parameter is missing, unknown, or has the wrong form."""
+
+
+def excerpt(text: str) -> str:
+    """Quote a client's text for a message."""
+    return repr(text[:_EXCERPT_CHARS_MAX])

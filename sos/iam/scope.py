@@ -6,7 +6,7 @@ from base64 import b32encode
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass
-from typing import Final
+from typing import TYPE_CHECKING, Final
 from urllib.parse import quote
 
 from sos.base.clock import IdSource
@@ -20,11 +20,13 @@ from sos.catalog.schema.identities import (
     ProviderRecord,
 )
 from sos.catalog.schema.model import AccountId, account_number
-from sos.catalog.store.views import View
 from sos.iam.actors import Actor, Operator, SignedCaller
 from sos.iam.errors import InvalidInput, LimitExceeded, MalformedPolicyDocument, NoSuchEntity
 from sos.s3.access.builtin_policies import BUILTIN_POLICIES
 from sos.s3.errors import MalformedPolicy, PolicyTooLarge
+
+if TYPE_CHECKING:
+    from sos.catalog.store.views import View
 
 # The built-in policies in the form of managed policies, by id.
 BUILTIN_RECORDS: Final = {

@@ -12,7 +12,7 @@ from sos.base.errors import Unavailable
 from sos.catalog.rules.identity_draft import IdentityDraft
 from sos.catalog.schema.identities import ChangeIdentities, TokenSeal
 from sos.catalog.schema.master_keys import plain_secret
-from sos.catalog.schema.model import ROOT_ACCOUNT
+from sos.catalog.schema.model import AccountId
 from sos.catalog.schema.signers import operator_id
 from sos.s3.auth.session_token import KEY_ENTROPY_BYTES, SessionClaims, seal_token
 
@@ -64,4 +64,4 @@ class SessionIssuer:
             return claims, seal_token(claims, seal, self._ids.random_bytes(KEY_ENTROPY_BYTES))
         secret = draft.wrap(self._ids.random_bytes(_SEAL_BYTES), self._master_keys)
         draft.put(TokenSeal(number=1, secret=secret, created_ms=claims.issued_ms))
-        return draft.command(operator_id(ROOT_ACCOUNT))
+        return draft.command(operator_id(AccountId("")))

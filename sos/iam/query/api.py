@@ -6,12 +6,11 @@ from dataclasses import dataclass
 from functools import cache
 from typing import TYPE_CHECKING, Any, Final
 
-from sos.iam.errors import ValidationError
+from sos.iam.errors import ValidationError, excerpt
 from sos.iam.query.errors import (
     TEXT_XML,
     ActionNotImplemented,
     MissingAuthenticationToken,
-    excerpt,
     render_error,
     wire_code,
 )

@@ -15,8 +15,7 @@ from typing import Final, TypeVar
 import msgspec
 from msgspec import inspect
 
-from sos.iam.errors import ValidationError
-from sos.iam.query.errors import excerpt
+from sos.iam.errors import ValidationError, excerpt
 from sos.s3.protocol.xml import escape
 
 T = TypeVar("T")

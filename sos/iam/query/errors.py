@@ -9,7 +9,6 @@ from sos.s3.exchange import Response
 from sos.s3.protocol.xml import element
 
 TEXT_XML: Final = ("Content-Type", "text/xml")
-_EXCERPT_CHARS_MAX: Final = 128
 _MESSAGE_CHARS_MAX: Final = 2000
 # The authenticator raises S3's errors. These have another code and status in the query protocol.
 _RENAMED: Final = {
@@ -33,11 +32,6 @@ class ActionNotImplemented(
     S3Error, status=501, code="NotImplemented", message="SOS does not implement this action."
 ):
     """The action or its API is unknown."""
-
-
-def excerpt(text: str) -> str:
-    """Quote a client's text for a message."""
-    return repr(text[:_EXCERPT_CHARS_MAX])
 
 
 def wire_code(error: S3Error) -> tuple[str, int]:

@@ -12,8 +12,7 @@ from msgspec.structs import replace
 
 from sos.catalog.rules.identity_reader import IdentityReader
 from sos.catalog.schema.identities import IdentityKind
-from sos.iam.errors import MalformedPolicyDocument, ValidationError
-from sos.iam.query.errors import excerpt
+from sos.iam.errors import MalformedPolicyDocument, ValidationError, excerpt
 from sos.iam.sts.messages import PackedPolicyTooLarge
 from sos.s3.access.builtin_policies import BUILTIN_POLICIES
 from sos.s3.access.decisions import decide, decide_trust, decide_web_identity
@@ -139,7 +138,7 @@ class SessionRules:
     def _role_session(
         self, caller: Caller, arn: str, request: AssumeRole, context: Mapping[str, str]
     ) -> SessionClaims:
-        if caller.session is not None or (caller.is_plain and not caller.is_root):
+        if caller.session is not None or (caller.user is None and not caller.is_root):
             who = "A session" if caller.session else "A key that belongs to no user"
             raise AccessDenied(
                 message=f"{who} cannot assume a role. Omit RoleArn to narrow its own rights."

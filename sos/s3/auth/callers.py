@@ -147,10 +147,13 @@ class Callers:
             assert parent is not None, "every other session has the rights of its key"
             if user is not None:
                 principal = principals.as_user(principal, reader, user)
+        if parent is not None:
             principal = principals.narrowed_by_key(principal, parent)
         context = context_of_session(claims.issued_ms, _issuer_url(reader, claims), claims.subject)
         principal = principal.with_context(dict(claims.context) | context)
-        renewable = msgspec.structs.replace(claims, issued_ms=0, expires_ms=0, name="", context=())
+        renewable = msgspec.structs.replace(
+            claims, issued_ms=0, expires_ms=0, name="", context=tuple(sorted(claims.context))
+        )
         return Caller(
             access_key=access_key,
             secret_key=secret_key,

@@ -21,7 +21,6 @@ from tests.support.cluster.nodes import REPOSITORY, Cluster
 from tests.support.cluster.objects import BUCKET, ROOT, check_all, content, make_bucket, put_ok
 from tests.support.s3.raw_client import RawClient
 
-
 # Libraries select their code by platform, so they are imported before the platform is faked.
 _AS_ON_MACOS = """
 import asyncio, ctypes, errno, fcntl, os, socket, ssl, sys, urllib.request, uuid

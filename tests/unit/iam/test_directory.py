@@ -42,11 +42,8 @@ def test_only_the_root_key_can_call_without_a_user(iam):
     assert iam("GetUser", iam.signed(ROOT))["User"]["Arn"] == f"{ARN}root"
 
 
-@pytest.mark.parametrize(
-    "limit", [{"Expiration": "2100-01-01T00:00:00Z"}, {"PolicyDocument": policy(allow("iam:*"))}]
-)
-def test_limited_key_can_read_and_cannot_change(iam, limit):
-    ann = iam.user("ann", allow("*"), **limit)
+def test_narrowed_key_can_read_and_cannot_change(iam):
+    ann = iam.user("ann", allow("*"), PolicyDocument=policy(allow("iam:*")))
     assert iam("GetUser", ann)["User"]["UserName"] == "ann"
     assert errors(iam, ann, WRITES) == {"AccessDenied"}
 
@@ -99,8 +96,10 @@ def test_accounts_do_not_see_each_other(iam):
     assert [user["UserName"] for user in iam("ListUsers", other)["Users"]] == ["bob"]
     assert iam.error("GetPolicy", other, PolicyArn=arn) == "NoSuchEntity"
     assert iam("ListPolicies", other, OnlyAttached=True)["Policies"] == []
-    holders = iam("ListEntitiesForPolicy", other, PolicyArn="arn:aws:iam::aws:policy/read-only")
-    assert holders["PolicyUsers"] == []
+    iam("AttachUserPolicy", **iam.create("User", "amy"), PolicyArn="read-only")
+    builtin = "arn:aws:iam::aws:policy/read-only"
+    holders = iam("ListEntitiesForPolicy", other, PolicyArn=builtin, MaxItems=1)
+    assert (holders["PolicyUsers"], holders.get("Marker")) == ([], None)
 
 
 @pytest.mark.parametrize(
