@@ -77,6 +77,7 @@ nav:
   - Reference:
       - Configuration: reference/configuration.md
       - Command line: reference/command-line.md
+      - MinIO's command line: reference/minio-server.md
       - Admin API: reference/admin-api.md
       - IAM API: reference/iam-api.md
       - Python API: reference/python-api.md

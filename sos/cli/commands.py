@@ -66,6 +66,7 @@ _LAZY: Final = {
         "member",
         "List, add, remove, replace, move, promote or demote members.",
     ),
+    "minio": _Lazy("minio.server", "minio", "Run a node with MinIO's command line and variables."),
     "policy": _Lazy(
         "identity.policy",
         "policy",
@@ -112,7 +113,7 @@ class _Commands(click.Group):
     """Imports a command's module on first use, so that `sos serve` and `sos --help` start fast."""
 
     # These run a node, or open a node's data directory.
-    _LINUX_ONLY: Final = frozenset({"demo", "recover", "rejoin", "serve", "verify"})
+    _LINUX_ONLY: Final = frozenset({"demo", "minio", "recover", "rejoin", "serve", "verify"})
 
     def resolve_command(
         self, ctx: click.Context, args: list[str]

@@ -9,6 +9,7 @@ from __future__ import annotations
 import os
 import secrets
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Any, TypeVar
 
 import click
@@ -18,9 +19,11 @@ from sos.admin.messages import JsonObject
 from sos.admin.signing import RANDOM_BYTES, seal_secret
 from sos.cli.options import DIRECTORY, fail
 from sos.config import root_keys_file
+from sos.config.admin_url_file import find_node
 from sos.config.assembly import read_cluster_key
 from sos.config.cluster_key import plain_key
 from sos.config.parsers import parse_root_secret
+from sos.config.secret_files import secret_variable
 from sos.net.address import Address
 
 Function = TypeVar("Function", bound=Callable[..., Any])
@@ -75,8 +78,12 @@ def _stored_secret(data: str) -> str:
 
 
 def environment_root_secret() -> str:
-    """Return SOS_ROOT_SECRET_KEY, parsed as a node parses it, or "" if it is not set."""
-    return parse_root_secret(from_environment(root_keys_file.SECRET_VARIABLE))
+    """Return SOS_ROOT_SECRET_KEY, else the secret of this container's node, else an empty text."""
+    secret = parse_root_secret(from_environment(root_keys_file.SECRET_VARIABLE))
+    if not secret and (node := find_node()):
+        with suppress(OSError, ValueError):
+            return root_keys_file.read_file(node.data).secret_key
+    return secret
 
 
 def cluster_key(path: str | None) -> str:
@@ -90,10 +97,11 @@ def cluster_key(path: str | None) -> str:
 
 
 def from_environment(variable: str) -> str:
-    text = os.environ.get(variable, "")
-    if text.encode(errors="replace").decode() != text:
-        fail(f"{variable} is not UTF-8 text", 2)
-    return text
+    """Return a secret from ``variable`` or its ``_FILE`` form, or "" if neither is set."""
+    try:
+        return secret_variable(variable)
+    except ValueError as error:
+        fail(str(error), 2)
 
 
 def seal_for_node(data: str | None, secret: str) -> str:

@@ -18,11 +18,13 @@ from sos.base.errors import StartRefused
 from sos.base.text_input import trim
 from sos.config import root_keys_file
 from sos.config.admin_token import read_token
+from sos.config.admin_url_file import find_node
 from sos.config.cluster_key import plain_key
 from sos.config.data_path import ONE_DIRECTORY
 from sos.config.model import ADMIN_DEFAULT, SETTINGS
 from sos.config.parsers import parse_root_secret, parse_token
 from sos.config.rendering import flag_help
+from sos.config.secret_files import secret_variable
 from sos.host.user_files import resolve_path
 from sos.net.address import parse_address, split_scheme
 
@@ -141,11 +143,18 @@ def _with_endpoints(function: Function) -> Function:
     )
     @functools.wraps(function)
     def command(*args: object, **flags: Any) -> object:  # noqa: ANN401
+        data, ca = flags.get("data"), flags.pop("admin_ca")
+        name = "admins" if "admins" in flags else "admin"
+        source = click.get_current_context().get_parameter_source(name)
+        is_default = source is ParameterSource.DEFAULT and "SOS_ADMIN" not in os.environ
+        if is_default and (node := find_node(data)):
+            data, ca = node.data, ca or node.certificate or None
+            flags[name] = [node.url] if name == "admins" else node.url
         endpoint = functools.partial(
             _endpoint,
-            ca=flags.pop("admin_ca"),
+            ca=ca,
             token=_token(flags.pop("admin_token_file")),
-            secrets=_signing_secrets(flags.get("data")),
+            secrets=_signing_secrets(data),
         )
         if "admins" in flags:
             flags["admins"] = tuple(map(endpoint, flags["admins"]))
@@ -185,14 +194,15 @@ def _token(path: str | None) -> str:
 
 def _signing_secrets(data: str | None) -> tuple[str, ...]:
     """The keys that are at hand. None is required, because most nodes ask for none."""
-    found = [
-        parse_root_secret(os.environ.get(root_keys_file.SECRET_VARIABLE, "")),
-        plain_key(os.environ.get("SOS_CLUSTER_KEY", "")),
-    ]
+    found = []
+    with suppress(ValueError):
+        found.append(parse_root_secret(secret_variable(root_keys_file.SECRET_VARIABLE)))
+    with suppress(ValueError):
+        found.append(plain_key(secret_variable("SOS_CLUSTER_KEY")))
     if data is not None:
         with suppress(OSError, ValueError):
             found.insert(0, root_keys_file.read_file(data).secret_key)
-    return tuple(key for key in found if key and key.encode(errors="replace").decode() == key)
+    return tuple(filter(None, found))
 
 
 def confirm(question: str) -> None:

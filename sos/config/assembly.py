@@ -36,6 +36,7 @@ from sos.config.model import (
 from sos.config.parsers import NAME_PATTERN, Seed
 from sos.config.region_file import recorded_region
 from sos.config.rendering import toml_value
+from sos.config.secret_files import read_secret_file
 from sos.host.atomic_file import decode_document
 from sos.host.memory_budget import gateways_for, memory_bytes
 from sos.host.user_files import read_file
@@ -270,6 +271,11 @@ def _assemble_admin(draft: Draft) -> AdminConfig:
         )
     elif scheme == "http" and admin.tls_cert:
         draft.problems.append(f"--admin http://{listen} contradicts --admin-tls-cert: use https://")
+    if admin.console_http and not admin.tls_cert:
+        draft.warnings.append(
+            f"the console on {listen} accepts sign-in over plain HTTP, so secret keys travel "
+            "unencrypted: use it only on a trusted network, or add a certificate"
+        )
     return admin
 
 
@@ -298,6 +304,9 @@ def _check_certificate(port: str, certificate: str, key: str, problems: list[str
 def _assemble_secrets(draft: Draft, *, is_alone: bool) -> Secrets | None:
     problems = draft.problems
     before = len(problems)
+    _read_root_files(draft)
+    if len(problems) > before:
+        return None
     given = Secrets(**draft.given["secrets"])
     access, secret = given.root_access_key, given.root_secret_key
     if bool(access) != bool(secret):
@@ -340,6 +349,19 @@ def _assemble_secrets(draft: Draft, *, is_alone: bool) -> Secrets | None:
     if len(problems) > before:
         return None
     return replace(given, cluster_key=key)
+
+
+def _read_root_files(draft: Draft) -> None:
+    given = draft.given["secrets"]
+    for name in ("root_access_key", "root_secret_key"):
+        variable, path = f"SOS_{name.upper()}", given.get(f"{name}_file")
+        if path and given.get(name):
+            draft.problems.append(f"{variable} and {variable}_FILE: give one of them")
+        elif path:
+            try:
+                given[name] = read_secret_file(path)
+            except ValueError as error:
+                draft.problems.append(f"{variable}_FILE {path}: {error}")
 
 
 def _with_admin_token(given: Secrets, draft: Draft) -> Secrets:

@@ -38,7 +38,8 @@ def check_data_path(path: str, given: Sequence[str]) -> tuple[list[str], list[st
     if os.path.isdir(os.path.join(path, ".minio.sys")):
         findings.append(
             f"--data {path!r} holds a MinIO store (.minio.sys), which SOS cannot read; give SOS "
-            "a directory of its own and copy the objects with an S3 client"
+            "a directory of its own, run MinIO beside it, and copy the data with `sos import "
+            "--from URL` (docs/guides/minio.md). MinIO's files are unchanged"
         )
     findings.extend(
         f"--data {path!r} {cause} (if the name is right, create the directory first)"

@@ -39,7 +39,12 @@ _OTHER_ENV: Final = (
     "SOS_CONFIG",
     "SOS_ADMIN_CA",
     "SOS_BACKUP_PASSPHRASE",
+    "SOS_BACKUP_PASSPHRASE_FILE",
     "SOS_OIDC_CLIENT_SECRET",
+    "SOS_OIDC_CLIENT_SECRET_FILE",
+)
+_MINIO_CREDENTIAL: Final = re.compile(
+    r"MINIO_(ROOT_USER|ROOT_PASSWORD|ACCESS_KEY|SECRET_KEY|KMS_SECRET_KEY)(_FILE)?"
 )
 # Variables of the test harness, and those that Kubernetes sets for a Service named "sos".
 _FOREIGN_ENV: Final = ("SOS_SIM_", "SOS_TEST_", "SOS_SERVICE_", "SOS_PORT")
@@ -82,14 +87,21 @@ def load(
     return config
 
 
+def is_service_variable(name: str, text: str) -> bool:
+    """Whether Kubernetes has set this variable to describe a Service."""
+    return _SERVICE_VARIABLE.match(f"{name}={text}") is not None
+
+
 def _read_environment(environment: Mapping[str, str], draft: Draft) -> None:
     for name, text in sorted(environment.items()):
         if name in _BY_ENV:
             _parse_into(draft, _BY_ENV[name], text, f"environment {name}")
         elif name.startswith("SOS_"):
-            is_foreign = name.startswith(_FOREIGN_ENV) or _SERVICE_VARIABLE.match(f"{name}={text}")
+            is_foreign = name.startswith(_FOREIGN_ENV) or is_service_variable(name, text)
             if name not in _OTHER_ENV and not is_foreign:
                 draft.problems.append(f"environment {name}: {_no_such_setting(name, _BY_ENV)}")
+        elif text and _MINIO_CREDENTIAL.fullmatch(name):
+            draft.warnings.append(f"{name} is ignored: only `sos minio server` reads it")
         elif trim(name) in _BY_ENV:
             draft.warnings.append(
                 f"environment {name!a} is ignored: a byte order mark or blank precedes its name"

@@ -297,6 +297,8 @@ class S3Config:
     tls_key: Annotated[
         str, Option("--s3-tls-key", parsers.FILE, "The certificate's unencrypted PEM private key.")
     ] = ""
+    # Where a browser at the root is sent. Set only by `sos minio server`.
+    console_url: str = ""
 
 
 @value()
@@ -327,6 +329,15 @@ class AdminConfig:
             "The probes stay open.",
         ),
     ] = "default"
+    console_http: Annotated[
+        bool,
+        Option(
+            "--console-http",
+            parsers.BOOLEAN,
+            "Allow console sign-in over plain HTTP from any address and under any host name, as "
+            "through a container's published port. Secret keys then travel unencrypted.",
+        ),
+    ] = False
 
 
 @value()
@@ -353,6 +364,23 @@ class Secrets:
             is_secret=True,
         ),
     ] = field(default="", repr=False)
+    # The loader copies the content of these files into the two fields above.
+    root_access_key_file: Annotated[
+        str,
+        Option(
+            "--root-access-key-file",
+            parsers.FILE,
+            "A file with the root access key, instead of SOS_ROOT_ACCESS_KEY.",
+        ),
+    ] = ""
+    root_secret_key_file: Annotated[
+        str,
+        Option(
+            "--root-secret-key-file",
+            parsers.FILE,
+            "A file with the root secret, instead of SOS_ROOT_SECRET_KEY.",
+        ),
+    ] = ""
     cluster_key: Annotated[
         str,
         Option(
@@ -587,6 +615,25 @@ class TestConfig:
 
 
 @value()
+class DeclaredWebhook:
+    """A webhook that a node registers at its start."""
+
+    name: str
+    origin: str
+    url: str = field(repr=False)
+    token: str | None = field(repr=False)
+
+
+@value()
+class Provisioning:
+    """What a node writes to the catalog before it serves S3, besides its configured root pair."""
+
+    buckets: dict[str, str]  # The policy, or "", with which each missing bucket is created.
+    encrypts_by_default: bool | None  # None keeps the cluster's setting.
+    webhooks: tuple[DeclaredWebhook, ...]
+
+
+@value()
 class Config:
     """The effective configuration of one node. Each section is a table of the TOML file."""
 
@@ -599,6 +646,7 @@ class Config:
     test: TestConfig
     warnings: tuple[str, ...] = ()  # The supervisor logs these when the node starts.
     demo_directory: str = ""  # Set only by `sos demo`, whose control socket is in it.
+    provisioning: Provisioning | None = None  # Set only by `sos minio server`.
 
 
 SETTINGS: Final = tuple(declared_settings(Config))

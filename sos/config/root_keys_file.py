@@ -41,10 +41,14 @@ def read_file(directory: str) -> RootPair:
     A variable that the file does not set is empty. Raises: OSError, ValueError if it is not text.
     """
     with open(os.path.join(directory, FILE_NAME), "rb") as stream:
-        lines = decode_text(stream.read(_FILE_BYTES_MAX)).split("\n")
-    assignments = filter(None, map(_ASSIGNMENT.fullmatch, lines))
-    values = {found[1]: _unquoted(found[2]) for found in assignments}
+        values = parse_assignments(decode_text(stream.read(_FILE_BYTES_MAX)))
     return RootPair(values.get(ACCESS_VARIABLE, ""), values.get(SECRET_VARIABLE, ""))
+
+
+def parse_assignments(text: str) -> dict[str, str]:
+    """Return the variables that the lines of an environment file set."""
+    assignments = filter(None, map(_ASSIGNMENT.fullmatch, text.split("\n")))
+    return {found[1]: _unquoted(found[2]) for found in assignments}
 
 
 def _unquoted(text: str) -> str:

@@ -83,7 +83,9 @@ class Console:
         signer = Signer(config.s3.region)
         self._admin = admin = AdminClient(backend.admin)
         self._origins = OriginPolicy(
-            config.s3.trusted_proxies, listen_host=config.admin.listen.host
+            config.s3.trusted_proxies,
+            listen_host=config.admin.listen.host,
+            allows_http=config.admin.console_http,
         )
         self._s3 = s3 = S3Client(backend.s3_socket, signer, clock)
         self._sessions = Sessions(clock)
@@ -138,7 +140,7 @@ class Console:
         )
         path = raw.rel_url.raw_path
         if path.startswith(_API):
-            check_same_origin(browser, headers)
+            check_same_origin(browser, headers, allows_http=self._backend.config.admin.console_http)
             if headers.get("sec-fetch-dest", "empty") not in _API_DESTINATIONS:
                 raise ConsoleError(403, "The console's API does not serve scripts or styles.")
             return await self._serve_api(raw, browser, path.removeprefix(_API))

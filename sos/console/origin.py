@@ -58,7 +58,10 @@ def is_loopback_host(host: str) -> bool:
 class OriginPolicy:
     """Identifies the browser behind a request, and rejects unknown host names."""
 
-    def __init__(self, trusted_proxies: Iterable[str], *, listen_host: str) -> None:
+    def __init__(
+        self, trusted_proxies: Iterable[str], *, listen_host: str, allows_http: bool = False
+    ) -> None:
+        self._allows_http = allows_http
         self._proxies = TrustedProxies(trusted_proxies)
         self._listen_host = listen_host.lower()
 
@@ -80,7 +83,7 @@ class OriginPolicy:
                 f"rebinding. {_USE_TUNNEL}",
             )
         client = forwarded or peer
-        if client.scheme == "https":
+        if client.scheme == "https" or self._allows_http:
             refusal = ""
         elif forwarded is not None:
             refusal = (
@@ -106,6 +109,8 @@ class OriginPolicy:
 
     def _is_own_host(self, host: str) -> bool:
         """DNS rebinding needs a name that another party controls, so every address is safe."""
+        if self._allows_http:
+            return True  # The node cannot know under which names its port is published.
         is_address = _parse_address(host) is not None
         return is_address or is_loopback_host(host) or host == self._listen_host
 
@@ -115,14 +120,17 @@ class OriginPolicy:
         if is_loopback_host(host):
             return (
                 f"{_NEEDS_PRIVACY} You opened {host}, but the connection reaches SOS from "
-                f"{address}, as it does through a container's published port. Run the container "
+                f"{address}, as it does through a container's published port. Allow that with "
+                "--console-http true on a trusted network. Or run the container "
                 "on the host's network (network_mode: host in Compose, or --network host) with "
                 f"--admin 127.0.0.1:9400, or {_USE_HTTPS}."
             )
         return f"{_NEEDS_PRIVACY} {_USE_TUNNEL}"
 
 
-def check_same_origin(browser: Browser, headers: Mapping[str, str]) -> None:
+def check_same_origin(
+    browser: Browser, headers: Mapping[str, str], *, allows_http: bool = False
+) -> None:
     """Reject an API request that a page of another origin has caused. Raises: ConsoleError.
 
     A SameSite cookie is not enough: the S3 port of the same host is the same site, and serves
@@ -130,6 +138,9 @@ def check_same_origin(browser: Browser, headers: Mapping[str, str]) -> None:
     """
     if headers.get("sec-fetch-site", "none") not in ("same-origin", "none"):
         raise ConsoleError(403, "The console refuses requests from the pages of other origins.")
+    # An untrusted proxy hides the scheme, but the browser has compared the origins itself.
+    if allows_http and headers.get("sec-fetch-site") == "same-origin":
+        return
     if headers.get("origin", browser.origin).lower() != browser.origin:
         raise ConsoleError(
             403,

@@ -119,6 +119,7 @@ class NodeState:
     # The policy can trail the catalog's by half a second. Apply checks the quorum again.
     policy: PlacementPolicy = field(default_factory=lambda: FULL_REPLICATION)
     without_room: tuple[NodeId, ...] = ()  # The members that have no space for new blobs.
+    is_provisioned: bool = False  # The core has applied ``Config.provisioning``.
 
 
 class Message(wire.Fixed, frozen=True):

@@ -42,7 +42,8 @@ def render_banner(config: Config, root: RootPair) -> str:
         f"  S3         {endpoint}{_wildcard_note(s3.listen)}",
         f"  Console    {console_url(config)}{_wildcard_note(admin)}",
     ]
-    if not config.admin.tls_cert and not is_loopback(str(_local_address(admin))):
+    can_sign_in = config.admin.tls_cert or config.admin.console_http
+    if not can_sign_in and not is_loopback(str(_local_address(admin))):
         lines.append(
             "             To sign in, use HTTPS (--admin-tls-cert) or --admin on 127.0.0.1."
         )
@@ -63,7 +64,12 @@ def render_banner(config: Config, root: RootPair) -> str:
 
 def console_url(config: Config) -> str:
     """The address of the web console, for a browser on this machine."""
-    return f"{_url(config.admin.listen, config.admin.tls_cert)}/console/"
+    return f"{admin_url(config)}/console/"
+
+
+def admin_url(config: Config) -> str:
+    """The admin port's URL for a client on this machine."""
+    return _url(config.admin.listen, config.admin.tls_cert)
 
 
 def s3_url(config: Config) -> str:

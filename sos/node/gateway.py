@@ -126,6 +126,8 @@ async def _run(inheritance: Inheritance) -> None:
             minio_compat=config.s3.compat == "minio",
             sigv2=config.s3.sigv2,
             iam_api=config.s3.iam_api,
+            console_url=config.s3.console_url,
+            delays_minio_liveness=config.provisioning is not None,
         )
         sizes = memory_sizes(config)
         memory = MemoryMonitor(sizes.short_at, forget_unneeded)
@@ -164,6 +166,8 @@ async def _run(inheritance: Inheritance) -> None:
         server.listen_privately(inheritance.sockets["private-s3"])
         stack.push_async_callback(server.close, _DRAIN_S)
         link.on_state(lambda state: stop.set() if state.is_removed else None)
+        provisioned = asyncio.Event()
+        link.on_state(lambda state: provisioned.set() if state.is_provisioned else None)
         link.start()
         run_in_background(memory.trim_periodically, stack)
         state = await _unless_stopped(link.wait_formed(), stop)
@@ -184,6 +188,10 @@ async def _run(inheritance: Inheritance) -> None:
         run_in_background(gateway.files.follow_disks_forever, stack)
         if gateway.number == 0:
             open_jobs(gateway, stack, metrics)
+        # An earlier request could use a replaced root secret, or store an object unencrypted.
+        if config.provisioning and not await _unless_stopped(provisioned.wait(), stop):
+            _exit_if_removed(link)
+            return
         services = open_app(app, gateway, settings, stack)
         open_bulk(gateway, services, inheritance.sockets["private-bulk"], stack)
         link.set_serving()

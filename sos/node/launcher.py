@@ -31,7 +31,7 @@ from sos.node.inheritance import prepare
 
 _PORT_RELEASE_S: Final = 5.0
 _OWN_NAME_IP: Final = "127.0.1.1"  # Debian maps the machine's own name to this address.
-_PORT_FLAGS: Final = {"s3": "--s3", "admin": "--admin", "node": "--listen", "blob": "--blob-listen"}
+PORT_FLAGS: Final = {"s3": "--s3", "admin": "--admin", "node": "--listen", "blob": "--blob-listen"}
 _GATEWAY_PORTS: Final = ("s3", "private-s3", "private-bulk", "blob")
 _PRIVATE_SOCKETS: Final = ("private-s3", "private-bulk", "private-admin")
 _CORE_MODULE: Final = "sos.node.core_main"
@@ -79,7 +79,7 @@ class SystemLauncher:
         config: Config,
         *,
         log_path: str | None = None,
-        flags: Mapping[str, str] = _PORT_FLAGS,
+        flags: Mapping[str, str] = PORT_FLAGS,
     ) -> None:
         """``flags`` maps each port's role to the flag that error messages suggest for it."""
         self._config = config
@@ -272,6 +272,10 @@ def _mount_id(path: str) -> list[str]:
         os.close(descriptor)
 
 
+def _secret_variables() -> tuple[str, ...]:
+    return (*_SECRET_ENV, *(name for name in os.environ if name.startswith("MINIO_")))
+
+
 def _fork(module: str, memory: int, descriptors: Sequence[int], output: int | None) -> Process:
     # Importing between two forks would write to pages that the first child shares.
     preload(_PROCESS_NAMES)
@@ -281,7 +285,7 @@ def _fork(module: str, memory: int, descriptors: Sequence[int], output: int | No
         name=_PROCESS_NAMES[module],
         descriptors=descriptors,
         output=output,
-        without=_SECRET_ENV,
+        without=_secret_variables(),
     )
 
 
@@ -293,6 +297,6 @@ def _spawn(module: str, memory: int, descriptors: Sequence[int], output: int | N
         stdout=output,
         stderr=output,
         pass_fds=descriptors,
-        env={k: v for k, v in os.environ.items() if k not in _SECRET_ENV},
+        env={k: v for k, v in os.environ.items() if k not in _secret_variables()},
         process_group=0,  # Ctrl-C in a terminal must reach only the supervisor.
     )

@@ -10,7 +10,7 @@ import os
 import resource
 import sys
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from contextlib import ExitStack, suppress
 from math import inf
 from typing import Final
@@ -32,7 +32,7 @@ from sos.host.disk import DirectoryMark
 from sos.host.process.fork import preload
 from sos.net.binding import open_listener
 from sos.node.disk_errors import check_disk_errors, has_space_again, record_disk_error
-from sos.node.launcher import SystemLauncher
+from sos.node.launcher import PORT_FLAGS, SystemLauncher
 from sos.node.processes import NodeProcesses
 from sos.node.supervisor_loop import SupervisorLoop
 
@@ -171,7 +171,7 @@ def _preload_node_tls() -> None:
     check_certificates(Certificates(*derive_certificates(os.urandom(32))))
 
 
-def serve(config: Config) -> int:
+def serve(config: Config, port_flags: Mapping[str, str] = PORT_FLAGS) -> int:
     """Run one node until it stops, and return its exit code. Raises: StartRefused."""
     make_lossy()
     log.set_format(config.log.format)
@@ -179,7 +179,7 @@ def serve(config: Config) -> int:
     check_disk_errors(config, clock.wall_ms())
     raise_descriptor_limit()
     limit_malloc_arenas()
-    node = NodeProcesses(config, SystemLauncher(config), clock)
+    node = NodeProcesses(config, SystemLauncher(config, flags=port_flags), clock)
     node.launcher.open()
     if config.node.tls == "on" and (config.node.join or len(config.node.seeds) > 1):
         with suppress(ValueError):  # The core reports a problem with the real certificates.

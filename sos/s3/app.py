@@ -16,6 +16,7 @@ from sos.base.limits import GIB, MIB, STREAMED_BYTES_MAX
 from sos.base.telemetry import REQUEST_ID, log
 from sos.catalog.schema.model import ANONYMOUS
 from sos.s3.auth.payload_hash import add_payload_hash, lacks_payload_hash
+from sos.s3.console_redirect import console_redirect
 from sos.s3.error_map import unavailable_error
 from sos.s3.errors import (
     AccessDenied,
@@ -97,7 +98,7 @@ class S3App:
 
         ``other_domains`` returns the virtual-host domains that only other members serve.
         """
-        self.probes = Probes(settings.domains)
+        self.probes = Probes(settings.domains, delays_minio_liveness=settings.delays_minio_liveness)
         self._proxies = TrustedProxies(trusted_proxies)
         self._has_proxies = bool(trusted_proxies)
         self._other_domains = other_domains
@@ -269,6 +270,8 @@ class S3App:
         ):
             body.is_throttled = True
             await self._check_host(host)
+        if head.path == "/" and (redirect := console_redirect(head, self._settings)) is not None:
+            return redirect
         for api in self._other_apis:
             if api.claims(head):
                 record.render_error = api.error_response

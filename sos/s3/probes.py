@@ -42,7 +42,8 @@ _NO_MAINTENANCE: Final = Response(
 class Probes:
     """Answers probes from the start of the process. The node is not ready before ``open``."""
 
-    def __init__(self, domains: tuple[str, ...]) -> None:
+    def __init__(self, domains: tuple[str, ...], *, delays_minio_liveness: bool) -> None:
+        self._delays_minio_liveness = delays_minio_liveness
         self._domains = domains
         self._access: CatalogClient | None = None
         self._check: asyncio.Task[bool] | None = None
@@ -60,7 +61,9 @@ class Probes:
         if not self._is_probe(head):
             return None
         if head.path in _LIVENESS_PATHS:
-            return _ALIVE
+            # Compose files start their applications as soon as MinIO's liveness probe passes.
+            is_delayed = self._delays_minio_liveness and head.path.startswith("/minio/")
+            return _NOT_READY if is_delayed and self._access is None else _ALIVE
         # A script would take a 200 as permission to stop the node.
         if head.params.get("maintenance", "false") != "false":
             return _NO_MAINTENANCE

@@ -18,3 +18,5 @@ class S3Settings:
     minio_compat: bool = False  # also accept what MinIO accepts and AWS refuses
     sigv2: bool = True  # accept Signature Version 2
     iam_api: bool = True  # serve the IAM API
+    console_url: str = ""  # where browsers are sent; "{host}" stands for the requested host
+    delays_minio_liveness: bool = False  # /minio/health/live fails until the gateway serves

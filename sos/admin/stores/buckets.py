@@ -134,7 +134,7 @@ class Buckets:
         async with self._catalog.bucket(name) as (view, bucket):
             return _row(view, bucket)
 
-    async def create(self, name: str, account: str = ROOT_ACCOUNT) -> bool:
+    async def create(self, name: str, account: str = ROOT_ACCOUNT, *, policy: bytes = b"") -> bool:
         """Create a bucket as CreateBucket does. Returns False if it exists. Raises: ValueError."""
         check_bucket_name(name)
         owner = await self._keys.find_account(account)
@@ -142,11 +142,14 @@ class Buckets:
             if view.bucket(name) is not None:
                 return False
             signer = signer_for(view, owner)
+        settings = initial_settings("", "", is_open=self._opens_new_buckets)
+        if policy:
+            settings = ((BucketSetting.POLICY, policy), *settings)
         command = CreateBucket(
             access_key=signer,
             bucket=name,
             created_ms=self._clock.wall_ms(),
-            settings=initial_settings("", "", is_open=self._opens_new_buckets),
+            settings=settings,
         )
         return not isinstance(await self._catalog.propose(name, command), Rejection)
 

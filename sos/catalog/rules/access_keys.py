@@ -136,7 +136,8 @@ def decide_rotate_root_key(
     former = view.root_key()
     if former.access_key != command.replaces or _is_key_retired(view, command.sealed_secret):
         return Decision(Rejection.ACCESS_CHANGED)
-    if view.access_key(command.access_key) is not None:
+    existing = view.access_key(command.access_key)
+    if existing is not None and not (command.reuses_id and existing.root):
         return Decision(Rejection.ACCESS_KEY_EXISTS)
     record = AccessKeyRecord(
         access_key=command.access_key,
@@ -146,6 +147,8 @@ def decide_rotate_root_key(
         created_ms=command.created_ms,
         sealed_secret=command.sealed_secret,
     )
+    if former.access_key == record.access_key:
+        return Decision(Done(), [PutAccessKey(record)])
     revoked = replace(former, enabled=False)
     return Decision(
         Done(), [PutAccessKey(revoked), PutAccessKey(record), SetRootKey(record.access_key)]

@@ -945,6 +945,7 @@ class RevokeAccessKey:
 @command(
     42,
     Version(1, LEVEL_IDEMPOTENT_WRITES),
+    Version(2, LEVEL_IDENTITIES, implies=("reuses_id", True)),
     layout="access_key secret_key created_ms replaces",
     indirect="sealed_secret",
 )
@@ -957,6 +958,9 @@ class RotateRootKey:
     created_ms: int
     replaces: _KeyId
     sealed_secret: WrappedKey | None = None
+    # Allows the id of the current or a former root key. Nothing fences requests that were signed
+    # with the old secret, so no gateway may be serving.
+    reuses_id: bool = False
 
 
 @command(40, Version(1, LEVEL_ACCESS_CONTROL))

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from typing import Any, Final, TypeVar
@@ -10,6 +9,7 @@ from typing import Any, Final, TypeVar
 import click
 
 from sos.base.text_input import decode_text
+from sos.cli.credentials import from_environment
 from sos.cli.options import TRIMMED, UserPath, fail
 from sos.host.user_files import read_file
 from sos.tools.backup.repository import Repository
@@ -44,10 +44,7 @@ def read_passphrase(path: str | None) -> str | None:
     remain, because an existing destination may need them: see ``sos.tools.backup.config``.
     """
     if path is None:
-        text = os.environ.get(PASSPHRASE_VARIABLE, "")
-        if text.encode(errors="replace").decode() != text:
-            fail(f"{PASSPHRASE_VARIABLE} is not UTF-8 text", 2)
-        return text.rstrip("\r\n") or None
+        return from_environment(PASSPHRASE_VARIABLE).rstrip("\r\n") or None
     try:
         text = decode_text(read_file(path)).rstrip("\n")
     except ValueError as error:

@@ -13,7 +13,7 @@ from click.core import ParameterSource
 
 from sos.base.bucket_names import check_bucket_name
 from sos.base.limits import KEY_BYTES_MAX
-from sos.cli.credentials import root_secret
+from sos.cli.credentials import from_environment, root_secret
 from sos.cli.options import DIRECTORY, TRIMMED, UserPath, admin_option, fail, require_linux
 from sos.cli.progress import TransferProgress
 from sos.cli.tool_runner import run_tool
@@ -244,7 +244,7 @@ def _load_master_keys(path: str | None) -> MasterKeys:
     try:
         if path is not None:
             return MasterKeys(",".join(read_master_keys(path)))
-        return MasterKeys(os.environ.get("SOS_MASTER_KEY", "").strip())
+        return MasterKeys(from_environment("SOS_MASTER_KEY").strip())
     except ValueError as error:
         fail(f"{'SOS_MASTER_KEY' if path is None else f'--master-key-file {path}'}: {error}", 2)
 

@@ -1,19 +1,24 @@
-"""The last steps of a core's start: the buckets of ``--buckets``, and the announcement."""
+"""The last steps of a core's start: provisioning, ``--buckets`` and the announcement."""
 
 from __future__ import annotations
 
 import asyncio
+import os
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from typing import Final
 
 from sos.base.clock import Clock
-from sos.base.errors import OutcomeUnknown, Unavailable
+from sos.base.errors import Conflict, OutcomeUnknown, Unavailable
 from sos.base.telemetry import RateLimitedLog, log
 from sos.catalog.schema.master_keys import with_plain_secret
 from sos.cluster.local_member import LocalMember
+from sos.config import admin_url_file
 from sos.config.model import Config
 from sos.config.root_keys_file import RootPair
-from sos.node.banner import console_url, print_banner, s3_url
+from sos.node.banner import admin_url, console_url, print_banner, s3_url
+from sos.node.core.gateway_state import GatewayState
+from sos.node.core.provisioner import Provisioner
 
 _POLL_S_MIN: Final = 0.02
 _POLL_S_MAX: Final = 0.25
@@ -32,18 +37,23 @@ class FirstReadiness:
         config: Config,
         clock: Clock,
         ensure_bucket: Callable[[str], Awaitable[bool]],
+        provisioner: Provisioner,
+        gateway_state: GatewayState,
     ) -> None:
         """``ensure_bucket`` creates a bucket unless it exists, and returns whether it is new."""
         self._member = member
         self._config = config
         self._ensure_bucket = ensure_bucket
+        self._provisioner = provisioner
+        self._gateway_state = gateway_state
+        self._unapplied = config.provisioning
         self._missing = list(config.s3.buckets)
         self._seldom = RateLimitedLog(clock)
         self._task: asyncio.Task[None] | None = None
 
     @property
     def has_buckets(self) -> bool:
-        return not self._missing
+        return not self._missing and self._unapplied is None
 
     def start(self) -> None:
         self._task = asyncio.create_task(self._run())
@@ -54,6 +64,7 @@ class FirstReadiness:
             self._task.cancel()
 
     async def _run(self) -> None:
+        self._record_admin_url()
         delay_s = _POLL_S_MIN
         while (root := await self._attempt()) is None:
             await asyncio.sleep(delay_s)
@@ -61,19 +72,34 @@ class FirstReadiness:
         log.info("core.ready", s3=s3_url(self._config), console=console_url(self._config))
         print_banner(self._config, root)
 
+    def _record_admin_url(self) -> None:
+        config, data = self._config, self._config.node.data
+        with suppress(OSError):  # Without the file, commands need --admin.
+            if config.provisioning is None:
+                os.unlink(os.path.join(data, admin_url_file.FILE_NAME))
+            else:
+                node = admin_url_file.LocalNode(data, admin_url(config), config.admin.tls_cert)
+                admin_url_file.record_node(node)
+
     async def _attempt(self) -> RootPair | None:
         """Return the root keys if the node serves and has its buckets, or None to try again."""
         member = self._member
-        if member.leader is None or not await member.is_ready():
+        if member.leader is None:
             return None
         try:
+            if self._unapplied is not None:
+                await self._provisioner.apply(self._unapplied, self._config.secrets)
+                self._unapplied = None
+                self._gateway_state.announce_provisioned()
+            if not await member.is_ready():
+                return None
             while self._missing:
                 if await self._ensure_bucket(self._missing[0]):
                     log.info("core.bucket.created", bucket=self._missing[0])
                 del self._missing[0]
             with member.store.view() as view:
                 root = with_plain_secret(view.root_key(), member.master_keys.wrapper)
-        except (Unavailable, OutcomeUnknown) as error:
+        except (Unavailable, OutcomeUnknown, Conflict) as error:
             self._seldom.warning("core.ready.delayed", "", buckets=self._missing, why=str(error))
             return None
         return RootPair(root.access_key, root.secret_key)

@@ -28,6 +28,7 @@ class GatewayState:
         self._loop = asyncio.get_running_loop()
         self._published = NodeState()
         self._is_removed = False
+        self._is_provisioned = False
         self._cleanup_retry: asyncio.TimerHandle | None = None
         member.consensus.node_tls.local.credentials.on_change(self.publish)
 
@@ -59,6 +60,7 @@ class GatewayState:
             reported_level=member.peers.lowest_reported_level(members.nodes),
             tls=member.consensus.node_tls.local.credentials.state,
             policy=policy,
+            is_provisioned=self._is_provisioned,
             without_room=tuple(admission.low_members(members)),
         )
         if state != self._published:
@@ -68,6 +70,11 @@ class GatewayState:
     def announce_removal(self) -> None:
         """Tell the gateways that this node was removed, which makes them drain and exit."""
         self._is_removed = True
+        self.publish()
+
+    def announce_provisioned(self) -> None:
+        """Report that the catalog matches ``Config.provisioning``, so the gateways may serve."""
+        self._is_provisioned = True
         self.publish()
 
     def switch_generation(self, keep_old_s: float = _OLD_GENERATION_S) -> None:

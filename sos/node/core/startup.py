@@ -61,11 +61,13 @@ def open_directory(config: Config, *, disk: Disk, ids: IdSource, clock: Clock) -
     formation = directory.identity.formation
     if isinstance(formation, Formed):
         record = decode_formation(formation.record)
-        check_root_keys(config.secrets, record)
+        if config.provisioning is None:  # Otherwise the configured pair replaces the stored one.
+            check_root_keys(config.secrets, record, path)
         if record.region != config.s3.region:
+            setting = "--region " if config.provisioning is None else "MINIO_SITE_REGION="
             raise StartRefused(
-                f"--region {config.s3.region}: this cluster was formed with region "
-                f"{record.region}; start every node with --region {record.region}"
+                f"{setting}{config.s3.region}: this cluster was formed with region "
+                f"{record.region}; start every node with {setting}{record.region}"
             )
     if directory.damage is None and (directory.is_new or isinstance(formation, Prepared)):
         _mark_root_keys_pending(disk, path)
@@ -128,11 +130,14 @@ def undo_first_start(opened: OpenDirectory, path: str) -> None:
             os.unlink(os.path.join(path, name))
 
 
-def check_root_keys(given: Secrets, record: FormationRecord) -> None:
+def check_root_keys(given: Secrets, record: FormationRecord, data: str) -> None:
     """Reject a configured root key pair that never belonged to this cluster. Raises:
     StartRefused.
     """
     access_key, secret_key = given.root_access_key, given.root_secret_key
+    with suppress(OSError, ValueError):  # The record does not know a provisioned pair.
+        if root_keys_file.read_file(data) == root_keys_file.RootPair(access_key, secret_key):
+            return
     master_keys = MasterKeys(given.master_key)
     if access_key and not is_root_pair_of(record, access_key, secret_key, master_keys):
         raise StartRefused(

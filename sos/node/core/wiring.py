@@ -75,6 +75,7 @@ from sos.node.core.leader_tasks import LeaderTasks
 from sos.node.core.member_list_watcher import MemberListWatcher
 from sos.node.core.periodic import Reporter, periodic_tasks
 from sos.node.core.position_publisher import PositionPublisher
+from sos.node.core.provisioner import Provisioner
 from sos.node.core.replica import Replica
 from sos.raft.api import RaftListener, RaftSettings
 from sos.raft.log.journal import FileJournal
@@ -403,7 +404,12 @@ def _build_drivers(given: CoreResources, member: LocalMember) -> Replica:
         root_key=root_key,
         master_key=MasterKeyRotation(member, clock),
         first_readiness=FirstReadiness(
-            member, config=config, clock=clock, ensure_bucket=buckets.create
+            member,
+            config=config,
+            clock=clock,
+            ensure_bucket=buckets.create,
+            provisioner=Provisioner(member, root_key, buckets, clock),
+            gateway_state=gateway_state,
         ),
         epoch_fence=epoch_fence,
         inbox=Inbox(

@@ -1,7 +1,7 @@
 """Sample records of the identity tables."""
 
 from sos.base.key_wrapping import WrappedKey
-from sos.catalog.schema.commands import PutBucketSetting, RaiseLevel
+from sos.catalog.schema.commands import PutBucketSetting, RaiseLevel, RotateRootKey
 from sos.catalog.schema.identities import (
     ChangeIdentities,
     DeletedRow,
@@ -54,6 +54,9 @@ RECORDS = (POLICY, GROUP, USER, ROLE, KEY, PROVIDER, SEAL)
 
 ELEVENTH_COMMANDS = {
     "raise_level_11": RaiseLevel(level=11),
+    "reuse_root_key_id": RotateRootKey(
+        access_key="ROOTKEY", secret_key="new", created_ms=5, replaces="ROOTKEY", reuses_id=True
+    ),
     "policy_with_bindings": PutBucketSetting(
         access_key="ROOTKEY",
         bucket="bucket",

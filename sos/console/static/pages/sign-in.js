@@ -7,6 +7,9 @@ import { button, field, notice } from "../lib/ui.js";
 import { brand, themeButton } from "../shell.js";
 import { attempt } from "./shared/widgets.js";
 
+const PLAIN_HTTP =
+  "This connection is not encrypted. Others on the network can read your secret key.";
+
 export function signInPage({ canSignIn, message, failure, onSignedIn }) {
   document.title = "Sign in · SOS";
   return h(
@@ -19,6 +22,7 @@ export function signInPage({ canSignIn, message, failure, onSignedIn }) {
       { class: "card stack" },
       h("h1", {}, "Sign in"),
       message && notice("info", message),
+      canSignIn && !isSecureContext && notice("warning", PLAIN_HTTP),
       canSignIn ? [providerButtons(failure), signInForm(onSignedIn)] : insecureNotice(),
     ),
     h("p", { class: "hint" }, "Any access key works. You can do exactly what that key can."),
@@ -78,5 +82,6 @@ function insecureNotice() {
     h("p", {}, "Use --admin-tls-cert or an HTTPS proxy that the node trusts, or open a tunnel:"),
     h("pre", {}, `ssh -L ${port}:localhost:${port} ${location.hostname}`),
     h("p", {}, "Then open ", h("code", {}, `http://localhost:${port}/console/`), "."),
+    h("p", {}, "On a trusted network, --console-http true allows plain HTTP."),
   ];
 }

@@ -1,0 +1,105 @@
+"""The buckets and webhooks that MinIO's variables and data directory ask for."""
+
+from __future__ import annotations
+
+import json
+import re
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from sos.admin.routes.webhooks import NewWebhook
+from sos.base.bucket_names import check_bucket_name
+from sos.base.text_input import split_list
+from sos.cli.minio.variables import Variables
+from sos.cluster.bootstrap.identity import IDENTITY_NAME, PARTS
+from sos.cluster.bootstrap.quarantine import QUARANTINE_NAME
+from sos.config.model import DeclaredWebhook
+
+# The actions on the bucket and on its objects that `mc anonymous set` allows to everyone.
+_DOWNLOAD: Final = (["ListBucket"], ["GetObject"])
+_UPLOAD: Final = (
+    ["ListBucketMultipartUploads"],
+    ["AbortMultipartUpload", "DeleteObject", "ListMultipartUploadParts", "PutObject"],
+)
+_GRANTS: Final = {
+    "download": _DOWNLOAD,
+    "upload": _UPLOAD,
+    "public": (_DOWNLOAD[0] + _UPLOAD[0], _DOWNLOAD[1] + _UPLOAD[1]),
+}
+_OWN_FOLDERS: Final = (*PARTS, QUARANTINE_NAME)
+_WEBHOOK: Final = re.compile(r"NOTIFY_WEBHOOK_(?:ENABLE|ENDPOINT)(_.+|)")
+
+
+def default_buckets(variables: Variables) -> dict[str, str]:
+    """Return the policy, or "", of each bucket in MINIO_DEFAULT_BUCKETS."""
+    policies = {}
+    for item in split_list(variables.take("DEFAULT_BUCKETS").strip("\"'").replace(";", ",")):
+        name, _, access = item.partition(":")
+        try:
+            check_bucket_name(name)
+            policies[name] = _anonymous_policy(name, access)
+        except ValueError as error:
+            variables.problems.append(f"MINIO_DEFAULT_BUCKETS {item!r}: {error}")
+        if access == "public":
+            variables.warnings.append(
+                f"MINIO_DEFAULT_BUCKETS: {item} lets anyone write and delete objects; "
+                f"{name}:download allows only reading"
+            )
+    return policies
+
+
+def _anonymous_policy(bucket: str, access: str) -> str:
+    if access in ("", "none", "private"):
+        return ""
+    if access not in _GRANTS:
+        raise ValueError("expected none, download, upload or public after the colon")
+    on_bucket, on_objects = _GRANTS[access]
+    grants = {bucket: ["GetBucketLocation", *on_bucket], f"{bucket}/*": on_objects}
+    statements = [
+        {
+            "Effect": "Allow",
+            "Principal": {"AWS": ["*"]},
+            "Action": [f"s3:{action}" for action in actions],
+            "Resource": [f"arn:aws:s3:::{resource}"],
+        }
+        for resource, actions in grants.items()
+    ]
+    return json.dumps({"Version": "2012-10-17", "Statement": statements})
+
+
+def folder_buckets(data: str, warnings: list[str]) -> list[str]:
+    """Return the empty folders in ``data``, because `mkdir /data/NAME` makes a bucket in MinIO."""
+    folders = sorted(Path(data).glob("*/"))
+    is_new = not any(Path(data).glob(IDENTITY_NAME))
+    names = []
+    for folder in folders:
+        with suppress(OSError, ValueError):  # such as lost+found
+            check_bucket_name(folder.name)
+            is_empty = not any(folder.iterdir())
+            if is_empty and (is_new or folder.name not in _OWN_FOLDERS):
+                names.append(folder.name)
+            elif is_new:
+                warnings.append(f"the files in {folder} are not served: upload them through S3")
+    return names
+
+
+def webhooks(variables: Variables) -> tuple[DeclaredWebhook, ...]:
+    """Return the enabled targets. The suffix of a target's variables is its name."""
+    declared = []
+    suffixes = {found[1] for name in variables.unused if (found := _WEBHOOK.fullmatch(name))}
+    for suffix in sorted(suffixes):
+        enable, endpoint = f"NOTIFY_WEBHOOK_ENABLE{suffix}", f"NOTIFY_WEBHOOK_ENDPOINT{suffix}"
+        name, url = suffix[1:] or "_", variables.take(endpoint)
+        token = variables.take(f"NOTIFY_WEBHOOK_AUTH_TOKEN{suffix}") or None
+        is_enabled = variables.switch(enable)
+        if is_enabled is None:
+            variables.warnings.append(f"MINIO_{endpoint} is ignored without MINIO_{enable}=on")
+        if not is_enabled:
+            continue
+        try:
+            origin = NewWebhook(name=name, url=url, auth_token=token).origin  # checks all fields
+            declared.append(DeclaredWebhook(name=name, origin=origin, url=url, token=token))
+        except ValueError as error:
+            variables.problems.append(f"the webhook of MINIO_{endpoint}: {error}")
+    return tuple(declared)

@@ -1,0 +1,70 @@
+"""`sos minio server`, which accepts the command line of MinIO's server."""
+
+from __future__ import annotations
+
+import os
+import re
+import shlex
+from typing import Any, Final
+
+import click
+
+from sos.cli.minio.translation import ServerFlags, translate
+from sos.cli.minio.variables import Variables
+
+_PORT_FLAGS: Final = {
+    "s3": "--address",
+    "admin": "--console-address",
+    "node": "SOS_LISTEN",
+    "blob": "SOS_BLOB_LISTEN",
+}
+
+
+class _GoFlags(click.Group):
+    """Also accepts long flags with one dash, and flags before `server`, as MinIO does."""
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        args = [re.sub(r"^-(?=[a-z]{2})", "--", argument) for argument in args]
+        if "server" in args:
+            args.insert(0, args.pop(args.index("server")))
+        return super().parse_args(ctx, args)
+
+
+@click.group(cls=_GoFlags)
+def minio() -> None:
+    """Run a node with MinIO's command line and variables."""
+
+
+@minio.command()
+@click.argument("directories", metavar="DIR", nargs=-1)
+@click.option("--address", metavar="[HOST]:PORT", help="The S3 address. [default: :9000]")
+@click.option(
+    "--console-address",
+    metavar="[HOST]:PORT",
+    help="The address of the console and the admin port. Allows sign-in over plain HTTP, and "
+    "protects the status and metrics. [default: 127.0.0.1:9400, with neither effect]",
+)
+@click.option(
+    "--certs-dir",
+    "-S",
+    metavar="DIR",
+    help="Serve HTTPS with public.crt and private.key from here. [default: ~/.minio/certs]",
+)
+@click.option("--quiet", is_flag=True, help="Log only warnings and errors.")
+@click.option("--json", is_flag=True, help="Log JSON lines, also on a terminal.")
+def server(**given: Any) -> None:  # noqa: ANN401
+    """Run one node in MinIO mode that keeps its data in DIR.
+
+    MINIO_ROOT_USER and MINIO_ROOT_PASSWORD are required. See docs/reference/minio-server.md for
+    the other variables.
+    """
+    variables = Variables(os.environ)
+    try:
+        options = server.make_context("server", shlex.split(variables.take("OPTS"))).params
+    except (ValueError, click.UsageError) as error:
+        raise click.UsageError(f"MINIO_OPTS: {error}") from error
+    flags = ServerFlags(**{name: given[name] or options[name] for name in given})
+    config = translate(flags, variables)
+    from sos.node.supervisor import serve
+
+    raise SystemExit(serve(config, _PORT_FLAGS))

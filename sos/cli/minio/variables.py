@@ -1,0 +1,87 @@
+"""Reads MinIO's variables, and reports those that nothing has used."""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Mapping
+from typing import Final
+
+from sos.base.text_input import decode_text
+from sos.config.loader import ConfigProblems, is_service_variable
+from sos.config.root_keys_file import parse_assignments
+from sos.config.secret_files import read_secret_file
+from sos.host.user_files import read_file
+
+_ON: Final = ("on", "true", "yes", "1", "enabled")
+_OFF: Final = ("off", "false", "no", "0", "disabled")
+_SECRETS_DIRECTORY: Final = "/run/secrets"
+# Ignoring these variables would weaken security. Each pattern has the advice for its refusal.
+_PROTECTIONS: Final = {
+    r"KMS_": "SOS has no external KMS; set MINIO_KMS_SECRET_KEY=NAME:BASE64",
+    r"SSE_": "set MINIO_KMS_SECRET_KEY and MINIO_KMS_AUTO_ENCRYPTION",
+    r"POLICY_(PLUGIN|OPA)_|IAM_OPA_": "only SOS's own policies decide access; see `sos policy`",
+    r"AUDIT_": "collect the request log from standard error",
+    r"NOTIFY_WEBHOOK_CLIENT_": "webhooks get no client certificate; use an AUTH_TOKEN",
+    r"API_CORS_ALLOW_ORIGIN$": "give each bucket CORS rules, with `mc cors set`",
+    r"WORM$": "create buckets with object lock",
+}
+
+
+class Variables:
+    """The ``MINIO_*`` variables, named without that prefix. An empty one counts as unset."""
+
+    def __init__(self, environment: Mapping[str, str]) -> None:
+        """Raises: ConfigProblems if MINIO_CONFIG_ENV_FILE is unreadable."""
+        self.problems: list[str] = []
+        self.warnings: list[str] = []
+        given = dict(environment)
+        if path := given.pop("MINIO_CONFIG_ENV_FILE", ""):
+            try:
+                given |= parse_assignments(decode_text(read_file(path)))
+            except ValueError as error:
+                raise ConfigProblems([f"MINIO_CONFIG_ENV_FILE {path}: {error}"]) from error
+        self.others = {name: text for name, text in given.items() if not name.startswith("MINIO_")}
+        self.unused = {
+            name.removeprefix("MINIO_"): text
+            for name, text in sorted(given.items())
+            if text and name not in self.others and not is_service_variable(name, text)
+        }
+
+    def take(self, *names: str) -> str:
+        """Return the first of ``names`` that is set, and mark them all as used."""
+        texts = [self.unused.pop(name, "") for name in names]
+        return next(filter(None, texts), "")
+
+    def switch(self, name: str) -> bool | None:
+        """Return a variable that is on or off, or None if it is unset."""
+        text = self.take(name).strip("\"' ").lower()
+        if text and text not in _ON + _OFF:
+            self.problems.append(f"MINIO_{name} {text!r}: expected on or off")
+        return text in _ON if text else None
+
+    def secret(self, name: str) -> str:
+        """Return a secret. Its ``_FILE`` form wins, and may be the name of a Docker secret."""
+        text, path = self.take(name), self.take(f"{name}_FILE")
+        if not path:
+            return text
+        mounted = os.path.join(_SECRETS_DIRECTORY, path)
+        try:
+            return read_secret_file(mounted if os.path.exists(mounted) else path).strip()
+        except ValueError as error:
+            raise ConfigProblems([f"MINIO_{name}_FILE {path}: {error}"]) from error
+
+    def report_unused(self) -> None:
+        """Add one warning or problem for each remaining variable, without its value."""
+        for name, text in self.unused.items():
+            advice = [advice for start, advice in _PROTECTIONS.items() if re.match(start, name)]
+            if advice and text.lower() not in (*_OFF, "*"):
+                self.refuse(name, advice[0])
+            else:
+                self.warnings.append(f"MINIO_{name} has no equivalent in SOS, and is ignored")
+
+    def refuse(self, name: str, advice: str) -> None:
+        self.problems.append(
+            f"MINIO_{name} has no equivalent in SOS, and ignoring it would weaken security. "
+            f"Remove it: {advice}"
+        )

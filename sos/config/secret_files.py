@@ -1,0 +1,31 @@
+"""Secrets in files, which a variable ending in ``_FILE`` names."""
+
+from __future__ import annotations
+
+import os
+
+from sos.base.text_input import decode_text
+from sos.host.user_files import read_file
+
+
+def read_secret_file(path: str) -> str:
+    """Return the text of a file without its final line ends. Raises: ValueError."""
+    if not (text := decode_text(read_file(path)).rstrip("\r\n")):
+        raise ValueError("the file is empty")
+    return text
+
+
+def secret_variable(name: str) -> str:
+    """Return the variable ``name``, else the file that NAME_FILE names, else "".
+
+    Raises: ValueError that names the variable.
+    """
+    text, path = os.environ.get(name, ""), os.environ.get(f"{name}_FILE")
+    if text.encode(errors="replace").decode() != text:
+        raise ValueError(f"{name} is not UTF-8 text")
+    if text or not path:
+        return text
+    try:
+        return read_secret_file(os.path.expanduser(path))
+    except ValueError as error:
+        raise ValueError(f"{name}_FILE {path}: {error}") from error

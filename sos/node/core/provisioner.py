@@ -1,0 +1,135 @@
+"""Makes the catalog match a node's ``Provisioning`` before the node serves S3."""
+
+from __future__ import annotations
+
+import base64
+import hmac
+
+from sos.admin.stores.buckets import Buckets
+from sos.admin.stores.catalog import OperatorCatalog
+from sos.admin.stores.webhooks import Webhooks
+from sos.base.clock import Clock
+from sos.base.errors import StartRefused, Unavailable
+from sos.base.telemetry import log
+from sos.catalog.rules.feed.webhooks import webhook_names
+from sos.catalog.rules.identity_draft import IdentityDraft
+from sos.catalog.schema.commands import Command, RotateRootKey
+from sos.catalog.schema.feed.webhooks import SECRET_PREFIX, WebhookTarget
+from sos.catalog.schema.master_keys import with_plain_secret
+from sos.catalog.schema.model import AccessKeyId, AccessKeyRecord, AccountId
+from sos.catalog.schema.results import Rejection
+from sos.catalog.schema.signers import operator_id
+from sos.catalog.schema.tables import WEBHOOKS
+from sos.cluster.bootstrap.formation_record import rotated_access_key
+from sos.cluster.local_member import LocalMember
+from sos.cluster.root_key_sync import RootKeySync
+from sos.config.model import DeclaredWebhook, Provisioning, Secrets
+
+
+class Provisioner:
+    """Each step writes only what differs, so it can be interrupted and repeated."""
+
+    def __init__(
+        self, member: LocalMember, root_key: RootKeySync, buckets: Buckets, clock: Clock
+    ) -> None:
+        self._member = member
+        self._root_key = root_key
+        self._buckets = buckets
+        self._clock = clock
+        self._catalog = OperatorCatalog(member)
+
+    async def apply(self, wanted: Provisioning, secrets: Secrets) -> None:
+        """Raises: StartRefused; Unavailable, OutcomeUnknown or Conflict, which need a retry."""
+        await self._set_root(AccessKeyId(secrets.root_access_key), secrets.root_secret_key)
+        encrypts = wanted.encrypts_by_default
+        if encrypts is not None and encrypts != await self._buckets.has_default_encryption():
+            await self._buckets.set_default_encryption(is_enabled=encrypts)
+        await self._set_webhooks(wanted.webhooks)
+        for name, policy in wanted.buckets.items():
+            if await self._buckets.create(name, policy=policy.encode()):
+                log.info("core.bucket.created", bucket=name)
+            if (is_public := (await self._buckets.describe(name)).is_public) != bool(policy):
+                access = "public" if is_public else "private"
+                text = f"the existing bucket {name} stays {access}: `mc anonymous set` changes that"
+                log.warning("config.warning", text=text)
+
+    async def _set_root(self, access_key: AccessKeyId, secret: str) -> None:
+        with await self._catalog.view() as view:
+            root, existing = view.root_key(), view.access_key(access_key)
+        if existing is not None and not existing.root:
+            raise StartRefused(f"MINIO_ROOT_USER: another key has the id {access_key}")
+        if existing is not None and self._secret_of(existing) == secret:
+            if existing.enabled:
+                return
+            rotated = rotated_access_key(self._member.record, self._secret_of(root))
+            if root.access_key in (access_key, rotated):
+                raise StartRefused(
+                    "`sos key` has revoked or rotated this root pair: set a new MINIO_ROOT_PASSWORD"
+                )
+        # The running gateways of other members would keep the old secret in their caches.
+        if len(self._member.raft.members.members) > 1:
+            raise StartRefused(
+                "MINIO_ROOT_USER and MINIO_ROOT_PASSWORD can change only on a single node: set "
+                "them to the cluster's pair, which `sos key rotate-root` replaces"
+            )
+        await self._end_sessions()
+        sealed = self._member.master_keys.seal(secret)
+        await self._commit(
+            RotateRootKey(
+                access_key=access_key,
+                secret_key="" if sealed else secret,
+                sealed_secret=sealed,
+                created_ms=self._clock.wall_ms(),
+                replaces=root.access_key,
+                reuses_id=existing is not None,
+            )
+        )
+        self._root_key.refresh()
+
+    def _secret_of(self, key: AccessKeyRecord) -> str:
+        return with_plain_secret(key, self._member.master_keys.wrapper).secret_key
+
+    async def _end_sessions(self) -> None:
+        """A session names the root key by its id, so it would outlive the old secret."""
+        with await self._catalog.view() as view:
+            draft = IdentityDraft(view)
+            for seal in draft.seals():
+                draft.delete(seal)
+            if not draft.has_changes:
+                return
+            command = draft.command(operator_id(AccountId("")))
+        await self._commit(command)
+
+    async def _commit(self, command: Command) -> None:
+        if isinstance(result := await self._member.propose(command), Rejection):
+            raise Unavailable(f"the change of the root key was rejected: {result.name}")
+
+    async def _set_webhooks(self, wanted: tuple[DeclaredWebhook, ...]) -> None:
+        webhooks, wrapper = Webhooks(self._member, self._clock), self._member.master_keys.wrapper
+        with await self._catalog.view() as view:
+            targets = {
+                name: record.open(wrapper)
+                for name in webhook_names(view)
+                if (record := view.get(WEBHOOKS, name)) is not None
+            }
+        for name in sorted(targets.keys() - {each.name for each in wanted}):
+            if targets[name].secret == self._signing_secret(name):
+                await webhooks.remove(name, even_if_used=True)
+                log.warning("config.warning", text=f"removed the webhook {name}: it is not enabled")
+        for each in wanted:
+            name, secret, token = each.name, self._signing_secret(each.name), each.token
+            if targets.get(name) != WebhookTarget(url=each.url, secret=secret, auth_token=token):
+                await webhooks.add(
+                    name,
+                    each.url,
+                    origin=each.origin,
+                    secret=secret,
+                    auth_token=token,
+                    replaces=True,
+                    keeps_secret=False,
+                )
+
+    def _signing_secret(self, name: str) -> str:
+        """The derived secret distinguishes a declared webhook from one of `sos webhook add`."""
+        key = hmac.digest(self._member.record.token_secret, f"webhook {name}".encode(), "sha256")
+        return SECRET_PREFIX + base64.b64encode(key).decode()

@@ -1,0 +1,164 @@
+"""`sos minio server` as a container runs it: a first start, and restarts with other variables."""
+
+import base64
+import http.client
+import json
+import os
+import subprocess
+import sys
+from contextlib import closing, contextmanager
+
+import pytest
+from botocore.exceptions import ClientError
+from click.testing import CliRunner
+
+from sos.cli.commands import sos
+from tests.support.cluster.identity import aws_client
+from tests.support.cluster.nodes import free_ports
+from tests.support.cluster.objects import until
+from tests.support.cluster.webhooks import Receiver
+
+KMS_KEY = "my-key:" + base64.b64encode(bytes(range(32))).decode()
+BROWSER = {"User-Agent": "Mozilla/5.0", "Host": "nas.example:19001"}
+
+
+def request(port, method, path, body=None, headers=None):
+    with closing(http.client.HTTPConnection("127.0.0.1", port, timeout=30)) as connection:
+        connection.request(method, path, body, headers or {})
+        response = connection.getresponse()
+        response.read()
+        return response
+
+
+class Container:
+    def __init__(self, directory):
+        self.data, self.log = directory / "data", directory / "log"
+        self.s3_port, self.console_port, *self._node_ports = free_ports(4)
+
+    @contextmanager
+    def process(self, user, password, **variables):
+        environment = {
+            "PATH": os.environ["PATH"],
+            "SOS_GATEWAYS": "1",
+            "SOS_LISTEN": f"127.0.0.1:{self._node_ports[0]}",
+            "SOS_BLOB_LISTEN": f"127.0.0.1:{self._node_ports[1]}",
+            "MINIO_ROOT_USER": user,
+            "MINIO_ROOT_PASSWORD": password,
+            **{f"MINIO_{name}": text for name, text in variables.items()},
+        }
+        command = [sys.executable, "-m", "sos", "minio", "server", self.data]
+        command += ["--address", f"127.0.0.1:{self.s3_port}", "--certs-dir", self.data.parent]
+        command += ["--console-address", f"127.0.0.1:{self.console_port}"]
+        with (
+            self.log.open("w") as log,
+            subprocess.Popen(command, env=environment, stderr=log) as process,
+        ):
+            try:
+                yield process
+            finally:
+                process.terminate()
+
+    @contextmanager
+    def running(self, user, password, **variables):
+        with self.process(user, password, **variables) as process:
+            until(lambda: self._is_live(process), "the liveness probe", 60)
+            yield self.client(user, password)
+        assert process.returncode == 0
+        assert password not in self.log.read_text()
+
+    def _is_live(self, process):
+        assert process.poll() is None, self.log.read_text()
+        try:
+            return request(self.s3_port, "GET", "/minio/health/live").status == 200
+        except OSError:
+            return False
+
+    def client(self, user, password, service="s3"):
+        return aws_client(self, service, {"AccessKeyId": user, "SecretAccessKey": password})
+
+    def exec(self, *arguments):
+        assert str(self.console_port) in (self.data / "admin-url").read_text()
+        result = CliRunner().invoke(sos, arguments, env={"MINIO_VOLUMES": str(self.data)})
+        assert result.exit_code == 0, result.output
+        return result.output
+
+
+def test_everything_declared_is_in_place_when_the_node_is_live(tmp_path):
+    node = Container(tmp_path)
+    for name in ("lost+found", "premade"):
+        (node.data / name).mkdir(parents=True)
+    variables = {"DEFAULT_BUCKETS": "own,open:public,site:download", "KMS_SECRET_KEY": KMS_KEY}
+    with (
+        Receiver() as receiver,
+        node.running(
+            "abc",
+            "8-chars!",
+            KMS_AUTO_ENCRYPTION="on",
+            NOTIFY_WEBHOOK_ENABLE_PRIMARY="on",
+            NOTIFY_WEBHOOK_ENDPOINT_PRIMARY=receiver.url,
+            NOTIFY_WEBHOOK_AUTH_TOKEN_PRIMARY="hook-token",
+            **variables,
+        ) as s3,
+    ):
+        assert s3.put_object(Bucket="own", Key="k")["ServerSideEncryption"] == "AES256"
+        rule = {"QueueArn": "arn:minio:sqs::PRIMARY:webhook", "Events": ["s3:ObjectCreated:*"]}
+        s3.put_bucket_notification_configuration(
+            Bucket="site", NotificationConfiguration={"QueueConfigurations": [rule]}
+        )
+        s3.put_object(Bucket="site", Key="k")
+        until(lambda: receiver.requests, "an event", 60)
+        assert "Bearer hook-token" in receiver.requests[-1].headers.values()
+        for bucket, statuses in {"own": [403, 403], "site": [403, 200], "open": [200, 200]}.items():
+            answers = [request(node.s3_port, method, f"/{bucket}/k") for method in ("PUT", "GET")]
+            assert [answer.status for answer in answers] == statuses
+        check_console(node)
+        assert "n1" in node.exec("status")
+        node.exec("user", "create", "app")
+        node.exec("webhook", "add", "by-hand", receiver.url)
+        s3.delete_bucket_policy(Bucket="open")
+
+    with node.running("abc", "another-one", KMS_AUTO_ENCRYPTION="off", **variables) as s3:
+        names = [bucket["Name"] for bucket in s3.list_buckets()["Buckets"]]
+        assert names == ["open", "own", "premade", "site"]
+        assert s3.get_object(Bucket="own", Key="k")["Body"].read() == b""
+        assert "ServerSideEncryption" not in s3.put_object(Bucket="own", Key="k")
+        assert request(node.s3_port, "GET", "/open/k").status == 403
+        assert "bucket open stays private" in node.log.read_text()
+        webhooks = node.exec("webhook", "list")
+        assert "by-hand" in webhooks
+        assert "PRIMARY" not in webhooks
+
+
+def check_console(node):
+    redirect = request(node.s3_port, "GET", "/", headers=BROWSER)
+    assert redirect.headers["Location"] == f"http://nas.example:{node.console_port}/console/"
+    assert request(node.s3_port, "GET", "/").status == 403
+    for path in ("/status", "/metrics"):
+        assert request(node.console_port, "GET", path).status == 401
+    form = json.dumps({"access_key": "abc", "secret_key": "8-chars!"})
+    for headers, status in [
+        ({"Origin": "http://nas.example:19001"}, 200),
+        ({"Origin": "https://nas.example:19001", "Sec-Fetch-Site": "same-origin"}, 200),
+        ({"Origin": "http://nas.example:19000"}, 403),
+    ]:
+        sent = BROWSER | headers | {"Content-Type": "application/json"}
+        answer = request(node.console_port, "POST", "/console/api/session", form, sent)
+        assert answer.status == status
+
+
+def test_a_changed_root_pair_replaces_the_old_one_and_its_sessions(tmp_path):
+    node, former = Container(tmp_path), []
+    for pair in [("minio", "minio123"), ("admin", "minio123"), ("minio", "minio456")]:
+        with node.running(*pair) as s3:
+            for client in former:
+                with pytest.raises(ClientError, match=r"Invalid|SignatureDoesNotMatch"):
+                    client.list_buckets()
+            credentials = node.client(*pair, "sts").get_session_token()["Credentials"]
+            former += [s3, aws_client(node, "s3", credentials)]
+            assert former[-1].list_buckets()["Buckets"] == []
+    with node.running(*pair):
+        assert former[-1].list_buckets()["Buckets"] == []  # An unchanged pair keeps its sessions.
+        node.exec("key", "rotate-root")
+    with node.process(*pair) as process:
+        assert process.wait() == 2
+    assert "set a new MINIO_ROOT_PASSWORD" in node.log.read_text()

@@ -1,0 +1,138 @@
+"""The translation of MinIO's command line and variables, and secrets from files."""
+
+import base64
+
+import pytest
+from click.testing import CliRunner
+
+from sos.cli.commands import sos
+from sos.cli.credentials import root_secret
+from sos.cli.transfer.backup_options import read_passphrase
+from sos.config.loader import ConfigProblems, load
+from sos.node.inheritance import from_plain, to_plain
+from tests.support.s3.tls import make_certificate
+
+ROOT = {"ROOT_USER": "minio", "ROOT_PASSWORD": "minio123"}
+
+
+@pytest.fixture
+def configure(tmp_path, monkeypatch):
+    """Return the configuration with which `sos minio` would start a node."""
+    started = []
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr("sos.node.supervisor.serve", lambda config, _: started.append(config))
+
+    def run(line="server data", **variables):
+        environment = {f"MINIO_{name}": text for name, text in (ROOT | variables).items()}
+        result = CliRunner().invoke(sos, f"minio {line}", env=environment, catch_exceptions=False)
+        assert result.exit_code == 0, result.output
+        return from_plain(to_plain(started.pop()))
+
+    return run
+
+
+def test_variables_become_settings(configure):
+    config = configure(
+        "--quiet server -json data",
+        REGION_NAME="eu-1",
+        DOMAIN="s3.example:9000",
+        SERVER_URL="https://s3.example",
+        KMS_SECRET_KEY="key:" + base64.b64encode(b"\xab" * 32).decode(),
+        SERVICE_HOST="10.0.0.1",
+        PORT="tcp://10.0.0.1:9000",
+        PORT_9000_TCP_ADDR="10.0.0.1",
+        CONSOLE_SERVICE_PORT_HTTP="9001",
+        COMPRESSION_ENABLE="on",
+    )
+    s3 = config.s3
+    assert (str(s3.listen), s3.compat, s3.region) == ("0.0.0.0:9000", "minio", "eu-1")
+    assert (s3.domain, s3.public_url) == ("s3.example", "https://s3.example")
+    assert (config.log.level, config.log.format) == ("warning", "json")
+    assert config.secrets.master_key == "ab" * 32
+    assert config.warnings == ("MINIO_COMPRESSION_ENABLE has no equivalent in SOS, and is ignored",)
+
+
+def test_the_environment_file_overrides_variables_but_not_flags(configure, tmp_path):
+    (tmp_path / "password").write_text("from-a-file\n")
+    (tmp_path / "env").write_text(
+        '# comment\nexport MINIO_VOLUMES="volume"\nMINIO_ROOT_USER=filed\n'
+        'MINIO_ROOT_PASSWORD_FILE=password\nMINIO_OPTS="--address :1 --console-address :9090"\n'
+    )
+    config = configure("server --address :2", CONFIG_ENV_FILE="env")
+    assert config.node.data == str(tmp_path / "volume")
+    assert (config.s3.listen.port, config.admin.listen.port) == (2, 9090)
+    assert config.secrets.root_access_key == "filed"
+    assert config.secrets.root_secret_key == "from-a-file"
+
+
+def test_the_older_credentials_work(configure):
+    config = configure(ROOT_USER="", ROOT_PASSWORD="", ACCESS_KEY="old", SECRET_KEY="12345678")
+    assert config.secrets.root_access_key == "old"
+
+
+def test_the_console_follows_its_variables(configure):
+    line = "server data --console-address :9001"
+    config = configure(line, BROWSER_REDIRECT_URL="https://console.example")
+    assert (config.admin.auth, config.s3.console_url) == ("all", "https://console.example")
+    assert "unencrypted" in config.warnings[0]
+    assert configure(line, PROMETHEUS_AUTH_TYPE="public").admin.auth == "default"
+    off = configure(line, BROWSER="off")
+    assert (off.admin.listen.host, off.admin.console_http) == ("127.0.0.1", False)
+    assert not off.s3.console_url
+
+
+def test_the_certificates_serve_both_ports(configure, tmp_path):
+    certificate, key = make_certificate(tmp_path)
+    (tmp_path / "public.crt").symlink_to(certificate)
+    with pytest.raises(ConfigProblems, match=r"private\.key: no such file"):
+        configure("server data -S .")
+    (tmp_path / "private.key").symlink_to(key)
+    config = configure("server data -S . --console-address :9001")
+    assert config.s3.tls_cert == config.admin.tls_cert == str(tmp_path / "public.crt")
+
+
+@pytest.mark.parametrize(
+    ("directories", "variables", "message"),
+    [
+        ("data", dict.fromkeys(ROOT, ""), "MINIO_ROOT_USER and MINIO_ROOT_PASSWORD"),
+        ("data", {"ROOT_PASSWORD": "hunter2"}, "MINIO_ROOT_PASSWORD: expected at least 8"),
+        ("data", {"ROOT_PASSWORD_FILE": "missing"}, "MINIO_ROOT_PASSWORD_FILE missing"),
+        ("data", {"KMS_SECRET_KEY": "key:hunter2"}, "expected NAME:KEY"),
+        ("data", {"KMS_AUTO_ENCRYPTION": "on"}, "needs MINIO_KMS_SECRET_KEY"),
+        ("data", {"KMS_KES_API_KEY": "hunter2"}, "weaken security"),
+        ("data", {"API_ROOT_ACCESS": "off"}, "weaken security"),
+        ("data", {"BROWSER": "of"}, "expected on or off"),
+        ("data", {"DEFAULT_BUCKETS": "site:pubic"}, "after the colon"),
+        ("data", {"NOTIFY_WEBHOOK_ENABLE": "on"}, "MINIO_NOTIFY_WEBHOOK_ENDPOINT"),
+        ("", {}, "give the data directory"),
+        ("a b", {}, "several drives"),
+        ("data{1...4}", {}, "several drives"),
+        ("http://minio{1...4}/data", {}, "distributed mode"),
+        ("old", {}, "sos import"),
+    ],
+)
+def test_a_refusal_names_its_cause_and_writes_nothing(
+    configure, tmp_path, directories, variables, message
+):
+    (tmp_path / "old/.minio.sys").mkdir(parents=True)
+    with pytest.raises(ConfigProblems, match=message) as refusal:
+        configure(f"server {directories}", **variables)
+    assert "hunter2" not in str(refusal.value)
+    assert [path.name for path in tmp_path.rglob("*")] == ["old", ".minio.sys"]
+
+
+def test_serve_warns_about_minio_credentials(tmp_path):
+    config = load({"data": str(tmp_path)}, environment={"MINIO_ROOT_USER": "minio"})
+    assert config.warnings == ("MINIO_ROOT_USER is ignored: only `sos minio server` reads it",)
+
+
+def test_nodes_and_commands_read_secrets_from_files(tmp_path, monkeypatch):
+    (tmp_path / "secret").write_text("from-a-file\r\n")
+    for name in ("ROOT_ACCESS_KEY", "ROOT_SECRET_KEY", "BACKUP_PASSPHRASE"):
+        monkeypatch.setenv(f"SOS_{name}_FILE", str(tmp_path / "secret"))
+    secrets = load({"data": str(tmp_path)}).secrets
+    assert secrets.root_access_key == secrets.root_secret_key == "from-a-file"
+    assert root_secret(None) == read_passphrase(None) == "from-a-file"
+    monkeypatch.setenv("SOS_ROOT_SECRET_KEY", "another-secret")
+    with pytest.raises(ConfigProblems, match="give one of them"):
+        load({"data": str(tmp_path)})
