@@ -33,6 +33,7 @@ LEVEL_TRANSACTIONS: Final = 9
 # The holder index exists under every replica count, and replaces the missing-replica rows.
 LEVEL_HOLDER_INDEX: Final = 10
 # Users, groups, roles, policies, OpenID Connect issuers and temporary credentials.
+# Also arn:minio: notification rules, and the bearer tokens of webhooks.
 LEVEL_IDENTITIES: Final = 11
 LEVEL: Final = LEVEL_IDENTITIES  # The highest level that this build can apply.
 LEVEL_UNKNOWN: Final = 1 << 16  # The level of anything that this build does not recognize.

@@ -23,7 +23,7 @@ from sos.config.disk_sizes import disk_sizes
 from sos.link.jobs import JobHandlers
 from sos.node.disk_errors import SCRUB_NAME
 from sos.node.gateway_services import Gateway
-from sos.s3.documents.event_records import event_record
+from sos.s3.documents.webhook_bodies import webhook_body
 from sos.s3.protocol.version_ids import version_id
 from sos.workers.census import TakeCensus
 from sos.workers.disk_moves import DiskMover, MoveBlobs
@@ -88,7 +88,7 @@ def open_jobs(gateway: Gateway, stack: AsyncExitStack, metrics: Metrics) -> None
         clock=gateway.clock,
         master_keys=gateway.master_keys,
         metrics=metrics,
-        render_event=event_record,
+        render_event=webhook_body,
     )
     for declared in LEADER_JOBS:
         handlers.register(declared.job, declared.open_handler(services))

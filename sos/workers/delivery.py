@@ -14,7 +14,7 @@ from sos.catalog.schema.feed.webhooks import WebhookRecord
 from sos.catalog.store.changes import list_deliveries
 from sos.link.jobs import Job, Report
 from sos.workers.leader_job import JobServices, LeaderJob
-from sos.workers.subscription import Message, Subscription
+from sos.workers.subscription import Failure, Message, Subscription
 
 if TYPE_CHECKING:
     from sos.workers.webhook_sender import WebhookSender
@@ -98,12 +98,12 @@ class WebhookDelivery:
             log.error("gateway.task.failed", traceback=traceback.format_exc())
             await asyncio.sleep(_RESTART_DELAY_S)
 
-    async def _send(self, webhook: WebhookRecord, message: Message) -> str | None:
+    async def _send(self, webhook: WebhookRecord, message: Message) -> Failure | None:
         """Make one attempt, and return why it failed."""
         try:
             target = webhook.open(self._master_keys)
         except MasterKeyUnavailable:
-            return "the leader lacks the master key that encrypts the webhook's URL"
+            return Failure("the leader lacks the master key that encrypts the webhook's URL")
         if self._sender_type is None:
             # Importing aiohttp and loading the CA certificates would stall the event loop.
             module = await asyncio.to_thread(importlib.import_module, "sos.workers.webhook_sender")

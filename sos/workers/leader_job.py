@@ -10,14 +10,14 @@ from sos.base.key_wrapping import KeyWrapper
 from sos.base.metrics import Metrics
 from sos.base.values import value
 from sos.catalog.schema.feed.changes import FeedEntry
-from sos.catalog.schema.feed.notifications import EventSource
+from sos.catalog.schema.feed.notifications import EventSource, NotificationRule
 from sos.catalog.store.views import View
 from sos.config.model import Config
 from sos.link.jobs import Handler, Job
 from sos.service.catalog_client import CatalogClient
 
-# Renders an event for the rule with the given id (``sos.s3.documents.event_records``).
-RenderEvent = Callable[[FeedEntry, EventSource, str], dict[str, Any]]
+# Renders the body that a rule sends for an event (``sos.s3.documents.webhook_bodies``).
+RenderEvent = Callable[[FeedEntry, EventSource, NotificationRule], dict[str, Any]]
 
 
 @value()

@@ -3,6 +3,8 @@
 An event is sent only after the webhook has accepted the one before it. The position is committed
 afterwards, so a new leader may repeat events but never skips one. Every attempt reads the catalog
 again, and so uses the current rules, URL and secret.
+
+An arn:minio: rule makes one exception: an event that the receiver rejects is counted and skipped.
 """
 
 from __future__ import annotations
@@ -19,6 +21,7 @@ from sos.base.clock import Clock
 from sos.base.errors import OutcomeUnknown, Unavailable
 from sos.base.telemetry import log
 from sos.catalog.schema.feed.changes import EventPosition, FeedEntry
+from sos.catalog.schema.feed.minio_rules import REJECTION_STATUSES, matching_minio_rule
 from sos.catalog.schema.feed.notifications import (
     EventSource,
     NotificationRule,
@@ -44,10 +47,19 @@ class Message(NamedTuple):
 
     message_id: str
     body: bytes
+    key: str
+    skip_statuses: tuple[int, ...]  # After these responses, the event is not sent again.
+
+
+class Failure(NamedTuple):
+    """Why an attempt failed. ``status`` is None if there was no response."""
+
+    reason: str
+    status: int | None = None
 
 
 # Makes one attempt, and returns None or why it failed.
-Send = Callable[[WebhookRecord, Message], Awaitable[str | None]]
+Send = Callable[[WebhookRecord, Message], Awaitable[Failure | None]]
 
 
 class _Step(NamedTuple):
@@ -111,11 +123,7 @@ class Subscription:
             self._position = step.position
             return
         if step.message is not None and (error := await self._attempt(step.webhook, step.message)):
-            if error != self._error:
-                self._log(log.warning, "webhook.failing", why=error)
-            self._error = error
-            await self._commit_if_due(step.stored)
-            await asyncio.sleep(self._backoff.next_pause_s())
+            await self._handle_failure(step, step.message, error)
             return
         if step.message is not None and self._error is not None:
             self._log(log.info, "webhook.recovered")
@@ -130,9 +138,24 @@ class Subscription:
             async with asyncio.timeout(None if is_committed else COMMIT_PERIOD_S):
                 await self._changed.wait()
 
-    async def _attempt(self, webhook: WebhookRecord | None, message: Message) -> str | None:
+    async def _handle_failure(self, step: _Step, message: Message, failure: Failure) -> None:
+        """Skip a rejected event, or wait until the next attempt is due."""
+        if failure.status in message.skip_statuses:
+            # Like a gap, a skip is committed at once, so that no failover hides it.
+            await self._commit(step.position, None, is_skip=True)
+            self._log(log.warning, "webhook.skipped", key=message.key, why=failure.reason)
+            self._position, self._error = step.position, None
+            self._backoff.reset()
+            return
+        if failure.reason != self._error:
+            self._log(log.warning, "webhook.failing", why=failure.reason)
+        self._error = failure.reason
+        await self._commit_if_due(step.stored)
+        await asyncio.sleep(self._backoff.next_pause_s())
+
+    async def _attempt(self, webhook: WebhookRecord | None, message: Message) -> Failure | None:
         if webhook is None:
-            return "the webhook is not registered"
+            return Failure("the webhook is not registered")
         return await self._send(webhook, message)
 
     async def _commit_if_due(self, stored: Delivery) -> bool:
@@ -145,7 +168,12 @@ class Subscription:
         return True
 
     async def _commit(
-        self, position: EventPosition, error: str | None, *, ends_gap: bool = False
+        self,
+        position: EventPosition,
+        error: str | None,
+        *,
+        ends_gap: bool = False,
+        is_skip: bool = False,
     ) -> None:
         try:
             await self._access.propose(
@@ -156,6 +184,7 @@ class Subscription:
                     now_ms=self._clock.wall_ms(),
                     error=error,
                     ends_gap=ends_gap,
+                    is_skip=is_skip,
                 )
             )
         finally:
@@ -173,7 +202,9 @@ class Subscription:
         configuration = view.setting(bucket.bucket_id, BucketSetting.NOTIFICATION)
         rules = unpack_notifications(configuration or b"")
         for entry in islice(events_after(view, bucket.bucket_id, position), _SCAN_ROWS_MAX):
-            if (rule := matching_rule(rules, self._webhook, entry.event)) is not None:
+            rule = matching_rule(rules, self._webhook, entry.event)
+            rule = rule or matching_minio_rule(rules, self._webhook, entry.event)
+            if rule is not None:
                 self._position = position
                 message = _message(self._render, view, bucket, entry, rule)
                 webhook = view.get(WEBHOOKS, self._webhook)
@@ -191,5 +222,6 @@ def _message(
     number, ordinal = entry.position
     formation = view.formation()
     message_id = f"evt_{formation.cluster_id.hex()[:16]}{number:016x}{ordinal:08x}"
-    record = render(entry, EventSource(bucket=bucket, formation=formation), rule.rule_id)
-    return Message(message_id, json.dumps({"Records": [record]}, separators=(",", ":")).encode())
+    document = render(entry, EventSource(bucket=bucket, formation=formation), rule)
+    body = json.dumps(document, separators=(",", ":")).encode()
+    return Message(message_id, body, entry.event.key, REJECTION_STATUSES if rule.minio_arn else ())

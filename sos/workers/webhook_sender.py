@@ -18,6 +18,7 @@ from sos.base.clock import Clock
 from sos.catalog.schema.feed.webhooks import WebhookTarget
 from sos.net.http_client import cause_of, open_session
 from sos.net.trust import verifying_context
+from sos.workers.subscription import Failure
 
 REQUEST_S_MAX: Final = 10.0  # From the DNS lookup to the end of the response.
 REQUESTS_MAX: Final = 16  # Concurrent requests to one webhook, each for a different bucket.
@@ -42,7 +43,7 @@ class WebhookSender:
         self._slots = asyncio.Semaphore(REQUESTS_MAX)
         self._session = open_session(_TLS, {"Content-Type": "application/json"})
 
-    async def post(self, target: WebhookTarget, message_id: str, body: bytes) -> str | None:
+    async def post(self, target: WebhookTarget, message_id: str, body: bytes) -> Failure | None:
         """Make one attempt. Return None after a 2xx status, and otherwise why it failed.
 
         The text appears in the public status. It never quotes the URL, which may hold a token, or
@@ -52,10 +53,10 @@ class WebhookSender:
             async with self._slots, asyncio.timeout(REQUEST_S_MAX):
                 status = await self._request(target, message_id, body)
         except (OSError, ValueError, aiohttp.ClientError) as error:
-            return cause_of(error, REQUEST_S_MAX)
+            return Failure(cause_of(error, REQUEST_S_MAX))
         if 300 <= status < 400:
-            return f"HTTP {status}; redirects are not followed"
-        return None if 200 <= status < 300 else f"HTTP {status}"
+            return Failure(f"HTTP {status}; redirects are not followed", status)
+        return None if 200 <= status < 300 else Failure(f"HTTP {status}", status)
 
     async def close(self) -> None:
         await self._session.close()
@@ -67,6 +68,9 @@ class WebhookSender:
             "webhook-timestamp": str(timestamp_s),
             "webhook-signature": sign(target.secret, message_id, timestamp_s, body),
         }
+        if (token := target.auth_token) is not None:
+            # A token of two words brings its own scheme.
+            headers["Authorization"] = token if " " in token else f"Bearer {token}"
         url = URL(target.url, encoded=True)  # A token in the URL must arrive as it was written.
         request = self._session.post(url, data=body, headers=headers, allow_redirects=False)
         async with request as response:

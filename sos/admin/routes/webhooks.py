@@ -17,11 +17,14 @@ from sos.admin.audit import Audit
 from sos.admin.messages import Response, json_response
 from sos.admin.routes.table import ROUTES, NoArguments
 from sos.admin.routing import Call
+from sos.admin.signing import unseal_secret
 from sos.catalog.schema.feed.webhooks import SECRET_PREFIX, WEBHOOK_NAME
 
 _URL_CHARS_MAX: Final = 2048
 _URL_CHARACTERS: Final = re.compile(r"[!-\[\]-~]+")  # printable ASCII without a backslash
 _HOST: Final = re.compile(r"(?:[\w-]{1,63}\.)*[\w-]{1,63}\.?|[0-9a-f.]*:[0-9a-f:.]+")
+_TOKEN_CHARS_MAX: Final = 4096
+_TOKEN: Final = re.compile(r"[!-~]+( [!-~]+)?")
 _KEY_BYTES_MIN: Final = 24  # The limits are those of Standard Webhooks.
 _KEY_BYTES_MAX: Final = 64
 
@@ -38,11 +41,27 @@ class NewWebhook(Struct, frozen=True, forbid_unknown_fields=True):
         Meta(description="`whsec_` and the base64 of 24 to 64 bytes. SOS generates one if null."),
     ] = None
     replace: Annotated[bool, Meta(description="Replace a webhook that has this name.")] = False
+    auth_token: Annotated[
+        str | None, Meta(description="A bearer token, or a scheme and its credentials.")
+    ] = None
+    sealed_auth_token: Annotated[
+        str | None, Meta(description="Replaces `auth_token`. Sealed like a `sealed_secret_key`.")
+    ] = None
+    keep_secret: Annotated[
+        bool, Meta(description="Keep a replaced webhook's secret if `secret` is null.")
+    ] = False
 
     def __post_init__(self) -> None:
         _check_name(self.name)
         if self.secret is not None:
             _check_secret(self.secret)
+        _origin_of(self.url)
+        if self.auth_token is not None:
+            _check_token(self.auth_token, self.url)
+
+    @property
+    def origin(self) -> str:
+        return _origin_of(self.url)
 
 
 class WebhookRemoval(Struct, frozen=True, forbid_unknown_fields=True):
@@ -56,7 +75,7 @@ class WebhookRemoval(Struct, frozen=True, forbid_unknown_fields=True):
 def _check_name(name: str) -> None:
     if not WEBHOOK_NAME.fullmatch(name):
         raise ValueError(
-            "a webhook's name has 1 to 64 of A-Z, a-z, 0-9, . _ - and starts with a letter or digit"
+            "a webhook's name has 1 to 64 of A-Z, a-z, 0-9, . _ - and does not start with . or -"
         )
 
 
@@ -70,6 +89,15 @@ def _check_secret(secret: str) -> None:
             f"a signing secret is {SECRET_PREFIX} and the base64 of {_KEY_BYTES_MIN} to "
             f'{_KEY_BYTES_MAX} bytes: `echo "{SECRET_PREFIX}$(openssl rand -base64 32)"` makes one'
         )
+
+
+def _check_token(token: str, url: str) -> None:
+    if len(token) > _TOKEN_CHARS_MAX or not _TOKEN.fullmatch(token):
+        raise ValueError(
+            f"a token is TOKEN or SCHEME TOKEN, in 1 to {_TOKEN_CHARS_MAX} visible ASCII characters"
+        )
+    if "@" in urlsplit(url).netloc:
+        raise ValueError("give either a token or a user in the URL: both set Authorization")
 
 
 def _origin_of(url: str) -> str:
@@ -105,9 +133,21 @@ async def list_webhooks(call: Call, _: NoArguments) -> Response:
     audit=Audit("webhook.add", arguments=("name", "replace"), result=("origin",)),
 )
 async def add_webhook(call: Call, new: NewWebhook) -> Response:
-    """Register a webhook. Return its `arn`, and its `secret`, which no other route returns."""
+    """Register a webhook. Return its `arn`, and a new `secret`, which no other route returns."""
+    token = new.auth_token
+    if new.sealed_auth_token is not None:
+        token = unseal_secret(call.stores.keys.root_key().secret_key, new.sealed_auth_token)
+        if token is None:
+            raise ValueError("sealed_auth_token was not sealed with the root secret key")
+        _check_token(token, new.url)
     added = await call.stores.webhooks.add(
-        new.name, new.url, origin=_origin_of(new.url), secret=new.secret, replaces=new.replace
+        new.name,
+        new.url,
+        origin=new.origin,
+        secret=new.secret,
+        auth_token=token,
+        replaces=new.replace,
+        keeps_secret=new.keep_secret,
     )
     return json_response(asdict(added))
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import base64
 import secrets
 from collections import defaultdict
-from typing import Final
+from typing import Final, NamedTuple
 
 from sos.admin.stores.catalog import OperatorCatalog
 from sos.base.clock import Clock
@@ -13,7 +13,8 @@ from sos.base.errors import Conflict, NotFound, Unavailable
 from sos.base.key_wrapping import WrappedKey
 from sos.base.values import value
 from sos.catalog.rules.feed.webhooks import webhook_names
-from sos.catalog.schema.feed.notifications import unpack_notifications, webhooks_of
+from sos.catalog.schema.feed.minio_rules import never_fires
+from sos.catalog.schema.feed.notifications import unpack_notifications
 from sos.catalog.schema.feed.webhooks import (
     SECRET_PREFIX,
     WEBHOOKS_MAX,
@@ -43,19 +44,29 @@ class WebhookRow:
     origin: str
     created: str
     buckets: list[str]
-    lag_s: int  # These three fields are those of the webhook in the status.
+    lag_s: int  # These four fields are those of the webhook in the status.
     last_error: str | None
     gaps: int
+    skipped: int
+    has_auth_token: bool
+    never_fires: list[str]  # The event types that its rules name and that SOS does not have.
 
 
 @value()
 class AddedWebhook:
-    """A new webhook with its signing secret."""
+    """A new webhook with its signing secret, which is None if the old one was kept."""
 
     name: str
     arn: str
     origin: str
-    secret: str
+    secret: str | None
+
+
+class _Uses(NamedTuple):
+    """What the rules for one webhook name."""
+
+    buckets: set[str]
+    event_types: set[str]
 
 
 class Webhooks:
@@ -70,7 +81,7 @@ class Webhooks:
     async def list_all(self) -> list[WebhookRow]:
         """Return every webhook, sorted by name."""
         with await self._catalog.view() as view:
-            buckets = _buckets_by_webhook(view)
+            uses = _uses_by_webhook(view)
             records = [view.get(WEBHOOKS, name) for name in webhook_names(view)]
         statuses = {status.name: status for status in self._monitor.refresh()}
         return [
@@ -79,34 +90,58 @@ class Webhooks:
                 arn=webhook_arn(record.name),
                 origin=record.origin,
                 created=format_iso_ms(record.created_ms),
-                buckets=buckets[record.name],
+                buckets=sorted(uses[record.name].buckets),
                 lag_s=statuses[record.name].lag_s,
                 last_error=statuses[record.name].last_error,
                 gaps=statuses[record.name].gaps,
+                skipped=statuses[record.name].skipped,
+                has_auth_token=record.has_auth_token,
+                never_fires=sorted(filter(never_fires, uses[record.name].event_types)),
             )
             for record in records
             if record is not None and record.name in statuses
         ]
 
     async def add(
-        self, name: str, url: str, *, origin: str, secret: str | None, replaces: bool
+        self,
+        name: str,
+        url: str,
+        *,
+        origin: str,
+        secret: str | None,
+        auth_token: str | None,
+        replaces: bool,
+        keeps_secret: bool,
     ) -> AddedWebhook:
-        """Register a webhook, with a new secret if ``secret`` is None. Raises: Conflict."""
+        """Register a webhook, with a new secret if ``secret`` is None. Raises: Conflict.
+
+        With ``keeps_secret``, a replaced webhook keeps its secret, and a repeat writes nothing.
+        """
         # The barrier also makes the master key of this node's catalog the current one.
         with await self._catalog.view() as view:
-            names = webhook_names(view)
+            names, old = webhook_names(view), view.get(WEBHOOKS, name)
         if name in names and not replaces:
             raise Conflict(f"the webhook {name} exists: --replace changes its URL and its secret")
         if name not in names and len(names) >= WEBHOOKS_MAX:
             raise Conflict(f"a cluster has at most {WEBHOOKS_MAX} webhooks: remove one first")
-        if secret is None:
+        kept = None
+        if secret is None and keeps_secret and old is not None:
+            kept = old.open(self._master_keys.wrapper)
+            secret = kept.secret
+        elif secret is None:
             secret = SECRET_PREFIX + base64.b64encode(secrets.token_bytes(_KEY_BYTES)).decode()
-        plaintext = WebhookTarget(url=url, secret=secret).encode()
+        shown = secret if kept is None else None
+        added = AddedWebhook(name=name, arn=webhook_arn(name), origin=origin, secret=shown)
+        target = WebhookTarget(url=url, secret=secret, auth_token=auth_token)
+        if target == kept:
+            return added
+        plaintext = target.encode()
         record = WebhookRecord(
             name=name,
             origin=origin,
             created_ms=self._clock.wall_ms(),
             target=self._master_keys.seal(plaintext) or WrappedKey("", plaintext.encode()),
+            has_auth_token=auth_token is not None,
         )
         command = PutWebhook(record=record, replaces=replaces)
         result = await self._catalog.propose("the webhooks", command)
@@ -114,14 +149,14 @@ class Webhooks:
             raise Unavailable("the master key was rotated during this request: try again")
         if result != Done():
             raise Conflict("another request changed the webhooks first: try again")
-        return AddedWebhook(name=name, arn=webhook_arn(name), origin=origin, secret=secret)
+        return added
 
     async def remove(self, name: str, *, even_if_used: bool) -> list[str]:
         """Remove a webhook, and return the buckets that name it. Raises: NotFound, Conflict."""
         with await self._catalog.view() as view:
             if name not in webhook_names(view):
                 raise NotFound(f"there is no webhook {name}: `sos webhook list` shows the webhooks")
-            buckets = _buckets_by_webhook(view)[name]
+            buckets = sorted(_uses_by_webhook(view)[name].buckets)
         if buckets and not even_if_used:
             named = ", ".join(buckets[:_BUCKETS_NAMED_MAX])
             if len(buckets) > _BUCKETS_NAMED_MAX:
@@ -134,12 +169,12 @@ class Webhooks:
         return buckets
 
 
-def _buckets_by_webhook(view: View) -> defaultdict[str, list[str]]:
-    """Return the names of the buckets whose configuration names each webhook."""
-    buckets: defaultdict[str, list[str]] = defaultdict(list)
+def _uses_by_webhook(view: View) -> defaultdict[str, _Uses]:
+    uses: defaultdict[str, _Uses] = defaultdict(lambda: _Uses(set(), set()))
     for bucket in view.buckets():
         if bucket.configured >> BucketSetting.NOTIFICATION.value & 1:
             stored = view.setting(bucket.bucket_id, BucketSetting.NOTIFICATION) or b""
-            for name in webhooks_of(unpack_notifications(stored)):
-                buckets[name].append(bucket.name)
-    return buckets
+            for rule in unpack_notifications(stored):
+                uses[rule.webhook].buckets.add(bucket.name)
+                uses[rule.webhook].event_types.update(rule.event_types)
+    return uses

@@ -169,7 +169,7 @@ class BucketChange:
         self._events: EventRecorder | None = None
         if bucket.configured & RECORDING_BITS:
             self._events = EventRecorder(
-                bucket, position, now_ms, signer, in_transaction=in_transaction
+                view, bucket, position, now_ms, signer, in_transaction=in_transaction
             )
 
     def current(self, key: str) -> ObjectRecord | None:

@@ -45,6 +45,7 @@ from sos.catalog.schema.feed.changes import (
     SetFeed,
     TrimFeed,
 )
+from sos.catalog.schema.feed.notifications import has_minio_rules
 from sos.catalog.schema.feed.webhooks import PutWebhook, RecordDelivery, RemoveWebhook
 from sos.catalog.schema.fields import (
     ALGORITHM_NUMBERS,
@@ -214,6 +215,11 @@ def _has_bindings(change: PutBucketSetting) -> bool:
         when=lambda c: c.setting in (BucketSetting.CHANGES, BucketSetting.NOTIFICATION),
     ),
     Version(5, LEVEL_IDENTITIES, when=_has_bindings),
+    Version(
+        6,
+        LEVEL_IDENTITIES,
+        when=lambda c: c.setting is BucketSetting.NOTIFICATION and has_minio_rules(c.document),
+    ),
 )
 @value()
 class PutBucketSetting:
@@ -249,7 +255,7 @@ command(80, Version(1, LEVEL_TRANSACTIONS))(SetFeed)
 command(81, Version(1, LEVEL_TRANSACTIONS))(RenewFeedLease)
 command(82, Version(1, LEVEL_TRANSACTIONS))(EndFeedLease)
 command(83, Version(1, LEVEL_TRANSACTIONS))(TrimFeed)
-command(100, Version(1, LEVEL_TRANSACTIONS))(RecordDelivery)
+command(100, Version(1, LEVEL_TRANSACTIONS), Version(2, LEVEL_IDENTITIES))(RecordDelivery)
 
 
 # --- objects --------------------------------------------------------------------------------------
@@ -1001,7 +1007,13 @@ class RewrapKeys:
 
 
 # --- webhooks -------------------------------------------------------------------------------------
-command(120, Version(1, LEVEL_TRANSACTIONS))(PutWebhook)
+command(
+    120,
+    Version(1, LEVEL_TRANSACTIONS),
+    Version(
+        2, LEVEL_IDENTITIES, when=lambda c: c.record.has_auth_token or c.record.name.startswith("_")
+    ),
+)(PutWebhook)
 command(121, Version(1, LEVEL_TRANSACTIONS))(RemoveWebhook)
 
 # --- placement ------------------------------------------------------------------------------------

@@ -72,6 +72,8 @@ FIRST_ALGORITHMS: Final = frozenset([*ALGORITHM_NUMBERS][:5])
 DIGEST_BYTES_MAX: Final = 64
 ALGORITHMS: Final = {number: algorithm for algorithm, number in ALGORITHM_NUMBERS.items()}
 NO_HEADERS: Final = StoredHeaders()
+# The metadata of a dataclass field that was appended to a released value (see ``layout``).
+SINCE_V2: Final = {"version": 2}
 
 
 # --- field checks ---------------------------------------------------------------------------------

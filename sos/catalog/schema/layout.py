@@ -1,7 +1,8 @@
 """Derives the encoder and the decoder of a value from one declaration. Pure.
 
 A value is stored as the msgpack array ``[tag, version, fields...]``. The annotation of each field
-selects its ``Codec``. By default, the array holds all fields in the order of the class.
+selects its ``Codec``. By default, the array holds all fields in the order of the class. Final
+fields with the metadata ``SINCE_V2`` are omitted while they have their defaults.
 
 A value with several versions gives a layout, which is a string of these tokens:
 
@@ -39,7 +40,7 @@ from typing import (
 )
 
 from sos.base.packing import PackingError, pack, unpack
-from sos.catalog.schema.fields import CODECS, Codec, items, number, refuse
+from sos.catalog.schema.fields import CODECS, SINCE_V2, Codec, items, number, refuse
 
 _Value = TypeVar("_Value")
 _Class = TypeVar("_Class", bound=type)
@@ -88,7 +89,7 @@ def codec_of(annotation: Any) -> Codec:  # noqa: ANN401 - any type expression
         return Codec(lambda item: annotation(number(item)), attrgetter("value"))
     if dataclasses.is_dataclass(annotation) or hasattr(annotation, "_fields"):
         layout = Layout(annotation)
-        return Codec(lambda item: annotation(**layout.decode(items(item))), layout.encoder(1))
+        return Codec(lambda item: annotation(**layout.decode(items(item))), layout.record_encoder())
     raise TypeError(f"no codec for the type {annotation!r}")
 
 
@@ -136,8 +137,13 @@ class Layout:
         self._lengths: set[int] = set()
         self._surplus: str | None = None
         types = get_type_hints(cls, include_extras=True)
+        declared = dataclasses.fields(cls) if dataclasses.is_dataclass(cls) else ()
+        self._v2_defaults = {f.name: f.default for f in declared if f.metadata == SINCE_V2}
+        names = list(types)
+        if self._v2_defaults:
+            names.insert(-len(self._v2_defaults), "v2:")
         # Python matches interned names to keyword parameters much faster.
-        tokens = map(sys.intern, _TOKEN.findall(text) if isinstance(text, str) else text or types)
+        tokens = map(sys.intern, _TOKEN.findall(text) if isinstance(text, str) else text or names)
         for token in tokens:
             if token == "]":  # noqa: S105 - not a password
                 break
@@ -182,6 +188,21 @@ class Layout:
             return array
 
         return encode
+
+    def record_encoder(self, tag: int | None = None) -> Callable[[Any], list[object]]:
+        """Return an encoder of the oldest version that fits. A nested record has no ``tag``."""
+        old, new = (self.encoder(n) if tag is None else self.encoder(n, tag, n) for n in (1, 2))
+        defaults = self._v2_defaults.items()
+
+        def encode(value: object) -> list[object]:
+            is_old = all(getattr(value, name) == default for name, default in defaults)
+            return old(value) if is_old else new(value)
+
+        return encode if defaults else old
+
+    def lengths(self) -> list[int]:
+        """Return the number of items in each version, oldest first."""
+        return sorted(self._lengths)
 
     def decode(self, array: Sequence[Any]) -> dict[str, Any]:
         """Validate an unpacked array and return its fields by name.

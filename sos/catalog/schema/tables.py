@@ -59,12 +59,12 @@ class Table(Generic[Key, Record]):
 def declare_table(
     number: int, name: str, record_type: type[Record], *, tag: int, key: Callable[[Key], bytes]
 ) -> Table[Key, Record]:
-    """Declare a table whose rows are ``[tag, 1, fields of record_type...]``."""
+    """Declare a table whose rows are ``[tag, version, fields of record_type...]``."""
     layout = Layout(record_type)
-    encode = layout.encoder(1, tag, 1)
+    encode, lengths = layout.record_encoder(tag), layout.lengths()
 
     def decode(row_key: bytes, stored: bytes) -> Record:
-        array = unseal_fields(row_key, stored, tag, len(layout.added_in))
+        array = unseal_fields(row_key, stored, tag, *lengths)
         try:
             return record_type(**layout.decode(array[2:]))
         except (ValueError, TypeError, LookupError) as error:

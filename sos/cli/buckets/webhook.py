@@ -9,7 +9,7 @@ from typing import Any, Final
 import click
 
 from sos.base.text_input import decode_text, trim
-from sos.cli.credentials import data_option, request_as_root
+from sos.cli.credentials import data_option, request_as_root, seal_for_node
 from sos.cli.options import TRIMMED, UserPath, admin_option, fail
 from sos.cluster.health.capacity_types import describe_duration
 from sos.host.user_files import read_file
@@ -32,7 +32,14 @@ def webhook() -> None:
     type=UserPath(readable=False),
     help="Sign with the secret in this file (whsec_ and base64) instead of a new one.",
 )
-@click.option("--replace", is_flag=True, help="Change the URL and the secret if NAME exists.")
+@click.option(
+    "--auth-token-file",
+    metavar="FILE",
+    type=UserPath(readable=False),
+    help="Send the token in this file as `Authorization: Bearer TOKEN`.",
+)
+@click.option("--replace", is_flag=True, help="Change the URL, secret and token if NAME exists.")
+@click.option("--keep-secret", is_flag=True, help="With --replace, keep the signing secret.")
 @click.option("--json", "as_json", is_flag=True, help="Print a JSON object.")
 @click.argument("name", type=TRIMMED)
 @click.argument("url", type=TRIMMED)
@@ -41,7 +48,9 @@ def add(
     admin: Address,
     data: str | None,
     secret_file: str | None,
+    auth_token_file: str | None,
     replace: bool,
+    keep_secret: bool,
     as_json: bool,
     name: str,
     url: str,
@@ -51,10 +60,18 @@ def add(
     The secret is shown only once. Every bucket owner can then send events to the ARN. A URL of "-"
     is read from standard input, which keeps a token in it out of the process list.
     """
+    if keep_secret and (secret_file is not None or not replace):
+        fail("--keep-secret needs --replace, and excludes --secret-file", 2)
     if url == "-":
         url = trim(sys.stdin.buffer.readline(_LINE_BYTES_MAX).decode(errors="replace"))
-    secret = None if secret_file is None else _read_secret(secret_file)
+    secret = None if secret_file is None else _read_secret("--secret-file", secret_file)
     body = {"name": name, "url": url, "secret": secret, "replace": replace}
+    # An older node refuses these fields, so they are sent only if they are used.
+    if auth_token_file is not None:
+        token = _read_secret("--auth-token-file", auth_token_file)
+        body["sealed_auth_token"] = seal_for_node(data, token)
+    if keep_secret:
+        body["keep_secret"] = True
     added = request_as_root(admin, data, "POST", "/webhooks", body)
     if secret is not None:
         del added["secret"]
@@ -62,16 +79,16 @@ def add(
         click.echo(json.dumps(added, indent=2))
         return
     click.echo(added["arn"])
-    if secret is None:
+    if added.get("secret"):
         click.echo(f"signing secret {added['secret']}")
         click.echo("Keep the secret now: it is not shown again.", err=True)
 
 
-def _read_secret(path: str) -> str:
+def _read_secret(flag: str, path: str) -> str:
     try:
         return trim(decode_text(read_file(path)))
     except ValueError as error:
-        fail(f"--secret-file {path}: {error}", 2)
+        fail(f"{flag} {path}: {error}", 2)
 
 
 @webhook.command("list")
@@ -82,7 +99,8 @@ def list_webhooks(admin: Address, data: str | None, as_json: bool) -> None:
     """Show every webhook, the buckets that use it, and the state of its delivery.
 
     A URL is shown without its path. The lag is the age of the oldest event that waits. A gap means
-    that events were trimmed before their delivery.
+    that events were trimmed before their delivery. Skipped events are those of arn:minio: rules
+    that the receiver rejected.
     """
     rows = request_as_root(admin, data, "GET", "/webhooks", {})["webhooks"]
     if as_json:
@@ -91,11 +109,16 @@ def list_webhooks(admin: Address, data: str | None, as_json: bool) -> None:
     if not rows:
         click.echo("There are no webhooks. `sos webhook add NAME URL` registers one.")
         return
-    lines = [("name", "arn", "target", "lag", "gaps", "buckets", "last error"), *map(_cells, rows)]
+    heads = ("name", "arn", "target", "lag", "gaps", "buckets", "skipped", "token", "last error")
+    lines = [heads, *map(_cells, rows)]
     # A rich table would truncate ARNs to the terminal's width.
     widths = [max(map(len, column)) for column in zip(*lines, strict=True)]
     for line in lines:
         click.echo("  ".join(map(str.ljust, line, widths)).rstrip())
+    for row in rows:
+        if types := ", ".join(row.get("never_fires", ())):
+            reads = " SOS has no read events." if "ObjectAccessed" in types else ""
+            click.echo(f"Rules for {row['name']} name events that never fire: {types}.{reads}")
 
 
 def _cells(row: dict[str, Any]) -> tuple[str, ...]:
@@ -106,6 +129,8 @@ def _cells(row: dict[str, Any]) -> tuple[str, ...]:
         describe_duration(row["lag_s"]),
         str(row["gaps"]),
         ",".join(row["buckets"]) or "-",
+        str(row.get("skipped", 0)),
+        "yes" if row.get("has_auth_token") else "no",
         row["last_error"] or "-",
     )
 

@@ -269,6 +269,8 @@ class WebhookStatus(Struct, frozen=True, kw_only=True):
     gaps: int = 0  # How often events were trimmed before their delivery.
     last_gap_ms: int | None = None
     last_gap_age_s: int | None = None
+    skipped: int = 0  # The events of arn:minio: rules that the receiver rejected.
+    last_skip_ms: int | None = None
 
 
 class ClusterStatus(Struct, frozen=True, kw_only=True):

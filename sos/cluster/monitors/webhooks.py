@@ -56,6 +56,12 @@ class WebhookMonitor:
             ("webhook",),
             lambda: [((each.name,), (each.last_gap_ms or 0) / 1000) for each in self._statuses],
         )
+        metrics.gauges(
+            "sos_webhook_skipped_events",
+            "Events that the webhook rejected and SOS skipped, in the buckets that now use it",
+            ("webhook",),
+            lambda: [((each.name,), each.skipped) for each in self._statuses],
+        )
 
     def refresh(self) -> list[WebhookStatus]:
         """Return the webhooks that are registered or that a bucket names, sorted by name."""
@@ -124,4 +130,6 @@ def _summary(
         gaps=sum(each.gaps for each in deliveries),
         last_gap_ms=last_gap_ms or None,
         last_gap_age_s=max(0, now_ms - last_gap_ms) // 1000 if last_gap_ms else None,
+        skipped=sum(each.skipped for each in deliveries),
+        last_skip_ms=max((each.last_skip_ms or 0 for each in deliveries), default=0) or None,
     )

@@ -196,6 +196,9 @@ def context_of_operation(operation: ops.BucketOperation, now_ms: int) -> dict[st
     if isinstance(operation, ops.CopyObject | ops.UploadPartCopy):
         # The header can spell one source in many ways, and a Deny must cover all of them.
         found["s3:x-amz-copy-source"] = f"{operation.source.bucket}/{operation.source.key}"
+    if isinstance(operation, ops.ListenBucketNotification) and operation.prefix:
+        # A wildcard can reveal every key that starts with the text before it.
+        found["s3:prefix"] = operation.list.prefix
     if isinstance(operation, _CREATING):
         found["s3:objectcreationoperation"] = "true"
     elif isinstance(operation, _MULTIPART_STEPS):

@@ -12,6 +12,7 @@ from itertools import combinations
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from sos.base.limits import KEY_BYTES_MAX
+from sos.catalog.schema.feed.minio_rules import TAG_NAMES
 from sos.catalog.schema.feed.notifications import (
     NOTIFICATION_RULES_MAX,
     Destination,
@@ -20,7 +21,8 @@ from sos.catalog.schema.feed.notifications import (
     names_of_type,
     pack_notifications,
 )
-from sos.catalog.schema.feed.webhooks import webhook_arn, webhook_of_arn
+from sos.catalog.schema.feed.webhooks import webhook_of_arn
+from sos.s3.documents.listener_records import MINIO_TYPES, check_wildcards
 from sos.s3.errors import InvalidArgument
 from sos.s3.protocol.xml import (
     child_texts,
@@ -40,10 +42,7 @@ _TAGS_MAX: Final = 64 * NOTIFICATION_RULES_MAX
 _EXCERPT_CHARS_MAX: Final = 120
 # The catalog stores a form upload as a put, so this type is accepted only beside that of a put.
 _POST: Final = "s3:ObjectCreated:Post"
-_MINIO_ALIASES: Final = {
-    "s3:ObjectCreated:PutTagging": f"s3:{EventName.PUT_TAGS}",
-    "s3:ObjectCreated:DeleteTagging": f"s3:{EventName.DELETE_TAGS}",
-}
+_MINIO_ALIASES: Final = {f"s3:{minio}": f"s3:{aws}" for aws, minio in TAG_NAMES.items()}
 
 
 class _Elements(NamedTuple):
@@ -63,7 +62,8 @@ def parse_notification(data: bytes, *, minio_compat: bool) -> tuple[Notification
     """Parse a configuration. The caller checks that its webhooks are registered.
 
     As in AWS, no two rules may select the same event. MinIO mode allows that for different
-    webhooks. Raises: MalformedXML, InvalidArgument, NotImplemented.
+    webhooks. An arn:minio: rule may overlap any rule, but may not be repeated.
+    Raises: MalformedXML, InvalidArgument, NotImplemented.
     """
     top = parse_document(data, _ROOT, tags_max=_TAGS_MAX)
     if len(top) > NOTIFICATION_RULES_MAX:
@@ -72,6 +72,16 @@ def parse_notification(data: bytes, *, minio_compat: bool) -> tuple[Notification
     rules = tuple(_parse_rule(node, minio_compat) for node in top)
     names = {rule: _selected_names(rule.event_types) for rule in rules}
     for one, other in combinations(rules, 2):
+        if one.minio_arn and one == other:
+            # `mc event add --ignore-existing` recognizes this text.
+            raise InvalidArgument(
+                "Filter",
+                message="An object key name filtering rule defined with overlapping prefixes,"
+                " overlapping suffixes, or overlapping combinations of prefixes and suffixes for"
+                " the same event types.",
+            )
+        if one.minio_arn or other.minio_arn:
+            continue
         may_overlap = minio_compat and one.webhook != other.webhook
         if not may_overlap and names[one] & names[other] and _filters_overlap(one, other):
             raise InvalidArgument(
@@ -96,10 +106,11 @@ def _parse_rule(node: XmlNode, minio_compat: bool) -> NotificationRule:
     if len(rule_id) > _ID_CHARS_MAX:
         raise InvalidArgument("Id", message=f"An ID can have at most {_ID_CHARS_MAX} characters.")
     given = [each.text or "" for each in children_named(node, "Event")]
-    if minio_compat:
+    is_minio = arn.startswith("arn:minio:")
+    if minio_compat and not is_minio:
         given = [_MINIO_ALIASES.get(each, each) for each in given]
     event_types = tuple(dict.fromkeys(given))
-    _check_event_types(event_types)
+    _check_event_types(event_types, is_minio=is_minio)
     filters = _parse_filters(node)
     rule = NotificationRule(
         rule_id=rule_id,
@@ -109,6 +120,10 @@ def _parse_rule(node: XmlNode, minio_compat: bool) -> NotificationRule:
         suffix=filters.get("suffix", ""),
         destination=destination,
     )
+    if is_minio:
+        for name, text in filters.items():
+            check_wildcards(name, text)
+        return replace(rule, minio_arn=arn)  # As in MinIO, the id may stay empty.
     # A generated id follows from the rule, so repeating a request stores the same document.
     generated = hashlib.blake2b(pack_notifications((rule,)), digest_size=16).hexdigest()
     return replace(rule, rule_id=rule_id or generated)
@@ -129,13 +144,13 @@ def _selected_names(event_types: tuple[str, ...]) -> set[EventName]:
     return {name for each in event_types for name in names_of_type(each)}
 
 
-def _check_event_types(event_types: tuple[str, ...]) -> None:
+def _check_event_types(event_types: tuple[str, ...], *, is_minio: bool) -> None:
     for each in event_types:
         if each == _POST:
             if EventName.PUT not in _selected_names(event_types):
                 message = f"SOS reports a form upload as s3:{EventName.PUT}. Add that event type."
                 raise InvalidArgument("Event", each, message=message)
-        elif not names_of_type(each):
+        elif not names_of_type(each) and not (is_minio and MINIO_TYPES.fullmatch(each)):
             groups = dict.fromkeys(f"s3:{name.partition(':')[0]}:*" for name in EventName)
             raise InvalidArgument(
                 "Event",
@@ -175,7 +190,7 @@ def render_notification(rules: tuple[NotificationRule, ...]) -> bytes:
 
 def _render_rule(rule: NotificationRule) -> str:
     elements = _ELEMENTS[rule.destination]
-    parts = [element("Id", rule.rule_id), element(elements.arn, webhook_arn(rule.webhook))]
+    parts = [element("Id", rule.rule_id), element(elements.arn, rule.arn)]
     parts += [element("Event", each) for each in rule.event_types]
     filters = "".join(
         f"<FilterRule>{element('Name', name)}{element('Value', text)}</FilterRule>"

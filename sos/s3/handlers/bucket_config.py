@@ -15,9 +15,7 @@ from sos.catalog.schema.encryption_default import BucketEncryption
 from sos.catalog.schema.feed.notifications import (
     pack_notifications,
     unpack_notifications,
-    webhooks_of,
 )
-from sos.catalog.schema.feed.webhooks import webhook_arn
 from sos.catalog.schema.lifecycle import pack_rules, unpack_rules
 from sos.catalog.schema.model import BOUND_POLICY_START, BucketSetting
 from sos.catalog.schema.object_lock import pack_retention, unpack_retention
@@ -162,9 +160,9 @@ def _check_no_bucket_acl(stored: bytes, _: str) -> Check:
 async def _check_webhooks(exchange: Exchange, stored: bytes) -> None:
     """Check that a notification configuration names only registered webhooks."""
     registered = await exchange.session.read(webhook_names)
-    for name in webhooks_of(unpack_notifications(stored)):
-        if name not in registered:
-            raise unknown_destination(webhook_arn(name))
+    for rule in unpack_notifications(stored):
+        if rule.webhook not in registered:
+            raise unknown_destination(rule.arn)
 
 
 _DOCUMENT_TYPES: Final = {

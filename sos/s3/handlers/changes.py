@@ -8,11 +8,12 @@ from typing import TYPE_CHECKING, Final
 from sos.base.errors import NotAllowed, OutcomeUnknown, Unavailable
 from sos.base.telemetry import log
 from sos.catalog.schema.feed import cursors
+from sos.catalog.schema.feed.minio_rules import is_selected, passes_filters
 from sos.catalog.schema.feed.notifications import EventSource
 from sos.catalog.schema.results import Rejection
 from sos.catalog.store.changes import NotRecording
 from sos.s3.documents.changes import render_changes
-from sos.s3.documents.listener_records import KEEP_ALIVE_LINE, is_selected, render_lines
+from sos.s3.documents.listener_records import KEEP_ALIVE_LINE, render_lines
 from sos.s3.errors import ChangeFeedNotEnabled, CursorExpired, InvalidArgument, S3Error
 from sos.s3.exchange import Response
 from sos.s3.handlers.common import handles, rejected
@@ -79,8 +80,10 @@ class ChangeHandlers:
         await self._checker.check_owner(exchange, operation.bucket, operation.expected_owner)
 
         def accepts(event: Event) -> bool:
-            return event.key.endswith(operation.suffix) and is_selected(
-                event, operation.event_types
+            return (
+                passes_filters(event.key, prefix=operation.prefix)
+                and passes_filters(event.key, suffix=operation.suffix)
+                and is_selected(event, operation.event_types)
             )
 
         query = FeedQuery(

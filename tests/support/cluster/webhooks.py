@@ -44,7 +44,7 @@ class _Handler(BaseHTTPRequestHandler):
     def do_POST(self):
         receiver = self.server
         body = self.rfile.read(int(self.headers["Content-Length"]))
-        answer = receiver.answer
+        answer = receiver.answer(body) if callable(receiver.answer) else receiver.answer
         headers = {name.lower(): value for name, value in self.headers.items()}
         receiver.requests.append(Received(self.path, headers, body, answer))
         if answer == SILENT:
@@ -63,7 +63,10 @@ class _Handler(BaseHTTPRequestHandler):
 
 
 class Receiver(ThreadingHTTPServer):
-    """Records each request, and responds with ``answer``. ``tls`` is a certificate and its key."""
+    """Records each request, and responds with ``answer``, which can be a function of the body.
+
+    ``tls`` is a certificate and its key.
+    """
 
     def __init__(self, answer=200, *, tls=None):
         super().__init__(("127.0.0.1", 0), _Handler)

@@ -5,7 +5,8 @@ import json
 import pytest
 
 from sos.catalog.schema.feed.changes import Cause, CurrentVersion, Event, EventPosition, FeedEntry
-from sos.s3.documents.listener_records import is_selected, parse_event_types, render_lines
+from sos.catalog.schema.feed.minio_rules import is_selected
+from sos.s3.documents.listener_records import parse_event_types, render_lines
 from tests.unit.s3.test_notifications import SOURCE
 
 

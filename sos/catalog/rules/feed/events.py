@@ -2,11 +2,20 @@
 
 from __future__ import annotations
 
-from sos.catalog.rules.view import PutRow, Write
+from sos.catalog.rules.feed.feed_state import has_notifications
+from sos.catalog.rules.view import CatalogView, PutRow, Write
 from sos.catalog.schema.commands import Position
 from sos.catalog.schema.feed.change_tables import EVENTS
 from sos.catalog.schema.feed.changes import Cause, CurrentVersion, Event, EventPosition
-from sos.catalog.schema.model import ANONYMOUS, AccessKeyId, BucketRecord, ObjectRecord, Versioning
+from sos.catalog.schema.feed.notifications import has_minio_rules
+from sos.catalog.schema.model import (
+    ANONYMOUS,
+    AccessKeyId,
+    BucketRecord,
+    BucketSetting,
+    ObjectRecord,
+    Versioning,
+)
 from sos.catalog.schema.signers import NO_KEY, operator_account, plain_id
 
 
@@ -18,6 +27,7 @@ class EventRecorder:
         "_bucket_id",
         "_in_transaction",
         "_is_versioned",
+        "_keeps_headers",
         "_now_ms",
         "_number",
         "writes",
@@ -25,6 +35,7 @@ class EventRecorder:
 
     def __init__(
         self,
+        view: CatalogView,
         bucket: BucketRecord,
         position: Position,
         now_ms: int,
@@ -40,6 +51,10 @@ class EventRecorder:
         is_key = plain_id(signer) not in (ANONYMOUS, NO_KEY) and operator_account(signer) is None
         self._access_key = plain_id(signer) if is_key else ""
         self._in_transaction = in_transaction
+        # The version may be overwritten before delivery, so the event needs its own copy.
+        self._keeps_headers = has_notifications(bucket) and has_minio_rules(
+            view.setting(bucket.bucket_id, BucketSetting.NOTIFICATION)
+        )
 
     def record(
         self,
@@ -55,6 +70,7 @@ class EventRecorder:
         if current is not None and not current.is_marker:
             version = current.version if self._is_versioned else None
             readable = CurrentVersion(version, current.etag, current.size_bytes)
+        has_headers = self._keeps_headers and not (is_permanent or subject.is_marker)
         event = Event(
             cause=cause,
             key=key,
@@ -67,6 +83,7 @@ class EventRecorder:
             current=readable,
             access_key=self._access_key,
             in_transaction=self._in_transaction,
+            headers=subject.headers if has_headers else None,
         )
         position = EventPosition(self._number, len(self.writes))
         self.writes.append(PutRow(EVENTS, (self._bucket_id, position), event, is_new=True))

@@ -100,5 +100,7 @@ def decide_record_delivery(
     new = replace(old, position=reached, error=command.error, failing_since_ms=since_ms)
     if command.ends_gap and reached > old.position:  # A repeated command counts once.
         new = replace(new, gaps=old.gaps + 1, last_gap_ms=command.now_ms)
+    if command.is_skip and reached > old.position:
+        new = replace(new, skipped=old.skipped + 1, last_skip_ms=command.now_ms)
     deliveries = tuple(new if each is old else each for each in row.deliveries)
     return Decision(Done(), [PutRow(DELIVERIES, row.bucket, replace(row, deliveries=deliveries))])

@@ -5,13 +5,14 @@ See docs/internals/change-feed.md.
 
 from __future__ import annotations
 
+from dataclasses import field
 from enum import Enum
 from typing import Annotated, Final, NamedTuple
 
 from sos.base.packing import pack, unpack
 from sos.base.values import value
-from sos.catalog.schema.fields import BucketName, Codec, number, refuse
-from sos.catalog.schema.model import BucketRecord, BucketSetting, VersionNumber
+from sos.catalog.schema.fields import SINCE_V2, BucketName, Codec, number, refuse
+from sos.catalog.schema.model import BucketRecord, BucketSetting, StoredHeaders, VersionNumber
 
 KEEP_DEFAULT_S: Final = 7 * 86_400
 KEEP_MAX_S: Final = 100 * 365 * 86_400
@@ -100,6 +101,8 @@ class Event:
     current: CurrentVersion | None = None  # After the event. None if a GET finds no object.
     access_key: str = ""  # "" for anonymous requests, lifecycle rules and the operator.
     in_transaction: bool = False  # All events of the command then belong to one transaction.
+    # Those of the version, unless it is deleted. Only a bucket with an arn:minio: rule has them.
+    headers: StoredHeaders | None = field(default=None, metadata=SINCE_V2)
 
 
 class FeedEntry(NamedTuple):

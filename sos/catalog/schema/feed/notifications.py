@@ -5,6 +5,7 @@ Source of the names: S3 User Guide, "Event notification types and destinations".
 
 from __future__ import annotations
 
+from dataclasses import field
 from enum import Enum, StrEnum
 from functools import lru_cache
 from typing import Final
@@ -13,7 +14,8 @@ from urllib.parse import unquote_plus
 from sos.base.packing import pack, unpack
 from sos.base.values import value
 from sos.catalog.schema.feed.changes import Cause, Event
-from sos.catalog.schema.feed.webhooks import WebhookName
+from sos.catalog.schema.feed.webhooks import WebhookName, webhook_arn
+from sos.catalog.schema.fields import SINCE_V2
 from sos.catalog.schema.layout import codec_of
 from sos.catalog.schema.model import BucketRecord, FormationRecord
 
@@ -60,6 +62,12 @@ class NotificationRule:
     prefix: str = ""
     suffix: str = ""
     destination: Destination = Destination.QUEUE
+    # The ARN as it was written, if it selects MinIO's behaviour (see ``minio_rules``).
+    minio_arn: str = field(default="", metadata=SINCE_V2)
+
+    @property
+    def arn(self) -> str:
+        return self.minio_arn or webhook_arn(self.webhook)
 
     def selects(self, name: EventName, key: str) -> bool:
         """Return whether the rule covers this event.
@@ -91,6 +99,11 @@ def unpack_notifications(stored: bytes) -> tuple[NotificationRule, ...]:
     except (ValueError, TypeError, LookupError):
         return ()
     return rules
+
+
+def has_minio_rules(stored: bytes | None) -> bool:
+    """Return whether a stored configuration has a rule with an arn:minio: ARN."""
+    return stored is not None and any(rule.minio_arn for rule in unpack_notifications(stored))
 
 
 def webhooks_of(rules: tuple[NotificationRule, ...]) -> list[str]:
@@ -129,8 +142,7 @@ def event_name(event: Event) -> EventName:
 def matching_rule(
     rules: tuple[NotificationRule, ...], webhook: str, event: Event
 ) -> NotificationRule | None:
-    """Return the rule that sends ``event`` to ``webhook``, if there is one."""
+    """Return the arn:sos: rule that sends ``event`` to ``webhook``, if there is one."""
     name = event_name(event)
-    return next(
-        (rule for rule in rules if rule.webhook == webhook and rule.selects(name, event.key)), None
-    )
+    candidates = (rule for rule in rules if rule.webhook == webhook and not rule.minio_arn)
+    return next((rule for rule in candidates if rule.selects(name, event.key)), None)

@@ -10,12 +10,15 @@ from typing import Annotated, Final
 from sos.base.key_wrapping import KeyWrapper, WrappedKey
 from sos.base.values import value
 from sos.catalog.schema.feed.changes import EventPosition
-from sos.catalog.schema.fields import BucketName, Codec, refuse, text
+from sos.catalog.schema.fields import SINCE_V2, BucketName, Codec, refuse, text
 
 WEBHOOKS_MAX: Final = 100
 SECRET_PREFIX: Final = "whsec_"  # noqa: S105 - not a secret
-WEBHOOK_NAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,63}")
-_ARN: Final = re.compile(f"arn:sos:sqs::({WEBHOOK_NAME.pattern}):webhook")
+WEBHOOK_NAME: Final = re.compile(r"[A-Za-z0-9_][A-Za-z0-9._-]{0,63}")
+# MinIO's form has a region, which may be empty.
+_ARN: Final = re.compile(
+    f"arn:(?:sos:sqs:|minio:sqs:[A-Za-z0-9_-]{{0,64}}):({WEBHOOK_NAME.pattern}):webhook"
+)
 
 
 def _webhook_name(item: object) -> str:
@@ -47,10 +50,12 @@ class WebhookTarget:
 
     url: str = field(repr=False)
     secret: str = field(repr=False)
+    auth_token: str | None = field(default=None, repr=False)
 
     def encode(self) -> str:
         """Return the plaintext of ``WebhookRecord.target``."""
-        return json.dumps([self.url, self.secret])
+        tokens = [] if self.auth_token is None else [self.auth_token]
+        return json.dumps([self.url, self.secret, *tokens])
 
 
 @value()
@@ -65,12 +70,14 @@ class WebhookRecord:
     origin: str
     created_ms: int
     target: WrappedKey = field(repr=False)
+    has_auth_token: bool = field(default=False, metadata=SINCE_V2)
 
     def open(self, wrapper: KeyWrapper) -> WebhookTarget:
-        """Return the URL and the signing secret. Raises: MasterKeyUnavailable."""
+        """Return the URL and the secrets. Raises: MasterKeyUnavailable."""
         target = self.target
-        url, secret = json.loads(wrapper.unwrap(target) if target.key_id else target.ciphertext)
-        return WebhookTarget(url=url, secret=secret)
+        plaintext = wrapper.unwrap(target) if target.key_id else target.ciphertext
+        url, secret, *tokens = json.loads(plaintext)
+        return WebhookTarget(url=url, secret=secret, auth_token=tokens[0] if tokens else None)
 
 
 @value()
@@ -100,11 +107,13 @@ class Delivery:
     """The progress of one webhook in one bucket's feed."""
 
     webhook: WebhookName
-    position: EventPosition  # Every event up to here was delivered, filtered out or in a gap.
+    position: EventPosition  # Every event up to here was sent, filtered out or in a gap.
     error: str | None = None  # Why the event after ``position`` could not be delivered.
     failing_since_ms: int | None = None
     gaps: int = 0  # How often events were trimmed before their delivery.
     last_gap_ms: int | None = None
+    skipped: int = field(default=0, metadata=SINCE_V2)  # The events that the receiver rejected.
+    last_skip_ms: int | None = field(default=None, metadata=SINCE_V2)
 
 
 @value()
@@ -128,3 +137,5 @@ class RecordDelivery:
     now_ms: int
     error: str | None = None
     ends_gap: bool = False  # Events before ``position`` were trimmed before their delivery.
+    # The receiver rejected the event at ``position``.
+    is_skip: bool = field(default=False, metadata=SINCE_V2)

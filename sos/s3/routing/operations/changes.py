@@ -11,7 +11,7 @@ from typing import Final
 
 from sos.base.limits import FEED_WAIT_S_MAX, LIST_KEYS_MAX
 from sos.base.values import value
-from sos.s3.documents.listener_records import parse_event_types
+from sos.s3.documents.listener_records import check_wildcards, parse_event_types
 from sos.s3.documents.listing import ListParameters
 from sos.s3.errors import InvalidArgument
 from sos.s3.routing.declaration import Declaration, KeyLevel, KeyScope, Request, Resource, declare
@@ -23,13 +23,12 @@ _PING_S_MAX: Final = 10  # Also the default. A listener renews its lease between
 _RECORDS_PER_WRITE: Final = 100  # Bounds the memory of a listener that does not read.
 
 
-def _list_parameters(request: Request, limit: int) -> ListParameters:
+def _list_parameters(request: Request, prefix: str, limit: int) -> ListParameters:
     """Refuse the parameters that a policy could mistake for limits of the listing."""
     for name in ("delimiter", "max-keys"):
         if name in request.params:
             message = f"The change feed does not take {name}."
             raise InvalidArgument(name, request.params[name], message=message)
-    prefix = request.params.get("prefix", "")
     return ListParameters(prefix=prefix, delimiter="", max_keys=limit, encodes_url=False)
 
 
@@ -56,10 +55,11 @@ def _parse_get_changes(request: Request) -> GetBucketChanges:
     if not _SECONDS.fullmatch(wait) or float(wait) > FEED_WAIT_S_MAX:
         message = f"wait must be a number of seconds between 0 and {FEED_WAIT_S_MAX}."
         raise InvalidArgument("wait", wait, message=message)
+    limit = _parse_count(request, "limit", most=LIST_KEYS_MAX)
     return GetBucketChanges(
         bucket=request.bucket,
         expected_owner=request.expected_owner,
-        list=_list_parameters(request, _parse_count(request, "limit", most=LIST_KEYS_MAX)),
+        list=_list_parameters(request, request.params.get("prefix", ""), limit),
         after=request.params.get("after"),
         wait_s=float(wait),
     )
@@ -82,20 +82,28 @@ declare(
 
 @value()
 class ListenBucketNotification(ListOperation):
-    """MinIO's stream of events. ``ping_s`` is the longest time without a line."""
+    """MinIO's stream of events. ``ping_s`` is the longest time without a line.
+
+    ``prefix`` and ``suffix`` may have wildcards. ``list.prefix`` ends before the first one.
+    """
 
     event_types: frozenset[str]
+    prefix: str
     suffix: str
     ping_s: int
 
 
 def _parse_listen(request: Request) -> ListenBucketNotification:
+    prefix, suffix = request.params.get("prefix", ""), request.params.get("suffix", "")
+    check_wildcards("prefix", prefix)
+    check_wildcards("suffix", suffix)
     return ListenBucketNotification(
         bucket=request.bucket,
         expected_owner=request.expected_owner,
-        list=_list_parameters(request, _RECORDS_PER_WRITE),
+        list=_list_parameters(request, prefix.partition("*")[0], _RECORDS_PER_WRITE),
         event_types=parse_event_types(text for name, text in request.query if name == "events"),
-        suffix=request.params.get("suffix", ""),
+        prefix=prefix,
+        suffix=suffix,
         ping_s=_parse_count(request, "ping", most=_PING_S_MAX),
     )
 

@@ -1,0 +1,61 @@
+"""Renders the body of a webhook request, in the format of AWS or of MinIO. Pure."""
+
+from __future__ import annotations
+
+from typing import Any
+from urllib.parse import quote_plus
+from uuid import UUID
+
+from sos.catalog.schema.feed.changes import FeedEntry
+from sos.catalog.schema.feed.minio_rules import minio_event_name
+from sos.catalog.schema.feed.notifications import EventSource, NotificationRule
+from sos.catalog.schema.model import STANDARD_CLASS, StoredHeaders
+from sos.s3.documents.event_records import event_record
+from sos.s3.protocol.metadata import DEFAULT_CONTENT_TYPE
+
+
+def webhook_body(entry: FeedEntry, source: EventSource, rule: NotificationRule) -> dict[str, Any]:
+    """Return the JSON document that ``rule`` sends for an event."""
+    if rule.minio_arn:
+        return _minio_body(entry, source)
+    return {"Records": [event_record(entry, source, rule.rule_id)]}
+
+
+def _minio_body(entry: FeedEntry, source: EventSource) -> dict[str, Any]:
+    event, formation = entry.event, source.formation
+    name = f"s3:{minio_event_name(event)}"
+    record = event_record(entry, source, "Config")
+    request = record["requestParameters"]
+    request |= {"principalId": event.access_key, "region": formation.region}
+    record |= {
+        "eventVersion": "2.0",
+        "eventSource": "minio:s3",
+        "eventName": name,
+        "source": {"host": request["sourceIPAddress"], "port": "", "userAgent": ""},
+    }
+    record["responseElements"] |= {
+        "x-minio-deployment-id": str(UUID(bytes=formation.cluster_id)),
+        "x-minio-origin-endpoint": "",
+    }
+    fields = record["s3"]["object"]
+    fields["key"] = quote_plus(event.key)  # Unlike AWS, MinIO also encodes "/".
+    if event.headers is not None:
+        metadata = _minio_metadata(event.headers)
+        fields |= {"contentType": metadata["content-type"], "userMetadata": metadata}
+    return {"EventName": name, "Key": f"{source.bucket.name}/{event.key}", "Records": [record]}
+
+
+def _minio_metadata(headers: StoredHeaders) -> dict[str, str]:
+    standard = {
+        "content-type": headers.content_type or DEFAULT_CONTENT_TYPE,
+        "cache-control": headers.cache_control,
+        "content-disposition": headers.content_disposition,
+        "content-encoding": headers.content_encoding,
+        "content-language": headers.content_language,
+    }
+    metadata = {name: text for name, text in standard.items() if text}
+    if headers.storage_class != STANDARD_CLASS:
+        metadata["x-amz-storage-class"] = headers.storage_class
+    for name, text in headers.user:
+        metadata["X-Amz-Meta-" + "-".join(map(str.capitalize, name.split("-")))] = text
+    return metadata
