@@ -22,6 +22,7 @@ from tests.support.cluster.objects import (
 )
 from tests.support.cluster.operator import refusal, run_json
 from tests.support.cluster.releases import RELEASE_0_5_0, checkout
+from tests.support.cluster.webhooks import Receiver, notify
 
 WAIT_S = 90
 
@@ -78,6 +79,21 @@ def check_identities_must_wait(node):
     assert node.status()["level"] == 9
 
 
+def check_only_released_webhooks_work(cluster, node):
+    s3 = aws_client(node, "s3")
+    with Receiver() as receiver:
+        assert "every member" in refusal(node, "webhook", "add", "_", receiver.url)
+        run_json(node, "webhook", "add", "hook", receiver.url, "--replace")
+        with pytest.raises(ClientError, match="NotImplemented"):
+            notify(s3, BUCKET, "hook", QueueArn="arn:minio:sqs::hook:webhook")
+        notify(s3, BUCKET, "hook")
+        s3.put_object(Bucket=BUCKET, Key="event", ContentType="a/b")
+        receiver.wait_for("event")
+        cluster.wait(lambda: have_equal_digests(cluster), "all members agree")
+        notify(s3, BUCKET)
+        s3.delete_object(Bucket=BUCKET, Key="event")
+
+
 @pytest.mark.timeout(360)
 def test_either_release_repairs_the_other_until_the_level_is_raised(tmp_path):
     (tmp_path / "old").mkdir()
@@ -95,6 +111,7 @@ def test_either_release_repairs_the_other_until_the_level_is_raised(tmp_path):
         # The older release leads.
         upgrade.restart(first, REPOSITORY)
         assert "needs every member" in refusal(first, "cluster", "raise-level", "--yes")
+        check_only_released_webhooks_work(cluster, first)
         check_identities_must_wait(first)
         set_replicas(last, 2)
         upgrade.wait_repaired()
@@ -103,6 +120,7 @@ def test_either_release_repairs_the_other_until_the_level_is_raised(tmp_path):
         # This release leads, and the last node goes back.
         upgrade.restart(last, REPOSITORY)
         upgrade.restart(last, old)
+        check_only_released_webhooks_work(cluster, first)
         check_identities_must_wait(first)
         cluster.wait(lambda: is_balanced(first), "the substitutes are relieved", deadline_s=WAIT_S)
         run_json(cluster.leader(), "cluster", "set", "replicas", "all")
