@@ -1,4 +1,4 @@
-"""Sends a browser that opens the root of the S3 port to the web console. Pure."""
+"""Sends a browser that opens the root of the S3 port to the web console."""
 
 from __future__ import annotations
 

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from sos.catalog.schema.master_keys import MasterKeyState
+from sos.base.key_wrapping import MasterKeyUnavailable
+from sos.catalog.schema.master_keys import MasterKeyState, with_plain_secret
 from sos.catalog.schema.model import NodeId
 from sos.cluster.health.status_types import MasterKeyStatus, MemberKeys
 from sos.cluster.local_member import LocalMember
@@ -28,9 +29,6 @@ def master_key_status(member: LocalMember) -> MasterKeyStatus | None:
     state, rows = member.master_keys.state(), member_keys(member)
     if state is None:
         return MasterKeyStatus(members=rows) if any(row.keys for row in rows) else None
-    with member.store.view() as view:
-        root = view.root_key()
-    is_first_root = root.enabled and root.access_key == member.record.root_access_key
     return MasterKeyStatus(
         current=state.current,
         previous=list(state.previous),
@@ -39,9 +37,22 @@ def master_key_status(member: LocalMember) -> MasterKeyStatus | None:
         is_rewrapping=state.position is not None,
         rows_scanned=state.rows_scanned,
         rows_rewrapped=state.rows_rewrapped,
-        is_root_secret_in_identity=is_first_root and member.record.sealed_root_secret is None,
+        is_root_secret_in_identity=_is_root_secret_in_identity(member),
         members=rows,
     )
+
+
+def _is_root_secret_in_identity(member: LocalMember) -> bool:
+    """Compare the secrets, because a provisioned root pair can change either half alone."""
+    with member.store.view() as view:
+        root = view.root_key()
+    if not root.enabled or member.record.sealed_root_secret is not None:
+        return False
+    try:
+        secret = with_plain_secret(root, member.master_keys.wrapper).secret_key
+    except MasterKeyUnavailable:
+        return root.access_key == member.record.root_access_key
+    return secret == member.record.root_secret_key
 
 
 def _removable(state: MasterKeyState, rows: list[MemberKeys]) -> list[str]:

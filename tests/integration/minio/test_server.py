@@ -146,6 +146,7 @@ def check_console(node):
         assert answer.status == status
 
 
+@pytest.mark.timeout(300)
 def test_a_changed_root_pair_replaces_the_old_one_and_its_sessions(tmp_path):
     node, former = Container(tmp_path), []
     for pair in [("minio", "minio123"), ("admin", "minio123"), ("minio", "minio456")]:
@@ -156,9 +157,11 @@ def test_a_changed_root_pair_replaces_the_old_one_and_its_sessions(tmp_path):
             credentials = node.client(*pair, "sts").get_session_token()["Credentials"]
             former += [s3, aws_client(node, "s3", credentials)]
             assert former[-1].list_buckets()["Buckets"] == []
-    with node.running(*pair):
+    with node.running(*pair, KMS_SECRET_KEY=KMS_KEY, KMS_AUTO_ENCRYPTION="on"):
+        status = json.loads(node.exec("status", "--json"))
+        assert not status["master_key"]["is_root_secret_in_identity"]
         assert former[-1].list_buckets()["Buckets"] == []  # An unchanged pair keeps its sessions.
         node.exec("key", "rotate-root")
-    with node.process(*pair) as process:
+    with node.process(*pair, KMS_SECRET_KEY=KMS_KEY) as process:
         assert process.wait() == 2
     assert "set a new MINIO_ROOT_PASSWORD" in node.log.read_text()
