@@ -6,11 +6,21 @@ import random
 
 from sos.s3.access.decisions import decide
 from sos.s3.access.policy import PolicyKind
+from sos.s3.access.policy_keys import context_of_client
 from sos.s3.access.policy_parser import parse_policy
 from sos.s3.access.principal import principal_of
-from sos.s3.access.readable_prefixes import readable_prefixes
+from sos.s3.access.readable_prefixes import ReadablePrefixes
 
 PIECES = ("a", "b", "*", "?", "${*}", "${aws:username}", "${aws:referer, 'a'}")
+CLIENTS = [("10.0.0.1", "http"), ("10.0.0.1", "https"), ("10.0.0.2", "http"), ("", "http")]
+CONDITIONS = [
+    {"Null": {"aws:referer": "true"}},
+    {"Null": {"aws:referer": "false"}},
+    {"IpAddress": {"aws:SourceIp": "10.0.0.1"}},
+    {"NotIpAddress": {"aws:SourceIp": "10.0.0.1"}},
+    {"Bool": {"aws:SecureTransport": "false"}},
+    {"StringEquals": {"aws:username": "${aws:referer, 'a'}"}},
+]
 KEYS = ["".join(each) for n in (1, 2, 3) for each in itertools.product("ab*", repeat=n)]
 
 
@@ -24,7 +34,7 @@ def draw_statement(rng):
         "Effect": rarely("Deny", "Allow"),
         rarely("NotAction", "Action"): rarely("s3:PutObject", "s3:Get*"),
         rarely("NotResource", "Resource"): resource,
-        **rarely({"Condition": {"Null": {"aws:referer": rng.choice(["true", "false"])}}}, {}),
+        **rng.choice([{}, {}, {"Condition": rng.choice(CONDITIONS) | rng.choice(CONDITIONS)}]),
     }
 
 
@@ -43,9 +53,10 @@ def test_evaluator_allows_every_key_under_a_readable_prefix():
         )
         for _ in range(rng.randrange(3)):
             user = user.narrowed(draw_policy(rng))
-        prefixes = readable_prefixes(user)
-        for key, context in itertools.product(KEYS, ({}, {"aws:referer": "b"})):
-            if f"bucket/{key}".startswith(prefixes):
+        readable = ReadablePrefixes(user)
+        for key, client, headers in itertools.product(KEYS, CLIENTS, ({}, {"aws:referer": "b"})):
+            if readable.allows(f"bucket/{key}", *client):
+                context = context_of_client(*client) | headers
                 hits += 1
                 decision = decide(user, "s3:GetObject", f"arn:aws:s3:::bucket/{key}", context)
                 assert decision.is_allowed, (user, key)

@@ -24,7 +24,13 @@ from sos.catalog.schema.results import Rejection
 from sos.s3.access.acl import NO_OP_ACLS
 from sos.s3.access.actions import Permission, entry_permissions
 from sos.s3.access.decisions import Grant
-from sos.s3.access.evaluation import WITH_DOCUMENT, Evaluator, SharedState, SourceAccess
+from sos.s3.access.evaluation import (
+    PLAIN_READS,
+    WITH_DOCUMENT,
+    Evaluator,
+    SharedState,
+    SourceAccess,
+)
 from sos.s3.access.fencing import FencingToken, with_signer, with_token
 from sos.s3.access.limited_keys import allows_key, check_limits
 from sos.s3.access.permissions import BucketRules, check_acl, find_grant, may, owner_of
@@ -167,11 +173,13 @@ class RequestAuthorization:
     def _allows_plain_read(self, view: View, lookups: Lookups, bucket: BucketRecord) -> bool:
         """Whether this reads an existing object of the caller's account, in a readable prefix."""
         operation, caller = self._operation, self._caller
+        readable, client = caller.readable_prefixes, self._client
         if (
-            not isinstance(operation, _PLAIN_READS)
+            not isinstance(operation, PLAIN_READS)
             or operation.version_id is not None
             or bucket.owner != caller.account
-            or not f"{bucket.name}/{operation.key}".startswith(caller.readable_prefixes)
+            or readable is None
+            or not readable.allows(f"{bucket.name}/{operation.key}", client.address, client.scheme)
         ):
             return False
         self._rules = self._shared.rules.of(view, bucket)  # ``may_disclose`` needs them
@@ -357,7 +365,6 @@ class RequestAuthorization:
         }
 
 
-_PLAIN_READS: Final = (ops.GetObject, ops.HeadObject)
 _HANDLER_RETRIES: Final = (
     ops.DeleteObjects,
     ops.PutObjectAcl,

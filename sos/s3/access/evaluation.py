@@ -48,6 +48,8 @@ from sos.s3.access.permissions import (
     stored_acl,
 )
 from sos.s3.access.policy_context import (
+    CONNECTION_KEYS,
+    context_of_connection,
     context_of_listing,
     context_of_object,
     context_of_operation,
@@ -80,6 +82,7 @@ if TYPE_CHECKING:
 _NO_CONTEXT: Final[dict[str, str]] = {}
 _NO_BUCKET: Final = -1  # No bucket has this id.
 WITH_DOCUMENT: Final = (ops.PutObjectTagging, ops.PutObjectLock)  # The body has condition keys.
+PLAIN_READS: Final = (ops.GetObject, ops.HeadObject)
 _WithAcl = ops.PutObject | ops.PostObject | ops.CopyObject | ops.CreateMultipartUpload
 
 
@@ -118,6 +121,7 @@ class Evaluator:
     _new_object_acl = ""
     _document_context: Mapping[str, str] | None = None  # None until the body is read
     _context: Mapping[str, str] | None = None  # the condition keys, computed on first use
+    _now_ms: int | None = None
     _overrides: Mapping[str, str | None] = _NO_CONTEXT
 
     def __init__(
@@ -143,15 +147,17 @@ class Evaluator:
 
     def add_document_context(self, keys: Mapping[str, str]) -> None:
         """Add the condition keys from the request's XML body."""
-        self._document_context, self._context = keys, None
+        self._document_context = keys
+        self.renew_time()
 
     def override_context(self, keys: Mapping[str, str | None]) -> None:
         """Replace condition keys, for a part of a transaction. A value of None removes its key."""
-        self._overrides, self._context = keys, None
+        self._overrides = keys
+        self.renew_time()
 
     def renew_time(self) -> None:
         """Make the next check evaluate the conditions of a policy at its own time."""
-        self._context = None
+        self._context = self._now_ms = None
 
     def missing_bucket(self, name: str) -> BucketRecord:
         """Return an empty bucket of the caller's account, which stands in for a missing one.
@@ -179,7 +185,10 @@ class Evaluator:
         """Check the operation, its source and the ACL of a new object. Raises: NotAllowed."""
         self._copied_tags = self._authorize_source(view, lookups, bucket.access_epoch)
         for permission in required_permissions(self._operation):
-            self._check_permission(view, bucket, permission)
+            record = self._check_permission(view, bucket, permission)
+            is_read = isinstance(self._operation, PLAIN_READS)
+            if is_read and record is not None and permission.version_id is None:
+                lookups.handed_over = (view, bucket.bucket_id, permission.key), record
         if self._copied_tags and isinstance(self._operation, ops.CopyObject):
             self._check_permission(
                 view, bucket, Permission(PUT_TAGGING, bucket.name, self._operation.key)
@@ -395,14 +404,26 @@ class Evaluator:
         if not (has_conditions or self.principal.needs_request_context):
             return _NO_CONTEXT
         if self._context is None:
+            if not has_conditions and self.principal.condition_keys <= CONNECTION_KEYS:
+                return context_of_connection(
+                    self._client.address,
+                    self._client.scheme,
+                    region=self._shared.cluster.constants.region,
+                    now_ms=self._request_time_ms(),
+                )
             self._context = self._read_context()
         if self._copied_tags:
             return {**self._context, **context_of_tags(self._copied_tags)}
         return self._context
 
+    def _request_time_ms(self) -> int:
+        """Return the time for the conditions, which the first call fixes."""
+        if self._now_ms is None:
+            self._now_ms = self._shared.clock.wall_ms()
+        return self._now_ms
+
     def _read_context(self) -> Mapping[str, str]:
-        """Compute the condition keys. This runs on first use, which fixes the request's time."""
-        now_ms = self._shared.clock.wall_ms()
+        now_ms = self._request_time_ms()
         found = {
             **context_of_request(
                 self._head,

@@ -20,6 +20,7 @@ from sos.s3.access.policy_keys import (
     SESSION_TAG_PREFIX,
     TAG_KEYS,
     claim_key,
+    context_of_client,
 )
 from sos.s3.auth import sigv2
 from sos.s3.auth.sigv4 import ALGORITHM, has_sigv4_query
@@ -40,6 +41,17 @@ if TYPE_CHECKING:
     from sos.s3.http.head import RequestHead
 
 SIGNED, PRESIGNED, FORM = "REST-HEADER", "REST-QUERY-STRING", "POST"  # s3:authType
+
+# For policies that use only these keys, ``context_of_connection`` is enough.
+CONNECTION_KEYS: Final = frozenset(
+    {
+        "aws:currenttime",
+        "aws:epochtime",
+        "aws:requestedregion",
+        "aws:securetransport",
+        "aws:sourceip",
+    }
+)
 
 _HEADERS: Final = {
     "referer": "aws:referer",
@@ -85,11 +97,8 @@ def context_of_request(
 
 def context_of_connection(address: str, scheme: str, *, region: str, now_ms: int) -> dict[str, str]:
     """Return the keys that do not depend on what a client asks for."""
-    found = context_of_time(now_ms)
-    found["aws:securetransport"] = "true" if scheme == "https" else "false"
+    found = context_of_time(now_ms) | context_of_client(address, scheme)
     found["aws:requestedregion"] = region
-    if address:
-        found["aws:sourceip"] = address
     return found
 
 

@@ -139,6 +139,14 @@ def claim_key(issuer: str, claim: str) -> str:
     return f"{issuer.split('://', 1)[-1].rstrip('/')}:{claim}".lower()
 
 
+def context_of_client(address: str, scheme: str) -> dict[str, str]:
+    """Return the keys that are the same for all requests of one client."""
+    found = {"aws:securetransport": "true" if scheme == "https" else "false"}
+    if address:
+        found["aws:sourceip"] = address
+    return found
+
+
 def normalize_key(key: str) -> str:
     """Return a key as a context spells it: in lower case, and with no slash after an issuer."""
     return (key.replace("/:", ":", 1) if is_claim(key) else key).lower()

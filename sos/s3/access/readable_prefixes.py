@@ -1,47 +1,89 @@
-"""Finds the prefixes that a principal's policies let it read in every request. Pure.
+"""Finds the prefixes that a principal's policies let it read from one client. Pure.
 
-Most GETs then need one comparison instead of an evaluation. The result can only allow: a key
+Most GETs then need two comparisons instead of an evaluation. The result can only allow: a key
 outside these prefixes gets the full evaluation.
 """
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from sos.s3.access.actions import GET
 from sos.s3.access.policy import S3_SCOPE, Effect
+from sos.s3.access.policy_keys import context_of_client
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
 
-    from sos.s3.access.policy import Policy
+    from sos.s3.access.policy import Policy, Statement
     from sos.s3.access.principal import Principal
 
 _PREFIXES_MAX: Final = 256  # for each layer; intersecting two layers takes quadratic time
+_CLIENTS_MAX: Final = 64  # for each principal; further clients get the full evaluation
 
 
-def readable_prefixes(principal: Principal) -> tuple[str, ...]:
-    """Return prefixes of ``BUCKET/KEY`` that the identity and each narrowing policy all allow."""
+class _Prefixes(NamedTuple):
+    allowed: tuple[str, ...]
+    excluded: tuple[str, ...]  # where a Deny may apply
+
+
+class ReadablePrefixes:
+    """The readable prefixes of one principal, computed on each client's first read."""
+
+    __slots__ = ("_by_client", "_principal", "_uses_address")
+
+    def __init__(self, principal: Principal) -> None:
+        self._principal = principal
+        self._uses_address = "aws:sourceip" in principal.condition_keys
+        self._by_client: dict[tuple[str, str], _Prefixes] = {}
+
+    def allows(self, resource: str, address: str, scheme: str) -> bool:
+        """Whether the policies allow every read of ``BUCKET/KEY`` by this client."""
+        client = (address if self._uses_address else "", scheme)
+        found = self._by_client.get(client)
+        if found is None:
+            if len(self._by_client) >= _CLIENTS_MAX:
+                return False
+            known = {**context_of_client(*client), **self._principal.context}
+            found = self._by_client[client] = _of_principal(self._principal, known)
+        return resource.startswith(found.allowed) and not resource.startswith(found.excluded)
+
+
+def _of_principal(principal: Principal, known: Mapping[str, str]) -> _Prefixes:
+    """Intersect the identity and each narrowing policy. Keys not ``known`` may have any value."""
     layers: list[Iterable[Policy]] = [(policy,) for policy in principal.narrowing]
     if principal.policies is not None:
         layers.append(principal.policies)
     common: tuple[str, ...] = ("",)
+    excluded: tuple[str, ...] = ()
     for layer in layers:
-        allowed = _allowed_by(layer, principal.context)
+        allowed, denied = _of_layer(layer, known)
         both = {*common, *allowed}
         common = tuple([one for one in both if one.startswith(common) and one.startswith(allowed)])
-    return common
+        excluded += denied
+    return _Prefixes(common, excluded)
 
 
-def _allowed_by(policies: Iterable[Policy], context: Mapping[str, str]) -> tuple[str, ...]:
-    statements = [each for policy in policies for each in policy.covering(GET)]
-    if any(statement.effect is Effect.DENY for statement in statements):
-        return ()
-    prefixes = [
-        resource.path.open_prefix(context)
-        for statement in statements
-        if not (statement.conditions or statement.is_not_resources)
-        for resource in statement.resources
-        if resource.scope.matches(S3_SCOPE)
-    ]
-    return tuple([prefix for prefix in prefixes if prefix is not None][:_PREFIXES_MAX])
+def _of_layer(policies: Iterable[Policy], known: Mapping[str, str]) -> _Prefixes:
+    allowed: list[str] = []
+    excluded: list[str] = []
+    for statement in (each for policy in policies for each in policy.covering(GET)):
+        decided = [one for one in statement.conditions if one.key in known and not one.templates]
+        if not all(condition.holds(known) for condition in decided):
+            continue
+        prefixes = _of_statement(statement, known)
+        if statement.effect is Effect.DENY:
+            excluded += [prefix or "" for prefix in prefixes]  # Other patterns may match any key.
+        elif len(decided) == len(statement.conditions):
+            allowed += [prefix for prefix in prefixes if prefix is not None]
+    if len(excluded) > _PREFIXES_MAX:
+        excluded = [""]
+    return _Prefixes(tuple(allowed[:_PREFIXES_MAX]), tuple(excluded))
+
+
+def _of_statement(statement: Statement, known: Mapping[str, str]) -> list[str | None]:
+    """Return the prefix of each S3 resource, or None where no prefix describes it."""
+    if statement.is_not_resources:
+        return [None]
+    resources = [each for each in statement.resources if each.scope.matches(S3_SCOPE)]
+    return [resource.path.open_prefix(known) for resource in resources]

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Final
 
 from sos.catalog.schema.model import ANONYMOUS, NOBODY, AccessKeyId, AccessKeyRecord, AccountId
 from sos.s3.access.principal import Principal, principal_of
-from sos.s3.access.readable_prefixes import readable_prefixes
+from sos.s3.access.readable_prefixes import ReadablePrefixes
 from sos.s3.errors import ExpiredToken, InvalidAccessKeyId
 
 if TYPE_CHECKING:
@@ -41,7 +41,7 @@ class Caller:
     is_plain: bool = field(init=False)  # a standalone key, without a session
     is_root: bool = field(init=False)  # the root key itself, without a session
     is_restricted: bool = field(init=False)
-    readable_prefixes: tuple[str, ...] = field(init=False)  # of a restricted caller
+    readable_prefixes: ReadablePrefixes | None = field(init=False)  # of a restricted caller
     expires_ms: int = field(init=False)  # 0 for never
     log_fields: dict[str, str] = field(init=False)
 
@@ -51,7 +51,7 @@ class Caller:
         self.is_plain = session is None and not key.incarnation
         self.is_root = self.is_plain and key.root
         self.is_restricted = self.principal.is_restricted
-        self.readable_prefixes = readable_prefixes(self.principal) if self.is_restricted else ()
+        self.readable_prefixes = ReadablePrefixes(self.principal) if self.is_restricted else None
         self.expires_ms = key.expires_ms
         names = {
             "user": self.user.name if self.user else "",

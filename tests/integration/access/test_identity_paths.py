@@ -178,6 +178,22 @@ def test_conditions_hold_without_a_bucket_policy(ids, root):
     assert client.request("GET", f"/{BUCKET}").status == 403
 
 
+@pytest.mark.parametrize(
+    ("condition", "holds"),
+    [
+        ({"IpAddress": {"aws:SourceIp": "127.0.0.0/8"}}, True),
+        ({"IpAddress": {"aws:SourceIp": "10.0.0.0/8"}}, False),
+        ({"Bool": {"aws:SecureTransport": "false"}}, True),
+        ({"DateGreaterThan": {"aws:CurrentTime": "2020-01-01T00:00:00Z"}}, True),
+    ],
+)
+def test_conditions_on_the_connection_allow_and_deny_reads(ids, condition, holds):
+    statement = allow("s3:GetObject", Condition=condition)
+    allowed, denied = ids.user(statement), ids.user(EVERYTHING, statement | {"Effect": "Deny"})
+    assert allowed.request("GET", SECRET).status == (200 if holds else 403)
+    assert denied.request("GET", SECRET).status == (403 if holds else 200)
+
+
 def test_listing_keys_come_only_from_parameters_that_the_operation_uses(ids):
     query = [("prefix", "in/"), ("delimiter", "/")]
     for key, value in query:
