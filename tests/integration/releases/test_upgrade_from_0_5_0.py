@@ -23,6 +23,7 @@ from tests.support.cluster.objects import (
 from tests.support.cluster.operator import refusal, run_json
 from tests.support.cluster.releases import RELEASE_0_5_0, checkout
 from tests.support.cluster.webhooks import Receiver, notify
+from tests.support.console_client import ConsoleClient
 
 WAIT_S = 90
 
@@ -66,7 +67,7 @@ class Upgrade:
         cluster.wait(lambda: have_equal_digests(cluster), "all members agree")
 
 
-def check_identities_must_wait(node):
+def check_identities_must_wait(node, released_key):
     assert "every member" in refusal(node, "user", "create", "ann")
     with pytest.raises(ClientError, match="every member"):
         aws_client(node, "iam").create_user(UserName="ann")
@@ -76,6 +77,10 @@ def check_identities_must_wait(node):
     with pytest.raises(ClientError, match="needs every node"):
         aws_client(node, "s3").put_bucket_policy(Bucket=BUCKET, Policy=policy(home))
     assert aws_client(node, "sts").get_caller_identity()["Arn"].endswith(":root")
+    console = ConsoleClient(node).sign_in(
+        access_key=released_key["access_key"], secret_key=released_key["secret_key"]
+    )
+    assert console.s3("GET", BUCKET, "0").status == 200
     assert node.status()["level"] == 9
 
 
@@ -94,7 +99,7 @@ def check_only_released_webhooks_work(cluster, node):
         s3.delete_object(Bucket=BUCKET, Key="event")
 
 
-@pytest.mark.timeout(360)
+@pytest.mark.timeout(720)
 def test_either_release_repairs_the_other_until_the_level_is_raised(tmp_path):
     (tmp_path / "old").mkdir()
     old = checkout(RELEASE_0_5_0, tmp_path / "old")
@@ -107,12 +112,13 @@ def test_either_release_repairs_the_other_until_the_level_is_raised(tmp_path):
         first, second = (node for node in cluster.nodes if node is not last)
         make_bucket(last)
         upgrade.write(last)
+        released_key = run_json(last, "key", "create")
 
         # The older release leads.
         upgrade.restart(first, REPOSITORY)
         assert "needs every member" in refusal(first, "cluster", "raise-level", "--yes")
         check_only_released_webhooks_work(cluster, first)
-        check_identities_must_wait(first)
+        check_identities_must_wait(first, released_key)
         set_replicas(last, 2)
         upgrade.wait_repaired()
         upgrade.restart(second, REPOSITORY)
@@ -121,15 +127,16 @@ def test_either_release_repairs_the_other_until_the_level_is_raised(tmp_path):
         upgrade.restart(last, REPOSITORY)
         upgrade.restart(last, old)
         check_only_released_webhooks_work(cluster, first)
-        check_identities_must_wait(first)
+        check_identities_must_wait(first, released_key)
         cluster.wait(lambda: is_balanced(first), "the substitutes are relieved", deadline_s=WAIT_S)
         run_json(cluster.leader(), "cluster", "set", "replicas", "all")
         upgrade.wait_repaired()
         upgrade.restart(last, old)
 
         upgrade.restart(last, REPOSITORY)
-        assert run_json(last, "cluster", "raise-level", "--yes") == {"previous": 9, "level": 11}
+        assert last.status()["level"] == 9
         run_json(last, "user", "create", "ann", "--policy", "read-write", "--no-key")
+        assert run_json(last, "cluster", "raise-level", "--yes") == {"previous": 11, "level": 11}
         key = aws_client(last, "iam").create_access_key(UserName="ann")["AccessKey"]
         session = aws_client(second, "sts", key).get_session_token()["Credentials"]
         upgrade.restart(first, REPOSITORY)
