@@ -78,6 +78,7 @@ nav:
       - Configuration: reference/configuration.md
       - Command line: reference/command-line.md
       - MinIO's command line: reference/minio-server.md
+      - MinIO's admin API: reference/minio-admin.md
       - Admin API: reference/admin-api.md
       - IAM API: reference/iam-api.md
       - Python API: reference/python-api.md

@@ -283,7 +283,10 @@ class S3Config:
     iam_api: Annotated[
         bool,
         Option(
-            "--s3-iam-api", parsers.BOOLEAN, "Serve the IAM API on the S3 port.", is_compared=True
+            "--s3-iam-api",
+            parsers.BOOLEAN,
+            "Serve the IAM API and the identity calls of `mc admin` on the S3 port.",
+            is_compared=True,
         ),
     ] = True
     tls_cert: Annotated[

@@ -69,6 +69,18 @@ class Action:
         assert isinstance(arguments, self.arguments)
         return Step(self, arguments)
 
+    def run(self, scope: Scope, given: Struct) -> Struct | None:
+        """Authorize the action, and stage its changes in ``scope``. Raises: S3Error."""
+        arguments = structs.asdict(given)
+        if isinstance(scope.actor, SignedCaller):
+            _authorize(scope, scope.actor, self, arguments)
+        if isinstance(given, Paging):
+            arguments["paging"] = Paging(arguments.pop("marker"), arguments.pop("max_items"))
+        result = self.function(scope, **arguments)
+        if isinstance(scope.actor, SignedCaller) and scope.draft.has_changes:
+            scope.actor.check_own_identity_unchanged(scope.draft)
+        return result
+
 
 @dataclass(frozen=True, slots=True)
 class Step:
@@ -78,16 +90,7 @@ class Step:
     arguments: Struct
 
     def run(self, scope: Scope) -> Struct | None:
-        """Authorize the action, and stage its changes in ``scope``. Raises: S3Error."""
-        arguments = structs.asdict(self.arguments)
-        if isinstance(scope.actor, SignedCaller):
-            _authorize(scope, scope.actor, self.action, arguments)
-        if isinstance(self.arguments, Paging):
-            arguments["paging"] = Paging(arguments.pop("marker"), arguments.pop("max_items"))
-        result = self.action.function(scope, **arguments)
-        if isinstance(scope.actor, SignedCaller) and scope.draft.has_changes:
-            scope.actor.check_own_identity_unchanged(scope.draft)
-        return result
+        return self.action.run(scope, self.arguments)
 
 
 ACTIONS: Final[dict[str, Action]] = {}

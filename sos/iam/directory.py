@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from typing import Final, NamedTuple, Protocol, TypeVar
 
@@ -39,7 +39,10 @@ _ATTEMPTS_MAX: Final = 64
 _BACKOFF_STEP_S: Final = 0.005
 # If the caller's key is no longer valid, the next attempt raises the error that says why.
 _OUTDATED: Final = (Rejection.ACCESS_CHANGED, Rejection.INVALID_ACCESS_KEY)
-_DIGESTED_ARGUMENTS: Final = ("PolicyDocument", "AssumeRolePolicyDocument", "Certificate")
+_DIGESTED_ARGUMENTS: Final = (
+    *("PolicyDocument", "AssumeRolePolicyDocument", "Certificate"),
+    *("document", "policy", "newPolicy"),  # of MinIO's admin calls
+)
 
 
 class Catalog(Protocol):
@@ -74,15 +77,24 @@ class Directory:
         return result
 
     async def run_all(
-        self, actor: Actor, steps: Sequence[Step], client: str = ""
+        self,
+        actor: Actor,
+        steps: Sequence[Step],
+        client: str = "",
+        finish: Callable[[object], Awaitable[None]] | None = None,
     ) -> list[Struct | None]:
-        """Run several actions as one atomic change. Each one sees the effects of those before."""
+        """Run several actions as one atomic change. Each one sees the effects of those before.
+
+        ``finish`` makes a change outside the identities from the last result, before the audit.
+        """
         outcome = "unknown"  # This stays if the proposal times out or the request is cancelled.
         plan = _Plan([], None)
         try:
             for attempt in range(_ATTEMPTS_MAX):
                 plan = await self._catalog.read(partial(self._plan, actor, steps))
                 if plan.command is None or await self._commit(plan.command):
+                    if finish is not None:
+                        await finish(plan.results[-1])
                     outcome = "done"
                     return plan.results
                 jitter = self._ids.random_bytes(1)[0] / 255

@@ -17,6 +17,8 @@ if TYPE_CHECKING:
     from sos.iam.declaration import Action
     from sos.iam.directory import Directory
     from sos.iam.sts.service import TokenService
+    from sos.link.client import CoreLink
+    from sos.minio.admin.service import AdminService
     from sos.service.catalog_client import CatalogClient
 
 
@@ -37,6 +39,7 @@ class IdentityServices:
         self._catalog = catalog
         self._master_keys = master_keys
         self._clock = clock
+        self._started_s = clock.monotonic()
         self._ids = ids
         self._metrics = metrics
         self._minio_compat = minio_compat
@@ -60,6 +63,17 @@ class IdentityServices:
             issuers=Issuers(self._clock, self._metrics),
             clock=self._clock,
             minio_compat=self._minio_compat,
+        )
+
+    def minio_admin(self, link: CoreLink) -> AdminService:
+        from sos.minio.admin.service import AdminService
+
+        return AdminService(
+            self.directory,
+            self._catalog,
+            self.callers,
+            link,
+            lambda: self._clock.monotonic() - self._started_s,
         )
 
     def handlers(self, service: str) -> dict[str, Handler]:

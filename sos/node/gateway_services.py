@@ -45,6 +45,7 @@ from sos.host.memory_budget import MemorySizes, sizes_for
 from sos.host.thread_pool import ThreadPool
 from sos.iam.query.api import QueryApi
 from sos.link import CoreLink, NodeState
+from sos.minio.admin.api import MinioAdminApi
 from sos.node.gateway_identities import IdentityServices
 from sos.node.inheritance import Inheritance
 from sos.peer.credentials import NodeCredentials
@@ -346,12 +347,16 @@ def open_app(app: S3App, gateway: Gateway, settings: S3Settings, stack: AsyncExi
         admission=UploadAdmission(executor, memory_sizes(gateway.config).uploads),
     )
     query_api = QueryApi(gate, gateway.identities.handlers, settings=settings, clock=gateway.clock)
+    load_admin = partial(gateway.identities.minio_admin, gateway.link)
+    minio_api = MinioAdminApi(
+        gate, gateway.access, load_admin, settings=settings, clock=gateway.clock
+    )
     app.open(
         gate,
         handlers.dispatch,
         cors=handlers.settings,
         forms=handlers.forms,
-        other_apis=[query_api],
+        other_apis=[query_api, minio_api],
     )
     app.probes.open(gateway.access)
     return services

@@ -63,7 +63,9 @@ class Handlers:
         cluster = ClusterInfo(sessions.catalog)
         checker = BucketChecker(buckets, cluster)
         defaults = EncryptionDefaults(services.keys, clock)
-        self.authorizer = Authorizer(sessions, cluster, clock, gate.callers)
+        self.authorizer = Authorizer(
+            sessions, cluster, clock, gate.callers, minio_compat=settings.minio_compat
+        )
         self.forms = PostHandlers(
             objects, defaults, gate, self.authorizer, cluster, settings, clock
         )

@@ -24,11 +24,9 @@ from sos.s3.access.policy_parser import load_policy_json
 from sos.s3.access.policy_text import in_minio_dialect
 
 
-def _allowing(*services: list[str]) -> str:
-    statements = [
-        {"Effect": "Allow", "Action": actions, "Resource": ["arn:aws:s3:::*"]}
-        for actions in services
-    ]
+def _allowing(actions: list[str], *without_resource: str) -> str:
+    statements = [{"Effect": "Allow", "Action": [name]} for name in without_resource]
+    statements.append({"Effect": "Allow", "Action": actions, "Resource": ["arn:aws:s3:::*"]})
     return json.dumps({"Version": "2012-10-17", "Statement": statements})
 
 
@@ -36,7 +34,7 @@ _DIAGNOSTICS: Final = (
     "BandwidthMonitor ConsoleLog OBDInfo Profiling Prometheus ServerInfo ServerTrace TopLocksInfo"
 )
 CANNED_POLICIES: Final = {
-    "consoleAdmin": _allowing(["admin:*"], ["s3:*"]),
+    "consoleAdmin": _allowing(["s3:*"], "admin:*", "kms:*"),
     "diagnostics": _allowing([f"admin:{name}" for name in _DIAGNOSTICS.split()]),
     "readonly": _allowing(["s3:GetBucketLocation", "s3:GetObject"]),
     "readwrite": _allowing(["s3:*"]),

@@ -43,7 +43,7 @@ _NAMESPACES: Final = {
 }
 _FORM: Final = "application/x-www-form-urlencoded"
 _PARAMETERS_MAX: Final = 512
-_NO_BUCKET: Final = Target(UNSUPPORTED, None, Resource.SERVICE, "", "", "")
+NO_BUCKET: Final = Target(UNSUPPORTED, None, Resource.SERVICE, "", "", "")
 
 
 @dataclass(frozen=True, slots=True)
@@ -111,7 +111,9 @@ class QueryApi:
             caller = await self._authenticate(with_payload_hash(head, form), service)
             record.note_caller(caller)
             record.note_authenticated()
-        call = Call(caller, record.address, self._context(head, record))
+        call = Call(
+            caller, record.address, global_context(head, record, self._settings, self._clock)
+        )
         result = await handler.run(call, decode_arguments(parameters, handler.arguments))
         document = encode_response(action, result, _NAMESPACES[service], record.request_id)
         return Response(headers=[TEXT_XML, ("Cache-Control", "no-store")], body=document)
@@ -137,14 +139,18 @@ class QueryApi:
         # A presigned URL is refused, because its signature does not cover the form.
         if not head.headers.get("authorization"):
             raise MissingAuthenticationToken
-        _, caller = await self._authenticator.authenticate(head, _NO_BUCKET, service)
+        _, caller = await self._authenticator.authenticate(head, NO_BUCKET, service)
         return caller
 
-    def _context(self, head: RequestHead, record: RequestRecord) -> dict[str, str]:
-        keys = context_of_request(
-            head, record, auth_type="", region=self._settings.region, now_ms=self._clock.wall_ms()
-        )
-        return {key: value for key, value in keys.items() if key.startswith("aws:")}
+
+def global_context(
+    head: RequestHead, record: RequestRecord, settings: S3Settings, clock: Clock
+) -> dict[str, str]:
+    """Return the condition keys of a request that is not for S3."""
+    keys = context_of_request(
+        head, record, auth_type="", region=settings.region, now_ms=clock.wall_ms()
+    )
+    return {key: value for key, value in keys.items() if key.startswith("aws:")}
 
 
 def _service(version: str) -> str:

@@ -25,6 +25,7 @@ from sos.s3.access.policy_context import (
 )
 from sos.s3.access.policy_keys import PRINCIPAL_TAG_PREFIX
 from sos.s3.access.policy_parser import parse_policy
+from sos.s3.access.policy_text import in_minio_dialect
 from sos.s3.access.principal import principal_of
 from sos.s3.auth.session_token import SessionClaims, SessionKind
 from sos.s3.errors import AccessDenied, MalformedPolicy, PolicyTooLarge
@@ -81,7 +82,7 @@ class SessionRules:
             claims = self._own_session(caller, request, context)
         else:
             claims = self._role_session(caller, arn, request, context)
-        return self._narrowed(claims, request)
+        return self._narrowed(claims, request, minio_compat=minio_compat)
 
     def web_session(
         self, provider: ProviderRecord, identity: WebIdentity, request: AssumeRoleWithWebIdentity
@@ -187,16 +188,21 @@ class SessionRules:
             )
         return role
 
-    def _narrowed(self, claims: SessionClaims, request: SessionRequest) -> SessionClaims:
-        if request.policy is not None:
+    def _narrowed(
+        self, claims: SessionClaims, request: SessionRequest, *, minio_compat: bool = False
+    ) -> SessionClaims:
+        policy = request.policy
+        if policy is not None:
             try:
-                parse_policy(request.policy, PolicyKind.SESSION, "the session policy")
+                if minio_compat:
+                    policy = in_minio_dialect(policy)
+                parse_policy(policy, PolicyKind.SESSION, "the session policy")
             except PolicyTooLarge as error:
                 raise PackedPolicyTooLarge(message=error.message) from error
             except MalformedPolicy as error:
                 raise MalformedPolicyDocument(message=error.message) from error
         ids = {self._policy_id(claims.account, each.arn) for each in request.policy_arns}
-        return replace(claims, policy=request.policy or "", policy_ids=tuple(sorted(ids)))
+        return replace(claims, policy=policy or "", policy_ids=tuple(sorted(ids)))
 
     def _policy_id(self, account: AccountId, arn: str) -> str:
         parts = _ARN.fullmatch(arn)

@@ -55,6 +55,7 @@ class AccountAuthorization:
         self._configuration: BucketConfiguration | None = None
         self.bucket = operation.bucket if isinstance(operation, ops.CreateBucket) else "*"
         self.is_authorized = False
+        self.visible_buckets: frozenset[str] | None = None  # None if ListBuckets shows them all
 
     def add_configuration(self, configuration: BucketConfiguration) -> None:
         """Add the body of a CreateBucket, and require a new ``authorize``."""
@@ -72,7 +73,8 @@ class AccountAuthorization:
         resource = _ARN_PREFIX + self.bucket
         for action in self._actions():
             decision = decide(principal, action.lower(), resource, context)
-            if not decision.is_allowed:
+            self.visible_buckets = None if decision.is_allowed else self._usable(view, context)
+            if not (decision.is_allowed or self.visible_buckets):
                 message = (
                     f"Access Denied: {principal.arn} may not perform {action} on {resource}:"
                     f" {decision.reason}."
@@ -88,6 +90,20 @@ class AccountAuthorization:
 
     def is_stale(self, result: Result) -> bool:
         return result in (Rejection.ACCESS_CHANGED, Rejection.INVALID_ACCESS_KEY)
+
+    def _usable(self, view: View, context: dict[str, str]) -> frozenset[str]:
+        """Return the buckets that MinIO lists for a caller without s3:ListAllMyBuckets."""
+        if not (self._shared.minio_compat and isinstance(self._operation, ops.ListBuckets)):
+            return frozenset()
+        principal = self._caller.principal
+        context = context | {"s3:prefix": "", "s3:delimiter": "/"}
+        return frozenset(
+            bucket.name
+            for bucket in view.buckets()
+            if bucket.owner == principal.account
+            for action in ("s3:listbucket", "s3:getbucketlocation")
+            if decide(principal, action, _ARN_PREFIX + bucket.name, context).is_allowed
+        )
 
     def _actions(self) -> Iterator[str]:
         """Each setting of a new bucket needs its own permission (S3 API: CreateBucket)."""

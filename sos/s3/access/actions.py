@@ -94,7 +94,8 @@ _FOREIGN: Final = """
     updatebucketmetadatajournaltableconfiguration updatejobpriority updatejobstatus
     updateobjectencryption updatestoragelensgroup
 
-    forcedeletebucket headbucket listennotification putobjectfanout resetbucketreplicationstate
+    deletebucketcors forcedeletebucket headbucket listennotification putobjectfanout
+    resetbucketreplicationstate
 """
 LISTEN: Final = "s3:listenbucketnotification"  # MinIO's; SOS requires LIST instead
 # Every S3 action that an identity or session policy may name.

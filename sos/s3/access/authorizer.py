@@ -38,10 +38,16 @@ class Authorizer:
     """
 
     def __init__(
-        self, sessions: SessionFactory, cluster: ClusterInfo, clock: Clock, callers: Callers
+        self,
+        sessions: SessionFactory,
+        cluster: ClusterInfo,
+        clock: Clock,
+        callers: Callers,
+        *,
+        minio_compat: bool,
     ) -> None:
         self._sessions = sessions
-        self.shared = SharedState(cluster, clock, RulesCache(), callers)
+        self.shared = SharedState(cluster, clock, RulesCache(), callers, minio_compat)
 
     def needs_current_key(self, key: AccessKeyRecord, operation: Operation) -> bool:
         """Whether ``refresh_key`` must precede ``begin``, because ``key`` may be out of date.

@@ -102,6 +102,7 @@ class SharedState(NamedTuple):
     clock: Clock
     rules: RulesCache
     callers: Callers
+    minio_compat: bool = False
 
 
 class Evaluator:

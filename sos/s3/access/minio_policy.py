@@ -54,10 +54,12 @@ def in_aws_terms(statement: Statement, buckets: Iterable[Resource]) -> Iterator[
 
 def _covers(statement: Statement, action: str) -> bool:
     """An action, such as s3:GetObject, includes its counterpart for versions."""
-    plain = action.replace("objectversion", "object").replace("bucketversions", "bucket")
+    other = action.replace("objectversion", "object").replace("bucketversions", "bucket")
+    if action == "s3:getobject":  # For reads, the reverse holds too.
+        other = "s3:getobjectversion"
     if statement.is_not_actions:
-        return statement.covers(action) and statement.covers(plain)
-    return statement.covers(action) or statement.covers(plain)
+        return statement.covers(action) and statement.covers(other)
+    return statement.covers(action) or statement.covers(other)
 
 
 def _with_actions(statement: Statement, names: list[str]) -> Statement:

@@ -109,11 +109,10 @@ def in_minio_dialect(text: str) -> str:
     text = text.replace("aws:userid", "aws:username")  # A MinIO user's id is its name.
     given = _set_fields(load_policy_json(text.encode(errors="surrogatepass")), POLICY_FIELDS)
     policy = {"Version": WITH_VARIABLES, **given, DIALECT_FIELD: MINIO}
-    if "Statement" in policy:
-        policy["Statement"] = [
-            _set_fields(row, STATEMENT_FIELDS) if isinstance(row, dict) else row
-            for row in statements_of(policy)
-        ]
+    policy["Statement"] = [
+        _set_fields(row, STATEMENT_FIELDS) if isinstance(row, dict) else row
+        for row in statements_of(policy)
+    ]
     return json.dumps(policy, ensure_ascii=False, separators=(",", ":"))
 
 

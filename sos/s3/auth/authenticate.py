@@ -67,14 +67,14 @@ class Authenticator:
         self._cache: dict[tuple[str, str], tuple[Caller, float]] = {}
 
     async def authenticate(
-        self, head: RequestHead, target: Target, service: str = "s3"
+        self, head: RequestHead, target: Target, service: str = "s3", *, any_region: bool = False
     ) -> tuple[Verified, Caller]:
         """Verify the signature, and return the result with the caller.
 
         The caller may be out of date. Use ``callers.refresh`` in the view that decides.
         Raises: S3Error, Unavailable.
         """
-        claim = self._parse_claim(head, target, service)
+        claim = self._parse_claim(head, target, service, any_region)
         if isinstance(claim, Anonymous):
             await self.check_anonymous(target.bucket)
             return as_anonymous(head), ANONYMOUS_CALLER
@@ -137,13 +137,13 @@ class Authenticator:
         return lambda view: self.callers.find_session(view, claim.access_key, sealed)
 
     def _parse_claim(
-        self, head: RequestHead, target: Target, service: str
+        self, head: RequestHead, target: Target, service: str, any_region: bool
     ) -> Claim | sigv2.ClaimV2 | Anonymous:
         settings, now_ms = self._settings, self._clock.wall_ms()
         if service == "s3" and sigv2.is_used(head):
             return sigv2.parse_claim(head, target, settings, now_ms)
         others: Container[str] = EVERY_REGION
-        if service == "s3" and not settings.any_region:
+        if service == "s3" and not (any_region or settings.any_region):
             others = _GLOBAL_REGION if target.discovers_region else ()
         return parse_authorization(
             head, region=settings.region, now_ms=now_ms, other_regions=others, service=service

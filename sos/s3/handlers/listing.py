@@ -59,6 +59,9 @@ class ListingHandlers:
         records = await self._buckets.list_all(exchange.session, exchange.access_key)
         if isinstance(records, Rejection):
             raise rejected(records, exchange)
+        authorization = exchange.account_authorization
+        if authorization is not None and authorization.visible_buckets is not None:
+            records = [one for one in records if one.name in authorization.visible_buckets]
         limits = exchange.caller.key.buckets
         records = [
             record

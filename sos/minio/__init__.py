@@ -1,0 +1,1 @@
+"""MinIO's own protocols, translated onto those of SOS."""

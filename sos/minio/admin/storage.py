@@ -1,0 +1,120 @@
+"""The calls of ``mc admin info`` and ``mc quota``."""
+
+from __future__ import annotations
+
+from typing import Annotated, Any, Literal, NamedTuple
+
+from msgspec import Meta
+
+from sos import __version__
+from sos.catalog.schema.commands import SetBucketQuota
+from sos.catalog.schema.model import BucketRecord, Quota
+from sos.iam.scope import Scope
+from sos.iam.shapes import date_of
+from sos.link.protocol import NodeState
+from sos.minio.admin.errors import XMinioAdminInvalidArgument
+from sos.minio.admin.routes import route
+from sos.s3.errors import AccessDenied, NoSuchBucket
+
+_Bytes = Annotated[int, Meta(ge=0, le=2**62)]
+_BucketName = Annotated[str, Meta(max_length=63)]
+
+
+class ServerInfo(NamedTuple):
+    """The part of ``mc admin info`` that the catalog holds."""
+
+    usage: dict[str, Any]
+    region: str
+
+    def document(self, state: NodeState, uptime_s: int) -> object:
+        """A gateway knows which other members are reachable, but not their disks or uptimes."""
+        network = {one.name: "online" if one.is_reachable else "offline" for one in state.members}
+        servers: list[dict[str, object]] = []
+        for member in state.members:
+            servers.append({"endpoint": member.name, "state": network[member.name]})
+            if member.node == state.node:
+                servers[-1] |= {
+                    "version": f"SOS {__version__}",
+                    "network": network,
+                    "uptime": uptime_s,
+                }
+        return {
+            "mode": "online",
+            "region": self.region,
+            "deploymentID": state.cluster_id.hex(),
+            "buckets": {"count": self.usage["bucketsCount"]},
+            "objects": {"count": self.usage["objectsCount"]},
+            "usage": {"size": self.usage["objectsTotalSize"]},
+            "backend": {"backendType": "FS"},
+            "servers": servers,
+        }
+
+
+@route("GET info", "ServerInfo", identities=False)
+def server_info(scope: Scope) -> ServerInfo:
+    _require_root_account(scope)
+    return ServerInfo(data_usage(scope), scope.view.formation().region)
+
+
+@route("GET datausageinfo", "DataUsageInfo", identities=False)
+def data_usage(scope: Scope) -> dict[str, Any]:
+    view = scope.view
+    usages = {one.name: view.usage(one) for one in view.buckets() if one.owner == scope.account}
+    return {
+        "lastUpdate": date_of(scope.now_ms),
+        "bucketsCount": len(usages),
+        "objectsCount": sum(usage.object_count for usage in usages.values()),
+        "objectsTotalSize": sum(usage.size_bytes for usage in usages.values()),
+        "bucketsSizes": {name: usage.size_bytes for name, usage in usages.items()},
+        "bucketsUsageInfo": {
+            name: {
+                "size": usage.size_bytes,
+                "objectsCount": usage.object_count,
+                "versionsCount": usage.charged_objects,
+            }
+            for name, usage in usages.items()
+        },
+    }
+
+
+@route("GET get-bucket-quota", "GetBucketQuota", identities=False)
+def get_quota(scope: Scope, *, bucket: _BucketName) -> object:
+    limit = (_bucket(scope, bucket).quota or Quota()).size_bytes
+    if limit is None:
+        return {"quota": 0, "size": 0}
+    return {"quota": limit, "size": limit, "quotatype": "hard"}
+
+
+@route("PUT set-bucket-quota", "SetBucketQuota", identities=False)
+def set_quota(
+    scope: Scope,
+    *,
+    bucket: _BucketName,
+    quota: _Bytes = 0,
+    size: _Bytes = 0,
+    quotatype: Literal["hard"] = "hard",
+    rate: int = 0,
+    requests: int = 0,
+) -> SetBucketQuota | None:
+    """Return the command to propose, unless the bucket has this quota."""
+    _require_root_account(scope)  # Quotas are the operator's limits on the other accounts.
+    if rate or requests:
+        raise XMinioAdminInvalidArgument(message=f"A {quotatype} quota limits only the size.")
+    limit = size or quota or None
+    if limit == (_bucket(scope, bucket).quota or Quota()).size_bytes:
+        return None
+    return SetBucketQuota(bucket=bucket, quota=Quota(size_bytes=limit), keeps_object_count=True)
+
+
+def _bucket(scope: Scope, name: str) -> BucketRecord:
+    record = scope.view.bucket(name)
+    if record is None:
+        raise NoSuchBucket(name)
+    if record.owner != scope.account:
+        raise AccessDenied(message="Another account owns the bucket. Use `sos bucket quota`.")
+    return record
+
+
+def _require_root_account(scope: Scope) -> None:
+    if scope.account:
+        raise AccessDenied(message="Access Denied: only the root account can make this call.")
