@@ -230,7 +230,10 @@ def prepare_directory(path: str) -> bool:
     try:
         os.makedirs(path, mode=0o700, exist_ok=True)
     except OSError as error:
-        unusable = StartRefused(f"--data {path}: cannot be made: {error.strerror}")
+        advice = (
+            f"; create it and {_owner_advice(path)}" if isinstance(error, PermissionError) else ""
+        )
+        unusable = StartRefused(f"--data {path}: cannot be made: {error.strerror}{advice}")
         raise start_refusal(path, error) or unusable from error
     if os.statvfs(path).f_flag & os.ST_RDONLY:
         raise StartRefused(
@@ -243,7 +246,7 @@ def prepare_directory(path: str) -> bool:
             "cannot be watched; use another file system"
         )
     if not os.access(path, os.W_OK | os.X_OK | os.R_OK):
-        raise StartRefused(f"--data {path}: not writable by this user; change its owner or mode")
+        raise StartRefused(f"--data {path}: not writable by this user; {_owner_advice(path)}")
     for part in (os.path.join(path, name) for name in PARTS):
         # The reserve covers one file system, and quarantine moves a damaged part by renaming it.
         if os.path.islink(part) or _is_mount_point(part):
@@ -252,6 +255,19 @@ def prepare_directory(path: str) -> bool:
                 "system; move the content into the directory itself"
             )
     return is_new
+
+
+def _owner_advice(path: str) -> str:
+    """Name the user ids, because a container's user is unknown on the host that owns the mount."""
+    while not os.path.exists(path):
+        path = os.path.dirname(os.path.abspath(path))
+    user, owner = os.geteuid(), os.stat(path).st_uid
+    if user == owner:
+        return f"change the mode of {path}"
+    return (
+        f"run `chown -R {user}` on it (for a container, on the host's directory), or run SOS as "
+        f'user {owner} (in Compose, `user: "{owner}"`)'
+    )
 
 
 def _is_mount_point(path: str) -> bool:

@@ -63,3 +63,14 @@ def test_prove_reads_a_utf16_ca_file_and_refuses_an_empty_one(tmp_path):
     ca.write_bytes(b"")
     with pytest.raises(click.UsageError, match="no certificates"):
         client_tls_context(str(ca), insecure=False)
+
+
+@pytest.mark.parametrize("name", [".", "new/data"])
+def test_directory_of_another_user_is_refused_with_both_ids(tmp_path, monkeypatch, name):
+    owner = tmp_path.stat().st_uid
+    monkeypatch.setattr(os, "geteuid", lambda: 12345)
+    monkeypatch.setattr(os, "access", lambda *_: False)
+    monkeypatch.setattr(os, "mkdir", failing(errno.EACCES))
+
+    with pytest.raises(StartRefused, match=f'chown -R 12345.*user: "{owner}"'):
+        prepare_directory(str(tmp_path / name))
