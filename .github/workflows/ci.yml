@@ -1,0 +1,76 @@
+# Runs the checks, and builds the wheel and the image. Nothing is published.
+name: CI
+
+on:
+  push:
+    branches: [main]
+  pull_request:
+
+permissions:
+  contents: read
+
+concurrency:
+  group: ${{ github.workflow }}-${{ github.ref }}
+  cancel-in-progress: true
+
+jobs:
+  checks:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    # check.py installs Debian's packages. Fault injection needs namespaces and loop devices.
+    container:
+      image: debian:12
+      options: --init --privileged --volume /dev:/dev
+    steps:
+      - name: Install the tools
+        run: |
+          apt-get update
+          apt-get install --yes --no-install-recommends \
+            bzip2 ca-certificates curl gcc git libc6-dev make openssl procps python3-venv
+          git config --system --add safe.directory "$GITHUB_WORKSPACE"
+      - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0 # The upgrade tests run earlier releases.
+          persist-credentials: false
+      # npm and micromamba install the S3 clients.
+      - uses: actions/setup-node@v4
+        with:
+          node-version: 20
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
+      - run: .ci/run
+
+  wheel:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 10
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - name: Build and install the wheel
+        run: |
+          python3 -m venv .venv
+          .venv/bin/pip install --require-hashes -r requirements.lock
+          .venv/bin/pip wheel --no-deps --no-build-isolation --wheel-dir dist .
+          .venv/bin/pip install --no-index dist/*.whl
+          .venv/bin/sos --version
+
+  image:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 15
+    env:
+      COMPOSE_FILE: deploy/compose.single.yaml
+      MINIO_ROOT_USER: admin
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - run: echo "MINIO_ROOT_PASSWORD=$(openssl rand -hex 16)" >> "$GITHUB_ENV"
+      - name: Build and start the image
+        run: |
+          docker compose up --build --detach --wait
+          docker compose exec -T sos mc ready local
+          curl --fail --location --output /dev/null http://127.0.0.1:9001/
+      - if: failure()
+        run: docker compose logs
