@@ -59,6 +59,7 @@ nav:
       - Checking a store with sos prove: guides/prove.md
       - Measuring a store with sos bench: guides/bench.md
   - Operating:
+      - Containers: operating/containers.md
       - Deploying: operating/deploying.md
       - Sizing: operating/sizing.md
       - Capacity and replicas: operating/capacity.md

@@ -7,8 +7,7 @@
 #   docker compose exec n1 sos doctor                    # Commands that make changes need
 #                                                        # --data /var/lib/sos
 #
-# The console is not published, because signing in through a published port needs a certificate.
-# See docs/guides/console.md.
+# This file does not publish the console. compose.single.yaml does.
 #
 # For a fourth node, set SOS_JOIN instead of SOS_SEEDS, and put its host name in SOS_LISTEN.
 x-node: &node

@@ -1,21 +1,44 @@
-# The container image for an SOS node. Build it from the root of the repository:
+# The container image for an SOS node. See docs/operating/containers.md. In the repository's root:
 #   docker build -t sos .
 #   docker run --detach --name sos -p 127.0.0.1:9000:9000 -v sos:/var/lib/sos sos
 #   docker exec sos cat /var/lib/sos/root-keys
-FROM python:3.12-slim
-RUN useradd --system --uid 999 --home-dir /var/lib/sos --create-home --shell /usr/sbin/nologin sos
-COPY requirements.lock pyproject.toml README.md LICENSE /src/
+ARG BASE=docker.io/library/debian:12-slim
+FROM $BASE
+
+# Debian builds its Python with profile-guided optimization.
+RUN apt-get update \
+    && DEBIAN_FRONTEND=noninteractive apt-get install --yes --no-install-recommends \
+        ca-certificates curl python3-venv \
+    && rm -rf /var/lib/apt/lists/* \
+    && python3 -m venv /opt/sos
+ENV PATH=/opt/sos/bin:/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin
+
+COPY requirements.lock /src/
 RUN pip install --no-cache-dir --require-hashes -r /src/requirements.lock
+COPY pyproject.toml README.md LICENSE /src/
 COPY sos /src/sos
 # Use the setuptools from requirements.lock. An isolated build would download it without a hash.
 RUN pip install --no-cache-dir --no-deps --no-build-isolation --no-index /src && rm -rf /src
+
 COPY deploy/container.toml /etc/sos-defaults.toml
-RUN chmod 644 /etc/sos-defaults.toml
+COPY deploy/bin /usr/bin
+# - A new volume inherits the mode of its mount point, so any user id can write to these four.
+#   The files that SOS creates in them are private.
+# - Setups for MinIO mount their certificates below /root.
+# - Bash replaces itself with the last command of `sh -c 'a && b'`, so the node receives SIGTERM.
+RUN groupadd --system --gid 999 sos \
+    && useradd --system --uid 999 --gid sos --home-dir /var/lib/sos --shell /usr/sbin/nologin sos \
+    && install -d -o sos -g sos -m 1777 /var/lib/sos /data /export /mnt/data \
+    && chmod 755 /root /usr/bin/docker-entrypoint.sh /usr/bin/minio /usr/bin/mc \
+    && chmod 644 /etc/sos-defaults.toml \
+    && ln -s /opt/sos/bin/sos /usr/local/bin/sos \
+    && ln -sf bash /bin/sh
+
 ENV SOS_CONFIG=/etc/sos-defaults.toml
 # Kubernetes' runAsNonRoot accepts only a numeric user.
 USER 999
-VOLUME /var/lib/sos
+VOLUME /var/lib/sos /data
 EXPOSE 9000 7000 7001 9400
 STOPSIGNAL SIGTERM
-ENTRYPOINT ["sos"]
+ENTRYPOINT ["docker-entrypoint.sh"]
 CMD ["serve", "--data", "/var/lib/sos"]

@@ -1,0 +1,130 @@
+"""The built image, under Podman. Only `scripts/image.py` runs this file."""
+
+import os
+import secrets
+import shlex
+import subprocess
+import sys
+from contextlib import contextmanager
+from pathlib import Path
+
+import pytest
+import yaml
+
+from tests.support.cluster.objects import until
+from tests.support.s3.tls import make_certificate
+
+pytestmark = pytest.mark.timeout(600)
+
+IMAGE = "localhost/sos"
+COMPOSE = Path(__file__).parents[3] / "deploy" / "compose.single.yaml"
+S3 = "http://127.0.0.1:9000"
+ROOT_USER = ("--env=MINIO_ROOT_USER=admin", "--env=MINIO_ROOT_PASSWORD=a-long-password")
+CURL = ("curl", "--fail", "--silent", "--show-error")
+SIGNED_CURL = (
+    *CURL,
+    *("--aws-sigv4", "aws:amz:us-east-1:s3", "--user", "admin:a-long-password"),
+    *("--header", "x-amz-content-sha256: UNSIGNED-PAYLOAD"),
+)
+# Podman's defaults can exceed the hard limits of the machine.
+LIMITS = ("--ulimit=nofile=4096:4096", "--ulimit=nproc=4096:4096")
+RUN = ("run", "--pull=never", "--network=none", "--cap-drop=all", "--read-only", *LIMITS)
+
+
+def podman(*arguments, check=True):
+    command = [*shlex.split(os.environ["PODMAN"]), *arguments]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=180)
+    assert not check or done.returncode == 0, done.stdout + done.stderr
+    return done
+
+
+@contextmanager
+def container(*arguments):
+    """Yield a function that runs a command in the container. SIGTERM must then stop it cleanly."""
+    name = f"sos-{secrets.token_hex(4)}"
+    try:
+        podman(*RUN, "--detach", f"--name={name}", *arguments)
+        yield lambda *command, **options: podman("exec", name, *command, **options)
+        podman("stop", "--time=30", name)
+        assert podman("wait", name).stdout.strip() == "0"
+    finally:
+        sys.stderr.write(podman("logs", name, check=False).stderr)
+        podman("rm", "--force", "--volumes", name, check=False)
+
+
+@pytest.fixture
+def volume():
+    name = f"sos-{secrets.token_hex(4)}"
+    yield name
+    podman("volume", "rm", "--force", name)
+
+
+def test_default_command_serves_as_user_999(volume):
+    with container(f"--volume={volume}:/var/lib/sos", IMAGE) as run:
+        run("mc", "ready", "local")
+
+        assert run("stat", "--format=%u %a", "/var/lib/sos/root-keys").stdout == "999 600\n"
+        assert "n1" in run("sos", "status").stdout
+        run("python", "-c", "import sos")  # The three-node Compose file needs `python`.
+
+
+def test_compose_service_keeps_its_objects_under_any_user(volume):
+    service = yaml.safe_load(COMPOSE.read_text())["services"]["sos"]
+    options = (*ROOT_USER, "--user=12345:54321", "--passwd=false", f"--volume={volume}:/data")
+    _, *health_check = service["healthcheck"]["test"]
+
+    with container(
+        *options, "--env=MINIO_DEFAULT_BUCKETS=photos", IMAGE, *service["command"]
+    ) as run:
+        until(lambda: run(*health_check, check=False).returncode == 0 or None, "health", 120)
+        run(*SIGNED_CURL, "--request", "PUT", "--data", "kept", f"{S3}/photos/a")
+
+        assert "<html" in run(*CURL, "--location", "http://127.0.0.1:9001/").stdout
+        assert "n1" in run("sos", "status").stdout
+        # Docker gives a new volume this mode, and does not change its owner as Podman does.
+        assert run("stat", "--format=%a", "/data").stdout == "1777\n"
+
+    with container(
+        *options, "--env=MINIO_DEFAULT_BUCKETS=", IMAGE, "minio", "server", "/data"
+    ) as run:
+        run("mc", "ready", "local")
+
+        assert run(*SIGNED_CURL, f"{S3}/photos/a").stdout == "kept"
+
+
+def test_shell_command_makes_a_bucket_in_a_directory_of_another_user(tmp_path):
+    tmp_path.chmod(0o1777)
+    options = (*ROOT_USER, f"--volume={tmp_path}:/data", "--entrypoint=sh")
+
+    with container(*options, IMAGE, "-c", "mkdir -p /data/photos && minio server /data") as run:
+        run("mc", "ready", "local")
+
+        run(*CURL, f"{S3}/minio/health/live")
+        assert "<Name>photos</Name>" in run(*SIGNED_CURL, f"{S3}/").stdout
+
+
+def test_certificates_in_the_home_of_root_turn_on_tls(tmp_path):
+    for file, name in zip(make_certificate(tmp_path), ("public.crt", "private.key"), strict=True):
+        file.rename(tmp_path / name).chmod(0o644)
+    tmp_path.chmod(0o755)
+    options = (
+        f"--volume={tmp_path}:/root/.minio/certs:ro",
+        "--env=MC_HOST_tls=https://127.0.0.1:9000",
+    )
+
+    with container(*ROOT_USER, *options, IMAGE, "server", "/data") as run:
+        assert "is ready" in run("mc", "ready", "tls", "--insecure").stdout
+
+
+def test_unwritable_bind_mount_gets_advice_that_works(tmp_path):
+    tmp_path.chmod(0o755)
+    arguments = (*ROOT_USER, f"--volume={tmp_path}:/data", IMAGE, "server", "/data")
+
+    refused = podman(*RUN, "--rm", *arguments, check=False)
+
+    assert refused.returncode != 0
+    assert "chown -R 999" in refused.stderr
+    assert 'user: "0"' in refused.stderr
+    assert list(tmp_path.iterdir()) == []
+    with container("--user=0", *arguments) as run:
+        run("mc", "ready", "local")
