@@ -251,6 +251,9 @@ class Evaluator:
             acl = simplified(acl, owner_id=canonical_id(owner), bucket_owner_id=bucket_owner_id)
             self.check_grantees(view, acl)
         self._new_object_acl = stored_acl(self.principal, rules, acl)
+        if self._shared.minio_compat and self.principal.account == NOBODY:
+            # As its owner, every anonymous client could read the object, unlike the bucket's owner.
+            self._new_object_acl = ""
 
     def check_grantees(self, view: View, acl: str) -> None:
         """Check that all grantees exist. Accounts are never removed. Raises: NotAllowed."""

@@ -111,6 +111,7 @@ def test_everything_declared_is_in_place_when_the_node_is_live(tmp_path):
         for bucket, statuses in {"own": [403, 403], "site": [403, 200], "open": [200, 200]}.items():
             answers = [request(node.s3_port, method, f"/{bucket}/k") for method in ("PUT", "GET")]
             assert [answer.status for answer in answers] == statuses
+        assert s3.get_object(Bucket="open", Key="k")["Body"].read() == b""
         check_console(node)
         assert "n1" in node.exec("status")
         node.exec("user", "create", "app")
