@@ -84,6 +84,7 @@ def print_json(report: Report, options: Options, *, is_finished: bool) -> None:
             "totals": asdict(_totals(ComparisonCounts, report.comparisons)),
             "buckets": {name: asdict(counts) for name, counts in report.comparisons.items()},
         },
+        "identities": {kind: asdict(counts) for kind, counts in report.identities.items()},
         "notes": _notes(report, options),
     }
     click.echo(json.dumps(summary, indent=2).removesuffix("\n}") + ',\n  "problems": [', nl=False)
@@ -95,6 +96,12 @@ def print_json(report: Report, options: Options, *, is_finished: bool) -> None:
 def print_text(report: Report, options: Options, *, is_finished: bool) -> None:
     for problem in report.problems():
         click.echo(printable(_describe_problem(problem)))
+    for kind, entries in report.identities.items():
+        click.echo(
+            f"{kind.replace('_', ' ')} entries: {entries.created:,}"
+            f" {'to create' if options.dry_run else 'created'}, {entries.unchanged:,} unchanged,"
+            f" {entries.left_out:,} left out"
+        )
     if not options.verify:
         for name, counts in _rows(Counts, report.buckets):
             click.echo(printable(f"{name}: {_describe_counts(counts, options.dry_run)}"))
@@ -121,7 +128,7 @@ def _conclusion(report: Report, options: Options) -> str:
         return f"Items {verb} carried over, as listed above: {report.problem_count:,}."
     if options.verify:
         return "No difference was found."
-    if not report.buckets:
+    if not report.buckets and not report.identities:
         return "Nothing was imported, because the source lists no bucket for these keys."
     if any(counts.changed_during_run for counts in report.comparisons.values()):
         return "The source changed during the run. Import again to carry over the changes."
@@ -146,6 +153,8 @@ def _describe_comparison(counts: ComparisonCounts) -> str:
 
 
 def _describe_problem(problem: Problem) -> str:
+    if not problem.bucket:
+        return f"[{problem.kind}] {problem.message}"
     subject = problem.bucket
     if problem.key is not None:
         subject += f" {problem.key!r}"

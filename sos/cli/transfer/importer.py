@@ -36,7 +36,12 @@ _COMPARISON_INTERRUPTED: Final = "the comparison was interrupted"
     type=TRIMMED,
     help="Import this bucket. Repeat the flag for several. [default: all buckets]",
 )
-@click.option("--account", type=TRIMMED, help="The owner of new buckets. [default: root]")
+@click.option("--account", type=TRIMMED, help="The owner of new buckets and users. [default: root]")
+@click.option(
+    "--identities",
+    is_flag=True,
+    help="Also carry over a MinIO's users, groups, policies, service accounts and bucket quotas.",
+)
 @click.option(
     "--decrypt",
     is_flag=True,
@@ -73,6 +78,7 @@ def import_buckets(
     url: str,
     buckets: tuple[str, ...],
     account: str | None,
+    identities: bool,
     decrypt: bool,
     delete: bool,
     recheck: bool,
@@ -97,6 +103,8 @@ def import_buckets(
         raise click.UsageError(
             "--verify only compares: leave out --account, --decrypt, --delete and --dry-run"
         )
+    if verify and identities:
+        raise click.UsageError("--verify compares only objects: use --identities with --dry-run")
     if deep and dry_run:
         raise click.UsageError("--dry-run makes no comparison: use --verify --deep")
     for name in buckets:
@@ -109,6 +117,7 @@ def import_buckets(
         decrypt=decrypt,
         delete=delete,
         dry_run=dry_run,
+        identities=identities,
         recheck=recheck,
         verify=verify,
         deep=deep,

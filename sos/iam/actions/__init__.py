@@ -7,6 +7,7 @@ from sos.iam.actions import (  # noqa: F401
     identities,
     keys,
     minio,
+    minio_import,
     policies,
     providers,
     roles,

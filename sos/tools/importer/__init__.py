@@ -4,5 +4,6 @@
 configuration, ``scan`` fills an ``inventory`` from the source's listings, and ``copier`` stores
 the missing versions. ``comparison`` then checks the result against new listings.
 ``listing`` and ``source`` read the other store, ``digests`` decides whether a body is intact, and
-``report`` holds the outcome.
+``report`` holds the outcome. ``minio_identities`` stores the users and quotas that ``minio_source``
+reads.
 """

@@ -52,6 +52,7 @@ class Options:
     decrypt: bool
     delete: bool
     dry_run: bool
+    identities: bool
     recheck: bool
     verify: bool
     deep: bool

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import tempfile
+from collections import defaultdict
 from collections.abc import Iterator
 from dataclasses import dataclass
 from enum import StrEnum
@@ -27,6 +28,7 @@ class Kind(StrEnum):
     MISSING = "missing"
     DIFFERENT = "different"
     EXTRA = "extra"
+    IDENTITY = "identity"  # Such a problem has an empty bucket name.
 
 
 class Problem(NamedTuple):
@@ -69,6 +71,21 @@ class ComparisonCounts:
     compared_bytes: int = 0
 
 
+@dataclass(slots=True, kw_only=True)
+class IdentityCounts:
+    """What happened to MinIO's entries of one kind, or would happen in a dry run."""
+
+    created: int = 0
+    unchanged: int = 0
+    left_out: int = 0
+
+    def count(self, *, is_new: bool) -> None:
+        if is_new:
+            self.created += 1
+        else:
+            self.unchanged += 1
+
+
 class Sample:
     """Counts the cases that one note is about, and keeps the first keys as examples."""
 
@@ -93,6 +110,7 @@ class Report:
     def __init__(self) -> None:
         self.buckets: dict[str, Counts] = {}
         self.comparisons: dict[str, ComparisonCounts] = {}  # Only those that finished.
+        self.identities: defaultdict[str, IdentityCounts] = defaultdict(IdentityCounts)
         self.notes: list[str] = []
         self.problem_count = 0
         self._file = tempfile.TemporaryFile("w+", encoding="ascii")  # noqa: SIM115 - see close()

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import sqlite3
 from collections.abc import Sequence
+from dataclasses import replace
 
 from sos.admin.client import AdminUnreachable, request_json
 from sos.admin.messages import JsonObject
@@ -14,7 +15,9 @@ from sos.net.address import Address
 from sos.tools.importer.bucket import BucketImport, Job, Options
 from sos.tools.importer.copier import SourceDown
 from sos.tools.importer.listing import SourceBuckets, list_buckets
-from sos.tools.importer.report import BucketReport, Kind, Report
+from sos.tools.importer.minio_identities import IdentityImport, import_quota
+from sos.tools.importer.minio_source import read_export
+from sos.tools.importer.report import BucketReport, Kind, Problem, Report, Sample
 from sos.tools.transfer.bulk_client import BulkClient, BulkInterrupted
 from sos.tools.transfer.ingest_client import IngestClient
 from sos.tools.transfer.meter import Meter
@@ -37,6 +40,8 @@ async def run_import(
     Raises: SosError, only before anything was changed. Later failures go to ``report``.
     """
     owner = _find_owner(accounts, options.account)
+    if options.identities:  # MinIO's admin API has no host name of its own.
+        settings = replace(settings, is_virtual_hosted=False)
     async with S3Client(settings) as source, BulkClient(admin, root_secret) as bulk:
 
         async def request(method: str, path: str, body: JsonObject) -> JsonObject:
@@ -69,7 +74,39 @@ async def run_import(
             options=options,
             owner=owner,
         )
+        if options.identities:
+            await _import_identities(job, found, report, root_secret)
         await _import_buckets(job, found, report)
+
+
+async def _import_identities(
+    job: Job, found: SourceBuckets, report: Report, root_secret: str
+) -> None:
+    source_key = await job.source.access_key()
+    export = await read_export(job.source)
+    if job.options.account is None:
+        await _refuse_other_buckets(job, found)
+    identities = IdentityImport(job, export, report, source_key=source_key, root_secret=root_secret)
+    try:
+        await identities.run()
+    except SosError as error:
+        message = f"the import of identities did not finish: {error}"
+        report.add(Problem(Kind.IDENTITY, "", None, None, message))
+
+
+async def _refuse_other_buckets(job: Job, found: SourceBuckets) -> None:
+    others, after = Sample(), ""
+    while rows := (await job.admin("GET", "/buckets", {"after": after}))["buckets"]:
+        for row in rows:
+            if row["account"] == "root" and row["name"] not in found.created_ms:
+                others.add(row["name"])
+        after = rows[-1]["name"]
+    if others.count:
+        raise StartRefused(
+            f"the root account has {others.describe('bucket')} that MinIO does not list, and"
+            " policies such as readwrite cover every bucket of an account: import into a new"
+            " account with --account NAME, or accept this with --account root"
+        )
 
 
 def _find_owner(accounts: Sequence[JsonObject], name: str | None) -> str:
@@ -105,6 +142,8 @@ async def _import_buckets(job: Job, found: SourceBuckets, report: Report) -> Non
             continue
         try:
             await BucketImport(job, name, found.created_ms.get(name), part).run()
+            if job.options.identities:
+                await import_quota(job, name, report)
         except SosError as error:
             part.problem(Kind.BUCKET, f"the {work} of the bucket did not finish: {error}")
             has_stopped = isinstance(

@@ -116,6 +116,10 @@ class S3Client:
     async def __aexit__(self, *_: object) -> None:
         await self._session.close()
 
+    async def access_key(self) -> str:
+        """Return the id of the key that signs requests."""
+        return (await self._keys.current()).credentials.access_key
+
     async def request(
         self,
         method: str,

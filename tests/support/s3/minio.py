@@ -9,7 +9,7 @@ from __future__ import annotations
 import os
 import subprocess
 import urllib.request
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
@@ -17,6 +17,7 @@ from typing import Any, Final
 
 import boto3
 from botocore.config import Config
+from botocore.exceptions import ClientError
 
 from tests.support.cluster.nodes import READY_S, REPOSITORY, free_ports
 from tests.support.cluster.objects import until
@@ -51,6 +52,32 @@ class Store:
             region_name="us-east-1",
             config=Config(signature_version="s3v4", s3={"addressing_style": "path"}, proxies={}),
         )
+
+
+def run_script(script: str, home: Path, variables: Mapping[str, str]) -> None:
+    """Run a shell script that uses the real mc. Its first failing command fails the test."""
+    path = f"{PROGRAM.parent}:{os.environ['PATH']}"
+    done = subprocess.run(
+        ["sh", "-exc", script],
+        cwd=home,
+        env={"PATH": path, "HOME": str(home), "MC_UPDATE": "off", **variables},
+        stdin=subprocess.DEVNULL,
+        capture_output=True,
+        text=True,
+        check=False,
+    )
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
+def outcome(call: Callable[..., object], **arguments: object) -> str:
+    """Return "ok", or the error code of a boto3 call."""
+    try:
+        reply = call(**arguments)
+    except ClientError as error:
+        return error.response["Error"]["Code"]
+    if "Body" in reply:
+        reply["Body"].read()
+    return "ok"
 
 
 @contextmanager

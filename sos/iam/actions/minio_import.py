@@ -1,0 +1,173 @@
+"""The actions of `sos import --identities`. Pure.
+
+Each one creates an entry whole, or confirms that an equal one exists. It never changes an entry.
+In a dry run, the policies, groups and user that an entry refers to need not exist yet.
+"""
+
+from __future__ import annotations
+
+import json
+from dataclasses import replace
+
+from sos.catalog.rules.identity_draft import IdentityDraft
+from sos.catalog.schema.identities import IdentityRecord
+from sos.catalog.schema.master_keys import with_plain_secret
+from sos.catalog.schema.model import AccessKeyRecord
+from sos.iam.actions import groups, identities, keys, minio
+from sos.iam.declaration import GROUP, USER, On, action
+from sos.iam.errors import EntityAlreadyExists, InvalidInput
+from sos.iam.scope import BUILTIN_RECORDS, Scope, policy_errors
+from sos.iam.shapes import Name, PolicyName, Shape, Text
+from sos.s3.access.policy_text import in_minio_dialect
+
+
+class Imported(Shape, frozen=True):
+    is_new: bool
+
+
+@action("ImportMinioPolicy", On.OPERATOR_ONLY)
+def import_policy(
+    scope: Scope, *, policy_name: PolicyName, policy_document: str, dry_run: bool = False
+) -> Imported:
+    """Create a policy from MinIO, unless an equal one exists."""
+    old = minio.find_policy(scope, policy_name)
+    if old and old.unique_id not in BUILTIN_RECORDS:
+        with policy_errors():
+            document = in_minio_dialect(policy_document)
+        return _existing(statements=_is_same_policy(old.document, document))
+    scope = _rehearsal(scope) if dry_run else scope
+    minio.put_policy(scope, policy_name=policy_name, policy_document=policy_document)
+    return Imported(is_new=True)
+
+
+@action("ImportMinioGroup", On.OPERATOR_ONLY, GROUP)
+def import_group(
+    scope: Scope,
+    *,
+    name: Name,
+    enabled: bool,
+    policies: tuple[PolicyName, ...] = (),
+    dry_run: bool = False,
+) -> Imported:
+    """Create an empty group from MinIO, unless one with the same rights exists."""
+    if old := minio.find_identity(scope, GROUP, name):
+        return _existing(status=old.enabled == enabled, policies=_has_only(scope, old, policies))
+    scope = _rehearsal(scope, policies) if dry_run else scope
+    minio.put_group(scope, name=name, enabled=enabled, policies=policies)
+    return Imported(is_new=True)
+
+
+@action("ImportMinioUser", On.OPERATOR_ONLY, USER)
+def import_user(
+    scope: Scope,
+    *,
+    name: Name,
+    secret_access_key: keys.Secret,
+    enabled: bool,
+    policies: tuple[PolicyName, ...] = (),
+    member_of: tuple[Name, ...] = (),
+    dry_run: bool = False,
+) -> Imported:
+    """Create a user from MinIO with its memberships, unless an equal one exists."""
+    if old := minio.find_identity(scope, USER, name):
+        key = scope.draft.access_key(name)
+        if key is None or key.user != old.unique_id:
+            return _existing(key=False)
+        return _existing(
+            secret=_secret(scope, key) == secret_access_key,
+            status=old.enabled == enabled and key.is_usable,
+            policies=_has_only(scope, old, policies),
+            groups={group.name for group in scope.groups_of(old)} == set(member_of),
+        )
+    scope = _rehearsal(scope, policies) if dry_run else scope
+    minio.put_user(
+        scope, name=name, secret_access_key=secret_access_key, enabled=enabled, policies=policies
+    )
+    for group in member_of:
+        if dry_run:
+            minio.put_group(scope, name=group)
+        groups.add_member(scope, name=group, user_name=name)
+    return Imported(is_new=True)
+
+
+@action("ImportMinioServiceAccount", On.OPERATOR_ONLY, USER)
+def import_service_account(
+    scope: Scope,
+    *,
+    access_key_id: keys.KeyId,
+    secret_access_key: keys.Secret,
+    enabled: bool,
+    name: Name = "",
+    policy_document: str = "",
+    expiration: keys.Time | None = None,
+    display_name: Text = "",
+    description: Text = "",
+    dry_run: bool = False,
+) -> Imported:
+    """Create a service account from MinIO, unless an equal one exists."""
+    expires = minio.expiry(expiration)
+    expires_ms = int(expires.timestamp() * 1000) if expires else 0
+    if old := scope.draft.access_key(access_key_id):
+        owner = scope.draft.identity(old.user)
+        return _existing(
+            owner=old.account == scope.account and (owner.name if owner else "") == name,
+            secret=_secret(scope, old) == secret_access_key,
+            status=old.is_usable == enabled,
+            policy=_is_same_policy(old.policy, minio.key_policy(policy_document)),
+            expiry=old.expires_ms == expires_ms,
+        )
+    if 0 < expires_ms <= scope.now_ms:
+        raise InvalidInput(message="The service account has expired.")
+    scope = _rehearsal(scope) if dry_run else scope
+    if dry_run and name and not minio.find_identity(scope, USER, name):
+        identities.add_identity(scope, USER, name, "/")
+    minio.put_service_account(
+        scope,
+        name=name,
+        access_key_id=access_key_id,
+        secret_access_key=secret_access_key,
+        policy_document=policy_document,
+        expiration=expiration,
+        display_name=display_name,
+        description=description,
+        enabled=enabled,
+    )
+    return Imported(is_new=True)
+
+
+def _rehearsal(scope: Scope, policies: tuple[str, ...] = ()) -> Scope:
+    """Return a scope whose changes are discarded, with placeholders for missing ``policies``."""
+    scope = replace(scope, draft=IdentityDraft(scope.view))
+    placeholder = minio.CANNED_POLICIES["readonly"]
+    for name in policies:
+        if minio.find_policy(scope, name) is None:
+            minio.put_policy(scope, policy_name=name, policy_document=placeholder)
+    return scope
+
+
+def _existing(**is_equal: bool) -> Imported:
+    if different := ", ".join(aspect for aspect in is_equal if not is_equal[aspect]):
+        raise EntityAlreadyExists(message=f"SOS keeps its own, which differs in: {different}.")
+    return Imported(is_new=False)
+
+
+def _secret(scope: Scope, key: AccessKeyRecord) -> str:
+    return with_plain_secret(key, scope.master_keys).secret_key
+
+
+def _has_only(scope: Scope, holder: IdentityRecord, policies: tuple[str, ...]) -> bool:
+    wanted = {minio.find_policy(scope, name) for name in policies}
+    return set(scope.policies_of(holder)) == wanted and not holder.inline_policies
+
+
+def _is_same_policy(first: str, second: str) -> bool:
+    return _canonical(json.loads(first or "{}")) == _canonical(json.loads(second or "{}"))
+
+
+def _canonical(value: object) -> frozenset[object]:
+    """MinIO exports single values as lists, and lists in a random order."""
+    if isinstance(value, list):
+        return frozenset().union(*map(_canonical, value))
+    if isinstance(value, dict):
+        value = frozenset((name, _canonical(field)) for name, field in value.items())
+    return frozenset([value])

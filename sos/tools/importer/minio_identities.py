@@ -1,0 +1,195 @@
+"""Carries over MinIO's policies, groups, users, service accounts and quotas.
+
+An entry is imported only after everything that decides its rights: a group after its policies, a
+user after its policies and groups, and a service account after its user. So no key works without
+its ``Deny`` statements, even if the run is interrupted.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+from collections import defaultdict
+from collections.abc import Collection, Sequence
+from typing import Final
+
+from sos.admin.client import AdminRefused
+from sos.admin.messages import JsonObject
+from sos.admin.signing import RANDOM_BYTES, seal_secret
+from sos.base.errors import SosError
+from sos.tools.importer.bucket import Job
+from sos.tools.importer.minio_source import Attachment, Export, ServiceAccount, read_quota
+from sos.tools.importer.report import BucketReport, IdentityCounts, Kind, Problem, Report, Sample
+
+_Entry = tuple[str, str]  # A noun, such as "user", and a name.
+
+_ENABLED: Final = ("enabled", "on")
+_EXTERNAL_CLAIMS: Final = frozenset({"ldapUser", "sub", "iss", "roleArn", "policy"})
+
+
+class IdentityImport:
+    """One run. ``source_key`` is the access key that has read ``export``."""
+
+    def __init__(
+        self, job: Job, export: Export, report: Report, *, source_key: str, root_secret: str
+    ) -> None:
+        self._job = job
+        self._export = export
+        self._report = report
+        self._source_key = source_key
+        self._root_secret = root_secret
+        self._carried_over: set[_Entry] = set()
+
+    async def run(self) -> None:
+        """Raises: SosError if the cluster stops answering."""
+        export = self._export
+        total = sum(map(len, (export.policies, export.groups, export.users, export.svcaccts)))
+        self._job.meter.begin("importing identities", total_count=total, unit="entries")
+        for name, document in export.policies.items():
+            text = json.dumps(document, separators=(",", ":"), ensure_ascii=False)
+            await self._import(("policy", name), {"PolicyName": name, "PolicyDocument": text})
+        memberships = defaultdict(list)
+        for name, group in export.groups.items():
+            await self._import_group(name)
+            for member in group.members or ():
+                memberships[member].append(name)
+        for name in export.users:
+            await self._import_user(name, memberships[name])
+        for name, account in export.svcaccts.items():
+            await self._import_service_account(name, account)
+        self._report_external("user", export.user_mappings, export.users)
+        self._report_external("user", export.stsuser_mappings, ())
+        self._report_external("group", export.group_mappings, export.groups)
+        await self._note_other_keys()
+
+    async def _import_group(self, name: str) -> None:
+        policies = self._export.group_mappings.get(name, Attachment()).names
+        is_enabled = self._export.groups[name].status in _ENABLED
+        arguments = {"GroupName": name, "Enabled": is_enabled, "Policies": policies}
+        await self._import(("group", name), arguments, [("policy", each) for each in policies])
+
+    async def _import_user(self, name: str, groups: list[str]) -> None:
+        user = self._export.users[name]
+        policies = self._export.user_mappings.get(name, Attachment()).names
+        # MinIO suspends the members of a disabled group. SOS only ignores the group's policies.
+        disabled = [each for each in groups if self._export.groups[each].status not in _ENABLED]
+        if disabled:
+            self._report.notes.append(
+                f"The user {name!r} counts as disabled, because its group {disabled[0]!r} is."
+            )
+        arguments = {
+            "UserName": name,
+            "Enabled": user.status in _ENABLED and not disabled,
+            "Policies": policies,
+            "MemberOf": groups,
+        }
+        needs = [("policy", each) for each in policies] + [("group", each) for each in groups]
+        await self._import(("user", name), arguments, needs, user.secret_key)
+
+    async def _import_service_account(self, name: str, account: ServiceAccount) -> None:
+        entry, parent = ("service account", name), account.parent
+        has_user = parent in self._export.users
+        if account.claims.keys() & _EXTERNAL_CLAIMS:
+            self._leave_out(entry, "its rights come from LDAP or OpenID Connect")
+            return
+        # The export does not name the root user. Only root can sign without being in the export.
+        if not has_user and (parent != self._source_key or parent in self._export.svcaccts):
+            reason = f"its parent {parent!r} is no user; if that is root, import with root's keys"
+            self._leave_out(entry, reason)
+            return
+        policy = account.session_policy or {}
+        if account.claims.get("sa-policy") != "inherited-policy" and not policy.get("Statement"):
+            self._leave_out(entry, "it has a policy of its own, which the export does not show")
+            return
+        arguments = {
+            "AccessKeyId": name,
+            "Enabled": account.status in _ENABLED,
+            "PolicyDocument": json.dumps(policy),
+            "Expiration": account.expiration,
+            "DisplayName": account.name,
+            "Description": account.description,
+            **({"UserName": parent} if has_user else {}),
+        }
+        needs = [("user", parent)] if has_user else []
+        await self._import(entry, arguments, needs, account.secret_key)
+
+    async def _import(
+        self, entry: _Entry, arguments: JsonObject, needs: Sequence[_Entry] = (), secret: str = ""
+    ) -> None:
+        self._job.meter.advance(count=1)
+        for noun, name in needs:
+            if (noun, name) not in self._carried_over:
+                self._leave_out(entry, f"its {noun} {name!r} is not carried over")
+                return
+        action = "ImportMinio" + entry[0].title().replace(" ", "")
+        arguments = {**arguments, "DryRun": self._job.options.dry_run}
+        try:
+            result = await self._call(action, arguments, secret)
+        except AdminRefused as error:
+            self._leave_out(entry, str(error).split(": ", 1)[-1])
+            return
+        self._carried_over.add(entry)
+        self._counts(entry).count(is_new=result["IsNew"])
+
+    async def _call(self, action: str, arguments: JsonObject, secret: str = "") -> JsonObject:
+        step = {"action": action, "arguments": arguments}
+        if secret:
+            sealed = seal_secret(self._root_secret, secret, salt=os.urandom(RANDOM_BYTES))
+            step["sealed_arguments"] = {"SecretAccessKey": sealed}
+        body = {"account": self._job.owner or "root", "actions": [step]}
+        return dict((await self._job.admin("POST", "/iam", body))["results"][0])
+
+    def _report_external(
+        self, noun: str, attachments: dict[str, Attachment], known: Collection[str]
+    ) -> None:
+        for name, attachment in attachments.items():
+            if attachment.names and name not in known:
+                self._leave_out((noun, name), "it is defined outside MinIO, such as in LDAP")
+
+    async def _note_other_keys(self) -> None:
+        """Name the keys that only SOS has, because MinIO may have deleted them since a run."""
+        users = await self._names("ListUsers", "Users", "UserName", {})
+        others = Sample()
+        for owner in ({}, *({"UserName": user} for user in users)):
+            keys = await self._names("ListAccessKeys", "AccessKeyMetadata", "AccessKeyId", owner)
+            for key in keys:
+                if key not in self._export.users and key not in self._export.svcaccts:
+                    others.add(key)
+        if others.count:
+            self._report.notes.append(
+                f"SOS keeps {others.describe('access key')} that MinIO does not have."
+            )
+
+    async def _names(self, action: str, rows: str, field: str, arguments: JsonObject) -> list[str]:
+        pages = [await self._call(action, arguments)]
+        while marker := pages[-1].get("Marker"):
+            pages.append(await self._call(action, {**arguments, "Marker": marker}))
+        return [row[field] for page in pages for row in page[rows]]
+
+    def _leave_out(self, entry: _Entry, reason: str) -> None:
+        noun, name = entry
+        self._counts(entry).left_out += 1
+        self._report.add(Problem(Kind.IDENTITY, "", None, None, f"{noun} {name!r}: {reason}"))
+
+    def _counts(self, entry: _Entry) -> IdentityCounts:
+        return self._report.identities[entry[0].replace(" ", "_")]
+
+
+async def import_quota(job: Job, name: str, report: Report) -> None:
+    """Set a bucket's quota, unless it has one. Run this after the copy, which it could refuse."""
+    counts, part = report.identities["quota"], BucketReport(report, name)
+    try:
+        wanted, current = await read_quota(job.source, name) or None, None
+        if (await job.ingest.find_bucket(name)).bucket is not None:
+            current = (await job.admin("GET", "/buckets/info", {"name": name}))["quota"]["bytes"]
+        if current not in (None, wanted):
+            counts.left_out += 1
+            message = f"SOS keeps its quota of {current} bytes, and MinIO has {wanted or 'none'}"
+            part.problem(Kind.CONFLICT, message)
+        elif wanted:
+            if current is None and not job.options.dry_run:
+                await job.admin("POST", "/buckets/quota", {"name": name, "bytes": wanted})
+            counts.count(is_new=current is None)
+    except SosError as error:
+        counts.left_out += 1
+        part.problem(Kind.SETTING, f"the quota was not carried over: {error}")
