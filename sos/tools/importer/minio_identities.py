@@ -43,7 +43,7 @@ class IdentityImport:
     async def run(self) -> None:
         """Raises: SosError if the cluster stops answering."""
         export = self._export
-        total = sum(map(len, (export.policies, export.groups, export.users, export.svcaccts)))
+        total = len(export.policies) + len(export.groups) + len(export.users) + len(export.svcaccts)
         self._job.meter.begin("importing identities", total_count=total, unit="entries")
         for name, document in export.policies.items():
             text = json.dumps(document, separators=(",", ":"), ensure_ascii=False)
