@@ -61,6 +61,7 @@ nav:
   - Operating:
       - Containers: operating/containers.md
       - Deploying: operating/deploying.md
+      - Helm chart: operating/helm.md
       - Sizing: operating/sizing.md
       - Capacity and replicas: operating/capacity.md
       - Several disks: operating/disks.md

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from _environment import PYTHON, ROOT
 
 Command = tuple[str, ...]
-_SOURCES = ("sos", "tests", "scripts")
+_SOURCES = ("sos", "tests", "scripts", "deploy")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -37,7 +37,7 @@ from _environment import ROOT, install_debian_packages, is_root_on_debian, run_i
 HERE = ROOT / "tests" / "compat" / "clients"
 SCENARIOS = HERE / "scenarios"
 HOME = ROOT / ".clients"
-CHECKED_GROUPS = ("small", "conda", "stores", "javascript", "oidc")
+CHECKED_GROUPS = ("small", "conda", "stores", "javascript", "oidc", "helm", "kubernetes")
 NPM_LOCKS = {"javascript": "package-lock.json", "oidc": "oidc/package-lock.json"}
 SCENARIO_S_MAX = 420.0
 INSTALL_S_MAX = 1500.0
@@ -150,7 +150,7 @@ def install(group: str) -> Path:
         return home
     shutil.rmtree(home, ignore_errors=True)
     say(f"installing the clients of {pins.name}")
-    if group in ("conda", "stores", "opentofu"):
+    if group in ("conda", "stores", "opentofu", "helm", "control-plane"):
         channel = ("--override-channels", "-c", "conda-forge")
         _run(["micromamba", "create", "-y", "-q", "-p", str(home), *channel, "-f", str(pins)])
     elif group in NPM_LOCKS:

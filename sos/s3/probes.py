@@ -35,7 +35,7 @@ _NOT_READY: Final = Response(status=503, headers=(*_HEADERS, *RETRY), body=b"not
 _NO_MAINTENANCE: Final = Response(
     status=501,
     headers=_HEADERS,
-    body=b"not implemented: run `sos doctor` to learn whether a node may be stopped\n",
+    body=b"not implemented: run `sos member may-stop` to learn whether a node may be stopped\n",
 )
 
 

@@ -29,6 +29,8 @@ from sos.cli.credentials import data_option, root_secret
 from sos.cli.operations.status import fetch, s3_address
 from sos.cli.options import TRIMMED, CommandFailed, admin_option, fail
 from sos.cli.progress import LiveLine
+from sos.cluster.health.status_types import parse_status
+from sos.cluster.health.stop_check import reasons_not_to_stop
 from sos.cluster.membership.change_types import ROLES_NEED_UPGRADE
 from sos.net.address import Address
 
@@ -133,6 +135,29 @@ def _state(row: JsonObject, leader: str) -> str:
     if not row["voter"]:
         return "waits to be admitted"
     return "leader" if row["name"] == leader else "member"
+
+
+@member.command("may-stop", short_help="Say whether a member may stop now.")
+@admin_option
+@data_option
+@json_option
+@click.argument("name", metavar="NAME", type=TRIMMED)
+def may_stop(admin: Address, data: str | None, as_json: bool, name: str) -> None:
+    """Say whether all data stays readable and writable if the member NAME stops now.
+
+    The exit code is 0 if it does, and 1 if it does not or that is unknown. The answer reserves
+    nothing, so stop one member at a time.
+    """
+    status = parse_status(fetch(admin))
+    reasons = reasons_not_to_stop(status, name)
+    if not reasons and all(row.name != name for row in status.members):
+        fail(f"no member is named {name!r}: `sos member list` shows the names", 2)
+    if as_json:
+        click.echo(json.dumps({"may_stop": not reasons, "reasons": reasons}, indent=2))
+    else:
+        click.echo(f"{name} must not stop: {'; '.join(reasons)}" if reasons else f"{name} may stop")
+    if reasons:
+        raise SystemExit(1)
 
 
 @member.command()

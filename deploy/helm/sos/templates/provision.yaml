@@ -1,0 +1,38 @@
+{{- if or .Values.buckets .Values.policies .Values.users .Values.blobReplicas }}
+{{- $name := print (include "sos.fullname" .) "-provision" }}
+apiVersion: v1
+kind: Secret
+metadata:
+  {{- include "sos.metadata" (list . "-provision") | nindent 2 }}
+data:
+  provision.py: {{ .Files.Get "files/provision.py" | b64enc }}
+  values.json: {{ pick .Values "buckets" "policies" "users" "blobReplicas" "region" "minioMode" | toJson | b64enc }}
+---
+# This is no hook. Under --wait, a hook would wait for an application that waits for its bucket.
+apiVersion: batch/v1
+kind: Job
+metadata:
+  {{- include "sos.metadata" (list . (print "-provision-" (include "sos.revision" .))) | nindent 2 }}
+spec:
+  template:
+    {{- include "sos.jobPod" . | nindent 4 }}
+        - {name: job, secret: {secretName: {{ $name }}}}
+      automountServiceAccountToken: false
+      containers:
+        - name: provision
+          {{- include "sos.container" . | nindent 10 }}
+            - {name: job, mountPath: /etc/sos/job, readOnly: true}
+          command: [python, /etc/sos/job/provision.py]
+          args:
+            - --values=/etc/sos/job/values.json
+            - --endpoint={{ include "sos.endpoint" . }}
+            {{- include "sos.adminArguments" . | indent 12 }}
+          env:
+            {{- include "sos.rootVariables" . | nindent 12 }}
+            {{- range $index, $user := .Values.users }}
+            {{- if .existingSecret }}
+            {{- include "sos.secretVariable" (list (print "USER_SECRET_" $index) .existingSecret .existingSecretKey) | nindent 12 }}
+            {{- end }}
+            {{- end }}
+          resources: {{ toJson .Values.jobs.resources }}
+{{- end }}
