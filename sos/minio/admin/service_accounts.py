@@ -106,7 +106,12 @@ def add(
         description=description or comment,
         enabled=None if status in _ACTIVE else False,
     )
-    expiry = date_of(minio.stored_key(scope, access_key).expires_ms)
+    key = minio.stored_key(scope, access_key)
+    if old:  # An init script must not lift the limits that were set since its last run.
+        expires_ms = key.expires_ms or old.expires_ms
+        key = replace(key, policy=key.policy or old.policy, expires_ms=expires_ms)
+        scope.draft.put(key)
+    expiry = date_of(key.expires_ms)
     return {"credentials": {"accessKey": access_key, "secretKey": secret_key, "expiration": expiry}}
 
 

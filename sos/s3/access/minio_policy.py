@@ -11,7 +11,7 @@ from dataclasses import replace
 from typing import Final
 
 from sos.s3.access.actions import ACTIONS, OBJECT
-from sos.s3.access.policy import Effect, Resource, Statement
+from sos.s3.access.policy import S3_SCOPE, Effect, Resource, Statement
 from sos.s3.access.policy_conditions import parse_conditions
 from sos.s3.access.policy_keys import basic_key_type
 from sos.s3.access.policy_patterns import Pattern
@@ -22,6 +22,7 @@ _WHOLE_BUCKET: Final = re.compile(r"(arn:aws:s3:::[^/]+)/\**")
 _PATTERNS: Final = {
     name: Pattern(name) for name in (*ACTIONS, "s3:createbucket", "s3:listallmybuckets")
 }
+_ADMIN_RESOURCE: Final = Resource(Pattern("arn:aws:iam::*"), Pattern("*"))
 _DURING_UPLOAD: Final = parse_conditions(
     {"Null": {"s3:ObjectCreationOperation": "false"}}, basic_key_type, has_variables=False
 )
@@ -43,13 +44,38 @@ def in_aws_terms(statement: Statement, buckets: Iterable[Resource]) -> Iterator[
     if allows_upload and "s3:putobjecttagging" not in covered:
         tagging = _with_actions(statement, ["s3:putobjecttagging"])
         yield replace(tagging, conditions=(*statement.conditions, *_DURING_UPLOAD))
+    yield from _for_other_services(statement)
+
+
+def _for_other_services(statement: Statement) -> Iterator[Statement]:
+    """MinIO has no IAM API, so only a statement that names it allows it."""
+    is_deny = statement.effect is Effect.DENY
+    if is_deny and not statement.is_not_resources and any(map(_is_all, statement.resources)):
+        statement = replace(statement, resources=(*statement.resources, _ADMIN_RESOURCE))
     if statement.is_not_actions:
-        yield replace(statement, actions=(*statement.actions, Pattern("s3:*")))
+        excluded = ["s3:*"] if is_deny else ["s3:*", "iam:*"]
+        yield replace(statement, actions=(*statement.actions, *map(Pattern, excluded)))
         return
     if not statement.is_not_resources:
-        yield statement  # for the actions of other services
+        actions = statement.actions if is_deny else tuple(_without_implied_iam(statement.actions))
+        yield replace(statement, actions=actions)
     if admin := tuple([each for each in statement.actions if each.text.startswith("admin:")]):
         yield replace(statement, actions=admin, resources=(), is_not_resources=True)
+
+
+def _is_all(resource: Resource) -> bool:
+    """Whether the resource is every bucket, which in MinIO includes the admin calls."""
+    is_s3 = resource.scope.matches(S3_SCOPE)
+    return is_s3 and isinstance(resource.path, Pattern) and resource.path.matches("/")
+
+
+def _without_implied_iam(actions: Iterable[Pattern]) -> Iterator[Pattern]:
+    for action in actions:
+        service, _, name = action.text.partition(":")
+        if service == "*":
+            yield from (Pattern(f"{each}:{name or '*'}") for each in ("admin", "sts"))
+        else:
+            yield action
 
 
 def _covers(statement: Statement, action: str) -> bool:
@@ -57,6 +83,8 @@ def _covers(statement: Statement, action: str) -> bool:
     other = action.replace("objectversion", "object").replace("bucketversions", "bucket")
     if action == "s3:getobject":  # For reads, the reverse holds too.
         other = "s3:getobjectversion"
+    elif action == "s3:putbucketacl":  # MinIO has no such action, and an ACL can open a bucket.
+        other = "s3:putbucketpolicy"
     if statement.is_not_actions:
         return statement.covers(action) and statement.covers(other)
     return statement.covers(action) or statement.covers(other)

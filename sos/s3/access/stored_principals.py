@@ -6,7 +6,7 @@ from functools import lru_cache
 from typing import TYPE_CHECKING, Final
 
 from sos.s3.access.builtin_policies import BUILTIN_POLICIES
-from sos.s3.access.policy import Policy, PolicyKind, merge_policies
+from sos.s3.access.policy import Effect, Policy, PolicyKind, merge_policies
 from sos.s3.access.policy_parser import parse_policy
 
 if TYPE_CHECKING:
@@ -24,13 +24,16 @@ _AFTER_DELETION: Final = Policy(name="a session with a deleted policy", statemen
 
 
 def as_user(account: Principal, reader: IdentityReader, user: IdentityRecord) -> Principal:
-    """Return ``user`` with its own policies and those of its enabled groups."""
-    groups = [group for group in map(reader.identity, user.groups) if group and group.enabled]
+    """Return ``user`` with its own policies and its groups'. A disabled group only denies."""
+    policies = list(_policies_of(reader, user))
+    for group in filter(None, map(reader.identity, user.groups)):
+        attached = _policies_of(reader, group)
+        policies += attached if group.enabled else map(_only_denials, attached)
     return account.as_user(
         unique_id=user.unique_id,
         arn=_arn(account, user),
         name=user.name,
-        policies=[policy for each in (user, *groups) for policy in _policies_of(reader, each)],
+        policies=policies,
         tags=user.tags,
     )
 
@@ -81,6 +84,11 @@ def narrowed_by_session(
     if claims.policy:
         policies.append(_parsed(claims.policy, PolicyKind.SESSION, "the session policy"))
     return principal.narrowed(merge_policies(policies))
+
+
+def _only_denials(policy: Policy) -> Policy:
+    denials = [each for each in policy.statements if each.effect is Effect.DENY]
+    return Policy(name=policy.name, statements=tuple(denials))
 
 
 def _arn(account: Principal, record: IdentityRecord) -> str:

@@ -71,7 +71,7 @@ class IdentityImport:
     async def _import_user(self, name: str, groups: list[str]) -> None:
         user = self._export.users[name]
         policies = self._export.user_mappings.get(name, Attachment()).names
-        # MinIO suspends the members of a disabled group. SOS only ignores the group's policies.
+        # MinIO suspends the members of a disabled group. SOS only ignores what the group allows.
         disabled = [each for each in groups if self._export.groups[each].status not in _ENABLED]
         if disabled:
             self._report.notes.append(

@@ -238,6 +238,63 @@ def test_policies_allow_the_same_as_in_minio(server, request):
         assert abilities(client) == expected, statements
 
 
+@pytest.mark.parametrize("server", ["root", "minio"], ids=["sos", "minio"])
+def test_deny_reaches_admin_calls_and_bucket_acls_as_in_minio(server, request):
+    store = request.getfixturevalue(server)
+    user = new_user(store)
+    s3, bucket = user.client(), user.access_key
+    store.client().create_bucket(Bucket=bucket)
+    # MinIO ignores the resource of the action "*".
+    elsewhere = (403, "AccessDenied") if server == "minio" else (200, None)
+    expected, found = [], []
+    for denied, *outcomes in (
+        ({"Action": "*", "Resource": ARN + "*"}, 403, "AccessDenied"),
+        ({"NotAction": "s3:GetObject", "Resource": ARN + "*"}, 403, "AccessDenied"),
+        ({"Action": "*", "Resource": ARN + "other/*"}, *elsewhere),
+        ({"Action": "s3:PutBucketPolicy", "Resource": ARN + "*"}, 200, "AccessDenied"),
+    ):
+        grant(store, user, allow("admin:*", ARN + "*"), EVERYTHING, {"Effect": "Deny", **denied})
+        expected += outcomes
+        found.append(status(user, "GET groups"))
+        found.append(error_of(s3.put_bucket_acl, Bucket=bucket, ACL="private"))
+    assert found == expected
+
+
+def test_wildcard_does_not_open_the_iam_api(root, node):
+    user = new_user(root)
+    iam = aws_client(node, "iam", {"AccessKeyId": user.access_key, "SecretAccessKey": SECRET})
+    for allowed, expected in (
+        ({"Action": "*"}, "AccessDenied"),
+        ({"NotAction": "admin:*"}, "AccessDenied"),
+        ({"Action": "iam:*"}, None),
+    ):
+        statement = {"Effect": "Allow", "Resource": "*", **allowed}
+        grant(root, user, statement, {"Effect": "Deny", "Action": "admin:*"})
+        assert error_of(iam.list_users) == expected
+
+
+def test_disabling_a_group_does_not_lift_its_deny(root):
+    user = new_user(root)
+    grant(root, user, EVERYTHING)
+    for line, body in (
+        ("update-group-members", json.dumps({"group": "guests", "members": [user.access_key]})),
+        ("add-canned-policy?name=guests", policy(allow("s3:*", ARN + "*", Effect="Deny"))),
+        ("set-user-or-group-policy?isGroup=true&policyName=guests&userOrGroup=guests", ""),
+        ("set-group-status?group=guests&status=disabled", ""),
+    ):
+        assert status(root, f"PUT {line}", body.encode()) == 200
+    assert error_of(user.client().create_bucket, Bucket="of-a-guest") == "AccessDenied"
+
+
+def test_adding_a_service_account_again_keeps_its_limits(root):
+    expiry = "2099-01-01T00:00:00Z"
+    name = new_key(root, policy={"Statement": EVERYTHING}, expiration=expiry).access_key
+    assert status(root, "PUT add-service-account", {"accessKey": name, "secretKey": SECRET}) == 200
+    _, answer = call(root, f"GET info-service-account?accessKey={name}")
+    shown = json.loads(decrypt(answer, root.secret_key))
+    assert (shown["impliedPolicy"], shown["expiration"]) == (False, expiry)
+
+
 def test_user_manages_only_its_own_credentials(root):
     user, other = new_user(root), new_user(root)
     grant(root, user, allow("*", ARN + "*"))
