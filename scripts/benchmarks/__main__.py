@@ -43,7 +43,7 @@ SCENARIOS = {
     "capacity": "balance, a join and a repair with three replicas on six nodes",
     "storage": "PUT latency and the leader's CPU, without and with four storage nodes",
 }
-_STORES_HELP = "the loads of `sos bench` on three nodes of each store (the default)"
+_STORES_HELP = "the loads of `sos bench` on each store (the default)"
 _PEERS = ("minio", "garage", "seaweedfs")
 
 
@@ -74,9 +74,11 @@ def parse_arguments() -> argparse.Namespace:
     add("--seconds", type=_positive, default=2.0, help="duration of one turn (default 2)")
     add("--operation", nargs="+", choices=("head", "get", "mixed", "put"), default=[])
     add("--size", nargs="+", default=[], help="object sizes, such as 4KiB")
+    add("--sweep", action="store_true", help="add PUT and GET at sizes from 1 KiB to 64 MiB")
+    add("--nodes", type=int, choices=(1, 3), default=3, help="nodes of each store (default 3)")
     add("--connections", nargs="+", type=_count, default=[], metavar="N")
     add("--chart", type=Path, metavar="FILE", help="draw the results there as SVG")
-    add("--redraw", type=Path, metavar="FILE", help="take the results from this JSON file")
+    add("--redraw", nargs="+", type=Path, default=[], metavar="FILE", help="use these JSON results")
     add("--install-peers", action="store_true", help="install the peers from conda-forge")
     cache = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache")
     add(
@@ -92,8 +94,13 @@ def parse_arguments() -> argparse.Namespace:
     for directory in (*outputs, arguments.dir):
         if directory is not None and not directory.is_dir():
             parser.error(f"{directory} is not a directory")
-    if arguments.redraw and not arguments.redraw.is_file():
-        parser.error(f"{arguments.redraw} is not a file")
+    for path in arguments.redraw:
+        if not path.is_file():
+            parser.error(f"{path} is not a file")
+    if arguments.sweep and arguments.size:
+        parser.error("--sweep chooses the sizes, so it does not take --size")
+    if arguments.json and len(arguments.redraw) > 1:
+        parser.error("--json holds one comparison, so it takes only one file for --redraw")
     return arguments
 
 
@@ -122,7 +129,7 @@ def run(arguments: argparse.Namespace) -> int:
     from benchmarks import chart, stores, tables
 
     figures, exit_code = Figures(), 0
-    comparison: dict[str, Any] = {}
+    comparisons: list[dict[str, Any]] = []
     try:
         for name in (name for name in SCENARIOS if name in arguments.only):
             say(f"{name}: {SCENARIOS[name]}")
@@ -132,23 +139,24 @@ def run(arguments: argparse.Namespace) -> int:
                 )
                 import_module(f"benchmarks.{name}").measure(figures, options)
         if arguments.redraw:
-            comparison = json.loads(arguments.redraw.read_text())["comparison"]
+            comparisons = [json.loads(path.read_text())["comparison"] for path in arguments.redraw]
         elif "stores" in arguments.only:  # Last, because it leaves this process without a network.
             comparison = stores.compare(arguments)
+            comparisons.append(comparison)
             exit_code = 130 if not comparison["is_complete"] else int(bool(comparison["problems"]))
     except KeyboardInterrupt:
         exit_code = 130
     if exit_code == 130:
         say("interrupted; the tables have the figures measured so far")
     if arguments.json:
-        document = {"comparison": comparison, "figures": figures.samples}
+        document = {"comparison": next(iter(comparisons), {}), "figures": figures.samples}
         arguments.json.write_text(json.dumps(document, indent=1) + "\n")
     if figures.samples:
         say(tables.of_figures(figures))
-    if comparison:
+    for comparison in comparisons:
         say(tables.of_comparison(comparison))
-        if arguments.chart:
-            arguments.chart.write_text(chart.draw(comparison))
+    if comparisons and arguments.chart:
+        arguments.chart.write_text(chart.draw(comparisons))
     return exit_code
 
 

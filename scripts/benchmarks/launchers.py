@@ -1,4 +1,4 @@
-"""Starts three nodes of SOS, MinIO, Garage or SeaweedFS. Each launcher raises StartFailed."""
+"""Starts the nodes of SOS, MinIO, Garage or SeaweedFS. Each launcher raises StartFailed."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from typing import Final
 
 from _environment import ROOT, fail, say
 
-from benchmarks.local_store import NODES, POLL_S, LocalStore, StartFailed
+from benchmarks.local_store import POLL_S, LocalStore, StartFailed
 
 _PACKAGES: Final = ("minio-server", "garage", "seaweedfs")
 
@@ -45,7 +45,7 @@ async def start_sos(store: LocalStore, revision: str | None) -> None:
         await store.run(*git, "archive", "--prefix=source/", "-o", archive, store.version, "sos")
         await store.run("tar", "-xf", archive)
     await store.run(sys.executable, "-m", "compileall", "-q", tree / "sos")
-    store.durability = "3 copies, synced"
+    store.durability = f"{_copies(store)}, synced"
     seeds = ",".join(f"n{n}=127.0.0.1:{port}" for n, port in enumerate(store.take_ports()))
     variables = {
         "PYTHONPATH": str(tree),
@@ -64,13 +64,7 @@ async def start_sos(store: LocalStore, revision: str | None) -> None:
 
 async def start_minio(store: LocalStore, prefix: Path, host: str) -> None:
     program = _program(store, prefix, "minio", package="minio-server")
-    store.durability = "erasure code 4+2 (1.5 copies), synced"
     store.host = host
-    drives = [
-        f"http://{host}:{port}{store.directory}/n{n}/drive{drive}"
-        for n, port in enumerate(store.s3_ports)
-        for drive in range(2)
-    ]
     variables = {
         "MINIO_ROOT_USER": store.keys.access_key,
         "MINIO_ROOT_PASSWORD": store.keys.secret_key,
@@ -78,8 +72,18 @@ async def start_minio(store: LocalStore, prefix: Path, host: str) -> None:
         "MINIO_UPDATE": "off",
         "MINIO_CALLHOME_ENABLE": "off",
         "MINIO_BROWSER": "off",
-        "MINIO_STORAGE_CLASS_STANDARD": "EC:2",
     }
+    if store.nodes == 1:
+        store.durability = "1 copy, synced"
+        drives = [f"{store.directory}/drive"]
+    else:
+        store.durability = "erasure code 4+2 (1.5 copies), synced"
+        variables["MINIO_STORAGE_CLASS_STANDARD"] = "EC:2"
+        drives = [
+            f"http://{host}:{port}{store.directory}/n{n}/drive{drive}"
+            for n, port in enumerate(store.s3_ports)
+            for drive in range(2)
+        ]
     for port in store.s3_ports:
         address = f"{host}:{port}"
         store.start_node(program, "server", "--address", address, *drives, variables=variables)
@@ -87,7 +91,7 @@ async def start_minio(store: LocalStore, prefix: Path, host: str) -> None:
 
 async def start_garage(store: LocalStore, prefix: Path) -> None:
     program = _program(store, prefix, "garage", package="garage")
-    store.durability = "3 copies, synced"
+    store.durability = f"{_copies(store)}, synced"
     secret, nodes = secrets.token_hex(32), []
     for n, (s3, rpc) in enumerate(zip(store.s3_ports, store.take_ports(), strict=True)):
         config = store.directory / f"n{n}.toml"
@@ -95,7 +99,7 @@ async def start_garage(store: LocalStore, prefix: Path) -> None:
 metadata_dir = "n{n}/meta"
 data_dir = "n{n}/data"
 db_engine = "lmdb"
-replication_factor = {NODES}
+replication_factor = {store.nodes}
 metadata_fsync = true
 data_fsync = true
 rpc_bind_addr = "127.0.0.1:{rpc}"
@@ -131,7 +135,7 @@ api_bind_addr = "127.0.0.1:{s3}"
 
 async def start_seaweedfs(store: LocalStore, prefix: Path) -> None:
     program = _program(store, prefix, "weed", package="seaweedfs")
-    store.durability = "3 copies, not synced"
+    store.durability = f"{_copies(store)}, not synced"
     masters, volumes, filers = store.take_ports(), store.take_ports(), store.take_ports()
     servers = {"master": masters, "volume": volumes, "filer": filers, "s3": store.s3_ports}
     store.outside_files = [
@@ -144,20 +148,24 @@ async def start_seaweedfs(store: LocalStore, prefix: Path) -> None:
         "AWS_ACCESS_KEY_ID": store.keys.access_key,
         "AWS_SECRET_ACCESS_KEY": store.keys.secret_key,
     }
-    for n in range(NODES):
+    for n in range(store.nodes):
         data = store.directory / f"n{n}"
         data.mkdir()
         store.start_node(
             *(program, "-logtostderr", "server", f"-dir={data}"),
             *("-ip=127.0.0.1", "-ip.bind=127.0.0.1", "-master.telemetry=false"),
             *(f"-master.port={masters[n]}", f"-master.peers={peers}"),
-            *("-master.defaultReplication=002", "-master.volumeSizeLimitMB=1024"),
+            *(f"-master.defaultReplication=00{store.nodes - 1}", "-master.volumeSizeLimitMB=1024"),
             *(f"-volume.port={volumes[n]}", "-volume.max=100"),
             *("-filer", f"-filer.port={filers[n]}", f"-filer.localSocket=filer{n}.sock"),
             *("-s3", f"-s3.port={store.s3_ports[n]}", f"-s3.localSocket=s3{n}.sock"),
             "-s3.port.iceberg=0",
             variables=variables,
         )
+
+
+def _copies(store: LocalStore) -> str:
+    return "1 copy" if store.nodes == 1 else f"{store.nodes} copies"
 
 
 def _program(store: LocalStore, prefix: Path, name: str, *, package: str) -> Path:

@@ -1,4 +1,4 @@
-"""The processes of a three-node store on this machine."""
+"""The processes of a store on this machine."""
 
 from __future__ import annotations
 
@@ -20,7 +20,6 @@ from sos.tools.bench.plan import Store
 from sos.tools.prove.client import Credentials
 from sos.tools.prove.s3 import Endpoint
 
-NODES: Final = 3
 POLL_S: Final = 0.25
 _RESTARTS_MAX: Final = 6
 
@@ -32,10 +31,11 @@ class StartFailed(Exception):
 class LocalStore:
     """Holds a store's files, keys and processes. ``ports`` yields the first of two free ports."""
 
-    def __init__(self, name: str, directory: Path, ports: Iterator[int]) -> None:
+    def __init__(self, name: str, directory: Path, ports: Iterator[int], nodes: int = 3) -> None:
         directory.mkdir()
         self.name = name
         self.directory = directory
+        self.nodes = nodes
         self.version = ""
         self.durability = ""  # How many copies the store writes, and whether it syncs them.
         self.last_error = ""
@@ -52,7 +52,7 @@ class LocalStore:
 
     def take_ports(self) -> list[int]:
         """Return one unused port for each node."""
-        return [next(self._ports) for _ in range(NODES)]
+        return [next(self._ports) for _ in range(self.nodes)]
 
     def as_store(self) -> Store:
         endpoints = tuple(

@@ -26,7 +26,15 @@ from benchmarks.network import enter_private_network
 from sos.config.parsers import SIZE
 from sos.host.allocator import reuse_large_buffers
 from sos.tools.bench.client import WrongResponse
-from sos.tools.bench.plan import SIZE_BYTES_MAX, Load, Operation, Plan, choose_loads
+from sos.tools.bench.plan import (
+    SIZE_BYTES_MAX,
+    STANDARD_LOADS,
+    Load,
+    Operation,
+    Plan,
+    choose_loads,
+    sweep_loads,
+)
 from sos.tools.bench.run import Run
 from sos.tools.prove.processes import free_ports
 
@@ -85,7 +93,9 @@ def compare(arguments: argparse.Namespace) -> dict[str, Any]:
         stores = {}
         for number, kind in enumerate(chosen):
             name = _NAMES.get(kind) or f"SOS at {kind.removeprefix('commit:')}"
-            stores[kind] = LocalStore(name, Path(home).resolve() / str(number), ports)
+            stores[kind] = LocalStore(
+                name, Path(home).resolve() / str(number), ports, arguments.nodes
+            )
             stack.callback(stores[kind].stop)
         runner = stack.enter_context(asyncio.Runner(loop_factory=uvloop.new_event_loop))
         say(f"starting {', '.join(store.name for store in stores.values())}")
@@ -108,7 +118,12 @@ def compare(arguments: argparse.Namespace) -> dict[str, Any]:
         with suppress(KeyboardInterrupt):
             runner.run(run.run())
         say("stopping the stores")
-    return {**run.report.to_document(), "stores": facts, "left_out": left_out}
+    return {
+        **run.report.to_document(),
+        "nodes": arguments.nodes,
+        "stores": facts,
+        "left_out": left_out,
+    }
 
 
 def _loads(arguments: argparse.Namespace) -> tuple[Load, ...]:
@@ -119,6 +134,9 @@ def _loads(arguments: argparse.Namespace) -> tuple[Load, ...]:
     if any(size_bytes > SIZE_BYTES_MAX for size_bytes in sizes_bytes):
         fail("--size takes at most 1GiB")
     operations = [Operation(name) for name in arguments.operation]
+    if arguments.sweep:
+        others = () if operations or arguments.connections else STANDARD_LOADS
+        return tuple(dict.fromkeys(sweep_loads(operations, arguments.connections) + others))
     return choose_loads(operations, sizes_bytes, arguments.connections)
 
 

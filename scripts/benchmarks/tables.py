@@ -52,7 +52,7 @@ def of_comparison(comparison: Document) -> str:
             ("Version", "version", str),
             ("Writes", "durability", str),
             ("Cores used when idle", "idle_cores", number),
-            ("Idle memory of three nodes, MiB", "idle_memory_mib", number),
+            ("Idle memory of all nodes, MiB", "idle_memory_mib", number),
             ("The anonymous part of it, MiB", "idle_anonymous_mib", number),
         )
     ]

@@ -33,6 +33,7 @@ from sos.tools.bench.plan import (
     Plan,
     Store,
     choose_loads,
+    sweep_loads,
 )
 from sos.tools.bench.report import Report
 from sos.tools.bench.run import Run
@@ -69,6 +70,7 @@ _KEY_OPTIONS: Final = ("access_key", "secret_key", "session_token", "region")
     multiple=True,
     help="Use objects of this size, up to 1GiB. May be repeated. [default: 4KiB]",
 )
+@click.option("--sweep", is_flag=True, help="Measure PUT and GET at nine sizes, 1 KiB to 64 MiB.")
 @click.option(
     "--connections",
     metavar="N",
@@ -107,6 +109,7 @@ def bench(
     stores_file: Path | None,
     operations: tuple[str, ...],
     sizes_bytes: tuple[int, ...],
+    sweep: bool,
     connections: tuple[int, ...],
     seconds: float,
     rounds: int,
@@ -129,6 +132,8 @@ def bench(
         raise click.UsageError("--seconds takes a number")
     if any(size_bytes > SIZE_BYTES_MAX for size_bytes in sizes_bytes):
         raise click.UsageError("--size takes at most 1GiB")
+    if sweep and sizes_bytes:
+        raise click.UsageError("--sweep chooses the sizes, so it does not take --size")
     source = click.get_current_context().get_parameter_source
     tls = client_tls_context(ca, insecure)
     stores = [] if stores_file is None else read_stores(stores_file, tls)
@@ -152,7 +157,11 @@ def bench(
         raise click.UsageError("the stores of --stores take their keys and region from the file")
     if len({store.name for store in stores}) < len(stores):
         raise click.UsageError(f"two stores have the name {stores[0].name}")
-    loads = choose_loads([Operation(name) for name in operations], sizes_bytes, connections)
+    chosen = [Operation(name) for name in operations]
+    if sweep:
+        loads = sweep_loads(chosen, connections)
+    else:
+        loads = choose_loads(chosen, sizes_bytes, connections)
     _run(Plan(stores=tuple(stores), loads=loads, rounds=rounds, duration_s=seconds), as_json)
 
 

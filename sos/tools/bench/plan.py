@@ -15,6 +15,7 @@ from sos.tools.prove.s3 import Endpoint
 SIZE_BYTES_MAX: Final = 1024 * MIB  # The client holds one object of each size in memory.
 CONNECTIONS_MAX: Final = 1000
 LARGE_BYTES: Final = MIB  # Objects of at least this size are reported in MiB/s.
+SWEEP_SIZES_BYTES: Final = tuple(KIB * 4**step for step in range(9))  # 1 KiB to 64 MiB
 
 
 class Operation(StrEnum):
@@ -45,7 +46,7 @@ class Load:
     def name(self) -> str:
         operation = "mixed" if self.operation is Operation.MIXED else self.operation.name
         plural = "" if self.connections == 1 else "s"
-        return f"{operation} {_size_text(self.size_bytes)}, {self.connections} connection{plural}"
+        return f"{operation} {size_text(self.size_bytes)}, {self.connections} connection{plural}"
 
     @property
     def unit(self) -> str:
@@ -89,7 +90,25 @@ def choose_loads(
     return tuple(dict.fromkeys(Load(*combination) for combination in chosen))
 
 
-def _size_text(size_bytes: int) -> str:
+def sweep_loads(operations: Sequence[Operation], connections: Sequence[int]) -> tuple[Load, ...]:
+    """Return each operation, by default PUT and GET, at every size of the sweep."""
+    loads = (
+        Load(operation, size_bytes, count)
+        for operation in operations or (Operation.PUT, Operation.GET)
+        for size_bytes in SWEEP_SIZES_BYTES
+        for count in connections or [_sweep_connections(size_bytes)]
+    )
+    return tuple(dict.fromkeys(loads))
+
+
+def _sweep_connections(size_bytes: int) -> int:
+    """Larger objects get fewer connections, because a turn waits for every started request."""
+    if size_bytes < MIB:
+        return 16
+    return 8 if size_bytes < 16 * MIB else 4
+
+
+def size_text(size_bytes: int) -> str:
     for unit, unit_bytes in (("MiB", MIB), ("KiB", KIB)):
         if size_bytes and size_bytes % unit_bytes == 0:
             return f"{size_bytes // unit_bytes} {unit}"

@@ -235,6 +235,7 @@ def test_invalid_input_is_refused_before_any_request(tmp_path):
         for arguments, message in (
             ((store.url,), "--access-key and --secret-key are needed"),
             ((store.url, *KEYS, "--size", "2GiB"), "at most 1GiB"),
+            ((store.url, *KEYS, "--sweep", "--size", "1KiB"), "does not take --size"),
             ((f"{store.url}/bucket", *KEYS), "must not have a path"),
             (("--stores", tmp_path / "stores.toml"), "unknown field `endpoint`"),
         ):
@@ -242,3 +243,14 @@ def test_invalid_input_is_refused_before_any_request(tmp_path):
             assert done.returncode == 2
             assert message in done.stderr
     assert not store.access_keys
+
+
+def test_sweep_measures_every_size():
+    with fake_store() as store:
+        chosen = ("--sweep", "--operation", "put", "--connections", 1)
+        done = bench(store.url, *KEYS, *BRIEF, *chosen, "--json")
+    assert done.returncode == 0, done.stderr
+    loads = json.loads(done.stdout)["loads"]
+    assert [load["size_bytes"] >> 10 for load in loads] == [4**step for step in range(9)]
+    assert all(result["requests"] for load in loads for result in load["results"].values())
+    assert not store.buckets
