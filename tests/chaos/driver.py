@@ -329,7 +329,8 @@ class ChaosRun:
     def _progress_line(self) -> str:
         report = self._report
         faults = report.faults
-        return f"{faults.total()} faults of {len(faults)} kinds, {len(report.problems)} problems"
+        line = f"{faults.total()} faults of {len(faults)} kinds, {len(report.problems)} problems"
+        return f"{line}; the last: {report.problems[-1][:200]}" if report.problems else line
 
     async def _inject(self, fault: Fault) -> None:
         nemesis, record = NEMESES[fault.kind], FaultRecord(fault=fault)

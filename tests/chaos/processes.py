@@ -337,6 +337,10 @@ async def wiped(bed: ChaosCluster, record: FaultRecord) -> AsyncIterator[None]:
 def empty_directory(node: TestNode) -> None:
     for entry in node.data.iterdir():
         shutil.rmtree(entry) if entry.is_dir() else entry.unlink()
+    # A power cut would otherwise bring some files back, and a node refuses such a directory.
+    descriptor = os.open(node.data, os.O_RDONLY)
+    os.fsync(descriptor)
+    os.close(descriptor)
 
 
 @asynccontextmanager
