@@ -73,7 +73,7 @@ class Authorizer:
     def begin(self, exchange: Exchange, operation: Operation, auth_type: str) -> None:
         """Give ``exchange`` the session that authorizes ``operation`` in each read and write."""
         caller, client = exchange.caller, exchange.client
-        _check_credentials(caller.key, operation, client, auth_type)
+        self._check_credentials(caller.key, operation, client, auth_type)
         if isinstance(operation, _ACCOUNT_OPERATIONS):
             exchange.account_authorization = AccountAuthorization(
                 self.shared, caller, operation, exchange.head, client, auth_type
@@ -98,31 +98,34 @@ class Authorizer:
         auth_type: str,
     ) -> CatalogSession:
         """Return the session for a PostObject, which is authenticated by its form fields."""
-        _check_credentials(caller.key, operation, client, auth_type)
+        self._check_credentials(caller.key, operation, client, auth_type)
         authorization = RequestAuthorization(
             self.shared, caller, operation, head, client, auth_type
         )
         session = client.session = self._sessions.for_request(authorization)
         return session
 
+    def _check_credentials(
+        self,
+        key: AccessKeyRecord,
+        operation: Operation | ops.PostObject,
+        client: Client,
+        auth_type: str,
+    ) -> None:
+        """Enforce the restrictions of the access key, and those of anonymous requests."""
+        if is_limited(key):
+            check_limits(key, operation)
+        if auth_type:
+            client.note_authenticated()
+        else:
+            _check_anonymous(operation, minio_compat=self.shared.minio_compat)
 
-def _check_credentials(
-    key: AccessKeyRecord, operation: Operation | ops.PostObject, client: Client, auth_type: str
-) -> None:
-    """Enforce the restrictions of the access key, and those of anonymous requests."""
-    if is_limited(key):
-        check_limits(key, operation)
-    if auth_type:
-        client.note_authenticated()
-    else:
-        _check_anonymous(operation)
 
-
-def _check_anonymous(operation: Operation | ops.PostObject) -> None:
+def _check_anonymous(operation: Operation | ops.PostObject, *, minio_compat: bool) -> None:
     """Reject what no policy or ACL can allow for an anonymous request."""
     if isinstance(operation, (*_ACCOUNT_OPERATIONS, ops.Transaction, ops.RenameObject)):
         raise AccessDenied
-    if isinstance(operation, ops.CreateMultipartUpload):
+    if isinstance(operation, ops.CreateMultipartUpload) and not minio_compat:
         raise AccessDenied(
             message="Anonymous users cannot initiate multipart uploads.  Please authenticate."
         )

@@ -8,7 +8,10 @@ import subprocess
 import sys
 from contextlib import closing, contextmanager
 
+import boto3
 import pytest
+from botocore import UNSIGNED
+from botocore.config import Config
 from botocore.exceptions import ClientError
 from click.testing import CliRunner
 
@@ -87,7 +90,8 @@ def test_everything_declared_is_in_place_when_the_node_is_live(tmp_path):
     node = Container(tmp_path)
     for name in ("lost+found", "premade"):
         (node.data / name).mkdir(parents=True)
-    variables = {"DEFAULT_BUCKETS": "own,open:public,site:download", "KMS_SECRET_KEY": KMS_KEY}
+    buckets = "own,open:public,site:download,inbox:upload"
+    variables = {"DEFAULT_BUCKETS": buckets, "KMS_SECRET_KEY": KMS_KEY}
     with (
         Receiver() as receiver,
         node.running(
@@ -112,6 +116,7 @@ def test_everything_declared_is_in_place_when_the_node_is_live(tmp_path):
             answers = [request(node.s3_port, method, f"/{bucket}/k") for method in ("PUT", "GET")]
             assert [answer.status for answer in answers] == statuses
         assert s3.get_object(Bucket="open", Key="k")["Body"].read() == b""
+        check_anonymous_multipart_upload(node, s3)
         check_console(node)
         assert "n1" in node.exec("status")
         node.exec("user", "create", "app")
@@ -120,7 +125,7 @@ def test_everything_declared_is_in_place_when_the_node_is_live(tmp_path):
 
     with node.running("abc", "another-one", KMS_AUTO_ENCRYPTION="off", **variables) as s3:
         names = [bucket["Name"] for bucket in s3.list_buckets()["Buckets"]]
-        assert names == ["open", "own", "premade", "site"]
+        assert names == ["inbox", "open", "own", "premade", "site"]
         assert s3.get_object(Bucket="own", Key="k")["Body"].read() == b""
         assert "ServerSideEncryption" not in s3.put_object(Bucket="own", Key="k")
         assert request(node.s3_port, "GET", "/open/k").status == 403
@@ -128,6 +133,21 @@ def test_everything_declared_is_in_place_when_the_node_is_live(tmp_path):
         webhooks = node.exec("webhook", "list")
         assert "by-hand" in webhooks
         assert "PRIMARY" not in webhooks
+
+
+def check_anonymous_multipart_upload(node, owner):
+    config = Config(signature_version=UNSIGNED)
+    anyone = boto3.client("s3", "us-east-1", endpoint_url=owner.meta.endpoint_url, config=config)
+    for bucket in ("own", "site"):
+        assert request(node.s3_port, "POST", f"/{bucket}/k?uploads").status == 403
+    upload = {"Bucket": "inbox", "Key": "k"}
+    upload["UploadId"] = anyone.create_multipart_upload(**upload)["UploadId"]
+    etag = anyone.upload_part(**upload, PartNumber=1, Body=b"part")["ETag"]
+    assert len(owner.list_multipart_uploads(Bucket="inbox")["Uploads"]) == 1
+    parts = [{"PartNumber": 1, "ETag": etag}]
+    anyone.complete_multipart_upload(**upload, MultipartUpload={"Parts": parts})
+    assert owner.get_object(Bucket="inbox", Key="k")["Body"].read() == b"part"
+    assert request(node.s3_port, "GET", "/inbox/k").status == 403
 
 
 def check_console(node):
