@@ -21,7 +21,7 @@ _SOURCES: Final = {
     "SOS_ADMIN": "--console-address",
     "SOS_ROOT_ACCESS_KEY": "MINIO_ROOT_USER",
     "SOS_ROOT_SECRET_KEY": "MINIO_ROOT_PASSWORD",
-    "SOS_MASTER_KEY": "MINIO_KMS_SECRET_KEY",
+    "SOS_MASTER_KEY": "MINIO_KMS_SECRET_KEY or SOS_MASTER_KEY",
     "SOS_REGION": "MINIO_SITE_REGION",
     "SOS_S3_DOMAIN": "MINIO_DOMAIN",
     "SOS_S3_PUBLIC_URL": "MINIO_SERVER_URL",
@@ -54,7 +54,7 @@ def translate(flags: ServerFlags, variables: Variables) -> Config:
         "SOS_REGION": variables.take("SITE_REGION", "REGION", "REGION_NAME"),
         "SOS_S3_DOMAIN": _domain(variables),
         "SOS_S3_PUBLIC_URL": variables.take("SERVER_URL"),
-        "SOS_MASTER_KEY": _master_key(variables),
+        "SOS_MASTER_KEY": _master_keys(variables),
         "SOS_LOG_LEVEL": "warning" if flags.quiet else "",
         "SOS_LOG_FORMAT": "json" if flags.json else "",
         **console,
@@ -146,18 +146,21 @@ def _domain(variables: Variables) -> str:
     return re.sub(r":\d+\Z", "", domain)
 
 
-def _master_key(variables: Variables) -> str:
-    text = variables.secret("KMS_SECRET_KEY")
+def _master_keys(variables: Variables) -> str:
+    """Return MinIO's keys and then those of SOS_MASTER_KEY, because a rotation needs several."""
+    if not (text := variables.secret("KMS_SECRET_KEY")):
+        return ""
+    encoded = [item.partition(":")[2].strip() for item in text.split(",")]
     try:
-        key = base64.b64decode(text.strip().partition(":")[2], validate=True)
+        keys = [base64.b64decode(item, validate=True) for item in encoded]
     except ValueError:
-        key = b""
-    if text and len(key) != _MASTER_KEY_BYTES:
+        keys = []
+    if {len(key) for key in keys} != {_MASTER_KEY_BYTES}:
         variables.problems.append(
             "MINIO_KMS_SECRET_KEY: expected NAME:KEY, where `openssl rand -base64 32` makes KEY"
         )
         return ""
-    return key.hex()
+    return ",".join([*map(bytes.hex, keys), variables.others.get("SOS_MASTER_KEY", "")])
 
 
 def _console_settings(flags: ServerFlags, variables: Variables) -> dict[str, str]:

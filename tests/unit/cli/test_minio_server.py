@@ -65,6 +65,13 @@ def test_the_environment_file_overrides_variables_but_not_flags(configure, tmp_p
     assert config.secrets.root_secret_key == "from-a-file"
 
 
+def test_a_node_gets_every_master_key_for_a_rotation(configure, monkeypatch):
+    keys = [bytes([number]) * 32 for number in range(3)]
+    monkeypatch.setenv("SOS_MASTER_KEY", keys[2].hex())
+    listed = ",".join(f"name:{base64.b64encode(key).decode()}" for key in keys[:2])
+    assert configure(KMS_SECRET_KEY=listed).secrets.master_key == ",".join(map(bytes.hex, keys))
+
+
 def test_the_older_credentials_work(configure):
     config = configure(ROOT_USER="", ROOT_PASSWORD="", ACCESS_KEY="old", SECRET_KEY="12345678")
     assert config.secrets.root_access_key == "old"
