@@ -17,6 +17,7 @@ import click
 from sos.admin.client import AdminRefused, request_json
 from sos.admin.messages import JsonObject
 from sos.admin.signing import RANDOM_BYTES, seal_secret
+from sos.cli.minio.variables import root_password
 from sos.cli.options import DIRECTORY, fail
 from sos.config import root_keys_file
 from sos.config.admin_url_file import find_node
@@ -83,6 +84,7 @@ def environment_root_secret() -> str:
     if not secret and (node := find_node()):
         with suppress(OSError, ValueError):
             return root_keys_file.read_file(node.data).secret_key
+        return root_password()
     return secret
 
 

@@ -9,6 +9,7 @@ from typing import Final
 
 from sos.base.text_input import decode_text
 from sos.config.loader import ConfigProblems, is_service_variable
+from sos.config.parsers import parse_root_secret
 from sos.config.root_keys_file import parse_assignments
 from sos.config.secret_files import read_secret_file
 from sos.host.user_files import read_file
@@ -85,3 +86,13 @@ class Variables:
             f"MINIO_{name} has no equivalent in SOS, and ignoring it would weaken security. "
             f"Remove it: {advice}"
         )
+
+
+def root_password() -> str:
+    """Return the root password in this process's variables, or "" if it is not readable."""
+    try:
+        variables = Variables(os.environ)
+        password = variables.secret("ROOT_PASSWORD") or variables.secret("SECRET_KEY")
+    except ConfigProblems:
+        return ""
+    return parse_root_secret(password) if password.isascii() else ""

@@ -79,9 +79,11 @@ class Container:
     def client(self, user, password, service="s3"):
         return aws_client(self, service, {"AccessKeyId": user, "SecretAccessKey": password})
 
-    def exec(self, *arguments):
+    def exec(self, *arguments, **variables):
         assert str(self.console_port) in (self.data / "admin-url").read_text()
-        result = CliRunner().invoke(sos, arguments, env={"MINIO_VOLUMES": str(self.data)})
+        result = CliRunner().invoke(
+            sos, arguments, env={"MINIO_VOLUMES": str(self.data), **variables}
+        )
         assert result.exit_code == 0, result.output
         return result.output
 
@@ -130,7 +132,9 @@ def test_everything_declared_is_in_place_when_the_node_is_live(tmp_path):
         assert "ServerSideEncryption" not in s3.put_object(Bucket="own", Key="k")
         assert request(node.s3_port, "GET", "/open/k").status == 403
         assert "bucket open stays private" in node.log.read_text()
-        webhooks = node.exec("webhook", "list")
+        (node.data / "root-keys").unlink()  # as after a restore without the master key
+        assert "n1" in node.exec("status", MINIO_ROOT_PASSWORD="another-one")
+        webhooks = node.exec("webhook", "list", MINIO_ROOT_PASSWORD="another-one")
         assert "by-hand" in webhooks
         assert "PRIMARY" not in webhooks
 
