@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from typing import Any
 from urllib.parse import quote_plus
-from uuid import UUID
 
 from sos.catalog.schema.feed.changes import FeedEntry
 from sos.catalog.schema.feed.minio_rules import minio_event_name
@@ -34,7 +33,7 @@ def _minio_body(entry: FeedEntry, source: EventSource) -> dict[str, Any]:
         "source": {"host": request["sourceIPAddress"], "port": "", "userAgent": ""},
     }
     record["responseElements"] |= {
-        "x-minio-deployment-id": str(UUID(bytes=formation.cluster_id)),
+        "x-minio-deployment-id": _as_uuid(formation.cluster_id.hex()),
         "x-minio-origin-endpoint": "",
     }
     fields = record["s3"]["object"]
@@ -43,6 +42,10 @@ def _minio_body(entry: FeedEntry, source: EventSource) -> dict[str, Any]:
         metadata = _minio_metadata(event.headers)
         fields |= {"contentType": metadata["content-type"], "userMetadata": metadata}
     return {"EventName": name, "Key": f"{source.bucket.name}/{event.key}", "Records": [record]}
+
+
+def _as_uuid(digits: str) -> str:
+    return "-".join((digits[:8], digits[8:12], digits[12:16], digits[16:20], digits[20:]))
 
 
 def _minio_metadata(headers: StoredHeaders) -> dict[str, str]:
