@@ -61,7 +61,7 @@ class ControlPlane(contextlib.ExitStack):
             token_auth_file="tokens",
             authorization_mode="RBAC",
             service_account_issuer=url,
-            service_account_key_file=self._key,
+            service_account_key_file=self._certificate,
             service_account_signing_key_file=self._key,
         )
         wait(self._is_ready, "the API server is ready")
