@@ -32,6 +32,7 @@ SCENARIOS = {
     "backup": "backup and import, beside rclone",
     "imports": "an import's time beside the last release, and its memory as keys grow",
     "encryption": "the cost of node TLS and of SSE-S3",
+    "medium": "64 KiB objects and ranges on five nodes, also with SSE-S3, beside the last release",
     "identity": "the CPU time of a GET with temporary credentials, and with keys",
     "failover": "the pause in writes after the leader is killed",
     "resync": "how fast a restarted node pulls the blobs that it missed",
