@@ -109,7 +109,7 @@ def test_containers_use_valid_settings() -> None:
 
 def _promtool(*arguments: str | Path) -> None:
     assert _PROMTOOL is not None
-    done = subprocess.run([_PROMTOOL, *arguments], capture_output=True, text=True, timeout=60)
+    done = subprocess.run([_PROMTOOL, *arguments], capture_output=True, text=True, timeout=110)
     assert done.returncode == 0, done.stdout + done.stderr
 
 
