@@ -1,7 +1,8 @@
 """Fetches verified blocks of a blob from the best available replica, with failover.
 
 Client reads (``reader``) and resync (``replica_pull``) both read through this module. A block is
-verified at its source and again here before any of its bytes is returned.
+verified at its source and again here before any of its bytes is returned. Ranges count bytes, and
+their first and last blocks are trimmed.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ from sos.blob.rpc.errors import NotHere
 from sos.blob.rpc.handshake import PeerAddress
 from sos.blob.store.corrupt_replicas import CorruptReplicaHandler
 from sos.blob.store.files import BlobFiles
-from sos.blob.store.format import block_count, block_size
+from sos.blob.store.format import block_size, piece_stop
 from sos.catalog.schema.model import BlobId, NodeId
 
 Blocks = AsyncGenerator[memoryview, None]
@@ -49,7 +50,6 @@ class BlobRead:
     __slots__ = (
         "allow_quarantined",
         "blob_id",
-        "block_count",
         "crc64",
         "holders",
         "is_resync",
@@ -71,7 +71,6 @@ class BlobRead:
         self.size_bytes = size_bytes
         self.crc64 = crc64
         self.holders = holders
-        self.block_count: Final = block_count(size_bytes)
 
 
 class BlockFetcher:
@@ -134,20 +133,20 @@ class BlockFetcher:
         """Wait until the corrupt replicas found so far are quarantined."""
         await self._corrupt_replicas.close()
 
-    async def fetch(self, wanted: BlobRead, index: int, stop: int, *, local: bool) -> Blocks:
-        """Yield blocks ``[index, stop)``, cycling through the sources while any makes progress.
+    async def fetch(self, wanted: BlobRead, start: int, stop: int, *, local: bool) -> Blocks:
+        """Yield bytes ``[start, stop)``, cycling through the sources while any makes progress.
 
         If no source can supply a block, the blob may have moved to other holders. The block may
         also be intact in a replica that was quarantined because of another block.
         """
-        while index < stop:
-            before, unreachable = index, False
+        while start < stop:
+            before, unreachable = start, False
             last_error: Exception | None = None
-            for source in self._sources(wanted, local=local):
+            for source in self._sources(wanted, stop - start, local=local):
                 try:
-                    async with aclosing(self._from(source, wanted, index, stop)) as blocks:
+                    async with aclosing(self._from(source, wanted, start, stop)) as blocks:
                         async for block in blocks:
-                            index += 1
+                            start += len(block)
                             yield block
                 except (Unavailable, FileNotFoundError, Corruption) as error:
                     # The traceback would keep this frame, and the last block, alive until the next
@@ -156,20 +155,21 @@ class BlockFetcher:
                     if isinstance(error, Unavailable):
                         unreachable, last_error = True, error
                     last_error = last_error or error
-                if index == stop:
+                if start == stop:
                     return
-            if index == before:
+            if start == before:
                 try:
                     if await self._follow_move(wanted):
                         continue
                 except Unavailable as error:
                     unreachable, last_error = True, error
-            if index == before and wanted.allow_quarantined:
-                async with aclosing(self._from_quarantine(wanted, index, stop)) as blocks:
+            if start == before and wanted.allow_quarantined:
+                async with aclosing(self._from_quarantine(wanted, start, stop)) as blocks:
                     async for block in blocks:
-                        index += 1
+                        start += len(block)
                         yield block
-            if index == before:
+            if start == before:
+                index = start // BLOCK_BYTES
                 message = (
                     f"blob {wanted.blob_id.hex()}: no valid replica of block {index}: {last_error}"
                 )
@@ -184,43 +184,45 @@ class BlockFetcher:
         wanted.holders = holders
         return True
 
-    def _sources(self, wanted: BlobRead, *, local: bool) -> list[PeerAddress | None]:
-        """Return the sources in order of preference; ``None`` is the local disk.
+    def _sources(self, wanted: BlobRead, count: int, *, local: bool) -> list[PeerAddress | None]:
+        """Return the sources for ``count`` bytes, best first; ``None`` is the local disk.
 
-        The local disk comes first unless it has stalled. Suspect peers come last.
+        The local disk comes first unless it has stalled. A short read also tries peers first if
+        the catalog lists no local replica. Suspect peers come last.
         """
         others = [holder for holder in wanted.holders if holder.node != self._self_id]
         others.sort(key=lambda holder: self._peers.is_suspect(holder.node))
         if not local:
             return [*others]
-        if not self._files.is_behind(DISK_STALLED_S):
+        is_worth_trying = count > BLOCK_BYTES or len(others) < len(wanted.holders)
+        if is_worth_trying and not self._files.is_behind(DISK_STALLED_S):
             return [None, *others]
         responsive = sum(not self._peers.is_suspect(holder.node) for holder in others)
         return [*others[:responsive], None, *others[responsive:]]
 
-    async def _from_quarantine(self, wanted: BlobRead, index: int, stop: int) -> Blocks:
-        """Yield blocks from the first replica, quarantined or not, whose block ``index`` is intact.
+    async def _from_quarantine(self, wanted: BlobRead, start: int, stop: int) -> Blocks:
+        """Yield blocks from the first replica, quarantined or not, that is intact at ``start``.
 
         The blocks end at that replica's next corrupt block.
         """
         others = [one for one in self._members() if one.node != self._self_id]
-        before = index
+        before = start
         for source in (None, *(one for one in others if not self._peers.is_down(one))):
             with suppress(Unavailable, FileNotFoundError, Corruption):
                 async with aclosing(
-                    self._from(source, wanted, index, stop, allow_quarantined=True)
+                    self._from(source, wanted, start, stop, allow_quarantined=True)
                 ) as blocks:
                     async for block in blocks:
-                        index += 1
+                        start += len(block)
                         yield block
-            if index > before:
+            if start > before:
                 return
 
     async def _from(
         self,
         source: PeerAddress | None,
         wanted: BlobRead,
-        index: int,
+        start: int,
         stop: int,
         *,
         allow_quarantined: bool = False,
@@ -232,21 +234,21 @@ class BlockFetcher:
                 read_peer = self._from_peer_with_slot
             else:
                 read_peer = self._from_peer
-            blocks = read_peer(source, wanted, index, stop, allow_quarantined=allow_quarantined)
+            blocks = read_peer(source, wanted, start, stop, allow_quarantined=allow_quarantined)
         elif allow_quarantined:
-            blocks = self._from_any_file(wanted, index, stop)
+            blocks = self._from_any_file(wanted, start, stop)
         else:
-            blocks = self._from_disk(wanted, index, stop)
+            blocks = self._from_disk(wanted, start, stop)
         async with aclosing(blocks):
             async for block in blocks:
-                if len(block) != block_size(wanted.size_bytes, index):
+                if len(block) != piece_stop(start, stop) - start:
                     raise Corruption(
-                        f"blob {wanted.blob_id.hex()}: block {index} has a wrong length"
+                        f"blob {wanted.blob_id.hex()}: the piece at {start} has a wrong length"
                     )
-                index += 1
+                start += len(block)
                 yield block
 
-    async def _from_disk(self, wanted: BlobRead, index: int, stop: int) -> Blocks:
+    async def _from_disk(self, wanted: BlobRead, start: int, stop: int) -> Blocks:
         """Yield blocks from the local disk.
 
         A corrupt replica is quarantined. A missing one is reported if the catalog lists it.
@@ -255,7 +257,7 @@ class BlockFetcher:
             file = await self._files.open(
                 wanted.blob_id, size_bytes=wanted.size_bytes, crc64=wanted.crc64
             )
-            async with file, aclosing(file.read_blocks(index, stop)) as blocks:
+            async with file, aclosing(file.read(start, stop)) as blocks:
                 async with self._opening:
                     block = await anext(blocks)
                 yield block
@@ -271,17 +273,19 @@ class BlockFetcher:
             )
             raise
 
-    async def _from_any_file(self, wanted: BlobRead, index: int, stop: int) -> Blocks:
-        file = await self._files.open_any(wanted.blob_id, crc64=wanted.crc64, index=index)
-        async with file, aclosing(file.read_blocks(index, stop)) as blocks:
+    async def _from_any_file(self, wanted: BlobRead, start: int, stop: int) -> Blocks:
+        file = await self._files.open_any(
+            wanted.blob_id, crc64=wanted.crc64, index=start // BLOCK_BYTES
+        )
+        async with file, aclosing(file.read(start, stop)) as blocks:
             async for block in blocks:
                 yield block
 
     async def _from_peer_with_slot(
-        self, peer: PeerAddress, wanted: BlobRead, index: int, stop: int, *, allow_quarantined: bool
+        self, peer: PeerAddress, wanted: BlobRead, start: int, stop: int, *, allow_quarantined: bool
     ) -> Blocks:
         """Like ``_from_peer``, but limit how many requests wait for their first block at once."""
-        blocks = self._from_peer(peer, wanted, index, stop, allow_quarantined=allow_quarantined)
+        blocks = self._from_peer(peer, wanted, start, stop, allow_quarantined=allow_quarantined)
         async with aclosing(blocks):
             async with _expiring_slot(self._peer_slots[peer.node]):
                 block = await anext(blocks, None)
@@ -290,30 +294,28 @@ class BlockFetcher:
                 block = await anext(blocks, None)
 
     async def _from_peer_with_read_ahead(
-        self, peer: PeerAddress, wanted: BlobRead, index: int, stop: int, *, allow_quarantined: bool
+        self, peer: PeerAddress, wanted: BlobRead, start: int, stop: int, *, allow_quarantined: bool
     ) -> Blocks:
         """Like ``_from_peer``, but request no more than the current read-ahead window at once."""
         now, window = asyncio.get_running_loop().time, 1
-        while index < stop:
-            end, began, own_s = min(index + window, stop), now(), 0.0
-            blocks = self._from_peer(peer, wanted, index, end, allow_quarantined=allow_quarantined)
+        while start < stop:
+            end, began, own_s = min(start + window * BLOCK_BYTES, stop), now(), 0.0
+            blocks = self._from_peer(peer, wanted, start, end, allow_quarantined=allow_quarantined)
             async with aclosing(blocks):
                 async for block in blocks:
                     given = now()
                     yield block
                     own_s += now() - given
-            index, window = end, _next_window(window, holder_s=now() - began - own_s, own_s=own_s)
+            start, window = end, _next_window(window, holder_s=now() - began - own_s, own_s=own_s)
 
     async def _from_peer(
-        self, peer: PeerAddress, wanted: BlobRead, index: int, stop: int, *, allow_quarantined: bool
+        self, peer: PeerAddress, wanted: BlobRead, start: int, stop: int, *, allow_quarantined: bool
     ) -> Blocks:
-        start = index * BLOCK_BYTES
-        end = min(stop * BLOCK_BYTES, wanted.size_bytes)
         async with self._peers.get(
             peer,
             wanted.blob_id,
             start,
-            end,
+            stop,
             is_resync=wanted.is_resync,
             any_of=wanted.crc64 if allow_quarantined else None,
         ) as answer:
@@ -325,7 +327,11 @@ class BlockFetcher:
                 raise NotHere(f"{peer.node} has a replica with another size or checksum")
             async with aclosing(answer.body()) as body:
                 async for block, _ in body:
-                    yield block
+                    index, offset = divmod(start, BLOCK_BYTES)
+                    is_whole = len(block) == block_size(wanted.size_bytes, index)
+                    piece = block[offset : offset + stop - start] if is_whole else block
+                    start += len(piece)
+                    yield piece
 
 
 @asynccontextmanager

@@ -1,7 +1,7 @@
 """Serves client reads of a blob as a stream of verified bytes.
 
 ``block_fetch`` chooses the replica: the local disk first, then other holders, with failover in
-mid-stream. This module cuts the blocks to the requested range and pins the blob for slow clients.
+mid-stream. A short range in the page cache is read directly. Blobs are pinned for slow clients.
 """
 
 from __future__ import annotations
@@ -11,7 +11,6 @@ from contextlib import aclosing
 from typing import Final, Self
 
 from sos.base.errors import Corruption, ReplicasUnreachable, Unavailable
-from sos.base.limits import BLOCK_BYTES
 from sos.blob.block_fetch import BlobRead, BlockFetcher, Blocks, Locate
 from sos.blob.rate_limit import unthrottled
 from sos.blob.rpc.client import PeerClient
@@ -31,7 +30,7 @@ class BlobStream:
     def __init__(
         self,
         first: memoryview | None,
-        rest: Blocks,
+        rest: Blocks | None,
         pinning: PinKeeper,
         *,
         read_from: Callable[[int], Blocks],
@@ -50,17 +49,21 @@ class BlobStream:
         if self._first is not None:
             first, self._first = self._first, None
             return first
+        if self._rest is None:
+            raise StopAsyncIteration
         return await anext(self._rest)
 
     async def restart(self, position: int) -> None:
         """Release all buffered data, and continue at ``position`` bytes into the range."""
         self._first = None
-        await self._rest.aclose()
+        if self._rest is not None:
+            await self._rest.aclose()
         self._rest = self._read_from(position)
 
     async def aclose(self) -> None:
         self._pinning.stop()
-        await self._rest.aclose()
+        if self._rest is not None:
+            await self._rest.aclose()
 
     async def __aenter__(self) -> Self:
         return self
@@ -110,20 +113,19 @@ class BlobReader:
         stop = size_bytes if stop is None else stop
         assert 0 <= start <= stop <= size_bytes
         wanted = BlobRead(blob_id, size_bytes, crc64, holders)
-        bytes_of_range = self._read_range(wanted, start, stop)
-        try:
-            first = await anext(bytes_of_range, None)
-        except (Unavailable, Corruption):
-            await self._check_range_is_complete(wanted, start, stop)
-            bytes_of_range = self._read_range(wanted, start, stop)
-            first = await anext(bytes_of_range, None)
-        except BaseException:
-            await bytes_of_range.aclose()
-            raise
+        first, rest = self._read_cached(wanted, start, stop), None
+        if first is None:
+            rest = self._read_range(wanted, start, stop)
+            try:
+                first = await anext(rest, None)
+            except (Unavailable, Corruption):
+                await self._check_range_is_complete(wanted, start, stop)
+                rest = self._read_range(wanted, start, stop)
+                first = await anext(rest, None)
         wanted.allow_quarantined = True
         return BlobStream(
             first,
-            bytes_of_range,
+            rest,
             self.pin([(blob_id, wanted.holders)]),
             read_from=lambda position: self._read_range(wanted, start + position, stop),
         )
@@ -168,14 +170,14 @@ class BlobReader:
         """Wait until the corrupt replicas found so far are quarantined."""
         await self.blocks.close()
 
-    async def _read_range(self, wanted: BlobRead, start: int, stop: int) -> Blocks:
-        """Yield the blocks that overlap ``[start, stop)``, trimmed to that range."""
-        if start == stop:
-            return
-        position = start - start % BLOCK_BYTES
-        last = -(-stop // BLOCK_BYTES)
-        blocks = self.blocks.fetch(wanted, position // BLOCK_BYTES, last, local=True)
-        async with aclosing(blocks):
-            async for block in blocks:
-                yield block[max(start - position, 0) : stop - position]
-                position += len(block)
+    def _read_cached(self, wanted: BlobRead, start: int, stop: int) -> memoryview | None:
+        found = self._files.read_cached(wanted.blob_id, start, stop)
+        if found is None:
+            return None
+        layout, pieces = found
+        if (layout.size_bytes, layout.crc64.to_bytes(8)) != (wanted.size_bytes, wanted.crc64):
+            return None
+        return pieces[0] if len(pieces) == 1 else memoryview(b"".join(pieces))
+
+    def _read_range(self, wanted: BlobRead, start: int, stop: int) -> Blocks:
+        return self.blocks.fetch(wanted, start, stop, local=True)

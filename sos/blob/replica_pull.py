@@ -13,7 +13,6 @@ from sos.blob.block_fetch import BlobRead, BlockFetcher
 from sos.blob.rate_limit import Throttle, unthrottled
 from sos.blob.rpc.handshake import PeerAddress
 from sos.blob.store.files import BlobFiles
-from sos.blob.store.format import block_count
 from sos.blob.store.partial import CorruptPartialDownload
 from sos.catalog.schema.model import BlobId, NodeId
 
@@ -99,11 +98,11 @@ class ReplicaPuller:
 
         ``resume`` resumes the partial download of an earlier attempt. Raises: DamagedCopy.
         """
-        size_bytes, stop = wanted.size_bytes, wanted.block_count
+        size_bytes = wanted.size_bytes
         async with await self._files.create_replica(wanted.blob_id, size_bytes) as sink:
             begun = await sink.resume(size_bytes, throttle) if resume else 0
-            first = block_count(begun)
-            async with aclosing(self._blocks.fetch(wanted, first, stop, local=False)) as blocks:
+            blocks = self._blocks.fetch(wanted, begun, size_bytes, local=False)
+            async with aclosing(blocks):
                 async for block in blocks:
                     await sink.write(block)
                     hit("resync.blob.partial")

@@ -376,7 +376,7 @@ class S3App:
         """Write the head and the streamed body. Raises: ClientGone; whatever the stream raises."""
         stream, length = response.stream, response.content_length
         assert stream is not None
-        connection.write(head)
+        connection.write_soon(head)  # It leaves together with the first piece.
         try:
             if has_body:
                 assert length is not None, "a streamed response must have a length"

@@ -60,7 +60,7 @@ async def unreadable(bed: ChaosCluster, record: FaultRecord) -> AsyncIterator[No
     """Fail every third read of a blob."""
     async with (
         bed.claimed(record.fault.target) as node,
-        _syscall_faults(record, node, ("gateway-0", "pread64,preadv:error=EIO:when=1+3")),
+        _syscall_faults(record, node, ("gateway-0", "pread64,preadv,preadv2:error=EIO:when=1+3")),
     ):
         yield
 

@@ -6,7 +6,7 @@ import asyncio
 import socket
 from collections import Counter, defaultdict
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
-from contextlib import asynccontextmanager
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from functools import partial
 from typing import Final
 
@@ -228,8 +228,7 @@ class PeerClient:
         async with self.call(peer, "POST", "/pin", body=joined) as answer:
             return split_ids(await _collect(answer))
 
-    @asynccontextmanager
-    async def get(
+    def get(
         self,
         peer: PeerAddress,
         blob_id: BlobId,
@@ -238,19 +237,20 @@ class PeerClient:
         *,
         is_resync: bool = False,
         any_of: bytes | None = None,
-    ) -> AsyncIterator[PeerAnswer]:
-        """Request the whole blocks of ``blob_id`` that cover ``[start, stop)``.
+    ) -> AbstractAsyncContextManager[PeerAnswer]:
+        """Request ``[start, stop)`` of ``blob_id``. An older release sends its blocks untrimmed.
 
         ``is_resync`` marks a resync read, which the peer rate-limits. ``any_of`` is the checksum of
         the whole blob, and allows the peer to serve intact blocks from a quarantined replica.
 
         Raises: NotHere, Damaged, PeerUnreachable, PeerRefused.
         """
-        target = f"/blob/{blob_id.hex()}?start={start}&stop={stop}{'&copy=1' if is_resync else ''}"
+        target = (
+            f"/blob/{blob_id.hex()}?start={start}&stop={stop}&{'copy' if is_resync else 'trim'}=1"
+        )
         if any_of is not None:
             target += f"&any={any_of.hex()}"
-        async with self.call(peer, "GET", target) as answer:
-            yield answer
+        return self.call(peer, "GET", target)
 
     @asynccontextmanager
     async def put(self, peer: PeerAddress, blob_id: BlobId) -> AsyncIterator[PutStream]:

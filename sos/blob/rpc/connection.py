@@ -9,15 +9,15 @@ import asyncio
 import socket
 import sys
 from collections import deque
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import asynccontextmanager, suppress
 from functools import partial
 from typing import Final, TypeVar
 
-from sos.base.checksum import crc64nvme
+from sos.base.checksum import combine_crc64nvme, crc64nvme
 from sos.base.limits import KIB, MIB, PEER_BODY_IDLE_S_MAX
 from sos.blob.rpc.errors import PeerUnreachable
-from sos.blob.rpc.messages import CRC, FRAME_KINDS, HEAD_BYTES_MAX, Frame, length_max
+from sos.blob.rpc.messages import CRC, FRAME_KINDS, HEAD_BYTES_MAX, Frame, encode_end, length_max
 from sos.blob.store.buffers import aligned_buffer
 from sos.peer.compat import blob as released
 from sos.peer.credentials import NodeCredentials
@@ -222,6 +222,8 @@ class BlobConnection(asyncio.BufferedProtocol):
 
     async def read_while_moving(self) -> tuple[Frame, memoryview]:
         """Like ``read_frame``, but time out if the frame stops arriving."""
+        if self._received:
+            return await self.read_frame()
         return await _while_moving(self.read_frame, self._partial_bytes)
 
     def _partial_bytes(self) -> int:
@@ -248,10 +250,24 @@ class BlobConnection(asyncio.BufferedProtocol):
 
     def write_control(self, kind: Frame, content: bytes) -> None:
         """Queue a REQUEST, ANSWER or END."""
+        self.stream.write(self._control_frame(kind, content))
+
+    def _control_frame(self, kind: Frame, content: bytes) -> bytes:
         assert self._trusted
         if self.seals is not None:
             content = self.seals.outgoing.wrap(kind, content)
-        self.write_frame(kind, content)
+        return encode_frame(kind, content)
+
+    def queue_message(self, kind: Frame, head: bytes, pieces: Sequence[Buffer]) -> None:
+        """Queue a head, its whole body and the END together. The caller must drain."""
+        frames: list[Buffer] = [self._control_frame(kind, head)]
+        size_bytes, crc64 = 0, 0
+        for data in pieces:
+            crc = crc64nvme(data)
+            frames += _data_frame(data, crc)
+            size_bytes, crc64 = size_bytes + len(data), combine_crc64nvme(crc64, crc, len(data))
+        frames.append(self._control_frame(Frame.END, encode_end(size_bytes, crc64)))
+        self.stream.writelines(frames)
 
     async def write_data(self, data: Buffer, crc: int) -> None:
         """Send one piece of a body, waiting while the peer does not read.
@@ -263,12 +279,12 @@ class BlobConnection(asyncio.BufferedProtocol):
 
     def queue_data(self, data: Buffer, crc: int) -> None:
         """Queue one piece of a body. The caller must drain the connection."""
-        head = FRAME_HEAD.pack(Frame.DATA, CRC.size + len(data)) + CRC.pack(crc)
-        self.stream.writelines((head, data))
+        self.stream.writelines(_data_frame(data, crc))
 
     async def drain_while_moving(self) -> None:
         """Like ``drain``, but time out if the socket stops accepting bytes."""
-        await _while_moving(self.drain, lambda: self.unsent_bytes)
+        if self._is_writing_paused or self._lost is not None:
+            await _while_moving(self.drain, lambda: self.unsent_bytes)
 
     async def drain(self) -> None:
         """Wait until the write buffer is below its limit. Raises: PeerUnreachable."""
@@ -290,6 +306,10 @@ class BlobConnection(asyncio.BufferedProtocol):
     def abort(self) -> None:
         """Close the connection immediately, discarding the queued data."""
         self.stream.abort()
+
+
+def _data_frame(data: Buffer, crc: int) -> tuple[bytes, Buffer]:
+    return FRAME_HEAD.pack(Frame.DATA, CRC.size + len(data)) + CRC.pack(crc), data
 
 
 def data_of(payload: memoryview) -> tuple[memoryview, int]:

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, AsyncIterator
-from urllib.parse import parse_qsl, urlsplit
+from collections.abc import AsyncGenerator, AsyncIterator, Sequence
+from urllib.parse import parse_qsl
 
 from sos.base.checksum import combine_crc64nvme
 from sos.base.errors import Corruption, Unavailable
@@ -19,10 +19,9 @@ class PeerExchange:
     """One request from a peer. The route handler reads the body, if any, and responds once."""
 
     def __init__(self, connection: BlobConnection, head: RequestHead, sender: NodeId) -> None:
-        parts = urlsplit(head.target)
+        self.path, _, query = head.target.partition("?")
         self.method = head.method
-        self.path = parts.path
-        self.query = dict(parse_qsl(parts.query))
+        self.query = dict(parse_qsl(query))
         self.sender = sender
         self.is_answered = False
         self._is_accepted = False
@@ -77,6 +76,14 @@ class PeerExchange:
             self._connection.write_frame(Frame.ABORT, type(error).__name__.encode())
             raise
         self._connection.write_control(Frame.END, encode_end(sent_bytes, sent_crc))
+        await self._connection.drain_while_moving()
+
+    async def answer_whole(self, pieces: Sequence[Buffer], *, size_bytes: int, crc64: int) -> None:
+        """Like ``answer_body``, but send a short response with one write."""
+        assert not self.is_answered
+        self.is_answered = True
+        head = AnswerHead(status=Status.OK, size_bytes=size_bytes, crc64=crc64, has_body=True)
+        self._connection.queue_message(Frame.ANSWER, encode_answer(head), pieces)
         await self._connection.drain_while_moving()
 
     def upgrade(self) -> PeerStream:

@@ -47,10 +47,7 @@ class PinKeeper:
         self._files = files
         self._peers = peers
         self._self_id = self_id
-        self._held_by: dict[PeerAddress, list[BlobId]] = {}
-        for blob_id, holders in copies:
-            for holder in holders:
-                self._held_by.setdefault(holder, []).append(blob_id)
+        self._copies = copies
         self._tasks: list[asyncio.Task[None]] = []
         self._loop = asyncio.get_running_loop()
         self._timer = self._loop.call_later(PIN_AFTER_S, self._begin)
@@ -62,9 +59,13 @@ class PinKeeper:
             task.cancel()
 
     def _begin(self) -> None:
+        held_by: dict[PeerAddress, list[BlobId]] = {}
+        for blob_id, holders in self._copies:
+            for holder in holders:
+                held_by.setdefault(holder, []).append(blob_id)
         self._tasks = [
             self._loop.create_task(self._renew(holder, blob_ids))
-            for holder, blob_ids in self._held_by.items()
+            for holder, blob_ids in held_by.items()
         ]
 
     async def _renew(self, holder: PeerAddress, blob_ids: list[BlobId]) -> None:

@@ -6,7 +6,8 @@ Routes (the targets of REQUEST frames)::
     GET    /blob/ID?start=N&stop=N
                         Returns the verified blocks that cover the range, or NOT_HERE or
                         DAMAGED. copy=1 applies the resync rate limit. any=CRC64 also
-                        allows intact blocks from a quarantined replica.
+                        allows intact blocks from a quarantined replica. trim=1 cuts the
+                        first and last block to the range.
     DELETE /blob/ID     Rejected if the local catalog references the blob.
     GET    /inventory?after=ID&limit=N
                         Returns 16-byte ids in ascending order. With comparison=TOKEN, no
@@ -40,7 +41,7 @@ from sos.blob.rpc.messages import Frame, Status, decode_request
 from sos.blob.store.buffers import held_bytes
 from sos.blob.store.corrupt_replicas import CorruptReplicaHandler
 from sos.blob.store.files import BlobFile, BlobFiles
-from sos.blob.store.format import BLOB_ID_BYTES
+from sos.blob.store.format import BLOB_ID_BYTES, block_size
 from sos.catalog.schema.model import BlobId, NodeId
 from sos.net.connection_limits import choose_evictions, connection_limit
 from sos.peer.frames import FrameError
@@ -281,6 +282,14 @@ class PeerServer:
     async def _send_blob(self, exchange: PeerExchange, blob_id: BlobId) -> None:
         start = _number(exchange.query.get("start"), 0)
         is_resync = "copy" in exchange.query
+        trims = "trim" in exchange.query
+        if trims and "any" not in exchange.query:
+            found = self._files.read_cached(blob_id, start, _number(exchange.query.get("stop"), 0))
+            if found is not None:
+                await exchange.answer_whole(
+                    found.pieces, size_bytes=found.layout.size_bytes, crc64=found.layout.crc64
+                )
+                return
         async with await self._open(
             blob_id, start, exchange.query.get("any"), is_resync=is_resync
         ) as file:
@@ -288,17 +297,19 @@ class PeerServer:
             if not 0 <= start <= stop <= file.size_bytes:
                 await exchange.answer(Status.BAD_REQUEST, "no such range")
                 return
-            first = start // BLOCK_BYTES
-            last = -(-stop // BLOCK_BYTES) if stop > start else first
+            if not trims and start < stop:
+                start -= start % BLOCK_BYTES
+                stop = min(stop + -stop % BLOCK_BYTES, file.size_bytes)
 
             async def pieces() -> AsyncGenerator[tuple[Buffer, int], None]:
-                async with aclosing(file.read_blocks(first, last)) as blocks:
-                    index = first
+                async with aclosing(file.read(start, stop)) as blocks:
+                    index = start // BLOCK_BYTES
                     async for block in blocks:
                         if is_resync:
                             await self._throttle(len(block))
                             self._on_sent(len(block))
-                        yield block, file.block_crc(index)
+                        is_whole = len(block) == block_size(file.size_bytes, index)
+                        yield block, file.block_crc(index) if is_whole else crc64nvme(block)
                         index += 1
 
             crc64 = int.from_bytes(file.crc64, "big")

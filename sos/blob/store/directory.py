@@ -17,6 +17,7 @@ from sos.base.failpoints import hit
 from sos.base.limits import BLOB_RESERVE_BYTES
 from sos.blob.rpc.pins import Pins
 from sos.blob.store.batch import SmallBlob, read_batch, store_batch
+from sos.blob.store.cached_reader import CachedRange, CachedReader
 from sos.blob.store.disk_threads import DiskThreads, await_uncancelled
 from sos.blob.store.inventory import SortedIds
 from sos.blob.store.layout import (
@@ -29,9 +30,10 @@ from sos.blob.store.layout import (
 )
 from sos.blob.store.partial import PartialDownloads
 from sos.blob.store.quarantine import Quarantine, QuarantinedFile
-from sos.blob.store.reader import BlobFile, OpenedFile
+from sos.blob.store.reader import DISK_BUSY_S, BlobFile, OpenedFile
 from sos.blob.store.writer import BlobSink, Spool, StoredBlob, write_error
 from sos.catalog.schema.model import BlobId
+from sos.host.cached_disk import opens_without_waiting
 from sos.host.disk import SystemDisk, free_bytes
 from sos.host.disk_interface import Disk, Lock
 from sos.host.io_errors import is_no_space
@@ -61,6 +63,8 @@ class BlobDirectory:
         """
         self._directory = directory
         self._disk = disk or SystemDisk()
+        is_local = isinstance(self._disk, SystemDisk) and opens_without_waiting(directory)
+        self._cached = CachedReader(directory) if is_local else None
         self._ids = ids or SystemIds()
         self._reserve_bytes = reserve_bytes
         self.room_bytes = 0  # The last result of ``free_bytes``.
@@ -134,6 +138,12 @@ class BlobDirectory:
         """
         spool = None if choose_again is None else lambda: choose_again().spool
         return BlobSink(self.spool, blob_id, is_resync=is_resync, choose_again=spool)
+
+    def read_cached(self, blob_id: BlobId, start: int, stop: int) -> CachedRange | None:
+        """Return a verified range if that needs no disk access, and otherwise None."""
+        if self._cached is None or self.is_behind(DISK_BUSY_S):
+            return None
+        return self._cached.read(blob_id, start, stop)
 
     async def open(
         self,

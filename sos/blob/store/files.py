@@ -15,10 +15,11 @@ from typing import Final, TypeVar
 
 from sos.base.clock import Clock, IdSource
 from sos.base.errors import DiskFull, FatalStop, Unavailable
-from sos.base.limits import BLOB_RESERVE_BYTES
+from sos.base.limits import BLOB_RESERVE_BYTES, BLOCK_BYTES
 from sos.blob.disks.attached import AttachedDisks, OpenDisk
 from sos.blob.disks.choice import read_order, write_order
 from sos.blob.store.batch import SmallBlob
+from sos.blob.store.cached_reader import CachedRange
 from sos.blob.store.directory import THREADS, BlobDirectory
 from sos.blob.store.disk_threads import DiskLost, DiskThreads
 from sos.blob.store.inventory import Inventory, SortedIds
@@ -188,6 +189,14 @@ class BlobFiles:
         return self._siblings.lock(blob_ids)
 
     # --- read -------------------------------------------------------------------------------------
+    def read_cached(self, blob_id: BlobId, start: int, stop: int) -> CachedRange | None:
+        """A range that is empty or longer than a block returns None."""
+        if 0 <= start < stop <= start + BLOCK_BYTES:
+            for directory in self._to_read(blob_id):
+                if (found := directory.read_cached(blob_id, start, stop)) is not None:
+                    return found
+        return None
+
     async def open(
         self,
         blob_id: BlobId,

@@ -63,6 +63,11 @@ def block_size(size_bytes: int, index: int) -> int:
     return min(BLOCK_BYTES, size_bytes - index * BLOCK_BYTES)
 
 
+def piece_stop(start: int, stop: int) -> int:
+    """Return where the range ``[start, stop)`` ends within its first block."""
+    return min(stop, start - start % BLOCK_BYTES + BLOCK_BYTES)
+
+
 def file_bytes(size_bytes: int) -> int:
     """Return the file size for a body of ``size_bytes``."""
     return size_bytes + 8 * block_count(size_bytes) + FOOTER_BYTES

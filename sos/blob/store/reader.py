@@ -21,6 +21,7 @@ from sos.blob.store.format import (
     file_bytes,
 )
 from sos.catalog.schema.model import BlobId
+from sos.host.cached_disk import CachedFile
 from sos.host.disk import SystemFile
 from sos.host.disk_interface import Disk, File
 from sos.host.io_errors import is_disk_fault
@@ -28,7 +29,7 @@ from sos.host.io_errors import is_disk_fault
 # A file of at most one block is read completely by the job that opens it.
 WHOLE_FILE_BYTES_MAX: Final = file_bytes(BLOCK_BYTES)
 _TAIL_BYTES: Final = 8 * KIB  # The first read covers the table and footer of a blob of up to 1 GiB.
-_DISK_BUSY_S: Final = 0.25
+DISK_BUSY_S: Final = 0.25
 
 
 class Unreadable(Unavailable):
@@ -52,7 +53,7 @@ def read_pooled(file: File, count: int, offset: int, *, is_direct: bool) -> memo
 
 
 class OpenedFile:
-    """An open blob file with a verified footer and table. Its reads block and run in threads."""
+    """An open blob file with a verified footer and table. Its reads block if ``disk`` does."""
 
     __slots__ = ("_blob_id", "_file", "_is_direct", "_table", "layout", "only_block")
 
@@ -94,8 +95,8 @@ class OpenedFile:
     def _read_structure(self) -> None:
         size = self._file.size()
         start = 0 if size <= WHOLE_FILE_BYTES_MAX else size - _TAIL_BYTES
-        if self._is_direct and start == 0:
-            tail = read_pooled(self._file, size, 0, is_direct=True)
+        if start == 0 and (self._is_direct or isinstance(self._file, CachedFile)):
+            tail = read_pooled(self._file, size, 0, is_direct=self._is_direct)
         else:
             tail = memoryview(self._file.pread(size - start, start))
         self.layout = decode_footer(tail[-FOOTER_BYTES:], self._blob_id, start + len(tail))
@@ -121,14 +122,19 @@ class OpenedFile:
         if self.only_block is not None:
             assert index == 0
             return self.only_block
-        wanted = block_size(self.layout.size_bytes, index)
+        data = self.read_unverified(index * BLOCK_BYTES, block_size(self.layout.size_bytes, index))
+        check_block(data, self._table, index, self._blob_id)
+        return data
+
+    def read_unverified(self, start: int, count: int) -> memoryview:
+        """Read bytes of one block, which the caller must verify. Raises: Corruption."""
         try:
-            data = read_pooled(self._file, wanted, index * BLOCK_BYTES, is_direct=self._is_direct)
+            data = read_pooled(self._file, count, start, is_direct=self._is_direct)
         except OSError as error:
             raise read_error(error, self._blob_id) from error
-        if len(data) != wanted:
+        if len(data) != count:
+            index = start // BLOCK_BYTES
             raise Corruption(f"blob {self._blob_id.hex()}: block {index} is cut short")
-        check_block(data, self._table, index, self._blob_id)
         return data
 
     def read_cached_block(self, index: int) -> memoryview | None:
@@ -231,7 +237,7 @@ class BlobFile:
 
     def _read_cached(self, index: int) -> memoryview | None:
         # A cache miss starts the kernel's read-ahead, which can block on the queue of a busy disk.
-        if self._threads.is_behind(_DISK_BUSY_S):
+        if self._threads.is_behind(DISK_BUSY_S):
             return None
         return self._opened.read_cached_block(index)
 

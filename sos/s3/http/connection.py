@@ -241,9 +241,13 @@ class Connection(asyncio.Protocol):
 
     def write(self, data: bytes | memoryview) -> None:
         """Queue bytes for the client. They are dropped if the connection is lost."""
-        self._write_held()
+        held, self._held = self._held, b""
         self.written_bytes += len(data)
-        if self._transport is not None and not self._lost:
+        if self._transport is None or self._lost:
+            return
+        if held:
+            self._transport.writelines((held, data))
+        else:
             self._transport.write(data)
 
     def write_soon(self, data: bytes) -> None:

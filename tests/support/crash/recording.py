@@ -58,6 +58,8 @@ _IGNORED: Final = frozenset(
         "readv",
         "preadv",
         "preadv2",
+        "openat2",  # Only cached reads use it.
+        "cachestat",
         "dup",
         "dup2",
         "dup3",

@@ -103,6 +103,7 @@ def test_held_response_is_sent_before_whatever_follows(then: str) -> None:
         connection = handler.connection
         await asyncio.sleep(0)
         handler.transport.reset_mock()
+        handler.transport.writelines = lambda pieces: [*map(handler.transport.write, pieces)]
 
         connection.write_soon(b"first")
         {

@@ -1,0 +1,75 @@
+"""Opens and reads files from the kernel's caches only, so that an event loop may do it.
+
+A call that would need the disk raises OSError. So does every open before Linux 5.12.
+"""
+
+from __future__ import annotations
+
+import ctypes
+import errno
+import os
+import struct
+import sys
+from typing import Final
+
+from sos.host.disk import SystemDisk, SystemFile
+
+_syscall: Final = ctypes.PyDLL(None).syscall  # These calls never wait, so they keep the GIL.
+_OPENAT2: Final = 437
+_CACHESTAT: Final = 451
+_AT_FDCWD: Final = -100
+_RESOLVE_CACHED: Final = 0x20
+# Updating the access time could wait for the file system's journal.
+_FLAGS: Final = os.O_RDONLY | os.O_CLOEXEC | os.O_NONBLOCK | getattr(os, "O_NOATIME", 0)
+_OPEN_HOW: Final = struct.pack("3Q", _FLAGS, 0, _RESOLVE_CACHED)
+_OPEN_HOW_BYTES: Final = ctypes.c_size_t(len(_OPEN_HOW))
+_PAGE_BYTES: Final = os.sysconf("SC_PAGE_SIZE")
+_PageCounts: Final = ctypes.c_uint64 * 5  # struct cachestat, which starts with the cached pages
+_LOCAL_TYPES: Final = (0xEF53, 0x58465342, 0x9123683E)  # statfs(2): ext4, XFS, Btrfs
+
+
+def opens_without_waiting(directory: str) -> bool:
+    """Return whether ``CachedDisk`` suits ``directory``. This call may block.
+
+    NFS and FUSE ask their server on each open, even if the name is cached.
+    """
+    status = (ctypes.c_ulong * 32)()  # struct statfs, which starts with the type
+    return (
+        sys.platform == "linux"
+        and ctypes.CDLL(None).statfs(os.fsencode(directory), status) == 0
+        and status[0] in _LOCAL_TYPES
+    )
+
+
+class CachedDisk(SystemDisk):
+    """A disk whose ``open`` succeeds only if the whole path is in the dentry cache."""
+
+    def open(self, path: str, *, writable: bool = False) -> SystemFile:
+        assert not writable
+        fd = _syscall(_OPENAT2, _AT_FDCWD, os.fsencode(path), _OPEN_HOW, _OPEN_HOW_BYTES)
+        if fd < 0:
+            raise BlockingIOError(errno.EAGAIN, "the name is not cached")
+        return CachedFile(fd, path)
+
+
+class CachedFile(SystemFile):
+    """A file whose reads succeed only if all requested bytes are in the page cache."""
+
+    __slots__ = ()
+
+    def pread(self, count: int, offset: int) -> bytes:
+        buffer = memoryview(bytearray(count))
+        self.pread_into(buffer, offset)
+        return bytes(buffer)
+
+    def pread_into(self, buffer: memoryview, offset: int) -> int:
+        if self._lacks_pages(len(buffer), offset) or not self.pread_cached(buffer, offset):
+            raise BlockingIOError(errno.EAGAIN, "the data is not cached")
+        return len(buffer)
+
+    def _lacks_pages(self, count: int, offset: int) -> bool:
+        """A miss under ``RWF_NOWAIT`` may start read-ahead, which waits for a full disk queue."""
+        counts = _PageCounts()
+        if _syscall(_CACHESTAT, self._fd, struct.pack("2Q", offset, count), counts, 0) < 0:
+            return False  # The call needs Linux 6.5.
+        return bool(counts[0] * _PAGE_BYTES < offset % _PAGE_BYTES + count)
