@@ -102,6 +102,8 @@ SCRUB_REPAIR_S_MAX: Final = 90.0  # It gives up after this long without a repair
 
 # --- objects and requests -----------------------------------------------------------------------
 BLOCK_BYTES: Final = 1 * MIB
+# A blob up to this size is sent as one message. It fits one block with its encryption tags.
+SMALL_BLOB_BYTES_MAX: Final = BLOCK_BYTES + KIB
 OBJECT_BYTES_MAX: Final = 5 * GIB  # One PutObject (S3 API Reference, PutObject).
 PARTS_MAX: Final = 10_000  # S3 User Guide, multipart upload limits.
 PART_BYTES_MIN: Final = 5 * MIB  # The last part may be smaller.

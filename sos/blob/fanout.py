@@ -61,6 +61,9 @@ class FanOut:
     def moved(self) -> None:
         """Wake the writer. A stream calls this when it has taken a piece or ended."""
         self._has_moved = True
+        self._wake()
+
+    def _wake(self) -> None:
         if self._waiter is not None and not self._waiter.done():
             self._waiter.set_result(None)
 
@@ -181,8 +184,13 @@ class FanOut:
     async def _wait(self, seconds: float) -> bool:
         """Wait until a stream makes progress. Return False on timeout."""
         if not self._has_moved:
-            self._waiter = asyncio.get_running_loop().create_future()
-            await asyncio.wait((self._waiter,), timeout=seconds)
+            loop = asyncio.get_running_loop()
+            self._waiter = loop.create_future()
+            timer = loop.call_later(seconds, self._wake)
+            try:
+                await self._waiter
+            finally:
+                timer.cancel()
         return self._has_moved
 
     def _check_quorum_possible(self) -> None:

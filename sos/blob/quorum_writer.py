@@ -1,6 +1,7 @@
 """Writes a blob to several members in parallel, in bounded memory, until a quorum has stored it.
 
-``fanout`` decides which members a write waits for.
+A small blob of known size is received whole, sent as one message, and committed in a group. Any
+other blob is streamed. ``fanout`` decides which members a write waits for.
 """
 
 from __future__ import annotations
@@ -8,6 +9,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Coroutine, Sequence
 from contextlib import aclosing
+from functools import partial
 from typing import Final
 
 from sos.base.checksum import crc64nvme
@@ -21,10 +23,11 @@ from sos.base.limits import (
     KIB,
     MIB,
     PEER_BODY_IDLE_S_MAX,
+    SMALL_BLOB_BYTES_MAX,
 )
 from sos.base.telemetry import log
 from sos.blob.fanout import FanOut, WrittenBlob
-from sos.blob.replica_stream import Piece, ReplicaStream
+from sos.blob.replica_stream import Piece, ReplicaStream, SmallTarget
 from sos.blob.rpc.client import PeerClient
 from sos.blob.rpc.handshake import PeerAddress
 from sos.blob.slow_peers import SlowPeers
@@ -88,11 +91,12 @@ class BlobWriter:
         members: Sequence[PeerAddress],
         quorum: int,
         substitutes: int = 0,
+        size_bytes: int | None = None,
     ) -> WrittenBlob:
         """Store the data from ``chunks`` on ``members``.
 
         Chunks may have any size and must not be modified afterwards. If ``chunks`` raises, all
-        replicas are discarded and the error propagates.
+        replicas are discarded and the error propagates. ``size_bytes`` is their total, if known.
 
         ``substitutes`` is the number of other members to which the caller can copy the blob
         afterwards. The result may fall short of the quorum by that many, but has a holder.
@@ -103,7 +107,7 @@ class BlobWriter:
         assert quorum >= 1
         upload = FanOut(quorum=quorum, clock=self._clock, blob_id=blob_id, substitutes=substitutes)
         with self._room.upload(), self._slow_peers.watching(upload):
-            return await self._write(upload, chunks, members, quorum)
+            return await self._write(upload, chunks, members, quorum, size_bytes)
 
     async def _write(
         self,
@@ -111,17 +115,16 @@ class BlobWriter:
         chunks: AsyncIterator[Buffer],
         members: Sequence[PeerAddress],
         quorum: int,
+        size_bytes: int | None,
     ) -> WrittenBlob:
         started = self._clock.monotonic()
         try:
-            for member in self._choose_members(members, quorum):
-                upload.streams.append(self._open_stream(member, upload.blob_id, upload.moved))
-            async with aclosing(to_pieces(chunks, self._clock)) as pieces:
-                async for piece in pieces:
-                    await upload.push(piece, self._window_bytes())
-                    # Otherwise all uploads could wait for memory that they hold themselves.
-                    del piece
-                    await self._room.wait(self._slow_peers.shed_load)
+            if size_bytes and await self._has_room_for_whole(size_bytes):
+                await self._send_whole(
+                    upload, await self._receive(chunks, size_bytes), members, quorum
+                )
+            else:
+                await self._stream(upload, chunks, members, quorum)
             hit("put.replicate.sent")
             upload.finish()
             await upload.wait_for_quorum()
@@ -136,6 +139,42 @@ class BlobWriter:
         written = upload.result()
         self._track_stragglers(upload, members, quorum_at, took)
         return written
+
+    async def _stream(
+        self,
+        upload: FanOut,
+        chunks: AsyncIterator[Buffer],
+        members: Sequence[PeerAddress],
+        quorum: int,
+    ) -> None:
+        for member in self._choose_members(members, quorum):
+            upload.streams.append(self._open_stream(member, upload.blob_id, upload.moved))
+        async with aclosing(to_pieces(chunks, self._clock)) as pieces:
+            async for piece in pieces:
+                await upload.push(piece, self._window_bytes())
+                # Otherwise all uploads could wait for memory that they hold themselves.
+                del piece
+                await self._room.wait(self._slow_peers.shed_load)
+
+    async def _has_room_for_whole(self, size_bytes: int) -> bool:
+        if size_bytes > SMALL_BLOB_BYTES_MAX:
+            return False
+        await self._room.wait(self._slow_peers.shed_load)
+        return size_bytes <= self._room.small_bodies.free_bytes
+
+    async def _receive(self, chunks: AsyncIterator[Buffer], size_bytes: int) -> Piece:
+        with self._room.small_bodies.admit(size_bytes, "upload"):
+            return await _one_piece(chunks, size_bytes)
+
+    async def _send_whole(
+        self, upload: FanOut, piece: Piece, members: Sequence[PeerAddress], quorum: int
+    ) -> None:
+        for member in self._choose_members(members, quorum):
+            is_local = member.node == self._self_id
+            store = self._files.commit_small if is_local else partial(self._peers.put_small, member)
+            target = partial(SmallTarget, upload.blob_id, store)
+            upload.streams.append(ReplicaStream(member.node, target, upload.moved, self._clock))
+        await upload.push(piece, SMALL_BLOB_BYTES_MAX)
 
     async def drop(self, blob_id: BlobId, members: Sequence[PeerAddress]) -> None:
         """Ask ``members`` to delete a blob that no command will reference.
@@ -251,6 +290,21 @@ class BlobWriter:
         task = asyncio.ensure_future(work)
         self._background.add(task)
         task.add_done_callback(self._background.discard)
+
+
+async def _one_piece(chunks: AsyncIterator[Buffer], size_bytes: int) -> Piece:
+    """Join all chunks, of at most ``size_bytes``, in a buffer that counts as upload memory."""
+    data, filled = memoryview(b""), 0
+    async for chunk in chunks:
+        assert filled + len(chunk) <= size_bytes, "the body exceeds its announced size"
+        if len(chunk) == size_bytes and is_aligned(chunk):
+            data = memoryview(chunk)
+        else:
+            data = data or aligned_buffer(size_bytes)
+            data[filled : filled + len(chunk)] = chunk
+        filled += len(chunk)
+        del chunk
+    return Piece(data[:filled], crc64nvme(data[:filled]))
 
 
 async def to_pieces(chunks: AsyncIterator[Buffer], clock: Clock) -> AsyncGenerator[Piece, None]:

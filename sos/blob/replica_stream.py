@@ -3,24 +3,25 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from contextlib import AbstractAsyncContextManager
 from math import inf
-from typing import Protocol
+from typing import Protocol, Self
 
 from sos.base.clock import Clock
 from sos.base.errors import Corruption, DiskFull, FatalStop, Unavailable
 from sos.base.values import value
 from sos.blob.rpc.errors import PeerUnreachable
+from sos.blob.store.batch import SmallBlob
 from sos.blob.store.writer import StoredBlob
-from sos.catalog.schema.model import NodeId
+from sos.catalog.schema.model import BlobId, NodeId
 
 Buffer = bytes | bytearray | memoryview
 
 
 @value(kw_only=False)
 class Piece:
-    """Consecutive bytes within one block. All streams share the piece, so it is immutable."""
+    """Bytes within one block, or a whole small blob. Streams share a piece, so it is immutable."""
 
     data: Buffer
     crc: int
@@ -37,6 +38,36 @@ class Target(Protocol):
     async def write(self, data: Buffer, crc: int | None = None) -> None: ...
 
     async def commit(self) -> StoredBlob: ...
+
+
+class SmallTarget:
+    """A ``Target`` that takes a whole blob as its only piece, and passes it to ``store``."""
+
+    def __init__(self, blob_id: BlobId, store: Callable[[SmallBlob], Awaitable[None]]) -> None:
+        self._blob_id = blob_id
+        self._store = store
+        self._blob: SmallBlob | None = None
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        self._blob = None
+
+    @property
+    def unsent_bytes(self) -> int:
+        """The blob stays in memory until it is durable, because it may have to be sent again."""
+        return 0 if self._blob is None else len(self._blob.data)
+
+    async def write(self, data: Buffer, crc: int | None = None) -> None:
+        assert self._blob is None
+        assert crc is not None
+        self._blob = SmallBlob(blob_id=self._blob_id, data=data, crc=crc)
+
+    async def commit(self) -> StoredBlob:
+        assert self._blob is not None
+        await self._store(self._blob)
+        return self._blob.as_stored()
 
 
 class ReplicaStream:

@@ -32,6 +32,9 @@ class UploadMemory:
         # All uploads pause above this.
         self.held_bytes_max: Final = min(budget_bytes // 2, _HELD_BYTES_MAX)
         self._held = held
+        # For bodies that are received whole. Their clients may stall, and a buffer may have twice
+        # its body's size, so this share keeps them from pausing the other uploads.
+        self.small_bodies: Final = MemoryBudget(self.held_bytes_max // 4)
 
     def upload(self) -> AbstractContextManager[None]:
         """Admit an upload for the duration of the block. Raises: QueueFull if memory is short."""

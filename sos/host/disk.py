@@ -25,6 +25,8 @@ DIRECTORY_MODE: Final = 0o700
 _ZEROS_BYTES: Final = 1 << 20
 _SCARCE_INODES: Final = 4096
 _INODE_BYTES: Final = 1 << 20  # A reserve of 512 MiB thus also reserves 512 inodes.
+_LIBC: Final = ctypes.CDLL(None)
+_SYNC_FILE_RANGE_WRITE: Final = 2
 
 _Bytes = bytes | bytearray | memoryview
 _Target = TypeVar("_Target")
@@ -148,6 +150,11 @@ class SystemFile:
 
     def size(self) -> int:
         return os.fstat(self._fd).st_size
+
+    def start_writeback(self) -> None:
+        # The result is ignored, because the next fsync reports any write error.
+        whole = ctypes.c_int64(0)
+        _LIBC.sync_file_range(self._fd, whole, whole, _SYNC_FILE_RANGE_WRITE)
 
     def drop_cache(self) -> None:
         """Evict the file's clean pages from the page cache, and start writing its dirty pages."""

@@ -61,6 +61,14 @@ class File(Protocol):
 
     def size(self) -> int: ...
 
+    def start_writeback(self) -> None:
+        """Start writing dirty pages, without waiting. This makes nothing durable.
+
+        Files that do this before the first of their fsyncs share one commit of the file system's
+        journal.
+        """
+        ...
+
     def drop_cache(self) -> None:
         """Evict clean pages from the page cache, so that the next read reaches the disk."""
         ...

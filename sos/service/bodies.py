@@ -181,7 +181,9 @@ class BodyStore:
         """
         try:
             async with await self._placed.open(written) as stream:
-                return await self._write_blob(self._new_blob_id(), as_bytes(stream), policy)
+                return await self._write_blob(
+                    self._new_blob_id(), as_bytes(stream), written.size_bytes, policy
+                )
         except Corruption as error:
             raise MembersChanged("the members that held the bytes are gone") from error
 
@@ -197,20 +199,28 @@ class BodyStore:
         self, blob: BlobId, upload: UploadBody, chunks: AsyncIterator[Buffer]
     ) -> StagedBlob:
         self.check_space(for_blob=True)
-        written = await self._write_blob(blob, chunks)
+        written = await self._write_blob(blob, chunks, upload.expected_bytes)
         return StagedBlob(self, written, upload.digests())
 
     async def _write_blob(
-        self, blob: BlobId, chunks: AsyncIterator[Buffer], policy: PlacementPolicy | None = None
+        self,
+        blob: BlobId,
+        chunks: AsyncIterator[Buffer],
+        size_bytes: int | None,
+        policy: PlacementPolicy | None = None,
     ) -> WrittenBlob:
         state, members = self._link.state, self._members.staying()
         policy = policy or state.policy
         try:
             if policy.replicas is not None:
-                return await self._placed.write(blob, chunks, self._members.placement(policy))
+                return await self._placed.write(
+                    blob, chunks, self._members.placement(policy), size_bytes=size_bytes
+                )
             is_current = state.policy.replicas is None
             quorum = (state if is_current else self._members.placement(policy)).write_quorum
-            return await self._writer.write(chunks, blob_id=blob, members=members, quorum=quorum)
+            return await self._writer.write(
+                chunks, blob_id=blob, members=members, quorum=quorum, size_bytes=size_bytes
+            )
         except NoMajority as error:
             if self._members.staying() != members:
                 raise MembersChanged(f"the members changed meanwhile: {error}") from error

@@ -42,6 +42,7 @@ class PlacedWriter:
         placement: Placement,
         *,
         without_room: Collection[NodeId] = (),
+        size_bytes: int | None = None,
     ) -> WrittenBlob:
         """Store ``chunks`` on the blob's targets, passing over the members ``without_room``.
 
@@ -60,6 +61,7 @@ class PlacedWriter:
             members=[addresses[node] for node in chosen],
             quorum=quorum,
             substitutes=max(len(usable) - len(chosen), 0),
+            size_bytes=size_bytes,
         )
         if not written.failed:
             return written
@@ -127,6 +129,7 @@ class PlacedWriter:
                     members=members,
                     quorum=len(members),
                     substitutes=len(members),
+                    size_bytes=source.size_bytes,
                 )
         except Corruption as error:
             raise NoMajority(f"a new replica cannot be read back: {error}") from error

@@ -23,7 +23,7 @@ from sos.blob.store.files import BlobFiles, prepare_directories
 from sos.blob.store.layout import BEGUN, TEMPORARY, blob_path
 from sos.catalog.schema.model import BlobId
 from tests.support.faults.points import armed
-from tests.support.faults.simdisk import SimDisk
+from tests.support.faults.simdisk import ANY_CHANGE, SimDisk
 
 BLOB = BlobId(bytes(15) + b"\x07")
 OLD = BlobId(bytes(15) + b"\x08")
@@ -194,6 +194,35 @@ def test_power_loss_during_a_batch(seed: int) -> None:
     for blob in blobs:
         with suppress(Corruption):
             assert asyncio.run(_read(after, blob.blob_id)) in (None, blob.data)
+
+
+@pytest.mark.parametrize("kind", ["enospc", "eio"])
+def test_power_loss_after_a_group_commit(kind: str) -> None:
+    """P1, P12: whichever call of a group fails, each acknowledged blob survives a power loss."""
+
+    async def commit(files: BlobFiles, blobs: list[SmallBlob]) -> list[BaseException | None]:
+        return await asyncio.gather(*map(files.commit_small, blobs), return_exceptions=True)
+
+    for call in range(1, 21):
+        rng = random.Random(call)
+        blobs, disk = _batch(rng)[:4], _simulated()
+        files = _files(disk)
+        fault = disk.fail(ANY_CHANGE, call, kind)
+        errors = asyncio.run(commit(files, blobs))
+        fault_hits = fault.hits
+        if not fault_hits:
+            with suppress(OSError):  # Use up the fault, so that it cannot hit the restart.
+                disk.mkdir("/unused")
+        disk.power_loss(rng)
+
+        after = _files(disk)
+        for blob, error in zip(blobs, errors, strict=True):
+            assert error is None or isinstance(error, FatalStop)
+            found = None
+            with suppress(Corruption):
+                found = asyncio.run(_read(after, blob.blob_id))
+            assert found == blob.data or (error and found is None), "P1: a blob is lost or wrong"
+    assert not fault_hits, "the loop must cover every call"
 
 
 @pytest.mark.parametrize("is_batched", [False, True])

@@ -32,13 +32,16 @@ _REQUIRED_LAYERS = {
     range(71, 72): [_SIM],
     range(72, 75): [_UNIT],
     range(75, 79): [_SIM],
+    range(79, 81): [_SIM, _CRASH],
+    range(81, 83): [_CRASH],
+    range(83, 85): [_CLUSTER],
 }
 
 each_mutant = pytest.mark.parametrize("mutant", MUTANTS, ids=lambda mutant: mutant.name)
 
 
 def test_mutants_are_numbered_without_gaps():
-    assert [mutant.name for mutant in MUTANTS] == [f"M{number}" for number in range(1, 79)]
+    assert [mutant.name for mutant in MUTANTS] == [f"M{number}" for number in range(1, 85)]
 
 
 @each_mutant

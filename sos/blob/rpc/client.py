@@ -14,11 +14,13 @@ from sos.base.checksum import combine_crc64nvme, crc64nvme
 from sos.base.clock import IdSource, SystemIds
 from sos.base.limits import (
     BLOB_DURABLE_S_MAX,
+    BLOCK_BYTES,
     PEER_BODY_IDLE_S_MAX,
     PEER_CONNECT_S_MAX,
     PEER_DEAD_S,
     PEER_PING_S,
 )
+from sos.blob.rpc import put_channel
 from sos.blob.rpc.body import IncomingBody
 from sos.blob.rpc.connection import BlobConnection, Buffer, deadline
 from sos.blob.rpc.errors import Damaged, NotHere, PeerFull, PeerRefused, PeerUnreachable
@@ -26,6 +28,7 @@ from sos.blob.rpc.handshake import PeerAddress, PeerIdentity, greet
 from sos.blob.rpc.messages import (
     AnswerHead,
     Frame,
+    Outcome,
     RequestHead,
     Status,
     decode_answer,
@@ -33,6 +36,7 @@ from sos.blob.rpc.messages import (
     encode_request,
 )
 from sos.blob.rpc.server import split_ids
+from sos.blob.store.batch import SmallBlob
 from sos.blob.store.writer import StoredBlob
 from sos.catalog.schema.model import BlobId, NodeId
 from sos.net.listener import adopt
@@ -50,6 +54,7 @@ IDLE_CONNECTIONS_MAX: Final = 32
 _DIALS_MAX: Final = 8
 
 IDLE_S_MAX: Final = 60.0  # Connections opened for a burst are closed after this idle time.
+_ASK_AGAIN_S: Final = 30.0  # A peer without put channels may have been upgraded after this time.
 
 
 class PeerAnswer:
@@ -140,7 +145,10 @@ class PeerClient:
             partial(asyncio.Semaphore, _DIALS_MAX)
         )
         self._failed_dials: Counter[NodeId] = Counter()
+        self._channels: dict[NodeId, put_channel.PutSender] = {}
+        self._no_channel_until: dict[NodeId, float] = {}
         identity.credentials.on_change(self._forget_unusable)
+        identity.credentials.on_change(self._close_channels)
 
     # --- health -----------------------------------------------------------------------------------
     def is_suspect(self, node: NodeId) -> bool:
@@ -161,6 +169,8 @@ class PeerClient:
         """Mark ``peer`` as late, or with ``down`` as unreachable, until it answers a probe."""
         if down:
             self._down.add(peer.node)
+            if (channel := self._channels.get(peer.node)) is not None:
+                channel.close_if_idle()
             self._forget_connections(peer.node)
         if peer.node not in self._probes:
             self._probed[peer.node] = peer
@@ -268,6 +278,24 @@ class PeerClient:
             if not stream.is_ended:
                 connection.abort()
 
+    async def put_small(self, peer: PeerAddress, blob: SmallBlob) -> None:
+        """Store ``blob`` durably at ``peer``, through the put channel that all writes share.
+
+        The blob is streamed instead if the peer has no put channels, or if the channel breaks.
+        Raises: PeerUnreachable, PeerFull, PeerRefused, Damaged.
+        """
+        channel = self._channel(peer)
+        if channel is not None and (outcome := await channel.put(blob)) is not None:
+            _raise_for(outcome)
+            return
+        data = memoryview(blob.data)
+        async with self.put(peer, blob.blob_id) as stream, deadline(BLOB_DURABLE_S_MAX):
+            for start in range(0, len(data), BLOCK_BYTES):
+                await stream.write(data[start : start + BLOCK_BYTES])
+            stored = await stream.commit()
+        if stored != blob.as_stored():
+            raise Damaged("the peer stored other bytes than were sent")
+
     @asynccontextmanager
     async def call(
         self,
@@ -319,6 +347,32 @@ class PeerClient:
         return connection.stream
 
     # --- connections ------------------------------------------------------------------------------
+    def _channel(self, peer: PeerAddress) -> put_channel.PutSender | None:
+        channel = self._channels.get(peer.node)
+        if channel is None or channel.is_closed:
+            if asyncio.get_running_loop().time() < self._no_channel_until.get(peer.node, 0):
+                return None
+            channel = self._channels[peer.node] = put_channel.PutSender(
+                partial(self._open_channel, peer), partial(self.suspect, peer, down=True)
+            )
+        return channel
+
+    async def _open_channel(self, peer: PeerAddress) -> BlobConnection | None:
+        head = RequestHead(method="GET", target=put_channel.ROUTE, has_body=False)
+        try:
+            connection, answer = await self._begin(peer, head, PEER_DEAD_S)
+        except FrameError as error:
+            raise PeerUnreachable(f"{peer.node}: {error}") from error
+        if answer.status is Status.OK:
+            return connection
+        self._keep(peer.node, connection)
+        self._no_channel_until[peer.node] = asyncio.get_running_loop().time() + _ASK_AGAIN_S
+        return None
+
+    def _close_channels(self) -> None:
+        for channel in self._channels.values():
+            channel.close()
+
     @asynccontextmanager
     async def _lease(
         self, peer: PeerAddress, head: RequestHead, answer_s_max: float
@@ -453,12 +507,13 @@ class PeerClient:
                 self._forget_connections(node)
 
     async def close(self) -> None:
-        """Stop the probes and close idle connections."""
-        probes = tuple(self._probes.values())
-        for probe in probes:
+        """Stop the probes, and close the put channels and idle connections."""
+        for channel in self._channels.values():
+            channel.close(PeerUnreachable("this node is stopping"))
+        for probe in self._probes.values():
             probe.cancel()
-        if probes:
-            await asyncio.wait(probes)
+        if tasks := [*self._probes.values(), *(one.task for one in self._channels.values())]:
+            await asyncio.wait(tasks)
         for node in tuple(self._idle):
             self._forget_connections(node)
 
@@ -483,7 +538,7 @@ async def _collect(answer: PeerAnswer) -> bytes:
     return b"".join([bytes(data) async for data, _ in answer.body()])
 
 
-def _raise_for(head: AnswerHead) -> None:
+def _raise_for(head: AnswerHead | Outcome) -> None:
     match head.status:
         case Status.OK:
             return

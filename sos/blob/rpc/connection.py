@@ -249,10 +249,11 @@ class BlobConnection(asyncio.BufferedProtocol):
         self.stream.write(encode_frame(kind, payload))
 
     def write_control(self, kind: Frame, content: bytes) -> None:
-        """Queue a REQUEST, ANSWER or END."""
-        self.stream.write(self._control_frame(kind, content))
+        """Queue a frame that carries no data."""
+        self.stream.write(self.control_frame(kind, content))
 
-    def _control_frame(self, kind: Frame, content: bytes) -> bytes:
+    def control_frame(self, kind: Frame, content: bytes) -> bytes:
+        """Encode a frame that carries no data. Frames must be sent in the order of these calls."""
         assert self._trusted
         if self.seals is not None:
             content = self.seals.outgoing.wrap(kind, content)
@@ -260,13 +261,13 @@ class BlobConnection(asyncio.BufferedProtocol):
 
     def queue_message(self, kind: Frame, head: bytes, pieces: Sequence[Buffer]) -> None:
         """Queue a head, its whole body and the END together. The caller must drain."""
-        frames: list[Buffer] = [self._control_frame(kind, head)]
+        frames: list[Buffer] = [self.control_frame(kind, head)]
         size_bytes, crc64 = 0, 0
         for data in pieces:
             crc = crc64nvme(data)
             frames += _data_frame(data, crc)
             size_bytes, crc64 = size_bytes + len(data), combine_crc64nvme(crc64, crc, len(data))
-        frames.append(self._control_frame(Frame.END, encode_end(size_bytes, crc64)))
+        frames.append(self.control_frame(Frame.END, encode_end(size_bytes, crc64)))
         self.stream.writelines(frames)
 
     async def write_data(self, data: Buffer, crc: int) -> None:

@@ -86,6 +86,11 @@ class PeerExchange:
         self._connection.queue_message(Frame.ANSWER, encode_answer(head), pieces)
         await self._connection.drain_while_moving()
 
+    def take_over(self) -> BlobConnection:
+        """Respond with OK, and hand over the connection. The handler must end by raising."""
+        self._write_answer(AnswerHead(status=Status.OK))
+        return self._connection
+
     def upgrade(self) -> PeerStream:
         """Respond with OK, and hand over the stream for another protocol.
 
@@ -93,8 +98,7 @@ class PeerExchange:
         """
         if not self._connection.stream.is_tls:
             raise Unavailable("this route requires TLS")
-        self._write_answer(AnswerHead(status=Status.OK))
-        return self._connection.stream
+        return self.take_over().stream
 
     def _write_answer(self, head: AnswerHead) -> None:
         assert not self.is_answered

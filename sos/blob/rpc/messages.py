@@ -11,17 +11,22 @@ import struct
 from enum import IntEnum
 from typing import Final
 
-from sos.base.limits import BLOCK_BYTES, KIB
+from sos.base.limits import BLOCK_BYTES, KIB, SMALL_BLOB_BYTES_MAX
 from sos.base.packing import PackingError, pack, unpack
 from sos.base.values import value
+from sos.blob.store.format import BLOB_ID_BYTES
+from sos.catalog.schema.model import BlobId
 from sos.peer.frames import FrameError
 
 CRC: Final = struct.Struct(">Q")
 _END: Final = struct.Struct(">QQ")
-# The size limit of every frame except DATA. It also bounds the memory of an unauthenticated
-# connection.
+# The size limit of every frame except DATA and BLOB. It also bounds the memory of an
+# unauthenticated connection.
 HEAD_BYTES_MAX: Final = 8 * KIB
 DATA_BYTES_MAX: Final = BLOCK_BYTES
+# With these limits, a STORED frame fits in ``HEAD_BYTES_MAX``.
+OUTCOMES_MAX: Final = 16
+_OUTCOME_CHARS_MAX: Final = 120
 
 
 class Frame(IntEnum):
@@ -32,6 +37,10 @@ class Frame(IntEnum):
     DATA = 8
     END = 9
     ABORT = 10  # Aborts a response: the holder found its replica corrupt in mid-body.
+    # The frames of a put channel.
+    PUT = 11
+    BLOB = 12  # Like DATA, but with a whole blob.
+    STORED = 13
 
 
 class Status(IntEnum):
@@ -72,8 +81,19 @@ class AnswerHead:
     has_body: bool = False
 
 
+@value(kw_only=False)
+class Outcome:
+    """The answer to the PUT frame with ``number``. OK means that the blob is durable."""
+
+    number: int
+    status: Status
+    text: str
+
+
 def length_max(kind: int) -> int:
     """Return the longest payload that a frame of this type may announce."""
+    if kind == Frame.BLOB:
+        return CRC.size + SMALL_BLOB_BYTES_MAX
     return CRC.size + DATA_BYTES_MAX if kind == Frame.DATA else HEAD_BYTES_MAX
 
 
@@ -120,6 +140,39 @@ def decode_end(content: bytes) -> tuple[int, int]:
         raise FrameError("malformed end")
     size_bytes, crc64 = _END.unpack(content)
     return size_bytes, crc64
+
+
+def encode_put(number: int, blob_id: BlobId, crc64: int) -> bytes:
+    """Encode a PUT frame. Without TLS, its MAC authenticates the blob's checksum."""
+    return pack([number, blob_id, crc64])
+
+
+def decode_put(content: bytes) -> tuple[int, BlobId, int]:
+    """Decode a PUT frame. Raises: FrameError."""
+    match _unpack(content):
+        case [int(number), bytes(blob_id), int(crc64), *_]:
+            if len(blob_id) == BLOB_ID_BYTES and 0 <= crc64 < 1 << 64:
+                return number, BlobId(blob_id), crc64
+    raise FrameError("malformed put")
+
+
+def encode_stored(outcomes: list[Outcome]) -> bytes:
+    return pack([[one.number, int(one.status), one.text[:_OUTCOME_CHARS_MAX]] for one in outcomes])
+
+
+def decode_stored(content: bytes) -> list[Outcome]:
+    """Decode a STORED frame. Raises: FrameError."""
+    match _unpack(content):
+        case [*rows]:
+            return [_outcome(row) for row in rows]
+    raise FrameError("malformed outcomes")
+
+
+def _outcome(row: object) -> Outcome:
+    match row:
+        case [int(number), int(status), str(text), *_] if status in _STATUSES:
+            return Outcome(number, Status(status), text)
+    raise FrameError("malformed outcome")
 
 
 def _unpack(payload: bytes) -> object:

@@ -14,6 +14,7 @@ Routes (the targets of REQUEST frames)::
                         gateway uses a scan older than the first request with that token.
     POST   /pin         Pins the ids in the body for 30 s. Returns those that are present.
     GET    /ping
+    GET    /puts        Turns the connection into a put channel (``put_channel``).
 
 Other modules register further routes with ``add_route``.
 """
@@ -33,11 +34,13 @@ from sos.base.errors import Corruption, DiskFull, FatalStop, Unavailable
 from sos.base.limits import BLOCK_BYTES, GIB, LISTEN_BACKLOG, PEER_DEAD_S
 from sos.base.telemetry import RateLimitedLog, log
 from sos.blob.rate_limit import Throttle, unthrottled
+from sos.blob.rpc import put_channel
 from sos.blob.rpc.connection import BlobConnection, Buffer, deadline
 from sos.blob.rpc.errors import PeerUnreachable
 from sos.blob.rpc.exchange import PeerExchange
 from sos.blob.rpc.handshake import Admit, PeerAddress, PeerIdentity, receive
 from sos.blob.rpc.messages import Frame, Status, decode_request
+from sos.blob.store.batch import SmallBlob
 from sos.blob.store.buffers import held_bytes
 from sos.blob.store.corrupt_replicas import CorruptReplicaHandler
 from sos.blob.store.files import BlobFile, BlobFiles
@@ -115,6 +118,7 @@ class PeerServer:
         self.add_route("GET", "/inventory", self._inventory)
         self.add_route("POST", "/pin", self._pin)
         self.add_route("GET", "/ping", self._ping)
+        self.add_route("GET", put_channel.ROUTE, self._put_channel)
 
     def add_route(self, method: str, prefix: str, handler: Handler) -> None:
         """Route requests of ``method`` whose path starts with ``prefix``. The longest prefix
@@ -252,8 +256,7 @@ class PeerServer:
         if blob_id is None:
             await exchange.answer(Status.BAD_REQUEST, "not a blob id")
             return
-        if self._files.is_behind(DISK_BEHIND_S) and held_bytes() > self.held_bytes_max:
-            raise Unavailable("the disk is behind and upload memory is exhausted")
+        self._check_memory()
         exchange.accept()
         async with self._files.create(blob_id) as sink:
             async for data, crc in exchange.body():
@@ -262,6 +265,24 @@ class PeerServer:
             stored = await sink.commit()
         crc64 = int.from_bytes(stored.crc64, "big")
         await exchange.answer(Status.OK, size_bytes=stored.size_bytes, crc64=crc64)
+
+    async def _put_channel(self, exchange: PeerExchange) -> None:
+        connection = exchange.take_over()
+        # The sender repeats its blobs if the channel closes, so a key rotation need not wait.
+        self._idle[connection] = None
+        try:
+            self._close_unadmitted()
+            await put_channel.PutReceiver(connection, self._commit_small).serve()
+        finally:
+            del self._idle[connection]
+
+    def _commit_small(self, blob: SmallBlob) -> asyncio.Future[None]:
+        self._check_memory()
+        return self._files.commit_small(blob)
+
+    def _check_memory(self) -> None:
+        if self._files.is_behind(DISK_BEHIND_S) and held_bytes() > self.held_bytes_max:
+            raise Unavailable("the disk is behind and upload memory is exhausted")
 
     async def _get(self, exchange: PeerExchange) -> None:
         blob_id = _blob_id(exchange.path.removeprefix("/blob/"))

@@ -1,26 +1,30 @@
-"""Reads or writes many small replicas in one thread job, for resync.
+"""Reads or writes many small replicas in one thread job.
 
 The replicas share their waits for the disk, and each gets the usual durability. No client waits for
-them, so the job yields the CPU after each step and leaves nothing in the page cache.
+a batch of resync, so that job yields the CPU after each step and leaves nothing in the page cache.
 """
 
 from __future__ import annotations
 
 import ctypes
+import errno
 import os
-from collections.abc import Sequence
-from contextlib import ExitStack, closing, suppress
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack, closing, contextmanager, suppress
 from time import perf_counter
 from typing import Final, Self
 
+from sos.base.clock import Clock
 from sos.base.errors import Corruption
 from sos.base.failpoints import hit
+from sos.base.limits import BLOCK_BYTES
 from sos.base.values import value
+from sos.blob.store.buffers import is_aligned
 from sos.blob.store.format import BlockChecksums, Buffer, decode_small, encode_tail, file_bytes
 from sos.blob.store.layout import blob_directory, blob_path
 from sos.blob.store.partial import download_name
 from sos.blob.store.reader import read_pooled
-from sos.blob.store.writer import Spool, write_error
+from sos.blob.store.writer import DirectDisk, Spool, StoredBlob, write_error
 from sos.catalog.schema.model import BlobId
 from sos.host.disk_interface import Disk, File
 
@@ -40,9 +44,14 @@ class SmallBlob:
     data: Buffer
     crc: int
 
+    def as_stored(self) -> StoredBlob:
+        """Return the description of a replica of this blob."""
+        crc64 = self.crc.to_bytes(8, "big")
+        return StoredBlob(blob_id=self.blob_id, size_bytes=len(self.data), crc64=crc64)
+
 
 def store_batch(spool: Spool, blobs: Sequence[SmallBlob]) -> None:
-    """Store all of ``blobs`` durably.
+    """Store all of ``blobs`` durably, for resync.
 
     Each blob follows the order of ``BlobSink.commit``: write, fsync the file, rename, fsync the
     directory. Writeback of all files starts before the first fsync, so that fsync does most of the
@@ -51,50 +60,124 @@ def store_batch(spool: Spool, blobs: Sequence[SmallBlob]) -> None:
 
     Raises: DiskFull, FatalStop, Unavailable.
     """
-    with BackgroundJob() as job:
-        _store(spool, blobs, job)
-
-
-def _store(spool: Spool, blobs: Sequence[SmallBlob], job: BackgroundJob) -> None:
-    disk = spool.disk
-    written: list[tuple[BlobId, str, File]] = []
-    moved = 0
-    try:
-        spool.check_space(None)
+    with BackgroundJob() as job, _new_files(spool) as batch:
         name = spool.new_name()
         for blob, tail in zip(blobs, [_tail(blob) for blob in blobs], strict=True):
-            path = f"{spool.temporary_directory}/{download_name(name, blob.blob_id)}"
-            file = disk.create(path)
-            written.append((blob.blob_id, path, file))
+            _, file = batch.create(blob.blob_id, download_name(name, blob.blob_id))
             file.pwrite(blob.data, 0)
             file.pwrite(tail, len(blob.data))
             job.yield_cpu()
-        for _, _, file in written:
-            # This starts writeback. Without it, each fsync allocates blocks for one file and
-            # commits the file system's journal, which triples the time per blob on a busy disk.
-            file.drop_cache()
+        for file in batch.files:
+            file.start_writeback()
             job.yield_cpu()
-        for _, _, file in written:
+        for file in batch.files:
             file.fsync()
             # The next batch reuses these pages; fresh pages cost more than the write.
             file.drop_cache()
-            file.close()  # Free a descriptor for the directory.
         hit("resync.bundle.synced")
-        directories = {blob_directory(spool.directory, blob.blob_id) for blob in blobs}
-        with ExitStack() as syncs:
-            for directory in sorted(directories):
-                syncs.enter_context(disk.syncing_directory(directory))
-            for blob_id, path, _ in written:
-                disk.rename(path, blob_path(spool.directory, blob_id))
-                moved += 1
+        with batch.syncing_directories():
+            while batch.temporary:
+                batch.rename_next()
                 job.yield_cpu()
             hit("resync.bundle.renamed")
+
+
+def store_group(spool: Spool, blobs: Sequence[SmallBlob], clock: Clock) -> float:
+    """Like ``store_batch``, for blobs that clients wait for. Return the fastest fsync's seconds."""
+    with _new_files(spool) as batch:
+        name = spool.new_name()
+        for number, blob in enumerate(blobs):
+            path, file = batch.create(blob.blob_id, f"{name}-{number}")
+            hit("put.spool.created")
+            data = memoryview(blob.data)
+            done = _write_direct(spool.disk, path, data)
+            file.pwrite(b"".join((data[done:], _tail(blob))), done)
+        hit("put.spool.written")
+        if len(blobs) > 1:
+            for file in batch.files:
+                file.start_writeback()
+        syncs_s = []
+        for file in batch.files:
+            before = clock.monotonic()
+            file.fsync()
+            syncs_s.append(clock.monotonic() - before)
+        hit("put.spool.synced")
+        with batch.syncing_directories():
+            while batch.temporary:
+                batch.rename_next()
+            hit("put.blob.renamed")
+        hit("put.blob.dirsynced")
+    return min(syncs_s)
+
+
+def _write_direct(disk: Disk, path: str, data: memoryview) -> int:
+    """Write a full block with direct I/O if that is possible, and return the bytes written.
+
+    A shorter body stays in the page cache, as it is likely to be read soon.
+    """
+    block = data[:BLOCK_BYTES]
+    if len(block) < BLOCK_BYTES or not is_aligned(block) or not isinstance(disk, DirectDisk):
+        return 0
+    if (direct := disk.open_direct(path)) is None:
+        return 0
+    with closing(direct):
+        try:
+            direct.pwrite(block, 0)
+        except OSError as error:
+            if error.errno != errno.EINVAL:
+                raise
+            return 0  # Some file systems accept O_DIRECT on open and then reject the write.
+    return BLOCK_BYTES
+
+
+class _NewFiles:
+    """The files of one batch or group."""
+
+    def __init__(self, spool: Spool) -> None:
+        self.files: list[File] = []
+        self.temporary: list[tuple[BlobId, str]] = []  # The files that are not renamed yet.
+        self._spool = spool
+
+    def create(self, blob_id: BlobId, name: str) -> tuple[str, File]:
+        """Create a temporary file, and return it with its path."""
+        path = f"{self._spool.temporary_directory}/{name}"
+        self.files.append(self._spool.disk.create(path))
+        self.temporary.append((blob_id, path))
+        return path, self.files[-1]
+
+    @contextmanager
+    def syncing_directories(self) -> Iterator[None]:
+        """Close the files, and sync each of their final directories after the block."""
+        self.close()  # This frees descriptors for the directories.
+        spool = self._spool
+        directories = {blob_directory(spool.directory, blob_id) for blob_id, _ in self.temporary}
+        with ExitStack() as syncs:
+            for directory in sorted(directories):
+                syncs.enter_context(spool.disk.syncing_directory(directory))
+            yield
+
+    def rename_next(self) -> None:
+        blob_id, path = self.temporary[0]
+        self._spool.disk.rename(path, blob_path(self._spool.directory, blob_id))
+        del self.temporary[0]
+
+    def close(self) -> None:
+        while self.files:
+            self.files.pop().close()
+
+
+@contextmanager
+def _new_files(spool: Spool) -> Iterator[_NewFiles]:
+    """Check for space, translate errors, and discard the files that the block does not rename."""
+    batch = _NewFiles(spool)
+    try:
+        spool.check_space(None)
+        yield batch
     except OSError as error:
         raise write_error(error, spool.temporary_directory) from error
     finally:
-        for _, _, file in written:
-            file.close()
-        for _, path, _ in written[moved:]:
+        batch.close()
+        for _, path in batch.temporary:
             spool.discard(path)
 
 

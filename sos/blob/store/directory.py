@@ -19,6 +19,7 @@ from sos.blob.rpc.pins import Pins
 from sos.blob.store.batch import SmallBlob, read_batch, store_batch
 from sos.blob.store.cached_reader import CachedRange, CachedReader
 from sos.blob.store.disk_threads import DiskThreads, await_uncancelled
+from sos.blob.store.group_commit import GroupCommit
 from sos.blob.store.inventory import SortedIds
 from sos.blob.store.layout import (
     FAN_OUT,
@@ -93,6 +94,7 @@ class BlobDirectory:
             check_space=self._check_space,
             begun=self._partials,
         )
+        self.groups = GroupCommit(self.spool, clock or SystemClock(), threads=threads)
         # For each directory, a hash of the ids that a scan has made durable.
         self._synced: dict[str, int] = {}
 
@@ -117,7 +119,7 @@ class BlobDirectory:
 
     def is_behind(self, seconds: float) -> bool:
         """Return whether a read or write has been pending on this disk for ``seconds``."""
-        return self._threads.is_behind(seconds)
+        return self._threads.is_behind(seconds) or self.groups.is_behind(seconds)
 
     async def is_present(self) -> bool:
         """Return False if the directory is gone, or is only an empty mount point."""

@@ -159,6 +159,10 @@ class BlobFiles:
         rank = partial(self._to_write, blob_id)
         return _create(rank()[0], blob_id, rank, is_resync=is_resync)
 
+    def commit_small(self, blob: SmallBlob) -> asyncio.Future[None]:
+        """Queue a new blob for the ``GroupCommit`` of one disk. Raises: DiskFull."""
+        return self._to_write(blob.blob_id)[0].groups.commit(blob)
+
     async def create_replica(
         self, blob_id: BlobId, size_bytes: int, *, but: str | None = None
     ) -> BlobSink:

@@ -44,6 +44,9 @@ class ReadOnlyFile:
     def size(self) -> int:
         return 0 if self._file is None else self._file.size()
 
+    def start_writeback(self) -> None:
+        """A read-only file has no dirty pages."""
+
     def drop_cache(self) -> None:
         if self._file is not None:
             self._file.drop_cache()

@@ -5,7 +5,7 @@ import pytest
 from sos.base.limits import KIB, MIB
 from tests.support.cluster.nodes import REPOSITORY, Cluster
 from tests.support.cluster.objects import content, has_intact_replica, make_bucket, put_ok
-from tests.support.cluster.releases import RELEASE_0_2_0, RELEASE_0_3_0, checkout
+from tests.support.cluster.releases import RELEASE_0_2_0, RELEASE_0_3_0, RELEASE_0_5_0, checkout
 
 
 def write_through(node, prefix):
@@ -23,7 +23,7 @@ def wait_replicas(cluster, keys):
     )
 
 
-@pytest.mark.parametrize("release", [RELEASE_0_2_0, RELEASE_0_3_0])
+@pytest.mark.parametrize("release", [RELEASE_0_2_0, RELEASE_0_3_0, RELEASE_0_5_0])
 def test_writes_and_resync_cross_releases_in_both_directions(tmp_path, release):
     (tmp_path / "old").mkdir()
     program = checkout(release, tmp_path / "old")

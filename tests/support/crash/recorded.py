@@ -7,6 +7,7 @@ another node is printed to standard output, which places it among the recorded c
 
 from __future__ import annotations
 
+import asyncio
 import os
 import random
 import shutil
@@ -135,8 +136,10 @@ class WritePaths:
             ),
         )
         mark("path", "put", "n1", "n2")  # n1 is the coordinator and n2 receives a replica.
-        for size in (100, 17_000, 600_000):
+        for size in (100, 20_000):
             self._put("n1", "key", size)
+        self._put("n1", "key", 600_000, declares_length=False)  # This body is streamed.
+        self._ask("n1", self._put_group)
         mark("path", "segments", "n2")
         for number in range(40):
             self._put("n1", f"inline-{number % 3}", 5_000)
@@ -184,16 +187,22 @@ class WritePaths:
     def _target(self, key: str) -> ObjectRef:
         return ObjectRef(access_key=AccessKeyId(ACCESS_KEY), bucket=BUCKET, key=key)
 
-    def _body(self, size: int) -> Body:
+    def _body(self, size: int, *, declares_length: bool = True) -> Body:
         self._numbers += 1
         size -= self._rng.randrange(size // 10)
-        return Body(body_of(self._numbers, size), 0.0, declares_length=True)
+        return Body(body_of(self._numbers, size), 0.0, declares_length=declares_length)
 
-    def _put(self, name: str, key: str, size: int) -> None:
+    def _put(self, name: str, key: str, size: int, *, declares_length: bool = True) -> None:
         request = PutRequest(target=self._target(key), headers=_HEADERS)
-        self._ask(
-            name,
-            lambda cases: cases.objects.put(cases.sessions.internal(), request, self._body(size)),
+        body = self._body(size, declares_length=declares_length)
+        self._ask(name, lambda cases: cases.objects.put(cases.sessions.internal(), request, body))
+
+    async def _put_group(self, cases: Services) -> None:
+        """Write blobs at the same time, so that they are committed as a group."""
+        request = PutRequest(target=self._target("key"), headers=_HEADERS)
+        bodies = [self._body(20_000) for _ in range(3)]
+        await asyncio.gather(
+            *(cases.objects.put(cases.sessions.internal(), request, body) for body in bodies)
         )
 
     def _delete(self, name: str, key: str) -> None:

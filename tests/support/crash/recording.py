@@ -52,6 +52,7 @@ _IGNORED: Final = frozenset(
         "ppoll",
         "select",
         "fadvise64",
+        "sync_file_range",
         "execve",
         "read",
         "pread64",

@@ -33,7 +33,8 @@ def upload(ask: Callable[[Callable[[Services], Any]], Any], target: ObjectRef) -
     for number in (1, 2):
 
         def put_part(cases: Services, number: int = number) -> Any:
-            body = Body(data, 0.0, declares_length=True)
+            # The first part is streamed, and the second is sent as one message.
+            body = Body(data, 0.0, declares_length=number == 2)
             return cases.uploads.put_part(
                 cases.sessions.internal(), target, found, number, body, is_checksum_sent=False
             )

@@ -234,6 +234,9 @@ class SimFile:
         self._inode.change(Resize(size_bytes))
         self._disk.done()
 
+    def start_writeback(self) -> None:
+        """Unsynced data may reach the disk at any time, so this changes nothing."""
+
     def drop_cache(self) -> None:
         self._check()
         self._inode.drop_clean()

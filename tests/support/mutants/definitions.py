@@ -38,6 +38,7 @@ class Mutant:
 _RAFT_SIMULATION: Final = "test_no_promise_is_broken_under_faults[map]"
 _NODE_SIMULATION: Final = "test_no_promise_is_broken_by_whole_nodes"
 _PARTITIONED_CLUSTER: Final = "test_partitioned_nodes_stay_consistent"
+_GROUP_COMMIT: Final = "test_power_loss_after_a_group_commit"
 _ELECTION: Final = "test_voter_rejects_a_candidate_without_acknowledged_entries"
 _FOLLOWER_BEHIND: Final = "test_follower_that_missed_a_write_does_not_serve_its_old_catalog"
 _DEPOSED_LEADER: Final = "test_deposed_leader_does_not_serve_its_old_catalog"
@@ -1108,5 +1109,56 @@ MUTANTS: Final = (
         promises=("P28",),
         edits=[Edit("_parent_key", "key.incarnation != claims.parent_incarnation", "False")],
         tests={"sim": [_REVOCATIONS]},
+    ),
+    # Group commit
+    Mutant(
+        name="M79",
+        bug="The files of a group are not synced.",
+        promises=("P1", "P12"),
+        edits=[delete("store_group", "file.fsync()")],
+        tests={"crash": [_GROUP_COMMIT], "sim": [_NODE_SIMULATION]},
+    ),
+    Mutant(
+        name="M80",
+        bug="The directory entries of a group are not synced.",
+        promises=("P1", "P12"),
+        edits=[
+            Edit("store_group", "with batch.syncing_directories(): ANY_body", "if True: ANY_body")
+        ],
+        tests={"crash": [_GROUP_COMMIT], "sim": [_NODE_SIMULATION]},
+    ),
+    Mutant(
+        name="M81",
+        bug="Only the first directory of a group is synced.",
+        promises=("P1", "P12"),
+        edits=[Edit("_NewFiles.syncing_directories", "sorted(directories)", "[min(directories)]")],
+        tests={"crash": [_GROUP_COMMIT]},
+    ),
+    Mutant(
+        name="M82",
+        bug="The blobs of a group that ran out of space count as stored.",
+        promises=("P1", "P12"),
+        edits=[Edit("GroupCommit._store", "self._store([blob])[0]", "None")],
+        tests={"crash": [_GROUP_COMMIT]},
+    ),
+    Mutant(
+        name="M83",
+        bug="A peer acknowledges a small blob when it is queued, before it is durable.",
+        promises=("P12",),
+        edits=[
+            insert_after(
+                "PutReceiver._receive",
+                "self._storing[result] = number",
+                "self._answer(number, None)",
+            )
+        ],
+        tests={"integration": ["test_stalled_group_does_not_hold_up_later_writes"]},
+    ),
+    Mutant(
+        name="M84",
+        bug="A peer stores a small blob without verifying it.",
+        promises=("P7",),
+        edits=[Edit("PutReceiver._receive", "crc64nvme(data) != crc", "False")],
+        tests={"integration": ["test_corrupt_blob_fails_alone"]},
     ),
 )

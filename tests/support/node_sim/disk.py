@@ -162,6 +162,9 @@ class ProcessFile:
         self._file.truncate(size_bytes)
         self._disk.changed()
 
+    def start_writeback(self) -> None:
+        self._disk.alive()
+
     def drop_cache(self) -> None:
         self._disk.alive()
         self._file.drop_cache()

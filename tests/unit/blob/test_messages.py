@@ -8,16 +8,21 @@ from sos.base.limits import MIB
 from sos.base.packing import pack
 from sos.blob.rpc.messages import (
     HEAD_BYTES_MAX,
+    OUTCOMES_MAX,
     AnswerHead,
     Frame,
+    Outcome,
     RequestHead,
     Status,
     decode_answer,
     decode_end,
+    decode_put,
     decode_request,
+    decode_stored,
     encode_answer,
     encode_end,
     encode_request,
+    encode_stored,
     length_max,
 )
 from sos.catalog.schema.model import NodeId
@@ -82,7 +87,8 @@ def test_answers_out_of_range(value: object) -> None:
 def test_caps() -> None:
     """Only DATA frames may be long, and at most one block."""
     assert length_max(Frame.DATA) == MIB + 8
-    assert all(length_max(kind) == HEAD_BYTES_MAX for kind in Frame if kind is not Frame.DATA)
+    assert all(length_max(kind) == HEAD_BYTES_MAX for kind in set(Frame) - {Frame.DATA, Frame.BLOB})
+    assert length_max(Frame.BLOB) == length_max(Frame.DATA) + 1024
 
 
 def test_proofs_bind_everything() -> None:
@@ -137,3 +143,17 @@ def test_seal_is_over_the_content() -> None:
     for bad in (good[:-1] + b"x", b"", good[:15], bytes(16) + b"content"):
         with pytest.raises(FrameError):
             Seal(b"k").unwrap(Frame.REQUEST, bad)
+
+
+def test_longest_outcomes_fit_in_a_frame_with_its_mac() -> None:
+    encoded = encode_stored([Outcome(2**63, Status.FAILED, "\U0001f600" * 999)] * OUTCOMES_MAX)
+
+    assert len(encoded) + 16 <= length_max(Frame.STORED)
+    assert len(decode_stored(encoded)) == OUTCOMES_MAX
+
+
+@pytest.mark.parametrize("decode", [decode_put, decode_stored])
+@pytest.mark.parametrize("fields", [7, [1, b"id", 0], [1, bytes(16), -1], [[1, 201, ""]], [[1]]])
+def test_malformed_frames_of_a_put_channel(decode, fields) -> None:
+    with pytest.raises(FrameError):
+        decode(pack(fields))
