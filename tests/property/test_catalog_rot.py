@@ -22,7 +22,8 @@ import pytest
 from sos.base.errors import EXIT_DAMAGE, Corruption, FatalStop
 from sos.catalog.integrity.check_markers import suspect
 from sos.catalog.integrity.free_pages import check_pages
-from sos.catalog.integrity.probe import probe, scan_in_parallel
+from sos.catalog.integrity.parallel_scan import scan_in_parallel
+from sos.catalog.integrity.probe import probe
 from sos.catalog.schema import keys
 from sos.catalog.schema.codec import encode_members
 from sos.catalog.schema.commands import Command, PutBucketSetting
@@ -157,6 +158,7 @@ def test_startup_check_finds_a_corrupt_free_list(tmp_path: Path) -> None:
 
 def test_parallel_scan_covers_every_row(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("sos.catalog.integrity.probe.PARALLEL_BYTES_MIN", 0)
+    monkeypatch.setattr("sos.catalog.integrity.parallel_scan.LEAVES_PER_CHILD", 7)
     count = 500
     store, log = CatalogStore.create(tmp_path, formation()), Log()
     run(store, log, create_bucket(), *(put(_name(number)) for number in range(count)))
@@ -166,7 +168,7 @@ def test_parallel_scan_covers_every_row(tmp_path: Path, monkeypatch: pytest.Monk
     file = tmp_path / "1" / "data.mdb"
     sound = file.read_bytes()
 
-    assert [scan_in_parallel(file, processes) for processes in (2, 3)] == [record_sum] * 2
+    assert [scan_in_parallel(file, processes) for processes in (1, 3)] == [record_sum] * 2
     probe(tmp_path)
 
     for number in range(0, count, 100):
@@ -175,6 +177,35 @@ def test_parallel_scan_covers_every_row(tmp_path: Path, monkeypatch: pytest.Monk
         assert scan_in_parallel(file, 3) is None
         with pytest.raises(Corruption, match="catalog table objects"):
             probe(tmp_path)
+
+
+def test_parallel_scan_finds_damage_between_intact_rows(tmp_path: Path) -> None:
+    """Every checksum and the record sum are right, but a lookup or a later write would go wrong."""
+    with closing(CatalogStore.create(tmp_path, formation())) as store:
+        run(store, Log(), create_bucket(), *(put(_name(number)) for number in range(150)))
+    file = tmp_path / "1" / "data.mdb"
+    sound = file.read_bytes()
+    assert scan_in_parallel(file, 2) is not None
+    # A page's flags are at offset 10. A branch has the first key of each leaf.
+    branch, leaf = 1, 2
+    places = {
+        (sound[key.start() - key.start() % mmap.PAGESIZE + 10], key[0]): key.start()
+        for key in re.finditer(rb"dir-\d{3}/key-\d{3}", sound)
+    }
+    name = max(name for flags, name in places if flags == branch and name < _name(120).encode())
+    in_branch, in_leaf = places[branch, name], places[leaf, name]
+    second_node = in_leaf - in_leaf % mmap.PAGESIZE + 18
+    offsets = sound[second_node : second_node + 4]
+    damages = {
+        "branch key too high": (in_branch, _name(int(name[-3:]) + 1).encode()),
+        "branch key too low": (in_branch, _name(int(name[-3:]) - 1).encode()),
+        "rows swapped": (second_node, offsets[2:] + offsets[:2]),
+        "used page is free": (free_number(file), (in_leaf // mmap.PAGESIZE).to_bytes(8, "little")),
+    }
+
+    for damage, (at, written) in damages.items():
+        file.write_bytes(sound[:at] + written + sound[at + len(written) :])
+        assert scan_in_parallel(file, 2) is None, damage
 
 
 def test_a_file_may_end_before_its_last_page_where_that_is_free(tmp_path: Path) -> None:

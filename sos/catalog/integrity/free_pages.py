@@ -14,7 +14,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from operator import itemgetter
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
 from sos.base.errors import Corruption
 
@@ -37,16 +37,30 @@ _BIG: Final = 0x01  # A node flag: the value is in overflow pages.
 _BIG_FLAG_AT: Final = 4 if sys.byteorder == "little" else 5  # The byte of a node that has it.
 
 
+class Leaf(NamedTuple):
+    """A page of rows."""
+
+    first_key: bytes
+    last_key: bytes
+    row_count: int
+
+
 def check_pages(file: Path) -> None:
     """Check the pages of a file that LMDB can open and that is not truncated.
 
     A file with another layout passes. Raises: Corruption, OSError.
     """
+    for _ in checked_leaves(file):
+        pass
+
+
+def checked_leaves(file: Path) -> Iterator[Leaf]:
+    """Do the work of ``check_pages``, and yield the leaves in the order of a scan."""
     with file.open("rb", buffering=0) as opened:
         if not _has_layout(opened.fileno()):
             return
         try:
-            _Pages(opened.fileno()).check()
+            yield from _Pages(opened.fileno()).check()
         except (Corruption, struct.error) as error:
             what = error if isinstance(error, Corruption) else "a page leads beyond its end"
             raise Corruption(f"{file}: {what}") from error
@@ -87,6 +101,11 @@ def _has_only_small_values(leaf: bytes, nodes: tuple[int, ...]) -> bool:
     return not any(itemgetter(*nodes)(leaf[_BIG_FLAG_AT:]))
 
 
+def _key_at(page: bytes, node: int) -> bytes:
+    start = node + _NODE.size
+    return page[start : start + _NODE.unpack_from(page, node)[2]]
+
+
 class _Pages:
     def __init__(self, descriptor: int) -> None:
         self._descriptor = descriptor
@@ -100,9 +119,13 @@ class _Pages:
             raise Corruption(f"page {last} is not a plausible last page")
         self._is_taken = bytearray(b"\x01" * _META_PAGES).ljust(last + 1, b"\x00")
 
-    def check(self) -> None:
-        for _ in self._values(self._root, skips_small=True):
-            pass
+    def check(self) -> Iterator[Leaf]:
+        for number, page, nodes in self._leaves(self._root):
+            if not _has_only_small_values(page, nodes):  # This saves most of the time.
+                for _ in self._values(number, page, nodes):
+                    pass
+            if nodes:
+                yield Leaf(_key_at(page, nodes[0]), _key_at(page, nodes[-1]), len(nodes))
         for _ in self._free():
             pass
 
@@ -114,7 +137,8 @@ class _Pages:
         """Claim the free pages and the pages of the free list. Return the numbers of the free
         pages.
         """
-        for offset, size_bytes in self._values(self._free_root):
+        records = (value for leaf in self._leaves(self._free_root) for value in self._values(*leaf))
+        for offset, size_bytes in records:
             (count,) = _NUMBER.unpack(os.pread(self._descriptor, _NUMBER.size, offset))
             if count >= min(size_bytes // _NUMBER.size, len(self._is_taken)):
                 raise Corruption(f"a free-list record is too short for {count} pages")
@@ -123,32 +147,35 @@ class _Pages:
                 self._take(number)
                 yield number
 
-    def _values(self, root: int, *, skips_small: bool = False) -> Iterator[tuple[int, int]]:
-        """Claim the pages of a tree, and return the file offset and size of each value.
-
-        ``skips_small`` omits the leaves that have no overflow pages, which saves most of the time.
-        """
+    def _leaves(self, root: int) -> Iterator[tuple[int, bytes, tuple[int, ...]]]:
+        """Claim the pages of a tree, and yield each leaf's number, content and node offsets."""
         waiting = [] if root == _NO_ROOT else [root]
         while waiting:
             number = waiting.pop()
             page = self._take_own(number)
             _, flags, lower = _HEAD.unpack_from(page)
             nodes = struct.unpack_from(f"={(lower - _HEAD.size) // 2}H", page, _HEAD.size)
-            if skips_small and not flags & _BRANCH and _has_only_small_values(page, nodes):
-                continue
-            for at in nodes:
-                low, high, key_bytes = _NODE.unpack_from(page, at)
-                start = at + _NODE.size + key_bytes
-                if flags & _BRANCH:
-                    waiting.append(low | high << 32)
-                elif high & _BIG:
-                    (first,) = _NUMBER.unpack_from(page, start)
-                    _, count = _OVERFLOW_HEAD.unpack_from(self._take_own(first))
-                    for following in range(first + 1, first + count):
-                        self._take(following)
-                    yield first * self._page_bytes + _HEAD.size, low
-                else:
-                    yield number * self._page_bytes + start, low
+            if flags & _BRANCH:
+                children = (_NODE.unpack_from(page, at) for at in reversed(nodes))
+                waiting.extend(low | high << 32 for low, high, _ in children)
+            else:
+                yield number, page, nodes
+
+    def _values(
+        self, number: int, page: bytes, nodes: tuple[int, ...]
+    ) -> Iterator[tuple[int, int]]:
+        """Claim the overflow pages of a leaf, and yield the file offset and size of each value."""
+        for at in nodes:
+            size_bytes, flags, key_bytes = _NODE.unpack_from(page, at)
+            start = at + _NODE.size + key_bytes
+            if flags & _BIG:
+                (first,) = _NUMBER.unpack_from(page, start)
+                _, count = _OVERFLOW_HEAD.unpack_from(self._take_own(first))
+                for following in range(first + 1, first + count):
+                    self._take(following)
+                yield first * self._page_bytes + _HEAD.size, size_bytes
+            else:
+                yield number * self._page_bytes + start, size_bytes
 
     def _take_own(self, number: int) -> bytes:
         """Claim a page whose header must hold its own number, because a write frees that number."""

@@ -17,17 +17,17 @@ from __future__ import annotations
 
 import os
 import sys
-from contextlib import ExitStack, closing
+from contextlib import closing
 from pathlib import Path
-from typing import Final, NoReturn
+from typing import Final
 
 from sos.base.errors import EXIT_DAMAGE, EXIT_SHORT, Corruption, CorruptRow, NewerFormat, Shortage
 from sos.base.limits import MIB
 from sos.catalog.integrity import check_markers
 from sos.catalog.integrity.free_pages import check_pages
+from sos.catalog.integrity.parallel_scan import scan_in_parallel
 from sos.catalog.schema import keys
 from sos.catalog.schema.model import NodeId
-from sos.catalog.schema.records import SUM_MODULUS
 from sos.catalog.store.catalog_store import (
     SCANNED_BYTES_MAX,
     check_format,
@@ -39,7 +39,6 @@ from sos.catalog.store.environment import (
     LmdbError,
     begin,
     check_length,
-    checked_copy,
     failed_check,
     generation_directory,
     open_writer,
@@ -49,12 +48,9 @@ from sos.catalog.store.reader import CatalogReader
 from sos.catalog.store.seek import is_inline_body
 from sos.catalog.store.views import View
 from sos.host.cpu_count import usable_cpus
-from sos.host.process.child import die_with_parent
 
 PARALLEL_BYTES_MIN: Final = 64 * MIB  # One process scans a smaller catalog within about a second.
-_PROCESSES_MAX: Final = 4  # Each process steps over all rows, so more would gain little.
-
-_SUM_BYTES: Final = 16  # A pipe transfers this much atomically.
+_PROCESSES_MAX: Final = 4  # One process walks the pages for all, so more would gain little.
 
 
 def probe(directory: str | Path, *, will_serve: bool = False) -> tuple[NodeId, ...]:
@@ -72,7 +68,7 @@ def probe(directory: str | Path, *, will_serve: bool = False) -> tuple[NodeId, .
     size_bytes = (path / DATA_FILE).stat().st_size
     is_small = size_bytes <= SCANNED_BYTES_MAX
     scanned_sum = None
-    if (is_small or is_suspect) and size_bytes >= PARALLEL_BYTES_MIN and usable_cpus() > 1:
+    if (is_small or is_suspect) and size_bytes >= PARALLEL_BYTES_MIN:
         scanned_sum = scan_in_parallel(path / DATA_FILE, min(usable_cpus(), _PROCESSES_MAX))
     try:
         environment = open_writer(path)
@@ -102,7 +98,8 @@ def probe(directory: str | Path, *, will_serve: bool = False) -> tuple[NodeId, .
 def _check_all(view: View, path: Path, scanned_sum: int | None, *, spares: bool = False) -> None:
     """Check everything. Raises: Corruption, OSError.
 
-    ``scanned_sum`` is the result of a parallel scan. ``spares`` tolerates corrupt inline bodies.
+    ``scanned_sum`` is the result of a parallel scan, which includes the pages. ``spares`` tolerates
+    corrupt inline bodies.
     """
 
     # All members start at once after a power loss. If one corrupt body forced a rebuild, unnoticed
@@ -115,7 +112,7 @@ def _check_all(view: View, path: Path, scanned_sum: int | None, *, spares: bool 
 
     if scanned_sum != view.digests().record_sum:
         check_sum(view, path, spare)
-    check_pages(path / DATA_FILE)
+        check_pages(path / DATA_FILE)
 
 
 def _check_suspect(view: View, path: Path, scanned_sum: int | None) -> None:
@@ -164,41 +161,6 @@ def main() -> int:
         sys.stderr.write(f"{error}\n")
         return EXIT_DAMAGE
     return 0
-
-
-def scan_in_parallel(file: Path, process_count: int) -> int | None:
-    """Verify every row of ``file``, and return the record sum. Return None if any process failed.
-
-    No process may write the file. This forks, so the caller must have no open LMDB environment.
-
-    This can only confirm an intact catalog. After any failure, the caller scans in its own process,
-    and that scan reports the finding.
-    """
-    parent = os.getpid()
-    try:
-        reading, writing = os.pipe()
-        with ExitStack() as children, open(reading, "rb") as results:
-            with open(writing, "wb"):
-                for number in range(process_count):
-                    if (child := os.fork()) == 0:
-                        _scan_and_exit(file, writing, parent, share=(number, process_count))
-                    children.callback(os.waitpid, child, 0)
-            sums = list(iter(lambda: results.read(_SUM_BYTES), b""))
-    except OSError:
-        return None
-    if len(sums) != process_count:
-        return None
-    return sum(int.from_bytes(part, "big") for part in sums) % SUM_MODULUS
-
-
-def _scan_and_exit(file: Path, writing: int, parent: int, *, share: tuple[int, int]) -> NoReturn:
-    """The body of a child process. It writes its sum only if all its rows are intact."""
-    try:
-        die_with_parent(parent)
-        with checked_copy(file) as environment, View(begin(environment), 0) as view:
-            os.write(writing, view.scan_digest(share=share).to_bytes(_SUM_BYTES, "big"))
-    finally:
-        os._exit(0)
 
 
 if __name__ == "__main__":

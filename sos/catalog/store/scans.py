@@ -5,11 +5,11 @@ from __future__ import annotations
 import struct
 from collections.abc import Callable, Iterator, Sequence, Set
 from itertools import islice
-from operator import add, itemgetter
+from operator import itemgetter, lt
 from typing import Final
 
 from sos.base.checksum import crc64nvme
-from sos.base.errors import CorruptRow
+from sos.base.errors import Corruption, CorruptRow
 from sos.catalog.schema import keys, records, upload_records
 from sos.catalog.schema.model import (
     BlobId,
@@ -24,8 +24,11 @@ from sos.catalog.store.seek import check_row, seek
 
 _ID_BYTES: Final = 16
 _BATCH_ROWS: Final = 128  # A batch is held in memory, and most large rows have 16 KiB.
-_CHECKSUM_OF: Final = itemgetter(slice(CHECKSUM_BYTES))
+_LITTLE_ENDIAN_CHECKSUM_OF: Final = itemgetter(slice(CHECKSUM_BYTES - 1, None, -1))
 _BODY_OF: Final = itemgetter(slice(CHECKSUM_BYTES, None))
+# Any message followed by its little-endian CRC has the same CRC, the residue. These bytes take the
+# residue back to 0, the CRC of no bytes, so that the next message can follow.
+_CRC_RESET: Final = bytes.fromhex("6c3b56b9c2ba17a1")
 
 
 def check_ends(reader: RowReader) -> None:
@@ -132,24 +135,16 @@ def corrupt_bodies(
     return (page[-1][0] if page else None), corrupt
 
 
-def scan_digest(
-    reader: RowReader,
-    spare: Callable[[CorruptRow], bool] = lambda _: False,
-    *,
-    share: tuple[int, int] = (0, 1),
-) -> int:
+def scan_digest(reader: RowReader, spare: Callable[[CorruptRow], bool] = lambda _: False) -> int:
     """Verify every row and return the recomputed record sum. Raises: Corruption.
 
-    A corrupt row is tolerated if ``spare`` returns True for it. A ``share`` of (i, n) covers only
-    every nth batch of rows, from batch i on. The sums of all n shares add up to the record sum.
+    A corrupt row is tolerated if ``spare`` returns True for it.
     """
     transaction = reader.transaction
     cursor = transaction.cursor()
     rows = cursor.iternext(keys=True, values=True) if seek(cursor, b"\x00") else iter(())
     total = 0
-    number, count = share
-    batches = iter(lambda: list(islice(rows, _BATCH_ROWS)), [])
-    for batch in islice(batches, number, None, count):
+    while batch := list(islice(rows, _BATCH_ROWS)):
         row_keys, values = zip(*batch, strict=True)
         total_of_batch = _sum_if_sealed(row_keys, values)
         # This is ``check_row`` without a Python frame for each row, because a start waits for it.
@@ -162,11 +157,35 @@ def scan_digest(
     return total % SUM_MODULUS
 
 
+def sum_ordered_rows(reader: RowReader, first: bytes, count: int) -> int:
+    """Verify ``count`` rows from the key ``first`` on, and return the sum of their checksums.
+
+    This checks the order of the keys, but not that a lookup finds them. Raises: Corruption.
+    """
+    cursor = reader.transaction.cursor()
+    rows = islice(cursor.iternext(), count) if cursor.set_key(first) else iter(())
+    total, previous = 0, b""
+    while batch := list(islice(rows, _BATCH_ROWS)):
+        row_keys, values = zip(*batch, strict=True)
+        total_of_batch = _sum_if_sealed(row_keys, values)
+        if total_of_batch is None or not all(map(lt, (previous, *row_keys), row_keys)):
+            raise Corruption("a row is corrupt or out of order")
+        total, previous = total + total_of_batch, row_keys[-1]
+    return total % SUM_MODULUS
+
+
 def _sum_if_sealed(row_keys: Sequence[bytes], values: Sequence[bytes]) -> int | None:
-    """Return the sum of the rows' checksums, or None if any of them is wrong."""
-    checksums = list(map(crc64nvme, map(add, row_keys, map(_BODY_OF, values))))
-    stored = b"".join(map(_CHECKSUM_OF, values))
-    return sum(checksums) if struct.pack(f">{len(checksums)}Q", *checksums) == stored else None
+    """Return the sum of the rows' checksums, or None if any of them is wrong.
+
+    One CRC covers all rows, because a call for each row would take twice as long.
+    """
+    checksums = list(map(_LITTLE_ENDIAN_CHECKSUM_OF, values))
+    pieces = [_CRC_RESET] * (4 * len(values))
+    pieces[0::4], pieces[1::4], pieces[2::4] = row_keys, map(_BODY_OF, values), checksums
+    stored = b"".join(checksums)
+    if len(stored) != CHECKSUM_BYTES * len(values) or crc64nvme(b"".join(pieces)) != 0:
+        return None
+    return int(sum(struct.unpack(f"<{len(values)}Q", stored)))
 
 
 def _check_each(
