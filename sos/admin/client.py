@@ -14,6 +14,7 @@ from sos.admin.fallback_server import HTTPS_FIELD, WAITING_FIELD
 from sos.admin.messages import CREDENTIAL_FIELD, JsonObject
 from sos.admin.signing import CHALLENGE_PATH, RANDOM_BYTES, RequestSignature
 from sos.base.errors import SosError
+from sos.host.imports import preload
 from sos.net.address import Address, is_loopback
 
 RESPONSE_S_MAX: Final = 15.0
@@ -181,7 +182,7 @@ class _Connection:
     """An HTTP connection that recognizes the servers that may answer in place of a node."""
 
     def __init__(self, address: Address, timeout_s: float) -> None:
-        # `sos --help` imports every command, and must not wait for aiohttp to load.
+        preload(["sos.admin.http_client"])  # A command's --help must not wait for aiohttp.
         from sos.admin import http_client
 
         self._address = address

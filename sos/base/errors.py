@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import errno
+from collections.abc import Sequence
 from typing import ClassVar, Final
 
 from sos.base import advice
@@ -157,6 +158,14 @@ class StartRefused(SosError):
     def __init__(self, message: str, *, exit_code: int = EXIT_USAGE) -> None:
         super().__init__(message)
         self.exit_code = exit_code
+
+
+class ConfigProblems(StartRefused):
+    """The configuration is invalid. ``problems`` has one line for each problem."""
+
+    def __init__(self, problems: Sequence[str]) -> None:
+        super().__init__("; ".join(problems))
+        self.problems = tuple(problems)
 
 
 class FatalStop(SosError):

@@ -3,15 +3,16 @@
 from __future__ import annotations
 
 import sys
+from importlib import import_module
 from typing import Final, NamedTuple
 
 import click
 
 from sos import __version__
-from sos.base.errors import SosError, StartRefused
+from sos.base.errors import ConfigProblems, SosError, StartRefused
 from sos.cli.options import given_flags, node_options, require_linux
-from sos.config.loader import ConfigProblems, load
 from sos.config.rendering import describe
+from sos.host.imports import preload
 
 
 class _Lazy(NamedTuple):
@@ -130,10 +131,9 @@ class _Commands(click.Group):
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
         if cmd_name not in _LAZY:
             return super().get_command(ctx, cmd_name)
-        from importlib import import_module
-
         lazy = _LAZY[cmd_name]
-        command: click.Command = getattr(import_module(f"sos.cli.{lazy.module}"), lazy.attribute)
+        preload([module := f"sos.cli.{lazy.module}"])
+        command: click.Command = getattr(import_module(module), lazy.attribute)
         return command
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
@@ -161,7 +161,10 @@ def serve(config_file: str | None, **flags: tuple[str, ...]) -> None:
     Each flag can also be set as an SOS_* variable or in the TOML file. See
     docs/reference/configuration.md.
     """
+    from sos.config.loader import load
+
     config = load(given_flags(flags), file=config_file)
+    preload(["sos.node.supervisor"])
     from sos.node.supervisor import serve as serve_node
 
     raise SystemExit(serve_node(config))
@@ -176,6 +179,8 @@ def config() -> None:
 @node_options
 def config_check(config_file: str | None, **flags: tuple[str, ...]) -> None:
     """Check the settings and print them as TOML, without secrets."""
+    from sos.config.loader import load
+
     click.echo(describe(load(given_flags(flags), file=config_file)))
 
 

@@ -19,12 +19,12 @@ from sos.base.features import LEVEL_BASE
 from sos.base.limits import COMMAND_BYTES_MAX
 from sos.base.packing import PackingError, unpack
 from sos.base.roles import Role
+from sos.base.snapshot_progress import SnapshotProgress
 from sos.catalog.schema.model import Member, NodeId
 from sos.cluster.health.capacity_types import StorageReport
 from sos.cluster.health.status_types import LeaderTable, to_released_document
 from sos.cluster.join_candidates import JoinCandidate
 from sos.cluster.leader_transfer import DiskReport
-from sos.link.snapshot_progress import SnapshotProgress
 from sos.raft.messages import MEMBERS_MAX
 
 _ADDRESS_CHARS_MAX: Final = 300

@@ -9,13 +9,13 @@ from sos.base.clock import Clock
 from sos.base.errors import MajorityLostWrites
 from sos.base.features import LEVEL
 from sos.base.node_id import name_of
+from sos.base.snapshot_progress import SnapshotProgress
 from sos.base.values import value
 from sos.catalog.schema.model import NodeId
 from sos.cluster.health.capacity_types import StorageReport
 from sos.cluster.health.status_types import LeaderTable
 from sos.cluster.leader_transfer import DiskReport
 from sos.cluster.messages import ConnectivityReport, LogEnd, NodeReport, TlsReport
-from sos.link.snapshot_progress import SnapshotProgress
 from sos.raft.member_list import MemberList
 
 REPORT_S: Final = 0.5

@@ -14,22 +14,13 @@ import unicodedata
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Final
 
-from sos.base.errors import StartRefused
+from sos.base.errors import ConfigProblems
 from sos.base.text_input import decode_text, trim
 from sos.config.assembly import Draft, build_config
 from sos.config.model import SETTINGS, Config
 from sos.config.settings import Setting
 from sos.host.cpu_count import usable_cpus
 from sos.host.user_files import read_file, resolve_path
-
-
-class ConfigProblems(StartRefused):
-    """The configuration is invalid. ``problems`` has one line for each problem."""
-
-    def __init__(self, problems: Sequence[str]) -> None:
-        super().__init__("; ".join(problems))
-        self.problems = tuple(problems)
-
 
 _BY_KEY: Final = {setting.key: setting for setting in SETTINGS}
 _BY_ENV: Final = {setting.variable: setting for setting in SETTINGS}

@@ -1,9 +1,10 @@
-"""Tunes the C allocator for large buffers."""
+"""Tunes the C allocator for large buffers and for forks."""
 
 from __future__ import annotations
 
 import ctypes
 import sys
+from functools import cache
 from typing import Final
 
 from sos.base.limits import MIB
@@ -11,6 +12,8 @@ from sos.base.limits import MIB
 # The parameters of mallopt(3).
 _M_TRIM_THRESHOLD: Final = -1
 _M_MMAP_THRESHOLD: Final = -3
+_SMALLEST_CHUNK_BYTES: Final = 24
+_GAP_CHUNKS: Final = 16_384  # They take 512 KiB.
 
 
 def reuse_large_buffers() -> None:
@@ -22,3 +25,14 @@ def reuse_large_buffers() -> None:
     if mallopt is not None:  # musl has none
         mallopt(_M_MMAP_THRESHOLD, 32 * MIB)
         mallopt(_M_TRIM_THRESHOLD, 256 * MIB)
+
+
+@cache
+def fill_heap_gaps() -> None:
+    """Use up the small gaps that imports leave in the heap. Only the first call does anything.
+
+    Otherwise each fork would allocate from them, and copy a shared page for a few bytes.
+    """
+    malloc = ctypes.CDLL(None).malloc
+    for _ in range(_GAP_CHUNKS):
+        malloc(_SMALLEST_CHUNK_BYTES)

@@ -8,7 +8,6 @@ reach their clients.
 from __future__ import annotations
 
 import asyncio
-import os
 import select
 import signal
 import sys
@@ -21,7 +20,7 @@ from sos.admin.routes import ROUTES
 from sos.admin.routing import Scheduling
 from sos.base.errors import EXIT_SHORT, is_shortage
 from sos.base.telemetry import log
-from sos.host.process.fork import preload
+from sos.host.imports import preload
 from sos.net.private_socket import descriptor_path
 from sos.net.tls import Certificate
 from sos.node.inheritance import Inheritance, receive
@@ -46,7 +45,7 @@ def main() -> int:
     clients.register(inheritance.sockets["admin"], select.POLLIN)
     clients.poll()
     try:
-        _load_aiohttp()
+        preload(["sos.admin.http_server"])
         uvloop.run(_run(inheritance, certificate))
     except (OSError, MemoryError) as error:
         if not is_shortage(error):
@@ -54,21 +53,6 @@ def main() -> int:
         log.error("admin.short", reason=str(error) or repr(error))
         return EXIT_SHORT
     return 0
-
-
-def _load_aiohttp() -> None:
-    """Import the HTTP server without the system's CA certificates.
-
-    Importing aiohttp parses them twice for its client, which takes a third of the import's time.
-    The console loads them itself when it first contacts an issuer.
-    """
-    former = os.environ.get("SSL_CERT_FILE")
-    os.environ["SSL_CERT_FILE"] = os.devnull
-    preload(["sos.admin.http_server"])
-    if former is None:
-        del os.environ["SSL_CERT_FILE"]
-    else:
-        os.environ["SSL_CERT_FILE"] = former
 
 
 async def _run(inheritance: Inheritance, certificate: Certificate | None) -> None:

@@ -20,10 +20,11 @@ from sos.base.telemetry import log
 from sos.cluster.bootstrap.identity import PARTS
 from sos.cluster.disks.enrolment import check_new_flags
 from sos.config.model import SETTINGS, Config
+from sos.host.imports import preload
 from sos.host.io_errors import start_refusal
 from sos.host.memory_file import new_memory_file
 from sos.host.process.child import child_command
-from sos.host.process.fork import Process, can_fork, fork_main, preload
+from sos.host.process.fork import Process, can_fork, fork_main
 from sos.link.position import PAGE_BYTES
 from sos.net.binding import open_listener, reachable_wildcard, wait_for_own_name
 from sos.net.private_socket import open_private_socket

@@ -29,9 +29,10 @@ from sos.base.telemetry import log, make_lossy
 from sos.catalog.store.address_space import limit_malloc_arenas
 from sos.config.model import Config
 from sos.host.disk import DirectoryMark
-from sos.host.process.fork import preload
+from sos.host.imports import preload
 from sos.net.binding import open_listener
 from sos.node.disk_errors import check_disk_errors, has_space_again, record_disk_error
+from sos.node.inheritance import from_plain, to_plain
 from sos.node.launcher import PORT_FLAGS, SystemLauncher
 from sos.node.processes import NodeProcesses
 from sos.node.supervisor_loop import SupervisorLoop
@@ -184,6 +185,7 @@ def serve(config: Config, port_flags: Mapping[str, str] = PORT_FLAGS) -> int:
     if config.node.tls == "on" and (config.node.join or len(config.node.seeds) > 1):
         with suppress(ValueError):  # The core reports a problem with the real certificates.
             _preload_node_tls()
+    from_plain(to_plain(config))  # This builds the decoder once, for all children.
     directory = DirectoryMark(config.node.data)
     supervision = SupervisorLoop([node])
     supervision.on_dead = RestartPolicy(supervision).on_dead

@@ -23,7 +23,8 @@ from contextlib import suppress
 from itertools import permutations
 from typing import Final
 
-from sos.host.process.fork import fork_main, preload
+from sos.host.imports import preload
+from sos.host.process.fork import fork_main
 from sos.testing._keeper import MESSAGE_BYTES_MAX
 from sos.testing._s3_proxy import S3Proxy
 from sos.tools.prove.links import LinkFault, Links
@@ -31,6 +32,7 @@ from sos.tools.prove.processes import child_pids
 
 _PRELOADED: Final = (
     "sos.cli.commands",
+    "sos.config.loader",
     "sos.node.supervisor",
     "sos.node.admin_main",
     "sos.node.core_main",

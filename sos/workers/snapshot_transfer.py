@@ -19,6 +19,7 @@ from sos.base.errors import EXIT_DISK, Corruption, FatalStop, Unavailable
 from sos.base.failpoints import hit
 from sos.base.limits import BLOCK_BYTES, COPY_SYNC_BYTES, MIB, SNAPSHOT_COPIES_MAX, SNAPSHOT_KEPT_S
 from sos.base.node_id import name_of
+from sos.base.snapshot_progress import OWN_DISK_WORDS
 from sos.base.telemetry import log
 from sos.blob.rpc.errors import NotHere
 from sos.blob.rpc.messages import Status
@@ -29,7 +30,6 @@ from sos.catalog.store.environment import INCOMING, LmdbError
 from sos.host.disk import free_bytes, write_all
 from sos.host.io_errors import is_disk_fault
 from sos.link.jobs import Job, Report
-from sos.link.snapshot_progress import OWN_DISK_WORDS
 
 if TYPE_CHECKING:
     from sos.base.clock import Clock, IdSource

@@ -8,10 +8,11 @@ import re
 from dataclasses import replace
 from typing import Final
 
+from sos.base.errors import ConfigProblems
 from sos.base.values import value
 from sos.cli.minio import resources
 from sos.cli.minio.variables import Variables
-from sos.config.loader import ConfigProblems, load
+from sos.config.loader import load
 from sos.config.model import Config, Provisioning
 
 _DEFAULTS: Final = {"SOS_S3": ":9000", "SOS_S3_COMPAT": "minio", "SOS_S3_ANY_REGION": "true"}

@@ -7,8 +7,9 @@ import re
 from collections.abc import Mapping
 from typing import Final
 
+from sos.base.errors import ConfigProblems
 from sos.base.text_input import decode_text
-from sos.config.loader import ConfigProblems, is_service_variable
+from sos.config.loader import is_service_variable
 from sos.config.parsers import parse_root_secret
 from sos.config.root_keys_file import parse_assignments
 from sos.config.secret_files import read_secret_file

@@ -13,6 +13,7 @@ from typing import Any, Final
 import msgspec
 from msgspec import Struct
 
+from sos.base.snapshot_progress import SnapshotProgress
 from sos.base.status_warnings import StatusWarning, from_released_text
 from sos.cluster.health.capacity_types import (
     BlobDisk,
@@ -20,7 +21,6 @@ from sos.cluster.health.capacity_types import (
     ReplicationStatus,
     StorageReport,
 )
-from sos.link.snapshot_progress import SnapshotProgress
 
 _ROW_FIELDS_SINCE_0_5_0: Final = (
     "role",

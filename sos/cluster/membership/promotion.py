@@ -20,6 +20,7 @@ from sos.base.features import LEVEL, LEVEL_BASE, LEVEL_TRANSACTIONS
 from sos.base.key_wrapping import MASTER_KEY_SETTING
 from sos.base.node_id import name_of
 from sos.base.roles import Role
+from sos.base.snapshot_progress import SnapshotProgress
 from sos.base.values import value
 from sos.catalog.census import Census
 from sos.catalog.schema.model import Member, NodeId, Removal
@@ -27,7 +28,6 @@ from sos.catalog.schema.replicas.placement import write_quorum
 from sos.cluster.health.capacity_types import MoveProgress
 from sos.cluster.join_candidates import JoinCandidate
 from sos.cluster.membership.change_types import ROLES_NEED_UPGRADE
-from sos.link.snapshot_progress import SnapshotProgress
 from sos.net.address import ANY_HOSTS, is_loopback, parse_address
 from sos.raft.member_list import MemberList
 from sos.raft.messages import MEMBERS_MAX

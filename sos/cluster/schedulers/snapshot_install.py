@@ -16,6 +16,7 @@ from typing import Any, Final, Literal, NamedTuple
 from sos.base.errors import Corruption, Shortage
 from sos.base.node_id import name_of
 from sos.base.packing import PackingError, pack, unpack
+from sos.base.snapshot_progress import OWN_DISK_WORDS, SnapshotProgress
 from sos.base.telemetry import log
 from sos.catalog.schema.model import NodeId
 from sos.catalog.store.catalog_store import (
@@ -28,7 +29,6 @@ from sos.cluster.messages import HoldLog, PointQuestion
 from sos.cluster.schedulers.log_holds import RENEW_S
 from sos.cluster.schedulers.transfer_rate import RecentRate
 from sos.link.jobs import JobFailed
-from sos.link.snapshot_progress import OWN_DISK_WORDS, SnapshotProgress
 from sos.raft.member_list import MemberList
 from sos.raft.node import RaftNode
 from sos.raft.snapshot import InstallDecision, SnapshotPoint

@@ -20,6 +20,7 @@ from collections.abc import Iterable
 from contextlib import suppress
 from typing import Any, Final, Protocol
 
+from sos.host.allocator import fill_heap_gaps
 from sos.host.process.child import die_with_parent
 
 _PR_SET_NAME: Final = 15
@@ -81,22 +82,6 @@ def can_fork() -> bool:
     return threading.active_count() == 1
 
 
-def preload(modules: Iterable[str]) -> None:
-    """Import modules that stay loaded, such as those that later forks share.
-
-    Garbage collection is paused, because imports create many objects and almost no garbage.
-    """
-    was_enabled = gc.isenabled()
-    gc.disable()
-    try:
-        for module in modules:
-            importlib.import_module(module)
-        gc.freeze()
-    finally:
-        if was_enabled:
-            gc.enable()
-
-
 def fork_main(
     module: str,
     argument: str,
@@ -116,6 +101,10 @@ def fork_main(
     main = importlib.import_module(module).main
     gc.collect()  # Leave no garbage for the child to finalize.
     gc.freeze()  # Keep the child's collections from writing to shared pages.
+    fill_heap_gaps()
+    if sys.version_info < (3, 12):
+        # Evicting an entry writes to the reference count of its name, which copies a shared page.
+        sys._clear_type_cache()  # noqa: SLF001 - documented
     sys.stdout.flush()
     sys.stderr.flush()
     parent = os.getpid()

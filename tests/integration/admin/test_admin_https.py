@@ -12,9 +12,9 @@ import pytest
 from click.testing import CliRunner
 
 from sos.admin.fallback_server import FallbackServer
-from sos.base.errors import SosError
+from sos.base.errors import ConfigProblems, SosError
 from sos.cli.commands import sos
-from sos.config.loader import ConfigProblems, load
+from sos.config.loader import load
 from sos.net.tls import tls_context
 from tests.support.cluster.admin_https import DOMAIN, TOKEN, https_node
 from tests.support.cluster.nodes import CLUSTER_KEY, ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster

@@ -65,7 +65,7 @@ main()
 """
 
 
-@pytest.mark.parametrize("module", ["sos.cli.commands", "click", "sos.config.loader"])
+@pytest.mark.parametrize("module", ["sos.cli.commands", "click", "sos.config.model"])
 def test_ctrl_c_during_imports_prints_no_traceback(module: str) -> None:
     """An early Ctrl-C prints nothing and exits with 130, as a later one does."""
     done = subprocess.run(

@@ -5,10 +5,11 @@ import base64
 import pytest
 from click.testing import CliRunner
 
+from sos.base.errors import ConfigProblems
 from sos.cli.commands import sos
 from sos.cli.credentials import root_secret
 from sos.cli.transfer.backup_options import read_passphrase
-from sos.config.loader import ConfigProblems, load
+from sos.config.loader import load
 from sos.node.inheritance import from_plain, to_plain
 from tests.support.s3.tls import make_certificate
 

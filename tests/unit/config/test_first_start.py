@@ -5,9 +5,10 @@ import os
 import pytest
 from click.testing import CliRunner
 
+from sos.base.errors import ConfigProblems
 from sos.base.log_text import text_line
 from sos.cli.commands import sos
-from sos.config.loader import ConfigProblems, load
+from sos.config.loader import load
 from sos.config.root_keys_file import RootPair
 from sos.host.atomic_file import encode_document
 from sos.node.banner import render_banner

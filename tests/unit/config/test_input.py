@@ -10,6 +10,7 @@ import pytest
 from click.testing import CliRunner
 from rich.console import Console
 
+from sos.base.errors import ConfigProblems
 from sos.cli.commands import sos
 from sos.cli.options import admin_option
 from sos.cli.trials.demo_examples import show_endpoints
@@ -17,7 +18,7 @@ from sos.cluster.bootstrap.identity import IDENTITY_NAME
 from sos.cluster.doctor.diagnosis import diagnose
 from sos.config.cluster_key import plain_key
 from sos.config.data_path import file_system_type
-from sos.config.loader import ConfigProblems, load
+from sos.config.loader import load
 from sos.config.model import compared_settings
 from sos.config.rendering import describe
 from sos.host.cpu_count import usable_cpus

@@ -10,7 +10,8 @@ import pytest
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
-from sos.config.loader import ConfigProblems, load
+from sos.base.errors import ConfigProblems
+from sos.config.loader import load
 from sos.config.model import Config
 from sos.config.rendering import describe
 from sos.node.inheritance import from_plain, to_plain

@@ -4,8 +4,9 @@ import os
 
 import pytest
 
+from sos.base.errors import ConfigProblems
 from sos.base.key_wrapping import MasterKeyUnavailable, WrappedKey
-from sos.config.loader import ConfigProblems, load
+from sos.config.loader import load
 from sos.config.master_key import MasterKeys
 from sos.config.rendering import describe
 
