@@ -15,6 +15,7 @@ from typing import Any, Final
 from click.testing import CliRunner
 
 from sos.cli.commands import sos
+from tests.support.cluster.fork_server import FORK_SERVERS
 from tests.support.cluster.nodes import (
     REPOSITORY,
     ROOT_ACCESS_KEY,
@@ -44,16 +45,20 @@ def environment(variables: Mapping[str, str] | None = None) -> dict[str, str]:
     }
 
 
+def _environment_with(failpoint: str, variables: Mapping[str, str] | None) -> dict[str, str]:
+    faults = {"SOS_TEST_MODE": "1", "SOS_FAILPOINTS": armed(failpoint)} if failpoint else {}
+    return environment({**faults, **(variables or {})})
+
+
 @contextmanager
 def started(
     *words: object, failpoint: str = "", variables: Mapping[str, str] | None = None
 ) -> Iterator[subprocess.Popen[str]]:
     """Start an `sos` command, and kill it at the end of the block if it still runs."""
-    faults = {"SOS_TEST_MODE": "1", "SOS_FAILPOINTS": armed(failpoint)} if failpoint else {}
     with subprocess.Popen(
         [sys.executable, "-m", "sos", *map(str, words)],
         cwd=REPOSITORY,
-        env=environment({**faults, **(variables or {})}),
+        env=_environment_with(failpoint, variables),
         stdin=subprocess.DEVNULL,
         stdout=subprocess.PIPE,
         stderr=subprocess.PIPE,
@@ -72,9 +77,12 @@ def finished(process: subprocess.Popen[str]) -> subprocess.CompletedProcess[str]
     return subprocess.CompletedProcess(process.args, process.returncode, stdout, stderr)
 
 
-def run(*words: object, **options: Any) -> subprocess.CompletedProcess[str]:
-    with started(*words, **options) as process:
-        return finished(process)
+def run(
+    *words: object, failpoint: str = "", variables: Mapping[str, str] | None = None
+) -> subprocess.CompletedProcess[str]:
+    done = FORK_SERVERS.run(*words, variables=_environment_with(failpoint, variables))
+    assert "Traceback" not in done.stderr, done.stderr
+    return done
 
 
 def succeed(*words: object) -> Any:

@@ -3,10 +3,9 @@
 from __future__ import annotations
 
 import json
-import subprocess
-import sys
 
 from sos.blob.store.layout import FAN_OUT
+from tests.support.cluster.fork_server import FORK_SERVERS
 from tests.support.cluster.objects import (
     KIB,
     content,
@@ -30,14 +29,7 @@ def disk_flags(*directories):
 
 
 def run_sos(cluster, node, *arguments):
-    return subprocess.run(
-        [sys.executable, "-m", "sos", *map(str, arguments)],
-        env=cluster.environment(node),
-        capture_output=True,
-        text=True,
-        timeout=2 * WAIT_S,
-        check=False,
-    )
+    return FORK_SERVERS.run(*arguments, variables=cluster.environment(node))
 
 
 def run_disk(cluster, node, *arguments):

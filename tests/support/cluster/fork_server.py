@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import ctypes
 import errno
-import gc
 import json
 import os
 import select
@@ -21,23 +20,35 @@ import tempfile
 import threading
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from importlib import import_module
 from itertools import count
 from pathlib import Path
 from typing import Final
 
 from sos.cli.main import main
+from sos.host.imports import preload
 
-_LOADED: Final = (
+_REPOSITORY: Final = Path(__file__).parents[3]
+_NODE_MODULES: Final = (
     "sos.admin.http_client",
     "sos.admin.http_server",
+    "sos.base.certificates",
     "sos.cli.commands",
+    "sos.config.loader",
     "sos.node.supervisor",
     "sos.node.admin_main",
     "sos.node.core_main",
     "sos.node.gateway",
 )
+_COMMAND_MODULES: Final = (
+    "sos.admin.http_client",
+    "sos.cli.commands",
+    "sos.cli.operations.status",
+    "sos.cli.transfer.backup",
+    "sos.cli.transfer.importer",
+    "sos.cli.transfer.restore",
+)
 _MESSAGE_BYTES_MAX: Final = 1 << 18
+_COMMAND_S_MAX: Final = 300.0
 _LIBC: Final = ctypes.CDLL(None, use_errno=True)
 _SYS_PIDFD_OPEN: Final = 434  # Conda's Python lacks os.pidfd_open.
 
@@ -45,15 +56,15 @@ _SYS_PIDFD_OPEN: Final = 434  # Conda's Python lacks os.pidfd_open.
 class ForkServer:
     """A preloaded interpreter. It is the parent of its forks, and exits with its own parent."""
 
-    def __init__(self) -> None:
+    def __init__(self, modules: Sequence[str] = _NODE_MODULES) -> None:
         self._lock = threading.Lock()
         self._numbers = count()
         self._socket, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
         with theirs:
             self._process = subprocess.Popen(
-                [sys.executable, "-m", __name__],
+                [sys.executable, "-m", __name__, *modules],
                 stdin=theirs.fileno(),
-                cwd=Path(__file__).parents[3],
+                cwd=_REPOSITORY,
             )
 
     def start(
@@ -149,7 +160,7 @@ def _ends_within(pid: int, seconds: float | None) -> bool:
 
 
 class ForkServers:
-    """Two fork servers, selected by the parity of the last character of a node's name.
+    """A fork server for commands, and two that the last character of a node's name selects.
 
     Forks of one server share the seed of ``hash``. If all members shared it, the tests would miss a
     catalog that depends on the iteration order of a set.
@@ -158,12 +169,33 @@ class ForkServers:
     def __init__(self) -> None:
         self.are_used = False
         self._by_parity: dict[int, ForkServer] = {}
+        self._for_commands: ForkServer | None = None
+        self._lock = threading.Lock()
 
     def of(self, name: str) -> ForkServer:
         parity = ord(name[-1]) % 2
         if parity not in self._by_parity:
             self._by_parity[parity] = ForkServer()
         return self._by_parity[parity]
+
+    def run(
+        self, *words: object, variables: Mapping[str, str], prefix: Sequence[str] = ()
+    ) -> subprocess.CompletedProcess[str]:
+        """Run ``PREFIX sos WORDS``, in a fork if possible. Raises TimeoutExpired."""
+        arguments = [str(word) for word in words]
+        if prefix or not self.are_used:
+            return subprocess.run(
+                [*prefix, sys.executable, "-m", "sos", *arguments],
+                cwd=_REPOSITORY,
+                env=variables,
+                stdin=subprocess.DEVNULL,
+                capture_output=True,
+                text=True,
+                timeout=_COMMAND_S_MAX,
+            )
+        with self._lock:
+            self._for_commands = self._for_commands or ForkServer(_COMMAND_MODULES)
+        return self._for_commands.run(*arguments, timeout_s=_COMMAND_S_MAX, variables=variables)
 
     @contextmanager
     def used(self) -> Iterator[None]:
@@ -177,6 +209,9 @@ class ForkServers:
             self.are_used = False
 
     def close(self) -> None:
+        if self._for_commands is not None:
+            self._for_commands.close()
+            self._for_commands = None
         while self._by_parity:
             self._by_parity.popitem()[1].close()
 
@@ -186,10 +221,7 @@ FORK_SERVERS: Final = ForkServers()
 
 def _serve() -> tuple[list[str], dict[str, str], list[str]]:
     """Serve requests. Returns only in a fork, with its arguments, environment and output paths."""
-    for module in _LOADED:
-        import_module(module)
-    gc.collect()
-    gc.freeze()
+    preload(sys.argv[1:])
     # After Ctrl-C, the tests still need the server to stop their nodes.
     signal.signal(signal.SIGINT, signal.SIG_IGN)
     while message := os.read(0, _MESSAGE_BYTES_MAX):

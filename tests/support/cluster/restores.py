@@ -3,12 +3,11 @@
 import json
 import os
 import shutil
-import subprocess
-import sys
 from datetime import UTC, datetime, timedelta
 
 from sos.base.limits import KIB, MIB
-from tests.support.cluster.nodes import REPOSITORY, ROOT_SECRET_KEY
+from tests.support.cluster.fork_server import FORK_SERVERS
+from tests.support.cluster.nodes import ROOT_SECRET_KEY
 from tests.support.cluster.objects import content
 
 LONG_KEY = "long/" + "k" * 900
@@ -24,14 +23,8 @@ _SHOWN = (
 def sos(*words, prefix=(), **variables):
     environment = {name: text for name, text in os.environ.items() if not name.startswith("SOS_")}
     environment |= {"SOS_ROOT_SECRET_KEY": ROOT_SECRET_KEY, "SOS_TEST_MODE": "1", **variables}
-    done = subprocess.run(
-        [*prefix, sys.executable, "-m", "sos", *map(str, words)],
-        capture_output=True,
-        text=True,
-        cwd=REPOSITORY,
-        env={name: text for name, text in environment.items() if text},
-        timeout=100,
-    )
+    given = {name: text for name, text in environment.items() if text}
+    done = FORK_SERVERS.run(*words, variables=given, prefix=prefix)
     assert "Traceback" not in done.stderr, done.stderr
     return done
 

@@ -2,25 +2,20 @@
 
 import json
 import os
-import subprocess
-import sys
 
 from click.testing import CliRunner
 
 from sos.cli.commands import sos
+from tests.support.cluster.fork_server import FORK_SERVERS
 from tests.support.cluster.nodes import ROOT_SECRET_KEY
 
 
 def run_import(node, url, keys, *words):
     kept = {name: text for name, text in os.environ.items() if not name.startswith("AWS_")}
     kept |= {"AWS_CONFIG_FILE": os.devnull, "AWS_SHARED_CREDENTIALS_FILE": os.devnull}
-    command = [sys.executable, "-m", "sos", "import", "--from", url, *words]
-    done = subprocess.run(
-        [*command, "--admin", f"127.0.0.1:{node.admin_port}"],
-        env={**kept, **keys, "SOS_ROOT_SECRET_KEY": ROOT_SECRET_KEY},
-        capture_output=True,
-        text=True,
-        check=False,
+    done = FORK_SERVERS.run(
+        *("import", "--from", url, *words, "--admin", f"127.0.0.1:{node.admin_port}"),
+        variables={**kept, **keys, "SOS_ROOT_SECRET_KEY": ROOT_SECRET_KEY},
     )
     assert "Traceback" not in done.stderr, done.stderr
     return done
