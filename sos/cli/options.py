@@ -16,7 +16,6 @@ from click.core import ParameterSource
 from sos.admin.endpoint import AdminEndpoint, client_context
 from sos.base.errors import StartRefused
 from sos.base.text_input import trim
-from sos.cli.minio.variables import root_password
 from sos.config import root_keys_file
 from sos.config.admin_token import read_token
 from sos.config.admin_url_file import find_node
@@ -204,6 +203,8 @@ def _signing_secrets(data: str | None) -> tuple[str, ...]:
         with suppress(OSError, ValueError):
             found.insert(0, root_keys_file.read_file(data).secret_key)
         if not any(found) and find_node(data):
+            from sos.cli.minio.variables import root_password  # It imports the settings' loader.
+
             found.append(root_password())
     return tuple(filter(None, found))
 

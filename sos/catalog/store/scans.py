@@ -163,7 +163,7 @@ def sum_ordered_rows(reader: RowReader, first: bytes, count: int) -> int:
     This checks the order of the keys, but not that a lookup finds them. Raises: Corruption.
     """
     cursor = reader.transaction.cursor()
-    rows = islice(cursor.iternext(), count) if cursor.set_key(first) else iter(())
+    rows = islice(cursor.iternext(), count) if cursor.set_range(first) else iter(())
     total, previous = 0, b""
     while batch := list(islice(rows, _BATCH_ROWS)):
         row_keys, values = zip(*batch, strict=True)
