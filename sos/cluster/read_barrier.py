@@ -33,14 +33,24 @@ class Barriers:
                 self.on_passed(time.perf_counter() - asked)
             done(index)
 
-        def confirmed(index: int | None) -> None:
-            if index is None or index <= self._raft.applied_index:
-                passed(index)
-                return
-            self._count += 1
-            heapq.heappush(self._waiting, (index, self._count, passed))
+        self._raft.barrier(lambda index: self._await_applied(index, passed))
 
-        self._raft.barrier(confirmed)
+    def catch_up(self, term: int, index: int, done: Callable[[int | None], None]) -> None:
+        """Call ``done`` once ``index`` is applied, which the leader of ``term`` has committed.
+
+        If the local log lacks the entry, this takes a read index, which may fail.
+        """
+        if self._raft.learn_commit(term, index):
+            self._await_applied(index, done)
+        else:
+            self.request(done)
+
+    def _await_applied(self, index: int | None, done: Callable[[int | None], None]) -> None:
+        if index is None or index <= self._raft.applied_index:
+            done(index)
+            return
+        self._count += 1
+        heapq.heappush(self._waiting, (index, self._count, done))
 
     def release(self) -> None:
         """Complete the barriers whose index has been applied. Called after every tick."""

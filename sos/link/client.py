@@ -60,6 +60,8 @@ class CoreLink:
         self._clock = clock
         self._operations = Operations(clock=clock, session=ids.random_bytes(8))
         self._rounds = BarrierRounds(clock=clock)
+        self._unsent_catch_up: m.CatchUp | None = None
+        self._on_catch_up_ended: Callable[[], None] | None = None
         self._reports: dict[int, asyncio.Future[None]] = {}
         self._report_count = 0
         self._jobs: dict[int, asyncio.Task[None]] = {}
@@ -152,6 +154,18 @@ class CoreLink:
         Unavailable.
         """
         return await self._rounds.join(READ_BARRIER_S_MAX, self._schedule_flush)
+
+    def catch_up(self, term: int, index: int, on_ended: Callable[[], None]) -> bool:
+        """Ask the core to apply ``index``, which the leader of ``term`` has committed.
+
+        Returns False if the core is disconnected, or has not answered the previous request. A lost
+        connection drops the request, because the next core may be in another epoch.
+        """
+        if self._transport is None or self._on_catch_up_ended is not None:
+            return False
+        self._unsent_catch_up, self._on_catch_up_ended = m.CatchUp(term, index), on_ended
+        self._schedule_flush()
+        return True
 
     async def other_domains(self) -> tuple[str, ...]:
         """Return the S3 domains that only other members serve.
@@ -252,6 +266,9 @@ class CoreLink:
         round_number = self._rounds.begin()
         if round_number is not None:
             frames.append(encode_frame(m.BarrierRequest(round_number)))
+        if self._unsent_catch_up is not None:
+            frames.append(encode_frame(self._unsent_catch_up))
+            self._unsent_catch_up = None
         if frames:
             self._transport.write(b"".join(frames) if len(frames) > 1 else frames[0])
 
@@ -294,6 +311,7 @@ class CoreLink:
         self._transport = None
         self._operations.connection_lost()
         self._rounds.connection_lost()
+        self._unsent_catch_up = self._on_catch_up_ended = None
         for answer in self._reports.values():
             if not answer.done():
                 answer.set_exception(Unavailable("the connection to the core was lost"))
@@ -313,6 +331,9 @@ class CoreLink:
                 self.note_applied(message.applied_index)
                 if self._operations.answer(message.rows):
                     self._loop.call_later(_RETRY_S, self._schedule_flush)
+            case m.CatchUpEnded() if (on_ended := self._on_catch_up_ended) is not None:
+                self._on_catch_up_ended = None
+                on_ended()
             case m.BarrierPassed():
                 self.note_applied(message.index)
                 barrier = Barrier(generation=message.generation, index=message.index)

@@ -18,7 +18,7 @@ from sos.base.checksum import crc64nvme
 
 Page: TypeAlias = mmap | bytearray
 
-_RECORD: Final = struct.Struct(">QQ?16sQQQd")
+_RECORD: Final = struct.Struct(">QQ?16sQQQQd")
 _CHECKSUM_BYTES: Final = 8
 PAGE_BYTES: Final = _RECORD.size + _CHECKSUM_BYTES
 _EMPTY: Final = bytes(PAGE_BYTES)
@@ -32,6 +32,9 @@ class Position(NamedTuple):
     is_leader: bool
     members: bytes  # The ``members_digest`` of the voters in the effective member list.
     last_index: int
+    # No result, message or view reflects a later commit of this term. It is 0 unless this node
+    # leads and has committed an entry of its term.
+    commit_index: int
     applied_index: int  # Views of the catalog's ``generation`` show this index.
     generation: int
     # The monotonic time at which the core counts as stalled. Safety does not depend on it.

@@ -194,6 +194,13 @@ class WatchFeed(Message, frozen=True, tag=13):
     watch: Watch
 
 
+class CatchUp(Message, frozen=True, tag=14):
+    """Reads wait for ``index``, which the leader of ``term`` has committed."""
+
+    term: int
+    index: int
+
+
 # --- from the core to the gateway -----------------------------------------------------------------
 class State(Message, frozen=True, tag=32):
     state: NodeState
@@ -212,6 +219,10 @@ class BarrierPassed(Message, frozen=True, tag=34):
 
 class BarrierFailed(Message, frozen=True, tag=35):
     round_number: int
+
+
+class CatchUpEnded(Message, frozen=True, tag=41):
+    """The position page shows how far the core got."""
 
 
 class StartJob(Message, frozen=True, tag=36):

@@ -144,8 +144,9 @@ class RaftListener:
         """Fetch a snapshot: this node needs entries that the leader's log no longer has."""
 
     def publish_position(self) -> None:
-        """Publish ``RaftNode.settled_last_index``: entries are about to be acknowledged or
-        counted toward a commit.
+        """Publish the term, ``settled_last_index`` and ``acknowledged_index``.
+
+        Entries are about to be acknowledged, counted toward a commit, or treated as committed.
         """
 
     def on_applied(self, index: int, /) -> None:

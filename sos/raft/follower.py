@@ -243,15 +243,15 @@ class Follower:
         self.reply(peer, next_index, reset=True, success=False)
         return next_index <= message.first_index
 
-    def on_barrier_answer(self, answer: m.ReadIndexReply) -> bool:
-        """Use a read index as the leader's commit index, as far as the log is known to match.
+    def on_read_index(self, term: int, index: int) -> int:
+        """Adopt the commit index of the leader of ``term``, as far as the log is known to match.
 
-        Returns True if the commit index can advance in the next tick.
+        Returns the index up to which the next tick can commit.
         """
-        term, verified = self._verified
-        if term == answer.term == self._engine.term():
-            self.note_leader_commit(min(answer.index, verified))
-        return self._leader_commit > self._engine.commit_index()
+        verified_term, verified = self._verified
+        if verified_term == term == self._engine.term():
+            self.note_leader_commit(min(index, verified))
+        return self._leader_commit
 
     # --- commit -----------------------------------------------------------------------------------
     def note_leader_commit(self, index: int) -> None:

@@ -96,6 +96,7 @@ class RaftNode:
         self._replication_due = False
         self._sweep_at_s = clock.monotonic()
         self._awake = False
+        self._published_commit = 0
         # The target of a leadership transfer. None selects the first peer that is up to date.
         self._transfer_target: NodeId | None = None
 
@@ -373,6 +374,16 @@ class RaftNode:
         self._read_index.add(answered)
         self._guarded(self._read_index.tick)  # The request does not need to wait for the next tick.
 
+    def learn_commit(self, term: int, index: int) -> bool:
+        """Apply up to ``index`` promptly, which the leader of ``term`` has committed.
+
+        Returns False if the local log is not known to hold the committed entries.
+        """
+        if index > max(self._follower.on_read_index(term, index), self._engine.commit_index()):
+            return False
+        self.apply_promptly(index)
+        return True
+
     def apply_promptly(self, index: int) -> None:
         """Make the committed entries up to ``index`` visible without waiting for a batch."""
         if index > self._engine.applied_index():
@@ -561,6 +572,10 @@ class RaftNode:
             self._wake()
 
     def apply_committed(self) -> bool:
+        # The engine calls this right after its commit rule, even if it has just stepped down.
+        if (commit_index := self._engine.commit_index()) != self._published_commit:
+            self._published_commit = commit_index
+            self.listener.publish_position()
         return self._applier.tick()
 
     def _flush_results(self) -> None:
@@ -620,9 +635,9 @@ class RaftNode:
                 self._read_index.asked_by(peer, message)
                 return
             case m.ReadIndexReply():
-                commits = self._follower.on_barrier_answer(message)
+                committed = self._follower.on_read_index(message.term, message.index)
                 self._read_index.answered(message)
-                if not commits:
+                if committed <= engine.commit_index():
                     return
             case m.NeedSnapshot():
                 if self._follower.on_need_snapshot(peer, message):

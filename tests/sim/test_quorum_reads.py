@@ -15,6 +15,11 @@ from typing import Any, Final
 import pytest
 
 from sos.base.errors import Unavailable
+from sos.catalog.schema.commands import RaiseGcWatermark
+from sos.cluster.read_barrier import Barriers
+from sos.link.position import Position, PositionReader
+from sos.service.quorum_read.connections import Reply
+from sos.service.services import Services
 from tests.support.crash.calls import PATHS, Run, _read
 from tests.support.crash.calls import Path as Workload
 from tests.support.node_sim.barriers import checking_barriers, pass_barrier
@@ -59,6 +64,21 @@ def _overwrite(run: Run, machine: Machine) -> None:
     assert "before" in run.stored
 
 
+def _start_write(run: Run, machine: Machine) -> list[Any]:
+    """Propose a command that takes a log entry, and does not change the key."""
+
+    async def propose(services: Services) -> object:
+        return await services.sessions.internal().propose(RaiseGcWatermark(watermark_index=1))
+
+    return run.cluster.call(propose, machine.gateways[0])
+
+
+def _position(machine: Machine) -> Position:
+    position = PositionReader(machine.position_page).read()
+    assert position is not None
+    return position
+
+
 def _start_read(run: Run, machine: Machine) -> list[Any]:
     answers = run.cluster.call(partial(_read, "before"), machine.gateways[0])
     run.cluster.world.run_for(0.1)
@@ -97,6 +117,86 @@ def test_reads_pass_without_any_core(run, role):
         _freeze_core(machine)
 
     assert _start_read(run, machines[role]) == [run.stored["before"]]
+
+
+@pytest.mark.parametrize("role", [0, 1], ids=["leader", "follower"])
+def test_reads_do_not_wait_for_an_uncommitted_write(run, role):
+    machines = leader, *followers = run.roles()
+    _await_quorum_reads(run, machines[role])
+    for machine in followers:
+        _freeze_core(machine)
+    _start_write(run, leader)
+    run.cluster.world.run_for(0.05)
+    assert _position(leader).last_index > _position(leader).commit_index
+
+    assert _start_read(run, machines[role]) == [run.stored["before"]]
+
+
+def _commit_unannounced(run: Run, leader: Machine, follower: Machine) -> int:
+    """Commit an entry, and freeze the leader's core before ``follower`` learns of the commit."""
+    answers = _start_write(run, leader)
+    assert run.cluster.world.wait_for(partial(bool, answers), 5, step_s=0.0005)
+    _freeze_core(leader)
+    run.cluster.world.run_for(0.1)
+    index = _position(leader).commit_index
+    assert _position(follower).applied_index < index <= _position(follower).last_index
+    return index
+
+
+def test_follower_learns_a_commit_from_the_gateway_of_the_leader(run):
+    """P8: no read index can pass, and the leader's own catalog does not show the write yet."""
+    leader, follower, _ = run.roles()
+    _await_quorum_reads(run, follower)
+    index = _commit_unannounced(run, leader, follower)
+
+    answers = _start_read(run, follower)
+
+    run.cluster.watch.check()
+    assert answers == [run.stored["before"]]
+    assert _position(follower).applied_index == index
+
+
+def test_new_leader_does_not_answer_with_an_outdated_commit_index(run):
+    """P8: it learns of its predecessor's last commit only by committing an entry of its term."""
+    leader, *others = run.roles()
+    for machine in others:
+        _await_quorum_reads(run, machine)
+    index = _commit_unannounced(run, leader, others[0])
+    pages = [PositionReader(machine.position_page) for machine in others]
+
+    def leaders() -> list[Position]:
+        return [own for page in pages if (own := page.read()) and own.is_leader]
+
+    assert run.cluster.world.wait_for(lambda: bool(leaders()), 30, step_s=0.0002)
+    assert Reply.of(1, leaders()[0]).log_index >= index, "P8: the reply misses a write"
+
+
+def test_catch_up_that_fails_does_not_pass_the_read(run, monkeypatch):
+    """P8: the core ends a catch-up without the entry, as it does if its read index fails."""
+    leader, follower, _ = run.roles()
+    _await_quorum_reads(run, follower)
+    _commit_unannounced(run, leader, follower)
+    monkeypatch.setattr(Barriers, "catch_up", lambda _self, _term, _index, done: done(None))
+
+    _check_after_healing(run, _start_read(run, follower))
+    assert run.cluster.world.counts["fallback_writes"]
+
+
+def test_last_index_of_an_older_leader_is_not_taken_for_a_commit(run, monkeypatch):
+    """P8, P12: the previous release publishes no commit index, and its log may be uncommitted."""
+    reply_of, counts = Reply.of, run.cluster.world.counts
+    monkeypatch.setattr(
+        Reply, "of", lambda number, own: reply_of(number, own and own._replace(commit_index=0))
+    )
+    leader, follower, _ = run.roles()
+    _await_quorum_reads(run, follower)
+    index = _commit_unannounced(run, leader, follower)
+
+    answers = _start_read(run, follower)
+
+    assert _position(follower).applied_index < index, "P12: a last index was committed"
+    assert counts["fallback_writes"]
+    _check_after_healing(run, answers)
 
 
 def test_follower_that_missed_a_write_does_not_serve_its_old_catalog(run):
@@ -161,5 +261,5 @@ def test_frequent_reads_are_never_stale_under_random_faults():
         report = run_plain(seed, seconds=8.0, destroys=destroys, reads_every_s=0.02)
         assert not report.violations, f"seed {seed}: {report.violations[0]}"
         counts += report.counts
-    expected = ("quorum_read", "quorum_read_during_fault", "fallback_writes", "fallback_core")
+    expected = ("quorum_read", "quorum_read_during_fault", "quorum_catch_up", "fallback_core")
     assert [name for name in expected if not counts[name]] == []

@@ -37,6 +37,7 @@ class CoreLinkHandler:
         self._handlers: dict[type, Callable[[GatewayConnection, Any], None]] = {
             m.Propose: self._on_operations,
             m.BarrierRequest: self._on_barrier,
+            m.CatchUp: self._on_catch_up,
             m.WatchFeed: self._on_watch,
             m.Holders: self._on_holders,
             m.JobReport: self._on_job,
@@ -88,6 +89,14 @@ class CoreLinkHandler:
                 connection.send(m.BarrierPassed(sent.round_number, member.store.generation, index))
 
         member.consensus.barriers.request(done)
+
+    def _on_catch_up(self, connection: GatewayConnection, sent: m.CatchUp) -> None:
+        if (member := self._state.member) is None:
+            connection.send(m.CatchUpEnded())
+        else:
+            member.consensus.barriers.catch_up(
+                sent.term, sent.index, lambda _: connection.send(m.CatchUpEnded())
+            )
 
     def _on_watch(self, connection: GatewayConnection, sent: m.WatchFeed) -> None:
         # The gateway repeats its watches when it learns that the node belongs to a cluster.

@@ -34,7 +34,7 @@ class PositionPublisher:
         write_position(page, None)  # The page outlives a core.
 
     def publish(self) -> None:
-        """Write the current position. Call this before entries are acknowledged or counted."""
+        """Write the current position. ``RaftListener.publish_position`` says when."""
         position = self._position()
         if position != self._published:
             self._published = position
@@ -75,6 +75,7 @@ class PositionPublisher:
             raft.is_leader,
             self._digest,
             last_index,
+            raft.acknowledged_index or 0,
             raft.applied_index,
             member.store.generation,
             self._expires_s,

@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import struct
 from collections.abc import Callable
+from enum import IntEnum
 from typing import Final, NamedTuple
 
 from sos.base.limits import PEER_DEAD_S
@@ -23,9 +24,17 @@ from sos.peer.stream import PeerStream
 
 _ROUTE: Final = "/positions"
 _REQUEST: Final = struct.Struct(">Q")  # The round number.
-_REPLY: Final = struct.Struct(">QQQ?16sQ")
+_REPLY: Final = struct.Struct(">QQQB16sQ")
 _REDIAL_S: Final = 0.5
 _REDIAL_REFUSED_S: Final = 5.0  # The peer runs an older release, or has no TLS.
+
+
+class Standing(IntEnum):
+    """A node's role in a reply. An older release reads every value but 0 as ``LEADER``."""
+
+    FOLLOWER = 0
+    LEADER = 1  # It has committed nothing in its term yet, or runs an older release.
+    COMMITTING_LEADER = 2
 
 
 class Reply(NamedTuple):
@@ -34,9 +43,21 @@ class Reply(NamedTuple):
     round_number: int
     epoch: int
     term: int
-    is_leader: bool
+    standing: int
     members: bytes
-    last_index: int
+    log_index: int  # The commit index of a ``COMMITTING_LEADER``, and otherwise the last index.
+
+    @classmethod
+    def of(cls, round_number: int, own: Position | None) -> Reply:
+        """Return the reply of a node at the position ``own``."""
+        if own is None:
+            return cls(round_number, 0, 0, Standing.FOLLOWER, b"", 0)
+        if own.commit_index:
+            standing, index = Standing.COMMITTING_LEADER, own.commit_index
+        else:
+            standing = Standing.LEADER if own.is_leader else Standing.FOLLOWER
+            index = own.last_index
+        return cls(round_number, own.epoch, own.term, standing, own.members, index)
 
 
 class _FixedFrames(asyncio.BufferedProtocol):
@@ -106,13 +127,7 @@ def serve_positions(
 
         def answer(frame: memoryview) -> None:
             (number,) = _REQUEST.unpack(frame)
-            own = position()
-            if own is None:
-                stream.write(_REPLY.pack(number, 0, 0, False, b"", 0))
-                return
-            stream.write(
-                _REPLY.pack(number, own.epoch, own.term, own.is_leader, own.members, own.last_index)
-            )
+            stream.write(_REPLY.pack(*Reply.of(number, position())))
 
         await streams.receive(stream, _REQUEST.size, answer)
         raise PeerUnreachable("the position connection has ended")

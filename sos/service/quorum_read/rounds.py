@@ -1,8 +1,9 @@
 """Decides in batched rounds whether the local catalog shows every acknowledged write.
 
-A committed entry is in the published logs of a majority of the voters. If no log of some such
-majority goes beyond the local catalog, the catalog is therefore current. In every other case the
-read takes the core's read index, which also makes the core apply and commit what the read needs.
+A leader publishes its commit index before anything depends on it, and a voter publishes its term
+before it acknowledges an entry. While a majority publishes the leader's term, the leader's index
+therefore covers every acknowledged write. If the local catalog is behind that index, the round
+waits for the local core to apply it. A round that fails leaves its reads to the core's read index.
 """
 
 from __future__ import annotations
@@ -10,6 +11,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Set
 from enum import Enum
+from functools import partial
 from typing import Final
 
 from sos.base.clock import Clock
@@ -18,12 +20,12 @@ from sos.blob.rpc.client import PeerClient
 from sos.link import Barrier, CoreLink, NodeState
 from sos.link.position import Page, Position, PositionReader, members_digest
 from sos.service.peers import MemberAddresses
-from sos.service.quorum_read.connections import OpenStreams, PositionPeer, Reply
+from sos.service.quorum_read.connections import OpenStreams, PositionPeer, Reply, Standing
 
 # One timer serves all rounds. A round that is in flight at two checks in a row is late.
 _CHECK_S: Final = 0.02
 _SKIP_S: Final = 1.0  # How long a peer is left out after a late or unusable reply.
-# While writes arrive, a round would mostly fail and only delay the read index.
+# After a round has failed to catch up, the next ones would mostly only delay the read index.
 _WRITES_PAUSE_S: Final = 0.01
 # One round in this many asks every peer, so that the other rounds can ask the fastest.
 _ASK_ALL_ROUNDS: Final = 64
@@ -32,28 +34,25 @@ _ASK_ALL_ROUNDS: Final = 64
 class Fallback(Enum):
     """The reason why a read takes the read index. The values are metric labels."""
 
-    WRITES = "writes"  # A log has entries that the local catalog does not show yet.
+    WRITES = "writes"  # The local catalog is behind the leader, and cannot catch up at once.
     CORE = "core"  # The local core publishes no position, or is stalled or disconnected.
     DISAGREEMENT = "disagreement"  # The positions differ in term or members, or lack a leader.
     NO_PEERS = "no_peers"  # Too few peers can be asked, or the leader cannot.
     LATE = "late"  # A peer did not reply in time.
 
 
-def judge(own: Position, replies: list[Reply]) -> Fallback | None:
-    """Return None if the positions of a majority prove that the local catalog is current.
+def judge(own: Position, replies: list[Reply]) -> Reply | None:
+    """Return the leader's position if a majority's positions include it and agree with it.
 
-    The majority must include the leader. Raft does not need that, but it keeps a follower harmless
-    that was rolled back together with its memory, as by the snapshot of a virtual machine.
+    A catalog that has applied its ``log_index`` is current.
     """
-    highest, has_leader = own.last_index, own.is_leader
+    leader = Reply.of(0, own) if own.is_leader else None
     for reply in replies:
         if not agrees(own, reply):
-            return Fallback.DISAGREEMENT
-        highest = max(highest, reply.last_index)
-        has_leader |= reply.is_leader
-    if not has_leader:
-        return Fallback.DISAGREEMENT
-    return Fallback.WRITES if highest > own.applied_index else None
+            return None
+        if reply.standing != Standing.FOLLOWER:
+            leader = reply
+    return leader
 
 
 def replies_needed(voters: Set[str], own: str) -> int:
@@ -88,21 +87,27 @@ class QuorumReads:
         self._clock = clock
         self._loop = asyncio.get_running_loop()
         self._served = metrics.counter(
-            "sos_quorum_reads", "Read barriers that passed without the core."
+            "sos_quorum_reads", "Read barriers that passed without the core's read index."
+        )
+        self._catch_ups = metrics.counter(
+            "sos_quorum_read_catch_ups", "Rounds of quorum reads that waited for the local core."
         )
         self._fallbacks = metrics.counter(
             "sos_quorum_read_fallbacks", "Read barriers that took the core's read index.", "reason"
         )
-        # The member list that the next four fields describe.
+        # The member list that the next five fields describe.
         self._state: NodeState | None = None
         self._digest = b""
         self._peers: list[PositionPeer] = []  # The fastest come first.
         self._leader: PositionPeer | None = None  # None if this node leads, or no member does.
         self._replies_needed = 0
+        self._is_voter = False
         self._next: list[asyncio.Future[Barrier | None]] = []
         self._in_flight: list[asyncio.Future[Barrier | None]] = []
         self._round_number = 0
+        self._began_at: Position | None = None  # This node's answer to the round in flight.
         self._replies: list[Reply] = []
+        self._is_catching_up = False  # The round has its majority, and waits for the local core.
         self._timer: asyncio.TimerHandle | None = None
         self._paused_until_s = 0.0
         self._is_closed = False
@@ -113,7 +118,7 @@ class QuorumReads:
         Raises: Unavailable.
         """
         if not self._next and not self._in_flight:
-            if (reason := self._obstacle(self._loop.time())) is not None:
+            if (reason := self._obstacle(self.position(), self._loop.time())) is not None:
                 self._fallbacks.add(1, reason.value)
                 return await self._link.barrier()
             self._loop.call_soon(self._begin)  # The reads of this loop iteration share the round.
@@ -136,18 +141,14 @@ class QuorumReads:
         if self._in_flight:
             self._finish(Fallback.CORE)
 
-    def _obstacle(self, now_s: float) -> Fallback | None:
+    def _obstacle(self, own: Position | None, now_s: float) -> Fallback | None:
         """Return the reason why a round would be in vain, as far as this node can tell."""
-        own = self.position()
         if own is None or self._is_closed:
             return Fallback.CORE
         if self._link.state is not self._state:
             self._follow_members()
         if own.members != self._digest:
             return Fallback.CORE
-        if own.last_index > own.applied_index:
-            self._paused_until_s = now_s + _WRITES_PAUSE_S
-            return Fallback.WRITES
         return Fallback.WRITES if self._peers and now_s < self._paused_until_s else None
 
     def _follow_members(self) -> None:
@@ -157,6 +158,7 @@ class QuorumReads:
         addresses = [address for address in self._members.all() if address.node in voters]
         self._digest = members_digest(voters)
         self._replies_needed = replies_needed(voters, state.node)
+        self._is_voter = state.node in voters
         for peer in self._peers:
             if peer.address not in addresses:
                 peer.close()
@@ -172,7 +174,8 @@ class QuorumReads:
     def _begin(self) -> None:
         """Start a round for the reads that have arrived. Later reads must not join it."""
         now_s = self._loop.time()
-        reason = self._obstacle(now_s)
+        self._began_at = self.position()
+        reason = self._obstacle(self._began_at, now_s)
         self._in_flight, self._next = self._next, []
         self._round_number += 1
         self._replies = []
@@ -196,12 +199,15 @@ class QuorumReads:
             del ready[needed:]
         for peer in ready:
             peer.ask(self._round_number, now_s)
+        self._start_checks()
+
+    def _start_checks(self) -> None:
         if self._timer is None:
             self._timer = self._loop.call_later(_CHECK_S, self._check, 0)
 
     def _count(self, peer: PositionPeer, reply: Reply) -> None:
         """Count a reply toward the round in flight, if it answers that round."""
-        if reply.round_number != self._round_number or not self._in_flight:
+        if reply.round_number != self._round_number or not self._in_flight or self._is_catching_up:
             return
         if self._peers[len(self._replies)] is not peer:
             self._peers.remove(peer)
@@ -212,22 +218,41 @@ class QuorumReads:
             self._decide()
 
     def _decide(self) -> None:
-        own = self.position()
-        if own is None or own.members != self._digest:
-            self._finish(Fallback.CORE)
+        own = self._began_at
+        assert own is not None
+        if (leader := judge(own, self._replies)) is not None:
+            self._reach(leader, self._round_number)
             return
-        reason = judge(own, self._replies)
-        if reason is None:
-            self._link.note_applied(own.applied_index)
-            self._finish(Barrier(generation=own.generation, index=own.applied_index))
-            return
-        if reason is Fallback.WRITES:
-            self._paused_until_s = self._loop.time() + _WRITES_PAUSE_S
         # ``_count`` has put the peers in the order of their replies.
         for peer, reply in zip(self._peers, self._replies, strict=False):
             if not agrees(own, reply):
                 peer.skip(_SKIP_S)
-        self._finish(reason)
+        self._finish(Fallback.DISAGREEMENT)
+
+    def _reach(self, leader: Reply, round_number: int) -> None:
+        """Pass the round if the catalog shows the leader's index. If not, catch up once."""
+        if round_number != self._round_number or not self._in_flight:
+            return  # The core has answered a round that was late.
+        own = self.position()
+        if own is None or not agrees(own, leader):
+            self._finish(Fallback.CORE)
+        elif own.applied_index >= leader.log_index:
+            self._link.note_applied(own.applied_index)
+            self._finish(Barrier(generation=own.generation, index=own.applied_index))
+        elif self._may_catch_up(leader) and self._link.catch_up(
+            leader.term, leader.log_index, partial(self._reach, leader, round_number)
+        ):
+            self._is_catching_up = True
+            self._catch_ups.add(1)
+            self._start_checks()
+        else:
+            self._paused_until_s = self._loop.time() + _WRITES_PAUSE_S
+            self._finish(Fallback.WRITES)
+
+    def _may_catch_up(self, leader: Reply) -> bool:
+        """A storage node may not, because only a read index makes the leader send its entries."""
+        is_committed = leader.standing == Standing.COMMITTING_LEADER
+        return is_committed and self._is_voter and not self._is_catching_up
 
     def _check(self, checked_round: int) -> None:
         """End a late round. The timer stops while no round is in flight."""
@@ -237,6 +262,9 @@ class QuorumReads:
         if checked_round != self._round_number:
             self._timer = self._loop.call_later(_CHECK_S, self._check, self._round_number)
             return
+        if self._is_catching_up:
+            self._finish(Fallback.WRITES)
+            return
         for peer in self._peers:
             if peer.outstanding:
                 peer.skip(_SKIP_S)
@@ -244,6 +272,7 @@ class QuorumReads:
 
     def _finish(self, outcome: Barrier | Fallback) -> None:
         waiters, self._in_flight = self._in_flight, []
+        self._is_catching_up = False
         barrier = None
         if isinstance(outcome, Fallback):
             self._fallbacks.add(len(waiters), outcome.value)

@@ -51,11 +51,15 @@ def _roles(cluster, key):
 
 def test_read_after_a_write_is_fresh_on_every_node(cluster):
     _roles(cluster, "fresh")
-    for number in range(12):
-        put_ok(cluster.nodes[number % 3], "fresh", b"%d" % number)
-        for node in cluster.nodes:
-            assert get_settled(node, "fresh").body == b"%d" % number
-    assert sum(metric(node, "sos_quorum_read_fallbacks_total") for node in cluster.nodes) > 0
+
+    def has_caught_up():
+        for number in range(12):
+            put_ok(cluster.nodes[number % 3], "fresh", b"%d" % number)
+            for node in cluster.nodes:
+                assert get_settled(node, "fresh").body == b"%d" % number
+        return any(metric(node, "sos_quorum_read_catch_ups_total") for node in cluster.nodes)
+
+    until(has_caught_up, "a quorum read waits for its core", 60)
 
 
 def test_reads_continue_while_the_other_gateways_are_stopped(cluster):

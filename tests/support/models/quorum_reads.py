@@ -8,6 +8,11 @@ records the answers that gateways could have given since entry A + 1 was committ
 if the rule lets it use a catalog at A with some of those answers. One path thus covers every
 reader, however far behind, and every timing and order of the answers.
 
+There are two rules. Under the commit rule, a read needs the leader's commit index and a majority in
+the leader's term. Under the log rule, which the previous release uses, it needs the last indexes of
+a majority. That release also requires the leader and one term, so in a cluster of both releases
+every read satisfies the commit rule.
+
 A core raises its published index as late as the rule allows, and lowers it as early as possible.
 A gateway answers at any time, also while its core is dead or its node is no member.
 """
@@ -63,18 +68,23 @@ class Guard(Enum):
     WAIT_FOR_APPLY = "The reader has applied the highest index among the answers."
     LIST_AFTER_WAIT = "The member list is the one at the index that the reader then uses."
     LEADER_ANSWERS = "One of the answers comes from a leader."
+    SAME_TERM = "Only answers from the leader's term count."
+    COMMIT_PUBLISHED_FIRST = "A leader publishes a commit index before anything depends on it."
+    OWN_TERM_COMMITTED = "A leader answers with its last index until it has committed in its term."
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Rules(Raft):
     """The bounds of an instance, in which n0 starts as the leader.
 
+    - ``by_commit``: reads follow the commit rule instead of the log rule.
     - ``changing``: the nodes that a leader may add or remove, any number of times.
     - ``switching``: the members that a leader may promote or demote, any number of times.
     - ``syncs_late``: a leader syncs in a separate step, and a restart drops the unsynced entries.
     - ``faults``: the kinds of faults, by the names in ``_FAULTS``. One fault occurs on each path.
     """
 
+    by_commit: bool = False
     nodes: int = 3
     entries: int = 3
     changing: tuple[Who, ...] = ()
@@ -93,6 +103,7 @@ class Record(NamedTuple):
     index: int
     is_leader: bool = False
     epoch: int = 0
+    term: int = 0
 
 
 class State(NamedTuple):
@@ -130,6 +141,9 @@ def is_enough(
 ) -> bool:
     """Whether a reader in ``epoch`` with the voters ``listed`` accepts ``answers``."""
     without = rules.without
+    if len(terms := {one.term for one in answers}) > 1 and Guard.SAME_TERM not in without:
+        groups = (frozenset(one for one in answers if one.term == term) for term in terms)
+        return any(is_enough(rules, group, listed, epoch, storage) for group in groups)
     counted = {one for one in answers if one.epoch == epoch or Guard.SAME_EPOCH in without}
     if Guard.INCARNATIONS in without:
         counted = {
@@ -180,7 +194,22 @@ def _record_of(rules: Rules, state: State, place: int) -> Record:
     node = state.world.nodes[place]
     # The flag only multiplies the states of an instance whose reader ignores it.
     is_leader = node.match is not None and Guard.LEADER_ANSWERS not in rules.without
-    return Record(who_is(state.world, place), len(node.log), is_leader, state.epoch)
+    record = Record(who_is(state.world, place), len(node.log), is_leader, state.epoch)
+    if not rules.by_commit:
+        return record
+    return record._replace(index=_read_index(rules, state, place), term=node.term)
+
+
+def _read_index(rules: Rules, state: State, place: int) -> int:
+    """Return the lowest index that an answer of ``place`` can require under the commit rule."""
+    node = state.world.nodes[place]
+    if node.match is None:
+        return 0
+    if state.committed[-1].term == node.term:
+        return len(state.committed)
+    if (record := state.records[place]) is not None and record.term == node.term:
+        return record.index  # A deposed leader knows nothing of later commits.
+    return 1 if Guard.OWN_TERM_COMMITTED in rules.without else len(node.log)
 
 
 def _publish(rules: Rules, state: State, place: int) -> State:
@@ -193,7 +222,7 @@ def _with_follower_log(rules: Rules, state: State, world: World, place: int) -> 
     """Adopt ``world``, in which the log of ``place`` is durable and may have become shorter."""
     after, record = _with_unsynced(state._replace(world=world), place, 0), state.records[place]
     is_shorter = record is not None and len(world.nodes[place].log) < record.index
-    return _publish(rules, after, place) if is_shorter else after
+    return _publish(rules, after, place) if is_shorter and not rules.by_commit else after
 
 
 def _commit(rules: Rules, state: State, place: int) -> State:
@@ -207,7 +236,9 @@ def _commit(rules: Rules, state: State, place: int) -> State:
     if index <= len(committed) or node.log[index - 1].term != node.term:
         return state
     assert node.log[: len(committed)] == committed, "the instance breaks Raft itself"
-    return state._replace(world=state.world._replace(committed=node.log[:index]))
+    after = state._replace(world=state.world._replace(committed=node.log[:index]))
+    publishes = rules.by_commit and Guard.COMMIT_PUBLISHED_FIRST not in rules.without
+    return _publish(rules, after, place) if publishes else after
 
 
 def _sync(rules: Rules, state: State, place: int) -> State:
@@ -368,6 +399,8 @@ def _node_steps(rules: Rules, state: State, place: int, running: list[int]) -> I
     if state.records[place] is None and node.log[: len(state.committed)] == state.committed:
         record = _record_of(rules, state, place)
         yield f"n{place} passes a barrier", _with_record(state, place, record)
+    if rules.by_commit and node.log and node.log[-1].term == node.term:
+        yield f"n{place} publishes its term early", _publish(rules, state, place)
     for name in () if state.has_failed else rules.faults:
         yield from _FAULTS[name](rules, state._replace(has_failed=True), place)
 

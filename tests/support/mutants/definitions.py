@@ -212,7 +212,7 @@ MUTANTS: Final = (
         edits=[
             Edit("CatalogReader.view", "ANY_other and view.applied_index >= index", "ANY_other"),
             # Otherwise the core applies the index before it replies.
-            Edit("Barriers.request", "index <= self._raft.applied_index", "index >= 0"),
+            Edit("Barriers._await_applied", "index <= self._raft.applied_index", "index >= 0"),
         ],
         tests={
             "unit": ["test_reader_never_returns_a_stale_view"],
@@ -950,7 +950,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         name="M62",
-        bug="A quorum read counts a reply from another term, but ignores its log position.",
+        bug="A quorum read counts a reply from another term.",
         promises=("P8", "P15"),
         edits=[
             Edit(
@@ -964,9 +964,9 @@ MUTANTS: Final = (
     ),
     Mutant(
         name="M63",
-        bug="A quorum read passes before the catalog has applied the highest log position.",
+        bug="A quorum read passes before the catalog has applied the leader's index.",
         promises=("P8",),
-        edits=[Edit("judge", "highest > own.applied_index", "False", uses="agrees")],
+        edits=[Edit("QuorumReads._reach", "own.applied_index >= leader.log_index", "True")],
         tests={"sim": [_FOLLOWER_BEHIND]},
     ),
     Mutant(
@@ -1160,5 +1160,59 @@ MUTANTS: Final = (
         promises=("P7",),
         edits=[Edit("PutReceiver._receive", "crc64nvme(data) != crc", "False")],
         tests={"integration": ["test_corrupt_blob_fails_alone"]},
+    ),
+    # Quorum reads beside writes
+    Mutant(
+        name="M85",
+        bug="A leader publishes its commit index only after it has sent the results.",
+        promises=("P8",),
+        edits=[delete("RaftNode.apply_committed", "self.listener.publish_position()")],
+        tests={"sim": ["test_follower_learns_a_commit_from_the_gateway_of_the_leader"]},
+    ),
+    Mutant(
+        name="M86",
+        bug="A leader's gateway replies with its applied index instead of its commit index.",
+        promises=("P8",),
+        edits=[
+            Edit(
+                "Reply.of",
+                "(Standing.COMMITTING_LEADER, own.commit_index)",
+                "(Standing.COMMITTING_LEADER, own.applied_index)",
+            )
+        ],
+        tests={"sim": ["test_follower_learns_a_commit_from_the_gateway_of_the_leader"]},
+    ),
+    Mutant(
+        name="M87",
+        bug="A quorum read passes after a catch-up that has failed.",
+        promises=("P8",),
+        edits=[
+            Edit(
+                "QuorumReads._reach",
+                "own.applied_index >= leader.log_index",
+                "ORIGINAL or self._is_catching_up",
+            )
+        ],
+        tests={"sim": ["test_catch_up_that_fails_does_not_pass_the_read"]},
+    ),
+    Mutant(
+        name="M88",
+        bug="A gateway gives its core a leader's last index as a commit index.",
+        promises=("P12",),
+        edits=[Edit("QuorumReads._may_catch_up", "leader.standing == ANY_standing", "True")],
+        tests={"sim": ["test_last_index_of_an_older_leader_is_not_taken_for_a_commit"]},
+    ),
+    Mutant(
+        name="M89",
+        bug="A new leader publishes its commit index before it has committed in its term.",
+        promises=("P8",),
+        edits=[
+            Edit(
+                "PositionPublisher._position",
+                "raft.acknowledged_index",
+                "raft.is_leader and raft.commit_index",
+            )
+        ],
+        tests={"sim": ["test_new_leader_does_not_answer_with_an_outdated_commit_index"]},
     ),
 )

@@ -19,7 +19,11 @@ from sos.service.services import Services
 if TYPE_CHECKING:
     from tests.support.node_sim.cluster import Cluster
 
-_COUNTED: Final = {"sos_quorum_reads": "quorum_read", "sos_quorum_read_fallbacks": "fallback"}
+_COUNTED: Final = {
+    "sos_quorum_reads": "quorum_read",
+    "sos_quorum_read_fallbacks": "fallback",
+    "sos_quorum_read_catch_ups": "quorum_catch_up",
+}
 
 
 class _WorldCounter(Counter):
@@ -40,7 +44,7 @@ class _WorldCounter(Counter):
 def checking_barriers(cluster: Cluster) -> Iterator[None]:
     """P8: a barrier covers every entry that any node had applied when the read began.
 
-    Gateways that start within this context count ``quorum_read`` and ``fallback_REASON``.
+    Gateways that start within this context count the events of ``_COUNTED``.
     """
     new_counter = Metrics.counter
     barrier, watch = QuorumReads.barrier, cluster.watch

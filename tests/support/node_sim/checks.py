@@ -102,6 +102,8 @@ class Watch:
         if not isinstance(entry, LogEntry) or entry.kind is not EntryKind.NOOP:
             self.changed_index = max(self.changed_index, index)
             self._check_published(machine, index)
+            if known is mark:
+                self._check_read_index(machine, index)
         if known is mark:
             self._first(entry, results)
 
@@ -110,6 +112,12 @@ class Watch:
         position = PositionReader(machine.position_page).read()
         if position is not None and position.last_index < index:
             self.fail("P8", f"{machine.name} counts for {index}, publishes {position.last_index}")
+
+    def _check_read_index(self, machine: Machine, index: int) -> None:
+        """P8: the leader that commits ``index`` publishes that before it computes the results."""
+        position = PositionReader(machine.position_page).read()
+        if position is not None and 0 < position.commit_index < index:
+            self.fail("P8", f"{machine.name} commits {index}, publishes {position.commit_index}")
 
     def _first(self, entry: Entry, results: list[bytes] | None) -> None:
         """Check an entry when the first node applies it, by which time it must be committed."""

@@ -23,7 +23,7 @@ EXPECTED: Final[tuple[str, ...]] = (
     "range_read",
     "quorum_read",
     "quorum_read_during_fault",
-    "fallback_writes",
+    "quorum_catch_up",
     "encrypted_write",
     "refused_NoMajority",
     "lost_elections",

@@ -11,8 +11,8 @@ from sos.link.position import (
     write_position,
 )
 
-_OLD = Position(0, 3, False, members_digest(["a", "b"]), 255, 255, 1, 10.0)
-_NEW = Position(1, 4, True, members_digest(["a", "c"]), 256, 254, 2, 11.0)
+_OLD = Position(0, 3, False, members_digest(["a", "b"]), 255, 0, 255, 1, 10.0)
+_NEW = Position(1, 4, True, members_digest(["a", "c"]), 256, 255, 254, 2, 11.0)
 
 
 def test_reader_sees_each_position_and_its_withdrawal():

@@ -1,6 +1,6 @@
 """Model checking of the quorum read, with the model in ``tests/support/models/quorum_reads.py``.
 
-To search with one more entry and one more term than CI does, give the time for each instance:
+To search every instance, also with one more entry and term, give the time for each search:
 
     python -m tests.unit.raft.test_quorum_read_model [SECONDS]
 """
@@ -15,7 +15,7 @@ from typing import Final
 import pytest
 
 from sos.link.position import Position
-from sos.service.quorum_read.connections import Reply
+from sos.service.quorum_read.connections import Reply, Standing
 from sos.service.quorum_read.rounds import judge, replies_needed
 from tests.support.models.quorum_reads import STALE, Guard, Record, Rules, is_enough, search
 
@@ -23,7 +23,7 @@ from tests.support.models.quorum_reads import STALE, Guard, Record, Rules, is_en
 _PLAIN: Final = Rules(without=frozenset({Guard.LEADER_ANSWERS, Guard.BARRIER_AFTER_START}))
 _LISTS: Final = replace(_PLAIN, writes=False)
 
-INSTANCES: Final = {
+_BY_LOG: Final = {
     "truncation and snapshots": replace(_PLAIN, snapshots=True),
     "three terms": replace(_PLAIN, terms=3, writes=False),
     "restart": replace(_PLAIN, faults=("restart",)),
@@ -49,6 +49,19 @@ INSTANCES: Final = {
     "memory rollback": Rules(faults=("memory rollback",), terms=1),
     "forced recovery": replace(_PLAIN, faults=("recovery",), terms=1),
 }
+INSTANCES: Final = _BY_LOG | {
+    f"{name}, by commit": replace(
+        rules, by_commit=True, without=frozenset({Guard.BARRIER_AFTER_START})
+    )
+    for name, rules in _BY_LOG.items()
+}
+# The command above searches the others, which are slow or concern only the previous release.
+_IN_CI: Final = [
+    *(f"{name}, by commit" for name in _BY_LOG if name != "competing lists"),
+    "competing lists",
+    "disk rollback",
+    "memory rollback",
+]
 
 # For each guard, an instance that needs it.
 _NEEDED_IN: Final = {
@@ -66,9 +79,19 @@ _NEEDED_IN: Final = {
     Guard.LIST_AFTER_WAIT: "three nodes shrink",
     Guard.LEADER_ANSWERS: "memory rollback",
 }
+_NEEDED_BY_COMMIT: Final = (
+    Guard.SAME_TERM,
+    Guard.COMMIT_PUBLISHED_FIRST,
+    Guard.OWN_TERM_COMMITTED,
+    Guard.FOLLOWER_PUBLISHES_FIRST,
+    Guard.FRESH_ANSWERS,
+    Guard.MAJORITY,
+    Guard.WAIT_FOR_APPLY,
+    Guard.LEADER_ANSWERS,
+)
 
 
-@pytest.mark.parametrize("name", INSTANCES)
+@pytest.mark.parametrize("name", _IN_CI)
 def test_a_quorum_read_sees_every_committed_entry(name):
     """P8, P15: no reader misses an entry, whenever the answers are sampled."""
     rules = INSTANCES[name]
@@ -82,26 +105,35 @@ def test_a_quorum_read_sees_every_committed_entry(name):
 
 @pytest.mark.parametrize("guard", Guard, ids=lambda guard: guard.name.lower())
 def test_search_finds_a_stale_read_without_each_guard(guard):
-    rules = INSTANCES[_NEEDED_IN[guard]]
-    assert guard not in rules.without
-    assert search(replace(rules, without=rules.without | {guard})).wrong == STALE
+    names = [_NEEDED_IN[guard]] if guard in _NEEDED_IN else []
+    names += ["restart, by commit"] if guard in _NEEDED_BY_COMMIT else []
+    assert names
+    for rules in (INSTANCES[name] for name in names):
+        assert guard not in rules.without
+        assert search(replace(rules, without=rules.without | {guard})).wrong == STALE
 
 
 def test_the_product_accepts_only_answers_that_the_model_accepts():
-    """P8: ``judge`` gets the positions of two members of three, and has applied index 1."""
-    listed, accepted = frozenset({(0, 0), (1, 0), (2, 0)}), 0
-    flags, indexes = (False, True), (0, 1, 2)
-    for case in product(flags, flags, indexes, indexes, (0, 1), (0, 1), (1, 2)):
-        leads, peer_leads, index, peer_index, epoch, incarnation, term = case
-        own = Position(0, 1, leads, b"0", index, 1, 0, 0.0)
+    """P8: ``judge`` gets the positions of two members of three, whose logs end at 5 and 6."""
+    listed, accepted = frozenset({(0, 0), (1, 0), (2, 0)}), set()
+    for leader, commit, epoch, incarnation, term in product(
+        (None, 0, 1), (0, 3), (0, 1), (0, 1), (1, 2)
+    ):
+        own = Position(0, 1, leader == 0, b"0", 5, commit * (leader == 0), 1, 0, 0.0)
         # A node publishes only a member list that names its own incarnation.
-        reply = Reply(1, epoch, term, peer_leads, b"%d" % incarnation, peer_index)
-        if judge(own, [reply]) is None:
-            accepted += 1
-            peer = Record((1, incarnation), peer_index, peer_leads, epoch)
-            assert is_enough(Rules(), frozenset({Record((0, 0), index, leads), peer}), listed, 0)
-            assert max(index, peer_index) <= own.applied_index
-    assert accepted
+        members = b"%d" % incarnation
+        other = Position(epoch, term, leader == 1, members, 6, commit * (leader == 1), 1, 0, 0.0)
+        decisive = judge(own, [Reply.of(1, other)])
+        if decisive is not None:
+            accepted.add(leader)
+            answers = {
+                Record((0, 0), 0, leader == 0, 0, 1),
+                Record((1, incarnation), 0, leader == 1, epoch, term),
+            }
+            assert is_enough(Rules(by_commit=True), frozenset(answers), listed, 0)
+            assert decisive.log_index == (commit or 5 + leader)
+            assert (decisive.standing == Standing.COMMITTING_LEADER) == bool(commit)
+    assert accepted == {0, 1}
 
 
 @pytest.mark.parametrize("voters", range(1, 6))
@@ -121,6 +153,7 @@ if __name__ == "__main__":
         # An election after a rollback can break Raft itself.
         terms = small.terms + (not any("rollback" in fault for fault in small.faults))
         larger = replace(small, entries=small.entries + 1, terms=terms)
-        result = search(larger, seconds_max=float(sys.argv[1]) if sys.argv[1:] else 60.0)
-        outcome = result.wrong or ("complete" if result.is_complete else "cut off")
-        sys.stdout.write(f"{title}: {result.states} states, {outcome} {result.path}\n")
+        for name, bounds in ((title, small), (f"{title}, larger", larger)):
+            result = search(bounds, seconds_max=float(sys.argv[1]) if sys.argv[1:] else 60.0)
+            outcome = result.wrong or ("complete" if result.is_complete else "cut off")
+            sys.stdout.write(f"{name}: {result.states} states, {outcome} {result.path}\n")
