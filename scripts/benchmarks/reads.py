@@ -14,7 +14,7 @@ from itertools import count
 from typing import Final
 
 import uvloop
-from _environment import say
+from _environment import ROOT, say
 
 from benchmarks.figures import Figures, Options
 from benchmarks.usage import cpu_s, process_tree
@@ -37,15 +37,15 @@ _WARM_UP_S: Final = 0.3
 def measure(figures: Figures, options: Options) -> None:
     """Measure both releases, without and with the writes, once in each run."""
     (source := options.directory / "source").mkdir()
-    program = checkout(RELEASE_0_5_0, source)
-    with (
-        Cluster(options.directory / "new", test_mode=False) as current,
-        Cluster(options.directory / "old", test_mode=False) as released,
-    ):
-        for node in released.nodes:
-            node.program = program
-        sides = [("this checkout", current), ("last release", released)]
-        for _, cluster in sides:
+    programs = {"this checkout": ROOT, "last release": checkout(RELEASE_0_5_0, source)}
+    with ExitStack() as stack:
+        sides: list[tuple[str, Cluster]] = []
+        for side, program in programs.items():  # A cluster's ports are taken only once it runs.
+            directory = options.directory / str(len(sides))
+            cluster = stack.enter_context(Cluster(directory, test_mode=False))
+            sides.append((side, cluster))
+            for node in cluster.nodes:
+                node.program = program
             cluster.start(ready_s=_READY_S)
             uvloop.run(_prepare(cluster))
         for run in range(options.runs):

@@ -1,7 +1,8 @@
 """The ``transactions`` scenario of ``bench.py``: transactions, and the change feed's cost.
 
-Each figure is compared with a baseline from the same round on the same three nodes. The two sides
-alternate, so a change in the machine's speed affects both alike.
+Each figure is compared with a baseline from the same round. The two sides alternate, so a change in
+the machine's speed affects both alike. Connecting the idle consumers takes too long for that, so
+their baseline is a second cluster, and the two clusters swap roles.
 """
 
 from __future__ import annotations
@@ -12,9 +13,10 @@ import os
 import resource
 import time
 from base64 import b64encode
-from collections.abc import AsyncIterator
-from contextlib import ExitStack, asynccontextmanager, closing
+from collections.abc import AsyncIterator, Iterator
+from contextlib import ExitStack, asynccontextmanager, closing, contextmanager
 from itertools import count
+from pathlib import Path
 from statistics import median
 from typing import Any, Final, NamedTuple
 from urllib.parse import quote
@@ -53,15 +55,25 @@ def measure(figures: Figures, options: Options) -> None:
     """Measure the four comparisons once in each run."""
     _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
-    with Cluster(options.directory, test_mode=False) as cluster:
+    with (
+        _running(options.directory / "first") as cluster,
+        _running(options.directory / "second") as second,
+    ):
+        scenario, twin = (_Scenario(each, figures, options.scale) for each in (cluster, second))
+        for run in range(options.runs):
+            say(f"  round {run + 1} of {options.runs}")
+            uvloop.run(scenario.run_round(cluster.leader()))
+            uvloop.run(scenario.compare_idle_consumers(twin))
+
+
+@contextmanager
+def _running(directory: Path) -> Iterator[Cluster]:
+    with Cluster(directory, test_mode=False) as cluster:
         cluster.start()
         for bucket in (_PLAIN, _FEED):
             run_json(cluster.leader(), "bucket", "create", bucket)
         run_json(cluster.leader(), "bucket", "changes", "enable", _FEED)
-        scenario = _Scenario(cluster, figures, options.scale)
-        for run in range(options.runs):
-            say(f"  round {run + 1} of {options.runs}")
-            uvloop.run(scenario.run_round(cluster.leader()))
+        yield cluster
 
 
 class _Scenario:
@@ -74,13 +86,12 @@ class _Scenario:
 
     async def run_round(self, leader: TestNode) -> None:
         follower = next(node for node in self._nodes if node is not leader)
-        await self._load("PUT", _PLAIN, 100)  # Warms the nodes up.
+        await self.load("PUT", _PLAIN, 100)  # Warms the nodes up.
         for size_bytes in _TRANSACTION_PUT_BYTES:
             await self._transactions(leader, size_bytes)
         await self._event_latency("leader", leader)
         await self._event_latency("follower", follower)
         await self._feed_cost()
-        await self._idle_consumers()
 
     async def _transactions(self, node: TestNode, size_bytes: int) -> None:
         body = _BODY[:size_bytes]
@@ -118,35 +129,31 @@ class _Scenario:
     async def _feed_cost(self) -> None:
         costs: dict[str, list[_Cost]] = {_PLAIN: [], _FEED: []}
         for bucket in (_PLAIN, _FEED, _FEED, _PLAIN) * 3:
-            costs[bucket].append(await self._load("PUT", bucket, 300))
+            costs[bucket].append(await self.load("PUT", bucket, 300))
         self._add_costs("put", "feed off", costs[_PLAIN], "feed on", costs[_FEED])
 
-    async def _idle_consumers(self) -> None:
+    async def compare_idle_consumers(self, twin: _Scenario) -> None:
         """The consumers wait for a prefix of the feed's bucket that no request writes."""
         loads = {
-            "get, other bucket": ("GET", _PLAIN, 4000),
-            "put, other bucket": ("PUT", _PLAIN, 1200),
-            "put, same bucket": ("PUT", _FEED, 1200),
+            "get, other bucket": ("GET", _PLAIN, 600),
+            "put, other bucket": ("PUT", _PLAIN, 200),
+            "put, same bucket": ("PUT", _FEED, 200),
         }
         without: dict[str, list[_Cost]] = {name: [] for name in loads}
         beside: dict[str, list[_Cost]] = {name: [] for name in loads}
-
-        async def run_loads(costs: dict[str, list[_Cost]]) -> None:
-            for name, load in loads.items():
-                costs[name].append(await self._load(*load))
-
         consumers = self._scaled(_CONSUMERS)
-        await run_loads(without)
-        async with self._waiting_consumers(consumers):
-            await run_loads(beside)
-            await run_loads(beside)
-        await run_loads(without)
+        for watched, plain in ((self, twin), (twin, self)):
+            sides = [(watched, beside), (plain, without)]
+            async with watched.waiting_consumers(consumers):
+                for name, load in loads.items():
+                    for scenario, costs in (sides + sides[::-1]) * 2:
+                        costs[name].append(await scenario.load(*load))
         for name in loads:
             label = f"{consumers} idle consumers"
             self._add_costs(name, "no consumers", without[name], label, beside[name])
 
     @asynccontextmanager
-    async def _waiting_consumers(self, consumers: int) -> AsyncIterator[None]:
+    async def waiting_consumers(self, consumers: int) -> AsyncIterator[None]:
         with ExitStack() as stack:
             clients = self._connections(stack, consumers)
             cursors = [(await _changes(client, "now"))["cursor"] for client in clients]
@@ -167,7 +174,7 @@ class _Scenario:
             if cpu_s(self._pids) - before_s < _QUIET_CPU_S:
                 return
 
-    async def _load(self, method: str, bucket: str, requests: int) -> _Cost:
+    async def load(self, method: str, bucket: str, requests: int) -> _Cost:
         """Send PUTs of new keys, or GETs of one key, through all nodes."""
         requests = self._scaled(requests)
         remaining = iter(range(requests))
