@@ -132,23 +132,29 @@ def test_reads_continue_while_the_catalog_grows(cluster: Cluster) -> None:
 def test_conditional_put_applies_once_wherever_the_link_breaks(cluster: Cluster) -> None:
     """P4, P8: a conditional PUT that was evaluated twice would see its own ETag and fail."""
     (node,) = cluster.nodes
-    kinds = (m.Propose, m.Results, m.BarrierRequest, m.BarrierPassed)
+    kinds = (m.Propose, m.Results, m.CatchUp, m.CatchUpEnded)
+    fallback = (m.BarrierRequest, m.BarrierPassed)  # These follow a lost catch-up.
     # These messages are sent on the reconnection after a break.
     handshake = (m.Hello, m.State, m.Serving)
     shares = (0.0, 0.5, 1.0)
     plans = [[(kind, share)] for kind in kinds for share in shares]
     plans += [[(m.Results, 0.0), (kind, share)] for kind in handshake for share in shares]
+    plans += [[(m.CatchUp, 0.0), (kind, share)] for kind in fallback for share in shares]
     with closing(LinkRelay(node.data, cluster.directory)) as relay:
         pid = node.children()["gateway-0"]
         os.kill(pid, signal.SIGKILL)
         restart(cluster, node, "gateway-0", pid)
         found = get(node, "key")
-        for plan in plans:
-            body, condition = str(plan).encode(), ("if-match", found.headers["etag"])
-            relay.break_at(*plan)
 
+        def swap_meets_the_break() -> bool:
+            """A read that comes after the core's own commit sends no message."""
+            nonlocal found
+            body, condition = os.urandom(16), ("if-match", found.headers["etag"])
             swapped = request(node, "PUT", f"/{BUCKET}/key", body=body, headers=(condition,))
             found = get_settled(node, "key")
-
             assert (swapped.status, found.body) == (200, body)
-            assert relay.has_fired, plan
+            return relay.has_fired
+
+        for plan in plans:
+            relay.break_at(*plan)
+            until(swap_meets_the_break, f"the link breaks at {plan}", 30)
