@@ -40,7 +40,7 @@ _NODE_SIMULATION: Final = "test_no_promise_is_broken_by_whole_nodes"
 _PARTITIONED_CLUSTER: Final = "test_partitioned_nodes_stay_consistent"
 _GROUP_COMMIT: Final = "test_power_loss_after_a_group_commit"
 _ELECTION: Final = "test_voter_rejects_a_candidate_without_acknowledged_entries"
-_FOLLOWER_BEHIND: Final = "test_follower_that_missed_a_write_does_not_serve_its_old_catalog"
+_FREQUENT_READS: Final = "test_frequent_reads_are_never_stale_under_random_faults"
 _DEPOSED_LEADER: Final = "test_deposed_leader_does_not_serve_its_old_catalog"
 _BANK_SIMULATION: Final = "test_total_and_replay_survive_failovers_and_restarts"
 _REVOCATIONS: Final = "test_revocations_hold_for_users_sessions_and_uploads_in_progress"
@@ -924,7 +924,7 @@ MUTANTS: Final = (
         bug="A core publishes its log position only after it has acknowledged the entries.",
         promises=("P8",),
         edits=[delete("RaftNode._tick", "self.listener.publish_position()")],
-        tests={"sim": ["test_frequent_reads_are_never_stale_under_random_faults"]},
+        tests={"sim": [_FREQUENT_READS]},
     ),
     Mutant(
         name="M60",
@@ -967,7 +967,7 @@ MUTANTS: Final = (
         bug="A quorum read passes before the catalog has applied the leader's index.",
         promises=("P8",),
         edits=[Edit("QuorumReads._reach", "own.applied_index >= leader.log_index", "True")],
-        tests={"sim": [_FOLLOWER_BEHIND]},
+        tests={"sim": [_FREQUENT_READS]},
     ),
     Mutant(
         name="M64",
@@ -1167,7 +1167,7 @@ MUTANTS: Final = (
         bug="A leader publishes its commit index only after it has sent the results.",
         promises=("P8",),
         edits=[delete("RaftNode.apply_committed", "self.listener.publish_position()")],
-        tests={"sim": ["test_follower_learns_a_commit_from_the_gateway_of_the_leader"]},
+        tests={"sim": [_FREQUENT_READS]},
     ),
     Mutant(
         name="M86",
@@ -1180,7 +1180,7 @@ MUTANTS: Final = (
                 "(Standing.COMMITTING_LEADER, own.applied_index)",
             )
         ],
-        tests={"sim": ["test_follower_learns_a_commit_from_the_gateway_of_the_leader"]},
+        tests={"sim": [_FREQUENT_READS]},
     ),
     Mutant(
         name="M87",
