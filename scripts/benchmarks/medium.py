@@ -31,6 +31,7 @@ _LARGE: Final = Load(
     name="put 8 MiB", method="PUT", connections=1, count=3, key_count=3, object_bytes=8 * MIB
 )
 _WARM_UP_SCALE: Final = 0.2
+_START_S: Final = 120.0
 
 
 def measure(figures: Figures, options: Options) -> None:
@@ -49,7 +50,7 @@ def _start(stack: ExitStack, home: Path, tree: Path) -> Cluster:
     cluster = Cluster(home, count=5, environment={"SOS_MASTER_KEY": MASTER_KEY}, test_mode=False)
     for node in cluster.nodes:
         node.program = tree
-    stack.enter_context(cluster).start()
+    stack.enter_context(cluster).start(ready_s=_START_S)
     set_replicas(cluster.nodes[0], 3)
     return cluster
 
