@@ -26,6 +26,7 @@ import pytest
 from botocore.config import Config
 
 from sos.net.tls import tls_context
+from tests.support.cluster.fork_server import FORK_SERVERS
 from tests.support.cluster.nodes import ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster
 from tests.support.s3 import endpoint as s3_single
 from tests.support.s3.raw_client import Credentials, RawClient
@@ -89,7 +90,8 @@ def site(
     data = tmp_path_factory.mktemp("site")
     if request.param == "cluster":
         with Cluster(data) as cluster:
-            cluster.start()
+            with FORK_SERVERS.used():
+                cluster.start()
             yield Site(
                 urls=[node.endpoint for node in cluster.nodes],
                 credentials=Credentials(access_key=ROOT_ACCESS_KEY, secret_key=ROOT_SECRET_KEY),

@@ -22,6 +22,7 @@ from sos.base.errors import EXIT_FULL
 from sos.cli.trials import demo as demo_command
 from sos.node.processes import NodePhase
 from sos.node.supervisor_loop import SupervisorLoop
+from tests.support.cluster.fork_server import FORK_SERVERS
 from tests.support.cluster.nodes import (
     REPOSITORY,
     ROOT_ACCESS_KEY,
@@ -49,15 +50,7 @@ def _environment(**more: str) -> dict[str, str]:
 
 
 def _sos(arguments: Sequence[str], **environment: str) -> subprocess.CompletedProcess[str]:
-    return subprocess.run(
-        [sys.executable, "-m", "sos", *arguments],
-        env=_environment(**environment),
-        cwd=REPOSITORY,
-        capture_output=True,
-        text=True,
-        timeout=60,
-        check=False,
-    )
+    return FORK_SERVERS.run(*arguments, variables=_environment(**environment))
 
 
 def test_status_as_json_is_one_object(cluster: Cluster) -> None:

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import json
 import os
-import subprocess
-import sys
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
@@ -16,8 +14,9 @@ from sos.admin.client import send_request
 from sos.cluster.doctor.diagnosis import diagnose
 from sos.cluster.doctor.findings import Finding, Severity
 from sos.net.address import Address
+from tests.support.cluster.fork_server import FORK_SERVERS
 from tests.support.cluster.membership import replace, run_sos
-from tests.support.cluster.nodes import REPOSITORY, ROOT_SECRET_KEY, Cluster, TestNode, is_alive
+from tests.support.cluster.nodes import ROOT_SECRET_KEY, Cluster, TestNode, is_alive
 from tests.support.cluster.objects import (
     BUCKET,
     KIB,
@@ -75,17 +74,9 @@ def _swap(first: Path, second: Path) -> None:
 
 def _scrub(node: TestNode, *flags: str) -> tuple[int, dict[str, Any]]:
     """Run `sos scrub`, and return its exit code and its JSON output."""
-    done = subprocess.run(
-        [
-            *(sys.executable, "-m", "sos", "scrub", "--json"),
-            *("--admin", f"127.0.0.1:{node.admin_port}", *flags),
-        ],
-        cwd=REPOSITORY,
-        env={**os.environ, "SOS_ROOT_SECRET_KEY": ROOT_SECRET_KEY},
-        capture_output=True,
-        text=True,
-        timeout=120,
-        check=False,
+    done = FORK_SERVERS.run(
+        *("scrub", "--json", "--admin", f"127.0.0.1:{node.admin_port}", *flags),
+        variables={**os.environ, "SOS_ROOT_SECRET_KEY": ROOT_SECRET_KEY},
     )
     assert done.stdout, done.stderr
     return done.returncode, json.loads(done.stdout)

@@ -15,6 +15,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 import pytest
 
 from sos.tools.prove.processes import reserve_ports
+from tests.support.cluster.fork_server import FORK_SERVERS
 from tests.support.cluster.nodes import REPOSITORY
 from tests.support.cluster.objects import until
 from tests.support.s3.endpoint import ACCESS_KEY, SECRET_KEY, serve
@@ -33,7 +34,7 @@ OPTIONS = {
 
 
 def bench(*arguments):
-    done = subprocess.run([*COMMAND, *map(str, arguments)], timeout=100, **OPTIONS)
+    done = FORK_SERVERS.run("bench", *arguments, variables=OPTIONS["env"])
     assert "Traceback" not in done.stderr
     return done
 

@@ -170,6 +170,7 @@ class ForkServers:
         self.are_used = False
         self._by_parity: dict[int, ForkServer] = {}
         self._for_commands: ForkServer | None = None
+        self._commands_run: set[str] = set()
         self._lock = threading.Lock()
 
     def of(self, name: str) -> ForkServer:
@@ -181,9 +182,14 @@ class ForkServers:
     def run(
         self, *words: object, variables: Mapping[str, str], prefix: Sequence[str] = ()
     ) -> subprocess.CompletedProcess[str]:
-        """Run ``PREFIX sos WORDS``, in a fork if possible. Raises TimeoutExpired."""
+        """Run ``PREFIX sos WORDS``, in a fork if possible. Raises TimeoutExpired.
+
+        The first use of each command is not forked, because that would hide a missing import.
+        """
         arguments = [str(word) for word in words]
-        if prefix or not self.are_used:
+        is_first = arguments[0] not in self._commands_run
+        self._commands_run.add(arguments[0])
+        if is_first or prefix or not self.are_used:
             return subprocess.run(
                 [*prefix, sys.executable, "-m", "sos", *arguments],
                 cwd=_REPOSITORY,
@@ -202,11 +208,11 @@ class ForkServers:
         """Fork nodes inside this block. Benchmarks and chaos runs start new interpreters
         instead.
         """
-        self.are_used = True
+        were_used, self.are_used = self.are_used, True
         try:
             yield
         finally:
-            self.are_used = False
+            self.are_used = were_used
 
     def close(self) -> None:
         if self._for_commands is not None:

@@ -2,6 +2,9 @@
 
 import os
 import subprocess
+import tempfile
+from contextlib import suppress
+from pathlib import Path
 
 import pytest
 
@@ -11,12 +14,26 @@ RELEASE_0_2_0 = "2832716"
 RELEASE_0_3_0 = "be410d41"
 RELEASE_0_4_0 = "a7baeace"
 RELEASE_0_5_0 = "6bad05ac"
+_UNPACKED = REPOSITORY / ".clients" / "releases"
 
 
 def checkout(commit, tree):
-    """Unpack the package of ``commit`` into ``tree``. Skips the test if the clone lacks the
-    commit.
+    """Link the package of ``commit`` into ``tree``. Skips the test if the clone lacks the commit.
+
+    All tests share one copy, so that its modules are compiled once. Do not change its files.
     """
+    package = _UNPACKED / commit / "sos"
+    if not package.exists():
+        package.parent.mkdir(parents=True, exist_ok=True)
+        with tempfile.TemporaryDirectory(dir=_UNPACKED) as scratch:
+            _unpack(commit, scratch)
+            with suppress(OSError):  # A concurrent test run may have been first.
+                Path(scratch, "sos").rename(package)
+    (tree / "sos").symlink_to(package.resolve(strict=True))
+    return tree
+
+
+def _unpack(commit, tree):
     archive = ["git", "-C", str(REPOSITORY), "archive", commit, "sos"]
     try:
         packed = subprocess.run(archive, capture_output=True, check=True)
@@ -25,4 +42,3 @@ def checkout(commit, tree):
         if (REPOSITORY / ".git").exists() and os.environ.get("SOS_FAULTS_REQUIRE"):
             pytest.fail(f"commit {commit} is missing: run `git fetch --unshallow`")
         pytest.skip(f"commit {commit} is missing: {error}")
-    return tree
