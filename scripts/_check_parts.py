@@ -2,12 +2,22 @@
 
 from __future__ import annotations
 
+import os
+import shlex
 from dataclasses import dataclass
 
 from _environment import PYTHON, ROOT
 
 Command = tuple[str, ...]
 _SOURCES = ("sos", "tests", "scripts", "deploy")
+# The caller's options come last, so that they override these.
+_PYTEST_OPTIONS = (
+    "-q",
+    "-rs",
+    "--durations=6",
+    "--durations-min=8",
+    *shlex.split(os.environ.get("PYTEST_ADDOPTS", "")),
+)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -38,8 +48,8 @@ def _shards(tests: list[str], count: int, *options: str) -> tuple[Command, ...]:
     shards: list[list[str]] = [[] for _ in range(count)]
     for test in sorted(tests, key=lambda test: (-size_bytes(test), test)):
         min(shards, key=lambda shard: sum(map(size_bytes, shard))).append(test)
-    pytest = ("SOS_SIM_SECONDS=6", *_python("-m", "pytest", "-q", "-rs", "--durations=6"))
-    return tuple((*pytest, "--durations-min=8", *options, *shard) for shard in shards if shard)
+    pytest = ("SOS_SIM_SECONDS=6", "PYTEST_ADDOPTS=", *_python("-m", "pytest", *_PYTEST_OPTIONS))
+    return tuple((*pytest, *options, *shard) for shard in shards if shard)
 
 
 def _layer(
@@ -99,6 +109,13 @@ PARTS = (
         shards=(2, 3),
     ),
     _layer(
+        "chaos",
+        "real nodes under faults and load, with a check of the history",
+        "test_chaos.py::test_three_nodes_under_faults",
+        shards=(1, 1),
+        mostly_waits=True,
+    ),
+    _layer(
         "integration",
         "real nodes on loopback",
         "s3/test_s3_cluster.py node/test_core.py node/test_kill_loop.py s3/test_sdk_retries.py"
@@ -119,13 +136,6 @@ PARTS = (
         "the states that a crash can leave on disk",
         "test_journal.py test_blob_write.py test_put_failpoints.py",
         shards=(1, 4),
-    ),
-    _layer(
-        "chaos",
-        "real nodes under faults and load, with a check of the history",
-        "test_chaos.py::test_three_nodes_under_faults",
-        shards=(1, 1),
-        mostly_waits=True,
     ),
     _layer(
         "property",

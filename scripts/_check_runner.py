@@ -11,6 +11,7 @@ import tempfile
 import time
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
+from pathlib import Path
 from typing import IO
 
 from _check_parts import Command, Part
@@ -33,6 +34,19 @@ class Outcome:
     seconds: float = 0.0
 
 
+def _reaped_cpu_seconds() -> float:
+    used = os.times()
+    return used.children_user + used.children_system
+
+
+def _idle_seconds() -> float:
+    """Return how long the average core has been idle since boot."""
+    try:
+        return float(Path("/proc/uptime").read_text().split()[1]) / (os.cpu_count() or 1)
+    except OSError:
+        return 0.0
+
+
 class Job:
     """One running command."""
 
@@ -42,6 +56,7 @@ class Job:
         self.part = part
         self.lane = lane
         self.started = time.monotonic()
+        self.cpu_seconds = 0.0  # excludes orphans, such as the children of a killed node
         self._output: IO[bytes] = tempfile.TemporaryFile()  # noqa: SIM115 - closed by show
         # Runs of pytest that share a temporary directory race to remove each other's old files.
         self._scratch = tempfile.mkdtemp(prefix="sos-")
@@ -61,7 +76,9 @@ class Job:
 
     def passed(self) -> bool | None:
         """Return None while the command runs. Kill it once it exceeds the timeout."""
+        before = _reaped_cpu_seconds()
         code = self._process.poll()
+        self.cpu_seconds += _reaped_cpu_seconds() - before
         if code is None and self.seconds > COMMAND_TIMEOUT_S:
             self.kill()
             say(f"error: {self.part.name} was killed after {COMMAND_TIMEOUT_S} s")
@@ -75,7 +92,8 @@ class Job:
 
     def show(self) -> None:
         """Print the command's output."""
-        say(f"--- {self.part.name}: {self.part.purpose} ({self.seconds:.0f} s)")
+        times = f"{self.seconds:.0f} s, CPU {self.cpu_seconds:.0f} s"
+        say(f"--- {self.part.name}: {self.part.purpose} ({times})")
         self._output.seek(0)
         sys.stdout.buffer.write(self._output.read())
         sys.stdout.flush()
@@ -90,7 +108,7 @@ def run(commands: list[tuple[Part, Command]]) -> dict[str, Outcome]:
     waiting = list(commands)
     outcomes = {part.name: Outcome() for part, _ in commands}
     running: list[Job] = []
-    reported = time.monotonic()
+    reported, idle_s = time.monotonic(), _idle_seconds()
     # Removing one command's files can take minutes on a disk that discards freed blocks.
     remover = ThreadPoolExecutor(len(LANE_PORTS))
     try:
@@ -113,9 +131,10 @@ def run(commands: list[tuple[Part, Command]]) -> dict[str, Outcome]:
                 if passed:  # the report of a failure refers to its files
                     remover.submit(job.remove_files)
             if time.monotonic() - reported > PROGRESS_INTERVAL_S:
-                reported = time.monotonic()
+                idle = (_idle_seconds() - idle_s) / (time.monotonic() - reported)
+                reported, idle_s = time.monotonic(), _idle_seconds()
                 names = ", ".join(f"{job.part.name} for {job.seconds:.0f} s" for job in running)
-                say(f"    running: {names}; waiting: {len(waiting)} commands")
+                say(f"    running: {names}; waiting: {len(waiting)} commands; CPU idle: {idle:.0%}")
             time.sleep(0.1)
     finally:
         for job in running:
