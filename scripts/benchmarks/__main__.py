@@ -35,6 +35,7 @@ SCENARIOS = {
     "medium": "64 KiB objects and ranges on five nodes, also with SSE-S3, beside the last release",
     "identity": "the CPU time of a GET with temporary credentials, and with keys",
     "reads": "GETs beside 100 writes a second to another bucket, beside the last release",
+    "multipart": "boto3's default multipart upload, beside the last release",
     "failover": "the pause in writes after the leader is killed",
     "resync": "how fast a restarted node pulls the blobs that it missed",
     "repair": "the CPU time and memory of repair and comparison, beside the last release",

@@ -37,18 +37,17 @@ from sos.blob.store.format import Buffer
 from sos.blob.upload_memory import UploadMemory
 from sos.catalog.schema.model import BlobId, NodeId
 
-# This size divides a block, and is large enough to amortize framing and thread handoffs.
-PIECE_BYTES: Final = 512 * KIB
+# Each piece costs every member a frame, a thread hand-off and a disk write. No frame holds more.
+PIECE_BYTES: Final = BLOCK_BYTES
 _SHORT_PIECE_BYTES: Final = 128 * KIB  # A piece of this size is sent without waiting for more data.
 _PIECE_S_MAX: Final = 4.0
 _WINDOW_BYTES_MAX: Final = 8 * MIB  # The most that one write queues for one member.
-_WINDOW_BYTES_MIN: Final = 2 * PIECE_BYTES
+_WINDOW_BYTES_MIN: Final = PIECE_BYTES
 _WINDOWS_BYTES: Final = 64 * MIB  # The total that all writes of this process share.
 # Bounds on how long a write waits for the members beyond its quorum.
 STRAGGLER_WAIT_S_MIN: Final = 0.02
 STRAGGLER_WAIT_S_MAX: Final = 1.0
 
-assert BLOCK_BYTES % PIECE_BYTES == 0
 assert _PIECE_S_MAX + BODY_IDLE_S_MAX < PEER_BODY_IDLE_S_MAX
 
 

@@ -12,7 +12,7 @@ import hmac
 import socket
 import ssl
 import threading
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from enum import Enum
 from typing import Any, Final, cast
 
@@ -28,8 +28,9 @@ _ALERT: Final = 21
 _HANDSHAKE: Final = 22
 _HANDSHAKE_BYTES_MAX: Final = 64 * KIB  # Enough for a long certificate chain.
 _HANDSHAKE_READ_BYTES: Final = 4 * KIB
-# Bytes are encrypted and decrypted in pieces of this size, which stay in the processor's cache.
-_PIECE_BYTES: Final = 256 * KIB
+_READ_BYTES: Final = 256 * KIB
+# Bytes are encrypted and sent in pieces of this size, whose copies stay in the processor's cache.
+_PIECE_BYTES: Final = 128 * KIB
 _JOIN_BYTES: Final = 64 * KIB  # Up to this size, a copy costs less than a separate system call.
 _RECORD_BYTES: Final = 16 * KIB  # The most plaintext in one TLS record (RFC 8446 5.1).
 _EXPIRED: Final = 10  # X509_V_ERR_CERT_HAS_EXPIRED
@@ -55,7 +56,7 @@ class _Scratch(threading.local):
     """The buffer for ciphertext. A thread's streams share it, because each read empties it."""
 
     def __init__(self) -> None:
-        self.view = memoryview(bytearray(_PIECE_BYTES))
+        self.view = memoryview(bytearray(_READ_BYTES))
 
 
 _scratch = _Scratch()
@@ -360,6 +361,7 @@ class PeerStream(asyncio.BufferedProtocol, asyncio.Transport):
     def _decrypt(self, tls: ssl.SSLObject) -> None:
         """Decrypt all complete records directly into the protocol's buffers."""
         incoming, protocol = self._incoming, self._protocol
+        read: Callable[..., Any] = tls.read  # With a buffer, it returns a count.
         has_more = self._is_open and incoming.pending > 0
         while has_more and not self._is_closed:
             space = cast(memoryview, protocol.get_buffer(-1))
@@ -367,8 +369,7 @@ class PeerStream(asyncio.BufferedProtocol, asyncio.Transport):
             error: Exception | None = None
             try:
                 while has_more and filled < size:
-                    # With a buffer, ``read`` returns a count.
-                    count = cast(int, tls.read(size - filled, cast(bytearray, space[filled:])))
+                    count = read(size - filled, space[filled:])
                     if not count:
                         raise ssl.SSLZeroReturnError("closed by the other side")
                     filled += count

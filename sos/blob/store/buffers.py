@@ -18,7 +18,8 @@ PAGE_BYTES: Final = 4096
 # The size classes fit batched blobs, pieces and blocks, each with its checksum and padding for
 # alignment.
 _POOLED_BYTES: Final = tuple(BLOCK_BYTES // part + 2 * PAGE_BYTES for part in (16, 8, 2, 1))
-_FREE_BYTES_MAX: Final = 8 * MIB  # The most idle memory that each size class keeps.
+# The most idle memory that each size class keeps. Large bodies use only blocks.
+_FREE_BYTES_MAX: Final = dict.fromkeys(_POOLED_BYTES, 8 * MIB) | {_POOLED_BYTES[-1]: 16 * MIB}
 
 # This state is process-wide. Any thread may release a buffer, which is safe because single dict and
 # list operations are atomic.
@@ -41,7 +42,7 @@ class _Region(io.BytesIO):
         _held.pop(id(self), None)
         memory = self.getvalue()
         free = _free.get(len(memory))
-        if free is not None and len(free) * len(memory) < _FREE_BYTES_MAX:
+        if free is not None and len(free) * len(memory) < _FREE_BYTES_MAX[len(memory)]:
             free.append(memory)
 
 

@@ -26,9 +26,10 @@ from sos.catalog.schema.model import BlobId
 from sos.host.disk_interface import Disk, File
 
 FLUSH_BYTES: Final = 1 * MIB  # A smaller body is written, synced and renamed in one thread job.
+_LATER_FLUSH_BYTES: Final = 3 * MIB  # After the first block, blocks share a thread job.
 QUEUED_BYTES_MAX: Final = 4 * MIB  # Above this, ``write`` waits for the disk.
 # Once all bodies together buffer this much, each flushes immediately. Otherwise many bodies could
-# each hold less than FLUSH_BYTES and wait for memory forever, which on the smallest machine would
+# each hold less than one flush and wait for memory forever, which on the smallest machine would
 # happen at 16 MiB (``sos.blob.upload_memory``).
 _SCARCE_BYTES: Final = 8 * MIB
 # A resync replica syncs each block, because the next fsync of a client's write would otherwise have
@@ -174,7 +175,9 @@ class BlobSink:
         self._checksums.update(data, crc)
         self._queued.append(data)
         self._queued_bytes += len(data)
-        if self._queued_bytes >= FLUSH_BYTES or held_bytes() > _SCARCE_BYTES:
+        is_first = self._queued_bytes == self.size_bytes
+        flush_bytes = FLUSH_BYTES if is_first or self._is_copy else _LATER_FLUSH_BYTES
+        if self._queued_bytes >= flush_bytes or held_bytes() > _SCARCE_BYTES:
             self._start_flush()
         while self._queued_bytes > QUEUED_BYTES_MAX:
             self._syncs_from = self.size_bytes + _UNSYNCED_BYTES

@@ -14,9 +14,11 @@ from __future__ import annotations
 
 import asyncio
 import fcntl
+import os
 import re
 import socket
-from termios import TIOCOUTQ
+import sys
+from termios import FIONREAD, TIOCOUTQ
 from typing import TYPE_CHECKING, Final, Protocol, cast
 
 from sos.base.limits import HEADERS_S_MAX, KIB
@@ -322,6 +324,28 @@ class Connection(asyncio.Protocol):
         self._is_body_wanted = True
         if self._paused_reading and self._body is not None and self._body.has_room:
             self._resume_reading()
+
+    def unread_bytes(self) -> int:
+        """Return how many bytes ``receive_into`` can take now. With TLS it can take none."""
+        transport = self._transport
+        if transport is None or transport.is_closing() or self.tls_version:
+            return 0
+        if (raw := transport.get_extra_info("socket")) is None:
+            return 0
+        return int.from_bytes(fcntl.ioctl(raw.fileno(), FIONREAD, bytes(4)), sys.byteorder)
+
+    def receive_into(self, space: memoryview) -> int:
+        """Read from the socket without the transport's copies, and return the count.
+
+        The transport stays paused until a reader waits, so later bytes collect in the kernel too.
+        """
+        assert self._transport is not None
+        self._pause_reading()
+        try:
+            return os.readv(self._transport.get_extra_info("socket").fileno(), (space,))
+        except OSError:
+            self.abort()
+            return 0
 
     # --- called by the server ---------------------------------------------------------------------
     def wants_body(self) -> bool:

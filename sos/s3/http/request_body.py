@@ -52,6 +52,10 @@ class BodySource(Protocol):
 
     def body_consumed(self) -> None: ...
 
+    def unread_bytes(self) -> int: ...
+
+    def receive_into(self, space: memoryview) -> int: ...
+
 
 class RequestBody:
     """One request's body without transfer coding, queued in the pieces in which it arrived."""
@@ -200,13 +204,47 @@ class RequestBody:
                 self._send_continue()
                 return b""
             await self._wait()
+        piece = self._pop()
+        self._slow_bytes += len(piece)
+        if not self.complete:
+            self._connection.body_consumed()
+        return piece
+
+    def has_arrived(self, count: int) -> bool:
+        """Return whether the queue and the socket together hold the body's next ``count`` bytes."""
+        missing = count - self._queued_bytes
+        if missing > self._remaining or self._decoder is not None or self._error is not None:
+            return False
+        return missing <= 0 or missing <= self._connection.unread_bytes()
+
+    def read_into(self, space: memoryview) -> int:
+        """Fill ``space`` with bytes for which ``has_arrived`` is true, and return their count.
+
+        The count is short if the connection fails, which the next ``read`` reports.
+        """
+        filled = 0
+        while self._queued_bytes and filled < len(space):
+            piece = self._pop()
+            count = min(len(piece), len(space) - filled)
+            space[filled : filled + count] = memoryview(piece)[:count]
+            filled += count
+            if count < len(piece):
+                self._next.append(piece[count:])
+                self._queued_bytes += len(piece) - count
+        if filled < len(space):
+            count = self._connection.receive_into(space[filled:])
+            filled += count
+            self.received_bytes += count
+            self._remaining -= count
+            self.complete, self._continue_due = not self._remaining, False
+        self._slow_bytes += filled
+        return filled
+
+    def _pop(self) -> bytes:
         if not self._next:
             self._next, self._queue = self._queue[::-1], []
         piece = self._next.pop()
         self._queued_bytes -= len(piece)
-        self._slow_bytes += len(piece)
-        if not self.complete:
-            self._connection.body_consumed()
         return piece
 
     def _send_continue(self) -> None:

@@ -21,7 +21,7 @@ from sos.s3.errors import (
     RequestTimeout,
     SlowDown,
 )
-from sos.s3.http.request_body import BodyTruncated, ClientTimeout
+from sos.s3.http.request_body import BodyTruncated, ClientTimeout, RequestBody
 from sos.s3.protocol.checksums import BodyDigests
 from sos.s3.protocol.chunked import AwsChunkedDecoder, ChunkSigning
 from sos.service.requests import UploadDigests
@@ -157,16 +157,31 @@ class Upload:
         is_ended = False
         with admission.upload():
             while not is_ended:
-                await gather(raw, admission.queue_bytes)
+                wanted = BLOCK_BYTES - len(rest)
+                if self._arrived(wanted) is None:
+                    await gather(raw, admission.queue_bytes)
                 async with admission.slots:
-                    pieces, is_ended = await self._take(BLOCK_BYTES - len(rest))
-                    if rest:
-                        pieces.insert(0, rest)
-                    block, rest = _cut(pieces, is_ended=is_ended)
-                    del pieces
+                    if (arrived := self._arrived(wanted)) is not None:
+                        block, rest = _receive_block(arrived, rest), b""
+                    else:
+                        pieces, is_ended = await self._take(wanted)
+                        if rest:
+                            pieces.insert(0, rest)
+                        block, rest = _cut(pieces, is_ended=is_ended)
+                        del pieces
                     if block:
                         yield block
                     del block
+
+    def _arrived(self, count: int) -> RequestBody | None:
+        """Return the body if its next ``count`` bytes can go directly into a block.
+
+        A block is allocated only for bytes that have arrived, so a slow client never holds one.
+        """
+        raw = self._raw
+        if self._decoder is not None or self._admission.queue_bytes < BLOCK_BYTES:
+            return None
+        return raw if isinstance(raw, RequestBody) and raw.has_arrived(count) else None
 
     async def _take(self, bytes_min: int) -> tuple[list[Buffer], bool]:
         """Decode queued pieces until ``bytes_min`` is reached. Also return whether the body
@@ -182,6 +197,12 @@ class Upload:
             pieces += views
             size += sum(map(len, views))
         return pieces, False
+
+
+def _receive_block(body: RequestBody, start: Buffer) -> Buffer:
+    block = aligned_buffer(BLOCK_BYTES)
+    block[: len(start)] = start
+    return block[: len(start) + body.read_into(block[len(start) :])]
 
 
 def _cut(pieces: list[Buffer], *, is_ended: bool) -> tuple[Buffer, bytes]:

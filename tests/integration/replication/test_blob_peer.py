@@ -817,13 +817,13 @@ def test_slow_client_keeps_its_members(tmp_path: Path) -> None:
         sizes: list[int] = []
 
         async def source() -> AsyncIterator[bytes]:
-            for number in range(40):
+            for number in range(60):
                 clock.advance(1)
                 yield bytes([number]) * 20_000
 
         async for piece in to_pieces(source(), clock):
             sizes.append(len(piece.data))
-        assert sum(sizes) == 800_000
+        assert sum(sizes) == 1_200_000
         assert max(sizes) < 150_000
         ends = [sum(sizes[: i + 1]) for i in range(len(sizes))]
         assert PIECE_BYTES in ends
