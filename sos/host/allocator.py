@@ -16,15 +16,15 @@ _SMALLEST_CHUNK_BYTES: Final = 24
 _GAP_CHUNKS: Final = 16_384  # They take 512 KiB.
 
 
-def reuse_large_buffers() -> None:
+def reuse_large_buffers(*, buffer_bytes_max: int = 32 * MIB, kept_bytes: int = 256 * MIB) -> None:
     """Make glibc reuse freed buffers, where it would unmap them and fault new pages in.
 
-    The process then keeps its peak memory, so this suits a command and not a server.
+    Each heap then keeps up to ``kept_bytes`` free. The defaults suit a command and not a server.
     """
     mallopt = getattr(ctypes.CDLL(None), "mallopt", None) if sys.platform == "linux" else None
     if mallopt is not None:  # musl has none
-        mallopt(_M_MMAP_THRESHOLD, 32 * MIB)
-        mallopt(_M_TRIM_THRESHOLD, 256 * MIB)
+        mallopt(_M_MMAP_THRESHOLD, buffer_bytes_max)
+        mallopt(_M_TRIM_THRESHOLD, kept_bytes)
 
 
 @cache

@@ -29,12 +29,13 @@ from sos.base.errors import (
     Unavailable,
     is_shortage,
 )
-from sos.base.limits import DRAIN_S_MAX
+from sos.base.limits import DRAIN_S_MAX, MIB
 from sos.base.metrics import Metrics
 from sos.base.telemetry import log
 from sos.blob.store.buffers import forget_unneeded
 from sos.catalog.integrity.scan import scan_running
 from sos.catalog.store.reader import CatalogReader
+from sos.host.allocator import reuse_large_buffers
 from sos.host.disk import SystemDisk
 from sos.host.io_errors import is_disk_fault, is_no_space, misplaced_path_refusal
 from sos.host.memory_monitor import MemoryMonitor
@@ -72,6 +73,8 @@ def main() -> None:
     )
     gc.set_threshold(_GC_THRESHOLD, 20, 20)
     sys.setswitchinterval(_SWITCH_INTERVAL_S)
+    # Otherwise the heap shrinks after each block of an upload. ``MemoryMonitor`` trims it later.
+    reuse_large_buffers(buffer_bytes_max=2 * MIB, kept_bytes=8 * MIB)
     try:
         failpoints.arm(config.test.failpoints, test_mode=config.test.enabled)
         uvloop.run(_run(inheritance))
