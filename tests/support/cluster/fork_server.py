@@ -62,7 +62,7 @@ class ForkServer:
         self._socket, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
         with theirs:
             self._process = subprocess.Popen(
-                [sys.executable, "-m", __name__, *modules],
+                [sys.executable, "-m", __name__, ",".join(modules)],
                 stdin=theirs.fileno(),
                 cwd=_REPOSITORY,
             )
@@ -227,7 +227,8 @@ FORK_SERVERS: Final = ForkServers()
 
 def _serve() -> tuple[list[str], dict[str, str], list[str]]:
     """Serve requests. Returns only in a fork, with its arguments, environment and output paths."""
-    preload(sys.argv[1:])
+    # One argument, because ``TestNode.children`` recognizes a process by a module argument.
+    preload(sys.argv[1].split(","))
     # After Ctrl-C, the tests still need the server to stop their nodes.
     signal.signal(signal.SIGINT, signal.SIG_IGN)
     while message := os.read(0, _MESSAGE_BYTES_MAX):
