@@ -74,7 +74,7 @@ async def _turn(cluster: Cluster, writers: int, seconds: float) -> list[tuple[st
 
     async def read(client: Connection) -> None:
         nonlocal gets
-        while time.perf_counter() < end_s:
+        while not gets or time.perf_counter() < end_s:
             reply = await client.request("GET", "/read/key")
             assert reply.body == _BODY, reply.body[:300]
             gets += 1

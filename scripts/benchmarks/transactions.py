@@ -241,7 +241,9 @@ async def _changes(
     client: Connection, after: str, *, prefix: str = "", wait_s: int = 0
 ) -> dict[str, Any]:
     query = f"sos-changes&after={quote(after, safe='')}&prefix={quote(prefix, safe='')}"
-    reply = await client.request("GET", f"/{_FEED}", query=f"{query}&wait={wait_s}")
+    reply = await client.request(
+        "GET", f"/{_FEED}", query=f"{query}&wait={wait_s}", timeout_s=wait_s + 60
+    )
     assert reply.status == 200, (reply.status, reply.body[:300])
     return json.loads(reply.body)
 
