@@ -13,6 +13,12 @@ repos:
         entry: .venv-scripts/bin/ruff check
         language: system
         types: [python]
+      - id: javascript
+        name: Biome and TypeScript
+        entry: .venv-scripts/bin/python scripts/javascript.py
+        language: system
+        types: [javascript]
+        pass_filenames: false
       - id: type
         name: mypy --strict
         entry: .venv-scripts/bin/mypy --strict sos

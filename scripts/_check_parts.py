@@ -81,11 +81,12 @@ def _layer(
 PARTS = (
     Part(
         name="lint",
-        purpose="format, lint and import layers",
+        purpose="format, lint and import layers; lint and types of the JavaScript",
         sample=(
             _python("-m", "ruff", "format", "--check", *_SOURCES),
             _python("-m", "ruff", "check", *_SOURCES),
             (str(PYTHON.with_name("lint-imports")), "--no-cache"),
+            _python("scripts/javascript.py"),
         ),
     ),
     Part(

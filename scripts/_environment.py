@@ -14,6 +14,7 @@ import subprocess
 import sys
 import tempfile
 from pathlib import Path
+from typing import NoReturn
 
 ROOT = Path(__file__).resolve().parent.parent
 # The scripts erase and rebuild this directory, so it must not be the user's own `.venv`.
@@ -27,7 +28,7 @@ def say(text: str) -> None:
     print(text, flush=True)
 
 
-def fail(text: str) -> None:
+def fail(text: str) -> NoReturn:
     """Print an error message and exit with code 2."""
     print(f"error: {text}", file=sys.stderr, flush=True)
     raise SystemExit(2)

@@ -5,11 +5,11 @@
     python3 scripts/check.py unit sim      only these parts; --full works here too
     python3 scripts/check.py --list        the parts and their purposes
 
-The script needs only Python 3.11+ and a package index. It creates `.venv-scripts` from
+The script needs Python 3.11+ and a package index. It creates `.venv-scripts` from
 `requirements-dev.lock`. As root on Debian it also installs the tools that inject faults, and
 Chromium. With --full, the compat part installs nginx, HAProxy and real S3 clients (below
 `.clients/`, with pip, npm and micromamba). A test whose program or privilege is missing is skipped
-and named.
+and named. The lint part needs npm, and fails if npm is missing and cannot be installed.
 """
 
 from __future__ import annotations

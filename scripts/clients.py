@@ -38,7 +38,11 @@ HERE = ROOT / "tests" / "compat" / "clients"
 SCENARIOS = HERE / "scenarios"
 HOME = ROOT / ".clients"
 CHECKED_GROUPS = ("small", "conda", "stores", "javascript", "oidc", "helm", "kubernetes")
-NPM_LOCKS = {"javascript": "package-lock.json", "oidc": "oidc/package-lock.json"}
+NPM_LOCKS = {
+    "javascript": HERE / "requirements" / "package-lock.json",
+    "oidc": HERE / "requirements" / "oidc" / "package-lock.json",
+    "checkers": ROOT / "scripts" / "javascript" / "package-lock.json",
+}
 SCENARIO_S_MAX = 420.0
 INSTALL_S_MAX = 1500.0
 RESTARTS_MIN = 2
@@ -134,7 +138,7 @@ def _run(command: list[str], *, cwd: Path | None = None) -> None:
 
 # --- installation ---------------------------------------------------------------------------------
 def _pins(group: str) -> Path:
-    return HERE / "requirements" / NPM_LOCKS.get(group, f"{group}.txt")
+    return NPM_LOCKS.get(group, HERE / "requirements" / f"{group}.txt")
 
 
 def is_installed(group: str) -> bool:

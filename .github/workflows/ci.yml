@@ -32,7 +32,7 @@ jobs:
         with:
           fetch-depth: 0 # The upgrade tests run earlier releases.
           persist-credentials: false
-      # npm and micromamba install the S3 clients.
+      # npm and micromamba install the S3 clients and the JavaScript checkers.
       - uses: actions/setup-node@v4
         with:
           node-version: 20

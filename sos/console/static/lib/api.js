@@ -1,13 +1,18 @@
 /** The client of the console's HTTP API, and the current login. */
 
-/** The login: {access_key, name, issuer, is_root, csrf_token, node, version, is_demo, ...}. */
+/**
+ * The login: {access_key, name, issuer, is_root, csrf_token, node, version, is_demo, ...}.
+ * @type {Record<string, any>}
+ */
 export const session = {};
 
 /** A failed request. `status` is 0 if no answer came; `code` is S3's error code, if any. */
 export class ApiError extends Error {
   constructor(message, status, code = "", details = {}) {
     super(message);
-    Object.assign(this, { status, code, details });
+    this.status = status;
+    this.code = code;
+    this.details = details;
   }
 }
 
@@ -40,7 +45,10 @@ export function answerError(status, text) {
   }
 }
 
-/** Sends a request with the CSRF token, and returns the Response. Throws ApiError unless 2xx. */
+/**
+ * Sends a request with the CSRF token, and returns the Response. Throws ApiError unless 2xx.
+ * @type {(method: string, url: string, options?: RequestInit) => Promise<Response>}
+ */
 export async function send(method, url, { headers, ...options } = {}) {
   let response;
   try {
@@ -53,15 +61,24 @@ export async function send(method, url, { headers, ...options } = {}) {
   return response;
 }
 
-/** Calls a JSON route: `api("POST", "presign", {body, signal})`. */
+/** @typedef {{body?: unknown, signal?: AbortSignal}} CallOptions */
+
+/**
+ * Calls a JSON route: `api("POST", "presign", {body, signal})`.
+ * @type {(method: string, route: string, options?: CallOptions) => Promise<any>}
+ */
 export async function api(method, route, { body, signal } = {}) {
+  /** @type {HeadersInit} */
   const headers = body === undefined ? {} : { "Content-Type": "application/json" };
   const options = { headers, signal, body: JSON.stringify(body) };
   const text = await (await send(method, `api/${route}`, options)).text();
   return text ? JSON.parse(text) : null;
 }
 
-/** Calls a route of the admin API as root: `admin("POST", "/keys", {body, signal})`. */
+/**
+ * Calls a route of the admin API as root: `admin("POST", "/keys", {body, signal})`.
+ * @type {(method: string, path: string, options?: CallOptions) => Promise<any>}
+ */
 export function admin(method, path, { body, signal } = {}) {
   return api("POST", "admin", { body: { method, path, body }, signal });
 }

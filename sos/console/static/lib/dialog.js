@@ -3,7 +3,10 @@
 import { fill, h, uniqueId } from "./dom.js";
 import { button, iconButton, notice } from "./ui.js";
 
-/** Opens a dialog and returns its element. `kind` is "wide" or "drawer". */
+/**
+ * Opens a dialog and returns its element. `kind` is "wide" or "drawer".
+ * @param {{title: string, content: any, actions?: any, kind?: string}} options
+ */
 export function openDialog({ title, content, actions, kind = "" }) {
   const id = uniqueId();
   const close = iconButton("close", "Close", { onclick: () => dialog.close() });
@@ -30,6 +33,9 @@ export function openDialog({ title, content, actions, kind = "" }) {
  * Opens a form or a confirmation. If `submit(signal)` throws, the dialog stays open and shows the
  * error; closing the dialog aborts the signal. Resolves to the result of `submit` (true if it has
  * none), or to null if the user cancels.
+ * @param {{title: string, content: any, submitLabel: string, isDanger?: boolean, kind?: string,
+ *   submit: (signal: AbortSignal) => any}} options
+ * @returns {Promise<any>}
  */
 export function formDialog({ title, content, submitLabel, isDanger, kind, submit }) {
   const closed = new AbortController();

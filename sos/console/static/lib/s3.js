@@ -5,12 +5,20 @@
 
 import { answerError, encodeQuery, send } from "./api.js";
 
-/** Returns the URL of an S3 request. A link to it downloads the object. */
+/** @typedef {{bucket?: string, key?: string, query?: object}} Target */
+
+/**
+ * Returns the URL of an S3 request. A link to it downloads the object.
+ * @param {Target} target
+ */
 export function s3Url({ bucket, key, query }) {
   return `api/s3?${encodeQuery({ bucket, key, query: query && encodeQuery(query) })}`;
 }
 
-/** Sends `s3("PUT", {bucket, key, query, headers, body, signal})` and returns the Response. */
+/**
+ * Sends `s3("PUT", {bucket, key, query, headers, body, signal})` and returns the Response.
+ * @type {(method: string, request: Target & RequestInit) => Promise<Response>}
+ */
 export function s3(method, { bucket, key, query, ...options }) {
   return send(method, s3Url({ bucket, key, query }), options);
 }

@@ -5,7 +5,10 @@ import { icon } from "./icons.js";
 import { bucketHref } from "./router.js";
 import { toast } from "./toast.js";
 
-/** A button, or a link if it has `href`. `kind` is "primary", "danger" or "ghost", and "small". */
+/**
+ * A button, or a link if it has `href`. `kind` is "primary", "danger" or "ghost", and "small".
+ * @type {(label: any, options?: Record<string, any>) => any}
+ */
 export function button(label, { icon: name, kind = "", ...attributes } = {}) {
   const [tag, type] = attributes.href ? ["a", null] : ["button", "button"];
   return h(tag, { type, class: `button ${kind}`, ...attributes }, name && icon(name), label);
@@ -73,7 +76,10 @@ export function facts(pairs) {
   return h("dl", { class: "facts" }, pairs.filter(([, value]) => value || value === 0).map(item));
 }
 
-/** A titled panel. Pass `{title, description, actions}` and the content. */
+/**
+ * A titled panel. Pass `{title, description, actions}` and the content.
+ * @param {{title: string, description?: any, actions?: any}} header
+ */
 export function card({ title, description, actions }, ...content) {
   const text = h("div", {}, h("h2", {}, title), description && h("p", {}, description));
   return h(
@@ -84,7 +90,10 @@ export function card({ title, description, actions }, ...content) {
   );
 }
 
-/** The heading of a page, which also names the browser tab. */
+/**
+ * The heading of a page, which also names the browser tab.
+ * @type {(title: string, options?: {description?: any, actions?: any}) => HTMLElement}
+ */
 export function pageHeader(title, { description, actions } = {}) {
   document.title = `${title} · SOS`;
   return h(
