@@ -27,12 +27,12 @@ def test_nothing_is_lost_whichever_call_fails(path: str, every: int, kind: str) 
 
 @pytest.mark.parametrize("kind", WRITE_KINDS)
 def test_incomplete_write_call_loses_nothing(kind: str) -> None:
-    """P1, P19: each write call of a PUT runs out of space halfway, or fails with EAGAIN."""
-    calls = writes("put")
+    """P1, P19: each write call of an upload runs out of space halfway, or fails with EAGAIN."""
+    calls = writes("multipart")  # One part is streamed, and the other is committed as a group.
 
     assert len(calls) >= 4
     for call in calls:
-        run_path("put", call, kind)
+        run_path("multipart", call, kind)
 
 
 @pytest.mark.parametrize("call", ["rename", "unlink"])
