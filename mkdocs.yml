@@ -42,7 +42,7 @@ nav:
       - Conditional writes and retries: guides/conditional-writes.md
       - Transactions and rename: guides/transactions.md
       - Change feed: guides/change-feed.md
-      - Managing buckets: guides/buckets.md
+      - Buckets and quotas: guides/buckets.md
       - Users, groups and roles: guides/users.md
       - Keys and access control: guides/access-control.md
       - Temporary credentials: guides/temporary-credentials.md
@@ -53,7 +53,6 @@ nav:
       - The web console: guides/console.md
       - Objects in the console: guides/console-objects.md
       - Buckets, keys and cluster in the console: guides/console-administration.md
-      - Usage and quotas: guides/quotas.md
       - The Python client: guides/python-client.md
       - Testing your application: guides/testing.md
       - Checking a store with sos prove: guides/prove.md
