@@ -30,7 +30,7 @@ from sos.blob.fanout import FanOut, WrittenBlob
 from sos.blob.replica_stream import Piece, ReplicaStream, SmallTarget
 from sos.blob.rpc.client import PeerClient
 from sos.blob.rpc.handshake import PeerAddress
-from sos.blob.slow_peers import SlowPeers
+from sos.blob.slow_peers import SLOW_S, SlowPeers
 from sos.blob.store.buffers import PAGE_BYTES, aligned_buffer, is_aligned
 from sos.blob.store.files import BlobFiles
 from sos.blob.store.format import Buffer
@@ -129,7 +129,10 @@ class BlobWriter:
             await upload.wait_for_quorum()
             hit("put.replicate.quorum")
             took = self._clock.monotonic() - started
-            straggler_wait_s = min(STRAGGLER_WAIT_S_MAX, max(STRAGGLER_WAIT_S_MIN, took / 2))
+            # A healthy member may be a whole group commit behind. Reporting its replica later
+            # would cost a probe and a log entry.
+            wanted_s = max(STRAGGLER_WAIT_S_MIN, min(took, SLOW_S), took / 2)
+            straggler_wait_s = min(STRAGGLER_WAIT_S_MAX, wanted_s)
             quorum_at = self._clock.monotonic()
             await upload.wait_for_rest(straggler_wait_s, self.is_slow)
         except BaseException:

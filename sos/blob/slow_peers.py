@@ -1,6 +1,6 @@
 """Tracks slow members, so that they neither delay writes nor exhaust the gateway's memory.
 
-A write normally waits briefly for replicas beyond its quorum, which adds up to half of its
+A write normally waits briefly for replicas beyond its quorum, which can double its
 duration. That wait is wasted on a member that answers probes but has a slow disk, so writes skip it
 for such a member. The replica still completes in the background, and its timing shows when the
 member has recovered.
