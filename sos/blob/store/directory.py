@@ -454,7 +454,7 @@ class BlobDirectory:
         ``seals`` removes the idle temporary directories. Their gateways then cannot store another
         blob here until they call ``unseal``.
         """
-        return await self._slow.submit(self._is_writing, seals=seals)
+        return self.groups.is_busy or await self._slow.submit(self._is_writing, seals=seals)
 
     def _is_writing(self, *, seals: bool) -> bool:
         self._remove_leftovers()

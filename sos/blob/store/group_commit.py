@@ -56,6 +56,11 @@ class GroupCommit:
         loop.call_soon(self._start_groups)  # Blobs from one socket read then share a group.
         return result
 
+    @property
+    def is_busy(self) -> bool:
+        """Whether a blob is queued or being written."""
+        return bool(self._queue or self._running)
+
     def is_behind(self, seconds: float) -> bool:
         """Return whether a blob has been queued for ``seconds``."""
         oldest = next(iter(self._queue.values()), None)
@@ -110,6 +115,8 @@ class GroupCommit:
         try:
             self._syncs_s.append(store_group(self._spool, blobs, self._clock))
         except (DiskFull, Unavailable) as error:
+            # The frames would keep the bodies in the upload memory until a garbage collection.
+            error.__traceback__ = error.__cause__ = error.__context__ = None
             if len(blobs) == 1:
                 return [error]
         else:

@@ -2,6 +2,7 @@
 
 import asyncio
 import errno
+import gc
 import threading
 from contextlib import contextmanager
 from dataclasses import replace
@@ -263,5 +264,33 @@ def test_stalled_clients_neither_block_other_writes_nor_leave_files(tmp_path):
         assert {type(error) for error in await stalling} == {ConnectionResetError}
         await made[0].writer.close()
         assert made[0].stored() == [blob(99).hex()]
+
+    run(tmp_path, 1, test)
+
+
+def test_refused_blobs_free_their_memory_without_a_collection(tmp_path, monkeypatch):
+    def full(file, data, offset):
+        raise DiskFull(errno.ENOSPC, "simulated")
+
+    monkeypatch.setattr(SystemFile, "pwrite", full)
+
+    async def test(made):
+        before = held_bytes()
+        assert await put_all(*made, [small(n, 200 * KIB) for n in range(8)]) == [PeerFull] * 8
+        await until(lambda: held_bytes() <= before)
+
+    gc.disable()
+    try:
+        run(tmp_path, 2, test)
+    finally:
+        gc.enable()
+
+
+def test_drain_does_not_seal_a_disk_with_a_queued_blob(tmp_path):
+    async def test(made):
+        with stalled(made[0]):
+            commit = made[0].files.commit_small(small(1))
+            assert await made[0].files.home.is_writing(seals=True)
+        await commit
 
     run(tmp_path, 1, test)
