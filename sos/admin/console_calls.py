@@ -13,7 +13,7 @@ from typing import Final
 
 import msgspec
 
-from sos.admin.console_messages import Person
+from sos.admin.console_messages import Person, Questions
 from sos.admin.messages import JsonObject, Request, Response, json_response
 from sos.admin.routing import AdminBackend, NotInCluster
 from sos.admin.stores.keys import AccessKeys
@@ -21,6 +21,7 @@ from sos.base.errors import Refusal
 
 IS_ROOT: Final = "/console-calls/is-root"
 PROFILE: Final = "/console-calls/profile"
+DENIALS: Final = "/console-calls/denials"
 PROVIDERS: Final = "/console-calls/providers"
 CLIENT: Final = "/console-calls/client"
 SIGN_IN: Final = "/console-calls/sign-in"
@@ -41,6 +42,9 @@ async def answer_console(backend: AdminBackend, request: Request) -> Response:
             answer = {"is_root": _is_root(keys, **arguments)}
         elif request.path == PROFILE:
             answer = asdict((await stores.logins()).profile(**arguments))
+        elif request.path == DENIALS:
+            asked = msgspec.convert(arguments.pop("asked"), Questions)
+            answer = {"reasons": await (await stores.logins()).denials(asked, **arguments)}
         elif request.path == PROVIDERS:
             answer = {"providers": await (await stores.logins()).providers()}
         elif request.path == CLIENT:

@@ -3,10 +3,28 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import Final
+from typing import Annotated, Final
+
+import msgspec
 
 SESSION_S_MAX: Final = 12 * 3600
 CLUSTER_ACTION: Final = "admin:ServerInfo"  # the permission to see the cluster's state
+
+_Name = Annotated[str, msgspec.Meta(max_length=1024)]
+
+
+class Question(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """Asks whether an operation of the S3 API is denied on a bucket, an object or a folder."""
+
+    operation: Annotated[str, msgspec.Meta(max_length=64)]
+    bucket: Annotated[str, msgspec.Meta(max_length=63)] = ""
+    key: _Name = ""
+    prefix: _Name = ""
+
+
+class Questions(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    questions: Annotated[tuple[Question, ...], msgspec.Meta(max_length=50)]
+    is_anonymous: bool = False  # asks for a client without credentials, and only about GetObject
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -8,6 +8,7 @@ import hashlib
 import re
 from collections.abc import Awaitable, Callable
 from dataclasses import asdict
+from functools import partial
 from importlib import resources
 from typing import Final, NamedTuple
 
@@ -24,6 +25,7 @@ from sos.console.cluster import ClusterRoutes
 from sos.console.demo_control import is_demo
 from sos.console.logins import Logins, set_cookie
 from sos.console.origin import Browser, OriginPolicy, check_same_origin
+from sos.console.permissions import predict_denials
 from sos.console.responses import (
     PAGE_POLICY,
     POLICY_HEADER,
@@ -35,7 +37,7 @@ from sos.console.responses import (
 from sos.console.s3_client import S3Client
 from sos.console.s3_proxy import S3Proxy
 from sos.console.sessions import Sessions
-from sos.console.share import Sharing
+from sos.console.share import Sharing, describe_endpoint
 from sos.console.single_sign_on import SingleSignOn
 from sos.console.uploads import UploadTracker
 from sos.s3.auth.signer import Signer
@@ -113,6 +115,9 @@ class Console:
             ("POST", "presign"): _Route(sharing.presign, _KeyCheck.REQUIRED),
             ("GET", "buckets"): _Route(buckets.list_buckets, _KeyCheck.REQUIRED),
             ("POST", "public"): _Route(buckets.set_public, _KeyCheck.REQUIRED),
+            ("POST", "permissions"): _Route(
+                partial(predict_denials, admin, config.s3), _KeyCheck.IF_AVAILABLE
+            ),
             ("GET", "cluster"): _Route(cluster.overview, _KeyCheck.IF_AVAILABLE),
             ("GET", "doctor"): _Route(cluster.doctor, _KeyCheck.IF_AVAILABLE),
             ("POST", "admin"): _Route(cluster.admin, _KeyCheck.IF_AVAILABLE),
@@ -188,6 +193,7 @@ class Console:
                 "access_key": session.credentials.access_key,
                 "is_root": await self._admin.is_root(session.credentials),
                 **asdict(await self._logins.profile(call)),
+                **describe_endpoint(config, call.browser),
                 "csrf_token": session.csrf_token,
                 "node": config.node.name,
                 "version": __version__,

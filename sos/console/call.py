@@ -43,6 +43,16 @@ class Call:
     def caller(self) -> Caller:
         return Caller(credentials=self.session.credentials, browser=self.browser)
 
+    @property
+    def login(self) -> dict[str, str]:
+        """The arguments that identify this login and its browser to the core."""
+        return {
+            "access_key": self.session.credentials.access_key,
+            "session_token": self.session.credentials.session_token,
+            "address": self.browser.address,
+            "scheme": self.browser.scheme,
+        }
+
 
 async def read_json(raw: web.BaseRequest, kind: type[Body]) -> Body:
     """Read and validate a JSON body. Raises: ConsoleError."""

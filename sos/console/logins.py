@@ -124,13 +124,7 @@ class Logins:
 
         Raises: ConsoleError.
         """
-        arguments = {
-            "access_key": call.session.credentials.access_key,
-            "session_token": call.session.credentials.session_token,
-            "address": call.browser.address,
-            "scheme": call.browser.scheme,
-        }
-        answer = await self._admin.ask_core("GET", console_calls.PROFILE, arguments)
+        answer = await self._admin.ask_core("GET", console_calls.PROFILE, call.login)
         profile = msgspec.convert(answer, Profile)
         call.session.is_plain_key = profile.is_plain_key
         return profile

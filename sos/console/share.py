@@ -1,4 +1,4 @@
-"""Creates presigned links to objects."""
+"""The address of the S3 port as a browser's user reaches it, and presigned links to objects."""
 
 from __future__ import annotations
 
@@ -8,8 +8,9 @@ from urllib.parse import urlsplit
 import msgspec
 from aiohttp import web
 
+from sos.admin.messages import JsonObject
 from sos.base.clock import Clock
-from sos.config.model import S3Config
+from sos.config.model import Config, S3Config
 from sos.console.call import Call, read_json
 from sos.console.logins import Logins
 from sos.console.origin import DEFAULT_PORTS, Browser, authority, is_loopback_host
@@ -79,6 +80,16 @@ class Sharing:
                 "start the node with --s3-public-url."
             )
         return respond_json(document)
+
+
+def describe_endpoint(config: Config, browser: Browser) -> JsonObject:
+    """Return what an S3 client needs besides a key."""
+    scheme, host, port = s3_endpoint(config.s3, browser)
+    return {
+        "s3_endpoint": f"{scheme}://{authority(scheme, host, port)}",
+        "is_endpoint_local": is_loopback_host(host),
+        "region": config.s3.region,
+    }
 
 
 def s3_endpoint(config: S3Config, browser: Browser) -> tuple[str, str, int]:

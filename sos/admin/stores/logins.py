@@ -2,16 +2,18 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Iterator
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
-from sos.admin.console_messages import CLUSTER_ACTION, SESSION_S_MAX, Person, Profile
+from sos.admin.console_messages import CLUSTER_ACTION, SESSION_S_MAX, Person, Profile, Questions
 from sos.admin.messages import JsonObject
 from sos.admin.stores import keys
 from sos.admin.stores.catalog import OperatorCatalog
 from sos.base.clock import Clock, IdSource
 from sos.base.errors import Conflict, NotFound, Refusal
+from sos.base.limits import KEY_BYTES_MAX
 from sos.catalog.rules.identity_reader import IdentityReader
 from sos.catalog.schema.identities import ProviderRecord, SignInSettings
 from sos.catalog.schema.master_keys import plain_secret
@@ -23,6 +25,8 @@ from sos.iam.sessions import SessionIssuer
 from sos.s3.access.builtin_policies import BUILTIN_POLICIES
 from sos.s3.access.decisions import decide
 from sos.s3.access.policy_context import context_of_connection
+from sos.s3.access.prediction import OPERATIONS, Predictor, Target
+from sos.s3.access.rules_cache import RulesCache
 from sos.s3.auth.caller import Caller
 from sos.s3.auth.callers import Callers
 from sos.s3.auth.session_token import SessionClaims, SessionKind, TokenTooLarge, decode_token
@@ -41,8 +45,12 @@ class _NotSignedIn(Refusal):
     status = 401
 
 
+class _BadQuestion(Refusal):
+    status = 400
+
+
 class ConsoleLogins:
-    """Methods raise Refusal or Unavailable. ``profile`` and ``providers`` need no majority."""
+    """Methods raise Refusal or Unavailable. Only ``client`` and ``sign_in`` need a majority."""
 
     def __init__(self, member: LocalMember, *, region: str, clock: Clock, ids: IdSource) -> None:
         self._member = member
@@ -84,6 +92,33 @@ class ConsoleLogins:
             issuer=issuer,
             account=account.name if account else keys.ROOT_ACCOUNT,
         )
+
+    async def denials(
+        self, asked: Questions, access_key: str, session_token: str, address: str, scheme: str
+    ) -> list[str]:
+        """Return why S3 would deny each question's operation, or "" if it might not."""
+        context = context_of_connection(
+            address, scheme, region=self._region, now_ms=self._clock.wall_ms()
+        )
+        rules, reasons = RulesCache(), []
+        for question in asked.questions:
+            operation = question.operation
+            if operation not in (("GetObject",) if asked.is_anonymous else OPERATIONS):
+                raise _BadQuestion(f"The console cannot ask about the operation {operation!r}.")
+            if len(question.key.encode()) > KEY_BYTES_MAX:
+                raise _BadQuestion(f"A key has at most {KEY_BYTES_MAX} bytes.")
+            target = Target(question.bucket, question.key, question.prefix)
+            with self._member.store.view() as view:
+                predictor = Predictor(view, rules, context)
+                if asked.is_anonymous:
+                    reasons.append(
+                        "" if predictor.is_public(target) else "The object is not public."
+                    )
+                else:
+                    caller = self._caller(view, access_key, session_token)
+                    reasons.append(predictor.denial(caller, operation, target))
+            await asyncio.sleep(0)  # Large policies must not delay Raft's heartbeats.
+        return reasons
 
     async def providers(self) -> list[JsonObject]:
         """List the issuers through which people can sign in. The result is public."""

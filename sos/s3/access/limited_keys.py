@@ -6,12 +6,12 @@ level read or write. Each operation declares the level that it needs and what it
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, assert_never
+from typing import TYPE_CHECKING, Any, assert_never
 
 from sos.s3.access.acl import OWNER_ONLY_ACLS
 from sos.s3.errors import AccessDenied
 from sos.s3.routing import operations as ops
-from sos.s3.routing.declaration import KeyLevel, KeyScope
+from sos.s3.routing.declaration import Declaration, KeyLevel, KeyScope
 from sos.s3.routing.registry import declaration_of
 
 if TYPE_CHECKING:
@@ -31,39 +31,46 @@ def check_limits(key: AccessKeyRecord, operation: ops.Operation) -> None:
     Raises: AccessDenied.
     """
     declaration = declaration_of(operation)
-    if declaration.key_level is not KeyLevel.READ:
-        if key.read_only:
-            raise _denied("this access key is read-only")
-        if key.objects_only:
-            if getattr(operation, "bypasses", False):
-                raise needs_admin("bypass governance retention")
-            if declaration.key_level is not KeyLevel.WRITE:
-                raise needs_admin(declaration.admin_task)
-            # The handler checks an ACL that comes in the body.
-            check_object_acl(key, getattr(operation, "acl", ""))
-    if (
-        key.buckets
-        and isinstance(operation, ops.BucketOperation)
-        and operation.bucket not in key.buckets
-    ):
-        raise _denied("this access key is limited to other buckets")
+    name = ""
+    if isinstance(operation, ops.ObjectOperation):
+        name = operation.key
+    elif isinstance(operation, ops.ListOperation):
+        name = operation.list.prefix
+    bucket = operation.bucket if isinstance(operation, ops.BucketOperation) else None
+    check_target(key, declaration, bucket, name)
+    if key.objects_only and declaration.key_level is not KeyLevel.READ:
+        if getattr(operation, "bypasses", False):
+            raise needs_admin("bypass governance retention")
+        # The handler checks an ACL that comes in the body.
+        check_object_acl(key, getattr(operation, "acl", ""))
     if declaration.is_copy:
         assert isinstance(operation, ops.CopyObject | ops.UploadPartCopy)
         source = operation.source
         if (key.buckets and source.bucket not in key.buckets) or not allows_key(key, source.key):
             raise _denied("the copy source is outside the buckets or prefixes of this access key")
-    if key.prefixes and not _is_within_prefixes(key, operation, declaration.key_scope):
+
+
+def check_target(
+    key: AccessKeyRecord, declaration: Declaration[Any], bucket: str | None, name: str
+) -> None:
+    """Check the access level, the bucket, and the object key or listed prefix ``name``.
+
+    Raises: AccessDenied.
+    """
+    if key.read_only and declaration.key_level is not KeyLevel.READ:
+        raise _denied("this access key is read-only")
+    if key.objects_only and declaration.key_level is KeyLevel.ADMIN:
+        raise needs_admin(declaration.admin_task)
+    if key.buckets and bucket is not None and bucket not in key.buckets:
+        raise _denied("this access key is limited to other buckets")
+    if key.prefixes and not _is_within_prefixes(key, name, declaration.key_scope):
         raise _denied("this access key is limited to key prefixes that do not cover the request")
 
 
-def _is_within_prefixes(key: AccessKeyRecord, operation: ops.Operation, scope: KeyScope) -> bool:
+def _is_within_prefixes(key: AccessKeyRecord, name: str, scope: KeyScope) -> bool:
     match scope:
-        case KeyScope.OBJECT:
-            return isinstance(operation, ops.ObjectOperation) and allows_key(key, operation.key)
-        case KeyScope.LISTING:
-            return isinstance(operation, ops.ListOperation) and allows_key(
-                key, operation.list.prefix
-            )
+        case KeyScope.OBJECT | KeyScope.LISTING:
+            return allows_key(key, name)
         case KeyScope.EACH_KEY | KeyScope.BUCKET_INFO | KeyScope.ACCOUNT:
             return True
         case KeyScope.NEW_BUCKET:

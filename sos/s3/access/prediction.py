@@ -1,0 +1,219 @@
+"""Predicts which operations S3 would deny, so that the console can disable their controls. Pure.
+
+The answer comes from the functions that authorize requests. The headers of a future request are
+unknown, and in a folder so is its key. Each statement that depends on them is first resolved in the
+caller's favour, so a predicted denial is certain. A prediction never grants anything.
+"""
+
+from __future__ import annotations
+
+import re
+from dataclasses import replace
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
+
+from sos.s3.access.actions import DELETE, GET, Permission
+from sos.s3.access.decisions import Decision, decide
+from sos.s3.access.limited_keys import check_target, needs_admin
+from sos.s3.access.permissions import CONTENT_ACTIONS, BucketRules, decide_s3, may
+from sos.s3.access.policy import ARN_PREFIX, Effect, Policy, Resource, Statement
+from sos.s3.access.policy_context import context_of_object
+from sos.s3.access.policy_patterns import Pattern
+from sos.s3.auth.caller import ANONYMOUS_CALLER
+from sos.s3.errors import AccessDenied
+from sos.s3.routing.declaration import Declaration, KeyScope
+from sos.s3.routing.registry import DECLARATIONS
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator, Mapping
+
+    from sos.catalog.schema.model import AccessKeyRecord
+    from sos.catalog.store.views import View
+    from sos.s3.access.rules_cache import RulesCache
+    from sos.s3.auth.caller import Caller
+
+_ANYTHING: Final = Pattern("*")
+# One class serves several operations of the S3 API. Their names are the method and this noun.
+_NOUNS: Final = {
+    "cors": "BucketCors",
+    "encryption": "BucketEncryption",
+    "legal-hold": "ObjectLegalHold",
+    "lifecycle": "BucketLifecycleConfiguration",
+    "notification": "BucketNotificationConfiguration",
+    "object-lock": "ObjectLockConfiguration",
+    "ownershipControls": "BucketOwnershipControls",
+    "policy": "BucketPolicy",
+    "publicAccessBlock": "PublicAccessBlock",
+    "retention": "ObjectRetention",
+    "tagging": "BucketTagging",
+}
+# The actions that these operations always need, but do not declare. A rename names its source.
+_UNDECLARED_ACTIONS: Final = {
+    "CreateBucket": ("s3:createbucket",),
+    "DeleteObjects": (DELETE,),
+    "RenameObject": (GET, DELETE),
+}
+_OBJECT_SCOPES: Final = (KeyScope.OBJECT, KeyScope.EACH_KEY)
+
+
+class _Operation(NamedTuple):
+    declaration: Declaration[Any]
+    actions: tuple[str, ...]
+
+
+def _named_operations() -> Iterator[tuple[str, _Operation]]:
+    for each in DECLARATIONS:
+        name = each.operation.__name__
+        if name.endswith(("BucketSetting", "ObjectLock")):
+            name = each.method.title() + _NOUNS[each.selector]
+        if name == "DeleteBucketLifecycleConfiguration":
+            name = "DeleteBucketLifecycle"
+        actions = _UNDECLARED_ACTIONS.get(name, each.actions)
+        if actions and not name.endswith("Subresource"):
+            yield name, _Operation(each, actions)
+        if each.version_actions:
+            yield name.replace("Object", "ObjectVersion"), _Operation(each, each.version_actions)
+
+
+OPERATIONS: Final = dict(_named_operations())
+
+
+class Target(NamedTuple):
+    """A bucket, an object or a folder. Without ``key``, it is any object below ``prefix``."""
+
+    bucket: str
+    key: str = ""
+    prefix: str = ""
+
+
+class Predictor:
+    """Answers for one client, whose condition keys are in ``context``."""
+
+    def __init__(self, view: View, rules: RulesCache, context: Mapping[str, str]) -> None:
+        self._view = view
+        self._rules = rules
+        self._context = context
+
+    def denial(self, caller: Caller, operation: str, target: Target) -> str:
+        """Return a sentence on why one of ``OPERATIONS`` would be denied, or else ""."""
+        declaration, actions = OPERATIONS[operation]
+        scope = declaration.key_scope
+        if reason := _exceeded_limit(caller.key, declaration, target):
+            return reason
+        bucket = None if scope is KeyScope.NEW_BUCKET else self._view.bucket(target.bucket)
+        rules = None if bucket is None else self._rules.of(self._view, bucket)
+        for action in actions:
+            decision = self._decide(caller, rules, action, scope, target)
+            is_own = rules is None or rules.owner == caller.account
+            # The object is not read, so that the answer cannot reveal whether it exists.
+            may_have_acl = rules is not None and rules.has_acls and action in CONTENT_ACTIONS
+            if decision.is_allowed or (may_have_acl and not (is_own and decision.is_explicit_deny)):
+                continue
+            if is_own:
+                return f"You may not use {operation} here: {decision.reason}."
+            # The precise cause would reveal the bucket's configuration.
+            return f"This bucket belongs to another account, and {operation} is not granted to you."
+        return ""
+
+    def is_public(self, target: Target) -> bool:
+        """Whether a plain GET without credentials would return the object."""
+        bucket = self._view.bucket(target.bucket)
+        if bucket is None or not target.key:
+            return False
+        record = self._view.object(bucket.bucket_id, target.key)
+        if record is None or record.is_marker:
+            return False
+        rules = self._rules.of(self._view, bucket)
+        permission = Permission(GET, target.bucket, target.key)
+        context = {**self._context, **context_of_object(record.tags)}
+        return may(ANONYMOUS_CALLER.principal, rules, permission, context, record)
+
+    def _decide(
+        self,
+        caller: Caller,
+        rules: BucketRules | None,
+        action: str,
+        scope: KeyScope,
+        target: Target,
+    ) -> Decision:
+        principal = caller.principal
+        context = {**self._context, **principal.context}
+        key, below = "", None
+        if scope is KeyScope.LISTING:
+            context["s3:prefix"] = target.key or target.prefix
+        elif scope in _OBJECT_SCOPES:
+            key = target.key
+            below = None if key else f"{target.bucket}/{target.prefix}"
+        elif not target.bucket:
+            below = ""
+
+        def best_case(policy: Policy) -> Policy:
+            resolved = (_best_case(each, context, below) for each in policy.covering(action))
+            return Policy(name=policy.name, statements=tuple(filter(None, resolved)))
+
+        principal = replace(
+            principal,
+            policies=principal.policies and tuple(map(best_case, principal.policies)),
+            narrowing=tuple(map(best_case, principal.narrowing)),
+        )
+        if rules is None:
+            path = f"{target.bucket}/{key}" if key else target.bucket
+            return decide(principal, action, ARN_PREFIX + path, context)
+        if rules.policy is not None:
+            # Dropping a condition must not make the policy count as public.
+            block = rules.block._replace(restrict=rules.block.restrict and rules.policy.is_public)
+            rules = rules._replace(policy=best_case(rules.policy), block=block)
+        return decide_s3(principal, rules, Permission(action, target.bucket, key), context)
+
+
+def _exceeded_limit(key: AccessKeyRecord, declaration: Declaration[Any], target: Target) -> str:
+    name = target.key or target.prefix
+    if not target.key and declaration.key_scope in _OBJECT_SCOPES:
+        name = next((each for each in key.prefixes if each.startswith(name)), name)
+    if declaration.key_scope is KeyScope.EACH_KEY:
+        declaration = OPERATIONS["DeleteObject"].declaration
+    try:
+        check_target(key, declaration, target.bucket or None, name)
+        if declaration.key_scope is KeyScope.NEW_BUCKET and key.objects_only:
+            raise needs_admin("create a bucket")
+    except AccessDenied as error:
+        clause = error.message.removeprefix("Access Denied: ")
+        return clause[0].upper() + clause[1:]
+    return ""
+
+
+def _best_case(
+    statement: Statement, known: Mapping[str, str], below: str | None
+) -> Statement | None:
+    """Widen an Allow to all that it might match, and drop a Deny that might not match.
+
+    ``below`` is how the resource starts, or None if the whole resource is known.
+    """
+    is_allow = statement.effect is Effect.ALLOW
+    conditions = tuple(
+        condition
+        for condition in statement.conditions
+        if {condition.key}.union(*(each.keys for each in condition.templates)) <= known.keys()
+    )
+    if not is_allow and len(conditions) < len(statement.conditions):
+        return None
+    resources = []
+    for resource in statement.resources:
+        path = resource.path
+        if below is None and (isinstance(path, Pattern) or set(path.keys) <= known.keys()):
+            resources.append(resource)
+            continue
+        is_match = _matches_below(resource, known, below or "")
+        if is_match or (is_match is None and is_allow is not statement.is_not_resources):
+            resources.append(resource._replace(path=_ANYTHING))
+    return replace(statement, conditions=conditions, resources=tuple(resources))
+
+
+def _matches_below(resource: Resource, known: Mapping[str, str], below: str) -> bool | None:
+    """Whether ``resource`` matches the paths that start with ``below``; None if that varies."""
+    path = resource.path
+    if (prefix := path.open_prefix(known)) is not None:
+        return below.startswith(prefix) or (None if prefix.startswith(below) else False)
+    if not isinstance(path, Pattern):
+        return None
+    literal, *rest = re.split(r"[*?$]", path.text, maxsplit=1)
+    return None if literal.startswith(below) or (rest and below.startswith(literal)) else False
