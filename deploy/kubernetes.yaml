@@ -1,4 +1,4 @@
-# A three-node cluster. docs/operating/deploying.md explains how to install it and what was tested.
+# A three-node cluster. docs/operating/deploying.md explains how to install it.
 # Create the Secret `sos` and set `image` before you apply this file.
 apiVersion: v1
 kind: Service

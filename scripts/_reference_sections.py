@@ -14,6 +14,7 @@ from typing import Any
 import click
 import msgspec
 from _environment import fail
+from _reference_levels import actions_by_level
 from _reference_source import declared_exit_codes, declared_metrics
 
 from sos.admin.authentication import AuthPolicy, DirectoryAccess
@@ -111,7 +112,7 @@ def _option(option: click.Option, context: click.Context) -> tuple[str, str]:
     usage = ", ".join(option.opts)
     text = _required(option.help, f"{context.command_path} {usage}")
     text, _, default = text.removesuffix("]").partition(" [default: ")
-    text = text[0].upper() + text[1:].removesuffix(".") + "."
+    text = text[0].upper() + text[1:].rstrip().removesuffix(".") + "."
     if isinstance(option.type, click.Choice):
         # Markdown renderers disagree about a `|` inside code in a table, so list the choices here.
         usage += " VALUE"
@@ -212,11 +213,17 @@ def _exit_codes() -> str:
     return _table(("Code", "Meaning"), ((str(code), text) for code, text in declared_exit_codes()))
 
 
+def _feature_levels() -> str:
+    rows = ((str(level), action) for level, action in actions_by_level())
+    return _table(("Level", "Raised by"), rows)
+
+
 SECTIONS = {
-    "configuration.md": _settings,
-    "command-line.md": _commands,
-    "admin-api.md": _routes,
-    "iam-api.md": _iam_actions,
-    "metrics.md": _metrics,
-    "exit-codes.md": _exit_codes,
+    "reference/configuration.md": _settings,
+    "reference/command-line.md": _commands,
+    "reference/admin-api.md": _routes,
+    "reference/iam-api.md": _iam_actions,
+    "reference/metrics.md": _metrics,
+    "reference/exit-codes.md": _exit_codes,
+    "operating/upgrades.md": _feature_levels,
 }

@@ -1,4 +1,4 @@
-"""Generates the reference pages in docs/reference/ from the declarations in the code.
+"""Generates the reference pages and the table of feature levels from the declarations in the code.
 
     python3 scripts/reference.py           rewrite the pages
     python3 scripts/reference.py --check   change nothing, and exit with 1 if a page is stale
@@ -28,7 +28,7 @@ def main() -> int:
 
     is_stale = False
     for name, generate in SECTIONS.items():
-        page = f"docs/reference/{name}"
+        page = f"docs/{name}"
         text = (ROOT / page).read_text(encoding="utf-8")
         before, _, rest = text.partition(BEGIN)
         _, end, after = rest.partition(END)

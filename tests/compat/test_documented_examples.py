@@ -184,7 +184,7 @@ def test_blocks_are_found_in_every_fence_style():
     assert code_blocks(text) == ["a\n", "b\n", "c\n"]
 
 
-@pytest.mark.parametrize("page", [README, "CHANGELOG.md"])
+@pytest.mark.parametrize("page", [README, "CHANGELOG.md", "CONTRIBUTING.md", "SECURITY.md"])
 def test_links_outside_the_site_resolve(page):
     """`mkdocs build --strict` checks only the pages below docs/."""
     targets = re.findall(r"\]\(([^)#]+)", (ROOT / page).read_text())

@@ -40,7 +40,7 @@ class NewKey(Struct, frozen=True, forbid_unknown_fields=True):
         str | UnsetType, Meta(description="`read`, `write` or `admin` (the default).")
     ] = UNSET
     read_only: Annotated[
-        bool | UnsetType, Meta(description="Release 0.2.0 sends this instead of `access`.")
+        bool | UnsetType, Meta(description="The older form of `access`: true means `read`.")
     ] = UNSET
     buckets: Annotated[
         _BucketsOrPrefixes, Meta(description="Limits the key to these buckets, at most 100.")

@@ -41,6 +41,14 @@ def test_every_test_that_a_page_names_exists() -> None:
     assert [(page, name) for page, name in named if name not in defined] == []
 
 
+def test_index_links_to_every_page_for_users() -> None:
+    linked = set(re.findall(r"\]\(([^)#]+)", (ROOT / "docs/index.md").read_text()))
+    folders = ("guides", "operating", "reference")
+    pages = {f"{page.parent.name}/{page.name}" for page in PAGES if page.parent.name in folders}
+
+    assert pages - linked == set()
+
+
 def test_every_promise_has_tests() -> None:
     """Each test in the table of promises names its promise, and the table lists its mutants."""
     text = (ROOT / "docs" / "contributing" / "promises.md").read_text()

@@ -8,6 +8,8 @@ from pathlib import Path
 
 import pytest
 
+from sos.base.features import LEVEL
+from sos.catalog.schema.commands import COMMAND_REGISTRY
 from tests.support.release.interface import pinned
 
 REPOSITORY = Path(__file__).parents[3]
@@ -34,8 +36,8 @@ def test_pages_are_current_in_any_environment(reference, monkeypatch):
 
 
 def test_stale_page_is_named_and_then_rewritten(reference, tmp_path, capsys):
-    pages = shutil.copytree(REPOSITORY / "docs/reference", tmp_path / "docs/reference")
-    page = pages / "metrics.md"
+    pages = shutil.copytree(REPOSITORY / "docs", tmp_path / "docs")
+    page = pages / "reference/metrics.md"
     current = page.read_text() + "\nA paragraph after the generated section.\n"
     stale = current.replace("sos_raft_term", "sos_renamed")
     page.write_text(stale)
@@ -45,6 +47,15 @@ def test_stale_page_is_named_and_then_rewritten(reference, tmp_path, capsys):
     assert page.read_text() == stale
     assert reference(root=tmp_path) == 0
     assert page.read_text() == current
+
+
+def test_new_command_must_say_what_raises_the_feature_level(reference, monkeypatch, capsys):
+    monkeypatch.setitem(COMMAND_REGISTRY.levels, (127, 1), LEVEL)
+
+    with pytest.raises(SystemExit):
+        reference("--check")
+
+    assert "needs an action for (tag, version) [(127, 1)]" in capsys.readouterr().err
 
 
 def test_metrics_page_has_the_type_and_labels_of_every_released_metric():

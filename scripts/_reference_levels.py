@@ -1,0 +1,60 @@
+"""Lists the actions that raise a cluster's feature level, for the table on the upgrade page.
+
+The levels come from the declarations in sos/catalog/schema/commands.py. Every command version that
+the oldest supported release lacks must appear here, so the table cannot miss one.
+"""
+
+from __future__ import annotations
+
+from _environment import fail
+
+from sos.base.features import LEVEL_DEFERRED_CLEANUP, LEVEL_TRANSACTIONS
+from sos.catalog.schema.commands import COMMAND_REGISTRY
+
+_OLDEST_LEVEL = LEVEL_DEFERRED_CLEANUP  # The level of 0.2.0.
+
+# Each action, with the (tag, version) of the commands that it proposes or that follow from it.
+_ACTIONS = {
+    "A conditional write from an AWS SDK": [(37, 1)],
+    "A storage class other than `STANDARD`": [(36, 1)],
+    "`sos key create --access write`, `sos key rotate-root`": [(9, 4), (42, 1)],
+    "Requiring [node TLS](#node-tls), `sos cluster rotate-key`": [(63, 1), (64, 1)],
+    "A quota, `sos key limit`, a key that expires": [(38, 1), (45, 1), (46, 1)],
+    "A `sos bucket` command that changes another account's bucket": [(47, 1)],
+    "A master key, an encrypted object": [(71, 1), (72, 1), (73, 1), (67, 1), (68, 1), (37, 2)],
+    "An encryption setting, a bucket policy with an escape such as `${*}`": [(30, 3), (70, 1)],
+    "`sos backup create`": [(50, 1), (51, 1), (52, 1)],
+    "`sos lifecycle pause` or `resume`": [(53, 1), (54, 1)],
+    "`sos import`, the restore of a bucket": [(55, 1), (56, 1), (57, 1)],
+    "An unfinished multipart upload, once one leader has seen all members upgraded for an hour": [
+        (12, 4)
+    ],
+    "A transaction, a rename, `sos prove` without `--no-extensions`": [(110, 1), (37, 3)],
+    "A change feed, a listener such as `mc watch`": [(80, 1), (81, 1), (82, 1), (83, 1), (31, 2)],
+    "A webhook, a notification configuration": [(120, 1), (121, 1), (30, 4), (100, 1)],
+    "`sos cluster set replicas`": [(84, 1), (86, 1), (87, 1), (91, 1), (92, 1), (95, 1), (7, 3)],
+    "`sos cluster set repair-after`": [(85, 1)],
+    "A user, group, role, managed policy, issuer or temporary credential": [(49, 1)],
+    "A bucket policy that names users or roles, or uses their keys or variables": [(30, 5)],
+    "An `arn:minio:` notification rule": [(30, 6), (100, 2)],
+    "A webhook with a token, or with a name that starts with `_`": [(120, 2)],
+    "`sos minio server` with a changed root password, or a former root user": [(42, 2)],
+    "`sos cluster raise-level`": [(12, 7)],
+}
+# These raise the level through the member list, which is not a command.
+_MEMBER_CHANGES = {"Adding a storage node, `sos member demote`": LEVEL_TRANSACTIONS}
+# The versions of RaiseLevel that no upgraded cluster proposes.
+_NOT_AFTER_UPGRADES = [(12, 3), (12, 5), (12, 6)]
+
+
+def actions_by_level() -> list[tuple[int, str]]:
+    """Return each action with the level that it activates, the highest level first."""
+    levels = COMMAND_REGISTRY.levels
+    newer = {command for command, level in levels.items() if level > _OLDEST_LEVEL}
+    if unlisted := newer.difference(_NOT_AFTER_UPGRADES, *_ACTIONS.values()):
+        fail(f"scripts/_reference_levels.py needs an action for (tag, version) {sorted(unlisted)}")
+    rows = []
+    for action, commands in _ACTIONS.items():
+        rows += [(level, action) for level in {levels[command] for command in commands}]
+    rows += [(level, action) for action, level in _MEMBER_CHANGES.items()]
+    return sorted(rows, key=lambda row: -row[0])
