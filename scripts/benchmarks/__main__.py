@@ -40,7 +40,7 @@ SCENARIOS = {
     "resync": "how fast a restarted node pulls the blobs that it missed",
     "repair": "the CPU time and memory of repair and comparison, beside the last release",
     "transactions": "transactions, and the latency and cost of the change feed",
-    "placement": "a simulation of placement and repair for 100 nodes",
+    "placement": "a simulation of placement and repair for 64 nodes",
     "space": "disk bytes per small object, and the size of an emptied node",
     "growth": "speed, start-up and memory as objects and connections grow",
     "capacity": "balance, a join and a repair with three replicas on six nodes",

@@ -1,4 +1,4 @@
-"""Simulates placement and repair for 100 nodes and a billion blobs, from a random sample.
+"""Simulates placement and repair for 64 nodes and a billion blobs, from a random sample.
 
 Targets come from the product's placement function. The catalog's cost for each blob is measured by
 applying real commands, and then extrapolated. No node runs, and no blob is copied.
@@ -26,7 +26,7 @@ from sos.catalog.schema.replicas.placement import NodePlacement, PlacementPolicy
 from sos.catalog.store.catalog_store import CatalogStore
 from tests.support.samples import catalog as samples
 
-_NODES: Final = 100
+_NODES: Final = 64
 _ZONES: Final = 5
 _REPLICAS: Final = 3
 _BLOBS: Final = 10**9
