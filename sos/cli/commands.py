@@ -7,6 +7,8 @@ from importlib import import_module
 from typing import Final, NamedTuple
 
 import click
+from click.exceptions import NoSuchCommand
+from click.shell_completion import CompletionItem
 
 from sos import __version__
 from sos.base.errors import ConfigProblems, SosError, StartRefused
@@ -40,6 +42,9 @@ _LAZY: Final = {
         "compact",
         "Return the space of deleted small objects to the file system.",
     ),
+    "completion": _Lazy(
+        "usage", "completion", "Print the script that completes commands in a shell."
+    ),
     "demo": _Lazy("trials.demo", "demo", "Run a whole cluster on this machine until Ctrl-C."),
     "disk": _Lazy("operations.disk", "disk", "List, add, drain and remove the disks of a node."),
     "doctor": _Lazy("operations.doctor", "doctor", "Say what is wrong, and what to do about it."),
@@ -49,6 +54,7 @@ _LAZY: Final = {
     "group": _Lazy(
         "identity.group", "group", "Manage groups, whose policies apply to all their members."
     ),
+    "help": _Lazy("usage", "show_help", "Show the help of a command."),
     "import": _Lazy(
         "transfer.importer",
         "import_buckets",
@@ -101,12 +107,34 @@ _LAZY: Final = {
     "status": _Lazy("operations.status", "status", "Show the cluster as one node sees it."),
     "user": _Lazy("identity.user", "user", "Manage users, their policies and their access keys."),
     "verify": _Lazy("offline.verify", "verify", "Check the directory of a stopped node."),
+    "version": _Lazy("usage", "version", "Show the release of this program."),
     "watch": _Lazy(
         "buckets.watch", "watch", "Print the changes to a bucket's objects as they happen."
     ),
     "webhook": _Lazy(
         "buckets.webhook", "webhook", "Add, list and remove the targets of event notifications."
     ),
+}
+# The sections of `sos --help`.
+_TASKS: Final = {
+    "Run a node": ("serve", "demo", "minio", "config"),
+    "Monitor": ("status", "doctor", "scrub"),
+    "Manage buckets": ("bucket", "lifecycle", "watch", "webhook"),
+    "Control access": ("key", "user", "group", "policy", "role", "session", "issuer", "account"),
+    "Encrypt": ("encryption", "master-key"),
+    "Change the cluster": ("member", "disk", "cluster", "compact"),
+    "Back up and migrate": ("backup", "restore", "import"),
+    "Repair a stopped node": ("verify", "rejoin", "recover"),
+    "Test any S3 store": ("prove", "bench"),
+    "Get help": ("help", "version", "completion"),
+}
+# The flags of `minio server`, and their equivalents in `sos serve`.
+_MINIO_FLAGS: Final = {
+    "--address": "--s3",
+    "--console-address": "--admin",
+    "--certs-dir": "--s3-tls-cert and --s3-tls-key",
+    "--quiet": "--log-level warning",
+    "--json": "--log-format json",
 }
 
 
@@ -119,7 +147,11 @@ class _Commands(click.Group):
     def resolve_command(
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
-        name, command, rest = super().resolve_command(ctx, args)
+        try:
+            name, command, rest = super().resolve_command(ctx, args)
+        except NoSuchCommand as error:  # click suggests only commands that are already loaded.
+            names = self.list_commands(ctx)
+            raise NoSuchCommand(error.command_name, possibilities=names, ctx=ctx) from None
         wants_help = ctx.resilient_parsing or not set(rest).isdisjoint(ctx.help_option_names)
         if name in self._LINUX_ONLY and not wants_help:
             require_linux(f"sos {name}")
@@ -137,16 +169,28 @@ class _Commands(click.Group):
         return command
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        summaries = {name: lazy.summary for name, lazy in _LAZY.items()}
-        summaries |= {name: each.get_short_help_str(200) for name, each in self.commands.items()}
-        with formatter.section("Commands"):
-            formatter.write_dl(sorted(summaries.items()))
+        width = max(map(len, self.list_commands(ctx)))
+        for task, names in _TASKS.items():
+            with formatter.section(task):
+                formatter.write_dl([(name.ljust(width), self._summary(name)) for name in names])
+
+    def shell_complete(self, ctx: click.Context, incomplete: str) -> list[CompletionItem]:
+        names = [name for name in self.list_commands(ctx) if name.startswith(incomplete)]
+        flags = click.Command.shell_complete(self, ctx, incomplete)
+        return [*(CompletionItem(name, help=self._summary(name)) for name in names), *flags]
+
+    def _summary(self, name: str) -> str:
+        return _LAZY[name].summary if name in _LAZY else self.commands[name].get_short_help_str(200)
 
 
 @click.group(cls=_Commands, context_settings={"help_option_names": ["-h", "--help"]})
 @click.version_option(__version__, prog_name="sos")
 def sos() -> None:
-    """A self-hosted S3 whose compare-and-swap you can trust."""
+    """A self-hosted S3 whose compare-and-swap you can trust.
+
+    Start with `sos serve DIR`. After `export SOS_DATA=DIR`, the other commands find that node and
+    its keys.
+    """
 
 
 @sos.command()
@@ -197,8 +241,7 @@ def run() -> None:
         sys.stderr.write(f"{error.format_message()}\n")
         raise SystemExit(error.exit_code) from None
     except click.ClickException as error:
-        text = " ".join(error.format_message().split())
-        sys.stderr.write(f"sos: {text}{_hint(error)}\n")
+        sys.stderr.write(f"sos: {_describe_error(error)}\n")
         raise SystemExit(error.exit_code) from None
     except StartRefused as error:
         sys.stderr.write(f"sos: {error}\n")
@@ -216,7 +259,11 @@ def run() -> None:
         raise SystemExit(130) from None
 
 
-def _hint(error: click.ClickException) -> str:
-    if isinstance(error, click.UsageError) and error.ctx is not None:
-        return f" (see `{error.ctx.command_path} --help`)"
-    return ""
+def _describe_error(error: click.ClickException) -> str:
+    text = " ".join(error.format_message().split())
+    if not isinstance(error, click.UsageError) or error.ctx is None:
+        return text
+    flag = error.option_name if isinstance(error, click.NoSuchOption) else ""
+    if flag in _MINIO_FLAGS and error.ctx.command is serve:
+        text = f"{flag} is MinIO's flag: give {_MINIO_FLAGS[flag]}, or run `sos minio server`"
+    return f"{text} (see `{error.ctx.command_path} --help`)"

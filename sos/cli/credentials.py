@@ -17,10 +17,11 @@ import click
 from sos.admin.client import AdminRefused, request_json
 from sos.admin.messages import JsonObject
 from sos.admin.signing import RANDOM_BYTES, seal_secret
+from sos.cli.local_node import default_directory, node_directory
 from sos.cli.minio.variables import root_password
 from sos.cli.options import DIRECTORY, fail
 from sos.config import root_keys_file
-from sos.config.admin_url_file import find_node
+from sos.config.addresses_file import read_addresses
 from sos.config.assembly import read_cluster_key
 from sos.config.cluster_key import plain_key
 from sos.config.parsers import parse_root_secret
@@ -36,7 +37,9 @@ def data_option(function: Function) -> Function:
         "--data",
         metavar="DIR",
         type=DIRECTORY,
-        help="Read the root keys from this data directory instead of SOS_ROOT_SECRET_KEY.",
+        callback=lambda _context, _option, data: data and node_directory(data),
+        help="The directory of a local node, which has its address and the root keys. "
+        "[default: SOS_DATA]",
     )(function)
 
 
@@ -48,11 +51,14 @@ def has_root_secret(data: str | None) -> bool:
 def root_secret(data: str | None) -> str:
     """Return the root secret key. Raises: CommandFailed, if there is none."""
     if data is not None:
-        return _stored_secret(data)
+        return _stored_secret(node_directory(data))
     secret = environment_root_secret()
     if not secret:
+        directory = default_directory()
+        tried = f" (no root keys can be read from {directory!r})" if directory else ""
         fail(
-            "the root secret key is needed: give --data DIR of a node, or set SOS_ROOT_SECRET_KEY",
+            "the root secret key is needed: give --data DIR of a node, or export SOS_DATA or "
+            f"SOS_ROOT_SECRET_KEY{tried}",
             2,
         )
     return secret
@@ -79,12 +85,13 @@ def _stored_secret(data: str) -> str:
 
 
 def environment_root_secret() -> str:
-    """Return SOS_ROOT_SECRET_KEY, else the secret of this container's node, else an empty text."""
+    """Return SOS_ROOT_SECRET_KEY, else the secret in the default directory, else an empty text."""
     secret = parse_root_secret(from_environment(root_keys_file.SECRET_VARIABLE))
-    if not secret and (node := find_node()):
+    if not secret and (data := default_directory()):
         with suppress(OSError, ValueError):
-            return root_keys_file.read_file(node.data).secret_key
-        return root_password()
+            return root_keys_file.read_file(data).secret_key
+        if (node := read_addresses(data)) and node.is_minio_server:
+            return root_password()
     return secret
 
 

@@ -16,9 +16,10 @@ from click.core import ParameterSource
 from sos.admin.endpoint import AdminEndpoint, client_context
 from sos.base.errors import StartRefused
 from sos.base.text_input import trim
+from sos.cli.local_node import container_directory, default_directory, node_directory
 from sos.config import root_keys_file
+from sos.config.addresses_file import read_addresses
 from sos.config.admin_token import read_token
-from sos.config.admin_url_file import find_node
 from sos.config.cluster_key import plain_key
 from sos.config.data_path import ONE_DIRECTORY
 from sos.config.model import ADMIN_DEFAULT, SETTINGS
@@ -38,9 +39,7 @@ class UserPath(click.Path):
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:  # noqa: ANN401
         try:
-            path = resolve_path(
-                os.fspath(value), lambda text: click.echo(f"sos: warning: {text}", err=True)
-            )
+            path = resolve_path(os.fspath(value), warn)
         except ValueError as error:
             self.fail(f"{value!r}: {error}", param, ctx)
         return super().convert(path, param, ctx)
@@ -69,10 +68,19 @@ def node_options(function: Function) -> Function:
                 metavar=option.format.placeholder,
                 help=flag_help(setting),
                 multiple=True,
+                shell_complete=_FILE.shell_complete if option.format.is_path else None,
             )(function)
-    function = click.argument("directories", metavar="[DIR]", nargs=-1)(function)
+    function = click.argument(
+        "directories", metavar="[DIR]", nargs=-1, shell_complete=DIRECTORY.shell_complete
+    )(function)
     config_help = "A TOML file of settings. SOS_* variables and flags override it."
-    return click.option("--config", "config_file", metavar="FILE", help=config_help)(function)
+    return click.option(
+        "--config",
+        "config_file",
+        metavar="FILE",
+        help=config_help,
+        shell_complete=_FILE.shell_complete,
+    )(function)
 
 
 def given_flags(flags: Mapping[str, Any]) -> dict[str, tuple[str, ...]]:
@@ -100,29 +108,37 @@ def _real_path(path: str) -> str:
 
 def admin_option(function: Function) -> Function:
     """Add ``--admin`` and its related flags. The command receives ``admin``, an AdminEndpoint."""
-    return click.option(
-        "--admin",
-        "admin",
-        metavar=_ADMIN_FORM,
-        default=lambda: os.environ.get("SOS_ADMIN", str(ADMIN_DEFAULT)),
-        help=f"The admin address of any node. [default: SOS_ADMIN, else {ADMIN_DEFAULT}]",
-    )(_with_endpoints(function))
+    return _admin_flag("admin")(_with_endpoints(function))
 
 
 def admins_option(function: Function) -> Function:
     """Like ``admin_option``, for a command that can continue through another node."""
+    repeat = "Repeat it to name nodes that take over if the first fails. "
+    return _admin_flag("admins", repeat)(_with_endpoints(function))
+
+
+def restore_admin_option(function: Function) -> Function:
+    """Like ``admin_option``, but a forgotten SOS_DATA cannot select the cluster to write to."""
+    return _admin_flag("admin")(_with_endpoints(function, is_restore=True))
+
+
+def _admin_flag(name: str, more_help: str = "") -> Callable[[Function], Function]:
+    def default() -> str | list[str]:
+        address = os.environ.get("SOS_ADMIN", str(ADMIN_DEFAULT))
+        return [address] if name == "admins" else address
+
     return click.option(
         "--admin",
-        "admins",
+        name,
         metavar=_ADMIN_FORM,
-        multiple=True,
-        default=lambda: [os.environ.get("SOS_ADMIN", str(ADMIN_DEFAULT))],
-        help="The admin address of any node. Repeat it to name nodes that take over if the first "
-        f"fails. [default: SOS_ADMIN, else {ADMIN_DEFAULT}]",
-    )(_with_endpoints(function))
+        multiple=name == "admins",
+        default=default,
+        help=f"The admin address of any node. {more_help}"
+        f"[default: SOS_ADMIN, else the node of --data, else {ADMIN_DEFAULT}]",
+    )
 
 
-def _with_endpoints(function: Function) -> Function:
+def _with_endpoints(function: Function, *, is_restore: bool = False) -> Function:
     """Add the flags that apply to every ``--admin``, and turn each address into an endpoint."""
 
     @click.option(
@@ -143,13 +159,16 @@ def _with_endpoints(function: Function) -> Function:
     )
     @functools.wraps(function)
     def command(*args: object, **flags: Any) -> object:  # noqa: ANN401
-        data, ca = flags.get("data"), flags.pop("admin_ca")
+        data = flags.get("data") or (container_directory() if is_restore else default_directory())
+        ca = flags.pop("admin_ca")
         name = "admins" if "admins" in flags else "admin"
         source = click.get_current_context().get_parameter_source(name)
         is_default = source is ParameterSource.DEFAULT and "SOS_ADMIN" not in os.environ
-        if is_default and (node := find_node(data)):
-            data, ca = node.data, ca or node.certificate or None
-            flags[name] = [node.url] if name == "admins" else node.url
+        node = read_addresses(node_directory(data)) if data and is_default else None
+        if node is not None:
+            flags[name] = [node.admin_url] if name == "admins" else node.admin_url
+            if not ca and os.access(node.admin_certificate, os.R_OK):
+                ca = node.admin_certificate
         endpoint = functools.partial(
             _endpoint,
             ca=ca,
@@ -160,7 +179,11 @@ def _with_endpoints(function: Function) -> Function:
             flags["admins"] = tuple(map(endpoint, flags["admins"]))
         else:
             flags["admin"] = endpoint(flags["admin"])
-        return function(*args, **flags)
+        result = function(*args, **flags)
+        # A failure needs no warning: its one line names the directory or the address.
+        if data and is_default and node is None and not is_restore:
+            warn(f"no node's address can be read from {data!r}, so {ADMIN_DEFAULT} was used")
+        return result
 
     return cast(Function, command)
 
@@ -202,7 +225,7 @@ def _signing_secrets(data: str | None) -> tuple[str, ...]:
     if data is not None:
         with suppress(OSError, ValueError):
             found.insert(0, root_keys_file.read_file(data).secret_key)
-        if not any(found) and find_node(data):
+        if not any(found) and (node := read_addresses(data)) and node.is_minio_server:
             from sos.cli.minio.variables import root_password  # It imports the settings' loader.
 
             found.append(root_password())
@@ -237,6 +260,10 @@ class CommandFailed(click.ClickException):
 def fail(message: str, exit_code: int = 1) -> NoReturn:
     """End the command with a one-line error message."""
     raise CommandFailed(message, exit_code)
+
+
+def warn(message: str) -> None:
+    click.echo(f"sos: warning: {message}", err=True)
 
 
 def require_linux(command: str) -> None:

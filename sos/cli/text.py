@@ -6,12 +6,11 @@ import sys
 from collections.abc import Iterable, Sequence
 from typing import Final
 
-import click
 from rich.cells import cell_len, set_cell_size
 
 from sos.admin.client import for_terminal
 from sos.base.text_input import decode_text, trim
-from sos.cli.options import UserPath, fail
+from sos.cli.options import UserPath, fail, warn
 from sos.host.user_files import read_file, read_stream
 
 TEXT_FILE: Final = UserPath(readable=False)
@@ -32,7 +31,7 @@ def read_secret(flag: str, path: str, noun: str) -> str:
     if not 0 < len(secret) < _SECRET_CHARS_MAX:
         fail(f"{flag} {path}: expected one line with the {noun}", 2)
     if secret != text.strip("\n"):
-        click.echo(f"sos: warning: the blanks around the {noun} are not part of it", err=True)
+        warn(f"the blanks around the {noun} are not part of it")
     return secret
 
 

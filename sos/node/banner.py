@@ -51,8 +51,10 @@ def render_banner(config: Config, root: RootPair) -> str:
     lines += [
         f"  Root keys  {keys}{' (deleted)' if is_deleted else ''}",
         "",
-        "To use the AWS CLI, paste this into another terminal:",
+        "`sos status` shows the addresses again. --log-level warning hides the request log.",
+        "To use `sos` and the AWS CLI, paste this into another terminal:",
         "",
+        f"  export SOS_DATA={_shell_path(config.node.data)}",
         *([_OWN_KEYS_LINE] if is_deleted else _key_lines(keys, root)),
         f"  export AWS_DEFAULT_REGION={s3.region} AWS_ENDPOINT_URL={shlex.quote(endpoint)}",
     ]

@@ -6,12 +6,12 @@ import json
 
 import click
 from rich.console import Console
-from rich.filesize import decimal
 
 from sos.admin.client import for_terminal
 from sos.admin.messages import JsonObject
 from sos.base.bucket_names import check_bucket_name
 from sos.base.errors import SosError
+from sos.base.units import format_bytes
 from sos.cli.credentials import data_option, list_as_root, request_as_root
 from sos.cli.options import TRIMMED, Function, admin_option, fail
 from sos.cli.progress import LiveLine
@@ -71,7 +71,7 @@ def _cells(row: JsonObject) -> tuple[str, ...]:
         row["name"],
         row["account"],
         f"{row['objects']:,}",
-        decimal(row["bytes"]),
+        format_bytes(row["bytes"]),
         f"{row['versions']:,}",
         f"{row['uploads']:,}",
         "public" if row["is_public"] else "private",
@@ -91,9 +91,9 @@ def info(admin: Address, data: str | None, as_json: bool, name: str) -> None:
         "account": row["account"],
         "created": row["created"],
         "objects": f"{row['objects']:,}",
-        "size": f"{decimal(row['bytes'])}, including old versions",
+        "size": f"{format_bytes(row['bytes'])}, including old versions",
         "versions": f"{row['versions']:,} old versions and delete markers",
-        "uploads": f"{row['uploads']:,} unfinished, {decimal(row['upload_bytes'])}{counting}",
+        "uploads": f"{row['uploads']:,} unfinished, {format_bytes(row['upload_bytes'])}{counting}",
         "quota": _quota(row),
         "versioning": "off" if row["versioning"] == "never" else row["versioning"],
         "object lock": "on" if row["has_object_lock"] else "off",
@@ -287,7 +287,9 @@ def _quota(row: JsonObject) -> str:
     size_bytes, objects = row["quota"]["bytes"], row["quota"]["objects"]
     limits = []
     if size_bytes is not None:
-        limits.append(f"{decimal(row['bytes'] + row['upload_bytes'])} of {decimal(size_bytes)}")
+        limits.append(
+            f"{format_bytes(row['bytes'] + row['upload_bytes'])} of {format_bytes(size_bytes)}"
+        )
     if objects is not None:
         limits.append(f"{row['objects'] + row['versions']:,} of {objects:,} objects")
     return ", ".join(limits) or "none"

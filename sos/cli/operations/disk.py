@@ -10,11 +10,12 @@ import click
 from rich.console import Console
 
 from sos.admin.messages import JsonObject
+from sos.base.units import format_bytes
 from sos.cli.credentials import data_option, request_as_root
 from sos.cli.options import TRIMMED, CommandFailed, admin_option, fail
 from sos.cli.progress import LiveLine
 from sos.net.address import Address
-from sos.tools.transfer.meter import format_bytes, format_duration
+from sos.tools.transfer.meter import format_duration
 
 _POLL_S: Final = 0.5
 _json_option = click.option("--json", "as_json", is_flag=True, help="Print JSON.")

@@ -64,7 +64,7 @@ def _show_facts(status: ClusterStatus, findings: list[Finding]) -> None:
         click.echo(status.tolerance.describe())
     if risk := describe_disk_loss(status):
         click.echo(risk)
-    tls = status.node_tls
+    tls = status.node_tls if len(status.members) > 1 else None
     if tls is not None and all(finding.what != tls.describe() for finding in findings):
         click.echo(tls.describe())
 

@@ -26,6 +26,7 @@ from sos.base.features import LEVEL_TRANSACTIONS
 from sos.base.node_id import name_of
 from sos.base.roles import Role
 from sos.cli.credentials import data_option, root_secret
+from sos.cli.local_node import default_directory
 from sos.cli.operations.status import fetch, s3_address
 from sos.cli.options import TRIMMED, CommandFailed, admin_option, fail
 from sos.cli.progress import LiveLine
@@ -320,7 +321,7 @@ def _request(admin: Address, secret: str, data: str | None, change: JsonObject) 
         admin, "POST", "/member", body=change, root_secret_key=secret, timeout_s=_RESPONSE_S_MAX
     )
     # If the root key is revoked, the node accepts its data directory as the credential.
-    if response.status == 403 and data is not None:
+    if response.status == 403 and (data := data or default_directory()):
         payload, source = json.dumps(change).encode(), partial(placed_secret, data)
         with suppress(OSError):  # the first refusal is the more useful error
             retry = send_signed(

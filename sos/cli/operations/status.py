@@ -9,15 +9,17 @@ from typing import Any, Final
 
 import click
 from rich.console import Console, Group, RenderableType
-from rich.filesize import decimal
 from rich.live import Live
 from rich.markup import escape
 from rich.table import Table
 from rich.text import Text
 
-from sos.admin.client import RESPONSE_S_MAX, AdminUnreachable, request_json
+from sos.admin.client import RESPONSE_S_MAX, AdminUnreachable, for_terminal, request_json
+from sos.admin.endpoint import AdminEndpoint
 from sos.base.log_text import printable
+from sos.base.units import format_bytes
 from sos.cli.credentials import data_option
+from sos.cli.local_node import default_directory
 from sos.cli.options import admin_option
 from sos.cli.progress import keep_cursor
 from sos.cluster.health.capacity_types import BlobDisk, ReplicationStatus
@@ -30,6 +32,7 @@ from sos.cluster.health.status_types import (
 )
 from sos.cluster.health.summary import health_of
 from sos.cluster.health.tolerance import describe_disk_loss
+from sos.config.addresses_file import read_addresses
 from sos.net.address import Address, parse_address, reachable_address
 
 _HEALTH_STYLES: Final = {"healthy": "green", "degraded": "yellow", "unavailable": "red"}
@@ -64,6 +67,14 @@ def status(admin: Address, data: str | None, as_json: bool, watch: bool, every: 
         click.echo(json.dumps(body, indent=2))
     else:
         show(body)
+        _show_addresses(admin, data or default_directory())
+
+
+def _show_addresses(admin: Address, data: str | None) -> None:
+    """Repeat the addresses in the banner of a local node, which its log soon scrolls away."""
+    node = read_addresses(data) if data else None
+    if node is not None and node.admin_url == AdminEndpoint.of(admin).url:
+        click.echo(for_terminal(f"S3 at {node.s3_url}, console at {node.admin_url}/console/"))
 
 
 def fetch(admin: Address, *, timeout_s: float = RESPONSE_S_MAX) -> dict[str, Any]:
@@ -149,7 +160,8 @@ def render(body: dict[str, Any], *, is_narrow: bool = False) -> RenderableType:
         for name in state.may_come_back
     ]
     if (tls := state.node_tls) is not None:
-        parts.append(Text(tls.describe()))
+        if len(state.members) > 1 or tls.key_rotation is not None:
+            parts.append(Text(tls.describe()))
         if tls.outdated_key and tls.key_rotation is None:
             parts.append(Text(f"started with a former cluster key: {', '.join(tls.outdated_key)}"))
     parts += [Text(line) for line in (_backup_line(state), state.describe_pauses()) if line]
@@ -168,10 +180,10 @@ def _summary_line(state: ClusterStatus) -> Text:
     health = health_of(state)
     facts = [
         f"{state.objects:,} object{'' if state.objects == 1 else 's'}",
-        f"{decimal(state.object_bytes)} used",
+        f"{format_bytes(state.object_bytes)} used",
     ]
     if state.usable_bytes is not None:
-        facts.append(f"{decimal(state.usable_bytes)} usable")
+        facts.append(f"{format_bytes(state.usable_bytes)} usable")
     advice = "" if health == "healthy" else "  (see `sos doctor`)"
     return _health_word(health).append(f"  {', '.join(facts)}{advice}")
 
@@ -179,7 +191,7 @@ def _summary_line(state: ClusterStatus) -> Text:
 def _backup_line(state: ClusterStatus) -> str:
     facts = []
     if (last := state.last_backup) is not None:
-        size = decimal(last.size_bytes)
+        size = format_bytes(last.size_bytes)
         facts.append(f"last backup {last.describe_age()}: {size} at index {last.index}")
     if count := state.backups_running:
         facts.append("a backup is running" if count == 1 else f"{count} backups are running")
@@ -230,7 +242,7 @@ def _free_space(row: MemberStatus) -> str:
     if row.has_no_blob_disk:
         return "NO DISK"
     low = " FULL" if row.disk_full else " LOW" if row.disk_low else ""
-    return "?" if row.blob_free_bytes is None else f"{row.blob_free_bytes / 1e9:.1f} GB{low}"
+    return "?" if row.blob_free_bytes is None else f"{format_bytes(row.blob_free_bytes)}{low}"
 
 
 def _member_table(rows: list[MemberStatus], *, is_narrow: bool) -> Table:
@@ -275,15 +287,18 @@ def capacity_parts(state: ClusterStatus) -> Iterator[RenderableType]:
         yield _disk_table(rows)
     if (own := state.storage) is not None:
         yield Text(
-            f"this node: catalog {decimal(own.catalog_bytes)}, retained journal "
-            f"{decimal(own.journal_bytes)}, preallocated reserves {decimal(own.preallocated_bytes)}"
+            f"this node: catalog {format_bytes(own.catalog_bytes)}, retained journal "
+            f"{format_bytes(own.journal_bytes)}, "
+            f"preallocated reserves {format_bytes(own.preallocated_bytes)}"
         )
 
 
 def _replication_line(state: ClusterStatus, replication: ReplicationStatus) -> str:
     facts = [f"replicas {replication.replicas}"]
     if state.raw_bytes is not None and state.raw_used_bytes is not None:
-        facts.append(f"{decimal(state.raw_used_bytes)} of {decimal(state.raw_bytes)} raw in use")
+        facts.append(
+            f"{format_bytes(state.raw_used_bytes)} of {format_bytes(state.raw_bytes)} raw in use"
+        )
     if (blobs := replication.under_replicated_blobs) is not None:
         facts.append(f"{blobs:,} under-replicated blob{'' if blobs == 1 else 's'}")
     else:
@@ -305,8 +320,8 @@ def _balance_table(rows: list[MemberStatus]) -> Table:
             row.role or "?",
             row.zone or "-",
             "?" if row.replica_count is None else f"{row.replica_count:,}",
-            "?" if row.replica_bytes is None else decimal(row.replica_bytes),
-            "?" if row.storage is None else decimal(row.storage.capacity_bytes),
+            "?" if row.replica_bytes is None else format_bytes(row.replica_bytes),
+            "?" if row.storage is None else format_bytes(row.storage.capacity_bytes),
             "" if row.balance is None else f"{round((row.balance - 1) * 100):+d}%",
         )
     return table
@@ -332,7 +347,7 @@ def _disk_cells(disk: BlobDisk) -> tuple[str, ...]:
     used = f"{disk.used_bytes / (disk.total_bytes or 1):.0%}"
     if disk.is_nearly_full:
         used += " NEARLY FULL"
-    return disk.state, decimal(disk.total_bytes), decimal(disk.free_bytes), used
+    return disk.state, format_bytes(disk.total_bytes), format_bytes(disk.free_bytes), used
 
 
 def _table(*columns: str) -> Table:

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import json
+import os
 from contextlib import suppress
+from difflib import get_close_matches
 from functools import partial
 from typing import Final
 
@@ -30,7 +32,8 @@ from sos.cli.credentials import (
     request_as_root,
     seal_for_node,
 )
-from sos.cli.options import TRIMMED, CommandFailed, Function, UserPath, admin_option, fail
+from sos.cli.local_node import default_directory
+from sos.cli.options import TRIMMED, CommandFailed, Function, UserPath, admin_option, fail, warn
 from sos.cli.quantities import DURATION_S
 from sos.cli.text import TEXT_FILE, columns, read_secret
 from sos.config import root_keys_file
@@ -168,6 +171,28 @@ def create(
             fail(f"the node at {admin} is too old for {flag}: upgrade every member first")
         raise
     print_pair(pair, as_json)
+    _warn_of_likely_mistakes(admin, data, buckets, prefixes)
+    if access is None and not read_only and not as_json:
+        click.echo(
+            "sos: the key has `admin` access; `--access write` suits most programs", err=True
+        )
+
+
+def _warn_of_likely_mistakes(
+    admin: Address, data: str | None, buckets: tuple[str, ...], prefixes: tuple[str, ...]
+) -> None:
+    """Point out limits that are valid, but probably match nothing."""
+    for prefix in prefixes:
+        if "*" in prefix:
+            warn(f"--prefix {prefix!r} is not a pattern: its * matches only a * in an object's key")
+    if not buckets:
+        return
+    with suppress(SosError):  # The key is stored, so the command has succeeded.
+        names = [row["name"] for row in list_as_root(admin, data, "buckets", by="name")]
+        for bucket in sorted(set(buckets).difference(names)):
+            similar = get_close_matches(bucket, names, n=1)
+            suggestion = f"; did you mean {similar[0]!r}?" if similar else ""
+            warn(f"the bucket {bucket!r} does not exist yet{suggestion}")
 
 
 def _check_buckets(buckets: tuple[str, ...]) -> None:
@@ -230,6 +255,7 @@ def limit(
     row = request_as_root(admin, data, "POST", "/keys/limit", {"access_key": access_key, **change})
     summary = for_terminal(f"{access_key} may {_permissions(row)}")
     click.echo(json.dumps(row, indent=2) if as_json else summary)
+    _warn_of_likely_mistakes(admin, data, buckets, prefixes)
 
 
 @key.command()
@@ -271,6 +297,8 @@ def rotate_root(
 
     If the root key is revoked or lost, give the cluster key, or --data of the node at --admin.
     """
+    if data is None and (directory := default_directory()) and os.access(directory, os.W_OK):
+        data = directory
     print_pair(rotate_root_key(admin, data, cluster_key_file), as_json)
 
 

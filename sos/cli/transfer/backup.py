@@ -12,6 +12,7 @@ from typing import Any
 import click
 
 from sos.base.log_text import printable
+from sos.base.units import format_bytes
 from sos.cli.options import TRIMMED, fail
 from sos.cli.progress import TransferProgress
 from sos.cli.tool_runner import run_tool
@@ -27,7 +28,6 @@ from sos.tools.backup.repository import DAMAGED
 from sos.tools.backup.retention import Retention
 from sos.tools.backup.verify import Verification, verify_backups
 from sos.tools.transfer.locks import WAIT_S_DEFAULT, LockKind, hold_lock
-from sos.tools.transfer.meter import format_bytes
 
 
 @click.group(short_help="Create, list, verify and prune backups.")

@@ -8,6 +8,7 @@ import time
 import click
 
 from sos.admin.client import for_terminal
+from sos.base.units import format_bytes
 from sos.cli.credentials import data_option, root_secret
 from sos.cli.options import TRIMMED, admins_option, fail
 from sos.cli.progress import TransferProgress
@@ -22,7 +23,7 @@ from sos.net.address import Address
 from sos.tools.backup.create import BackupRequest, BackupResult, create_backup
 from sos.tools.backup.damaged_objects import DamagedObject
 from sos.tools.transfer.locations import open_destination
-from sos.tools.transfer.meter import format_bytes, format_duration
+from sos.tools.transfer.meter import format_duration
 
 
 @click.command(short_help="Back up the whole cluster as it is at one instant.")

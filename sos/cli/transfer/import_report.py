@@ -10,9 +10,9 @@ from typing import TypeVar
 import click
 
 from sos.base.log_text import printable
+from sos.base.units import format_bytes
 from sos.tools.importer.bucket import Options
 from sos.tools.importer.report import ComparisonCounts, Counts, Problem, Report
-from sos.tools.transfer.meter import format_bytes
 
 _Counts = TypeVar("_Counts", bound=Counts | ComparisonCounts)
 

@@ -14,7 +14,7 @@ from click.core import ParameterSource
 from sos.base.bucket_names import check_bucket_name
 from sos.base.limits import KEY_BYTES_MAX
 from sos.cli.credentials import from_environment, root_secret
-from sos.cli.options import DIRECTORY, TRIMMED, UserPath, admin_option, fail, require_linux
+from sos.cli.options import DIRECTORY, TRIMMED, UserPath, fail, require_linux, restore_admin_option
 from sos.cli.progress import TransferProgress
 from sos.cli.tool_runner import run_tool
 from sos.cli.transfer.backup_options import destination_options, read_passphrase
@@ -59,7 +59,7 @@ _KINDS_OF_OPTION: Final = {
     metavar="DIR",
     type=DIRECTORY,
     help="The new or empty directory to fill. With --bucket or --missing, a running node's "
-    "directory, from which to read the root keys instead of SOS_ROOT_SECRET_KEY.",
+    "directory, which has its address and the root keys. SOS_DATA selects neither.",
 )
 @click.option("--name", metavar="NAME", type=TRIMMED, help="The new node's name. [default: n1]")
 @click.option(
@@ -101,7 +101,7 @@ _KINDS_OF_OPTION: Final = {
 @click.option("--bucket", metavar="NAME", type=TRIMMED, help="Restore only this bucket.")
 @click.option("--into", metavar="NEW", type=TRIMMED, help="The bucket that receives --bucket.")
 @click.option("--prefix", metavar="TEXT", help="Restore only the keys that start with this text.")
-@admin_option
+@restore_admin_option
 @click.option(
     "--skip-damaged",
     is_flag=True,

@@ -12,12 +12,12 @@ from typing import IO, TYPE_CHECKING, Any, Final
 import click
 
 from sos.base.key_wrapping import MASTER_KEY_SETTING
+from sos.base.units import format_bytes
 from sos.catalog.schema.replicas.placement import FULL_REPLICATION
 from sos.tools.backup.manifest import Manifest
 from sos.tools.restore.bucket import RestoredBucket
 from sos.tools.restore.missing import RestoredBlobs
 from sos.tools.restore.staging import Omission
-from sos.tools.transfer.meter import format_bytes
 
 if TYPE_CHECKING:
     from sos.tools.restore.node import RestoredNode

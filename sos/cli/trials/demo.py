@@ -23,6 +23,7 @@ from sos.admin.client import AdminUnreachable
 from sos.base.clock import SystemClock
 from sos.base.errors import EXIT_FULL, StartRefused
 from sos.base.node_id import name_of
+from sos.cli.local_node import DEMO_STATE_FILE
 from sos.cli.options import DIRECTORY
 from sos.cli.trials.demo_control import DemoControl, last_log_line, serving_console
 from sos.cli.trials.demo_examples import show_endpoints
@@ -47,7 +48,6 @@ _PORT_FLAGS: Final = {
 
 Walk = Callable[[DemoControl], int]
 
-STATE_FILE: Final = "demo.json"
 _NODE_PORTS: Final = range(10000, 32760, 2)  # Below the ephemeral port range.
 # The variables that demo nodes inherit. The demo chooses directories, names and ports itself.
 _PASSED_ENV: Final = ("SOS_ROOT_", "SOS_LOG_LEVEL", "SOS_REGION", "SOS_TEST_", "SOS_FAILPOINTS")
@@ -139,7 +139,7 @@ def _run(
 
 def _open(count: int, directory: str, s3_port: int, admin_port: int) -> list[NodeProcesses]:
     """Acquire the nodes' ports and directories. Raises: StartRefused, after removing new files."""
-    state_path = os.path.join(directory, STATE_FILE)
+    state_path = os.path.join(directory, DEMO_STATE_FILE)
     is_first = not os.path.exists(state_path)
     problems, _ = check_data_path(os.path.abspath(directory), ())
     if is_first and problems:
@@ -274,7 +274,7 @@ class _SavedState:
 
 
 def _load_or_create_state(count: int, directory: str) -> _SavedState:
-    path = os.path.join(directory, STATE_FILE)
+    path = os.path.join(directory, DEMO_STATE_FILE)
     if os.path.exists(path):
         try:
             with open(path, encoding="utf-8") as stream:
@@ -300,7 +300,7 @@ def _load_or_create_state(count: int, directory: str) -> _SavedState:
         )
     if not state.master_key:
         state = replace(state, master_key=secrets.token_hex(32))
-        write_file(SystemDisk(), directory, STATE_FILE, json.dumps(asdict(state)).encode())
+        write_file(SystemDisk(), directory, DEMO_STATE_FILE, json.dumps(asdict(state)).encode())
     return state
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from sos.base.log_text import printable
+from sos.base.units import format_bytes
 from sos.cluster.doctor.findings import Finding, Severity
 from sos.cluster.doctor.members import own_name
 from sos.cluster.doctor.runbooks import Runbook
@@ -60,14 +61,10 @@ def _filling(subject: str, free_bytes: int, total_bytes: int) -> Finding:
     return Finding(
         severity=Severity.NOTE,
         runbook=Runbook.DISK_FILLING,
-        what=f"{subject} has {_size(free_bytes)} free of {_size(total_bytes)}",
+        what=f"{subject} has {format_bytes(free_bytes)} free of {format_bytes(total_bytes)}",
         do="plan for more room before the reserve is reached; an upload that fits on none of a "
         "node's disks is refused even before that",
     )
-
-
-def _size(size_bytes: int) -> str:
-    return f"{size_bytes / 1e9:.1f} GB" if size_bytes >= 1e9 else f"{size_bytes / 1e6:.1f} MB"
 
 
 def _check_flags(row: MemberStatus) -> Iterator[Finding]:

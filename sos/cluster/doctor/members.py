@@ -8,6 +8,7 @@ from typing import Final
 from sos.base.limits import DISK_RESERVE_BYTES
 from sos.base.log_text import printable
 from sos.base.node_id import name_of
+from sos.base.units import format_bytes
 from sos.catalog.schema.replicas.placement import write_quorum
 from sos.cluster.doctor.findings import Finding, Severity
 from sos.cluster.doctor.runbooks import Runbook
@@ -197,7 +198,7 @@ def _out_of_sync_advice(row: MemberStatus) -> str:
     if missing <= room:
         return "wait"
     return (
-        f"it has {missing / 1e6:.0f} MB to get and {free / 1e6:.0f} MB free, including its "
+        f"it has {format_bytes(missing)} to get and {format_bytes(free)} free, including its "
         "reserve: if the resync makes no progress, free space on its disk, or enlarge the disk"
     )
 

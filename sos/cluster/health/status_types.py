@@ -214,6 +214,8 @@ class NodeTlsStatus(Struct, frozen=True, kw_only=True):
             return f"node TLS is off on {names} (--node-tls off), whose traffic is not encrypted"
         if self.state == "optional" and names:
             return f"node TLS is optional until these members run with it: {names}"
+        if self.state == "required":
+            return "node TLS is on: members accept only encrypted connections"
         return f"node TLS is {self.state}"
 
 

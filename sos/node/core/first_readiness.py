@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-import os
 from collections.abc import Awaitable, Callable
-from contextlib import suppress
 from typing import Final
 
 from sos.base.clock import Clock
@@ -13,10 +11,9 @@ from sos.base.errors import Conflict, OutcomeUnknown, Unavailable
 from sos.base.telemetry import RateLimitedLog, log
 from sos.catalog.schema.master_keys import with_plain_secret
 from sos.cluster.local_member import LocalMember
-from sos.config import admin_url_file
 from sos.config.model import Config
 from sos.config.root_keys_file import RootPair
-from sos.node.banner import admin_url, console_url, print_banner, s3_url
+from sos.node.banner import console_url, print_banner, s3_url
 from sos.node.core.gateway_state import GatewayState
 from sos.node.core.provisioner import Provisioner
 
@@ -64,22 +61,12 @@ class FirstReadiness:
             self._task.cancel()
 
     async def _run(self) -> None:
-        self._record_admin_url()
         delay_s = _POLL_S_MIN
         while (root := await self._attempt()) is None:
             await asyncio.sleep(delay_s)
             delay_s = min(delay_s * 1.1, _POLL_S_MAX)
         log.info("core.ready", s3=s3_url(self._config), console=console_url(self._config))
         print_banner(self._config, root)
-
-    def _record_admin_url(self) -> None:
-        config, data = self._config, self._config.node.data
-        with suppress(OSError):  # Without the file, commands need --admin.
-            if config.provisioning is None:
-                os.unlink(os.path.join(data, admin_url_file.FILE_NAME))
-            else:
-                node = admin_url_file.LocalNode(data, admin_url(config), config.admin.tls_cert)
-                admin_url_file.record_node(node)
 
     async def _attempt(self) -> RootPair | None:
         """Return the root keys if the node serves and has its buckets, or None to try again."""

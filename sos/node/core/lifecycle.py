@@ -126,6 +126,7 @@ class CoreProcess:
             token=config.secrets.admin_token,
         )
         admin = ChannelServer(routes.handle, listener=self._inheritance.sockets["private-admin"])
+        startup.record_addresses(config)
         admin.start()
         starting = loop.create_task(self._become_member())
         stopping = loop.create_task(self._stopped.wait())

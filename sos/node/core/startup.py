@@ -32,13 +32,14 @@ from sos.cluster.bootstrap.identity import (
 )
 from sos.cluster.recovery.directory_checks import OpenDirectory, has_catalog, is_journal_unused
 from sos.cluster.recovery.rebuild import load_or_rebuild
-from sos.config import root_keys_file
+from sos.config import addresses_file, root_keys_file
 from sos.config.disk_sizes import disk_sizes
 from sos.config.master_key import MasterKeys
 from sos.config.model import Config, Secrets
 from sos.host.disk_interface import Disk
 from sos.host.io_errors import is_disk_fault, start_refusal
 from sos.link.address import SOCKET_NAME
+from sos.node.banner import admin_url, s3_url
 from sos.raft.log.journal import FileJournal, open_journal
 from sos.raft.transport.boot_numbers import BOOTS_NAME
 
@@ -89,6 +90,21 @@ def _mark_root_keys_pending(disk: Disk, path: str) -> None:
         raise start_refusal(path, error) or stop from error
 
 
+def record_addresses(config: Config) -> None:
+    """Let commands find this node through its data directory."""
+    admin, s3 = config.admin, config.s3
+    addresses = addresses_file.NodeAddresses(
+        admin_url=admin_url(config),
+        admin_certificate=admin.tls_cert and os.path.abspath(admin.tls_cert),
+        s3_url=s3_url(config),
+        s3_certificate=s3.tls_cert and os.path.abspath(s3.tls_cert),
+        region=s3.region,
+        is_minio_server=config.provisioning is not None,
+    )
+    with suppress(OSError):  # Without the file, commands need --admin.
+        addresses_file.write_addresses(config.node.data, addresses)
+
+
 def check_inodes(path: str) -> None:
     """Check that the inodes of the top-level files are readable. This must be the first check.
 
@@ -125,7 +141,14 @@ def undo_first_start(opened: OpenDirectory, path: str) -> None:
         return
     for part in PARTS:
         shutil.rmtree(opened.directory.part(part), ignore_errors=True)
-    for name in (root_keys_file.PENDING_NAME, BOOTS_NAME, IDENTITY_NAME, SOCKET_NAME, LOCK_NAME):
+    for name in (
+        root_keys_file.PENDING_NAME,
+        BOOTS_NAME,
+        addresses_file.FILE_NAME,
+        IDENTITY_NAME,
+        SOCKET_NAME,
+        LOCK_NAME,
+    ):
         if os.path.lexists(os.path.join(path, name)):
             os.unlink(os.path.join(path, name))
 

@@ -17,6 +17,7 @@ from functools import partial
 from typing import Final
 
 from sos.base import failpoints
+from sos.base.units import format_bytes
 from sos.tools.backup.body_index import BodyIndex, Location, Pack
 from sos.tools.backup.body_reader import read_pieces
 from sos.tools.backup.errors import BackupError, DamagedFile, NoBackups
@@ -29,7 +30,7 @@ from sos.tools.backup.runs import read_segment
 from sos.tools.backup.uploads import Uploads
 from sos.tools.transfer.destination import TEMPORARY_FOLDER, DestinationFull, FileArchived
 from sos.tools.transfer.locks import Lock
-from sos.tools.transfer.meter import Meter, format_bytes
+from sos.tools.transfer.meter import Meter
 
 _BATCH_FILES: Final = 256
 _BATCH_COPY_BYTES: Final = 8 * PACK_BYTES  # The extra space that rewriting packs may need.

@@ -16,6 +16,7 @@ from typing import Final
 
 from sos.admin.client import AdminRefused, AdminUnreachable, request_json
 from sos.base.errors import StartRefused
+from sos.base.units import format_bytes
 from sos.base.values import value
 from sos.catalog.schema.model import BlobId
 from sos.cluster.health.status_types import ClusterStatus, parse_status
@@ -27,7 +28,7 @@ from sos.tools.restore.blob_sender import BlobSender
 from sos.tools.restore.staging import BODY_OVERHEAD_BYTES, Omission, OnOmission, TooLittleSpace
 from sos.tools.transfer.bulk_client import BulkClient, BulkInterrupted
 from sos.tools.transfer.export_client import BodyRef
-from sos.tools.transfer.meter import Meter, format_bytes
+from sos.tools.transfer.meter import Meter
 from sos.tools.transfer.missing_client import MissingClient
 
 _PASSES_MAX: Final = 3  # A member can fail, or report an older loss, after it has stored a blob.

@@ -6,8 +6,9 @@ import time
 from collections import deque
 from typing import Final
 
+from sos.base.units import format_bytes
+
 _RATE_WINDOW_S: Final = 20.0
-_UNITS: Final = ("KiB", "MiB", "GiB", "TiB", "PiB")
 
 
 class Meter:
@@ -57,17 +58,6 @@ class Meter:
         elif self.total_count > self.done_count and count_s > 0:
             parts.append(f"{format_duration((self.total_count - self.done_count) / count_s)} left")
         return f"{self._phase}: {', '.join(parts)}" if parts else self._phase
-
-
-def format_bytes(size_bytes: float) -> str:
-    """Format a size such as ``512 B`` or ``1.5 GiB``."""
-    text = f"{size_bytes:.0f} B"
-    for unit in _UNITS:
-        if size_bytes < 1024:
-            break
-        size_bytes /= 1024
-        text = f"{size_bytes:.1f} {unit}"
-    return text
 
 
 def format_duration(seconds: float) -> str:

@@ -63,6 +63,10 @@ class S3Settings:
         return f"{scheme}://s3{aws[1] or ''}.{region}.amazonaws.com"
 
 
+class NoEndpoint(StartRefused):
+    """No flag, variable or profile names an endpoint."""
+
+
 def settings_from_environment(
     endpoint: str | None, environ: Mapping[str, str], *, uses_proxy: bool = True
 ) -> S3Settings:
@@ -75,7 +79,7 @@ def settings_from_environment(
 
     endpoint = endpoint or setting("endpoint_url", "AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL")
     if not endpoint:
-        raise StartRefused(
+        raise NoEndpoint(
             f"no S3 endpoint is given: pass --endpoint or set AWS_ENDPOINT_URL; {_ENDPOINT_FORM}"
         )
     endpoint = _parse_endpoint(endpoint)

@@ -3,7 +3,8 @@
 import json
 from contextlib import closing
 
-from sos.cli.trials.demo import STATE_FILE, demo_configs
+from sos.cli.local_node import DEMO_STATE_FILE
+from sos.cli.trials.demo import demo_configs
 from sos.testing import Cluster
 
 
@@ -22,7 +23,7 @@ def test_demo_directory_keeps_its_master_key(tmp_path):
 
 def test_demo_directory_of_a_release_gets_a_master_key(tmp_path):
     state = {"cluster_key": "ab" * 32, "ports": [20000, 20002, 20004]}
-    (tmp_path / STATE_FILE).write_text(json.dumps(state))
+    (tmp_path / DEMO_STATE_FILE).write_text(json.dumps(state))
 
     cluster_key, master_key = demo_keys(tmp_path)
 

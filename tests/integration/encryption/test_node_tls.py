@@ -32,7 +32,7 @@ def test_seed_opts_out_until_it_restarts_with_tls_and_cannot_opt_out_again(tmp_p
 
         assert metric(first, "sos_node_tls_required") == 1
         for command in ("status", "doctor"):
-            assert "node TLS is required" in operator.run(first, command).stdout
+            assert "node TLS is on" in operator.run(first, command).stdout
         assert cluster.stop_node(second) == 0
         for node in (second, cluster.new_node("n4", join=[first])):
             node.environment |= OFF

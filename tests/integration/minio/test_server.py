@@ -80,7 +80,7 @@ class Container:
         return aws_client(self, service, {"AccessKeyId": user, "SecretAccessKey": password})
 
     def exec(self, *arguments, **variables):
-        assert str(self.console_port) in (self.data / "admin-url").read_text()
+        assert str(self.console_port) in (self.data / "addresses").read_text()
         result = CliRunner().invoke(
             sos, arguments, env={"MINIO_VOLUMES": str(self.data), **variables}
         )

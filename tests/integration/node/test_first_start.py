@@ -115,7 +115,7 @@ def test_one_command_starts_a_node_that_keeps_its_name_and_data(tmp_path, port):
         s3.put_object(Bucket="logs", Key="a\x1b[2J\nb", Body=b"hello")
         terminal.read_until("PutObject.*\n")
         assert "\x1b" not in terminal.text
-        assert re.match(r"healthy  1 object, 5 bytes used, .+ usable\n", status(terminal.admin))
+        assert re.match(r"healthy  1 object, 5 B used, .+ usable\n", status(terminal.admin))
 
     with serving(port, data, "--buckets", "logs,more", is_terminal=False) as terminal:
         terminal.read_until("core.ready.*\n")

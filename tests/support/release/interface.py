@@ -128,14 +128,14 @@ def command_facts(tree, _directory, words=()):
     name = " ".join(("sos", *words))
     usage = text.partition("\n\n")[0].partition("[OPTIONS]")[2].split()
     yield " ".join(("command", name, *usage))
-    options, _, commands = text.partition("\nOptions:\n")[2].partition("\nCommands:\n")
+    options, *sections = re.split(r"\n\w.*:\n", text.partition("\nOptions:\n")[2])
     for flags, value in re.findall(r"^  (-[\w-]+(?:, -[\w-]+)*)( \S+)?", options, re.MULTILINE):
         for flag in flags.split(", "):
             if flag not in ("-h", "--help") or not words:
                 yield f"flag {name} {flag}{' VALUE' if value else ''}"
             if value.startswith(" ["):
                 yield from (f"flag {name} {flag} {choice}" for choice in value[2:-1].split("|"))
-    for command in re.findall(r"^  ([a-z][\w-]*)", commands, re.MULTILINE):
+    for command in re.findall(r"^  ([a-z][\w-]*)", "".join(sections), re.MULTILINE):
         yield from command_facts(tree, _directory, (*words, command))
 
 

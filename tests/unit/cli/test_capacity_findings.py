@@ -148,8 +148,8 @@ def test_status_shows_progress_balance_and_disks_as_text():
         console.print(render(to_document(state)))
     text = " ".join(captured.get().split())
     assert "replicas 3, 7 under-replicated blobs repair: 3 of 10 blobs" in text
-    assert "n5 storage - ? 100 bytes 1.0 kB +5%" in text
-    assert "n5 /a active 1.0 kB 900 bytes 10% n5 /[b]\\x1b FAILED" in text
+    assert "n5 storage - ? 100 B 1000 B +5%" in text
+    assert "n5 /a active 1000 B 900 B 10% n5 /[b]\\x1b FAILED" in text
 
 
 def test_full_replication_is_not_healthy_without_a_census():

@@ -71,7 +71,7 @@ def test_warns_if_a_disk_is_too_small_for_the_resync() -> None:
 
     (finding,) = diagnose(_status(_row("n1"), _row("n2"), small))
 
-    assert "800 MB to get and 900 MB free" in finding.do
+    assert "762.9 MiB to get and 858.3 MiB free" in finding.do
 
 
 def test_full_node_without_a_leader_is_advised_to_free_space() -> None:
@@ -199,7 +199,7 @@ def test_healthy_cluster_has_no_findings() -> None:
         (
             _status(disk={"free_bytes": 10**10, "total_bytes": 10**12, "low": False}),
             Severity.NOTE,
-            "10.0 GB free",
+            "9.3 GiB free",
             "plan",
         ),
         (_status(_row("n1"), _row("n2")), Severity.AT_RISK, "two members", "add a third"),

@@ -1,0 +1,41 @@
+"""DATA/addresses, which tells commands on the same machine how to reach the directory's node.
+
+The node writes the file when it starts, and never reads it. The file is therefore not synced.
+"""
+
+from __future__ import annotations
+
+import os
+from contextlib import suppress
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from sos.host.atomic_file import decode_document, encode_document
+from sos.host.user_files import read_file
+
+FILE_NAME: Final = "addresses"
+
+
+class NodeAddresses(NamedTuple):
+    admin_url: str
+    admin_certificate: str  # the absolute path of a PEM file to trust, or "" without HTTPS
+    s3_url: str
+    s3_certificate: str
+    region: str
+    is_minio_server: bool
+
+
+def write_addresses(data: str, addresses: NodeAddresses) -> None:
+    """Raises: OSError. A current file is left alone, so that it survives a full disk."""
+    if read_addresses(data) != addresses:
+        path = Path(data, FILE_NAME)
+        path.unlink(missing_ok=True)
+        path.write_bytes(encode_document(addresses._asdict()))
+
+
+def read_addresses(data: str) -> NodeAddresses | None:
+    """Return the addresses at the node's last start, or None if they cannot be read."""
+    with suppress(ValueError, KeyError):
+        document = decode_document(read_file(os.path.join(data, FILE_NAME))) or {}
+        return NodeAddresses(*(document[name] for name in NodeAddresses._fields))
+    return None
