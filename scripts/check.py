@@ -44,14 +44,16 @@ FAULT_TOOLS = {
     "nft": "nftables",
     "strace": "strace",
 }
+# The programs that run the manual's examples and the completion scripts.
+SHELL_TOOLS = {"curl": "curl", "fish": "fish", "zsh": "zsh"}
 
 
-def _install_fault_tools() -> None:
-    lacking = sorted({package for tool, package in FAULT_TOOLS.items() if not shutil.which(tool)})
+def _install_tools(tools: dict[str, str]) -> None:
+    lacking = sorted({package for tool, package in tools.items() if not shutil.which(tool)})
     if not lacking:
         return
     if is_root_on_debian():
-        say(f"installing the tools that inject faults: {', '.join(lacking)}")
+        say(f"installing programs that the tests need: {', '.join(lacking)}")
         if install_debian_packages(lacking):
             return
     say(f"missing here: {', '.join(lacking)}; tests that need them will be skipped")
@@ -117,7 +119,7 @@ def main() -> int:
         return 0
     run_inside("dev")
     chosen = [part for part in PARTS if not arguments.parts or part.name in arguments.parts]
-    _install_fault_tools()
+    _install_tools(FAULT_TOOLS)
     _install_promtool()
     lacks_browser = any(part.name == "console" for part in chosen) and not _install_chromium()
     if lacks_browser:
@@ -129,6 +131,7 @@ def main() -> int:
         commands += [(part, command) for part in chosen for command in part.rest]
         if any(part.name == "compat" for part in chosen):
             _install_proxies()
+            _install_tools(SHELL_TOOLS)
             install_for_checks()
         elif any(part.name == "console" for part in chosen):
             install_for_checks(("oidc",))

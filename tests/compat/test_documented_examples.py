@@ -14,15 +14,14 @@ import re
 import signal
 import subprocess
 import sys
-import textwrap
 import time
-from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
 
 from sos.config import root_keys_file
 from tests.support.cluster.nodes import READY_S, TestNode, free_ports, poll_intervals_s
+from tests.support.manual import FIRST_PAGES, read_blocks
 
 ROOT = Path(__file__).parents[2]
 with pytest.MonkeyPatch.context() as patch:
@@ -30,28 +29,11 @@ with pytest.MonkeyPatch.context() as patch:
     import _environment
     import clients
 
-README = "README.md"
-QUICK_START = "docs/guides/quick-start.md"
-CLIENTS = "docs/guides/clients.md"
+README, QUICK_START, CLIENTS = FIRST_PAGES
 ADDRESS = re.compile(r"\b\d+\.\d+\.\d+\.\d+:\d+")
 
 
-@dataclass(frozen=True)
-class Block:
-    page: str
-    code: str
-
-
-def code_blocks(text):
-    fenced = re.finditer(r"^( *(?:```+|~~~+)).*\n((?s:.*?))^\1$", text, re.MULTILINE)
-    return [textwrap.dedent(found[2]) for found in fenced]
-
-
-BLOCKS = [
-    Block(page, code)
-    for page in (README, QUICK_START, CLIENTS)
-    for code in code_blocks((ROOT / page).read_text())
-]
+BLOCKS = [each for page in FIRST_PAGES for each in read_blocks(page)]
 
 
 def block(page, start):
@@ -179,11 +161,6 @@ def test_every_block_is_run_or_has_a_reason():
     assert RUN.isdisjoint(NOT_RUN)
 
 
-def test_blocks_are_found_in_every_fence_style():
-    text = "```\na\n```\n\n1. Step\n\n    ```sh\n    b\n    ```\n\n~~~python\nc\n~~~\n"
-    assert code_blocks(text) == ["a\n", "b\n", "c\n"]
-
-
 @pytest.mark.parametrize("page", [README, "CHANGELOG.md", "CONTRIBUTING.md", "SECURITY.md"])
 def test_links_outside_the_site_resolve(page):
     """`mkdocs build --strict` checks only the pages below docs/."""
@@ -227,13 +204,13 @@ def test_aws_cli_stores_an_object_on_a_single_node(machine, serve, store):
 
 @runs(
     serve=block(QUICK_START, "sos serve ~/sos-data"),
-    manage=block(QUICK_START, "sos bucket create"),
+    manage=block(QUICK_START, "export SOS_DATA=~/sos-data"),
 )
 def test_bucket_commands_manage_a_single_node(machine, serve, manage):
     with machine.single_node(serve):
         output = machine.run(manage)
     assert "photos" in output
-    assert "0 objects, 0 bytes used" in output
+    assert "0 objects, 0 B used" in output
 
 
 @runs(example=block(README, "def test_report_is_stored"))
@@ -256,7 +233,7 @@ def test_three_nodes_on_one_machine_keep_their_data(machine, demo):
 @runs(
     create_key=block(QUICK_START, "(umask 077"),
     serve=block(QUICK_START, "sos serve ~/sos-node"),
-    check=block(QUICK_START, "sos status"),
+    check=block(QUICK_START, "export SOS_DATA=~/sos-node"),
 )
 def test_three_machines_form_a_healthy_cluster(tmp_path, create_key, serve, check):
     ports = free_ports(3, in_a_row=8)

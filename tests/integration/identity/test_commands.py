@@ -62,8 +62,7 @@ def can_list(client):
 
 def test_commands_of_the_guide_work_in_their_order(sos, name):
     number = sos(f"account create {name} --json")["number"]
-    sos(f"bucket create reports --account {name}")
-    text = GUIDE.read_text().replace("123456789012", number).replace(" --data ./data", "")
+    text = GUIDE.read_text().replace("123456789012", number)
     etl, trust = re.findall(r"```json\n(.*?)```", text, re.DOTALL)
     Path("etl.json").write_text(etl)
     Path("trust.json").write_text(trust)
