@@ -76,12 +76,26 @@ def client_context(ca_path: str | None) -> ssl.SSLContext:
     """
     if ca_path is None:
         return verifying_context()
+    return _trusting(clean_pem(read_file(ca_path)))
+
+
+def pinned_context(certificate_path: str) -> ssl.SSLContext:
+    """A context that trusts a server's own certificate under any host name, but not its issuers.
+
+    Raises: ValueError that names the cause.
+    """
+    first, end, _ = clean_pem(read_file(certificate_path)).partition(b"-----END CERTIFICATE-----")
+    context = _trusting(first + end)
+    context.check_hostname = False
+    return context
+
+
+def _trusting(pem: bytes) -> ssl.SSLContext:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     # The file may hold an intermediate CA, or the node's own certificate.
     context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
-    pem = clean_pem(read_file(ca_path)).decode("ascii", errors="ignore")
     try:
-        context.load_verify_locations(cadata=pem)
+        context.load_verify_locations(cadata=pem.decode("ascii", errors="ignore"))
     except (ssl.SSLError, ValueError) as error:
         raise ValueError("the file contains no PEM certificate") from error
     return context

@@ -7,10 +7,10 @@ import socket
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
-from urllib.parse import urlsplit
 
 from sos.base.text_input import trim
-from sos.config.addresses_file import read_addresses
+from sos.config.addresses_file import NodeAddresses, read_addresses
+from sos.net.address import ANY_HOSTS, Address, is_loopback, parse_address
 
 DEMO_STATE_FILE: Final = "demo.json"
 _CONNECT_S_MAX: Final = 1.0
@@ -36,13 +36,21 @@ def node_directory(data: str) -> str:
     if not os.path.exists(os.path.join(data, DEMO_STATE_FILE)):
         return data
     nodes = sorted(map(str, Path(data).glob("n[1-9]")))
-    return next(filter(_is_listening, nodes), os.path.join(data, "n1"))
+    return next(filter(is_listening, nodes), os.path.join(data, "n1"))
 
 
-def _is_listening(data: str) -> bool:
+def is_listening(data: str) -> bool:
+    """Whether the admin port of the node in ``data`` accepts connections."""
     if addresses := read_addresses(data):
-        url = urlsplit(addresses.admin_url)
+        address = parse_address(addresses.admin_address)
         with suppress(OSError):
-            socket.create_connection((url.hostname, url.port or 0), _CONNECT_S_MAX).close()
+            socket.create_connection((address.host, address.port), _CONNECT_S_MAX).close()
             return True
     return False
+
+
+def is_admin_port(node: NodeAddresses, address: Address) -> bool:
+    """Whether ``address`` is a local name for the admin port of ``node``."""
+    own = parse_address(node.admin_address)
+    aliases = ("localhost", *ANY_HOSTS) if is_loopback(node.admin_address) else ()
+    return address.port == own.port and address.host in (own.host, *aliases)

@@ -13,12 +13,18 @@ from typing import Any, Final, NoReturn, TypeVar, cast
 import click
 from click.core import ParameterSource
 
-from sos.admin.endpoint import AdminEndpoint, client_context
+from sos.admin.endpoint import AdminEndpoint, client_context, pinned_context
 from sos.base.errors import StartRefused
 from sos.base.text_input import trim
-from sos.cli.local_node import container_directory, default_directory, node_directory
+from sos.cli.local_node import (
+    container_directory,
+    default_directory,
+    is_admin_port,
+    is_listening,
+    node_directory,
+)
 from sos.config import root_keys_file
-from sos.config.addresses_file import read_addresses
+from sos.config.addresses_file import NodeAddresses, read_addresses
 from sos.config.admin_token import read_token
 from sos.config.cluster_key import plain_key
 from sos.config.data_path import ONE_DIRECTORY
@@ -159,19 +165,18 @@ def _with_endpoints(function: Function, *, is_restore: bool = False) -> Function
     )
     @functools.wraps(function)
     def command(*args: object, **flags: Any) -> object:  # noqa: ANN401
-        data = flags.get("data") or (container_directory() if is_restore else default_directory())
-        ca = flags.pop("admin_ca")
+        given = flags.get("data") and node_directory(flags["data"])
+        data = given or (container_directory() if is_restore else default_directory())
+        node = read_addresses(data) if data else None
         name = "admins" if "admins" in flags else "admin"
-        source = click.get_current_context().get_parameter_source(name)
-        is_default = source is ParameterSource.DEFAULT and "SOS_ADMIN" not in os.environ
-        node = read_addresses(node_directory(data)) if data and is_default else None
-        if node is not None:
-            flags[name] = [node.admin_url] if name == "admins" else node.admin_url
-            if not ca and os.access(node.admin_certificate, os.R_OK):
-                ca = node.admin_certificate
+        # The directory of a restore may be that of a node which does not exist yet.
+        if data and not is_admin_given(name) and (node or not is_restore):
+            address = _address_of(data, node, is_flag=bool(given))
+            flags[name] = [address] if name == "admins" else address
         endpoint = functools.partial(
             _endpoint,
-            ca=ca,
+            node=node,
+            ca=flags.pop("admin_ca"),
             token=_token(flags.pop("admin_token_file")),
             secrets=_signing_secrets(data),
         )
@@ -179,16 +184,39 @@ def _with_endpoints(function: Function, *, is_restore: bool = False) -> Function
             flags["admins"] = tuple(map(endpoint, flags["admins"]))
         else:
             flags["admin"] = endpoint(flags["admin"])
-        result = function(*args, **flags)
-        # A failure needs no warning: its one line names the directory or the address.
-        if data and is_default and node is None and not is_restore:
-            warn(f"no node's address can be read from {data!r}, so {ADMIN_DEFAULT} was used")
-        return result
+        return function(*args, **flags)
 
     return cast(Function, command)
 
 
-def _endpoint(text: str, *, ca: str | None, token: str, secrets: tuple[str, ...]) -> AdminEndpoint:
+def is_admin_given(parameter: str = "admin") -> bool:
+    """Whether ``--admin`` or SOS_ADMIN names the node for the running command."""
+    source = click.get_current_context().get_parameter_source(parameter)
+    return source is not ParameterSource.DEFAULT or "SOS_ADMIN" in os.environ
+
+
+def _address_of(data: str, node: NodeAddresses | None, *, is_flag: bool) -> str:
+    """Return the value of ``--admin`` that a data directory stands for."""
+    if node is None:
+        if not is_flag or _secret_in(data):  # Otherwise reading the keys reports the error.
+            warn(f"no node's address can be read from {data!r}, so {ADMIN_DEFAULT} is used")
+        return str(ADMIN_DEFAULT)
+    # Scripts pass the --data of a stopped member for its keys alone.
+    if is_flag and not is_admin_port(node, ADMIN_DEFAULT) and not is_listening(data):
+        warn(f"the node of {data!r} is not at {node.admin_address}, so {ADMIN_DEFAULT} is used")
+        return str(ADMIN_DEFAULT)
+    can_pin = os.access(node.admin_certificate, os.R_OK) and not _is_ca_flag_given()
+    return f"https://{node.admin_address}" if can_pin else node.admin_url
+
+
+def _is_ca_flag_given() -> bool:
+    source = click.get_current_context().get_parameter_source("admin_ca")
+    return source is ParameterSource.COMMANDLINE
+
+
+def _endpoint(
+    text: str, *, node: NodeAddresses | None, ca: str | None, token: str, secrets: tuple[str, ...]
+) -> AdminEndpoint:
     try:
         scheme, rest = split_scheme(text)
         if scheme == "https" and not re.search(r":[^\]]*\Z", rest):
@@ -196,13 +224,15 @@ def _endpoint(text: str, *, ca: str | None, token: str, secrets: tuple[str, ...]
         address = parse_address("127.0.0.1" + rest if rest.startswith(":") else rest)
     except ValueError as error:
         raise click.UsageError(f"--admin {text!r}: {error}") from error
-    ca_source = click.get_current_context().get_parameter_source("admin_ca")
-    if scheme == "http" and ca_source is ParameterSource.COMMANDLINE:
+    if scheme == "http" and _is_ca_flag_given():
         raise click.UsageError(f"--admin-ca needs HTTPS, but --admin is {text!r}")
     try:
         tls = client_context(ca) if scheme == "https" or (ca and not scheme) else None
     except ValueError as error:
         fail(f"--admin-ca {ca}: {error}", 2)
+    if node and is_admin_port(node, address) and scheme != "http" and not _is_ca_flag_given():
+        with suppress(ValueError):  # The node has no certificate, or this user cannot read it.
+            tls = pinned_context(node.admin_certificate)
     return AdminEndpoint(
         host=address.host, port=address.port, tls=tls, token=token, secrets=secrets
     )
@@ -223,13 +253,18 @@ def _signing_secrets(data: str | None) -> tuple[str, ...]:
     with suppress(ValueError):
         found.append(plain_key(secret_variable("SOS_CLUSTER_KEY")))
     if data is not None:
-        with suppress(OSError, ValueError):
-            found.insert(0, root_keys_file.read_file(data).secret_key)
+        found.insert(0, _secret_in(data))
         if not any(found) and (node := read_addresses(data)) and node.is_minio_server:
             from sos.cli.minio.variables import root_password  # It imports the settings' loader.
 
             found.append(root_password())
     return tuple(filter(None, found))
+
+
+def _secret_in(data: str) -> str:
+    with suppress(OSError, ValueError):
+        return root_keys_file.read_file(data).secret_key
+    return ""
 
 
 def confirm(question: str) -> None:

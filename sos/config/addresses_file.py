@@ -17,8 +17,9 @@ FILE_NAME: Final = "addresses"
 
 
 class NodeAddresses(NamedTuple):
-    admin_url: str
-    admin_certificate: str  # the absolute path of a PEM file to trust, or "" without HTTPS
+    admin_address: str  # HOST:PORT on this machine
+    admin_url: str  # With HTTPS, the host is a name in the certificate, which nodes may share.
+    admin_certificate: str  # the absolute path of the port's certificate, or "" without HTTPS
     s3_url: str
     s3_certificate: str
     region: str

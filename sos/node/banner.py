@@ -43,7 +43,7 @@ def render_banner(config: Config, root: RootPair) -> str:
         f"  Console    {console_url(config)}{_wildcard_note(admin)}",
     ]
     can_sign_in = config.admin.tls_cert or config.admin.console_http
-    if not can_sign_in and not is_loopback(str(_local_address(admin))):
+    if not can_sign_in and not is_loopback(str(local_address(admin))):
         lines.append(
             "             To sign in, use HTTPS (--admin-tls-cert) or --admin on 127.0.0.1."
         )
@@ -81,7 +81,7 @@ def s3_url(config: Config) -> str:
 
 def _url(listen: Address, certificate_path: str) -> str:
     """The URL of a listener. With TLS, the certificate covers its host."""
-    address = _local_address(listen)
+    address = local_address(listen)
     if not certificate_path:
         return f"http://{address}"
     hosts = certificate_hosts(_certificate(certificate_path))
@@ -97,7 +97,7 @@ def _certificate(path: str) -> bytes:
         return b""
 
 
-def _local_address(listen: Address) -> Address:
+def local_address(listen: Address) -> Address:
     return reachable_address(listen, "::1" if ":" in listen.host else "127.0.0.1")
 
 

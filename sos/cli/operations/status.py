@@ -15,11 +15,10 @@ from rich.table import Table
 from rich.text import Text
 
 from sos.admin.client import RESPONSE_S_MAX, AdminUnreachable, for_terminal, request_json
-from sos.admin.endpoint import AdminEndpoint
 from sos.base.log_text import printable
 from sos.base.units import format_bytes
 from sos.cli.credentials import data_option
-from sos.cli.local_node import default_directory
+from sos.cli.local_node import default_directory, is_admin_port
 from sos.cli.options import admin_option
 from sos.cli.progress import keep_cursor
 from sos.cluster.health.capacity_types import BlobDisk, ReplicationStatus
@@ -73,7 +72,7 @@ def status(admin: Address, data: str | None, as_json: bool, watch: bool, every: 
 def _show_addresses(admin: Address, data: str | None) -> None:
     """Repeat the addresses in the banner of a local node, which its log soon scrolls away."""
     node = read_addresses(data) if data else None
-    if node is not None and node.admin_url == AdminEndpoint.of(admin).url:
+    if node is not None and is_admin_port(node, admin):
         click.echo(for_terminal(f"S3 at {node.s3_url}, console at {node.admin_url}/console/"))
 
 

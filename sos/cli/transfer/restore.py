@@ -14,13 +14,23 @@ from click.core import ParameterSource
 from sos.base.bucket_names import check_bucket_name
 from sos.base.limits import KEY_BYTES_MAX
 from sos.cli.credentials import from_environment, root_secret
-from sos.cli.options import DIRECTORY, TRIMMED, UserPath, fail, require_linux, restore_admin_option
+from sos.cli.local_node import container_directory, default_directory
+from sos.cli.options import (
+    DIRECTORY,
+    TRIMMED,
+    UserPath,
+    fail,
+    is_admin_given,
+    require_linux,
+    restore_admin_option,
+)
 from sos.cli.progress import TransferProgress
 from sos.cli.tool_runner import run_tool
 from sos.cli.transfer.backup_options import destination_options, read_passphrase
 from sos.cli.transfer.restore_report import RestoreReport
 from sos.config.master_key import MasterKeys, read_master_keys
 from sos.config.parsers import DIRECTORY_LIST
+from sos.config.root_keys_file import SECRET_VARIABLE
 from sos.net.address import Address
 from sos.tools.backup.repository import Repository
 from sos.tools.restore.bucket import BucketRequest, RestoredBucket, restore_bucket
@@ -59,7 +69,7 @@ _KINDS_OF_OPTION: Final = {
     metavar="DIR",
     type=DIRECTORY,
     help="The new or empty directory to fill. With --bucket or --missing, a running node's "
-    "directory, which has its address and the root keys. SOS_DATA selects neither.",
+    "directory, which has its address and the root keys. SOS_DATA does not replace this flag.",
 )
 @click.option("--name", metavar="NAME", type=TRIMMED, help="The new node's name. [default: n1]")
 @click.option(
@@ -150,7 +160,7 @@ def restore(
         if bucket is not None:
             raise click.UsageError("--missing covers all buckets: leave out --bucket")
         _refuse_other_options(_MISSING)
-        work = partial(restore_missing, admin=admin, root_secret=root_secret(data))
+        work = partial(restore_missing, admin=admin, root_secret=_target_secret(data))
     elif bucket is None:
         _refuse_other_options(_NODE)
         if not data:
@@ -181,7 +191,7 @@ def restore(
             prefix=prefix or "",
             skips_damaged=skip_damaged,
             admin=admin,
-            root_secret=root_secret(data),
+            root_secret=_target_secret(data),
         )
         work = partial(restore_bucket, request=request)
     passphrase = read_passphrase(passphrase_file)
@@ -218,6 +228,16 @@ def restore(
         fail("the backup is damaged: try another --backup, or add --skip-damaged")
     if report.has_others:
         fail("not everything was restored: see the list above")
+
+
+def _target_secret(data: str | None) -> str:
+    """The keys in SOS_DATA apply only to a named target: a cluster shares them with its copies."""
+    is_chosen = data or is_admin_given() or from_environment(SECRET_VARIABLE)
+    if not is_chosen and default_directory() != container_directory():
+        raise click.UsageError(
+            "SOS_DATA does not select the target of a restore: give --data DIR or --admin"
+        )
+    return root_secret(data)
 
 
 def _refuse_other_options(kind: str) -> None:

@@ -39,7 +39,7 @@ from sos.config.model import Config, Secrets
 from sos.host.disk_interface import Disk
 from sos.host.io_errors import is_disk_fault, start_refusal
 from sos.link.address import SOCKET_NAME
-from sos.node.banner import admin_url, s3_url
+from sos.node.banner import admin_url, local_address, s3_url
 from sos.raft.log.journal import FileJournal, open_journal
 from sos.raft.transport.boot_numbers import BOOTS_NAME
 
@@ -94,6 +94,7 @@ def record_addresses(config: Config) -> None:
     """Let commands find this node through its data directory."""
     admin, s3 = config.admin, config.s3
     addresses = addresses_file.NodeAddresses(
+        admin_address=str(local_address(admin.listen)),
         admin_url=admin_url(config),
         admin_certificate=admin.tls_cert and os.path.abspath(admin.tls_cert),
         s3_url=s3_url(config),

@@ -13,7 +13,7 @@ from sos.config.addresses_file import read_addresses, write_addresses
 from sos.net.address import Address
 from tests.support.cluster.nodes import ROOT_SECRET_KEY, Cluster, free_ports
 from tests.support.cluster.objects import until
-from tests.support.s3.tls import make_certificate
+from tests.support.s3.tls import make_signed_certificate
 
 
 def single_node(directory, bucket, **variables):
@@ -34,7 +34,13 @@ def usual(tmp_path_factory):
 def other(tmp_path_factory):
     """A node with other keys and HTTPS."""
     directory = tmp_path_factory.mktemp("other")
-    files = dict(zip(("CERT", "KEY"), map(str, make_certificate(directory)), strict=True))
+    files = dict(
+        zip(
+            ("CERT", "KEY"),
+            map(str, make_signed_certificate(directory, "s3.test")[1:]),
+            strict=True,
+        )
+    )
     tls = {f"SOS_{port}_TLS_{kind}": files[kind] for port in ("S3", "ADMIN") for kind in files}
     secret = "another-root-secret"
     yield from single_node(
@@ -89,14 +95,37 @@ def test_a_directory_without_an_address_means_the_default_with_a_warning(usual, 
     (tmp_path / "root-keys").write_bytes((usual.data / "root-keys").read_bytes())
     (tmp_path / "addresses").write_bytes(b"\xff")
     assert buckets(SOS_DATA="~") == ["usual"]
-    assert f":{usual.admin_port} was used" in run("status", SOS_DATA=tmp_path).stderr
+    assert f":{usual.admin_port} is used" in run("status", SOS_DATA=tmp_path).stderr
+
+
+def copy_with(node, directory, **addresses):
+    (directory / "root-keys").write_bytes((node.data / "root-keys").read_bytes())
+    write_addresses(directory, read_addresses(node.data)._replace(**addresses))
+
+
+def test_only_the_flag_falls_back_from_a_stopped_member(usual, tmp_path):
+    stopped = f"127.0.0.1:{free_ports(1)[0]}"
+    copy_with(usual, tmp_path, admin_address=stopped, admin_url=f"http://{stopped}")
+    done = run(f"bucket info usual --data {tmp_path}")
+    assert f"is not at {stopped}" in done.stderr
+    assert stopped in str(run("bucket list", code=1, SOS_DATA=tmp_path).exception)
+
+
+def test_the_local_node_is_reached_whatever_its_certificate_names(usual, other, tmp_path):
+    copy_with(other, tmp_path, admin_url=f"https://{usual.host}:{usual.admin_port}")
+    assert buckets(SOS_DATA=tmp_path) == ["photos"]
+    assert buckets(SOS_DATA=tmp_path, SOS_ADMIN=f"localhost:{other.admin_port}") == ["photos"]
+    copy_with(
+        other, tmp_path, admin_certificate=str(make_signed_certificate(tmp_path, "a.test")[1])
+    )
+    assert "is not trusted" in str(run("bucket list", code=1, SOS_DATA=tmp_path).exception)
 
 
 def test_the_directory_of_a_demo_means_a_running_node(other, tmp_path):
     (tmp_path / "demo.json").touch()
     (tmp_path / "n1").mkdir()
-    stopped = f"http://127.0.0.1:{free_ports(1)[0]}"
-    write_addresses(tmp_path / "n1", read_addresses(other.data)._replace(admin_url=stopped))
+    stopped = f"127.0.0.1:{free_ports(1)[0]}"
+    write_addresses(tmp_path / "n1", read_addresses(other.data)._replace(admin_address=stopped))
     (tmp_path / "n2").symlink_to(other.data)
     assert buckets(f"--data {tmp_path}") == buckets(SOS_DATA=tmp_path) == ["photos"]
 
@@ -115,7 +144,7 @@ def test_the_variable_never_selects_the_target_of_a_restore(other, tmp_path, mon
     restore = f"restore {tmp_path}/backup"
     assert "give --data DIR" in run(restore, code=2, SOS_DATA=tmp_path / "new").stderr
     assert not (tmp_path / "new").exists()
-    run(f"{restore} --bucket photos --into copy", code=1, SOS_DATA=other.data)
+    run(f"{restore} --bucket photos --into copy", code=2, SOS_DATA=other.data)
     assert buckets(SOS_DATA=other.data) == ["photos"]
     run(f"{restore} --bucket photos --into copy --data {other.data}")
     run("bucket delete copy", SOS_DATA=other.data)
