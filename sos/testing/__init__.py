@@ -1,6 +1,6 @@
 """Runs real SOS clusters in tests, without root or Docker.
 
-The public API is ``Cluster``, ``ClusterError`` and the pytest fixtures in ``plugin``; see
+The public API is the names in ``__all__`` and the pytest fixtures in ``plugin``; see
 docs/reference/python-api.md. Modules whose names start with an underscore may change.
 
 pytest imports this package in every run, so its names are loaded on first use.
@@ -11,10 +11,10 @@ from __future__ import annotations
 from importlib import import_module
 from typing import TYPE_CHECKING
 
-__all__ = ["Cluster", "ClusterError"]
+__all__ = ["AccessKey", "Cluster", "ClusterError"]
 
 if TYPE_CHECKING:
-    from sos.testing._cluster import Cluster, ClusterError
+    from sos.testing._cluster import AccessKey, Cluster, ClusterError
 else:
 
     def __getattr__(name: str) -> object:

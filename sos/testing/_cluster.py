@@ -10,9 +10,10 @@ import tempfile
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import ExitStack
+from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Final, Self, TypeVar
+from typing import TYPE_CHECKING, Any, Final, Literal, Self, TypeVar
 from weakref import WeakSet
 
 from sos.testing import _clients
@@ -23,10 +24,10 @@ from sos.tools.prove.processes import reserve_ports
 if TYPE_CHECKING:
     from botocore.config import Config
 
-__all__ = ["Cluster", "ClusterError"]
+__all__ = ["AccessKey", "Cluster", "ClusterError"]
 
 Found = TypeVar("Found")
-DEFAULT_REGION: Final = "us-east-1"
+_DEFAULT_REGION: Final = "us-east-1"
 _NODES_MAX: Final = 9
 _READY_S: Final = 60.0
 # The settings that ``Cluster`` chooses, or that would make its addresses and keys wrong.
@@ -35,6 +36,14 @@ _OWN_SETTINGS: Final = frozenset(
     | {"listen", "blob-listen", "s3", "admin", "dial", "blob-dial", "s3-tls-cert", "s3-tls-key"}
     | {"root-access-key", "root-secret-key", "cluster-key", "cluster-key-file"}
 )
+
+
+@dataclass(frozen=True)
+class AccessKey:
+    """A key pair from ``Cluster.create_key``."""
+
+    access_key: str
+    secret_key: str = field(repr=False)
 
 
 class Cluster:
@@ -67,6 +76,7 @@ class Cluster:
         self._keeper: Keeper | None = None
         self._clients: WeakSet[Any] = WeakSet()
         self._resources = ExitStack()
+        self._keys: dict[AccessKey, dict[str, Any]] = {}  # The valid ones, with their limits.
 
     def __enter__(self) -> Self:
         if sys.platform != "linux":
@@ -120,18 +130,26 @@ class Cluster:
         """The root secret key."""
         return self._secret_key
 
-    def client(self, node: int = 0, *, config: Config | None = None) -> Any:  # noqa: ANN401 - boto3
-        """Return a new boto3 S3 client of ``node``, with the root keys and boto3's usual retries.
+    @property
+    def region(self) -> str:
+        """The region that requests are signed for."""
+        return self._variables.get("SOS_REGION", _DEFAULT_REGION)
+
+    def client(
+        self, node: int = 0, *, config: Config | None = None, key: AccessKey | None = None
+    ) -> Any:  # noqa: ANN401 - boto3
+        """Return a new boto3 S3 client of ``node`` that signs with ``key``, or else the root keys.
 
         The client ignores AWS_* variables, ~/.aws and proxies. ``config`` is a
         ``botocore.config.Config`` that overrides the defaults. Raises: ImportError without boto3.
         """
         self._node(node)
+        signer = self if key is None else _checked(key)
         client = _clients.new_client(
             self.endpoints[node],
-            access_key=self.access_key,
-            secret_key=self.secret_key,
-            region=self._variables.get("SOS_REGION", DEFAULT_REGION),
+            access_key=signer.access_key,
+            secret_key=signer.secret_key,
+            region=self.region,
             config=config,
         )
         self._clients.add(client)
@@ -142,18 +160,50 @@ class Cluster:
 
         Raises: ClusterError at the timeout, or at once if the current faults leave no majority.
         """
-        self._require_running()
-        candidates = self._majority()
-        if not candidates:
-            raise ClusterError(
-                "no leader can be elected: a majority of the nodes must be running, not paused, "
-                "and on one side of the partition"
-            )
+        candidates = self._require_majority()
         return self._wait(
             lambda: next(([n] for n in candidates if self._nodes[n].is_leader()), None),
             "there is a leader",
             timeout_s,
         )[0]
+
+    # --- access keys and change feeds -------------------------------------------------------------
+    def create_key(
+        self,
+        *,
+        access: Literal["read", "write", "admin"] = "admin",
+        buckets: Iterable[str] = (),
+        prefixes: Iterable[str] = (),
+    ) -> AccessKey:
+        """Create an access key with the limits of `sos key create`. Raises: ValueError."""
+        if isinstance(buckets, str) or isinstance(prefixes, str):
+            raise TypeError('buckets and prefixes must be lists, as in buckets=["photos"]')
+        limits = {"access": access, "buckets": list(buckets), "prefixes": list(prefixes)}
+        pair = self._post("create a key", "/keys", limits)
+        key = AccessKey(pair["access_key"], pair["secret_key"])
+        self._keys[key] = limits
+        return key
+
+    def revoke_key(self, key: AccessKey) -> None:
+        """Make every node refuse ``key``."""
+        self._post("revoke the key", "/keys/revoke", {"access_key": _checked(key).access_key})
+        self._keys.pop(key, None)
+
+    def enable_changes(self, bucket: str, *, keep_s: int | None = None) -> None:
+        """Turn on the change feed of an existing bucket. Raises: ValueError."""
+        body = {"name": bucket, "keep_s": keep_s}
+        self._post("enable the change feed", "/buckets/changes/enable", body)
+
+    def disable_changes(self, bucket: str) -> None:
+        """Turn off the change feed of a bucket. Raises: ValueError."""
+        self._post("disable the change feed", "/buckets/changes/disable", {"name": bucket})
+
+    def _post(self, what: str, path: str, body: dict[str, Any]) -> dict[str, Any]:
+        """Send an admin request to a node of the majority, and outlast an election."""
+        from sos.testing._admin import post  # It imports aiohttp, which is slow.
+
+        node = self._nodes[self._require_majority()[0]]
+        return self._wait(lambda: post(node, self.secret_key, what, path, body), what, _READY_S)
 
     # --- faults -----------------------------------------------------------------------------------
     def kill(self, node: int) -> None:
@@ -270,6 +320,21 @@ class Cluster:
         self.kill(0)
         shutil.rmtree(node.data)
         self.start(0)
+        for key, limits in self._keys.items():
+            self._post("restore a key", "/keys", {**limits, **asdict(key)})
+
+    def _end_faults_of_single_node(self) -> None:
+        if self._paused:
+            self.resume(0)
+        if not self._nodes[0].is_running():
+            self.start(0)
+
+    def _delete_bucket(self, name: str) -> None:
+        """Delete a bucket with all its contents. Raises: ClusterError if a version is locked."""
+        progress: dict[str, Any] = {}
+        while progress.get("state") != "deleted":
+            body = {"name": name, "force": True, "position": progress.get("position")}
+            progress = self._post(f"delete the bucket {name}", "/buckets/delete", body)
 
     def _wait(self, condition: Callable[[], Found | None], what: str, timeout_s: float) -> Found:
         """Poll ``condition`` and return its first true value.
@@ -300,6 +365,16 @@ class Cluster:
                 return active
         return []
 
+    def _require_majority(self) -> list[int]:
+        self._require_running()
+        candidates = self._majority()
+        if not candidates:
+            raise ClusterError(
+                "no leader can be elected: a majority of the nodes must be running, not paused, "
+                "and on one side of the partition"
+            )
+        return candidates
+
     def _set_groups(self, groups: list[list[int]]) -> None:
         self._require_running()
         self._request("partition", [[self._nodes[n].name for n in group] for group in groups])
@@ -308,6 +383,7 @@ class Cluster:
     def _reset_state(self) -> None:
         self._keeper, self._nodes, self._endpoint_ports = None, [], []
         self._paused, self._groups = set(), [list(range(self._count))]
+        self._keys.clear()
 
     def _require_running(self) -> None:
         if not self._nodes:
@@ -329,6 +405,12 @@ class Cluster:
         if not node.is_running():
             raise ClusterError(f"cannot {action} node {index}: it is down; call start({index})")
         return node
+
+
+def _checked(key: object) -> AccessKey:
+    if not isinstance(key, AccessKey):
+        raise TypeError(f"key must be an AccessKey from create_key, not {type(key).__name__}")
+    return key
 
 
 def seed_list(nodes: Iterable[Node]) -> str:

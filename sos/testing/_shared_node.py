@@ -1,19 +1,23 @@
-"""The single node that the ``sos_s3`` fixture shares between tests."""
+"""The single node that the fixtures share between tests."""
 
 from __future__ import annotations
 
+import gc
 import os
-from contextlib import suppress
+import warnings
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from typing import Final
 
 import boto3
 import pytest
+from botocore.client import BaseClient
 from botocore.config import Config
 from botocore.exceptions import BotoCoreError, ClientError
 from botocore.parsers import ResponseParserError
 
-from sos.testing._cluster import DEFAULT_REGION, Cluster
-from sos.testing._node import HOST
+from sos.testing._cluster import Cluster
+from sos.testing._node import HOST, ClusterError
 
 # These would send an SDK to another endpoint or give it other credentials. Other AWS_* variables
 # stay, because applications define their own, such as the name of a bucket.
@@ -36,8 +40,64 @@ class SharedNode:
     def __init__(self, cluster: Cluster) -> None:
         self.cluster = cluster
         self._s3 = cluster.client(config=Config(retries={"total_max_attempts": 1}, read_timeout=10))
+        self._keeps_outside_buckets = False
+        self._is_in_test = False
 
-    def empty(self) -> None:
+    def keep_outside_buckets(self) -> None:
+        """From now on, keep the buckets that are created outside ``for_one_test``.
+
+        Imports and fixtures of a wider scope then use the node between tests. So a test's buckets
+        are removed when it ends, and no longer before the next test.
+        """
+        if not (self._keeps_outside_buckets or self._is_in_test):
+            self._empty()
+        self._keeps_outside_buckets = True
+
+    @contextmanager
+    def for_one_test(self) -> Iterator[None]:
+        """Ensure that no other test sees the buckets that are created within the block."""
+        kept = set()
+        if self._keeps_outside_buckets:
+            kept = self._bucket_names()
+        else:
+            self._empty()
+        self._is_in_test = True
+        try:
+            yield
+        finally:
+            self._is_in_test = False
+            if self._keeps_outside_buckets:
+                self._remove_all_but(kept)
+
+    def _bucket_names(self) -> set[str]:
+        """List the buckets, despite any fault that a test has left behind."""
+        self.cluster._end_faults_of_single_node()  # noqa: SLF001 - private to this package
+        try:
+            listing = self._s3.list_buckets()
+        except BotoCoreError:
+            self.cluster.kill(0)  # This also cancels the pending drops of responses.
+            self.cluster.start(0)
+            listing = self._s3.list_buckets()
+        return {bucket["Name"] for bucket in listing["Buckets"]}
+
+    def _remove_all_but(self, kept: set[str]) -> None:
+        """Remove the other buckets. Only a node without ``kept`` buckets may be replaced."""
+        problems = []
+        for name in self._bucket_names() - kept:
+            try:
+                self.cluster._delete_bucket(name)  # noqa: SLF001 - private to this package
+            except ClusterError as error:
+                problems.append(str(error))
+        if problems and kept:
+            pytest.fail(
+                f"sos_s3 {problems[0]}. A new node would lack {', '.join(sorted(kept))}, so run "
+                "this test on its own `sos.testing.Cluster(nodes=1)`",
+                pytrace=False,
+            )
+        if problems:
+            self.cluster._replace_single_node()  # noqa: SLF001 - private to this package
+
+    def _empty(self) -> None:
         """Remove all buckets, or else replace the node.
 
         The new node has the same endpoint and keys, so a client that the application has cached
@@ -67,6 +127,24 @@ class SharedNode:
             s3.delete_objects(Bucket=name, Delete={"Objects": versions, "Quiet": True})
         s3.delete_bucket(Bucket=name)
 
+    def warn_about_earlier_clients(self) -> None:
+        """Warn if boto3 clients of another S3 exist, because no variable can redirect them."""
+        # ``isinstance`` would evaluate lazy proxies, such as Django's settings.
+        clients = [one for one in gc.get_objects() if type(one).__name__ == "S3"]
+        endpoints = {one.meta.endpoint_url for one in clients if issubclass(type(one), BaseClient)}
+        others = sorted(url for url in endpoints if not url.startswith(f"http://{HOST}:"))
+        if not others:
+            return
+        warning = pytest.PytestWarning(
+            f"an S3 client was created before the SOS fixtures, and still uses {others[0]}: "
+            "set sos_redirect = true in pytest's configuration, or pass --sos-redirect"
+        )
+        try:
+            warnings.warn(warning, stacklevel=1)
+        except pytest.PytestWarning:  # The client may be unused, so -Werror must not fail the run.
+            with warnings.catch_warnings(action="always"):
+                warnings.warn(warning, stacklevel=1)
+
     def redirect_sdks(self, patch: pytest.MonkeyPatch) -> None:
         """Point AWS SDKs, in this process and its children, at the node."""
         for name in _CONFLICTING_VARIABLES:
@@ -80,8 +158,8 @@ class SharedNode:
             "AWS_ENDPOINT_URL_S3": endpoint,
             "AWS_ACCESS_KEY_ID": self.cluster.access_key,
             "AWS_SECRET_ACCESS_KEY": self.cluster.secret_key,
-            "AWS_REGION": DEFAULT_REGION,
-            "AWS_DEFAULT_REGION": DEFAULT_REGION,
+            "AWS_REGION": self.cluster.region,
+            "AWS_DEFAULT_REGION": self.cluster.region,
             "AWS_CONFIG_FILE": os.devnull,
             "AWS_SHARED_CREDENTIALS_FILE": os.devnull,
             "AWS_EC2_METADATA_DISABLED": "true",

@@ -69,6 +69,102 @@ def test_variables_are_restored():
     assert boto3.DEFAULT_SESSION is None
 """
 
+SESSION = """
+import asyncio, os
+import boto3, pytest
+from botocore.exceptions import ClientError
+from sos.client import Client
+
+EARLY = boto3.client(
+    "s3", endpoint_url=os.environ["UNUSED_URL"], aws_access_key_id="a", aws_secret_access_key="b"
+)
+
+def names(s3):
+    return [bucket["Name"] for bucket in s3.list_buckets()["Buckets"]]
+
+def lock(s3):
+    s3.create_bucket(Bucket="locked", ObjectLockEnabledForBucket=True)
+    s3.put_object(Bucket="locked", Key="a", ObjectLockLegalHoldStatus="ON")
+
+@pytest.fixture(scope="module")
+def key(sos_node):
+    async def in_an_async_fixture():
+        return sos_node.create_key(access="read", buckets=["seed"], prefixes=["in/"])
+    return asyncio.run(in_an_async_fixture())
+
+@pytest.fixture(scope="module")
+def seed(sos_s3_session):
+    assert names(sos_s3_session) == []
+    boto3.client("s3").create_bucket(Bucket="seed")
+    sos_s3_session.put_object(Bucket="seed", Key="in/a", Body=b"kept")
+
+def test_before_any_session_fixture(sos_s3):
+    sos_s3.create_bucket(Bucket="first")
+
+def test_node_is_replaced(key, sos_s3):
+    assert names(sos_s3) == []
+    lock(sos_s3)
+
+@pytest.mark.parametrize("fault", ["pause", "drop_next_response"])
+def test_only_the_seed_stays(seed, sos_s3, sos_node, fault):
+    assert names(sos_s3) == ["seed"]
+    sos_s3.create_bucket(Bucket="own")
+    sos_s3.put_object(Bucket="own", Key="a")
+    getattr(sos_node, fault)(0)
+
+def test_key_has_survived_with_its_limits(seed, key, sos_node):
+    s3 = sos_node.client(key=key)
+    assert s3.get_object(Bucket="seed", Key="in/a")["Body"].read() == b"kept"
+    for call, name in [(s3.put_object, "in/a"), (s3.get_object, "out")]:
+        with pytest.raises(ClientError, match="AccessDenied"):
+            call(Bucket="seed", Key=name)
+    sos_node.revoke_key(key)
+    with pytest.raises(ClientError, match="InvalidAccessKeyId"):
+        s3.get_object(Bucket="seed", Key="in/a")
+
+def test_feed_and_bad_arguments(seed, sos_s3, sos_node):
+    sos_node.enable_changes("seed", keep_s=600)
+    assert list(Client(sos_s3).changes("seed")) == []
+    sos_node.disable_changes("seed")
+    with pytest.raises(Exception, match="ChangeFeedNotEnabled"):
+        list(Client(sos_s3).changes("seed"))
+    with pytest.raises(ValueError, match="missing"):
+        sos_node.enable_changes("missing")
+    with pytest.raises(ValueError, match="read, write or admin"):
+        sos_node.create_key(access="all")
+    with pytest.raises(TypeError, match="lists"):
+        sos_node.create_key(buckets="seed")
+
+def test_lock_is_reported(seed, sos_s3):
+    lock(sos_s3)
+"""
+
+# Like pytest-django and pytest-env, it imports the application and sets variables.
+EARLY_PLUGIN = """
+import os, pytest
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_load_initial_conftests():
+    import boto3
+    assert os.environ["AWS_ENDPOINT_URL"] != os.environ["UNUSED_URL"]
+    boto3.client("s3").create_bucket(Bucket="plugin")
+    os.environ["AWS_ENDPOINT_URL_S3"] = os.environ["UNUSED_URL"]
+"""
+
+REDIRECTED = """
+import boto3, pytest
+
+S3 = boto3.client("s3")
+
+@pytest.mark.parametrize("number", range(2))
+def test_imports_and_tests_share_the_node(sos_s3, number):
+    assert [one["Name"] for one in sos_s3.list_buckets()["Buckets"]] == ["conftest", "plugin"]
+    S3.create_bucket(Bucket="own")
+
+def test_without_a_fixture():
+    assert S3.head_bucket(Bucket="conftest")["BucketRegion"] == S3.meta.region_name == "eu-test-1"
+"""
+
 HANGS = """
 import pathlib, threading
 from sos.testing import Cluster
@@ -179,6 +275,48 @@ def test_client():
     output = project.run(source)
     assert "2 passed, 1 error" in output, output
     assert "pip install 'sos-s3[testing]'" in output
+
+
+@pytest.fixture
+def outer_account():
+    """Variables that lead to a port on which nothing listens."""
+    url = f"http://localhost:{free_ports(1)[0]}"
+    keys = {"AWS_ACCESS_KEY_ID": "theirs", "AWS_SECRET_ACCESS_KEY": "theirs"}
+    return {"UNUSED_URL": url, "AWS_ENDPOINT_URL": url, "AWS_EC2_METADATA_DISABLED": "true", **keys}
+
+
+def test_session_fixtures_keep_their_buckets_and_keys(project, outer_account):
+    output = project.run(SESSION, **outer_account)
+    assert "7 passed, 1 warning, 1 error" in output, output
+    assert f"still uses {outer_account['UNUSED_URL']}" in output
+    assert re.search("cannot delete the bucket locked.*would lack seed", output)
+
+
+@pytest.mark.parametrize(
+    "arguments", [("-o", "sos_redirect=true"), ("--sos-redirect", "-n", "1")], ids=["ini", "xdist"]
+)
+def test_redirect_precedes_every_import(project, outer_account, arguments):
+    for name, text in {
+        "pyproject.toml": '[tool.pytest.ini_options]\nsos_settings = ["region = eu-test-1"]',
+        "early.py": EARLY_PLUGIN,
+        "conftest.py": 'import boto3\nboto3.client("s3").create_bucket(Bucket="conftest")',
+    }.items():
+        (project.directory / name).write_text(text)
+    output = project.run(REDIRECTED, "-p", "early", *arguments, **outer_account)
+    assert re.search(r"^3 passed in", output, re.MULTILINE), output
+    assert not project.leftovers()
+
+
+@pytest.mark.parametrize(
+    ("setting", "message"), [("minio", "expected NAME=VALUE"), ("s3-compat=x", "SOS_S3_COMPAT")]
+)
+def test_redirect_without_a_node_imports_nothing(project, setting, message):
+    (project.directory / "conftest.py").write_text("open('imported', 'w').close()")
+    output = project.run("", "--sos-redirect", "-o", f"sos_settings={setting}")
+    assert message in output
+    assert output.startswith("ERROR: sos_"), output
+    assert not (project.directory / "imported").exists()
+    assert not project.leftovers()
 
 
 def test_documented_examples_pass(project):
