@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 from dataclasses import KW_ONLY, dataclass
-from math import inf
 from typing import Final
 
 from sos.admin.authentication import Caller, NotAuthenticated
@@ -24,6 +23,7 @@ class Audit:
     arguments: tuple[str, ...] = ()  # fields of the request body
     result: tuple[str, ...] = ()  # fields of the response body
     is_polled: bool = False  # clients repeat the request, so identical lines are logged once
+    poller: str = ""  # the argument that distinguishes clients that poll at the same time
 
 
 class AuditLog:
@@ -32,8 +32,7 @@ class AuditLog:
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
         self._throttled_log = RateLimitedLog(clock)
-        self._last_poll: JsonObject = {}
-        self._last_poll_s = -inf
+        self._last_polls: dict[str, tuple[JsonObject, float]] = {}  # line and time, by poller
 
     def action(self, audit: Audit, request: Request, caller: Caller, response: Response) -> None:
         """Log an authenticated request. ``response`` must not be sealed yet."""
@@ -48,7 +47,7 @@ class AuditLog:
         if response.status == 200:
             line["arguments"] = _fields(request.body, audit.arguments)
             line["result"] = _fields(response.body, audit.result)
-        if not (audit.is_polled and self._is_repeated_poll(line)):
+        if not (audit.is_polled and self._is_repeated_poll(audit, line)):
             log.info("admin.action", **line)
 
     def refusal(self, audit: Audit, request: Request, error: NotAuthenticated) -> None:
@@ -63,11 +62,16 @@ class AuditLog:
             why=str(error),
         )
 
-    def _is_repeated_poll(self, line: JsonObject) -> bool:
+    def _is_repeated_poll(self, audit: Audit, line: JsonObject) -> bool:
         now_s = self._clock.monotonic()
-        is_repeated = line == self._last_poll and now_s - self._last_poll_s < _POLL_GAP_S_MAX
-        self._last_poll, self._last_poll_s = line, now_s
-        return is_repeated
+        poller = line.get("arguments", {}).get(audit.poller, "")
+        recent = {
+            name: (last, at_s)
+            for name, (last, at_s) in self._last_polls.items()
+            if now_s - at_s < _POLL_GAP_S_MAX
+        }
+        self._last_polls = {**recent, poller: (line, now_s)}
+        return poller in recent and recent[poller][0] == line
 
 
 def _fields(body: bytes, names: tuple[str, ...]) -> JsonObject:

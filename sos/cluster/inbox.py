@@ -24,6 +24,7 @@ from sos.cluster.schedulers.compaction_turns import CompactionTurns
 from sos.cluster.schedulers.log_holds import LogHolds
 from sos.cluster.schedulers.scrub import ScrubScheduler
 from sos.cluster.schedulers.snapshot_install import SnapshotFetch, encode_point
+from sos.cluster.trace_relay import TraceRelay
 from sos.raft.node import RaftNode
 
 _Message = TypeVar("_Message", bound=m.Message)
@@ -46,6 +47,7 @@ class Inbox:
         node_tls: TlsCoordinator,
         feeds: FeedNotifier,
         compaction_turns: CompactionTurns,
+        traces: TraceRelay,
     ) -> None:
         self._raft = raft
         self._peers = peers
@@ -84,6 +86,8 @@ class Inbox:
         on(m.ScrubReport, lambda peer, sent: scrubs.take_state(peer, sent.state))
         on(m.CompactionReport, lambda peer, sent: compaction_turns.take_state(peer, sent.state))
         on(m.CompactionRequest, lambda _, sent: compaction_turns.take_request(sent.request))
+        on(m.TracePoll, lambda peer, sent: traces.poll_gateways(peer, sent.poll))
+        on(m.TraceBatch, lambda peer, sent: traces.take_batch(peer, sent.batch))
         assert len(self._handlers) == len(m.KINDS), "a message has no handler"
 
     def _register(self, kind: type[_Message], handler: Callable[[NodeId, _Message], None]) -> None:

@@ -47,6 +47,7 @@ from sos.cluster.schedulers.resync import ResyncScheduler
 from sos.cluster.schedulers.scrub import ScrubScheduler
 from sos.cluster.schedulers.snapshot_install import SnapshotFetch
 from sos.cluster.ticker import Ticker
+from sos.cluster.trace_relay import TraceRelay
 from sos.link.server import LinkServer
 from sos.raft.log.journal import FileJournal
 from sos.raft.node import RaftNode
@@ -165,6 +166,7 @@ class LocalMember:
     jobs: Jobs
     master_keys: LocalMasterKeys
     webhooks: WebhookMonitor
+    traces: TraceRelay
 
     @property
     def node(self) -> NodeId:

@@ -20,6 +20,7 @@ from sos.base.limits import COMMAND_BYTES_MAX
 from sos.base.packing import PackingError, unpack
 from sos.base.roles import Role
 from sos.base.snapshot_progress import SnapshotProgress
+from sos.base.trace import Batch, Poll
 from sos.catalog.schema.model import Member, NodeId
 from sos.cluster.health.capacity_types import StorageReport
 from sos.cluster.health.status_types import LeaderTable, to_released_document
@@ -453,6 +454,15 @@ class CompactionReport(Message, frozen=True, tag=70):
 
 class CompactionRequest(Message, frozen=True, tag=71):
     request: str
+
+
+# --- Request traces -------------------------------------------------------------------------------
+class TracePoll(Message, frozen=True, tag=80):
+    poll: Poll
+
+
+class TraceBatch(Message, frozen=True, tag=81):
+    batch: Batch
 
 
 # --- Decoding -------------------------------------------------------------------------------------

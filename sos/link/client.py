@@ -10,6 +10,7 @@ from typing import Any, Final, cast
 from sos.base.clock import Clock, IdSource
 from sos.base.errors import NodeFull, NoMajority, OutcomeUnknown, QueueFull, Unavailable
 from sos.base.limits import COMMIT_S_MAX, READ_BARRIER_S_MAX
+from sos.base.trace import Batch, Poll
 from sos.catalog.schema.codec import decode_result, encode_command
 from sos.catalog.schema.commands import Command
 from sos.catalog.schema.model import BlobId
@@ -67,6 +68,7 @@ class CoreLink:
         self._jobs: dict[int, asyncio.Task[None]] = {}
         self._job_handler: JobHandler | None = None
         self._metrics: Callable[[], list[Any]] | None = None
+        self._answer_trace: Callable[[Poll], Batch | None] = lambda _: None
         self._state_callbacks: list[Callable[[NodeState], None]] = []
         self._watches: dict[int, tuple[Watch, Callable[[], None]]] = {}
         self._are_watches_due = False  # A core accepts watches only once it is formed.
@@ -246,6 +248,10 @@ class CoreLink:
         """Answer the core's metrics scrapes with the plain values that ``collect()`` returns."""
         self._metrics = collect
 
+    def on_trace(self, answer: Callable[[Poll], Batch | None]) -> None:
+        """Answer the polls of `sos trace` with the batch that ``answer`` returns, if any."""
+        self._answer_trace = answer
+
     def send(self, message: m.Message) -> None:
         """Send a message now, or drop it if the link is down."""
         if self._transport is not None:
@@ -356,11 +362,17 @@ class CoreLink:
                     running.cancel()
             case m.StartJob():
                 self._start_job(message)
+            case m.TracePoll():
+                self._send_trace(message)
             case m.MetricsRequest():
                 samples = [] if self._metrics is None else self._metrics()
                 self.send(m.Metrics(message.scrape, samples))
             case _:
                 raise ProtocolError(f"unexpected {type(message).__name__}")
+
+    def _send_trace(self, message: m.TracePoll) -> None:
+        if (batch := self._answer_trace(message.poll)) is not None:
+            self.send(m.TraceBatch(message.origin, batch))
 
     def _end_report(self, message: m.HoldersAnswer) -> None:
         answer = self._reports.get(message.report)

@@ -19,6 +19,7 @@ from msgspec import Meta
 from sos.base import wire
 from sos.base.features import LEVEL
 from sos.base.limits import COMMAND_BYTES_MAX, LINK_FRAME_BYTES_MAX
+from sos.base.trace import Batch, Poll
 from sos.base.values import value
 from sos.catalog.schema.model import BlobId, Member, NodeId
 from sos.catalog.schema.replicas.placement import FULL_REPLICATION, PlacementPolicy
@@ -201,6 +202,11 @@ class CatchUp(Message, frozen=True, tag=14):
     index: int
 
 
+class TraceBatch(Message, frozen=True, tag=15):
+    origin: NodeId
+    batch: Batch
+
+
 # --- from the core to the gateway -----------------------------------------------------------------
 class State(Message, frozen=True, tag=32):
     state: NodeState
@@ -248,6 +254,11 @@ class HoldersAnswer(Message, frozen=True, tag=38):
 
 class FeedsChanged(Message, frozen=True, tag=39):
     bucket_ids: list[int]  # The watched buckets that may have new events.
+
+
+class TracePoll(Message, frozen=True, tag=42):
+    origin: NodeId  # The node that `sos trace` polls.
+    poll: Poll
 
 
 # --- frames ---------------------------------------------------------------------------------------

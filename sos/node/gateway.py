@@ -50,6 +50,7 @@ from sos.node.inheritance import Inheritance, receive
 from sos.s3.app import S3App
 from sos.s3.http.server import HttpServer
 from sos.s3.settings import S3Settings
+from sos.s3.tracer import Tracer
 from sos.workers.snapshot_transfer import verify_in_child
 
 T = TypeVar("T")
@@ -135,6 +136,10 @@ async def _run(inheritance: Inheritance) -> None:
         sizes = memory_sizes(config)
         memory = MemoryMonitor(sizes.short_at, forget_unneeded)
         stack.callback(memory.close)
+        tracer = Tracer(
+            clock, SystemIds(), gateway=inheritance.gateway, gateway_count=config.node.gateways
+        )
+        link.on_trace(tracer.answer)
         app = S3App(
             settings=settings,
             ids=SystemIds(),
@@ -146,6 +151,7 @@ async def _run(inheritance: Inheritance) -> None:
             tls_bytes_max=sizes.uploads,
             other_domains=link.other_domains,
             trusted_proxies=config.s3.trusted_proxies,
+            tracer=tracer,
         )
         tls = None
         if config.s3.tls_cert:

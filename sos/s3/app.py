@@ -42,6 +42,7 @@ from sos.s3.protocol.xml import render_error
 from sos.s3.request_log import RequestRecord
 from sos.s3.routing.addressing import host_bucket, may_name_bucket
 from sos.s3.routing.target import parse_target
+from sos.s3.tracer import Tracer
 from sos.service.encryption.key_requests import CustomerKeyError
 
 if TYPE_CHECKING:
@@ -93,6 +94,7 @@ class S3App:
         tls_bytes_max: int = GIB,
         other_domains: Callable[[], Awaitable[tuple[str, ...]]] | None = None,
         trusted_proxies: Sequence[str] = (),
+        tracer: Tracer | None = None,
     ) -> None:
         """``tls_bytes_max`` limits the memory that TLS read-ahead uses for all request bodies.
 
@@ -105,6 +107,7 @@ class S3App:
         self._tls_bytes_left = tls_bytes_max
         self._is_memory_short = is_memory_short
         self._clock = clock
+        self._tracer = tracer or Tracer(clock, ids)
         self._authenticator: Authenticator | None = None
         self._dispatch: Callable[[Exchange], Awaitable[Response]] | None = None
         self._cors: SettingHandlers | None = None
@@ -193,14 +196,17 @@ class S3App:
         # Time spent waiting for events is not latency.
         waited_s = 0.0 if record.waiting_since_s is None else ended - record.waiting_since_s
         self._seconds.observe(seconds - waited_s, record.operation)
-        if log.is_enabled("info"):
-            record.write_log(
+        if log.is_enabled("info") or self._tracer.recordings:
+            fields = record.log_fields(
                 wire,
                 status=status,
                 seconds=seconds,
                 received_bytes=body.received_bytes,
                 sent_bytes=0 if body_start is None else connection.written_bytes - body_start,
             )
+            log.info_soon("s3.request.done", fields)
+            if self._tracer.recordings:
+                self._tracer.record(fields, seconds - waited_s)
 
     def refuse(self, error: WireError | ClientTimeout, connection: Connection) -> None:
         """Answer input that is malformed or has timed out. Never raises."""

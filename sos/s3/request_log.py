@@ -1,4 +1,4 @@
-"""The record of one request, and its ``s3.request.done`` log line.
+"""The record of one request, and its fields for the ``s3.request.done`` log line and for traces.
 
 Every value is a JSON string or number of bounded length. The query string and the
 ``Authorization`` header are never logged, because they hold signatures. Nor is a session token.
@@ -9,8 +9,6 @@ from __future__ import annotations
 import re
 import time
 from typing import TYPE_CHECKING, Final
-
-from sos.base.telemetry import log
 
 if TYPE_CHECKING:
     import asyncio
@@ -96,10 +94,10 @@ class RequestRecord:
     def note_caller(self, caller: Caller) -> None:
         self._caller = caller
 
-    def write_log(
+    def log_fields(
         self, wire: WireHead, *, status: int, seconds: float, received_bytes: int, sent_bytes: int
-    ) -> None:
-        """Write the log line. Only a key whose signature was verified appears as ``access_key``."""
+    ) -> dict[str, str | int | float]:
+        """Return the fields. Only a key whose signature was verified appears as ``access_key``."""
         fields: dict[str, str | int | float] = {
             "request_id": self.request_id,
             "operation": self.operation,
@@ -122,7 +120,7 @@ class RequestRecord:
             fields["claimed_access_key"] = claim
         if self.address != self._connection.address:
             fields["proxy"] = self._connection.address or "console"
-        log.info_soon("s3.request.done", fields)
+        return fields
 
     def _claim(self) -> str:
         """The unverified access key, shortened if it may be a secret key in the wrong place."""

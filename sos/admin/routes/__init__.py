@@ -20,6 +20,7 @@ from sos.admin.routes import (
     members,
     monitoring,
     scrub,
+    trace,
     webhooks,
 )
 from sos.admin.routes.table import ROUTES
@@ -36,5 +37,6 @@ __all__ = [
     "members",
     "monitoring",
     "scrub",
+    "trace",
     "webhooks",
 ]

@@ -5,8 +5,6 @@ from __future__ import annotations
 import asyncio
 import json
 import os
-import select
-import sys
 from contextlib import suppress
 from dataclasses import replace
 from typing import Final
@@ -20,6 +18,7 @@ from sos.base.bucket_names import check_bucket_name
 from sos.base.log_text import printable
 from sos.cli.credentials import data_option
 from sos.cli.local_node import default_directory
+from sos.cli.live_output import PIPE_CHECK_S, is_output_closed, note
 from sos.cli.options import TRIMMED, fail
 from sos.config import root_keys_file
 from sos.config.addresses_file import read_addresses
@@ -30,7 +29,6 @@ from sos.tools.transfer.s3_settings import NoEndpoint, S3Settings, settings_from
 _WAIT_S: Final = 20
 _FIRST_PAUSE_S: Final = 0.1
 _PAUSE_S_MAX: Final = 2.0
-_PIPE_CHECK_S: Final = 0.5
 # The command repeats requests itself, so that it can report an outage and outlast it.
 _ONE_ATTEMPT: Final = RetryPolicy(attempts=1, first_contact_attempts=1, stall_s=_WAIT_S + 15)
 
@@ -102,7 +100,7 @@ def watch(
         asyncio.run(watcher.run(settings))
     except KeyboardInterrupt:
         if watcher.cursor is not None:
-            _note(f"interrupted; to continue, add --after {watcher.cursor}")
+            note(f"interrupted; to continue, add --after {watcher.cursor}")
         raise SystemExit(130) from None
 
 
@@ -151,9 +149,9 @@ class _Watcher:
             printing = asyncio.create_task(self._print_pages(client))
             try:
                 while not printing.done():
-                    if _is_output_closed():
+                    if is_output_closed():
                         raise BrokenPipeError
-                    await asyncio.wait([printing], timeout=_PIPE_CHECK_S)
+                    await asyncio.wait([printing], timeout=PIPE_CHECK_S)
                 printing.result()
             finally:
                 printing.cancel()
@@ -162,7 +160,7 @@ class _Watcher:
     async def _print_pages(self, client: S3Client) -> None:
         page = await self._read(client, wait_s=0)  # Not retried: the endpoint may be wrong.
         if self._follows:
-            _note(f"watching {self._bucket} at {client.endpoint}; Ctrl-C stops")
+            note(f"watching {self._bucket} at {client.endpoint}; Ctrl-C stops")
         while True:
             if page.events:
                 click.echo("\n".join(map(json.dumps if self._as_json else _line, page.events)))
@@ -172,9 +170,9 @@ class _Watcher:
             try:
                 page = await self._read(client, wait_s=_WAIT_S if self._follows else 0)
             except (S3Unreachable, S3Refused) as error:
-                _note(f"reconnecting after an error: {error}")
+                note(f"reconnecting after an error: {error}")
                 page = await self._reconnect(client)
-                _note("reconnected")
+                note("reconnected")
 
     async def _reconnect(self, client: S3Client) -> _Page:
         backoff = Backoff(_FIRST_PAUSE_S, _PAUSE_S_MAX)
@@ -223,16 +221,3 @@ def _line(row: dict[str, object]) -> str:
     ]
     line = f"{event.time}  {event.type:7}  {size:>13}  {event.key}"
     return printable(f"{line}  ({', '.join(filter(None, details))})" if any(details) else line)
-
-
-def _is_output_closed() -> bool:
-    """Return whether the output is a pipe without a reader. Only Linux is known to report that."""
-    if sys.platform != "linux":
-        return False
-    poller = select.poll()
-    poller.register(1, 0)
-    return any(flags & select.POLLERR for _, flags in poller.poll(0))
-
-
-def _note(text: str) -> None:
-    click.echo(f"sos: {printable(text)}", err=True)

@@ -45,6 +45,7 @@ class CoreLinkHandler:
             m.Damage: self._on_damage,
             m.Restore: self._on_restore,
             m.Metrics: self._on_metrics,
+            m.TraceBatch: self._on_trace,
         }
 
     def on_gateway(self, connection: GatewayConnection) -> None:
@@ -138,6 +139,10 @@ class CoreLinkHandler:
                 log.error("core.catalog.restored", row=describe(sent.row_key))
         except FatalStop as error:
             self._stop(error)
+
+    def _on_trace(self, connection: GatewayConnection, sent: m.TraceBatch) -> None:
+        if (member := self._state.member) is not None:
+            member.traces.forward_batch(sent.origin, sent.batch)
 
     def _on_metrics(self, connection: GatewayConnection, sent: m.Metrics) -> None:
         self._metrics.answer(connection, sent.scrape, sent.samples)

@@ -62,6 +62,7 @@ from sos.cluster.schedulers.resync import MemberView, ResyncScheduler
 from sos.cluster.schedulers.scrub import ScrubScheduler
 from sos.cluster.schedulers.snapshot_install import SnapshotFetch, installed_at
 from sos.cluster.ticker import Ticker
+from sos.cluster.trace_relay import TraceRelay
 from sos.config.disk_sizes import disk_sizes
 from sos.config.master_key import MasterKeys
 from sos.config.model import Config, compared_settings
@@ -142,6 +143,9 @@ def _build_member(given: CoreResources, events: _Events) -> LocalMember:
             MasterKeys(config.secrets.master_key, config.secrets.master_key_file), given.store
         ),
         webhooks=WebhookMonitor(given.store.view, given.clock),
+        traces=TraceRelay(
+            node=consensus.node, raft=consensus.raft, peers=consensus.peers, link=given.link
+        ),
     )
 
 
@@ -424,6 +428,7 @@ def _build_drivers(given: CoreResources, member: LocalMember) -> Replica:
             node_tls=member.consensus.node_tls,
             feeds=member.consensus.feeds,
             compaction_turns=member.storage.compaction_turns,
+            traces=member.traces,
         ),
         member_list=member_list,
         gateway_state=gateway_state,

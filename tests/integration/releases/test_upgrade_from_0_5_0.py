@@ -22,6 +22,7 @@ from tests.support.cluster.objects import (
 )
 from tests.support.cluster.operator import refusal, run_json
 from tests.support.cluster.releases import RELEASE_0_5_0, checkout
+from tests.support.cluster.tracing import tracing
 from tests.support.cluster.webhooks import Receiver, notify
 from tests.support.console_client import ConsoleClient
 
@@ -119,6 +120,9 @@ def test_either_release_repairs_the_other_until_the_level_is_raised(tmp_path):
         assert "needs every member" in refusal(first, "cluster", "raise-level", "--yes")
         check_only_released_webhooks_work(cluster, first)
         check_identities_must_wait(first, released_key)
+        assert "older release without traces" in refusal(last, "trace")
+        with tracing(first) as trace:
+            trace.wait_for_note(f"requests to {last.name} are missing: it runs release 0.5.0")
         set_replicas(last, 2)
         upgrade.wait_repaired()
         upgrade.restart(second, REPOSITORY)

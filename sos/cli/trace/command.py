@@ -1,0 +1,190 @@
+"""`sos trace`: prints the requests that all nodes answer."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import secrets
+import signal
+import sys
+from contextlib import closing
+from datetime import UTC, datetime
+from operator import itemgetter
+from typing import Final
+
+import click
+
+from sos.admin.messages import JsonObject
+from sos.base.bucket_names import check_bucket_name
+from sos.base.log_text import printable
+from sos.base.trace import Poll
+from sos.base.units import format_bytes
+from sos.cli.credentials import data_option, root_secret
+from sos.cli.live_output import PIPE_CHECK_S, is_output_closed, note
+from sos.cli.options import TRIMMED, admins_option
+from sos.cli.trace.coverage import Coverage, Page
+from sos.cli.trace.poller import Poller
+from sos.net.address import Address
+
+_FILTER_BYTES_MAX: Final = 1024
+_UNIT_MS: Final = {"ms": 1, "s": 1000, "m": 60_000}
+
+
+def _text_filter(_: click.Context, option: click.Parameter, texts: tuple[str, ...]) -> str:
+    if not texts:
+        return ""
+    try:
+        if len(texts) > 1:
+            raise ValueError("give it only once")
+        if not 0 < len(texts[0].encode()) <= _FILTER_BYTES_MAX:
+            raise ValueError(f"expected 1 to {_FILTER_BYTES_MAX} bytes")
+        if option.name == "bucket":
+            check_bucket_name(texts[0])
+    except UnicodeError as error:
+        raise click.BadParameter("expected UTF-8 text") from error
+    except ValueError as error:
+        raise click.BadParameter(printable(str(error))) from error
+    return texts[0]
+
+
+def _statuses(_: click.Context, __: click.Parameter, texts: tuple[str, ...]) -> tuple[int, ...]:
+    statuses: set[int] = set()
+    for word in (word.strip().lower() for text in texts for word in text.split(",")):
+        if not re.fullmatch("[1-5]([0-9]{2}|xx)", word):
+            raise click.BadParameter(f"{word!r}: expected a status such as 404 or 5xx")
+        statuses.update(range(int(word.replace("x", "0")), int(word.replace("x", "9")) + 1))
+    return tuple(sorted(statuses))
+
+
+def _milliseconds(_: click.Context, __: click.Parameter, text: str | None) -> float:
+    if text is None:
+        return 0.0
+    if not (found := re.fullmatch(r"([0-9]{1,9}(?:\.[0-9]+)?) ?(ms|s|m)", text)):
+        raise click.BadParameter(f"{text!r}: expected a duration such as 250ms, 1.5s or 2m")
+    return float(found[1]) * _UNIT_MS[found[2]]
+
+
+@click.command()
+@admins_option
+@data_option
+@click.option(
+    "--bucket",
+    metavar="NAME",
+    type=TRIMMED,
+    multiple=True,
+    callback=_text_filter,
+    help="Only requests for this bucket.",
+)
+@click.option(
+    "--key", metavar="KEY", multiple=True, callback=_text_filter, help="Only this object key."
+)
+@click.option(
+    "--prefix",
+    metavar="PREFIX",
+    multiple=True,
+    callback=_text_filter,
+    help="Only object keys with this prefix.",
+)
+@click.option(
+    "--access-key",
+    metavar="ID",
+    type=TRIMMED,
+    multiple=True,
+    callback=_text_filter,
+    help="Only requests with this access key or its sessions, even if their signature is wrong.",
+)
+@click.option(
+    "--status",
+    "statuses",
+    metavar="STATUS",
+    multiple=True,
+    callback=_statuses,
+    help="Only these HTTP statuses, such as 403 or 4xx,5xx.",
+)
+@click.option(
+    "--slower-than",
+    "slower_than_ms",
+    metavar="DURATION",
+    type=TRIMMED,
+    callback=_milliseconds,
+    help="Only requests that took this long, such as 250ms. Waiting for events does not count.",
+)
+@click.option("--json", "as_json", is_flag=True, help="Print each request as one line of JSON.")
+def trace(
+    *,
+    admins: tuple[Address, ...],
+    data: str | None,
+    bucket: str,
+    key: str,
+    prefix: str,
+    access_key: str,
+    statuses: tuple[int, ...],
+    slower_than_ms: float,
+    as_json: bool,
+) -> None:
+    """Print the S3 requests of all nodes as they finish.
+
+    A line has the time in UTC, the node, status, operation, duration, body bytes, client, caller
+    and object. A request must pass every filter. Query strings, signatures, tokens and encryption
+    keys are never shown. Notes about dropped lines and untraced nodes go to standard error.
+    """
+    if key and prefix:
+        raise click.UsageError("give --key or --prefix, not both")
+    poll = Poll(secrets.token_hex(8), bucket, key, prefix, access_key, statuses, slower_than_ms)
+    signal.signal(signal.SIGTERM, lambda number, _: sys.exit(128 + number))
+    with closing(Poller(admins, root_secret(data), poll)) as poller:
+        try:
+            _print_pages(poller, as_json=as_json)
+        except (KeyboardInterrupt, SystemExit):
+            # Otherwise the flush at exit would wait for a reader that has stalled.
+            os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
+            raise
+
+
+def _print_pages(poller: Poller, *, as_json: bool) -> None:
+    """Raises: BrokenPipeError once the output's reader is gone, also while no request arrives."""
+    coverage = Coverage()
+    while not is_output_closed():
+        match poller.take(PIPE_CHECK_S):
+            case str(text):
+                note(text)
+            case Page() as page:
+                for text in coverage.notes(page):
+                    note(text)
+                if rows := _rows(page):
+                    click.echo("\n".join(map(json.dumps if as_json else _line, rows)))
+    raise BrokenPipeError
+
+
+def _rows(page: Page) -> list[JsonObject]:
+    """Return the page's requests in the order in which they ended, by their nodes' clocks."""
+    rows = []
+    for batch in page.batches:
+        for fields in batch.requests:
+            ended = datetime.fromtimestamp(fields.pop("time_ms") / 1000, UTC)
+            time = ended.isoformat(timespec="milliseconds").replace("+00:00", "Z")
+            rows.append({"time": time, "node": batch.node, "gateway": batch.gateway, **fields})
+    return sorted(rows, key=itemgetter("time"))
+
+
+def _line(row: JsonObject) -> str:
+    operation = row["method"] if row["operation"] == "None" else row["operation"]
+    caller = row.get("role") or row.get("user") or row["access_key"] or "anonymous"
+    if "claimed_access_key" in row:
+        caller = f"unverified:{row['claimed_access_key']}"
+    cells = [
+        row["time"].partition("T")[2],
+        row["node"],
+        f"{row['status']} {operation:16}",
+        f"{row['ms']:7.1f} ms",
+        f"{format_bytes(row['bytes_received'] + row['bytes_sent']):>9}",
+        row["client"] or "-",
+        caller,
+        "/".join(filter(None, (row["bucket"], row["key"]))) or row["resource"],
+        row["error_code"] and f"({row['error_code']})",
+    ]
+    line = printable("  ".join(filter(None, cells)))
+    if row["status"] < 400 or os.environ.get("NO_COLOR"):
+        return line
+    return click.style(line, fg="yellow" if row["status"] < 500 else "red")
