@@ -22,9 +22,9 @@ from tests.support.cluster.tracing import tracing
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
     with Cluster(tmp_path_factory.mktemp("trace")) as cluster:
-        cluster.nodes[0].environment |= {"SOS_GATEWAYS": "2", "SOS_LOG_LEVEL": "warning"}
+        cluster.nodes[0].flags = ["--gateways", "2", "--log-level", "warning"]
         cluster.start()
-        cluster.client().create_bucket(Bucket="photos")
+        s3_client(cluster.nodes[0]).create_bucket(Bucket="photos")
         yield cluster
 
 

@@ -13,6 +13,7 @@ from sos.cli.trace.command import trace
 from sos.cli.trace.coverage import SILENT_PAGES_MAX, Coverage, Page
 from sos.s3.tracer import Tracer
 from tests.support.clock import ManualClock, ManualIds
+from tests.support.cluster.nodes import free_ports
 
 FIELDS = {"bucket": "photos", "key": "in/a", "status": 404, "claimed_access_key": "AK"}
 POLL = Poll("a")
@@ -117,6 +118,6 @@ def test_silent_gateway_is_reported_once(answering, reason):
     ],
 )
 def test_bad_filter_is_a_usage_error(flags):
-    result = CliRunner().invoke(trace, flags)
+    result = CliRunner().invoke(trace, ["--admin", f"127.0.0.1:{free_ports(1)[0]}", *flags])
     assert result.exit_code == 2
     assert flags[0] in result.output
