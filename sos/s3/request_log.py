@@ -127,7 +127,11 @@ class RequestRecord:
         claim = self._claimed_access_key
         if not claim and self.head is not None:
             claim = _named_access_key(self.head)
-        return claim if len(claim) <= _CLAIM_CHARS_MAX else f"{claim[:_CLAIM_PREFIX_CHARS]}..."
+        return claim if len(claim) <= _CLAIM_CHARS_MAX else shortened_claim(claim)
+
+
+def shortened_claim(claim: str) -> str:
+    return f"{claim[:_CLAIM_PREFIX_CHARS]}..."
 
 
 def _named_access_key(head: RequestHead) -> str:

@@ -11,6 +11,8 @@ from sos.base.clock import Clock, IdSource
 from sos.base.leases import Leases
 from sos.base.limits import KIB
 from sos.base.trace import LEASE_S, TRACES_MAX, Batch, Poll
+from sos.s3.errors import SignatureDoesNotMatch
+from sos.s3.request_log import shortened_claim
 
 # For one trace, over all gateways of a node. It also limits what a poll adds to a Raft connection.
 _NODE_BYTES_MAX: Final = 512 * KIB
@@ -54,9 +56,16 @@ class Tracer:
                 continue
             recording.matched += 1
             if recording.size_bytes < self._bytes_max:
-                line = line or _encode({"time_ms": self._clock.wall_ms(), **fields})
+                line = line or self._line(fields)
                 recording.lines.append(line)
                 recording.size_bytes += len(line)
+
+    def _line(self, fields: Mapping[str, str | int | float]) -> str:
+        shown = {"time_ms": self._clock.wall_ms(), **fields}
+        # Only this error shows that the key exists. Any other claim may be a misplaced password.
+        if "claimed_access_key" in fields and fields["error_code"] != SignatureDoesNotMatch.code:
+            shown["claimed_access_key"] = shortened_claim(str(fields["claimed_access_key"]))
+        return _encode(shown)
 
     def answer(self, poll: Poll) -> Batch | None:
         """Start or renew a trace, and empty its buffer. A poll that stops it gets no answer."""

@@ -70,7 +70,9 @@ def test_every_gateway_is_traced_without_secrets(cluster):
         get(last, "/photos/a?X-Amz-Security-Token=hidden", {"x-amz-security-token": "hidden"})
         with suppress(ClientError):
             s3.put_object(**target, SSECustomerAlgorithm="AES256", SSECustomerKey="k" * 32)
-        text = "".join(trace.lines(3))
+        with pytest.raises(ClientError):  # The key and the secret are swapped.
+            s3_client(last, "hidden-password", "admin").get_object(**target)
+        text = "".join(trace.lines(4))
         assert text.isascii()
         assert ROOT_ACCESS_KEY in text
         (signature,) = parse_qs(url.query)["X-Amz-Signature"]

@@ -15,7 +15,7 @@ from sos.s3.tracer import Tracer
 from tests.support.clock import ManualClock, ManualIds
 from tests.support.cluster.nodes import free_ports
 
-FIELDS = {"bucket": "photos", "key": "in/a", "status": 404, "claimed_access_key": "AK"}
+FIELDS = {"bucket": "photos", "key": "in/a", "status": 404, "access_key": "AK"}
 POLL = Poll("a")
 STARTED = ["tracing n0; Ctrl-C stops"]
 
