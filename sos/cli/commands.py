@@ -105,6 +105,7 @@ _LAZY: Final = {
         "identity.role", "session", "Rotate the seal of temporary credentials, or end all sessions."
     ),
     "status": _Lazy("operations.status", "status", "Show the cluster as one node sees it."),
+    "trace": _Lazy("trace.command", "trace", "Print the S3 requests of all nodes as they finish."),
     "user": _Lazy("identity.user", "user", "Manage users, their policies and their access keys."),
     "verify": _Lazy("offline.verify", "verify", "Check the directory of a stopped node."),
     "version": _Lazy("usage", "version", "Show the release of this program."),

@@ -132,11 +132,12 @@ def trace(
     if key and prefix:
         raise click.UsageError("give --key or --prefix, not both")
     poll = Poll(secrets.token_hex(8), bucket, key, prefix, access_key, statuses, slower_than_ms)
-    signal.signal(signal.SIGTERM, lambda number, _: sys.exit(128 + number))
+    for stop_signal in (signal.SIGINT, signal.SIGTERM):
+        signal.signal(stop_signal, lambda number, _: sys.exit(128 + number))
     with closing(Poller(admins, root_secret(data), poll)) as poller:
         try:
             _print_pages(poller, as_json=as_json)
-        except (KeyboardInterrupt, SystemExit):
+        except SystemExit:
             # Otherwise the flush at exit would wait for a reader that has stalled.
             os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
             raise

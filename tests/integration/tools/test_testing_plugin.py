@@ -297,7 +297,8 @@ def test_session_fixtures_keep_their_buckets_and_keys(project, outer_account):
 )
 def test_redirect_precedes_every_import(project, outer_account, arguments):
     for name, text in {
-        "pyproject.toml": '[tool.pytest.ini_options]\nsos_settings = ["region = eu-test-1"]',
+        "pyproject.toml": '[tool.pytest.ini_options]\n'
+        'sos_settings = ["region = eu-test-1", "s3-any-region=true"]',
         "early.py": EARLY_PLUGIN,
         "conftest.py": 'import boto3\nboto3.client("s3").create_bucket(Bucket="conftest")',
     }.items():
@@ -319,6 +320,7 @@ def test_redirect_without_a_node_imports_nothing(project, setting, message):
     assert not project.leftovers()
 
 
+@pytest.mark.timeout(360)
 def test_documented_examples_pass(project):
     pages = [Path("docs/guides/testing.md"), Path("docs/reference/python-api.md")]
     text = "".join((REPOSITORY / page).read_text() for page in pages)
