@@ -297,7 +297,7 @@ def test_session_fixtures_keep_their_buckets_and_keys(project, outer_account):
 )
 def test_redirect_precedes_every_import(project, outer_account, arguments):
     for name, text in {
-        "pyproject.toml": '[tool.pytest.ini_options]\n'
+        "pyproject.toml": "[tool.pytest.ini_options]\n"
         'sos_settings = ["region = eu-test-1", "s3-any-region=true"]',
         "early.py": EARLY_PLUGIN,
         "conftest.py": 'import boto3\nboto3.client("s3").create_bucket(Bucket="conftest")',
