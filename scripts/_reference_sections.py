@@ -130,6 +130,7 @@ _JSON_TYPES = {
     msgspec.inspect.StructType: "object",
     msgspec.inspect.BoolType: "boolean",
     msgspec.inspect.IntType: "integer",
+    msgspec.inspect.FloatType: "number",
     msgspec.inspect.NoneType: "null",
     msgspec.inspect.StrType: "string",
 }

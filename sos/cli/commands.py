@@ -119,7 +119,7 @@ _LAZY: Final = {
 # The sections of `sos --help`.
 _TASKS: Final = {
     "Run a node": ("serve", "demo", "minio", "config"),
-    "Monitor": ("status", "doctor", "scrub"),
+    "Monitor": ("status", "doctor", "trace", "scrub"),
     "Manage buckets": ("bucket", "lifecycle", "watch", "webhook"),
     "Control access": ("key", "user", "group", "policy", "role", "session", "issuer", "account"),
     "Encrypt": ("encryption", "master-key"),

@@ -17,8 +17,8 @@ from sos.base.backoff import Backoff
 from sos.base.bucket_names import check_bucket_name
 from sos.base.log_text import printable
 from sos.cli.credentials import data_option
-from sos.cli.local_node import default_directory
 from sos.cli.live_output import PIPE_CHECK_S, is_output_closed, note
+from sos.cli.local_node import default_directory
 from sos.cli.options import TRIMMED, fail
 from sos.config import root_keys_file
 from sos.config.addresses_file import read_addresses
