@@ -41,8 +41,10 @@ class _Redirection:
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.getgroup("sos").addoption("--sos-redirect", action="store_true", help=_REDIRECT_HELP)
-    parser.addini("sos_redirect", _REDIRECT_HELP, type="bool", default=False)
-    parser.addini("sos_settings", "NAME=VALUE lines for the SOS fixtures' nodes.", type="linelist")
+    parser.addini("sos_redirect", help=_REDIRECT_HELP, type="bool", default=False)
+    parser.addini(
+        "sos_settings", help="NAME=VALUE lines for the SOS fixtures' nodes.", type="linelist"
+    )
 
 
 @pytest.hookimpl(specname="pytest_load_initial_conftests", hookwrapper=True)

@@ -20,6 +20,7 @@ from tests.support.cluster.admin_https import DOMAIN, TOKEN, https_node
 from tests.support.cluster.nodes import CLUSTER_KEY, ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster
 from tests.support.cluster.objects import until
 from tests.support.cluster.operator import s3_client
+from tests.support.cluster.tracing import tracing
 from tests.support.s3.tls import make_certificate
 
 STATE_PATHS = ("/status", "/metrics", "/scrub")
@@ -132,7 +133,7 @@ def test_every_admin_command_works_over_https(plain, tmp_path):
     ]
     # The identity commands share one client, so a sample of them is enough.
     identity = ("user ", "group ", "role ", "policy ", "issuer ", "session ")
-    untried = set(admin_commands()) - {command for command, _, _ in table}
+    untried = set(admin_commands()) - {command for command, _, _ in table} - {"trace"}
     assert [command for command in untried if not command.startswith(identity)] == []
     with https_node(tmp_path) as served:
         environment = {
@@ -144,6 +145,8 @@ def test_every_admin_command_works_over_https(plain, tmp_path):
             "AWS_SECRET_ACCESS_KEY": ROOT_SECRET_KEY,
         }
         until(lambda: run("doctor", **environment)[0] == 0, "the node is in sync", 30)
+        with tracing(served.node, "--admin-ca", str(served.ca)) as trace:  # It runs until Ctrl-C.
+            trace.wait_until_traced([served.node])
         failures = []
         for command, arguments, reason in table:
             if command == "key rotate-root":
