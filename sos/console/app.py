@@ -40,6 +40,7 @@ from sos.console.sessions import Sessions
 from sos.console.share import Sharing, describe_endpoint
 from sos.console.single_sign_on import SingleSignOn
 from sos.console.uploads import UploadTracker
+from sos.console.zip_download import ZipDownloads
 from sos.s3.auth.signer import Signer
 from sos.s3.http.proxies import Origin
 
@@ -48,7 +49,16 @@ _API: Final = "/console/api/"
 _CLEANUP_INTERVAL_S: Final = 1.0
 # Values of Sec-Fetch-Dest. Scripts, styles and workers are missing, so that the page's policy
 # (script-src 'self') cannot be satisfied with a stored object.
-_API_DESTINATIONS: Final = ("empty", "document", "iframe", "embed", "object", "image")
+_API_DESTINATIONS: Final = (
+    "empty",
+    "document",
+    "iframe",
+    "embed",
+    "object",
+    "image",
+    "audio",
+    "video",
+)
 _INDEX: Final = "index.html"
 # No segment starts with a dot, so a name cannot leave the directory.
 _NAME: Final = re.compile(r"(?:[\w-]{1,64}/){0,4}[\w-][\w.-]{0,64}\.(\w+)", re.ASCII)
@@ -93,6 +103,7 @@ class Console:
         self._sessions = Sessions(clock)
         self._logins = Logins(self._sessions, s3, admin, clock)
         self._uploads = UploadTracker(self._sessions, s3, admin, clock, directory=config.node.data)
+        self._zips = zips = ZipDownloads(self._sessions, s3, clock, directory=config.node.data)
         proxy = S3Proxy(s3, self._logins, self._uploads)
         buckets = BucketRoutes(s3, admin, self._logins)
         cluster = ClusterRoutes(config, admin, self._logins, clock)
@@ -111,6 +122,10 @@ class Console:
                 (method, "s3"): _Route(proxy.forward, _KeyCheck.BY_HANDLER)
                 for method in ("GET", "HEAD", "PUT", "POST", "DELETE")
             },
+            ("POST", "zip"): _Route(zips.prepare, _KeyCheck.REQUIRED),
+            ("GET", "zip"): _Route(zips.send, _KeyCheck.REQUIRED),
+            ("DELETE", "zip"): _Route(zips.cancel, _KeyCheck.IF_AVAILABLE),
+            ("GET", "zip/progress"): _Route(zips.show_progress, _KeyCheck.IF_AVAILABLE),
             ("GET", "preview"): _Route(proxy.preview, _KeyCheck.BY_HANDLER),
             ("POST", "presign"): _Route(sharing.presign, _KeyCheck.REQUIRED),
             ("GET", "buckets"): _Route(buckets.list_buckets, _KeyCheck.REQUIRED),
@@ -205,6 +220,7 @@ class Console:
         while True:
             await asyncio.sleep(_CLEANUP_INTERVAL_S)
             self._sessions.remove_expired()
+            self._zips.remove_expired()
             try:
                 await self._uploads.abort_abandoned()
             except Exception:  # noqa: BLE001 - a bug must not end the cleanup for good

@@ -54,13 +54,15 @@ class Call:
         }
 
 
-async def read_json(raw: web.BaseRequest, kind: type[Body]) -> Body:
+async def read_json(
+    raw: web.BaseRequest, kind: type[Body], bytes_max: int = _JSON_BYTES_MAX
+) -> Body:
     """Read and validate a JSON body. Raises: ConsoleError."""
     # A page of another origin cannot send this type without a preflight, which always fails.
     if raw.content_type != "application/json":
         raise ConsoleError(415, "The request needs the header Content-Type: application/json.")
     try:
-        return msgspec.json.decode(await read_body(raw, _JSON_BYTES_MAX), type=kind)
+        return msgspec.json.decode(await read_body(raw, bytes_max), type=kind)
     except (msgspec.MsgspecError, UnicodeError, RecursionError) as error:
         raise ConsoleError(400, f"The request is not valid: {error}") from error
 

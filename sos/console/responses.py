@@ -13,7 +13,7 @@ from sos.admin.messages import JsonObject
 PAGE_POLICY: Final = (
     "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' blob: data:; "
     "font-src 'self'; connect-src 'self'; frame-src 'self'; base-uri 'none'; form-action 'none'; "
-    "frame-ancestors 'none'"
+    "media-src 'self'; frame-ancestors 'none'"
 )
 # A document with this policy has an origin of its own, and can neither run nor load anything.
 SANDBOX_POLICY: Final = "sandbox; default-src 'none'; frame-ancestors 'none'"

@@ -33,6 +33,7 @@ _REQUEST_HEADERS: Final = re.compile(
     r"|x-amz-(meta-.+|copy-source.*|checksum-.+|object-lock-.+|grant-.+|acl|tagging"
     r"|(metadata|tagging)-directive|storage-class|bypass-governance-retention|object-ownership"
     r"|bucket-object-lock-enabled|server-side-encryption|rename-source|client-token)"
+    r"|amz-sdk-invocation-id"
 )
 _RESPONSE_HEADERS: Final = re.compile(
     r"content-(length|range|type)|accept-ranges|etag|last-modified|retry-after|x-amz-.+"
@@ -140,6 +141,11 @@ async def _parse_request(raw: web.BaseRequest) -> S3Request:
         for name, value in raw.headers.items()
         if _REQUEST_HEADERS.fullmatch(name.lower())
     }
+    # Browsers add a Cache-Control of their own, which must not be stored with the object.
+    if (cache_control := raw.headers.get(_STORED_PREFIX + "cache-control")) is not None:
+        headers.pop("cache-control", None)
+        if cache_control:
+            headers["cache-control"] = cache_control
     if not all(value.isascii() and value.isprintable() for value in headers.values()):
         raise ConsoleError(400, "A header value is not printable ASCII. Encode it (RFC 2047).")
     request = S3Request(method=raw.method, bucket=bucket, key=key, query=query, headers=headers)
@@ -152,7 +158,7 @@ async def _parse_request(raw: web.BaseRequest) -> S3Request:
 
 def _response_headers(upstream: aiohttp.ClientResponse, key: str) -> dict[str, str]:
     """Return S3's headers for the browser. Values that are not ASCII become RFC 2047 words."""
-    headers = {"Content-Disposition": _disposition("attachment", key)}
+    headers = {"Content-Disposition": disposition("attachment", key)}
     for raw_name, value in upstream.headers.items():
         name = raw_name.lower()
         text = value if value.isascii() else encode_words(value)
@@ -168,15 +174,15 @@ def _preview_headers(start: bytes, key: str, stored_type: str) -> dict[str, str]
     for content_type, signature in _SIGNATURES.items():
         if re.match(signature, start, re.DOTALL):
             headers = {"Content-Type": content_type}
-            headers["Content-Disposition"] = _disposition("inline", key)
+            headers["Content-Disposition"] = disposition("inline", key)
             return headers | (_PDF_HEADERS if content_type == "application/pdf" else {})
     if stored_type == _SVG or key.lower().endswith(".svg"):
         # An <img> ignores the disposition and runs no script. Anything else downloads the file.
-        return {"Content-Type": _SVG, "Content-Disposition": _disposition("attachment", key)}
+        return {"Content-Type": _SVG, "Content-Disposition": disposition("attachment", key)}
     raise ConsoleError(415, "The object is neither an image nor a PDF. Download it instead.")
 
 
-def _disposition(kind: str, key: str) -> str:
+def disposition(kind: str, key: str) -> str:
     """Name the file after the key's last segment (RFC 6266)."""
     name = key.rstrip("/").rpartition("/")[2]
     return f"{kind}; filename*=UTF-8''{quote(name, safe='')}" if name else kind

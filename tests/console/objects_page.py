@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from concurrent.futures import ThreadPoolExecutor
 from urllib.parse import quote
 
 from playwright.sync_api import expect
@@ -26,7 +27,7 @@ def click(scope, name, role="button"):
 
 def open_object(page, name, tab=None):
     """Open an object's panel and return it."""
-    click(page, name)
+    click(page, name, "link")
     panel = page.get_by_role("dialog", name=name)
     if tab:
         click(panel, tab, "tab")
@@ -44,3 +45,17 @@ def stored_keys(s3, bucket):
 
 def read(s3, bucket, key):
     return s3.get_object(Bucket=bucket, Key=key)["Body"].read()
+
+
+def contents(s3, bucket):
+    return {key: read(s3, bucket, key).decode() for key in stored_keys(s3, bucket)}
+
+
+def put(s3, bucket, *keys):
+    """Store objects whose content is their key."""
+    with ThreadPoolExecutor(8) as pool:
+        list(pool.map(lambda key: s3.put_object(Bucket=bucket, Key=key, Body=key.encode()), keys))
+
+
+def keep_versions(s3, bucket, status="Enabled"):
+    s3.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": status})

@@ -3,7 +3,7 @@
 import pytest
 from playwright.sync_api import expect
 
-from tests.console.objects_page import browse, click, confirm, open_object
+from tests.console.objects_page import browse, click, confirm, open_object, stored_keys
 from tests.support.browser import visit
 from tests.support.cluster.nodes import MASTER_KEY, Cluster
 
@@ -49,3 +49,19 @@ def test_sse_c_object_has_an_explanation_instead_of_a_preview(page, s3, bucket):
     expect(open_object(page, "k", "Preview")).to_contain_text("which SOS does not store")
     page.get_by_role("tab", name="Metadata").click()
     expect(page.get_by_role("region", name="Properties")).to_contain_text("SSE-C")
+
+
+def test_move_encrypts_under_a_default_and_keeps_an_sse_c_object(page, s3, bucket):
+    s3.put_object(Bucket=bucket, Key="plain", Body=b"text")
+    s3.put_object(Bucket=bucket, Key="own", SSECustomerAlgorithm="AES256", SSECustomerKey=b"k" * 32)
+    rules = {"Rules": [{"ApplyServerSideEncryptionByDefault": {"SSEAlgorithm": "AES256"}}]}
+    s3.put_bucket_encryption(Bucket=bucket, ServerSideEncryptionConfiguration=rules)
+    browse(page, bucket)
+    page.get_by_label("Select all").check()
+    click(page, "Move selected")
+    page.get_by_label("To folder").fill("new")
+    confirm(page, "Continue")
+    confirm(page, "Move")
+    expect(page.get_by_role("dialog", name="1 object could not be moved")).to_contain_text("SSE-C")
+    assert stored_keys(s3, bucket) == ["new/plain", "own"]
+    assert s3.head_object(Bucket=bucket, Key="new/plain")["ServerSideEncryption"] == "AES256"

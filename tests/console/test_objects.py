@@ -5,11 +5,20 @@ from __future__ import annotations
 import json
 import re
 import urllib.request
-from concurrent.futures import ThreadPoolExecutor
 
 from playwright.sync_api import expect
 
-from tests.console.objects_page import browse, click, confirm, names, open_object, read, stored_keys
+from tests.console.objects_page import (
+    browse,
+    click,
+    confirm,
+    keep_versions,
+    names,
+    open_object,
+    put,
+    read,
+    stored_keys,
+)
 from tests.support.browser import PHONE, overflows_sideways, visit
 
 MARKUP = "<img src=x onerror=alert(1)>"
@@ -18,37 +27,6 @@ ODD_NAMES = {
     **{name: name for name in ("..", ".", "a+b c", "100%25", "#?&=", "größe 日本", MARKUP)},
     "bell\x07\r\n": "bell␇␍␊",
 }
-
-
-def put(s3, bucket, *keys):
-    with ThreadPoolExecutor(8) as pool:
-        list(pool.map(lambda key: s3.put_object(Bucket=bucket, Key=key, Body=key.encode()), keys))
-
-
-def keep_versions(s3, bucket):
-    s3.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Enabled"})
-
-
-def test_paging_and_search_each_cost_one_bounded_listing(page, s3, bucket):
-    put(s3, bucket, *(f"logs/{number:03}" for number in range(105)))
-    listings = []
-    page.on("request", lambda request: "list-type" in request.url and listings.append(request.url))
-    browse(page, bucket)
-    click(page, "logs/", "link")
-    expect(names(page)).to_have_count(100)
-    click(page, "Next")
-    expect(names(page)).to_have_text(["100", "101", "102", "103", "104"])
-    click(page, "Previous")
-    expect(names(page)).to_have_count(100)
-    page.get_by_label("Prefix search").fill("104")
-    expect(names(page)).to_have_text(["104"])
-    assert len(listings) == 5
-    assert all("max-keys%3D100" in url for url in listings)
-
-    page.reload()
-    expect(names(page)).to_have_text(["104"])
-    page.get_by_label("Prefix search").fill("x")
-    expect(page.get_by_text("No matches")).to_be_visible()
 
 
 def test_odd_keys_are_listed_downloaded_and_deleted(page, s3, bucket):
@@ -63,7 +41,7 @@ def test_odd_keys_are_listed_downloaded_and_deleted(page, s3, bucket):
             click(page, f"Download {shown}", "link")
         assert download.value.path().read_bytes() == (folder + name).encode()
 
-    page.get_by_label("Select all on this page").check()
+    page.get_by_label("Select all").check()
     click(page, "Delete selected")
     confirm(page, "Delete")
     expect(page.get_by_text("This folder is empty")).to_be_visible()
@@ -146,7 +124,7 @@ def test_old_version_of_a_deleted_object_is_restored(page, s3, bucket):
     put(s3, bucket, key + "2")
     browse(page, bucket)
     page.get_by_label("Show deleted").check()
-    click(page, f"Restore {key}")
+    open_object(page, key)
     versions = page.get_by_role("table", name="Versions").locator("tbody tr")
     expect(versions).to_have_count(3)
     click(versions.last, "Restore")
@@ -154,21 +132,11 @@ def test_old_version_of_a_deleted_object_is_restored(page, s3, bucket):
     expect(page.get_by_text("Deleted", exact=True)).to_have_count(0)
     assert read(s3, bucket, key) == b"first"
 
-    open_object(page, key, "Versions")
     expect(versions).to_have_count(4)
     click(versions.first, "Delete version")
     confirm(page, "Delete")
     expect(versions).to_have_count(3)
     assert stored_keys(s3, bucket) == [key + "2"]
-
-
-def test_listing_with_deleted_objects_shows_each_name_once(page, s3, bucket):
-    keep_versions(s3, bucket)
-    put(s3, bucket, "a", "a", "a", "b098/y", *(f"b{number:03}/x" for number in range(101)))
-    visit(page, f"/buckets/{bucket}/objects?deleted=1")
-    expect(names(page)).to_have_count(100)
-    click(page, "Next")
-    expect(names(page)).to_have_text(["b099/", "b100/"])
 
 
 def test_version_above_the_copy_limit_is_restored_in_parts(page, s3, bucket):
@@ -181,7 +149,7 @@ def test_version_above_the_copy_limit_is_restored_in_parts(page, s3, bucket):
         listing = route.fetch().text()
         route.fulfill(body=listing.replace("<Size>5<", f"<Size>{6 * 2**30}<"))
 
-    page.route(re.compile("query=versions"), report_6_gib)
+    page.route(re.compile("versions%3D"), report_6_gib)
     browse(page, bucket)
     click(open_object(page, "big", "Versions"), "Restore")
     confirm(page, "Restore")
@@ -219,8 +187,8 @@ def test_key_limited_to_a_prefix_reaches_its_data(s3, bucket, admin, open_consol
     key = admin("POST", "/keys", {"access": "read", "buckets": [bucket], "prefixes": ["team/"]})
     page = open_console((key["access_key"], key["secret_key"]))
     browse(page, bucket)
-    expect(page.get_by_text("You cannot list this folder")).to_be_visible()
-    click(page, "team/", "link")
+    for label in ("Upload files", "New folder", "Delete a"):
+        expect(page.get_by_role("button", name=label)).to_be_disabled()
     expect(open_object(page, "a").locator("pre")).to_have_text("team/a")
 
 
@@ -231,6 +199,7 @@ def test_folder_is_created_and_browsed_by_keyboard_at_phone_width(open_console, 
     browse(page, bucket)
     assert not overflows_sideways(page)
     names(page).press("Enter")
+    expect(page.get_by_role("tab", name="Preview")).to_be_focused()
     page.keyboard.press("ArrowRight")
     expect(page.get_by_role("tab", name="Metadata", selected=True)).to_be_focused()
     page.keyboard.press("Escape")
@@ -283,7 +252,7 @@ def test_rename_to_a_folder_keeps_the_name(page, s3, bucket):
 def test_folder_marker_with_bytes_has_a_row_and_can_get_a_name(page, s3, bucket):
     s3.put_object(Bucket=bucket, Key="archive/", Body=b"signed")
     browse(page, bucket, "archive/")
-    click(page, "(no name)")
+    click(page, "(no name)", "link")
     click(page, "Rename")
     page.get_by_label("New key").fill("other/")
     confirm(page, "Rename")

@@ -8,7 +8,7 @@ import re
 import pytest
 from playwright.sync_api import expect
 
-from tests.console.objects_page import browse, click, confirm, names, read, stored_keys
+from tests.console.objects_page import browse, click, confirm, names, put, read, stored_keys
 from tests.support.browser import visit
 from tests.support.cluster.objects import until
 
@@ -133,3 +133,37 @@ def test_signing_out_asks_and_removes_the_parts(page, s3, bucket, large_file):
     confirm(page, "Cancel uploads and sign out")
     expect(page.get_by_label("Secret key")).to_be_visible()
     assert (unfinished(s3, bucket), stored_keys(s3, bucket)) == ([], [])
+
+
+def test_upload_asks_before_it_replaces_an_object(page, s3, bucket, tmp_path):
+    put(s3, bucket, "a")
+    paths = [tmp_path / "a", tmp_path / "b"]
+    for path in paths:
+        path.write_text("new")
+    browse(page, bucket)
+    choose(page, "Upload files", paths)
+    confirm(page, "Continue")
+    expect(panel(page)).to_contain_text("1 file uploaded")
+    assert (read(s3, bucket, "a"), read(s3, bucket, "b")) == (b"a", b"new")
+
+    choose(page, "Upload files", paths)
+    page.get_by_label("Replace the existing objects for good").check()
+    confirm(page, "Continue")
+    expect(panel(page)).to_contain_text("2 files uploaded")
+    assert read(s3, bucket, "a") == b"new"
+    click(page, "All buckets", "link")
+    expect(panel(page)).to_be_hidden()
+
+
+def test_object_written_during_an_upload_is_replaced_only_on_request(page, s3, bucket, large_file):
+    held = start_stalled_upload(page, bucket, large_file)
+    put(s3, bucket, "large.bin")
+    held[0].continue_()
+    expect(panel(page)).to_contain_text("An object with this name exists")
+    assert read(s3, bucket, "large.bin") == b"large.bin"
+
+    page.unroute(SECOND_PART)
+    click(page, "Replace")
+    expect(panel(page)).to_contain_text("1 file uploaded")
+    assert read(s3, bucket, "large.bin") == large_file.read_bytes()
+    assert "CacheControl" not in s3.head_object(Bucket=bucket, Key="large.bin")

@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 import gzip
+import http.client
+import io
 import json
 import os
 import urllib.request
+import zipfile
 from contextlib import closing
 from email.header import decode_header, make_header
 from urllib.parse import quote
@@ -327,3 +330,41 @@ def test_console_needs_neither_the_root_keys_file_nor_the_root_key(tmp_path):
             lambda: not root.api("GET", "buckets").json["buckets"][0]["uploads"],
             "the upload is aborted",
         )
+
+
+def test_zip_belongs_to_one_login_and_is_sent_once(root):
+    for key, body in {"zip/": b"", "zip/a+b ü": b"1", "zip/d/": b"", "zipper": b"2"}.items():
+        root.s3("PUT", "files", key, body=body)
+    selection = {"bucket": "files", "folder": "zip/", "prefixes": [""]}
+    route = "zip?id=" + root.api("POST", "zip", selection).json["id"]
+    assert sign_in_with_new_key(root).api("GET", route).status == 404
+    with zipfile.ZipFile(io.BytesIO(root.api("GET", route).body)) as archive:
+        assert {name: archive.read(name) for name in archive.namelist()} == {
+            "a+b ü": b"1",
+            "d/": b"",
+        }
+    assert root.api("GET", route).status == 410
+
+
+def test_zip_with_a_denied_object_has_no_end(root):
+    for key in ("mine/a", "theirs"):
+        root.s3("PUT", "files", key, body=b"1")
+    user = sign_in_with_new_key(root, access="read", buckets=["files"], prefixes=["mine/"])
+    selection = {"bucket": "files", "keys": ["mine/a", "theirs"]}
+    query = "?id=" + user.api("POST", "zip", selection).json["id"]
+    with pytest.raises((http.client.IncompleteRead, ConnectionResetError)):
+        user.api("GET", "zip" + query)
+    progress = user.api("GET", "zip/progress" + query).json
+    assert (progress["state"], progress["objects"]) == ("failed", 1)
+    assert progress["error"].startswith("theirs could not be read")
+
+
+def test_zip_downloads_are_validated_limited_and_cancelled(root):
+    user = sign_in_with_new_key(root)
+    for keys in ([], [""], [1]):
+        assert user.api("POST", "zip", {"bucket": "files", "keys": keys}).status == 400
+    selection = {"bucket": "files", "keys": ["a"]}
+    replies = [user.api("POST", "zip", selection) for _ in range(4)]
+    assert [reply.status for reply in replies] == [200, 200, 200, 429]
+    user.api("DELETE", "zip?id=" + replies[0].json["id"])
+    assert user.api("POST", "zip", selection).status == 200

@@ -22,6 +22,8 @@ ROUTES = [
     ("HEAD", "s3?bucket=files&key=a", None),
     ("PUT", "s3?bucket=files&key=b", {}),
     ("GET", "preview?bucket=files&key=a", None),
+    ("POST", "zip", {"bucket": "files", "keys": ["a"]}),
+    ("GET", "zip?id=a", None),
     ("POST", "presign", LINK),
     ("GET", "buckets", None),
     ("POST", "public", {"bucket": "files", "is_public": True}),

@@ -30,6 +30,11 @@ export function bucketHref(bucket, page = "objects", params = {}) {
   return `#/buckets/${encodeURIComponent(bucket)}/${page}${query && "?"}${query}`;
 }
 
+/** Returns the link that opens an object's panel above its folder. */
+export function objectHref(bucket, key) {
+  return bucketHref(bucket, "objects", { object: key });
+}
+
 export function navigate(href) {
   location.hash = href;
 }

@@ -2,54 +2,87 @@
 
 import { openDialog } from "../lib/dialog.js";
 import { fill, h, uniqueId } from "../lib/dom.js";
-import { button, load } from "../lib/ui.js";
-import { deleteEntries } from "./delete.js";
-import { nameOf } from "./keys.js";
+import { button, load, notice } from "../lib/ui.js";
+import { actionButton, objectPermissions } from "./actions.js";
+import { folderOf, nameOf } from "./keys.js";
+import { findObjects } from "./listing.js";
 import { metadataTab } from "./metadata.js";
-import { downloadLink } from "./object.js";
+import { downloadLink, head } from "./object.js";
 import { previewTab } from "./preview.js";
 import { renameObject } from "./rename.js";
-import { share } from "./share.js";
+import { linksTab, share } from "./share.js";
 import { versionsTab } from "./versions.js";
 
-/** Opens the panel for an entry of a listing. `onChange` is called when the object changes. */
-export function openDetails(bucket, { key, isDeleted }, onChange) {
-  const object = { bucket, key };
-  const versionsChanged = () => {
-    onChange();
-    // The actions and the other tabs were left out, because the object did not exist.
-    if (isDeleted) drawer.close();
-    else tabs.select("Versions");
-  };
-  const closeAfter = async (dialog) => {
-    if (!(await dialog)) return;
-    drawer.close();
-    onChange();
-  };
-  const remove = () => closeAfter(deleteEntries(bucket, [{ key }]));
-  const actions = h(
-    "div",
-    { class: "row" },
-    button("Download", { icon: "download", kind: "primary", ...downloadLink(object) }),
-    button("Share", { icon: "link", onclick: () => share(object) }),
-    button("Rename", { icon: "edit", onclick: () => closeAfter(renameObject(object)) }),
-    button("Delete", { icon: "trash", onclick: remove }),
-  );
-  const tabs = tabGroup({
-    ...(!isDeleted && { Preview: () => previewTab(object), Metadata: () => metadataTab(object) }),
-    Versions: () => versionsTab(object, versionsChanged),
-  });
-  const content = [!isDeleted && actions, tabs.elements];
-  const drawer = openDialog({ title: nameOf(key), kind: "drawer", content });
+/** Opens the panel of {bucket, key}, and resolves when it closes. */
+export function openDetails(object, onChange) {
+  const content = h("div", { class: "stack" });
+  const drawer = openDialog({ title: nameOf(object.key), kind: "drawer", content });
   // A press on the backdrop arrives at the dialog itself, left of its edge.
   drawer.addEventListener("mousedown", (event) => {
     if (event.target === drawer && event.offsetX < 0) drawer.close();
   });
-  tabs.select(isDeleted ? "Versions" : "Preview");
+  const closeChanged = () => {
+    drawer.close();
+    onChange();
+  };
+  const showChanged = (tab) => () => {
+    onChange();
+    show(tab);
+  };
+
+  async function produce(tab) {
+    const [may, isMissing] = await Promise.all([
+      objectPermissions(object),
+      head(object).then(() => false, (error) => error.status === 404),
+    ]);
+    const versions = { Versions: () => versionsTab(object, may, showChanged("Versions")) };
+    if (isMissing) {
+      const text = "This object has been deleted, or never existed.";
+      return [notice("info", text), tabGroup(versions, "Versions")];
+    }
+    const producers = {
+      Preview: () => previewTab(object),
+      Metadata: () => metadataTab(object, may, showChanged("Metadata")),
+      ...versions,
+      Links: () => linksTab(object),
+    };
+    return [actions(object, may, closeChanged), tabGroup(producers, tab)];
+  }
+
+  async function show(tab) {
+    await load(content, () => produce(tab));
+    content.querySelector("[aria-selected=true]")?.focus();
+  }
+
+  show("Preview");
+  return new Promise((resolve) => drawer.addEventListener("close", resolve));
+}
+
+function actions(object, may, onChange) {
+  const place = { bucket: object.bucket, folder: folderOf(object.key), may, onChange };
+  const entries = async () => [await currentEntry(object)];
+  const rename = async () => (await renameObject(object)) && onChange();
+  const link = { icon: "download", kind: "primary", ...downloadLink(object) };
+  return h(
+    "div",
+    { class: "row" },
+    may.guard(button("Download", link), "GetObject"),
+    may.guard(button("Share", { icon: "link", onclick: () => share(object) }), "GetObject"),
+    may.guard(button("Rename", { icon: "edit", onclick: rename }), "GetObject", "DeleteObject"),
+    ["Copy", "Move", "Delete"].map((name) => actionButton(name, place, entries)),
+  );
+}
+
+/** A listing also describes an object that the login cannot read, such as one with SSE-C. */
+async function currentEntry({ bucket, key }) {
+  const listed = (await findObjects(bucket, [key])).get(key);
+  if (listed) return listed;
+  const { size, headers } = await head({ bucket, key });
+  return { key, size, etag: headers.etag };
 }
 
 /** Tabs with the keyboard behaviour of the ARIA pattern. `producers` maps labels to content. */
-function tabGroup(producers) {
+function tabGroup(producers, first) {
   const labels = Object.keys(producers);
   const panel = h("div", { id: uniqueId(), role: "tabpanel", tabindex: 0 });
   const tabs = labels.map((label, index) => {
@@ -76,5 +109,6 @@ function tabGroup(producers) {
   }
 
   const list = h("div", { class: "tabs", role: "tablist", "aria-label": "Object" }, tabs);
-  return { elements: [list, panel], select };
+  select(first);
+  return [list, panel];
 }

@@ -12,6 +12,8 @@ import { button, emptyState, field } from "../lib/ui.js";
 import { acceptDrops, fileInput } from "../uploads/pick.js";
 import { enqueue } from "../uploads/queue.js";
 import { levelsOf } from "./keys.js";
+import { headersToStore, writeCondition } from "./object.js";
+import { confirmUploads } from "./overwrite.js";
 
 export function breadcrumbs(bucket, folder, hrefOf) {
   const levels = [{ name: bucket, prefix: "" }, ...levelsOf(folder)];
@@ -23,24 +25,34 @@ export function breadcrumbs(bucket, folder, hrefOf) {
 }
 
 /** Returns the buttons that add to the folder, and accepts drops until `signal` aborts. */
-export function folderActions(bucket, folder, hrefOf, signal) {
-  const upload = (files) => {
-    if (files.length === 0) toast("There are no files to upload.", "danger");
-    else enqueue(bucket, folder, files);
+export function folderActions({ bucket, folder, may }, hrefOf, signal) {
+  const refusal = may.reason("PutObject");
+  const upload = async (chosen) => {
+    const login = session.csrf_token;
+    try {
+      if (refusal || chosen.length === 0) throw new Error(refusal || "There are no files.");
+      const named = chosen.map(({ path, file }) => ({ key: folder + path, file }));
+      const confirmed = await confirmUploads(bucket, named);
+      if (session.csrf_token === login) enqueue(bucket, confirmed);
+    } catch (error) {
+      toast(`Nothing was uploaded. ${error.message}`, "danger");
+    }
   };
   const files = fileInput({ isFolder: false }, upload);
   const directory = fileInput({ isFolder: true }, upload);
   const title = `Drop to upload to ${visible(`${bucket}/${folder}`)}`;
-  const message = emptyState("upload", title, "Objects with the same name are replaced.");
+  const message = refusal
+    ? emptyState("lock", "You cannot upload here", refusal)
+    : emptyState("upload", title, "The console asks before it replaces an object.");
   const overlay = h("div", { class: "drop-overlay", hidden: true }, message);
   acceptDrops(overlay, upload, signal);
   const create = () => createFolder(bucket, folder, hrefOf);
-  return [
+  const buttons = [
     button("New folder", { icon: "folder-plus", onclick: create }),
     button("Upload folder", { icon: "folder-up", onclick: () => directory.click() }),
     button("Upload files", { icon: "upload", kind: "primary", onclick: () => files.click() }),
-    [files, directory, overlay],
   ];
+  return [buttons.map((control) => may.guard(control, "PutObject")), files, directory, overlay];
 }
 
 async function createFolder(bucket, folder, hrefOf) {
@@ -52,7 +64,7 @@ async function createFolder(bucket, folder, hrefOf) {
     async submit() {
       const key = folder + name.value.replace(/\/?$/, "/");
       try {
-        await s3("PUT", { bucket, key, headers: { "If-None-Match": "*" } });
+        await s3("PUT", { bucket, key, headers: headersToStore(writeCondition(null)) });
       } catch (error) {
         throw error.status === 412 ? new Error("This folder exists already.") : error;
       }
@@ -62,11 +74,22 @@ async function createFolder(bucket, folder, hrefOf) {
   if (created) navigate(hrefOf(created));
 }
 
-/** For a listing that was denied: offers the prefixes that the key may list. */
-export function prefixChooser(error, hrefOf) {
-  const known = (session.prefixes ?? []).map((prefix) =>
-    button(visible(prefix), { icon: "folder", href: hrefOf(prefix) }),
-  );
+/** Returns the prefixes that the key is limited to, if `prefix` lies above them and not in one. */
+export function ownPrefixes(prefix) {
+  const own = session.prefixes ?? [];
+  if (own.some((each) => prefix.startsWith(each))) return [];
+  return own.filter((each) => each.startsWith(prefix));
+}
+
+/** For a listing that was denied: gives the reason, and offers prefixes where that can help. */
+export function deniedState(reason, prefix, hrefOf) {
+  const own = session.prefixes ?? [];
+  if (own.length > 0 && !own.some((each) => prefix.startsWith(each))) {
+    const links = own.map((each) => button(visible(each), { icon: "folder", href: hrefOf(each) }));
+    return emptyState("folder", "Choose a folder", "Your key is limited to these.", ...links);
+  }
+  const state = emptyState("lock", "You cannot list this folder", reason);
+  if (session.is_root || own.length > 0) return state;
   const input = h("input", { "aria-label": "Prefix", placeholder: "team/", required: true });
   const onsubmit = (event) => {
     event.preventDefault();
@@ -74,8 +97,7 @@ export function prefixChooser(error, hrefOf) {
   };
   const open = button("Open prefix", { type: "submit" });
   const form = h("form", { class: "row nowrap", onsubmit }, input, open);
-  const state = emptyState("lock", "You cannot list this folder", error.message);
   const hint = h("p", {}, "If your access is limited to a prefix, open that prefix.");
-  state.append(hint, h("div", { class: "row" }, known.length > 0 ? known : form));
+  state.append(hint, h("div", { class: "row" }, form));
   return state;
 }

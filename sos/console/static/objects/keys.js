@@ -22,6 +22,43 @@ export function levelsOf(folder) {
   });
 }
 
+/** Orders keys as S3 lists them: by code point, whereas `<` compares UTF-16 units. */
+export function compareKeys(a, b) {
+  if (a === b) return 0;
+  const index = sharedLength(a, b);
+  return (a.codePointAt(index) ?? -1) - (b.codePointAt(index) ?? -1);
+}
+
+/** Returns the longest start of both keys that splits no character. */
+export function commonPrefix(a, b) {
+  return a.slice(0, sharedLength(a, b)).replace(/\p{Cs}$/u, "");
+}
+
+function sharedLength(a, b) {
+  let length = 0;
+  while (length < a.length && a.charCodeAt(length) === b.charCodeAt(length)) length++;
+  return length;
+}
+
+const MEDIA_TYPES = {
+  "audio/aac": /\.aac$/i,
+  "audio/flac": /\.flac$/i,
+  "audio/mp4": /\.m4a$/i,
+  "audio/mpeg": /\.mp3$/i,
+  "audio/ogg": /\.(og[ag]|opus)$/i,
+  "audio/wav": /\.wav$/i,
+  "video/mp4": /\.(mp4|m4v)$/i,
+  "video/ogg": /\.ogv$/i,
+  "video/quicktime": /\.mov$/i,
+  "video/webm": /\.(webm|mkv)$/i,
+};
+
+/** Returns the type under which a browser can play the object, or undefined. */
+export function mediaTypeOf(key, contentType = "") {
+  const stored = contentType.toLowerCase().match(/^(audio|video)\/[\w.-]+/)?.[0];
+  return stored ?? Object.keys(MEDIA_TYPES).find((type) => MEDIA_TYPES[type].test(key));
+}
+
 const KINDS = [
   {
     kind: "image",
@@ -32,8 +69,9 @@ const KINDS = [
   { kind: "text", extension: /\.(txt|md|log|csv|json|ya?ml|toml|xml|html?)$/i, type: /^text\// },
 ];
 
-/** Guesses "image", "pdf" or "text" from the content type, or else from the extension. */
+/** Guesses "image", "pdf", "text", "audio" or "video" from the content type or the extension. */
 export function kindOf(key, contentType = "") {
   const byType = KINDS.find(({ type }) => type.test(contentType.toLowerCase()));
-  return (byType ?? KINDS.find(({ extension }) => extension.test(key)))?.kind;
+  const found = byType ?? KINDS.find(({ extension }) => extension.test(key));
+  return found?.kind ?? mediaTypeOf(key, contentType)?.split("/")[0];
 }

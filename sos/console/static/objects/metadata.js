@@ -1,20 +1,31 @@
-/** Shows an object's properties, user metadata and tags, and edits the tags. */
+/** Shows an object's properties, user metadata and tags. */
 
-import { formDialog } from "../lib/dialog.js";
 import { h } from "../lib/dom.js";
 import { formatBytes, formatTime, plural, visible } from "../lib/format.js";
 import { toast } from "../lib/toast.js";
-import { button, facts, iconButton, load } from "../lib/ui.js";
-import { CUSTOMER_KEY_NEEDED, getTags, headUnlessSseC, putTags } from "./object.js";
+import { button, facts, load } from "../lib/ui.js";
+import { editMetadata, editTags } from "./edit-metadata.js";
+import {
+  CUSTOMER_KEY_NEEDED, decodeHeader, getTags, headUnlessSseC, SYSTEM_METADATA, userMetadataOf,
+} from "./object.js";
 
-const USER_METADATA = "x-amz-meta-";
-
-export async function metadataTab(object) {
+/** `onChange` is called after the metadata has been saved. */
+export async function metadataTab(object, may, onChange) {
   const found = await headUnlessSseC(object);
   const tags = h("div", { class: "stack" });
-  const showTags = () => load(tags, () => tagList(object, showTags));
+  const showTags = () => load(tags, () => tagList(object, may, showTags));
   showTags();
-  return [found ? storedSections(object, found) : sseCSection(object), section("Tags", tags)];
+  const edit = may.guard(editButton("metadata", () => editMetadata(object), onChange), "PutObject");
+  return [found ? storedSections(object, found, edit) : sseCSection(object), section("Tags", tags)];
+}
+
+function editButton(subject, edit, onSaved) {
+  const onclick = async () => {
+    if (!(await edit().catch((error) => toast(error.message, "danger")))) return;
+    toast(`Saved the ${subject}.`);
+    onSaved();
+  };
+  return button(`Edit ${subject}`, { icon: "edit", kind: "small", onclick });
 }
 
 function keyFact(object) {
@@ -27,18 +38,13 @@ function sseCSection(object) {
   return section("Properties", [properties, h("p", { class: "muted" }, CUSTOMER_KEY_NEEDED)]);
 }
 
-function storedSections(object, { size, headers }) {
+function storedSections(object, { size, headers }, edit) {
   const shown = (name) => visible(decodeHeader(headers[name] ?? ""));
   const properties = facts([
     keyFact(object),
     ["Size", size < 1024 ? plural(size, "byte") : `${formatBytes(size)} (${plural(size, "byte")})`],
     ["Modified", formatTime(headers["last-modified"])],
-    ["Content type", shown("content-type")],
-    ["Content encoding", shown("content-encoding")],
-    ["Content language", shown("content-language")],
-    ["Content disposition", shown("content-disposition")],
-    ["Cache control", shown("cache-control")],
-    ["Expires", shown("expires")],
+    ...Object.entries(SYSTEM_METADATA).map(([name, label]) => [label, shown(name)]),
     ["ETag", shown("etag")],
     ["Version", shown("x-amz-version-id")],
     ["Storage class", shown("x-amz-storage-class")],
@@ -48,30 +54,11 @@ function storedSections(object, { size, headers }) {
     ["Retained until", formatTime(headers["x-amz-object-lock-retain-until-date"])],
     ["Legal hold", shown("x-amz-object-lock-legal-hold")],
   ]);
-  const metadata = Object.keys(headers)
-    .filter((name) => name.startsWith(USER_METADATA))
-    .map((name) => [name.slice(USER_METADATA.length), shown(name)]);
+  const metadata = pairList(userMetadataOf(headers), "This object has no user metadata.");
   return [
     section("Properties", properties),
-    section("User metadata", pairList(metadata, "This object has no user metadata.")),
+    section("User metadata", [metadata, h("div", {}, edit)]),
   ];
-}
-
-/** Values that are not ASCII arrive as encoded words (RFC 2047). */
-function decodeHeader(value) {
-  const unquote = (text) =>
-    text
-      .replaceAll("_", " ")
-      .replace(/=([0-9a-f]{2})/gi, (_, hex) => String.fromCharCode(parseInt(hex, 16)));
-  const decodeWord = (word, encoding, text) => {
-    try {
-      const bytes = encoding.toUpperCase() === "B" ? atob(text) : unquote(text);
-      return new TextDecoder().decode(Uint8Array.from(bytes, (byte) => byte.charCodeAt(0)));
-    } catch {
-      return word; // The value only looks like an encoded word.
-    }
-  };
-  return value.replace(/=\?UTF-8\?([BQ])\?([^?]*)\?=(?:\s+(?==\?))?/gi, decodeWord);
 }
 
 function section(title, content) {
@@ -84,45 +71,9 @@ function pairList(pairs, emptyText) {
   return facts(pairs.map(([name, value]) => [visible(name), visible(value) || "(empty)"]));
 }
 
-async function tagList(object, reload) {
+async function tagList(object, may, reload) {
   const tags = await getTags(object);
-  const onclick = async () => {
-    if (!(await editTags(object, tags))) return;
-    toast("Saved the tags.");
-    reload();
-  };
-  const edit = button("Edit tags", { icon: "edit", kind: "small", onclick });
+  const edit = editButton("tags", () => editTags(object, tags), reload);
+  may.guard(edit, "PutObjectTagging");
   return [pairList(tags, "This object has no tags."), h("div", {}, edit)];
-}
-
-function editTags(object, tags) {
-  const rows = h("div", { class: "stack slot tag-rows" });
-  const add = button("Add tag", { icon: "plus", kind: "small", onclick: () => addRow().focus() });
-
-  function addRow([name, value] = ["", ""]) {
-    const input = (label, text) =>
-      h("input", { "aria-label": label, placeholder: label, value: text });
-    const onclick = () => {
-      row.remove();
-      add.focus();
-    };
-    const inputs = [input("Tag name", name), input("Tag value", value)];
-    const remove = iconButton("trash", "Remove tag", { onclick });
-    const row = h("div", { class: "row nowrap" }, inputs, remove);
-    rows.append(row);
-    return inputs[0];
-  }
-
-  function enteredTags() {
-    const pair = (row) => [...row.querySelectorAll("input")].map((input) => input.value);
-    return [...rows.children].map(pair).filter(([name, value]) => name || value);
-  }
-
-  for (const tag of tags.length > 0 ? tags : [undefined]) addRow(tag);
-  return formDialog({
-    title: "Edit tags",
-    content: [rows, h("div", {}, add)],
-    submitLabel: "Save",
-    submit: () => putTags(object, enteredTags()),
-  });
 }

@@ -3,6 +3,19 @@
 import { childText, escapeXml, s3, s3Url, s3Xml, xml } from "../lib/s3.js";
 
 const RENAMED = /^(cache-control|content-(disposition|encoding|language)|expires)$/;
+/** The headers that describe an object's content, with their labels. */
+export const SYSTEM_METADATA = {
+  "content-type": "Content type",
+  "content-encoding": "Content encoding",
+  "content-language": "Content language",
+  "content-disposition": "Content disposition",
+  "cache-control": "Cache control",
+  expires: "Expires",
+};
+export const USER_METADATA = "x-amz-meta-";
+export const METADATA_HEADERS = new RegExp(
+  `^(${Object.keys(SYSTEM_METADATA).join("|")}|${USER_METADATA}.*)$`,
+);
 export const CUSTOMER_KEY_NEEDED =
   "The object is encrypted with a customer key (SSE-C), which SOS does not store. " +
   "Only an S3 client that has the key can read or copy it.";
@@ -51,6 +64,55 @@ export function headUnlessSseC(object) {
   return head(object).catch((error) => {
     if (!error.needsCustomerKey) throw error;
   });
+}
+
+/** Returns the header with which a write replaces only `existing`, or nothing if that is absent. */
+export function writeCondition(existing) {
+  return existing ? { "If-Match": existing.etag } : { "If-None-Match": "*" };
+}
+
+/** Sends the object's Cache-Control under a name to which the browser adds nothing. */
+export function headersToStore(headers) {
+  const { "cache-control": cacheControl = "", ...others } = headers;
+  return { ...others, "x-sos-stored-cache-control": cacheControl };
+}
+
+export function pickHeaders(headers, pattern) {
+  return Object.fromEntries(Object.entries(headers).filter(([name]) => pattern.test(name)));
+}
+
+/** Returns the user metadata among `headers` as decoded [name, value] pairs. */
+export function userMetadataOf(headers) {
+  return Object.entries(headers)
+    .filter(([name]) => name.startsWith(USER_METADATA))
+    .map(([name, value]) => [name.slice(USER_METADATA.length), decodeHeader(value)]);
+}
+
+export function isPlainText(value) {
+  return /^[ -~]*$/.test(value);
+}
+
+export function encodeHeader(value) {
+  if (isPlainText(value)) return value;
+  const bytes = Array.from(new TextEncoder().encode(value), (byte) => String.fromCharCode(byte));
+  return `=?UTF-8?B?${btoa(bytes.join(""))}?=`;
+}
+
+/** Values that are not ASCII arrive as encoded words (RFC 2047). */
+export function decodeHeader(value) {
+  const unquote = (text) =>
+    text
+      .replaceAll("_", " ")
+      .replace(/=([0-9a-f]{2})/gi, (_, hex) => String.fromCharCode(parseInt(hex, 16)));
+  const decodeWord = (word, encoding, text) => {
+    try {
+      const bytes = encoding.toUpperCase() === "B" ? atob(text) : unquote(text);
+      return new TextDecoder().decode(Uint8Array.from(bytes, (byte) => byte.charCodeAt(0)));
+    } catch {
+      return word; // The value only looks like an encoded word.
+    }
+  };
+  return value.replace(/=\?UTF-8\?([BQ])\?([^?]*)\?=(?:\s+(?==\?))?/gi, decodeWord);
 }
 
 /** Returns the tags as [name, value] pairs. */

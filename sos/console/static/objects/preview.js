@@ -3,9 +3,9 @@
 import { encodeQuery } from "../lib/api.js";
 import { h } from "../lib/dom.js";
 import { formatBytes } from "../lib/format.js";
-import { s3 } from "../lib/s3.js";
+import { s3, s3Url } from "../lib/s3.js";
 import { emptyState } from "../lib/ui.js";
-import { kindOf, nameOf } from "./keys.js";
+import { kindOf, mediaTypeOf, nameOf } from "./keys.js";
 import { CUSTOMER_KEY_NEEDED, headUnlessSseC, target } from "./object.js";
 
 const TEXT_BYTES_MAX = 256 * 1024;
@@ -23,6 +23,7 @@ export async function previewTab(object) {
     return noPreview("The object is compressed.");
   }
   if (kind === "pdf") return pdf(object, `${url}#navpanes=0`);
+  if (kind === "audio" || kind === "video") return player(kind, object, headers["content-type"]);
   if (kind !== "image") return text(object, size);
   if (size > IMAGE_BYTES_MAX) return noPreview("The image is too large to show here.");
   return image(object, url);
@@ -47,6 +48,19 @@ function image(object, src) {
   return frame;
 }
 
+/** The player requests ranges, so it starts and seeks without loading the whole object. */
+function player(kind, object, contentType) {
+  const element = h(kind, {
+    class: "preview-media",
+    "aria-label": `Preview of ${nameOf(object.key)}`,
+    controls: true,
+    preload: "metadata",
+    onerror: () => element.replaceWith(noPreview(`The browser cannot play this ${kind}.`)),
+    src: s3Url(target(object, { "response-content-type": mediaTypeOf(object.key, contentType) })),
+  });
+  return element;
+}
+
 async function text(object, size) {
   const headers = { Range: `bytes=0-${TEXT_BYTES_MAX - 1}` };
   const bytes = await (await s3("GET", { ...target(object), headers })).arrayBuffer();
@@ -54,7 +68,7 @@ async function text(object, size) {
   const content = new TextDecoder().decode(bytes, { stream: size > TEXT_BYTES_MAX });
   const invalid = content.match(/\ufffd/g)?.length ?? 0;
   if (content.includes("\0") || invalid > content.length / 10) {
-    return noPreview("This is not an image, a PDF or text.");
+    return noPreview("This is not an image, a PDF, audio, video or text.");
   }
   const extent = `Showing the first ${formatBytes(TEXT_BYTES_MAX)} of ${formatBytes(size)}.`;
   return [

@@ -6,6 +6,7 @@ import { s3 } from "../lib/s3.js";
 import { toast } from "../lib/toast.js";
 import { field } from "../lib/ui.js";
 import { textInput } from "../pages/shared/widgets.js";
+import { randomToken } from "../uploads/retry.js";
 import { folderOf, nameOf } from "./keys.js";
 
 const HINT = "To move the object into a folder and keep its name, end the key with a /.";
@@ -34,10 +35,10 @@ export function renameObject({ bucket, key }) {
       if (input.value === unchanged || newKey === key) {
         throw new Error("Enter a key that differs from the current one.");
       }
-      if (!tokens.has(newKey)) tokens.set(newKey, crypto.getRandomValues(new Uint32Array(4)));
+      if (!tokens.has(newKey)) tokens.set(newKey, randomToken());
       const headers = {
         "x-amz-rename-source": `/${bucket}/${encodeURIComponent(key)}`,
-        "x-amz-client-token": tokens.get(newKey).join("-"),
+        "x-amz-client-token": tokens.get(newKey),
         "If-None-Match": "*",
       };
       try {

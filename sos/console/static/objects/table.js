@@ -1,73 +1,156 @@
-/** One page of a listing, as a table with a selection. */
+/** The entries of a folder as a sortable table, and the bar that acts on the selected ones. */
 
-import { h } from "../lib/dom.js";
-import { formatBytes, formatTime, visible } from "../lib/format.js";
+import { fill, h } from "../lib/dom.js";
+import { formatBytes, formatCount, formatTime, visible } from "../lib/format.js";
 import { icon } from "../lib/icons.js";
-import { badge, button, iconButton, table } from "../lib/ui.js";
+import { badge, button, iconButton } from "../lib/ui.js";
+import { actionButton } from "./actions.js";
 import { kindOf } from "./keys.js";
 import { downloadLink } from "./object.js";
+import { ScrollingRows } from "./scrolling-rows.js";
 import { share } from "./share.js";
 
-const ICONS = { image: "image", pdf: "text", text: "text" };
+const ICONS = { image: "image", pdf: "text", text: "text", audio: "play", video: "play" };
 
-/**
- * `selected` is the set of selected keys; the table changes it, then calls `onSelect`.
- * `onOpen` receives an entry, and `onDelete` a list of entries.
- */
-export function objectTable(entries, options) {
-  const { bucket, folder, hrefOf, selected, onSelect, onOpen, onDelete } = options;
-  const label = (entry) => visible(entry.key.slice(folder.length)) || "(no name)";
-  const selectable = entries.filter((entry) => !entry.isDeleted);
-  const all = checkbox("Select all on this page", selectable);
-  const boxes = new Map(selectable.map((e) => [e, checkbox(`Select ${label(e)}`, [e])]));
+export class ObjectTable {
+  /** The selected keys. Each one has a row, so no action applies to what a filter hides. */
+  selected = new Set();
+  /** The key whose box was clicked last, where a range with Shift begins. */
+  anchor = "";
+  showsDeleted = false;
+  selectionBar = h("div", { class: "selection slot", role: "group", "aria-label": "Selection" });
 
-  function checkbox(text, covered) {
-    const onchange = ({ target }) => {
-      for (const { key } of covered) selected[target.checked ? "add" : "delete"](key);
-      showSelection();
-      onSelect();
+  /** `page` is the object browser. See `actionButton` for `place`. */
+  constructor(place, page, signal) {
+    this.place = place;
+    this.page = page;
+    this.body = new ScrollingRows({
+      createRow: (entry) => this.createRow(entry),
+      updateRow: (row, { key }) => {
+        row.querySelector("input").checked = this.selected.has(key);
+      },
+      onNearEnd: () => page.loadMore(),
+      signal,
+    });
+    const onchange = () => (this.all.checked ? page.selectAll() : this.select([]));
+    this.all = h("input", { type: "checkbox", "aria-label": "Select all", onchange });
+    this.headings = {
+      name: this.heading("Name", "name", ["", "-name"]),
+      size: this.heading("Size", "number", ["-size", "size"]),
+      modified: this.heading("Modified", "modified optional", ["-modified", "modified"]),
     };
-    return h("input", { type: "checkbox", "aria-label": text, onchange });
+    const headings = h(
+      "tr",
+      { "aria-rowindex": 1 },
+      h("th", { scope: "col", class: "select" }, this.all),
+      Object.values(this.headings),
+      h("th", { scope: "col", class: "actions optional" }, h("span", {}, "Actions")),
+    );
+    const head = h("thead", {}, headings);
+    this.table = h("table", { "aria-label": "Objects" }, head, this.body.element);
+    this.element = h("div", { class: "table-frame" }, this.table);
   }
 
-  function showSelection() {
-    for (const [entry, box] of boxes) box.checked = selected.has(entry.key);
-    all.checked = selected.size > 0 && selected.size === boxes.size;
-    all.indeterminate = selected.size > 0 && !all.checked;
+  heading(label, className, sorts) {
+    const onclick = () => this.page.sortBy(sorts);
+    const control = h("button", { class: "sort", onclick }, label, icon("chevron-down"));
+    return h("th", { scope: "col", class: className }, control);
   }
 
-  function name(entry) {
-    const symbol = icon(entry.isFolder ? "folder" : (ICONS[kindOf(entry.key)] ?? "file"));
-    const content = [symbol, h("span", { class: "exact" }, label(entry))];
-    if (entry.isFolder) return h("a", { class: "entry", href: hrefOf(entry.key) }, content);
-    const open = h("button", { class: "entry", onclick: () => onOpen(entry) }, content);
-    return entry.isDeleted ? h("div", { class: "row deleted" }, open, badge("Deleted")) : open;
-  }
-
-  function actions(entry) {
-    const object = { bucket, key: entry.key };
-    const text = label(entry);
-    if (entry.isDeleted) {
-      const attributes = { "aria-label": `Restore ${text}`, onclick: () => onOpen(entry) };
-      return button("Restore…", { kind: "small", ...attributes });
+  show({ rows, sort, isComplete }, showsDeleted) {
+    for (const [column, heading] of Object.entries(this.headings)) {
+      const direction = sort.isDescending ? "descending" : "ascending";
+      heading.ariaSort = column === sort.column ? direction : null;
     }
+    this.table.ariaRowCount = isComplete ? rows.length + 1 : -1;
+    // The links to folders carry this setting.
+    if (showsDeleted !== this.showsDeleted) this.body.reset();
+    this.showsDeleted = showsDeleted;
+    this.body.items = rows;
+    this.select(this.selectedEntries());
+  }
+
+  selectedEntries() {
+    if (this.selected.size === 0) return [];
+    return this.body.items.filter(({ key }) => this.selected.has(key));
+  }
+
+  select(entries) {
+    this.selected = new Set(entries.map(({ key }) => key));
+    this.all.checked = entries.length > 0 && entries.length === this.body.items.length;
+    this.all.indeterminate = entries.length > 0 && !this.all.checked;
+    fill(this.selectionBar, entries.length > 0 && this.selectionControls(entries));
+    this.body.draw();
+  }
+
+  toggle(key, { target, shiftKey }) {
+    const { items } = this.body;
+    const index = items.findIndex((entry) => entry.key === key);
+    const anchor = shiftKey ? items.findIndex((entry) => entry.key === this.anchor) : -1;
+    const other = anchor < 0 ? index : anchor;
+    for (const entry of items.slice(Math.min(index, other), Math.max(index, other) + 1)) {
+      this.selected[target.checked ? "add" : "delete"](entry.key);
+    }
+    this.anchor = key;
+    this.select(this.selectedEntries());
+  }
+
+  selectionControls(entries) {
+    const live = entries.filter(({ isDeleted }) => !isDeleted);
+    const deleted = entries.filter(({ isDeleted, isFolder }) => isDeleted || isFolder);
+    const buttons = (names, covered) =>
+      covered.length > 0 &&
+      names.map((name) => {
+        const options = { kind: "small", "aria-label": `${name} selected` };
+        return actionButton(name, this.place, () => covered, options);
+      });
     return [
-      !entry.isFolder && [
-        iconButton("download", `Download ${text}`, downloadLink(object)),
-        iconButton("link", `Share ${text}`, { onclick: () => share(object) }),
-      ],
-      iconButton("trash", `Delete ${text}`, { onclick: () => onDelete([entry]) }),
+      h("b", {}, `${formatCount(entries.length)} selected`),
+      button("Clear", { kind: "ghost small", onclick: () => this.select([]) }),
+      buttons(["Count", "Download", "Copy", "Move", "Delete"], live),
+      this.showsDeleted && buttons(["Restore", "Purge"], deleted),
     ];
   }
 
-  const size = (entry) => !entry.isFolder && !entry.isDeleted && formatBytes(entry.size);
-  const columns = [
-    { label: all, class: "select", cell: (entry) => boxes.get(entry) },
-    { label: "Name", class: "grow", cell: name },
-    { label: "Size", class: "number", cell: size },
-    { label: "Modified", class: "optional", cell: (entry) => formatTime(entry.modified) },
-    { label: "Actions", class: "actions optional", cell: actions },
-  ];
-  showSelection();
-  return table("Objects", columns, entries);
+  createRow(entry) {
+    const label = visible(entry.key.slice(this.place.folder.length)) || "(no name)";
+    const onclick = (event) => this.toggle(entry.key, event);
+    const box = h("input", { type: "checkbox", "aria-label": `Select ${label}`, onclick });
+    return h(
+      "tr",
+      { class: entry.isDeleted && "deleted" },
+      h("td", { class: "select" }, box),
+      h("td", {}, this.nameCell(entry, label)),
+      h("td", { class: "number" }, !entry.isFolder && !entry.isDeleted && formatBytes(entry.size)),
+      h("td", { class: "optional" }, formatTime(entry.modified)),
+      h("td", { class: "actions optional" }, this.rowActions(entry, label)),
+    );
+  }
+
+  nameCell(entry, label) {
+    const onclick = (event) => {
+      if (entry.isFolder || event.ctrlKey || event.metaKey || event.shiftKey) return;
+      event.preventDefault();
+      this.page.open(entry.key);
+    };
+    const symbol = icon(entry.isFolder ? "folder" : (ICONS[kindOf(entry.key) ?? ""] ?? "file"));
+    const href = this.page.hrefOfEntry(entry);
+    const attributes = { class: "entry", href, title: label, onclick };
+    const link = h("a", attributes, symbol, h("span", {}, label));
+    return h("div", { class: "row nowrap" }, link, entry.isDeleted && badge("Deleted"));
+  }
+
+  rowActions(entry, label) {
+    const { place } = this;
+    const action = (name) =>
+      actionButton(name, place, () => [entry], { label: `${name} ${label}` });
+    if (entry.isDeleted) return ["Restore", "Purge"].map(action);
+    if (entry.isFolder) return ["Download", "Count", "Delete"].map(action);
+    const object = { bucket: place.bucket, key: entry.key };
+    const reads = [
+      iconButton("download", `Download ${label}`, downloadLink(object)),
+      iconButton("link", `Share ${label}`, { onclick: () => share(object) }),
+    ];
+    return [reads.map((control) => place.may.guard(control, "GetObject")), action("Delete")];
+  }
 }

@@ -6,16 +6,16 @@ import { formatBytes, formatExactTime } from "../lib/format.js";
 import { s3 } from "../lib/s3.js";
 import { toast } from "../lib/toast.js";
 import { badge, button, emptyState, iconButton, notice, progressBar, table } from "../lib/ui.js";
+import { copyObject } from "./copy.js";
 import { listVersions, versioningOf } from "./listing.js";
 import { downloadLink, target } from "./object.js";
-import { restoreVersion } from "./restore.js";
 
 /** `onChange` is called after a version has been restored or deleted. */
-export async function versionsTab({ bucket, key }, onChange) {
+export async function versionsTab({ bucket, key }, may, onChange) {
   const container = h("div", { class: "stack" });
   const versions = [];
   const versioning = await versioningOf(bucket);
-  const actionsOf = (version) => actions({ bucket, ...version }, versioning, onChange);
+  const actionsOf = (version) => actions({ bucket, ...version }, versioning, may, onChange);
   const columns = [
     { label: "Version", class: "grow", cell: describe },
     { label: "Size", class: "number", cell: (v) => (v.isDeleted ? "" : formatBytes(v.size)) },
@@ -48,23 +48,26 @@ function describe({ modified, versionId, isLatest, isDeleted }) {
   ];
 }
 
-function actions(version, versioning, onChange) {
+function actions(version, versioning, may, onChange) {
   const run = (action) => async () => {
     if (await action(version, versioning)) onChange();
   };
   const canRestore = !version.isLatest && !version.isDeleted;
+  const restoreButton = button("Restore", { kind: "small", onclick: run(restore) });
+  const download = iconButton("download", "Download version", downloadLink(version));
+  const removeButton = iconButton("trash", "Delete version", { onclick: run(remove) });
   return h(
     "div",
     { class: "row version-actions" },
-    canRestore && button("Restore", { kind: "small", onclick: run(restore) }),
-    !version.isDeleted && iconButton("download", "Download version", downloadLink(version)),
-    iconButton("trash", "Delete version", { onclick: run(remove) }),
+    canRestore && may.guard(restoreButton, "GetObjectVersion", "PutObject"),
+    !version.isDeleted && may.guard(download, "GetObjectVersion"),
+    may.guard(removeButton, "DeleteObjectVersion"),
   );
 }
 
 async function restore(version, versioning) {
   const progress = h("div", { class: "slot" });
-  const showProgress = (fraction) => fill(progress, progressBar("Restore", fraction, 1));
+  const onProgress = (fraction) => fill(progress, progressBar("Restore", fraction, 1));
   const warning = "Unless versioning is on, the copy replaces the version “null” for good.";
   const isRestored = await formDialog({
     title: "Restore this version?",
@@ -74,7 +77,7 @@ async function restore(version, versioning) {
       progress,
     ],
     submitLabel: "Restore",
-    submit: (signal) => restoreVersion(version, signal, showProgress),
+    submit: (signal) => copyObject(version, version, { signal, onProgress }),
   });
   if (isRestored) toast("Restored the version.");
   return isRestored;

@@ -1,219 +1,290 @@
 /**
- * The object browser. The route's `prefix` is the folder, followed by the text of the search.
+ * The object browser. The route's `prefix` is the folder, followed by the start of a name.
+ * `filter` is a part of a name, `sort` a column, and `object` the key whose panel is open.
  * With `deleted`, the listing includes the objects that can be restored.
  */
 
-import { fill, h, keepingFocus, throttled } from "../lib/dom.js";
-import { formatCount, plural, visible } from "../lib/format.js";
+import { fill, h, throttled } from "../lib/dom.js";
+import { formatBytes, formatCount, plural } from "../lib/format.js";
 import { icon } from "../lib/icons.js";
-import { bucketHref } from "../lib/router.js";
+import { disable } from "../lib/permissions.js";
+import { bucketHref, objectHref } from "../lib/router.js";
 import {
-  bucketHeader, button, emptyState, errorState, iconButton, loadingState,
+  bucketHeader, button, emptyState, errorState, iconButton, loadingState, notice,
 } from "../lib/ui.js";
-import { deleteEntries } from "../objects/delete.js";
+import { actionButton, folderPermissions } from "../objects/actions.js";
+import { describe, sizeOf } from "../objects/bulk.js";
 import { openDetails } from "../objects/details.js";
-import { breadcrumbs, folderActions, prefixChooser } from "../objects/folder.js";
+import { breadcrumbs, deniedState, folderActions, ownPrefixes } from "../objects/folder.js";
 import { folderOf } from "../objects/keys.js";
-import { listObjects, listWithDeleted } from "../objects/listing.js";
-import { objectTable } from "../objects/table.js";
+import { FolderScan, ROWS_MAX } from "../objects/scan.js";
+import { ObjectTable } from "../objects/table.js";
 import { events as uploadEvents } from "../uploads/queue.js";
+import { textInput } from "./shared/widgets.js";
 
-const PAGE_SIZE = 100;
 const SEARCH_MS = 200;
 const REFRESH_MS = 700;
+const FILTERED = "This applies to the whole folder. Clear the filters, or select rows.";
 
-export function render(container, params, signal) {
-  new ObjectBrowser(params, signal).show(container);
+export async function render(container, params, signal) {
+  const { bucket, object = "", filter = "", sort = "", deleted } = params;
+  const prefix = params.prefix ?? folderOf(object);
+  const view = { prefix, object, filter, sort, showsDeleted: Boolean(deleted) };
+  const own = ownPrefixes(view.prefix);
+  if (own.length === 1) view.prefix = own[0];
+  fill(container, loadingState());
+  const may = await folderPermissions(bucket, view.prefix, signal);
+  signal.throwIfAborted();
+  const browser = new ObjectBrowser(bucket, view, may, signal);
+  browser.show(container);
+  if (object) await browser.open(object);
 }
 
 class ObjectBrowser {
-  /** The cursor of each page up to the current one. */
-  cursors = [null];
-  /** The cursor of the next page, or null. */
-  next = null;
-  entries = [];
-  selected = new Set();
-  request = new AbortController();
+  /** @type {AbortController | null} Stops the pages that are being loaded. */
+  loading = null;
+  /** @type {any} Why the last page failed. */
+  error = null;
+  /** Whether the user has stopped the scan, which scrolling then does not continue. */
+  isStopped = false;
+  /** A refresh keeps the old rows until it has this many pages, so the scroll position stays. */
+  pagesToRefresh = 0;
 
   path = h("div", { class: "path" });
-  results = h("div", { class: "results", tabindex: -1 });
-  selectionBar = h("div", { class: "selection slot" });
-  summary = h("span", { class: "muted", role: "status" });
-  previousButton = button("Previous", { kind: "small", onclick: () => this.turnPage(-1) });
-  nextButton = button("Next", { kind: "small", onclick: () => this.turnPage(+1) });
-  pager = h("nav", { class: "row", "aria-label": "Pages" }, this.previousButton, this.nextButton);
+  folderBar = h("div", { class: "row folder-actions" });
+  results = h("div", { class: "results", tabindex: -1 }, loadingState());
+  failure = h("div", { class: "slot scan-failure" });
+  spinner = h("i", { class: "spinner", hidden: true });
+  summary = h("span", { role: "status" });
+  scanButton = button("", { kind: "small", hidden: true, onclick: () => this.toggleScan() });
 
-  constructor({ bucket, prefix = "", deleted }, signal) {
-    Object.assign(this, { bucket, prefix, signal });
-    this.folder = folderOf(prefix);
-    this.showsDeleted = Boolean(deleted);
+  constructor(bucket, view, may, signal) {
+    this.view = view;
+    this.signal = signal;
+    this.place = { bucket, folder: folderOf(view.prefix), may, onChange: () => this.afterChange() };
+    this.scan = new FolderScan(bucket, this.place.folder, view);
+    this.table = new ObjectTable(this.place, this, signal);
   }
 
-  get isLoading() {
-    return Boolean(this.results.ariaBusy) && !this.signal.aborted;
-  }
+  hrefOf = (prefix, params = {}) => {
+    const deleted = this.view.showsDeleted && "1";
+    return bucketHref(this.place.bucket, "objects", { prefix, deleted, ...params });
+  };
 
-  hrefOf = (prefix) =>
-    bucketHref(this.bucket, "objects", { prefix, deleted: this.showsDeleted && "1" });
+  hrefOfEntry({ key, isFolder }) {
+    return isFolder ? this.hrefOf(key) : objectHref(this.place.bucket, key);
+  }
 
   show(container) {
-    const { bucket, folder, signal } = this;
+    const { place, signal } = this;
+    const status = h("div", { class: "row scan" }, this.spinner, this.summary, this.scanButton);
     fill(
       container,
-      bucketHeader(bucket, "objects", folderActions(bucket, folder, this.hrefOf, signal)),
+      bucketHeader(place.bucket, "objects", folderActions(place, this.hrefOf, signal)),
       h("div", { class: "object-toolbar" }, this.path, this.filters()),
+      h("div", { class: "row spread" }, status, this.folderBar),
       this.results,
-      h("div", { class: "row spread" }, this.summary, this.pager),
-      this.selectionBar,
+      this.failure,
+      this.table.selectionBar,
     );
-    const refresh = throttled(() => (this.isLoading ? refresh() : this.load()), REFRESH_MS);
-    const onStored = ({ detail }) => {
-      if (detail.bucket === bucket && detail.key.startsWith(this.prefix)) refresh();
+    const refresh = throttled(() => (this.loading ? refresh() : this.refresh()), REFRESH_MS);
+    const onStored = (event) => {
+      const { bucket, key } = event.detail;
+      if (bucket === place.bucket && key.startsWith(this.view.prefix)) refresh();
     };
     uploadEvents.addEventListener("stored", onStored, { signal });
-    fill(this.results, loadingState());
-    this.pager.hidden = true;
-    this.restart();
+    this.changeListing({});
   }
 
   filters() {
-    const search = h("input", {
-      type: "search",
-      "aria-label": "Prefix search",
-      placeholder: "Prefix search",
-      spellcheck: "false",
-      autocapitalize: "off",
-      value: this.prefix.slice(this.folder.length),
-    });
-    const applySearch = () => {
-      if (this.prefix === this.folder + search.value) return;
-      this.prefix = this.folder + search.value;
-      this.restart();
+    const { view, place } = this;
+    const search = (label, value, apply) => {
+      const input = textInput({ type: "search", "aria-label": label, placeholder: label, value });
+      input.addEventListener("input", throttled(() => apply(input.value), SEARCH_MS));
+      return h("div", { class: "search" }, icon("search"), input);
     };
-    search.addEventListener("input", throttled(applySearch, SEARCH_MS));
-    const onchange = ({ target }) => {
-      this.showsDeleted = target.checked;
-      this.restart();
-    };
-    const deleted = h("input", { type: "checkbox", checked: this.showsDeleted, onchange });
+    const applyPrefix = (start) => this.changeListing({ prefix: place.folder + start });
+    const onchange = ({ target }) => this.changeListing({ showsDeleted: target.checked });
+    const deleted = h("input", { type: "checkbox", checked: view.showsDeleted, onchange });
+    if (!view.showsDeleted) place.may.guard(deleted, "ListObjectVersions");
     return h(
       "div",
-      { class: "row filters" },
-      h("div", { class: "search", role: "search" }, icon("search"), search),
+      { class: "row filters", role: "search" },
+      search("Name contains", view.filter, (filter) => this.arrange({ filter })),
+      search("Starts with", view.prefix.slice(place.folder.length), applyPrefix),
       h("label", { class: "check" }, deleted, "Show deleted"),
-      iconButton("refresh", "Refresh", { onclick: () => this.load() }),
+      iconButton("refresh", "Refresh", { onclick: () => this.refresh() }),
     );
   }
 
-  /** Shows the first page for the current filters. */
-  restart() {
+  /** Changes the view, and the address with it. */
+  setView(changes) {
+    const { prefix, filter, sort, object } = Object.assign(this.view, changes);
     if (this.signal.aborted) return;
-    history.replaceState(null, "", this.hrefOf(this.prefix));
-    fill(this.path, breadcrumbs(this.bucket, this.folder, this.hrefOf));
-    this.load([null]);
+    history.replaceState(null, "", this.hrefOf(prefix, { filter, sort, object }));
   }
 
-  async turnPage(step) {
-    if (this.isLoading) return;
-    await this.load(step > 0 ? [...this.cursors, this.next] : this.cursors.slice(0, -1));
+  changeListing(changes) {
+    this.setView(changes);
+    fill(this.path, breadcrumbs(this.place.bucket, this.place.folder, this.hrefOf));
+    this.drawFolderBar();
+    this.restart(1);
+  }
+
+  get isFiltered() {
+    return Boolean(this.view.filter) || this.view.prefix !== this.place.folder;
+  }
+
+  drawFolderBar() {
+    const { place, view } = this;
+    const whole = () => [{ key: place.folder, isFolder: true }];
+    const action = (name, text) => actionButton(name, place, whole, { text, kind: "ghost small" });
+    const change = (name, text) => disable(action(name, text), this.isFiltered ? FILTERED : "");
+    fill(
+      this.folderBar,
+      view.showsDeleted && [change("Restore", "Restore folder"), change("Purge", "Purge deleted")],
+      action("Count", "Folder size"),
+      action("Download", "Download folder"),
+    );
+  }
+
+  /** A heading offers two orders, and a second click selects the other one. */
+  sortBy([first, second]) {
+    this.arrange({ sort: this.view.sort === first ? second : first });
     window.scrollTo(0, 0);
   }
 
-  /** Loads the page at the last of `cursors`. The old rows stay until the new ones arrive. */
-  async load(cursors = this.cursors) {
-    this.request.abort();
-    this.request = new AbortController();
-    this.cursors = cursors;
-    const signal = AbortSignal.any([this.signal, this.request.signal]);
-    const list = this.showsDeleted ? listWithDeleted : listObjects;
-    const query = { prefix: this.prefix, delimiter: "/", cursor: cursors.at(-1), count: PAGE_SIZE };
-    this.results.ariaBusy = "true";
-    try {
-      const { entries, next } = await list(this.bucket, { ...query, signal });
-      // An empty object that marks this folder is not an entry. A deleted one may have had bytes.
-      const isMarker = ({ key, size, isDeleted }) => key === this.folder && !size && !isDeleted;
-      this.entries = entries.filter((entry) => !isMarker(entry));
-      this.next = next;
-      if (this.entries.length === 0 && !next && cursors.length > 1) {
-        await this.load(cursors.slice(0, -1));
-        return;
-      }
-      this.draw(this.entries.length > 0 ? null : this.emptyView());
-    } catch (error) {
-      if (signal.aborted) return;
-      Object.assign(this, { entries: [], next: null });
-      this.draw(this.errorView(error));
-    }
-    this.results.ariaBusy = null;
+  arrange(changes) {
+    this.setView(changes);
+    this.drawFolderBar();
+    if (this.scan.arrange(this.view)) this.load(this.pagesToRefresh);
+    else this.restart(1);
   }
 
-  /** Draws the entries, or `state` in their place. */
-  draw(state) {
-    const { entries, cursors, next, selected, results } = this;
-    const present = new Set(entries.filter((entry) => !entry.isDeleted).map(({ key }) => key));
-    for (const key of selected) if (!present.has(key)) selected.delete(key);
-    const content = state ? h("div", { class: "card" }, state) : this.table();
-    keepingFocus(results, () => fill(results, content));
-    this.pager.hidden = cursors.length === 1 && !next;
-    this.previousButton.disabled = cursors.length === 1;
-    this.nextButton.disabled = !next;
-    const page = this.pager.hidden ? "" : `Page ${formatCount(cursors.length)} · `;
-    fill(this.summary, entries.length > 0 && page + plural(entries.length, "item"));
-    this.drawSelection();
+  restart(pageCount) {
+    this.scan = new FolderScan(this.place.bucket, this.place.folder, this.view);
+    this.pagesToRefresh = pageCount;
+    return this.load(pageCount);
   }
 
-  table() {
-    const { bucket, folder, hrefOf, selected } = this;
-    return objectTable(this.entries, {
-      bucket,
-      folder,
-      hrefOf,
-      selected,
-      onSelect: () => this.drawSelection(),
-      onOpen: (entry) => openDetails(bucket, entry, () => this.load()),
-      onDelete: (entries) => this.delete(entries),
-    });
+  refresh() {
+    return this.restart(Math.max(1, this.scan.pageCount));
   }
 
-  drawSelection() {
-    const chosen = this.entries.filter((entry) => this.selected.has(entry.key));
-    const clear = () => {
-      this.selected.clear();
-      this.draw();
-    };
-    const remove = () => this.delete(chosen);
-    fill(
-      this.selectionBar,
-      chosen.length > 0 && [
-        h("b", {}, `${formatCount(chosen.length)} selected`),
-        button("Clear", { kind: "ghost small", onclick: clear }),
-        button("Delete selected", { icon: "trash", kind: "danger small", onclick: remove }),
-      ],
-    );
-  }
-
-  async delete(entries) {
-    if (!(await deleteEntries(this.bucket, entries))) return;
-    await this.load();
+  async afterChange() {
+    this.table.select([]);
+    await this.refresh();
     // The control that had the focus has gone with its row or with the selection.
     if (document.activeElement === document.body) this.results.focus({ preventScroll: true });
   }
 
-  emptyView() {
-    if (this.next) return emptyState("search", "Nothing on this page", "More may follow.");
-    if (this.prefix !== this.folder) {
-      const start = visible(this.prefix.slice(this.folder.length));
-      const text = `No name in this folder starts with “${start}”. The search is case-sensitive.`;
-      return emptyState("search", "No matches", text);
-    }
-    const title = `This ${this.folder ? "folder" : "bucket"} is empty`;
-    return emptyState("upload", title, "Drop files or folders here, or use the upload buttons.");
+  async open(key) {
+    this.setView({ object: key });
+    await openDetails({ bucket: this.place.bucket, key }, () => this.refresh());
+    if (this.view.object === key) this.setView({ object: "" });
   }
 
-  errorView(error) {
-    if (error.status === 403) return prefixChooser(error, this.hrefOf);
-    if (error.code !== "NoSuchBucket") return errorState(error, () => this.load());
-    const back = button("Show buckets", { href: "#/buckets" });
-    return emptyState("bucket", "No such bucket", `There is no bucket “${this.bucket}”.`, back);
+  loadMore() {
+    const { scan, loading, error, isStopped } = this;
+    if (loading || error || isStopped || scan.isComplete || scan.rows.length >= ROWS_MAX) return;
+    this.load(scan.pageCount + 1);
   }
+
+  async selectAll() {
+    if (this.scan.isComplete || (await this.load(Infinity))) this.table.select(this.scan.rows);
+  }
+
+  toggleScan() {
+    if (!this.loading) {
+      this.load(Infinity);
+      return;
+    }
+    this.loading.abort();
+    this.loading = null;
+    this.isStopped = true;
+    this.draw();
+  }
+
+  /** Loads until the scan has `pageCount` pages, or all that it needs. Resolves to its success. */
+  async load(pageCount) {
+    const { scan } = this;
+    this.loading?.abort();
+    const loading = new AbortController();
+    const signal = AbortSignal.any([this.signal, loading.signal]);
+    Object.assign(this, { loading, error: null, isStopped: false });
+    try {
+      const wantsPage = () => scan.pageCount < pageCount || scan.needsAllPages || !scan.rows.length;
+      while (!scan.isComplete && wantsPage()) {
+        this.draw();
+        await scan.loadPage(signal);
+      }
+    } catch (error) {
+      if (this.loading !== loading) return false;
+      this.error = error;
+    }
+    this.loading = null;
+    this.draw();
+    return !this.error;
+  }
+
+  draw() {
+    const { scan, table, results, error, loading } = this;
+    if (this.signal.aborted) return;
+    const hasFailed = Boolean(error) && scan.pageCount === 0;
+    this.spinner.hidden = !loading;
+    this.folderBar.hidden = hasFailed;
+    this.scanButton.hidden = scan.isComplete || scan.pageCount === 0;
+    const label = loading ? "Stop" : "Load all";
+    if (this.scanButton.textContent !== label) fill(this.scanButton, label);
+    fill(this.summary, scan.scannedCount > 0 && summarize(scan));
+    const onclick = () => this.load(scan.pageCount + 1);
+    const retry = button("Try again", { kind: "small", onclick });
+    const gap = error && notice("danger", `The list is incomplete. ${error.message} `, retry);
+    fill(this.failure, !hasFailed && gap);
+
+    results.ariaBusy = loading && scan.pageCount < this.pagesToRefresh ? "true" : null;
+    if (results.ariaBusy) return;
+    if (scan.rows.length === 0) {
+      fill(results, h("div", { class: "card" }, hasFailed ? this.errorView() : this.emptyView()));
+    } else if (!table.element.isConnected) {
+      fill(results, table.element);
+    }
+    table.show(scan, this.view.showsDeleted);
+  }
+
+  emptyView() {
+    const { scan, place } = this;
+    if (this.loading) return loadingState("Searching…");
+    if (!scan.isComplete) return emptyState("search", "Nothing so far", "The scan is incomplete.");
+    if (this.isFiltered) {
+      const text = "Subfolders are not searched, and “Starts with” is case-sensitive.";
+      return emptyState("search", "No matches", text);
+    }
+    const title = `This ${place.folder ? "folder" : "bucket"} is empty`;
+    const advice = "Drop files or folders here, or use the upload buttons.";
+    return emptyState("upload", title, !place.may.reason("PutObject") && advice);
+  }
+
+  errorView() {
+    const { error, place, view } = this;
+    if (error.status === 403) {
+      const reason = place.may.reason(view.showsDeleted ? "ListObjectVersions" : "ListObjectsV2");
+      return deniedState(reason || error.message, view.prefix, this.hrefOf);
+    }
+    if (error.code !== "NoSuchBucket") return errorState(error, () => this.refresh());
+    const back = button("Show buckets", { href: "#/buckets" });
+    return emptyState("bucket", "No such bucket", `There is no bucket “${place.bucket}”.`, back);
+  }
+}
+
+/** Says what the rows are, and never presents a part of the folder as the whole. */
+function summarize({ rows, filter, matchCount, scannedCount, isComplete, needsAllPages }) {
+  const scanned = `${isComplete ? "" : "the first "}${plural(scannedCount, "item")}`;
+  const cut = matchCount > rows.length ? `; ${formatCount(rows.length)} are shown` : "";
+  if (filter) return `Found ${formatCount(matchCount)} in ${scanned}${cut}`;
+  if (!isComplete || cut) return `${needsAllPages ? "Sorted" : "Loaded"} ${scanned}${cut}`;
+  const live = rows.filter(({ isDeleted }) => !isDeleted);
+  const size = live.some(({ isFolder }) => !isFolder) ? ` of ${formatBytes(sizeOf(live))}` : "";
+  const deleted = rows.length > live.length && `${formatCount(rows.length - live.length)} deleted`;
+  return [describe(live) + size, deleted].filter(Boolean).join(", ");
 }

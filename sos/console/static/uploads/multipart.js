@@ -1,7 +1,8 @@
 /** Multipart uploads that either complete or are aborted, so that no parts stay behind. */
 
 import { childText, escapeXml, s3, s3Xml, xml } from "../lib/s3.js";
-import { withRetries } from "./retry.js";
+import { headersToStore, pickHeaders } from "../objects/object.js";
+import { invocationHeader, withRetries } from "./retry.js";
 
 const PARTS_MAX = 10000;
 const PARTS_AT_ONCE = 2;
@@ -15,10 +16,13 @@ const abandoned = new Set();
  * Writes an object of `size` bytes in parts of at least `partBytes`.
  * `sendPart(target, {number, start, end}, signal)` sends one part and resolves to its ETag.
  * `signal` has no effect once the last part has been stored.
+ * The conditions among `headers` are tested when the upload is completed.
  */
 export async function writeInParts({ bucket, key, headers, size, partBytes, sendPart, signal }) {
+  const stored = headersToStore(pickHeaders(headers, /^(?!if-)/i));
+  const conditions = { ...pickHeaders(headers, /^if-/i), ...invocationHeader() };
   // This request ignores the signal, because only its answer tells which upload to abort.
-  const create = () => s3Xml("POST", { bucket, key, headers, query: { uploads: "" } });
+  const create = () => s3Xml("POST", { bucket, key, headers: stored, query: { uploads: "" } });
   const uploadId = childText(await withRetries(create, signal), "UploadId");
   const upload = { bucket, key, query: { uploadId } };
   unfinished.add(upload);
@@ -27,7 +31,7 @@ export async function writeInParts({ bucket, key, headers, size, partBytes, send
     const part = (etag, index) =>
       xml("Part", xml("PartNumber", index + 1), xml("ETag", escapeXml(etag)));
     const body = xml("CompleteMultipartUpload", etags.map(part));
-    await withRetries(() => s3Xml("POST", { ...upload, body }));
+    await withRetries(() => s3Xml("POST", { ...upload, headers: conditions, body }));
     unfinished.delete(upload);
   } catch (error) {
     await abort(upload);

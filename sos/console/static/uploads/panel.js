@@ -1,9 +1,11 @@
-/** The panel that shows the upload queue on every page. */
+/** The panel that shows the upload queue on every page, and gets out of the way once it is done. */
 
 import { fill, h, throttled } from "../lib/dom.js";
 import { formatBytes, formatCount, plural, visible } from "../lib/format.js";
 import { button, iconButton, progressBar } from "../lib/ui.js";
-import { cancel, cancelAll, events, forget, isBusy, retry, uploads } from "./queue.js";
+import {
+  cancel, cancelAll, events, forget, hasConflict, isBusy, overwrite, retry, uploads,
+} from "./queue.js";
 
 const ROWS_MAX = 100;
 const REDRAW_MS = 150;
@@ -16,7 +18,7 @@ const list = h("ul", { tabindex: 0, "aria-label": "Files" });
 const cancelButton = button("Cancel all", { kind: "small", onclick: cancelAll });
 const retryButton = button("Retry failed", { kind: "small", onclick: retryFailed });
 const closeButton = iconButton("close", "Close uploads", { onclick: () => forget() });
-const foldButton = iconButton("chevron-down", "Show files", { onclick: fold });
+const foldButton = iconButton("chevron-down", "Show files", { onclick: () => fold(!list.hidden) });
 foldButton.ariaExpanded = "true";
 /** Rows are updated in place, so that a button keeps the focus while its upload progresses. */
 const rows = new WeakMap();
@@ -30,6 +32,12 @@ export const uploadPanel = h(
 );
 
 events.addEventListener("change", throttled(draw, REDRAW_MS));
+window.addEventListener("hashchange", () => isFinished() && forget());
+
+/** Whether nothing is left that needs the user's attention. */
+function isFinished() {
+  return !isBusy() && inState("failed").length === 0;
+}
 
 function inState(...states) {
   return states.flatMap((state) => [...uploads].filter((upload) => upload.state === state));
@@ -39,13 +47,16 @@ function retryFailed() {
   retry(inState("failed"));
 }
 
-function fold() {
-  list.hidden = !list.hidden;
+function fold(isFolded) {
+  list.hidden = isFolded;
   foldButton.ariaExpanded = String(!list.hidden);
 }
 
 function draw() {
   uploadPanel.hidden = uploads.size === 0;
+  if (uploadPanel.classList.contains("finished") !== isFinished()) {
+    fold(uploadPanel.classList.toggle("finished"));
+  }
   const counted = inState("sending", "waiting", "done");
   const size = counted.reduce((sum, upload) => sum + upload.file.size, 0);
   const sent = counted.reduce((sum, upload) => sum + upload.sent, 0);
@@ -90,20 +101,23 @@ function createRow(upload) {
   const bar = progressBar(key, 0, upload.file.size);
   const stop = iconButton("close", `Cancel ${key}`, { onclick: () => cancel(upload) });
   const again = iconButton("refresh", `Retry ${key}`, { onclick: () => retry([upload]) });
+  const replace = button("Replace", { kind: "small", onclick: () => overwrite(upload) });
   const name = h("p", { class: "upload-name", title: `${upload.bucket}/${key}` }, key);
-  const element = h("li", {}, h("div", {}, name, status, bar), stop, again);
+  const element = h("li", {}, h("div", {}, name, status, bar), stop, again, replace);
   return () => {
     element.className = upload.state;
     status.textContent = describe(upload);
     Object.assign(bar, { value: upload.sent, hidden: upload.state !== "sending" });
     stop.hidden = !["waiting", "sending"].includes(upload.state);
-    again.hidden = !["failed", "cancelled"].includes(upload.state);
+    replace.hidden = !hasConflict(upload);
+    again.hidden = hasConflict(upload) || !["failed", "cancelled"].includes(upload.state);
     return element;
   };
 }
 
 function describe({ state, sent, file, error }) {
   const size = formatBytes(file.size);
+  if (hasConflict({ error })) return "An object with this name exists, or has changed.";
   if (state === "failed") return error.message;
   if (state === "sending") return `${formatBytes(sent)} of ${size}`;
   if (state === "cancelled") return "Cancelled";

@@ -1,7 +1,7 @@
 /**
  * The uploads of this tab, which continue while the user changes page.
- * An upload is {bucket, key, file, state, sent, error}. Its state goes from "waiting" through
- * "sending" to "done", "failed" or "cancelled".
+ * An upload is {bucket, key, file, condition, state, sent, error}. Its state goes from "waiting"
+ * through "sending" to "done", "failed" or "cancelled".
  */
 
 import { sendFile } from "./send-file.js";
@@ -21,16 +21,27 @@ export function isBusy() {
   return waiting.size + running.size > 0;
 }
 
-/** Uploads each {path, file} to the key `folder + path`. */
-export function enqueue(bucket, folder, files) {
+/** Uploads each {key, file, condition}. `condition` has the headers of a conditional write. */
+export function enqueue(bucket, files) {
   if (!isBusy()) forget(["done", "cancelled"]);
-  for (const { path, file } of files) wait({ bucket, key: folder + path, file });
+  for (const file of files) wait({ bucket, ...file });
   advance();
 }
 
 export function retry(selected) {
   selected.forEach(wait);
   advance();
+}
+
+/** Whether an upload has failed because its key holds something other than what was expected. */
+export function hasConflict({ error }) {
+  return ["PreconditionFailed", "ConditionalRequestConflict", "NoSuchKey"].includes(error?.code);
+}
+
+/** Repeats an upload without its condition. */
+export function overwrite(upload) {
+  upload.condition = {};
+  retry([upload]);
 }
 
 export function cancel(upload) {

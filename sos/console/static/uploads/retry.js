@@ -16,7 +16,16 @@ export async function withRetries(request, signal) {
   }
 }
 
-function pause(delayMs, signal) {
+export function randomToken() {
+  return crypto.getRandomValues(new Uint32Array(4)).join("-");
+}
+
+/** With this header, a repeated conditional write gets the result of its first attempt. */
+export function invocationHeader() {
+  return { "amz-sdk-invocation-id": randomToken() };
+}
+
+export function pause(delayMs, signal) {
   return new Promise((resolve) => {
     setTimeout(resolve, delayMs);
     signal?.addEventListener("abort", resolve, { once: true });

@@ -2,16 +2,18 @@
 
 import { answerError, session, unreachableError } from "../lib/api.js";
 import { s3Url } from "../lib/s3.js";
+import { headersToStore } from "../objects/object.js";
 import { writeInParts } from "./multipart.js";
-import { withRetries } from "./retry.js";
+import { invocationHeader, withRetries } from "./retry.js";
 
 const PART_BYTES = 8 * 1024 * 1024;
 
 /** Stores `file` as an object. `onProgress` receives the number of bytes sent so far. */
-export async function sendFile({ bucket, key, file }, signal, onProgress) {
-  const headers = { "Content-Type": file.type || "application/octet-stream" };
+export async function sendFile({ bucket, key, file, condition }, signal, onProgress) {
+  const headers = { "Content-Type": file.type || "application/octet-stream", ...condition };
   if (file.size <= PART_BYTES) {
-    const options = { headers, signal, onProgress, isFinal: true };
+    const sent = { ...headersToStore(headers), ...invocationHeader() };
+    const options = { headers: sent, signal, onProgress, isFinal: true };
     await withRetries(() => put({ bucket, key }, file, options), signal);
     return;
   }

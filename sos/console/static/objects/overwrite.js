@@ -1,0 +1,55 @@
+/** Asks before an upload, a copy or a move replaces objects. */
+
+import { formDialog } from "../lib/dialog.js";
+import { h, uniqueId } from "../lib/dom.js";
+import { plural } from "../lib/format.js";
+import { permissions } from "../lib/permissions.js";
+import { notice } from "../lib/ui.js";
+import { nameList } from "./bulk.js";
+import { findObjects, versioningOf } from "./listing.js";
+import { writeCondition } from "./object.js";
+
+export const SUSPENDED_WARNING =
+  "Versioning is suspended, so each write replaces its key's version “null” for good.";
+
+/** Returns the controls, and `replaces()`, which reads the choice. Skipping is the default. */
+export function overwriteChoice(existing, versioning) {
+  const name = uniqueId();
+  const skip = h("input", { type: "radio", name, checked: true });
+  const replace = h("input", { type: "radio", name });
+  const result = versioning === "Enabled" ? ", and keep the old versions" : " for good";
+  const content = [
+    notice("warning", `This would replace ${plural(existing.length, "existing object")}.`),
+    nameList(existing),
+    h(
+      "div",
+      { class: "field", role: "radiogroup", "aria-label": "Existing objects" },
+      h("label", { class: "check" }, skip, "Skip these names"),
+      h("label", { class: "check" }, replace, `Replace the existing objects${result}`),
+    ),
+  ];
+  return { content, replaces: () => replace.checked };
+}
+
+/** Resolves to {key, file, condition} for each {key, file} that the user still wants to upload. */
+export async function confirmUploads(bucket, files) {
+  const existing = await findObjects(bucket, files.map(({ key }) => key));
+  const withCondition = (each) => ({ ...each, condition: writeCondition(existing.get(each.key)) });
+  const fresh = files.filter(({ key }) => !existing.has(key)).map(withCondition);
+  // An empty directory that exists already needs no upload.
+  const taken = files.filter(({ key }) => existing.has(key) && !key.endsWith("/"));
+  if (taken.length === 0) return fresh;
+
+  const may = await permissions({ bucket, key: taken[0].key }, ["GetObject"]);
+  const choice = overwriteChoice(taken, await versioningOf(bucket));
+  const isConfirmed = await formDialog({
+    title: `Upload ${plural(files.length, "file")}?`,
+    content: choice.content,
+    submitLabel: "Continue",
+    submit: () => true,
+  });
+  if (!isConfirmed) return [];
+  if (!choice.replaces()) return fresh;
+  // A condition on the ETag needs the permission to read.
+  return [...fresh, ...(may.reason("GetObject") ? taken : taken.map(withCondition))];
+}
