@@ -56,6 +56,7 @@ async def answer_console(backend: AdminBackend, request: Request) -> Response:
             answer = {"buckets": [asdict(row) for row in await buckets.list_buckets(**arguments)]}
         elif request.path == BUCKET:
             answer = asdict(await buckets.describe(**arguments))
+            answer["has_master_key"] = buckets.has_master_key()
         else:
             assert request.path == ABORT_UPLOAD
             await buckets.abort_upload(**arguments)

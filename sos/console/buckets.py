@@ -47,6 +47,8 @@ _ALL_SETTINGS: Final[Mapping[str, tuple[str, ...]]] = {
     "public_grants": ("policy", "acl"),
     "lifecycle_paused": ("lifecycle",),
     "default_encryption": ("encryption",),
+    "has_master_key": ("encryption",),
+    "has_object_lock": ("object-lock",),
 }
 
 

@@ -24,6 +24,12 @@ def card(page, title):
     return page.get_by_role("region", name=title, exact=True)
 
 
+def raw_editor(page, title):
+    if title != "Bucket policy":
+        card(page, title).get_by_text("Edit as XML").click()
+    return card(page, title).get_by_role("textbox")
+
+
 def press(scope, name):
     scope.get_by_role("button", name=name, exact=True).click()
 
@@ -164,7 +170,7 @@ def test_editor_keeps_refused_text_and_saves_every_example(page, s3, bucket, tit
     s3.delete_public_access_block(Bucket=bucket)
     visit(page, f"/buckets/{bucket}/settings")
     editor = card(page, title)
-    text = editor.get_by_role("textbox")
+    text = raw_editor(page, title)
     text.fill(MARKUP)
     press(editor, "Save")
     expect(editor.get_by_role("alert")).to_contain_text(code)
@@ -197,12 +203,42 @@ def test_markup_in_a_stored_rule_survives_editing(page, s3, bucket):
     rule = {"ID": "a", "Status": "Enabled", "Filter": {"Prefix": prefix}, "Expiration": {"Days": 3}}
     s3.put_bucket_lifecycle_configuration(Bucket=bucket, LifecycleConfiguration={"Rules": [rule]})
     visit(page, f"/buckets/{bucket}/settings")
-    text = card(page, "Lifecycle").get_by_role("textbox")
+    text = raw_editor(page, "Lifecycle")
     text.fill(text.input_value().replace("<Days>3<", "<Days>4<"))
     press(card(page, "Lifecycle"), "Save")
     expect(page.get_by_text("Saved the lifecycle configuration.")).to_be_visible()
     stored = s3.get_bucket_lifecycle_configuration(Bucket=bucket)["Rules"]
     assert stored == [{**rule, "Expiration": {"Days": 4}}]
+
+
+def test_public_example_lifts_the_block_only_with_consent(page, node, s3, bucket):
+    def blocked():
+        flags = s3.get_public_access_block(Bucket=bucket)["PublicAccessBlockConfiguration"]
+        return {name for name, is_set in flags.items() if is_set}
+
+    s3.put_object(Bucket=bucket, Key="public/a", Body=b"a")
+    visit(page, f"/buckets/{bucket}/settings")
+    press(page, "Public downloads below public/")
+    press(page, "Save")
+    press(page, "Cancel")
+    expect(page.locator("[aria-busy]")).to_have_count(0)
+    assert len(blocked()) == 4
+    press(page, "Save")
+    expect(page.get_by_role("dialog")).to_be_visible()
+    page.route(re.compile("query=policy"), lambda route: route.abort(), times=1)
+    press(page, "Allow and save")
+    expect(page.get_by_role("alert")).to_contain_text("did not answer")
+    assert len(blocked()) == 4
+    press(page, "Allow and save")
+    expect(card(page, "Public access")).to_contain_text("Public grants")
+    assert anonymous_status(node, f"{bucket}/public/a") == 200
+    assert blocked() == {"BlockPublicAcls", "IgnorePublicAcls"}
+
+
+def test_encryption_is_not_offered_without_a_master_key(page, bucket):
+    visit(page, f"/buckets/{bucket}/settings")
+    expect(card(page, "Default encryption")).to_contain_text("needs a master key")
+    expect(page.get_by_role("button", name="Encrypt new objects")).to_be_disabled()
 
 
 def test_publishing_keeps_an_unsaved_policy(page, bucket):
@@ -222,6 +258,7 @@ def test_example_keeps_a_stored_rule_with_the_same_id(page, s3, bucket):
     rule = {"ID": "logs", "Status": "Enabled", "Filter": {"Prefix": "a"}, "Expiration": {"Days": 3}}
     s3.put_bucket_lifecycle_configuration(Bucket=bucket, LifecycleConfiguration={"Rules": [rule]})
     visit(page, f"/buckets/{bucket}/settings")
+    raw_editor(page, "Lifecycle")
     press(page, "Delete logs/ after 30 days")
     press(card(page, "Lifecycle"), "Save")
     expect(page.get_by_text("Saved the lifecycle configuration.")).to_be_visible()
@@ -231,7 +268,7 @@ def test_example_keeps_a_stored_rule_with_the_same_id(page, s3, bucket):
 
 def test_leaving_with_unsaved_edits_asks(page, bucket):
     visit(page, f"/buckets/{bucket}/settings")
-    text = card(page, "CORS").get_by_role("textbox")
+    text = raw_editor(page, "CORS")
     text.fill("draft")
     objects = page.get_by_role("link", name="Objects", exact=True)
     question = page.get_by_role("dialog", name="Leave without saving?")
@@ -249,8 +286,10 @@ def test_read_only_key_cannot_change_settings(open_console, s3, admin, bucket):
     page = open_console(new_key(admin, access="read"))
     visit(page, f"/buckets/{bucket}/settings")
     expect(page.get_by_text("Only the root key can change a quota.")).to_be_visible()
-    press(page, "Enable versioning")
-    expect(card(page, "Versioning").get_by_role("alert")).to_contain_text("AccessDenied")
+    expect(page.get_by_text("Loading…")).to_have_count(0)
+    expect(page.get_by_role("region").get_by_role("button", disabled=False)).to_have_count(0)
+    page.get_by_role("button", name="Enable versioning").press("Enter")
+    expect(page.get_by_role("alert")).to_contain_text("read")
     assert "Status" not in s3.get_bucket_versioning(Bucket=bucket)
 
 
@@ -277,7 +316,7 @@ def test_pages_fit_a_phone_with_the_longest_names(open_console, s3, admin):
     page = open_console(viewport=PHONE)
     landmarks = {
         "/buckets": page.get_by_role("button", name=f"Delete {name}"),
-        f"/buckets/{name}/settings": card(page, "Lifecycle").get_by_role("textbox"),
+        f"/buckets/{name}/settings": card(page, "Bucket policy").get_by_role("textbox"),
         "/keys": page.get_by_role("button", name="Revoke").first,
         "/cluster": page.get_by_role("button", name="Start scrub"),
     }

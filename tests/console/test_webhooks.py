@@ -1,7 +1,10 @@
-"""The page that shows the delivery to each webhook."""
+"""The page that manages webhooks, and shows the delivery to each."""
+
+import json
 
 from playwright.sync_api import expect
 
+from tests.console.objects_page import click
 from tests.support.browser import PHONE, overflows_sideways, visit
 from tests.support.cluster.webhooks import DEADLINE_S, Receiver, notify
 
@@ -32,3 +35,36 @@ def test_page_follows_a_webhook_from_failure_to_recovery(page, s3, bucket):
             expect(row).to_contain_text(text, timeout=DEADLINE_S * 1000)
         assert receiver.requests[0].headers["authorization"] == "Bearer abc"
         assert receiver.requests[0].is_signed_with(secret)
+
+
+def test_webhook_is_tested_moved_and_removed(page, s3, admin, bucket):
+    dialog = page.get_by_role("dialog")
+    row = page.get_by_role("row").filter(has_text="mover")
+    with Receiver(500) as old, Receiver() as new:
+        added = admin("POST", "/webhooks", {"name": "mover", "url": old.url, "auth_token": "abc"})
+        notify(s3, bucket, "mover")
+        visit(page, "/webhooks")
+        expect(row).to_contain_text(f"{old.url}Up to date")
+        click(page, "Manage mover")
+        expect(dialog.get_by_label("ARN")).to_have_value(added["arn"])
+        click(dialog, "Send test event")
+        expect(dialog.get_by_role("alert")).to_contain_text("HTTP 500")
+        assert old.requests[0].headers["authorization"] == "Bearer abc"
+
+        click(dialog, "Edit")
+        dialog.get_by_label("URL").fill(new.url)
+        dialog.get_by_label("Stop sending a token").check()
+        click(dialog, "Save")
+        expect(row).to_contain_text(new.url)
+        click(page, "Manage mover")
+        click(dialog, "Send test event")
+        expect(dialog).to_contain_text("The receiver accepted the test event.")
+        (request,) = new.requests
+        assert json.loads(request.body)["Event"] == "s3:TestEvent"
+        assert request.is_signed_with(added["secret"])
+        assert "authorization" not in request.headers
+
+    click(dialog, "Remove")
+    expect(dialog.get_by_role("link", name=bucket)).to_be_visible()
+    click(dialog, "Remove anyway")
+    expect(row).to_contain_text("Not registered")

@@ -72,6 +72,13 @@ class WebhookRemoval(Struct, frozen=True, forbid_unknown_fields=True):
         _check_name(self.name)
 
 
+class ExistingWebhook(Struct, frozen=True, forbid_unknown_fields=True):
+    name: _Name = ""
+
+    def __post_init__(self) -> None:
+        _check_name(self.name)
+
+
 def _check_name(name: str) -> None:
     if not WEBHOOK_NAME.fullmatch(name):
         raise ValueError(
@@ -150,6 +157,15 @@ async def add_webhook(call: Call, new: NewWebhook) -> Response:
         keeps_secret=new.keep_secret,
     )
     return json_response(asdict(added))
+
+
+@ROUTES.route(
+    "POST", "/webhooks/test", body=ExistingWebhook, audit=Audit("webhook.test", arguments=("name",))
+)
+async def send_test_event(call: Call, webhook: ExistingWebhook) -> Response:
+    """Post one signed `s3:TestEvent` from this node. `failure` is null after a 2xx status."""
+    failure = await call.stores.webhooks.send_test_event(webhook.name)
+    return json_response({"name": webhook.name, "failure": failure})
 
 
 @ROUTES.route(

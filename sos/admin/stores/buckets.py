@@ -121,6 +121,7 @@ class Buckets:
         self._catalog = OperatorCatalog(member)
         self._deletion = BucketDeletion(self._catalog, clock, member.consensus.cluster_clock)
         self._keys = keys
+        self._master_keys = member.master_keys
         self._clock = clock
         self._opens_new_buckets = opens_new_buckets
 
@@ -228,6 +229,10 @@ class Buckets:
             return _Access(policy, public_read.restored_block(access.block, policy, name))
 
         await self._change_access(name, closed)
+
+    def has_master_key(self) -> bool:
+        """Return whether SSE-S3 is available, according to this node's catalog."""
+        return self._master_keys.state() is not None
 
     async def has_default_encryption(self) -> bool:
         """Return whether SSE-S3 is the default in every bucket."""

@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import asyncio
 import base64
+import importlib
+import json
 import secrets
 from collections import defaultdict
-from typing import Final, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from sos.admin.stores.catalog import OperatorCatalog
 from sos.base.clock import Clock
@@ -30,6 +33,9 @@ from sos.catalog.schema.tables import WEBHOOKS
 from sos.catalog.store.views import View
 from sos.cluster.local_member import LocalMember
 from sos.s3.protocol.dates import format_iso_ms
+
+if TYPE_CHECKING:
+    from sos.workers.webhook_sender import WebhookSender
 
 _KEY_BYTES: Final = 32
 _BUCKETS_NAMED_MAX: Final = 5  # in an error message
@@ -151,11 +157,31 @@ class Webhooks:
             raise Conflict("another request changed the webhooks first: try again")
         return added
 
+    async def send_test_event(self, name: str) -> str | None:
+        """Make one attempt, and return why it failed. Raises: NotFound."""
+        with await self._catalog.view() as view:
+            record = view.get(WEBHOOKS, name)
+        if record is None:
+            raise _not_found(name)
+        target = record.open(self._master_keys.wrapper)
+        now = format_iso_ms(self._clock.wall_ms())
+        # The empty list lets a receiver that knows only real events accept this one.
+        event = {"Service": "Amazon S3", "Event": "s3:TestEvent", "Time": now, "Records": []}
+        message_id = f"test_{secrets.token_hex(16)}"
+        # Loading the CA certificates would stall the event loop.
+        module = await asyncio.to_thread(importlib.import_module, "sos.workers.webhook_sender")
+        sender: WebhookSender = module.WebhookSender(self._clock)
+        try:
+            failure = await sender.post(target, message_id, json.dumps(event).encode())
+        finally:
+            await sender.close()
+        return None if failure is None else failure.reason
+
     async def remove(self, name: str, *, even_if_used: bool) -> list[str]:
         """Remove a webhook, and return the buckets that name it. Raises: NotFound, Conflict."""
         with await self._catalog.view() as view:
             if name not in webhook_names(view):
-                raise NotFound(f"there is no webhook {name}: `sos webhook list` shows the webhooks")
+                raise _not_found(name)
             buckets = sorted(_uses_by_webhook(view)[name].buckets)
         if buckets and not even_if_used:
             named = ", ".join(buckets[:_BUCKETS_NAMED_MAX])
@@ -167,6 +193,10 @@ class Webhooks:
             )
         await self._catalog.propose("the webhooks", RemoveWebhook(name=name))
         return buckets
+
+
+def _not_found(name: str) -> NotFound:
+    return NotFound(f"there is no webhook {name}: `sos webhook list` shows the webhooks")
 
 
 def _uses_by_webhook(view: View) -> defaultdict[str, _Uses]:

@@ -1,22 +1,46 @@
 /** A bucket's settings. Each card loads on its own, because a key may have access to only some. */
 
-import { api, encodeQuery } from "../lib/api.js";
+import { api, encodeQuery, session } from "../lib/api.js";
 import { fill, h } from "../lib/dom.js";
+import { permissions } from "../lib/permissions.js";
 import { navigate } from "../lib/router.js";
 import { s3 } from "../lib/s3.js";
-import { bucketHeader, button, card, emptyState, load } from "../lib/ui.js";
+import { bucketHeader, button, card, emptyState, load, notice } from "../lib/ui.js";
 import { forgetEdits } from "../lib/unsaved.js";
 import { deleteBucketDialog } from "./buckets/dialogs.js";
-import { CORS, LIFECYCLE, POLICY } from "./settings/documents.js";
-import { editorCard } from "./settings/editor.js";
+import { changeFeedCard } from "./settings/change-feed.js";
+import { CORS } from "./settings/cors.js";
 import { encryptionCard } from "./settings/encryption.js";
+import { EVENTS } from "./settings/events.js";
+import { LIFECYCLE } from "./settings/lifecycle.js";
 import { lifecyclePauseNotice } from "./settings/lifecycle-pause.js";
+import { objectLockCard } from "./settings/object-lock.js";
+import { POLICY, policyCard } from "./settings/policy.js";
 import { publicAccessCard } from "./settings/public-access.js";
 import { quotaCard } from "./settings/quota.js";
+import { rulesCard } from "./settings/rules.js";
+import { TAGS } from "./settings/tags.js";
 import { versioningCard } from "./settings/versioning.js";
 
+/**
+ * What the cards share.
+ * @typedef {object} SettingsPage
+ * @property {string} name The bucket's name.
+ * @property {import("../lib/permissions.js").Permissions} may
+ * @property {() => Promise<any>} describe Fetches the bucket's current row.
+ * @property {AbortSignal} signal
+ */
+
+const OPERATIONS = [
+  ...[POLICY, LIFECYCLE, CORS, EVENTS, TAGS].flatMap((kind) => Object.values(kind.operations)),
+  "PutBucketVersioning",
+  "PutObjectLockConfiguration",
+  "PutBucketEncryption",
+  "DeleteBucket",
+];
+
 export async function render(container, { bucket: name }, signal) {
-  const content = h("div", { class: "stack" });
+  const content = h("div", { class: "stack settings" });
   fill(container, bucketHeader(name, "settings"), content);
 
   /** Returns the bucket's row, which has only a name if the key cannot list the bucket. */
@@ -31,20 +55,37 @@ export async function render(container, { bucket: name }, signal) {
       const back = button("Show buckets", { href: "#/buckets" });
       return emptyState("search", "No such bucket", `There is no bucket named ${name}.`, back);
     }
-    // Public access is a statement of the policy, so each card follows changes in the other.
-    const access = publicAccessCard(bucket, describe, () => policy.refresh());
-    const policy = editorCard(name, POLICY, signal, () => access.refresh());
-    return [
-      quotaCard(bucket, describe),
-      h("div", { class: "grid wide-columns" }, versioningCard(name, signal), access.element),
-      encryptionCard(name, describe, signal),
-      policy.element,
-      editorCard(name, CORS, signal).element,
-      lifecyclePauseNotice(bucket),
-      editorCard(name, LIFECYCLE, signal).element,
-      deleteCard(name, describe),
-    ];
+    const may = await permissions({ bucket: name }, OPERATIONS, signal);
+    return cards({ name, may, describe, signal }, bucket);
   });
+}
+
+/** @param {SettingsPage} page */
+function cards(page, bucket) {
+  const pair = (...elements) => h("div", { class: "grid wide-columns" }, elements);
+  // Public access is a statement of the policy, so each card follows changes in the other.
+  const access = publicAccessCard(page, bucket, () => policy.refresh());
+  const policy = policyCard(page, () => access.refresh());
+  const versioning = versioningCard(page, bucket);
+  const feed = changeFeedCard(page, bucket.changes);
+  return [
+    session.is_root && bucket.account !== "root" && otherAccountNotice(bucket),
+    quotaCard(bucket, page.describe),
+    pair(versioning.element, objectLockCard(page, versioning.refresh)),
+    lifecyclePauseNotice(bucket),
+    rulesCard(page, LIFECYCLE),
+    pair(access.element, encryptionCard(page)),
+    policy.element,
+    rulesCard(page, CORS),
+    rulesCard(page, EVENTS, feed.refresh),
+    pair(rulesCard(page, TAGS), feed.element),
+    deleteCard(page),
+  ];
+}
+
+function otherAccountNotice({ account }) {
+  const advice = "Most of its settings need a key of that account.";
+  return notice("info", `This bucket belongs to the account ${account}. ${advice}`);
 }
 
 function isMissing(bucket, signal) {
@@ -54,16 +95,17 @@ function isMissing(bucket, signal) {
   );
 }
 
-function deleteCard(name, describe) {
+function deleteCard({ name, may, describe }) {
   const onclick = async () => {
     const bucket = await describe().catch(() => ({ name }));
     if (!(await deleteBucketDialog(bucket))) return;
     forgetEdits();
     navigate("#/buckets");
   };
+  const remove = button("Delete bucket", { icon: "trash", kind: "danger", onclick });
   return card({
     title: "Delete this bucket",
     description: "The bucket and its settings are removed permanently.",
-    actions: button("Delete bucket", { icon: "trash", kind: "danger", onclick }),
+    actions: session.is_root ? remove : may.guard(remove, "DeleteBucket"),
   });
 }

@@ -1,31 +1,22 @@
 /** The webhooks, live: the lag, the last error, the gaps and the skipped events of each. */
 
 import { admin, api, session } from "../lib/api.js";
-import { formDialog, openDialog } from "../lib/dialog.js";
-import { fill, h } from "../lib/dom.js";
+import { fill, h, keepingFocus } from "../lib/dom.js";
 import { formatCount, formatTime, plural } from "../lib/format.js";
-import {
-  badge,
-  button,
-  copyField,
-  emptyState,
-  field,
-  loadingState,
-  notice,
-  pageHeader,
-  table,
-} from "../lib/ui.js";
+import { badge, button, emptyState, loadingState, notice, pageHeader, table } from "../lib/ui.js";
 import { poll, refill } from "./cluster/poll.js";
-import { checkbox, duration, rootOnly, textInput, withCode } from "./shared/widgets.js";
+import { attempt, duration, rootOnly, withCode } from "./shared/widgets.js";
+import { addDialog, detailsDialog, findWebhook } from "./webhooks/dialogs.js";
 
 const INTERVAL_MS = 2000;
 const BEHIND_S = 5; // The position is committed in batches, so a smaller lag means nothing.
 
 const COLUMNS = [
   { label: "Webhook", cell: (webhook) => h("b", {}, webhook.name) },
+  { label: "Target", class: "optional", cell: (webhook) => webhook.origin },
   { label: "State", class: "grow wraps", cell: stateCell },
   { label: "Buckets", class: "number optional", cell: (webhook) => formatCount(webhook.buckets) },
-  { label: "Lag", class: "number", cell: (webhook) => duration(webhook.lag_s) },
+  { label: "Lag", class: "number optional", cell: (webhook) => duration(webhook.lag_s) },
 ];
 
 export function render(container, _params, signal) {
@@ -35,66 +26,53 @@ export function render(container, _params, signal) {
   }
   const outage = h("div", { class: "slot" }, loadingState());
   const content = h("div", { class: "stack" });
-
+  const failure = h("div", { class: "slot" });
+  const columns = [...COLUMNS, { label: "Actions", class: "actions", cell: manageButton }];
+  /** @type {{name: string}[]} */
   let registered = [];
+  /** @type {{name: string}[] | null} */
+  let deliveries = null;
+
+  function manageButton({ name }) {
+    async function open() {
+      const webhook = await findWebhook(name, signal);
+      if (webhook) detailsDialog(webhook);
+      else addDialog(name); // Buckets still name a webhook that was removed.
+    }
+    const onclick = (event) => attempt(event.currentTarget, failure, open);
+    return button("Manage", { kind: "small", "aria-label": `Manage ${name}`, onclick });
+  }
 
   function show({ status }) {
-    const details = (name) => registered.find((each) => each.name === name);
-    const webhooks = (status.webhooks ?? []).map((each) => ({ ...details(each.name), ...each }));
+    deliveries = status.webhooks ?? [];
     fill(outage);
-    refill(content, webhooks.length > 0 ? table("webhooks", COLUMNS, webhooks) : noWebhooks());
+    draw();
+  }
+
+  function keep({ webhooks }) {
+    registered = webhooks;
+    draw();
+  }
+
+  function draw() {
+    if (!deliveries) return;
+    const details = (name) => registered.find((each) => each.name === name);
+    const webhooks = deliveries.map((each) => ({ ...details(each.name), ...each }));
+    const list = webhooks.length > 0 ? table("webhooks", columns, webhooks) : noWebhooks();
+    keepingFocus(content, () => refill(content, list));
   }
 
   const showOutage = (error) =>
     refill(outage, notice("danger", `${error.message} The page keeps trying.`));
   const description = "Webhooks receive the event notifications of buckets, in order.";
-  const actions = button("Add webhook", { icon: "plus", kind: "primary", onclick: addWebhook });
-  fill(container, pageHeader("Webhooks", { description, actions }), outage, content);
+  const onclick = () => addDialog();
+  const actions = button("Add webhook", { icon: "plus", kind: "primary", onclick });
+  fill(container, pageHeader("Webhooks", { description, actions }), outage, failure, content);
   const request = (limited) => api("GET", "cluster", { signal: limited });
   poll(request, INTERVAL_MS, signal, show, showOutage);
   // The registry needs a quorum and the status does not, so the page works without the registry.
   const list = (limited) => admin("GET", "/webhooks", { body: {}, signal: limited });
-  const keep = (answer) => (registered = answer.webhooks);
   poll(list, INTERVAL_MS, signal, keep, () => {});
-}
-
-async function addWebhook() {
-  const name = textInput({ required: true });
-  const url = textInput({ required: true });
-  const token = textInput({ type: "password", autocomplete: "new-password" });
-  const [replaces, replacesLabel] = checkbox("Replace an existing webhook, and keep its secret");
-  const added = await formDialog({
-    title: "Add webhook",
-    content: [
-      field("Name", name),
-      field("URL", url, "Every bucket owner can send events to this address."),
-      field("Bearer token", token, "Optional. SOS never shows it again."),
-      replacesLabel,
-    ],
-    submitLabel: "Save",
-    submit() {
-      const body = {
-        name: name.value.trim(),
-        url: url.value.trim(),
-        auth_token: token.value.trim() || null,
-        replace: replaces.checked,
-        keep_secret: true,
-      };
-      return admin("POST", "/webhooks", { body });
-    },
-  });
-  if (!added?.secret) return;
-  const dialog = openDialog({
-    title: "Webhook added",
-    content: h(
-      "div",
-      { class: "stack" },
-      notice("warning", "Keep the secret now: it is not shown again."),
-      copyField("ARN", added.arn),
-      copyField("Signing secret", added.secret),
-    ),
-    actions: button("Done", { kind: "primary", onclick: () => dialog.close() }),
-  });
 }
 
 function noWebhooks() {

@@ -8,14 +8,26 @@ import { bucketHref, navigate } from "../../lib/router.js";
 import { s3 } from "../../lib/s3.js";
 import { toast } from "../../lib/toast.js";
 import { field } from "../../lib/ui.js";
+import { showField } from "../settings/fields.js";
+import { setVersioning } from "../settings/versioning.js";
 import { listAccountNames } from "../shared/listing.js";
 import { checkbox, select, textInput } from "../shared/widgets.js";
 
 const NAME_RULE = "3 to 63 lowercase letters, digits, dots and hyphens.";
+const PROTECTIONS = [
+  ["", "None"],
+  ["versioning", "Versioning"],
+  ["lock", "Versioning and object lock"],
+];
+const LOCK_HEADERS = { "x-amz-bucket-object-lock-enabled": "true" };
+const PROTECTION_HINT = "Versioning keeps old versions. Object lock cannot be turned off again.";
 
 export function createBucketDialog() {
   const name = textInput({ required: true, maxlength: 63 });
-  const account = select([["root", "root"]]);
+  const protection = select(PROTECTIONS);
+  // The root key cannot configure the buckets of other accounts.
+  const onchange = () => showField(protection, account.value === "root");
+  const account = select([["root", "root"]], { onchange });
   const accountField = h("div", { class: "slot" });
   if (session.is_root) {
     const offer = (names) => {
@@ -26,15 +38,37 @@ export function createBucketDialog() {
   }
   return formDialog({
     title: "Create bucket",
-    content: [field("Name", name, NAME_RULE), accountField],
+    content: [
+      field("Name", name, NAME_RULE),
+      accountField,
+      field("Protection", protection, PROTECTION_HINT),
+    ],
     submitLabel: "Create",
     async submit() {
       const bucket = name.value.trim();
       const body = { name: bucket, account: account.value };
-      await (session.is_root ? admin("POST", "/buckets", { body }) : s3("PUT", { bucket }));
+      const wanted = protection.disabled ? "" : protection.value;
+      if (session.is_root && !wanted) await admin("POST", "/buckets", { body });
+      else await createThroughS3(bucket, wanted);
       toast(`Created the bucket ${bucket}.`);
     },
   });
+}
+
+async function createThroughS3(bucket, protection) {
+  // CreateBucket also succeeds for an existing bucket of the account, which must stay as it is.
+  const exists = await s3("HEAD", { bucket }).catch((error) => {
+    // For an invalid name (400), the PUT has the better message.
+    if (!protection || error.status === 404 || error.status === 400) return false;
+    throw new Error(`Could not check that the name ${bucket} is free. ${error.message}`);
+  });
+  if (exists) throw new Error(`The bucket ${bucket} already exists.`);
+  const headers = protection === "lock" ? LOCK_HEADERS : {};
+  await s3("PUT", { bucket, headers });
+  if (protection !== "versioning") return;
+  await setVersioning(bucket, "Enabled").catch((error) =>
+    toast(`Versioning could not be enabled: ${error.message}`, "danger"),
+  );
 }
 
 /** A key may have access to buckets and prefixes that it cannot list. */

@@ -1,24 +1,32 @@
-/** The card that edits one of the documents in documents.js. Only the server validates the text. */
+/** Edits one of a bucket's documents as text. Only the server validates the text. */
 
 import { formDialog } from "../../lib/dialog.js";
 import { fill, h } from "../../lib/dom.js";
-import { s3 } from "../../lib/s3.js";
 import { toast } from "../../lib/toast.js";
-import { badge, button, card, notice } from "../../lib/ui.js";
+import { badge, button, notice } from "../../lib/ui.js";
 import { watchEdits } from "../../lib/unsaved.js";
 import { attempt } from "../shared/widgets.js";
-import { section } from "./section.js";
+import { storedDocument } from "./stored-document.js";
 
 const [ROWS_MIN, ROWS_MAX] = [3, 24];
 
-/** Returns {element, refresh}. `refresh()` reads the document again, but keeps unsaved text. */
-export function editorCard(bucket, kind, signal, onChange = () => {}) {
-  const target = { bucket, query: { [kind.subresource]: "" }, signal };
+/**
+ * `refresh()` reads the document again, keeps unsaved text, and calls `onStored`.
+ * @param {import("../bucket-settings.js").SettingsPage} page
+ * @param {import("./stored-document.js").DocumentKind} kind
+ * @param {{onChange: () => unknown, onStored?: (text: string) => void}} listeners
+ */
+export function textEditor({ name: bucket, may, signal }, kind, { onChange, onStored }) {
+  const { read, write } = storedDocument(bucket, kind, signal);
+  const denial = may.reason(kind.operations.put);
+  const examples = Object.entries(denial ? {} : (kind.examples?.(bucket) ?? {}));
+  const invitation = examples.length > 0 ? " Write one, or start from an example." : "";
   const [state, failure] = [h("div"), h("div", { class: "slot" })];
   const text = h("textarea", {
     class: "mono editor",
     "aria-label": kind.title,
-    placeholder: `No ${kind.noun}. Write one, or start from an example.`,
+    placeholder: `No ${kind.noun}.${invitation}`,
+    readonly: Boolean(denial),
     spellcheck: "false",
     autocapitalize: "off",
     oninput: () => showState(),
@@ -47,14 +55,13 @@ export function editorCard(bucket, kind, signal, onChange = () => {}) {
     showState();
   }
 
-  /** Shows the stored document, unless the editor holds other text than `replaceable`. */
+  /**
+   * Shows the stored document, unless the editor holds other text than `replaceable`.
+   * @param {string | null} replaceable
+   */
   async function refresh(replaceable = stored) {
-    try {
-      stored = kind.indent(await (await s3("GET", target)).text());
-    } catch (error) {
-      if (error.code !== kind.absentCode) throw error;
-      stored = "";
-    }
+    stored = await read();
+    onStored?.(stored);
     if (text.value === replaceable) text.value = stored;
     showState();
   }
@@ -64,7 +71,7 @@ export function editorCard(bucket, kind, signal, onChange = () => {}) {
     if (!body.trim()) throw new Error(`The ${kind.noun} is empty, so there is nothing to save.`);
     await refresh(null);
     if (stored !== base && !(await confirmOverwriting())) return;
-    await s3("PUT", { ...target, body });
+    await write(body);
     toast(`Saved the ${kind.noun}.`);
     await Promise.all([refresh(body), onChange()]);
     base = stored;
@@ -88,12 +95,13 @@ export function editorCard(bucket, kind, signal, onChange = () => {}) {
       submitLabel: "Remove",
       isDanger: true,
       async submit() {
-        await s3("DELETE", target);
+        await write("");
         await onChange();
       },
     });
     if (!isRemoved) return;
     stored = "";
+    onStored?.(stored);
     edit("");
   }
 
@@ -109,22 +117,32 @@ export function editorCard(bucket, kind, signal, onChange = () => {}) {
     }
   }
 
-  const examples = kind.examples(bucket);
-  const exampleButton = ([label, example]) =>
-    button(label, { kind: "small", onclick: () => insert(example) });
-  watchEdits(kind.title, isChanged, signal);
+  /** Selects `part` of the text, and scrolls to it. */
+  function select(part) {
+    const start = text.value.indexOf(part);
+    text.focus();
+    if (start < 0) return;
+    text.setSelectionRange(start, start + part.length);
+    const linesIn = (value) => value.split("\n").length - 1;
+    const share = linesIn(text.value.slice(0, start)) / linesIn(text.value);
+    text.scrollTop = share * text.scrollHeight;
+  }
 
-  const body = section(async () => {
-    await refresh();
-    const label = h("span", { class: "hint" }, "Add an example:");
-    const buttons = Object.entries(examples).map(exampleButton);
-    return [
+  watchEdits(kind.title, isChanged, signal);
+  may.guard(save, kind.operations.put);
+  may.guard(remove, kind.operations.remove);
+  const label = h("span", { class: "hint" }, "Add an example:");
+  const buttons = examples.map(([name, example]) =>
+    button(name, { kind: "small", onclick: () => insert(example) }),
+  );
+  const element = h(
+    "div",
+    { class: "stack" },
+    buttons.length > 0 &&
       h("div", { class: "row", role: "group", "aria-label": "Examples" }, label, buttons),
-      text,
-      failure,
-      h("div", { class: "row spread" }, h("div", { class: "row" }, save, discard), remove),
-    ];
-  });
-  const element = card({ title: kind.title, description: kind.description, actions: state }, body);
-  return { element, refresh };
+    text,
+    failure,
+    h("div", { class: "row spread" }, h("div", { class: "row" }, save, discard), remove),
+  );
+  return { element, state, refresh, select };
 }

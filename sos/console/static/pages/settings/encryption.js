@@ -1,6 +1,7 @@
 /** The card that shows and changes a bucket's default encryption. */
 
 import { fill, h } from "../../lib/dom.js";
+import { disable } from "../../lib/permissions.js";
 import { s3, s3Xml, xml } from "../../lib/s3.js";
 import { badge, button, card } from "../../lib/ui.js";
 import { attempt } from "../shared/widgets.js";
@@ -16,9 +17,10 @@ const EXPLANATIONS = {
   cluster: "The cluster-wide default encrypts every new object. See “sos encryption”.",
 };
 const BLOCKS_SSE_C = "The bucket's configuration also blocks customer keys (SSE-C).";
+const NO_MASTER_KEY = "Encryption needs a master key: start every node with SOS_MASTER_KEY.";
 
-/** `describe` returns the bucket's row, which says whether the cluster has a default. */
-export function encryptionCard(bucket, describe, signal) {
+/** @param {import("../bucket-settings.js").SettingsPage} page */
+export function encryptionCard({ name: bucket, may, describe, signal }) {
   const target = { bucket, query: { encryption: "" }, signal };
   const [state, failure] = [h("div"), h("div", { class: "slot" })];
   const explanation = h("p", { class: "muted" });
@@ -33,6 +35,7 @@ export function encryptionCard(bucket, describe, signal) {
     fill(explanation, EXPLANATIONS[scope], blocks && ` ${BLOCKS_SSE_C}`);
     fill(toggle, scope === "off" ? "Encrypt new objects" : "Stop encrypting new objects");
     toggle.hidden = scope === "cluster";
+    return row;
   }
 
   async function change() {
@@ -42,7 +45,9 @@ export function encryptionCard(bucket, describe, signal) {
   }
 
   const body = section(async () => {
-    await refresh();
+    const lacksKey = (await refresh()).has_master_key === false && scope === "off";
+    if (lacksKey) fill(explanation, NO_MASTER_KEY);
+    disable(toggle, lacksKey ? NO_MASTER_KEY : may.reason("PutBucketEncryption"));
     return [explanation, failure, h("div", {}, toggle)];
   });
   return card({ title: "Default encryption", actions: state }, body);

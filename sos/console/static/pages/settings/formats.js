@@ -26,21 +26,41 @@ function mergeStatement(text, example) {
   return JSON.stringify({ ...policy, Statement: [...statements, added] }, null, 2);
 }
 
-function parseXml(text) {
+export function parseXml(text) {
   return new DOMParser().parseFromString(text.trim(), "application/xml").documentElement;
 }
 
-function indentXml(element, indent = "") {
+export function indentXml(element, indent = "") {
   const name = element.localName;
   if (element.children.length === 0) return indent + xml(name, escapeXml(element.textContent));
   const inner = [...element.children].map((child) => indentXml(child, `${indent}  `));
   return [`${indent}<${name}>`, ...inner, `${indent}</${name}>`].join("\n");
 }
 
+/** Returns the texts of the descendants that match a CSS selector. */
+export function textsAt(element, selector) {
+  return [...element.querySelectorAll(selector)].map((each) => each.textContent);
+}
+
+/** Returns the first of `textsAt`, or "". */
+export function textAt(element, selector) {
+  return element.querySelector(selector)?.textContent ?? "";
+}
+
+/** Returns an element that holds `value` as text, or "" if `value` is null. */
+export function leaf(name, value) {
+  return value === null ? "" : xml(name, escapeXml(value));
+}
+
+/** Returns an element around other elements, or "" if there are none. */
+export function branch(name, ...elements) {
+  return elements.some(Boolean) ? xml(name, elements) : "";
+}
+
 function mergeRule(text, example) {
   const root = parseXml(text);
   if (root.ownerDocument.querySelector("parsererror")) return null;
-  const added = parseXml(example).firstElementChild;
+  const [added] = parseXml(example).children;
   if ([...root.children].some((rule) => effectOf(rule) === effectOf(added))) return text;
   const id = added.querySelector("ID");
   if (id) id.textContent = unusedId(root, id.textContent);

@@ -10,8 +10,8 @@ import { attempt, textInput } from "../shared/widgets.js";
 
 const STILL_PUBLIC = "The bucket is still public. Remove the grants above to make it private.";
 
-/** Returns {element, refresh}. `describe()` fetches the bucket's current row. */
-export function publicAccessCard(bucket, describe, onChange) {
+/** Returns {element, refresh}. `bucket` is the bucket's row when the page opens. */
+export function publicAccessCard({ may, describe }, bucket, onChange) {
   const [state, failure] = [h("div"), h("div", { class: "slot" })];
   const explanation = h("div", { class: "muted" });
   const open = button("", { onclick: makePublic });
@@ -63,6 +63,11 @@ export function publicAccessCard(bucket, describe, onChange) {
     });
   }
 
+  if (!session.is_root) {
+    may.guard(open, "PutBucketPolicy");
+    // Depending on its other statements, the policy is either replaced or deleted.
+    if (may.reason("DeleteBucketPolicy")) may.guard(close, "PutBucketPolicy");
+  }
   show();
   const buttons = h("div", { class: "row" }, open, close);
   const element = card({ title: "Public access", actions: state }, explanation, failure, buttons);

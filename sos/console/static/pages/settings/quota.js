@@ -7,10 +7,10 @@ import { formatBytes, formatCount } from "../../lib/format.js";
 import { toast } from "../../lib/toast.js";
 import { button, card, field, notice } from "../../lib/ui.js";
 import { hasUsage, quotaBars } from "../buckets/usage.js";
-import { select, stat, textInput } from "../shared/widgets.js";
+import { stat } from "../shared/widgets.js";
+import { numberInput, numberOf, sizeField } from "./fields.js";
 
-const UNITS = ["B", "KiB", "MiB", "GiB", "TiB"].map((name, power) => [1024 ** power, name]);
-const DEFAULT_UNIT = 1024 ** 3;
+const GIB = 1024 ** 3;
 
 /** `describe()` fetches the bucket's current row. */
 export function quotaCard(bucket, describe) {
@@ -45,40 +45,18 @@ function usage(bucket) {
 }
 
 function quotaDialog({ name, quota }, onSaved) {
-  // The largest unit that divides the quota, so that saving it unchanged does not round it.
-  const unitBytes = quota.bytes
-    ? UNITS.findLast(([bytes]) => quota.bytes % bytes === 0)[0]
-    : DEFAULT_UNIT;
-  const input = (value) => textInput({ inputmode: "decimal", placeholder: "No limit", value });
-  const size = input(Number.isFinite(quota.bytes) ? quota.bytes / unitBytes : "");
-  const unit = select(UNITS, { value: unitBytes });
-  const objects = input(quota.objects ?? "");
+  const size = sizeField("Size limit", quota.bytes, GIB);
+  const range = { min: 0, max: Number.MAX_SAFE_INTEGER };
+  const objects = numberInput(quota.objects, { ...range, placeholder: "No limit" });
   return formDialog({
     title: "Edit quota",
-    content: [
-      h("div", { class: "with-unit" }, field("Size limit", size), field("Unit", unit)),
-      field("Object limit", objects, "Leave a field empty for no limit."),
-    ],
+    content: [size.element, field("Object limit", objects, "Leave a field empty for no limit.")],
     submitLabel: "Save",
     async submit() {
-      const body = {
-        name,
-        bytes: limit(size, /^\d+(\.\d+)?$/, unit.value, "The size limit must be a number"),
-        objects: limit(objects, /^\d+$/, 1, "The object limit must be a whole number"),
-      };
+      const body = { name, bytes: size.read(), objects: numberOf(objects) };
       await admin("POST", "/buckets/quota", { body });
       await onSaved();
       toast("Saved the quota.");
     },
   });
-}
-
-/** Returns the limit in `input`, or null if the field is empty. */
-function limit(input, pattern, factor, rule) {
-  const text = input.value.trim();
-  if (!text) return null;
-  if (!pattern.test(text)) throw new Error(`${rule}, such as 100.`);
-  const value = Math.round(text * factor);
-  if (!Number.isSafeInteger(value)) throw new Error(`${text} is too large for a quota.`);
-  return value;
 }

@@ -53,14 +53,18 @@ export function rootOnly(subject) {
 export async function attempt(control, failure, action) {
   if (control.ariaBusy) return;
   control.ariaBusy = "true";
+  await showingFailure(failure, action);
+  control.ariaBusy = null;
+}
+
+/** Runs `action`, and shows its error in the element `failure` instead of throwing it. */
+export async function showingFailure(failure, action) {
   fill(failure);
   try {
     await action();
   } catch (error) {
     if (error.name === "AbortError") return;
     fill(failure, notice("danger", error.code && h("b", {}, `${error.code}: `), error.message));
-  } finally {
-    control.ariaBusy = null;
   }
 }
 

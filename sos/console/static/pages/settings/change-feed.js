@@ -1,0 +1,88 @@
+/** The card that enables a bucket's change feed, and sets how long it keeps events. */
+
+import { admin, session } from "../../lib/api.js";
+import { formDialog } from "../../lib/dialog.js";
+import { fill, h } from "../../lib/dom.js";
+import { plural } from "../../lib/format.js";
+import { disable } from "../../lib/permissions.js";
+import { badge, button, card, field } from "../../lib/ui.js";
+import { select } from "../shared/widgets.js";
+import { numberInput } from "./fields.js";
+
+/** @type {[number, string][]} */
+const UNITS = [[1, "second"], [60, "minute"], [3600, "hour"], [86400, "day"]];
+const KEEP_DEFAULT_S = 7 * 86400;
+const KEEP_MAX_S = 100 * 365 * 86400;
+const CURSORS_EXPIRE =
+  "The recorded events are deleted and every reader's cursor expires, unless event rules or " +
+  "listeners keep the bucket recording.";
+
+/**
+ * Returns {element, refresh}. `feed` is the field `changes` of the bucket's row, if it has one.
+ * @param {import("../bucket-settings.js").SettingsPage} page
+ */
+export function changeFeedCard({ name, describe }, feed) {
+  const [state, explanation] = [h("div"), h("p", { class: "muted" })];
+  const reason = session.is_root ? "" : "Only the root key can configure the change feed.";
+  const start = disable(button("", { onclick: enable }), reason);
+  const stop = disable(button("Disable change feed", { onclick: confirmDisabling }), reason);
+
+  function show(current) {
+    feed = current;
+    const inactive = badge(feed?.keep_s ? "Recording" : "Off");
+    fill(state, feed && (feed.is_enabled ? badge("Enabled", "ok") : inactive));
+    fill(explanation, explain(feed));
+    fill(start, feed?.is_enabled ? "Edit retention" : "Enable change feed");
+    stop.hidden = !feed?.is_enabled;
+  }
+
+  function enable() {
+    const { count, unitS } = inLargestUnit(feed.is_enabled ? feed.keep_s : KEEP_DEFAULT_S);
+    const period = numberInput(count, { required: true });
+    const unit = select(UNITS.map(([seconds, noun]) => [seconds, `${noun}s`]), { value: unitS });
+    const fields = [field("Keep events for", period), field("Unit", unit)];
+    formDialog({
+      title: "Change feed",
+      content: h("div", { class: "with-unit" }, fields),
+      submitLabel: "Save",
+      async submit() {
+        const body = { name, keep_s: period.valueAsNumber * unit.value };
+        if (body.keep_s > KEEP_MAX_S) throw new Error("A feed keeps events for at most 100 years.");
+        show(await admin("POST", "/buckets/changes/enable", { body }));
+      },
+    });
+  }
+
+  async function confirmDisabling() {
+    const isDisabled = await formDialog({
+      title: "Disable the change feed?",
+      content: h("p", {}, CURSORS_EXPIRE),
+      submitLabel: "Disable",
+      isDanger: true,
+      submit: () => admin("POST", "/buckets/changes/disable", { body: { name } }).then(show),
+    });
+    if (isDisabled) start.focus();
+  }
+
+  show(feed);
+  const description = "Lets programs read every change, in order.";
+  const buttons = h("div", { class: "row" }, start, stop);
+  return {
+    element: card({ title: "Change feed", description, actions: state }, explanation, buttons),
+    refresh: async () => show((await describe()).changes),
+  };
+}
+
+function inLargestUnit(seconds) {
+  const [unitS, noun] = UNITS.findLast(([each]) => seconds % each === 0) ?? UNITS[0];
+  return { count: seconds / unitS, unitS, noun };
+}
+
+function explain(feed) {
+  if (!feed) return "You may not see the state of the feed.";
+  if (!feed.keep_s) return "This bucket does not record its changes.";
+  const { count, noun } = inLargestUnit(feed.keep_s);
+  const kept = `Events are kept for ${plural(count, noun)}`;
+  const readers = feed.has_notifications ? "event rules" : "listeners";
+  return feed.is_enabled ? `${kept}.` : `${kept}, as long as the bucket has ${readers}.`;
+}
