@@ -3,7 +3,8 @@
 import { formDialog } from "../lib/dialog.js";
 import { fill, h } from "../lib/dom.js";
 import { childText, s3Xml } from "../lib/s3.js";
-import { button, field, iconButton, notice, progressBar } from "../lib/ui.js";
+import { field, notice, progressBar } from "../lib/ui.js";
+import { pairRows } from "../pages/shared/pair-rows.js";
 import { textInput } from "../pages/shared/widgets.js";
 import { copyObject } from "./copy.js";
 import { versioningOf } from "./listing.js";
@@ -21,9 +22,9 @@ export function editTags(object, tags) {
   const editor = pairEditor("Tag", tags);
   return formDialog({
     title: "Edit tags",
-    content: editor.content,
+    content: editor.element,
     submitLabel: "Save",
-    submit: () => putTags(object, editor.pairs()),
+    submit: () => putTags(object, editor.read()),
   });
 }
 
@@ -43,7 +44,7 @@ export async function editMetadata(object) {
   const effect = versioning === "Enabled" ? "adds a version" : "sets a new modification time";
 
   async function submit(signal) {
-    const metadata = { ...systemHeaders(inputs), ...userHeaders(editor.pairs(), opened) };
+    const metadata = { ...systemHeaders(inputs), ...userHeaders(editor.read(), opened) };
     const grants = await grantHeaders(object);
     // The ETag covers only the bytes, so it cannot reveal another edit of the metadata.
     const { headers: current } = await head(object);
@@ -63,7 +64,7 @@ export async function editMetadata(object) {
     content: [
       h("div", { class: "grid" }, inputs.map(({ label, input }) => field(label, input))),
       h("h3", {}, "User metadata"),
-      editor.content,
+      editor.element,
       h("p", { class: "hint" }, `Saving copies the object onto itself, which ${effect}.`),
       versioning === "Suspended" && notice("warning", SUSPENDED_WARNING),
       !acl && notice("warning", UNKNOWN_ACL),
@@ -128,31 +129,7 @@ function lockHeaders(stored) {
   };
 }
 
-/** Returns rows of names and values, and `pairs()`, which reads those that are not blank. */
+/** An empty list starts with one blank row. */
 function pairEditor(noun, initial) {
-  const rows = h("div", { class: "stack slot tag-rows" });
-  const attributes = { icon: "plus", kind: "small", onclick: () => addRow().focus() };
-  const add = button(`Add ${noun.toLowerCase()}`, attributes);
-
-  function addRow([name, value] = ["", ""]) {
-    const input = (label, text) =>
-      textInput({ "aria-label": label, placeholder: label, value: text });
-    const onclick = () => {
-      row.remove();
-      add.focus();
-    };
-    const inputs = [input(`${noun} name`, name), input(`${noun} value`, value)];
-    const remove = iconButton("trash", `Remove ${noun.toLowerCase()}`, { onclick });
-    const row = h("div", { class: "row nowrap" }, inputs, remove);
-    rows.append(row);
-    return inputs[0];
-  }
-
-  function pairs() {
-    const pair = (row) => [...row.querySelectorAll("input")].map((input) => input.value);
-    return [...rows.children].map(pair).filter(([name, value]) => name || value);
-  }
-
-  for (const pair of initial.length > 0 ? initial : [undefined]) addRow(pair);
-  return { content: [rows, h("div", {}, add)], pairs };
+  return pairRows(noun, initial.length > 0 ? initial : [["", ""]]);
 }
