@@ -108,7 +108,7 @@ def test_every_admin_command_works_over_https(plain, tmp_path):
         ("role list", "", ""),
         ("policy list", "", ""),
         ("issuer list", "", ""),
-        ("member may-stop", "n7", "n7"),
+        ("member may-stop", "n1", "n1"),
         ("member list", "", ""),
         ("member add", "n1={node} --wait 1", ""),
         ("member promote", "n1", ""),
