@@ -57,6 +57,7 @@ ROUTES = {
     "user": "/users?name=alice",
     "policies": "/policies",
     "keys": "/keys",
+    "connect": "/connect",
 }
 CHART_HISTORY_S = 36
 

@@ -20,6 +20,7 @@ from sos.config.admin_token import read_token
 from sos.config.blob_dirs import check_blob_dirs
 from sos.config.cluster_key import CLUSTER_KEY_CHARS_MIN, key_from_file
 from sos.config.data_path import check_data_path
+from sos.config.https_files import HttpsFiles
 from sos.config.master_key import parse_master_keys, read_master_keys
 from sos.config.model import (
     ADMIN_DEFAULT,
@@ -81,6 +82,7 @@ def build_config(draft: Draft, *, cores: int) -> Config | None:
     # A cluster of one needs no cluster key until another node joins it.
     is_alone = node is None or (not node.join and len(node.seeds) <= 1)
     secrets = _assemble_secrets(draft, is_alone=is_alone)
+    _assemble_certificates(draft)
     s3 = _assemble_s3(draft)
     admin = _assemble_admin(draft)
     _check_data(draft)
@@ -256,7 +258,6 @@ def _assemble_s3(draft: Draft) -> S3Config:
             for name, default in implied.items()
             if given.get(name, default) != default
         )
-    _check_certificate("s3", s3.tls_cert, s3.tls_key, draft.problems)
     return s3
 
 
@@ -264,19 +265,38 @@ def _assemble_admin(draft: Draft) -> AdminConfig:
     given = draft.given["admin"]
     scheme, listen = given.get("listen", ("", ADMIN_DEFAULT))
     admin = AdminConfig(**(given | {"listen": listen}))
-    _check_certificate("admin", admin.tls_cert, admin.tls_key, draft.problems)
     if scheme == "https" and not admin.tls_cert:
         draft.problems.append(
-            f"--admin https://{listen} needs --admin-tls-cert and --admin-tls-key"
+            f"--admin https://{listen} needs --admin-tls-cert and --admin-tls-key, or --https true"
         )
     elif scheme == "http" and admin.tls_cert:
-        draft.problems.append(f"--admin http://{listen} contradicts --admin-tls-cert: use https://")
+        flag = "--https" if draft.given["node"].get("https") else "--admin-tls-cert"
+        draft.problems.append(f"--admin http://{listen} contradicts {flag}: use https://")
     if admin.console_http and not admin.tls_cert:
         draft.warnings.append(
             f"the console on {listen} accepts sign-in over plain HTTP, so secret keys travel "
             "unencrypted: use it only on a trusted network, or add a certificate"
         )
     return admin
+
+
+def _assemble_certificates(draft: Draft) -> None:
+    """Check each port's own certificate, or give it the one that ``--https`` generates at start."""
+    node = draft.given["node"]
+    generated = HttpsFiles.of(node.get("data", "")).server if node.get("https") else ""
+    for port in ("s3", "admin"):
+        given = draft.given[port]
+        certificate, key = given.get("tls_cert", ""), given.get("tls_key", "")
+        # The output of `sos config check` names the generated file, which may not exist yet.
+        if {certificate, key} <= {"", generated}:
+            given["tls_cert"] = given["tls_key"] = generated
+        else:
+            _check_certificate(port, certificate, key, draft.problems)
+    if node.get("https_names") and not generated:
+        draft.problems.append("--https-names needs --https true")
+    in_use = {draft.given[port].get("tls_cert") for port in ("s3", "admin")}
+    if generated and generated not in in_use:
+        draft.problems.append("--https has no effect: both ports have their own certificate")
 
 
 def _check_certificate(port: str, certificate: str, key: str, problems: list[str]) -> None:

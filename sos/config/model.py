@@ -187,6 +187,23 @@ class NodeConfig:
         str,
         Option("--node-tls-key", parsers.FILE, "That certificate's unencrypted PEM private key."),
     ] = ""
+    https: Annotated[
+        bool,
+        Option(
+            "--https",
+            parsers.BOOLEAN,
+            "Serve S3 and the console over HTTPS with a generated certificate. Clients must trust "
+            "DIR/tls/ca.crt. A port that is given its own certificate keeps it.",
+        ),
+    ] = False
+    https_names: Annotated[
+        tuple[str, ...],
+        Option(
+            "--https-names",
+            parsers.HOST_LIST,
+            "Names and addresses for the generated certificate, besides this machine's.",
+        ),
+    ] = ()
 
 
 @value()

@@ -8,6 +8,7 @@ from __future__ import annotations
 import ipaddress
 import re
 from collections.abc import Callable
+from contextlib import suppress
 from fractions import Fraction
 from typing import Final
 
@@ -36,6 +37,10 @@ _SIZE: Final = re.compile(
     r"(?P<number>[0-9]{1,30}(\.[0-9]{1,30})?)\s*((?P<prefix>[kmgt])(?P<binary>i)?)?(?P<byte>b)?",
     re.IGNORECASE,
 )
+_CERTIFICATE_NAME: Final = re.compile(
+    r"(?=.{1,253}\Z)(?![\d.]+\Z)(\*\.)?[\w-]{1,63}(\.[\w-]{1,63})*", re.ASCII
+)
+_HOSTS_MAX: Final = 100
 _BUCKETS_MAX: Final = 1000
 _TRUE: Final = ("true", "yes", "on", "1")
 _FALSE: Final = ("false", "no", "off", "0")
@@ -142,6 +147,24 @@ def _parse_domain(text: str) -> str:
     if text and not _DOMAIN.fullmatch(text):
         raise ValueError("expected a host name, as clients send it")
     return text.lower()
+
+
+def parse_certificate_host(text: str) -> str:
+    """An address, or a host name that may start with ``*.``. Raises: ValueError."""
+    host = text.lower().strip("[]").partition("%")[0] if ":" in text else text.lower()
+    with suppress(ValueError):
+        if not (address := ipaddress.ip_address(host)).is_unspecified:
+            return str(address)
+    if not _CERTIFICATE_NAME.fullmatch(host):
+        raise ValueError(f"expected a host name or an address without a port, not {text!r}")
+    return host
+
+
+def _parse_hosts(text: str) -> tuple[str, ...]:
+    hosts = split_list(text)
+    if len(hosts) > _HOSTS_MAX:
+        raise ValueError(f"expected at most {_HOSTS_MAX} names")
+    return tuple(map(parse_certificate_host, hosts))
 
 
 def _parse_buckets(text: str) -> tuple[str, ...]:
@@ -285,6 +308,7 @@ SEED_LIST: Final = Format("NAME=HOST:PORT,...", _parse_seed_list, is_list=True)
 JOIN_LIST: Final = Format("HOST:PORT,...", _parse_join, is_list=True)
 DIAL_LIST: Final = Format("NAME=HOST:PORT,...", parse_seeds, is_list=True)
 NETWORK_LIST: Final = Format("CIDR,...", _parse_networks, is_list=True, accumulates=True)
+HOST_LIST: Final = Format("HOST,...", _parse_hosts, is_list=True, accumulates=True)
 BUCKET_LIST: Final = Format("NAME,...", _parse_buckets, is_list=True, accumulates=True)
 ROOT_SECRET: Final = Format("SECRET", parse_root_secret, keeps_blanks=True)
 CLUSTER_KEY: Final = Format("SECRET", str, keeps_blanks=True)

@@ -17,6 +17,7 @@ from aiohttp import HttpVersion10, web
 from sos import __version__
 from sos.base.clock import node_clock
 from sos.base.telemetry import log
+from sos.config.https_files import HttpsFiles
 from sos.console.admin_client import AdminClient
 from sos.console.backend import ConsoleBackend
 from sos.console.buckets import BucketRoutes
@@ -41,11 +42,13 @@ from sos.console.share import Sharing, describe_endpoint
 from sos.console.single_sign_on import SingleSignOn
 from sos.console.uploads import UploadTracker
 from sos.console.zip_download import ZipDownloads
+from sos.host.user_files import read_file
 from sos.s3.auth.signer import Signer
 from sos.s3.http.proxies import Origin
 
 _ROOT: Final = "/console/"
 _API: Final = "/console/api/"
+_CA_PATH: Final = "/console/ca.crt"
 _CLEANUP_INTERVAL_S: Final = 1.0
 # Values of Sec-Fetch-Dest. Scripts, styles and workers are missing, so that the page's policy
 # (script-src 'self') cannot be satisfied with a stored object.
@@ -67,6 +70,7 @@ _CONTENT_TYPES: Final = {
     "html": "text/html; charset=utf-8",
     "css": "text/css; charset=utf-8",
     "js": "text/javascript; charset=utf-8",
+    "json": "application/json",
     "svg": "image/svg+xml",
     "png": "image/png",
 }
@@ -144,6 +148,10 @@ class Console:
         try:
             return await self._serve(raw)
         except ConsoleError as error:
+            if "text/html" in raw.headers.get("Accept", "") and not raw.path.startswith(_API):
+                # A person has opened this address, and no script is there to show the error.
+                headers = {**error.headers, "Content-Type": "text/plain; charset=utf-8"}
+                return respond(f"{error}\n".encode(errors="replace"), error.status, headers=headers)
             return respond_error(error)
 
     async def close(self) -> None:
@@ -168,6 +176,8 @@ class Console:
             raise ConsoleError(405, "Files can only be read.", headers={"Allow": "GET, HEAD"})
         if not path.startswith(_ROOT):
             return respond(b"", 302, headers={"Location": _ROOT})
+        if path == _CA_PATH and self._backend.config.node.https:
+            return _serve_ca(self._backend.config.node.data)
         return serve_static(path.removeprefix(_ROOT), headers.get("if-none-match", ""))
 
     async def _serve_api(
@@ -225,6 +235,17 @@ class Console:
                 await self._uploads.abort_abandoned()
             except Exception:  # noqa: BLE001 - a bug must not end the cleanup for good
                 log.error("console.cleanup.bug", exc_info=True)
+
+
+def _serve_ca(data: str) -> web.Response:
+    """The certificate needs no login, because a user must trust it before sending a secret key."""
+    try:
+        pem = read_file(HttpsFiles.of(data).ca)
+    except ValueError as error:
+        raise ConsoleError(404, f"The authority's certificate cannot be read: {error}.") from error
+    disposition = 'attachment; filename="sos-ca.crt"'
+    headers = {"Content-Type": "application/octet-stream", "Content-Disposition": disposition}
+    return respond(pem, headers=headers)
 
 
 def serve_static(name: str, if_none_match: str) -> web.Response:

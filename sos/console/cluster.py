@@ -57,29 +57,26 @@ class ClusterRoutes:
         self._scraping = asyncio.Lock()
 
     async def overview(self, call: Call) -> web.StreamResponse:
-        """Return the cluster's status and scrub progress, and this node's traffic."""
+        """Return the cluster's status, findings and scrub progress, and this node's traffic."""
         await self._require_cluster_access(call)
         status, scrub, _ = await asyncio.gather(
             self._document("/status"), self._document("/scrub"), self._sample_traffic()
         )
         traffic = [asdict(point) for point in self._traffic.points]
         return respond_json(
-            {"status": status, "scrub": scrub, "traffic": traffic, "traffic_scope": "node"}
+            {
+                "status": status,
+                "findings": _findings(status),
+                "scrub": scrub,
+                "traffic": traffic,
+                "traffic_scope": "node",
+            }
         )
 
     async def doctor(self, call: Call) -> web.StreamResponse:
         """Return the findings of `sos doctor`."""
         await self._require_cluster_access(call)
-        findings = [
-            {
-                "severity": finding.severity.value,
-                "text": finding.what,
-                "advice": finding.do,
-                "runbook": finding.runbook.location,
-            }
-            for finding in diagnose(await self._document("/status"))
-        ]
-        return respond_json({"findings": findings})
+        return respond_json({"findings": _findings(await self._document("/status"))})
 
     async def admin(self, call: Call) -> web.StreamResponse:
         """Call one admin route. The core checks the session's secret again."""
@@ -130,6 +127,18 @@ class ClusterRoutes:
                     now_s=self._clock.monotonic(),
                     wall_s=self._clock.wall_ms() / 1000,
                 )
+
+
+def _findings(status: JsonObject) -> list[JsonObject]:
+    return [
+        {
+            "severity": finding.severity.value,
+            "text": finding.what,
+            "advice": finding.do,
+            "runbook": finding.runbook.location,
+        }
+        for finding in diagnose(status)
+    ]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

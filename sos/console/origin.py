@@ -17,8 +17,8 @@ _HOST: Final = re.compile(r"([a-z0-9._-]{1,253}|\[[0-9a-f:.]{2,45}\])(?::([0-9]{
 _PROXY_HEADERS: Final = ("forwarded", "x-forwarded-", "x-real-ip", "via")  # prefixes of names
 
 _USE_HTTPS: Final = (
-    "use HTTPS: start the node with --admin-tls-cert and --admin-tls-key, or put an HTTPS proxy in "
-    "front of the admin port and name it in --trusted-proxies"
+    "use HTTPS: start the node with --https true, or with your own --admin-tls-cert, or put an "
+    "HTTPS proxy in front of the admin port and name it in --trusted-proxies"
 )
 _USE_TUNNEL: Final = (
     "Open the console as localhost on the node's machine or through an SSH tunnel "

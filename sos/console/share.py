@@ -10,6 +10,7 @@ from aiohttp import web
 
 from sos.admin.messages import JsonObject
 from sos.base.clock import Clock
+from sos.config.https_files import generated_ca
 from sos.config.model import Config, S3Config
 from sos.console.call import Call, read_json
 from sos.console.logins import Logins
@@ -89,6 +90,8 @@ def describe_endpoint(config: Config, browser: Browser) -> JsonObject:
         "s3_endpoint": f"{scheme}://{authority(scheme, host, port)}",
         "is_endpoint_local": is_loopback_host(host),
         "region": config.s3.region,
+        "has_generated_ca": config.node.https,
+        "is_s3_certificate_generated": bool(generated_ca(config.node.data, config.s3.tls_cert)),
     }
 
 

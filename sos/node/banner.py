@@ -12,6 +12,7 @@ from sos import __version__
 from sos.base.cipher import certificate_hosts, is_self_signed
 from sos.base.log_text import printable
 from sos.config import root_keys_file
+from sos.config.https_files import HttpsFiles, generated_ca
 from sos.config.model import Config
 from sos.config.root_keys_file import ACCESS_VARIABLE, SECRET_VARIABLE, RootPair
 from sos.host.user_files import clean_pem, read_file
@@ -44,9 +45,7 @@ def render_banner(config: Config, root: RootPair) -> str:
     ]
     can_sign_in = config.admin.tls_cert or config.admin.console_http
     if not can_sign_in and not is_loopback(str(local_address(admin))):
-        lines.append(
-            "             To sign in, use HTTPS (--admin-tls-cert) or --admin on 127.0.0.1."
-        )
+        lines.append("             To sign in, use HTTPS (--https true) or --admin on 127.0.0.1.")
     is_deleted = bool(config.secrets.master_key) and not os.path.exists(path)
     lines += [
         f"  Root keys  {keys}{' (deleted)' if is_deleted else ''}",
@@ -58,10 +57,29 @@ def render_banner(config: Config, root: RootPair) -> str:
         *([_OWN_KEYS_LINE] if is_deleted else _key_lines(keys, root)),
         f"  export AWS_DEFAULT_REGION={s3.region} AWS_ENDPOINT_URL={shlex.quote(endpoint)}",
     ]
-    if s3.tls_cert and is_self_signed(_certificate(s3.tls_cert)):
+    if ca := generated_ca(config.node.data, s3.tls_cert):
+        lines.append(f"  export AWS_CA_BUNDLE={_shell_path(ca)}")
+    elif s3.tls_cert and is_self_signed(_certificate(s3.tls_cert)):
         lines.append(f"  export AWS_CA_BUNDLE={_shell_path(os.path.abspath(s3.tls_cert))}")
-    lines += ["  aws s3 ls" if s3.buckets else "  aws s3 mb s3://my-bucket", "", ""]
-    return "\n".join(map(printable, lines))
+    lines += ["  aws s3 ls" if s3.buckets else "  aws s3 mb s3://my-bucket", ""]
+    if config.node.https:
+        lines += _trust_lines(config)
+    return "\n".join(map(printable, [*lines, ""]))
+
+
+def _trust_lines(config: Config) -> list[str]:
+    from sos.base.certificate_authority import fingerprint  # Only nodes with --https load X.509.
+
+    ca = HttpsFiles.of(config.node.data).ca
+    return [
+        "A browser warns until you import this certificate as an authority in its settings.",
+        "The console's Connect page has the commands for that, and for other clients.",
+        "",
+        f"  File       {_shell_path(ca)}",
+        f"  Download   {console_url(config)}ca.crt",
+        f"  SHA-256    {fingerprint(_certificate(ca))}",
+        "",
+    ]
 
 
 def console_url(config: Config) -> str:

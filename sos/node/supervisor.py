@@ -189,6 +189,11 @@ def serve(config: Config, port_flags: Mapping[str, str] = PORT_FLAGS) -> int:
     directory = DirectoryMark(config.node.data)
     supervision = SupervisorLoop([node])
     supervision.on_dead = RestartPolicy(supervision).on_dead
+    if config.node.https:
+        from sos.node import https  # Imported late: other nodes do not need X.509 in memory.
+
+        https.prepare_certificate(config)
+        https.keep_renewed(config, supervision.later)
     supervision.listen()
     node.start()
     code = supervision.run()

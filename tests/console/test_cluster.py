@@ -9,6 +9,7 @@ import urllib.request
 import pytest
 from playwright.sync_api import expect
 
+from sos.cluster.doctor.runbooks import Runbook
 from tests.support.browser import visit
 from tests.support.demo import running_demo
 
@@ -62,14 +63,13 @@ def test_resync_progress_and_findings_show_as_text(page):
         overview = route.fetch().json()
         resync = {"bytes_done": 1 << 20, "bytes_total": 4 << 20, "bytes_s": 1}
         overview["status"]["members"][0] |= {"resync": resync, "eta_s": 180, "version": MARKUP}
-        route.fulfill(json=overview)
+        route.fulfill(json=overview | {"findings": [finding]})
 
     finding = {"severity": "at risk", "text": MARKUP, "advice": f"`{MARKUP}`", "runbook": "a"}
     page.route("**/api/cluster", with_resync)
-    page.route("**/api/doctor", lambda route: route.fulfill(json={"findings": [finding]}))
     visit(page, "/cluster")
     expect(card(page, "Node n1")).to_contain_text("Resync: 1 MiB of 4 MiB3 min left")
-    expect(card(page, "Doctor")).to_contain_text(f"At risk {MARKUP}{MARKUP}")
+    expect(card(page, "Status")).to_contain_text(f"At risk {MARKUP}What to do: {MARKUP}")
     expect(page.locator("main img")).to_have_count(0)
     page.unroute_all(behavior="ignoreErrors")
 
@@ -83,7 +83,7 @@ def test_capacity_follows_the_number_of_replicas(page, admin, s3, bucket):
     admin("POST", "/cluster/replicas", {"replicas": 1, "confirm": True})
     expect(figure(page, "Replicas")).to_contain_text("Replicas1")
     expect(figure(page, "Under-replicated")).to_contain_text("0 blobs")
-    expect(figure(page, "Survives")).to_contain_text("No failure")
+    expect(figure(page, "Redundancy")).to_contain_text("NoneOne node's failure can")
     expect(card(page, "Node n1")).to_contain_text("At its share")
 
 
@@ -118,9 +118,13 @@ def test_failover_is_started_and_watched_in_the_demo(open_console, demo):
     expect(card(page, f"Node {leader}")).to_contain_text("Down")
     expect(figure(page, "Leader")).to_contain_text(re.compile(rf"(?!{leader})n\d"))
     expect(figure(page, "Health")).to_contain_text("Degraded")
-    expect(card(page, "Doctor")).to_contain_text(leader)
+    expect(card(page, "Status")).to_contain_text(leader)
     expect(page.get_by_role("button", name=f"Restart {leader}")).to_be_focused()
-    page.keyboard.press("Enter")
+    expect(page.get_by_role("region").first).to_contain_text(re.compile("needs? your attention"))
+    page.get_by_role("button", name="Show steps: member is unreachable").first.click()
+    expect(page.get_by_role("dialog")).to_contain_text("Fix: Start the node")
+    page.keyboard.press("Escape")
+    page.get_by_role("button", name=f"Restart {leader}").press("Enter")
     expect(figure(page, "Health")).to_contain_text("Healthy")
 
 
@@ -132,7 +136,7 @@ def test_lost_majority_is_explained_and_restored(open_console, demo):
     expect(figure(page, "Health")).to_contain_text("Unavailable")
     expect(page.get_by_text("The cluster has no majority.")).to_be_visible()
     page.reload()
-    expect(card(page, "Doctor")).to_contain_text("Broken")
+    expect(card(page, "Status")).to_contain_text("Broken")
     for name in others:
         page.get_by_role("button", name=f"Restart {name}").click()
     expect(figure(page, "Health")).to_contain_text("Healthy")
@@ -151,6 +155,11 @@ def test_page_whose_node_is_killed_points_to_the_other_consoles(open_console, de
     other.get_by_role("button", name=f"Restart {own}").click()
     expect(figure(other, "Health")).to_contain_text("Healthy")
     expect(page.get_by_role("button", name="Sign in")).to_be_visible()  # Logins are in memory.
+
+
+def test_every_runbook_is_in_the_console(page):
+    runbooks = page.request.get("/console/runbooks.json").json()
+    assert all(runbooks[runbook.value]["steps"] for runbook in Runbook)
 
 
 def test_last_backup_is_shown(page, admin):

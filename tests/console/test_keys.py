@@ -70,6 +70,28 @@ def test_created_key_has_its_limits_and_its_secret_is_shown_once(page, node, adm
     assert keys[1] not in f"{page.content()} {values} {stored} {page.context.cookies()}"
 
 
+def test_likely_mistakes_in_limits_get_a_warning(page, bucket):
+    visit(page, "/keys")
+    press(page, "Create key")
+    page.get_by_label("Buckets", exact=True).fill(f"{bucket}\nphtos")
+    page.get_by_label("Prefixes", exact=True).fill("a/*\nb/")
+    warnings = page.get_by_role("dialog").get_by_role("status").locator("p")
+    expect(warnings).to_contain_text(["phtos does not exist", "a/* is not a wildcard"])
+    expect(warnings).to_have_count(2)
+
+
+def test_controls_that_a_key_may_not_use_give_the_reason(open_console, admin, bucket):
+    page = open_console(new_key(admin, access="read"))
+    visit(page, "/buckets")
+    for name in ("Create bucket", f"Delete {bucket}"):
+        control = page.get_by_role("button", name=name)
+        expect(control).to_be_disabled()
+        expect(control).to_have_accessible_description("This access key is read-only.")
+    control.press("Enter")
+    expect(page.get_by_role("alert")).to_have_text("This access key is read-only.")
+    expect(page.get_by_role("dialog")).to_have_count(0)
+
+
 def test_key_is_created_in_the_chosen_account(page, admin):
     admin("POST", "/accounts", {"name": "sales"})
     visit(page, "/keys")

@@ -127,7 +127,7 @@ def test_user_who_cannot_list_buckets_opens_one_by_name(open_console, root, buck
     visit(page, "/buckets")
     expect(page.locator(".identity")).to_contain_text("graceUser in account root")
     expect(page.get_by_role("navigation", name="Main").get_by_role("link")).to_have_text(
-        ["Buckets"]
+        ["Buckets", "Connect"]
     )
     click(page, "Open a bucket by name")
     page.get_by_label("Name").fill(bucket)

@@ -8,6 +8,7 @@ import { uploadPanel } from "./uploads/panel.js";
 
 const SECTIONS = [
   { name: "buckets", label: "Buckets", icon: "bucket" },
+  { name: "connect", label: "Connect", icon: "globe" },
   { name: "users", label: "Users", icon: "user", needsRoot: true },
   { name: "keys", label: "Keys", icon: "key", needsRoot: true },
   { name: "webhooks", label: "Webhooks", icon: "link", needsRoot: true },

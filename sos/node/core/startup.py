@@ -34,6 +34,7 @@ from sos.cluster.recovery.directory_checks import OpenDirectory, has_catalog, is
 from sos.cluster.recovery.rebuild import load_or_rebuild
 from sos.config import addresses_file, root_keys_file
 from sos.config.disk_sizes import disk_sizes
+from sos.config.https_files import generated_ca
 from sos.config.master_key import MasterKeys
 from sos.config.model import Config, Secrets
 from sos.host.disk_interface import Disk
@@ -93,12 +94,17 @@ def _mark_root_keys_pending(disk: Disk, path: str) -> None:
 def record_addresses(config: Config) -> None:
     """Let commands find this node through its data directory."""
     admin, s3 = config.admin, config.s3
+
+    def trusted(path: str) -> str:
+        """A generated certificate may be renewed while a command runs, but its authority stays."""
+        return path and (generated_ca(config.node.data, path) or os.path.abspath(path))
+
     addresses = addresses_file.NodeAddresses(
         admin_address=str(local_address(admin.listen)),
         admin_url=admin_url(config),
-        admin_certificate=admin.tls_cert and os.path.abspath(admin.tls_cert),
+        admin_certificate=trusted(admin.tls_cert),
         s3_url=s3_url(config),
-        s3_certificate=s3.tls_cert and os.path.abspath(s3.tls_cert),
+        s3_certificate=trusted(s3.tls_cert),
         region=s3.region,
         is_minio_server=config.provisioning is not None,
     )

@@ -1,4 +1,4 @@
-"""Predicts which operations S3 would deny, so that the console can disable their controls. Pure.
+"""Predicts which operations S3 would deny, so that the console can disable their controls.
 
 The answer comes from the functions that authorize requests. The headers of a future request are
 unknown, and in a folder so is its key. Each statement that depends on them is first resolved in the

@@ -37,6 +37,7 @@ def test_pages_are_current_in_any_environment(reference, monkeypatch):
 
 def test_stale_page_is_named_and_then_rewritten(reference, tmp_path, capsys):
     pages = shutil.copytree(REPOSITORY / "docs", tmp_path / "docs")
+    shutil.copytree(REPOSITORY / "sos/console/static", tmp_path / "sos/console/static")
     page = pages / "reference/metrics.md"
     current = page.read_text() + "\nA paragraph after the generated section.\n"
     stale = current.replace("sos_raft_term", "sos_renamed")

@@ -1,9 +1,10 @@
 /** The list of buckets, with their usage and quotas. */
 
-import { api } from "../lib/api.js";
+import { api, session } from "../lib/api.js";
 import { fill, h } from "../lib/dom.js";
 import { formatBytes, formatCount, formatTime } from "../lib/format.js";
 import { icon } from "../lib/icons.js";
+import { denials, disable } from "../lib/permissions.js";
 import { bucketHref } from "../lib/router.js";
 import { badge, button, emptyState, iconButton, load, pageHeader } from "../lib/ui.js";
 import { createBucketDialog, deleteBucketDialog, openBucketDialog } from "./buckets/dialogs.js";
@@ -15,7 +16,11 @@ export async function render(container, _params, signal) {
   const content = h("div", { class: "stack" });
   const refresh = () => load(content, list);
   const create = async () => (await createBucketDialog()) && refresh();
-  const createButton = (label) => button(label, { icon: "plus", kind: "primary", onclick: create });
+  // The root key creates and deletes buckets through the admin API, where no policy applies.
+  const ask = async (questions) => (session.is_root ? [] : denials(questions, signal));
+  const [createDenial] = await ask([{ operation: "CreateBucket" }]);
+  const createButton = (label) =>
+    disable(button(label, { icon: "plus", kind: "primary", onclick: create }), createDenial);
 
   async function remove(bucket) {
     await deleteBucketDialog(bucket);
@@ -35,7 +40,10 @@ export async function render(container, _params, signal) {
       return h("div", { class: "card" }, emptyState("bucket", "No buckets yet", text, first));
     }
     const searchText = (bucket) => `${bucket.name} ${bucket.account ?? ""}`;
-    const options = { noun: "buckets", rows: buckets, searchText };
+    const deletions = buckets.map(({ name }) => ({ operation: "DeleteBucket", bucket: name }));
+    const reasons = await ask(deletions);
+    const rows = buckets.map((bucket, index) => ({ ...bucket, deleteDenial: reasons[index] }));
+    const options = { noun: "buckets", rows, searchText };
     return [totals(buckets), filteredTable({ ...options, columns: columns(buckets, remove) })];
   }
 
@@ -71,7 +79,10 @@ function columns(buckets, remove) {
     iconButton("settings", `Settings of ${bucket.name}`, {
       href: bucketHref(bucket.name, "settings"),
     }),
-    iconButton("trash", `Delete ${bucket.name}`, { onclick: () => remove(bucket) }),
+    disable(
+      iconButton("trash", `Delete ${bucket.name}`, { onclick: () => remove(bucket) }),
+      bucket.deleteDenial,
+    ),
   ];
   const hasAccounts = new Set(buckets.map((bucket) => bucket.account)).size > 1;
   return [

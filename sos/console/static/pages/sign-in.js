@@ -5,10 +5,11 @@ import { fill, h } from "../lib/dom.js";
 import { startSingleSignOn } from "../lib/single-sign-on.js";
 import { button, field, notice } from "../lib/ui.js";
 import { brand, themeButton } from "../shell.js";
-import { attempt } from "./shared/widgets.js";
+import { attempt, withCode } from "./shared/widgets.js";
 
 const PLAIN_HTTP =
   "This connection is not encrypted. Others on the network can read your secret key.";
+const FIRST_KEY = "First time here? The file `root-keys` in the node's data directory has a key.";
 
 export function signInPage({ canSignIn, message, failure, onSignedIn }) {
   document.title = "Sign in · SOS";
@@ -72,16 +73,18 @@ function signInForm(onSignedIn) {
   }
 
   const fields = [field("Access key", accessKey), field("Secret key", secretKey)];
-  return h("form", { class: "stack", onsubmit }, fields, failure, submit);
+  const hint = h("p", { class: "hint" }, withCode(FIRST_KEY));
+  return h("form", { class: "stack", onsubmit }, fields, failure, submit, hint);
 }
 
 function insecureNotice() {
   const port = location.port || 80;
   return [
     notice("warning", "Signing in needs HTTPS or loopback, so that your secret key stays private."),
-    h("p", {}, "Use --admin-tls-cert or an HTTPS proxy that the node trusts, or open a tunnel:"),
+    h("p", {}, withCode("Start the node with `--https true`, and it generates a certificate.")),
+    h("p", {}, "Or use an HTTPS proxy that the node trusts, or open a tunnel:"),
     h("pre", {}, `ssh -L ${port}:localhost:${port} ${location.hostname}`),
     h("p", {}, "Then open ", h("code", {}, `http://localhost:${port}/console/`), "."),
-    h("p", {}, "On a trusted network, --console-http true allows plain HTTP."),
+    h("p", {}, withCode("On a trusted network, `--console-http true` allows plain HTTP.")),
   ];
 }

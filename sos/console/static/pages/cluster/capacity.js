@@ -18,7 +18,7 @@ export function capacityCard() {
     if (!replication) return;
     refill(
       figures,
-      stat("Replicas", replicas(replication), `Writes need ${replication.write_quorum}`),
+      stat("Replicas", replicas(replication), `A write waits for ${replication.write_quorum}`),
       stat("Raw capacity", bytes(status.raw_bytes), `${bytes(status.raw_used_bytes)} in use`),
       stat("Usable", bytes(status.usable_bytes), "Room for more objects"),
       underReplicated(replication),
@@ -60,11 +60,15 @@ function underReplicated(replication) {
 }
 
 function tolerance({ blobs, catalog, zones }) {
-  if (blobs === null || catalog === null) return stat("Survives", "–", "Not known yet");
-  const parts = [`Blobs ${blobs}`, `catalog ${catalog}`, zones !== null && `zones ${zones}`];
+  if (blobs === null || catalog === null) return stat("Redundancy", "–", "Not known yet");
   const failures = Math.min(blobs, catalog);
-  const value = failures > 0 ? plural(failures, "failure") : "No failure";
-  return stat("Survives", value, parts.filter(Boolean).join(", "));
+  if (failures > 0) {
+    const inZones = zones > 0 ? `, or ${plural(zones, "whole zone")}` : "";
+    const detail = `can fail${inZones}${zones === 0 ? ", but not a whole zone" : ""}`;
+    return stat("Redundancy", plural(failures, "node"), detail);
+  }
+  const effect = blobs > 0 ? "stop the cluster" : "make data unavailable";
+  return stat("Redundancy", "None", `One node's failure can ${effect}`);
 }
 
 function progress({ phase, blobs_done: done, blobs_total: total, ...rest }) {

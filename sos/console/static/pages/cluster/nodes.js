@@ -65,7 +65,7 @@ function details(member, status) {
     ["Replicas", Number.isFinite(member.replica_bytes) && formatBytes(member.replica_bytes)],
     ["Balance", status.replication?.replicas !== "all" && balance(member.balance)],
     ["Zone", member.zone],
-    ["Address", member.address],
+    ["Peer address", member.address],
     ["Version", member.version ?? "Unknown"],
   ];
   return [

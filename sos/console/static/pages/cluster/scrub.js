@@ -3,6 +3,7 @@
 import { admin, session } from "../../lib/api.js";
 import { h } from "../../lib/dom.js";
 import { formatTime, plural } from "../../lib/format.js";
+import { disable } from "../../lib/permissions.js";
 import { toast } from "../../lib/toast.js";
 import { badge, button, card } from "../../lib/ui.js";
 import { attempt, meter, timeLeft } from "../shared/widgets.js";
@@ -22,7 +23,7 @@ export function scrubCard() {
       }),
   });
   const description = "Verifies and repairs every replica.";
-  const actions = session.is_root && start;
+  const actions = disable(start, session.is_root ? "" : "Only the root key can start a scrub.");
   const update = ({ scrub }) =>
     refill(rows, scrub.nodes.length > 0 ? scrub.nodes.map(scrubRow) : "No node has reported yet.");
   return { element: card({ title: "Scrub", description, actions }, failure, rows), update };

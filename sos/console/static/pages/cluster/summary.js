@@ -1,9 +1,8 @@
-/** The figures at the top of the cluster page. */
+/** The main figures of the cluster page. */
 
 import { h } from "../../lib/dom.js";
 import { formatBytes, formatCount, formatTime, plural } from "../../lib/format.js";
-import { notice } from "../../lib/ui.js";
-import { stat, withCode } from "../shared/widgets.js";
+import { stat } from "../shared/widgets.js";
 import { refill } from "./poll.js";
 
 const HEALTH = {
@@ -13,9 +12,8 @@ const HEALTH = {
 };
 
 export function summaryPanel() {
-  const health = h("div", { class: "contents", "aria-live": "polite" });
+  const health = h("div", { class: "contents" });
   const figures = h("div", { class: "contents" });
-  const explanation = h("div", { class: "slot" });
   const showHealth = ([word, tone], detail) =>
     refill(health, stat("Health", h("span", { class: `light ${tone}` }, word), detail));
 
@@ -25,7 +23,7 @@ export function summaryPanel() {
     const format = (value, formatter) => (Number.isFinite(value) ? formatter(value) : "–");
     refill(
       figures,
-      stat("Leader", status.leader?.split("@")[0] ?? "None", `Term ${status.term}`),
+      stat("Leader", status.leader?.split("@")[0] ?? "None", "The node that orders writes"),
       stat("Objects", format(status.objects, formatCount), `in ${buckets(status)}`),
       stat(
         "Data stored",
@@ -35,12 +33,11 @@ export function summaryPanel() {
       backupStat(status),
       nodeTlsStat(status),
     );
-    refill(explanation, whyUnavailable(status));
   }
 
   const tiles = h("div", { class: "stats tiles" }, health, figures);
   const showUnknown = () => showHealth(["Unknown", ""], "No answer");
-  return { element: h("div", { class: "stack" }, tiles, explanation), update, showUnknown };
+  return { element: tiles, update, showUnknown };
 }
 
 const AGE_UNITS = [[86400, "day"], [3600, "hour"], [60, "minute"]];
@@ -54,31 +51,16 @@ function backupStat({ last_backup: last, backups_running: running }) {
   return stat("Last backup", age, activity || detail);
 }
 
-const TLS_STATES = { required: "Required", optional: "Optional", off: "Off" };
+const TLS_STATES = { required: "Encrypted", optional: "TLS optional", off: "Not encrypted" };
 
 function nodeTlsStat({ node_tls: tls }) {
-  if (!tls) return stat("Node TLS", "–");
+  if (!tls) return stat("Traffic between nodes", "–");
   const names = tls.waiting_for.join(", ");
   let detail = names && `${tls.state === "off" ? "On" : "Waiting for"} ${names}`;
   if (tls.key_rotation) detail = "Rotating the cluster key";
-  return stat("Node TLS", TLS_STATES[tls.state], detail);
+  return stat("Traffic between nodes", TLS_STATES[tls.state], detail);
 }
 
 function buckets(status) {
   return plural(status.buckets ?? 0, "bucket");
-}
-
-function whyUnavailable(status) {
-  if (status.ready) return null;
-  if (!status.cluster_id) {
-    const reasons = status.waiting.map((reason) => h("p", {}, withCode(reason)));
-    return notice("warning", h("b", {}, "This node is not part of a cluster yet."), reasons);
-  }
-  if (status.quorum_impossible) {
-    const missing = status.quorum_impossible.join(", ");
-    const advice = `This node cannot reach ${missing}, so its requests fail.`;
-    return notice("danger", h("b", {}, "The cluster has no majority. "), advice);
-  }
-  // An election ends within moments, and a notice would only make the page jump.
-  return null;
 }

@@ -1,6 +1,6 @@
 /** The dialogs that change access keys. Each resolves to whether the list of keys has changed. */
 
-import { admin } from "../../lib/api.js";
+import { admin, session } from "../../lib/api.js";
 import { formDialog, openDialog } from "../../lib/dialog.js";
 import { fill, h } from "../../lib/dom.js";
 import { visible } from "../../lib/format.js";
@@ -8,6 +8,7 @@ import { toast } from "../../lib/toast.js";
 import { button, copyField, notice } from "../../lib/ui.js";
 import { listAccountNames } from "../shared/listing.js";
 import { checkbox } from "../shared/widgets.js";
+import { credentialDownloads } from "./credentials.js";
 import { limitsForm, newKeyForm } from "./limits-form.js";
 
 export async function createKey() {
@@ -89,9 +90,11 @@ export function showSecret(pair, note) {
   const dialog = openDialog({
     title: "Your new key",
     content: [
-      notice("warning", "Copy the secret key now. It will not be shown again."),
+      notice("warning", "Copy or download the secret key now. It will not be shown again."),
       copyField("Access key", pair.access_key),
       copyField("Secret key", pair.secret_key),
+      copyField("S3 endpoint", session.s3_endpoint),
+      credentialDownloads(pair),
       note,
     ],
     actions: button("Done", { kind: "primary", onclick: () => dialog.close() }),

@@ -3,6 +3,7 @@
 import { h, uniqueId } from "../../lib/dom.js";
 import { field } from "../../lib/ui.js";
 import { select, textInput } from "../shared/widgets.js";
+import { limitWarnings } from "./warnings.js";
 
 export const ACCESS_LEVELS = {
   read: { label: "Read only", hint: "List and download objects." },
@@ -35,6 +36,7 @@ export function limitsForm(key = NEW_KEY) {
       field("Buckets", buckets, "One name on each line."),
       field("Prefixes", prefixes, "One on each line, such as reports/."),
     ),
+    limitWarnings(buckets, prefixes),
   ];
   const read = () => ({
     name: name.value.trim(),
