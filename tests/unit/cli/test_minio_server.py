@@ -1,6 +1,7 @@
 """The translation of MinIO's command line and variables, and secrets from files."""
 
 import base64
+import os
 
 import pytest
 from click.testing import CliRunner
@@ -14,6 +15,12 @@ from sos.node.inheritance import from_plain, to_plain
 from tests.support.s3.tls import make_certificate
 
 ROOT = {"ROOT_USER": "minio", "ROOT_PASSWORD": "minio123"}
+
+
+@pytest.fixture(autouse=True)
+def _no_inherited_settings(monkeypatch):
+    for name in [name for name in os.environ if name.startswith(("SOS_", "MINIO_"))]:
+        monkeypatch.delenv(name)
 
 
 @pytest.fixture

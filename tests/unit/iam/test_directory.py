@@ -16,7 +16,14 @@ from tests.support.cluster.identity import allow, policy
 from tests.support.samples.catalog import ROOT
 from tests.unit.iam.directories import ARN, OPERATOR, READ, step
 
-SAMPLES = {"Tags": [], "TagKeys": [], "ThumbprintList": [], "Status": "Active", "Enabled": True}
+SAMPLES = {
+    "Tags": [],
+    "TagKeys": [],
+    "ThumbprintList": [],
+    "Status": "Active",
+    "Enabled": True,
+    "SecretAccessKey": "long-enough",
+}
 WRITES = {name for name, action in ACTIONS.items() if action.is_write}
 
 

@@ -96,8 +96,10 @@ class RecordingWriter:
         blob_id: BlobId,
         members: Sequence[PeerAddress],
         quorum: int,
+        size_bytes: int | None = None,
     ) -> WrittenBlob:
         data = b"".join([bytes(chunk) async for chunk in chunks])
+        assert size_bytes in (None, len(data))
         if self.failure is not None:
             raise self.failure
         self.written.append(data)

@@ -48,6 +48,11 @@ class Peers:
 
         yield SimpleNamespace(write=write, commit=commit, unsent_bytes=0)
 
+    async def put_small(self, peer, blob):
+        async with self.put(peer, blob.blob_id) as stream:
+            await stream.write(blob.data, blob.crc)
+            await stream.commit()
+
     async def drop(self, peer, blob_id):
         self.stored.pop(peer.node, None)
 
