@@ -77,6 +77,7 @@ class Proposer:
         self.is_blocked_by_full_disks = False
         self._queue: deque[tuple[Row, Origin]] = deque()
         self._in_flight = 0
+        self._is_closed = False
         # When an entry was last applied, or operations arrived after an idle period.
         self._progress_at_s = 0.0
         self._failed_at_s = -inf  # When an entry last failed, if that was later.
@@ -122,7 +123,7 @@ class Proposer:
     def enqueue(self, rows: Sequence[Row], origin: Origin) -> None:
         """Queue operations for the log, and reject at once those that cannot be proposed."""
         free_slots = 0 if self.is_blocked_by_full_disks else PROPOSALS_QUEUED_MAX - len(self._queue)
-        if not self._raft.is_leader:
+        if self._is_closed or not self._raft.is_leader:
             for row in rows:
                 origin.answer(row[0], Answer.NO_LEADER)
             return
@@ -256,6 +257,11 @@ class Proposer:
                 break  # The dictionary is ordered by deadline.
             del self._forwarded[request_id]
             origin.answer(request_id, Answer.UNKNOWN)
+
+    def close(self) -> None:
+        """Reject queued operations, and retries whose timers fire after the catalog has closed."""
+        self._is_closed = True
+        self.reject_queued()
 
     def reject_queued(self) -> None:
         """Answer NO_LEADER for queued operations, which certainly never reached the log."""

@@ -86,7 +86,7 @@ class Replica:
 
     def close(self) -> None:
         """Reject queued operations, then close the journal and catalog. Call ``quiesce`` first."""
-        self.member.consensus.proposer.reject_queued()
+        self.member.consensus.proposer.close()
         self.member.raft.close()
         self.member.store.close()
 

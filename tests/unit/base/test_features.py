@@ -169,6 +169,17 @@ def test_rejection_is_retryable_until_all_members_report_their_level() -> None:
     asyncio.run(scenario())
 
 
+def test_retry_after_a_shutdown_does_not_read_the_closed_catalog():
+    async def scenario():
+        raft, origin = FakeConsensus(), FakeOrigin()
+        proposer = Proposer(raft, clock=ManualClock(), lowest_level=pytest.fail)
+        proposer.close()
+        proposer.submit([(b"a" * 16, 1, NEW)], origin)
+        assert origin.answers == {b"a" * 16: (Answer.NO_LEADER, b"")}
+
+    asyncio.run(scenario())
+
+
 def test_after_a_recover_only_the_level_precedes_the_survivors_list() -> None:
     """Any other command would reuse the number of a lost one, so its gateway must retry."""
 
