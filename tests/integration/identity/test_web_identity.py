@@ -96,7 +96,7 @@ def test_refusal_names_the_check(issuer, exchange):
         (token(aud="unknown"), "InvalidIdentityToken.*audience"),
         (token(exp=1), "ExpiredTokenException"),
         (token(aud="other"), "AccessDenied.*:aud is not met"),
-        (token(name="stranger"), "AccessDenied.*stranger.*:sub is not met"),
+        (token(name="unlisted"), "AccessDenied.*unlisted.*:sub is not met"),
     ]:
         with pytest.raises(ClientError, match=message):
             exchange(WebIdentityToken=text)

@@ -98,7 +98,8 @@ def test_documented_backup_and_restore(tmp_path):
                 "https://s3.example.com": source.endpoint,
                 "127.0.0.1:9400": backups.admin(node)[1],
             }
-            done = backups.run(*(examples.get(word, word) for word in line.split()[1:]))
+            words = [examples.get(word, word) for word in line.split()[1:]]
+            done = backups.run(*words, variables={"SOS_DATA": str(node.data)})
             assert done.returncode == 0, done
 
         old.start()
