@@ -15,6 +15,7 @@ from tests.support.demo import running_demo
 
 NAMES = ("n1", "n2", "n3")
 MARKUP = "<img src=x onerror=alert(1)>"
+RESTART_MS = 120_000  # The demo restarts each process of a node in a new interpreter.
 
 
 @pytest.fixture(scope="module")
@@ -125,7 +126,7 @@ def test_failover_is_started_and_watched_in_the_demo(open_console, demo):
     expect(page.get_by_role("dialog")).to_contain_text("Fix: Start the node")
     page.keyboard.press("Escape")
     page.get_by_role("button", name=f"Restart {leader}").press("Enter")
-    expect(figure(page, "Health")).to_contain_text("Healthy")
+    expect(figure(page, "Health")).to_contain_text("Healthy", timeout=RESTART_MS)
 
 
 def test_lost_majority_is_explained_and_restored(open_console, demo):
@@ -139,7 +140,7 @@ def test_lost_majority_is_explained_and_restored(open_console, demo):
     expect(card(page, "Status")).to_contain_text("Broken")
     for name in others:
         page.get_by_role("button", name=f"Restart {name}").click()
-    expect(figure(page, "Health")).to_contain_text("Healthy")
+    expect(figure(page, "Health")).to_contain_text("Healthy", timeout=RESTART_MS)
 
 
 def test_page_whose_node_is_killed_points_to_the_other_consoles(open_console, demo):
@@ -153,7 +154,7 @@ def test_page_whose_node_is_killed_points_to_the_other_consoles(open_console, de
     other = open_console(demo.keys, admin_port=demo.admin_port_of(leader))
     other.goto(outage.get_by_role("link", name=f"Console of {leader}").get_attribute("href"))
     other.get_by_role("button", name=f"Restart {own}").click()
-    expect(figure(other, "Health")).to_contain_text("Healthy")
+    expect(figure(other, "Health")).to_contain_text("Healthy", timeout=RESTART_MS)
     expect(page.get_by_role("button", name="Sign in")).to_be_visible()  # Logins are in memory.
 
 
