@@ -19,7 +19,9 @@ from sos.base.limits import GIB, INLINE_BYTES_MAX, MIB
 from sos.config.loader import load
 from tests.support.cluster.nodes import REPOSITORY, Cluster
 from tests.support.cluster.objects import BUCKET, ROOT, check_all, content, make_bucket, put_ok
-from tests.support.s3.raw_client import RawClient
+from tests.support.s3.raw_client import Credentials, RawClient
+
+KEYS = Credentials(access_key=ROOT.access_key, secret_key=ROOT.secret_key)
 
 # Libraries select their code by platform, so they are imported before the platform is faked.
 _AS_ON_MACOS = """
@@ -131,13 +133,13 @@ def test_catalog_outgrows_its_first_map_under_a_limit_while_clients_read(tmp_pat
         is_done = threading.Event()
 
         def write(writer):
-            with RawClient("127.0.0.1", node.s3_port, ROOT) as client:
+            with RawClient("127.0.0.1", node.s3_port, KEYS) as client:
                 for number in range(count):
                     reply = client.request("PUT", f"/{BUCKET}/{writer}-{number}", body=body)
                     assert reply.status == 200, reply.body
 
         def read():
-            with RawClient("127.0.0.1", node.s3_port, ROOT) as client:
+            with RawClient("127.0.0.1", node.s3_port, KEYS) as client:
                 while not is_done.wait(0.005):
                     assert client.request("GET", f"/{BUCKET}/old").body == body
 
