@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import shlex
 from dataclasses import dataclass
+from enum import Enum, auto
 
 from _environment import PYTHON, ROOT
 
@@ -13,26 +14,34 @@ _SOURCES = ("sos", "tests", "scripts", "deploy")
 # The caller's options come last, so that they override these.
 _PYTEST_OPTIONS = (
     "-q",
-    "-rs",
+    "-rsfE",
     "--durations=6",
     "--durations-min=8",
     *shlex.split(os.environ.get("PYTEST_ADDOPTS", "")),
 )
 
 
+class Load(Enum):
+    """How a part uses the machine, which decides what may run beside it."""
+
+    COMPUTES = auto()  # keeps about one core busy
+    WAITS = auto()  # its nodes spend more time in timeouts than on the CPU
+    REAL_TIME = auto()  # checks that nodes under load recover in time, so it needs a free core
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Part:
-    """One part of the checks. `--full` runs ``rest`` after ``sample``.
+    """One part of the checks. `--full` runs ``rest`` after ``sample``, and `--long` ``long``.
 
-    Leading ``NAME=value`` words of a command set its environment. ``mostly_waits`` marks tests
-    whose nodes spend more time in timeouts than on the CPU.
+    Leading ``NAME=value`` words of a command set its environment.
     """
 
     name: str
     purpose: str
     sample: tuple[Command, ...]
     rest: tuple[Command, ...] = ()
-    mostly_waits: bool = False
+    long: tuple[Command, ...] = ()
+    load: Load = Load.COMPUTES
 
 
 def _python(*arguments: str) -> Command:
@@ -58,7 +67,7 @@ def _layer(
     sample: str | None = None,
     *,
     shards: tuple[int, int] = (1, 2),
-    mostly_waits: bool = False,
+    load: Load = Load.COMPUTES,
 ) -> Part:
     """The tests in ``tests/NAME``.
 
@@ -68,12 +77,15 @@ def _layer(
     files = [str(path.relative_to(ROOT)) for path in ROOT.glob(f"tests/{name}/**/test_*.py")]
     sampled = files if sample is None else [f"tests/{name}/{test}" for test in sample.split()]
     deselected = [f"--deselect={test}" for test in sampled if "::" in test]
+    others = [file for file in files if file not in sampled]
+    with_long = [file for file in files if "pytest.mark.long" in (ROOT / file).read_text()]
     return Part(
         name=name,
         purpose=purpose,
-        sample=_shards(sampled, shards[0]),
-        rest=_shards([file for file in files if file not in sampled], shards[1], *deselected),
-        mostly_waits=mostly_waits,
+        sample=_shards(sampled, shards[0], "-m", "not long"),
+        rest=_shards(others, shards[1], "-m", "not long", *deselected),
+        long=_shards(with_long, max(shards), "-m", "long"),
+        load=load,
     )
 
 
@@ -114,17 +126,15 @@ PARTS = (
         "real nodes under faults and load, with a check of the history",
         "test_chaos.py::test_three_nodes_under_faults",
         shards=(1, 1),
-        mostly_waits=True,
+        load=Load.REAL_TIME,
     ),
     _layer(
         "integration",
         "real nodes on loopback",
         "s3/test_s3_cluster.py node/test_core.py node/test_kill_loop.py s3/test_sdk_retries.py"
-        " admin/test_cli.py releases/test_released_interface.py s3/test_botocore_model.py"
-        " releases/test_upgrade_all_features.py"
-        "::test_every_feature_survives_a_rolling_upgrade[0.5.0]",
+        " admin/test_cli.py releases/test_released_interface.py s3/test_botocore_model.py",
         shards=(3, 12),
-        mostly_waits=True,
+        load=Load.WAITS,
     ),
     _layer(
         "console",
@@ -159,6 +169,8 @@ PARTS = (
         "hostile",
         "malformed and unauthenticated traffic",
         "test_auth_matrix.py test_admin_port.py",
+        shards=(1, 1),
+        load=Load.REAL_TIME,
     ),
     Part(
         name="mutants",

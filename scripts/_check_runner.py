@@ -1,4 +1,4 @@
-"""Runs the commands of `check.py`, five at a time, and prints the output of each when it ends."""
+"""Runs the commands of `check.py`, up to five at a time, and prints each output when it ends."""
 
 from __future__ import annotations
 
@@ -10,11 +10,11 @@ import sys
 import tempfile
 import time
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import IO
 
-from _check_parts import Command, Part
+from _check_parts import Command, Load, Part
 from _environment import ROOT, say
 
 # Each lane has its own ports, so that the test nodes of two lanes never collide.
@@ -32,6 +32,7 @@ class Outcome:
 
     passed: bool = True
     seconds: float = 0.0
+    failures: list[str] = field(default_factory=list)  # one line for each failed test
 
 
 def _reaped_cpu_seconds() -> float:
@@ -90,17 +91,34 @@ class Job:
             os.killpg(self._process.pid, signal.SIGKILL)
             self._process.wait()
 
-    def show(self) -> None:
-        """Print the command's output."""
+    def show(self) -> list[str]:
+        """Print the command's output, and return its lines that name a failed test."""
         times = f"{self.seconds:.0f} s, CPU {self.cpu_seconds:.0f} s"
         say(f"--- {self.part.name}: {self.part.purpose} ({times})")
         self._output.seek(0)
-        sys.stdout.buffer.write(self._output.read())
+        output = self._output.read()
+        sys.stdout.buffer.write(output)
         sys.stdout.flush()
         self._output.close()
+        lines = output.decode(errors="replace").splitlines()
+        return [line for line in lines if line.startswith(("FAILED tests/", "ERROR tests/"))]
 
     def remove_files(self) -> None:
         shutil.rmtree(self._scratch, ignore_errors=True)
+
+
+def _next_command(
+    waiting: list[tuple[Part, Command]], running: list[Job], lane: int
+) -> tuple[Part, Command] | None:
+    """Choose the command for a free lane, or None to leave it free.
+
+    Real-time commands run first and one at a time, beside a single command that computes.
+    """
+    first = {command[0].load: command for command in reversed(waiting)}
+    if any(job.part.load is Load.REAL_TIME for job in running):
+        return first.get(Load.COMPUTES) if len(running) == 1 else None
+    preferred = Load.WAITS if lane in WAITING_LANES else Load.COMPUTES
+    return first.get(Load.REAL_TIME) or first.get(preferred, waiting[0])
 
 
 def run(commands: list[tuple[Part, Command]]) -> dict[str, Outcome]:
@@ -115,8 +133,9 @@ def run(commands: list[tuple[Part, Command]]) -> dict[str, Outcome]:
         while waiting or running:
             while waiting and len(running) < len(LANE_PORTS):
                 lane = min({*range(len(LANE_PORTS))} - {job.lane for job in running})
-                fitting = (one for one in waiting if one[0].mostly_waits == (lane in WAITING_LANES))
-                chosen = next(fitting, waiting[0])
+                chosen = _next_command(waiting, running, lane)
+                if chosen is None:
+                    break
                 waiting.remove(chosen)
                 running.append(Job(*chosen, lane))
             for job in list(running):
@@ -127,7 +146,7 @@ def run(commands: list[tuple[Part, Command]]) -> dict[str, Outcome]:
                 outcome = outcomes[job.part.name]
                 outcome.passed &= passed
                 outcome.seconds += job.seconds
-                job.show()
+                outcome.failures += job.show()
                 if passed:  # the report of a failure refers to its files
                     remover.submit(job.remove_files)
             if time.monotonic() - reported > PROGRESS_INTERVAL_S:

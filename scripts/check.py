@@ -1,7 +1,8 @@
 """Runs the checks of SOS.
 
     python3 scripts/check.py               lint, types and a sample of every test layer
-    python3 scripts/check.py --full        that, and then all other tests, as CI does
+    python3 scripts/check.py --full        that, and all other tests but the long ones, as CI does
+    python3 scripts/check.py --long        only the long tests, before a release
     python3 scripts/check.py unit sim      only these parts; --full works here too
     python3 scripts/check.py --list        the parts and their purposes
 
@@ -102,7 +103,9 @@ def _parse_arguments() -> argparse.Namespace:
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
     parser.add_argument("parts", nargs="*", metavar="PART", help="the parts to run (default: all)")
-    parser.add_argument("--full", action="store_true", help="run every test, not only a sample")
+    extent = parser.add_mutually_exclusive_group()
+    extent.add_argument("--full", action="store_true", help="run every test but the long ones")
+    extent.add_argument("--long", action="store_true", help="run only the long tests")
     parser.add_argument("--list", action="store_true", help="list the parts and exit")
     arguments = parser.parse_args()
     names = [part.name for part in PARTS]
@@ -129,6 +132,12 @@ def main() -> int:
     commands = [(part, command) for part in chosen for command in part.sample]
     if arguments.full:
         commands += [(part, command) for part in chosen for command in part.rest]
+    elif arguments.long:
+        commands = [(part, command) for part in chosen for command in part.long]
+        if not commands:
+            fail("these parts have no long tests")
+    is_sample = not (arguments.full or arguments.long)
+    if not is_sample:
         if any(part.name == "compat" for part in chosen):
             _install_proxies()
             _install_tools(SHELL_TOOLS)
@@ -142,9 +151,11 @@ def main() -> int:
     except KeyboardInterrupt:
         say("stopped")
         return 130
-    say("--- summary" if arguments.full else "--- summary of the sample; --full runs every test")
+    say("--- summary of the sample; --full runs more" if is_sample else "--- summary")
     for name, outcome in outcomes.items():
         say(f"{'passed' if outcome.passed else 'FAILED'}  {name:12} {outcome.seconds:6.1f} s")
+        for failure in outcome.failures:
+            say(f"        {failure[:300]}")
     if lacks_browser:
         say("SKIPPED console      install Chromium, or name it in SOS_TEST_CHROMIUM")
     used = os.times()

@@ -8,6 +8,7 @@ import signal
 import sys
 from collections.abc import Iterator
 from contextlib import nullcontext
+from pathlib import Path
 
 import pytest
 
@@ -23,6 +24,19 @@ if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
     # A script's background job ignores SIGINT, and every process that a test starts would inherit
     # that.
     signal.signal(signal.SIGINT, signal.default_int_handler)
+
+
+_PARTLY_RUN_FILES: set[Path] = set()
+
+
+def pytest_itemcollected(item: pytest.Function) -> None:
+    mark = item.get_closest_marker("long_except")
+    if mark is not None and item.callspec.id not in mark.args:
+        item.add_marker("long")
+
+
+def pytest_deselected(items: list[pytest.Item]) -> None:
+    _PARTLY_RUN_FILES.update(item.path for item in items)
 
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
@@ -43,9 +57,9 @@ def _failpoints_fired(
     record = tmp_path_factory.mktemp("failpoints") / "acted"
     with points.recorded(record):
         yield
-    options = request.config.option
     ran_all_tests = not (
-        options.keyword or any("::" in argument for argument in request.config.args)
+        request.path in _PARTLY_RUN_FILES
+        or any("::" in argument for argument in request.config.args)
     )
     if ran_all_tests and not request.session.testsfailed:
         missing = points.missing_of(request.path, record)

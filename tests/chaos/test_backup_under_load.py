@@ -55,6 +55,7 @@ def back_up_while_leaders_die(cluster, load, destination):
 
 
 @pytest.mark.timeout(600)
+@pytest.mark.long
 def test_each_backup_equals_the_history_at_its_index(tmp_path):
     destination = tmp_path / "backups"
     with Cluster(tmp_path, environment=EAGER_GC) as cluster:

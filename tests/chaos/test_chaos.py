@@ -72,6 +72,7 @@ def test_three_nodes_under_faults(tmp_path: Path, capsys: pytest.CaptureFixture[
 
 
 @pytest.mark.timeout(SECONDS + 240)
+@pytest.mark.long
 def test_encrypted_objects_survive_faults(tmp_path: Path) -> None:
     """P1, P2, P7, P14: the promises also hold when every object is encrypted."""
     flags = ("--encrypt", "--brief", "--faults", "kill-leader", "cut-leader", *_kinds()[-SOME:])
@@ -84,6 +85,7 @@ def test_encrypted_objects_survive_faults(tmp_path: Path) -> None:
 
 
 @pytest.mark.timeout(SECONDS + 480)
+@pytest.mark.long
 def test_three_replicas_on_five_nodes_survive_changes(tmp_path: Path) -> None:
     """P1, P12, P14: no drop or removal takes a blob below a write quorum, and in the end each blob
     has exactly three replicas and no node has another file.
@@ -115,6 +117,7 @@ def test_hot_key_stays_linearizable_under_leader_kills(tmp_path: Path) -> None:
 
 @needs("jail", "power")
 @pytest.mark.timeout(SECONDS + 240)
+@pytest.mark.long
 def test_transfers_and_change_feed_survive_faults(tmp_path: Path) -> None:
     """P4, P13, P24, P25: transfers keep their total, moved objects keep their bytes, and a replay
     of the feed equals the bucket, under leader kills, partitions and power loss.
@@ -131,6 +134,7 @@ def test_transfers_and_change_feed_survive_faults(tmp_path: Path) -> None:
 
 @needs("jail", "power")
 @pytest.mark.timeout(240)
+@pytest.mark.long
 def test_run_detects_disks_that_ignore_syncs(tmp_path: Path) -> None:
     """Control: if disks ignore syncs, a power cut loses writes, and the run must report that."""
     code, output, figures = _run(tmp_path, "--control", "--minutes", "0.05")

@@ -143,6 +143,7 @@ def test_lost_majority_is_explained_and_restored(open_console, demo):
     expect(figure(page, "Health")).to_contain_text("Healthy", timeout=RESTART_MS)
 
 
+@pytest.mark.long
 def test_page_whose_node_is_killed_points_to_the_other_consoles(open_console, demo):
     page, own, leader = watch_from_a_follower(open_console, demo)
     page.get_by_role("button", name=f"Kill {own}").click()

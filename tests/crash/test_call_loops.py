@@ -16,6 +16,7 @@ from tests.support.node_sim.schedule import capturing_logs
 @pytest.mark.timeout(240)
 @pytest.mark.parametrize("kind", KINDS)
 @pytest.mark.parametrize(("path", "every"), [("put", 1), ("first_start", 11), ("multipart", 1)])
+@pytest.mark.long_except("put-1-power", "put-1-eio")
 def test_nothing_is_lost_whichever_call_fails(path: str, every: int, kind: str) -> None:
     """P1, P19: the node recovers with every write that it acknowledged."""
     calls = sample(path, 128)[::every]
@@ -26,6 +27,7 @@ def test_nothing_is_lost_whichever_call_fails(path: str, every: int, kind: str) 
 
 
 @pytest.mark.parametrize("kind", WRITE_KINDS)
+@pytest.mark.long_except("short")
 def test_incomplete_write_call_loses_nothing(kind: str) -> None:
     """P1, P19: each write call of an upload runs out of space halfway, or fails with EAGAIN."""
     calls = writes("multipart")  # One part is streamed, and the other is committed as a group.
@@ -54,6 +56,7 @@ def test_delete_frees_space_despite_enospc(call: str) -> None:
         assert not [path for path in files if disk.size(path) >= 200_000]
 
 
+@pytest.mark.long
 def test_a_coordinator_loses_power_ahead_of_slow_replicas() -> None:
     """P1, P12: power fails at each call of a PUT whose other replicas are not yet durable."""
     for call in sample("put_ahead", 128):

@@ -330,6 +330,7 @@ def test_repair_drops_only_bodies_and_only_for_a_sole_survivor(
 @pytest.mark.parametrize(
     "damage", [_damage_catalog, _damage_journal, _damage_identity, _damage_body]
 )
+@pytest.mark.long
 def test_interrupted_recovery_can_be_repeated(
     tmp_path: Path, damage: Callable[[Path], None]
 ) -> None:

@@ -61,6 +61,7 @@ def test_first_backup_is_killed_after_it_wrote_the_config(site, tmp_path):
 
 
 @each_failpoint("backup.", but="backup.config.")
+@pytest.mark.long_except("backup.pack.written", "backup.manifest.before_write")
 def test_killed_backup_does_not_count_and_resumes(site, tmp_path, failpoint):
     destination = site.copy_to(tmp_path)
     files, earlier = backups.file_digests(destination), backups.backup_ids(destination)
@@ -78,6 +79,7 @@ def test_killed_backup_does_not_count_and_resumes(site, tmp_path, failpoint):
 
 
 @each_failpoint("prune.")
+@pytest.mark.long_except("prune.pack.copied", "prune.pack.deleted")
 def test_killed_prune_keeps_the_remaining_backups_whole(site, tmp_path, failpoint):
     destination = site.copy_to(tmp_path)
     latest = backups.backup_ids(destination)[-1]

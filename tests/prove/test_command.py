@@ -214,6 +214,7 @@ def test_third_interrupt_exits_immediately() -> None:
 
 
 @pytest.mark.timeout(240)
+@pytest.mark.long
 def test_local_run_injects_faults_and_cleans_up(tmp_path: Path) -> None:
     """With `--local`, each fault takes effect, nothing is violated, and nothing is left behind."""
     document = tmp_path / "report.json"

@@ -118,6 +118,7 @@ SCRIPTS: tuple[tuple[int, tuple[Fault, ...], tuple[str, ...]], ...] = (
 
 @pytest.mark.timeout(240)
 @pytest.mark.parametrize("script", range(len(SCRIPTS)))
+@pytest.mark.long_except("1", "2", "3")
 def test_scripted_faults_cause_the_rare_events(script: int) -> None:
     """Each rare event must occur, because a branch that no run takes is untested.
 
@@ -206,6 +207,7 @@ def test_node_simulation_is_deterministic() -> None:
 
 
 @pytest.mark.timeout(240)
+@pytest.mark.long
 def test_missing_replicas_are_recorded_in_a_deterministic_order() -> None:
     """P11: the order is independent of the hash seed, while two of five nodes take no blobs."""
     program = (

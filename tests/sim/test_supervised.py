@@ -111,6 +111,7 @@ def _kill_gateway(run: Run, machine: Machine) -> None:
     assert machine.core is core
 
 
+@pytest.mark.long
 def test_gateway_restarts_within_a_second_a_hundred_times(run: Run) -> None:
     """Repeated kills neither delay the restart nor lose a write."""
     _, run.asked, _ = run.roles()

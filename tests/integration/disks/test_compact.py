@@ -46,6 +46,7 @@ def holds_a_replaced_catalog(node):
     return len(list(node.data.glob("catalog/*/data.mdb"))) > 1
 
 
+@pytest.mark.long
 def test_space_returns_automatically(cluster):
     before = [generation(node) for node in cluster.nodes]
     put_ok(cluster.nodes[0], "kept", b"kept")

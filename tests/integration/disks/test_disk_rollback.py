@@ -92,6 +92,7 @@ def test_running_peer_detects_a_rollback(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("starts", [0, 2])
+@pytest.mark.long
 def test_node_with_writes_that_a_majority_lost_exits_and_keeps_them(
     tmp_path: Path, starts: int
 ) -> None:
@@ -172,6 +173,7 @@ def test_rolled_back_member_of_two_catches_up(tmp_path: Path) -> None:
             assert get(node, "new11").body == b"new"
 
 
+@pytest.mark.long
 def test_rolled_back_member_is_replaced_once_the_others_have_a_quorum(tmp_path: Path) -> None:
     """P16: n1 refuses connections from n2, whose disk was rolled back, while n3 leads both.
 

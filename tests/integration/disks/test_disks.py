@@ -109,6 +109,7 @@ def test_node_that_lost_its_data_directory_keeps_the_blobs_on_its_disks(tmp_path
         assert pulled_blobs(node) == 0
 
 
+@pytest.mark.long
 def test_disks_are_added_and_drained_under_readers_and_across_a_crash(tmp_path):
     one, two = tmp_path / "one", tmp_path / "two"
     with Cluster(tmp_path, count=1, flags=["--gateways", "2"]) as cluster:

@@ -21,6 +21,7 @@ def files_with(key, directory):
     return {path.name for path in files if key.encode() in path.read_bytes()}
 
 
+@pytest.mark.long
 def test_rotation_under_load_fails_no_write_and_locks_out_the_old_key(tmp_path):
     with Cluster(tmp_path / "cluster") as cluster:
         cluster.start()

@@ -1,5 +1,7 @@
 """When a cluster requires TLS between nodes, and what `--node-tls off` does before and after."""
 
+import pytest
+
 from tests.support.cluster import operator
 from tests.support.cluster.membership import Load
 from tests.support.cluster.node_tls import exit_of, restart, tls_of, wait_required
@@ -40,6 +42,7 @@ def test_seed_opts_out_until_it_restarts_with_tls_and_cannot_opt_out_again(tmp_p
             assert "this cluster requires TLS" in node.log_path.read_text()
 
 
+@pytest.mark.long
 def test_rolling_upgrade_from_0_2_0_ends_with_tls_required(tmp_path):
     (tmp_path / "old").mkdir()
     old = checkout(RELEASE_0_2_0, tmp_path / "old")

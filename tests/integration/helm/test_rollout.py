@@ -50,6 +50,7 @@ def test_without_an_answer_pods_are_replaced_only_if_none_serves():
 
 
 @pytest.mark.timeout(600)
+@pytest.mark.long
 def test_voter_is_not_stopped_while_it_may_hold_a_last_replica(tmp_path):
     with Cluster(tmp_path, count=4) as cluster:
         kubelet = Kubelet(cluster, render(VALUES), {})

@@ -59,6 +59,7 @@ def _recover_alone(cluster: Cluster, node: TestNode) -> None:
     assert "nothing is wrong" in _sos("doctor", "--admin", f"127.0.0.1:{node.admin_port}")
 
 
+@pytest.mark.long
 def test_recovering_a_removed_node_does_not_affect_its_old_cluster(tmp_path: Path) -> None:
     """P1, P10: the recovered node is a separate cluster, even to a member that missed its
     removal.

@@ -41,6 +41,7 @@ from tests.support.cluster.objects import (
 
 
 @pytest.mark.timeout(300)  # The test makes ten changes in sequence.
+@pytest.mark.long
 def test_one_to_five_to_one_under_load(tmp_path: Path) -> None:
     """P1, P12, P16: no request fails, no acknowledged write is lost, and changes are idempotent."""
     with Cluster(tmp_path, count=1) as cluster:
@@ -115,6 +116,7 @@ def _add_manually(cluster: Cluster, first: TestNode) -> None:
     cluster.wait_ready()
 
 
+@pytest.mark.long
 def test_member_with_the_only_replica_is_not_removed_silently(tmp_path: Path) -> None:
     """An unreachable member with the only replica of a blob is removed only with ``--lost N``."""
     with Cluster(tmp_path) as cluster:

@@ -297,6 +297,7 @@ def test_a_damaged_majority_waits_and_loses_nothing(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("missed", [1, 20])
+@pytest.mark.long_except("1")
 def test_survivor_without_a_log_updates_its_peers_by_snapshot(tmp_path: Path, missed: int) -> None:
     """The log is recreated, and a peer that lacks earlier entries gets a catalog snapshot."""
     with Cluster(tmp_path) as cluster:

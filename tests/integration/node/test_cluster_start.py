@@ -190,6 +190,7 @@ def test_node_exits_with_the_code_of_its_dead_core(tmp_path: Path) -> None:
         cluster.start()
 
 
+@pytest.mark.long
 def test_sigterm_stops_all_nodes_within_ten_seconds(tmp_path: Path) -> None:
     """After SIGTERM, all nodes drain and exit with code 0 within 10 s, and can start again."""
     with Cluster(tmp_path) as cluster:

@@ -201,6 +201,7 @@ def _begin_upload(node: TestNode, key: str, stack: ExitStack) -> socket.socket:
     return connection
 
 
+@pytest.mark.long
 def test_low_memory_refuses_new_uploads_and_finishes_running_ones(cluster: Cluster) -> None:
     """Clients get SlowDown long before an OOM kill, and peers can still send replicas."""
     node, other = cluster.nodes[0], cluster.nodes[1]

@@ -168,6 +168,7 @@ def _use_both_releases(cluster: Cluster) -> None:
 
 
 @pytest.mark.timeout(300)  # The test restarts nodes six times in sequence.
+@pytest.mark.long
 def test_a_rolling_upgrade_and_back(tmp_path: Path, previous: Path) -> None:
     """P1, P2: three nodes are upgraded and downgraded one by one, and retries hide every outage."""
     with Cluster(tmp_path) as cluster:

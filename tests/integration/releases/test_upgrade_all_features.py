@@ -122,6 +122,7 @@ def wait_for_doctor(cluster, tree, node):
 
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("release", [RELEASE_0_2_0, RELEASE_0_5_0], ids=["0.2.0", "0.5.0"])
+@pytest.mark.long_except("0.5.0")
 def test_every_feature_survives_a_rolling_upgrade(tmp_path, release):
     (tmp_path / "old").mkdir()
     old = checkout(release, tmp_path / "old")

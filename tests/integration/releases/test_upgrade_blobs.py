@@ -24,6 +24,7 @@ def wait_replicas(cluster, keys):
 
 
 @pytest.mark.parametrize("release", [RELEASE_0_2_0, RELEASE_0_3_0, RELEASE_0_5_0])
+@pytest.mark.long
 def test_writes_and_resync_cross_releases_in_both_directions(tmp_path, release):
     (tmp_path / "old").mkdir()
     program = checkout(release, tmp_path / "old")

@@ -34,6 +34,7 @@ def add_upload(s3):
     return upload
 
 
+@pytest.mark.long
 def test_parts_are_counted_after_the_last_member_is_upgraded(tmp_path):
     (tmp_path / "old").mkdir()
     old = checkout(RELEASE_0_3_0, tmp_path / "old")

@@ -4,6 +4,8 @@ import asyncio
 import json
 import random
 
+import pytest
+
 from tests.integration.releases.test_upgrade_from_0_3_0 import have_equal_digests
 from tests.integration.s3.test_sdk_retries import connect, error_of
 from tests.support.cluster.nodes import REPOSITORY, ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster
@@ -75,6 +77,7 @@ def assert_new_operations_are_refused(node):
     assert b"ChangeFeedNotEnabled" in send(node, "GET", "sos-changes").body
 
 
+@pytest.mark.long
 def test_new_operations_wait_for_the_last_member_and_then_work_on_old_objects(tmp_path):
     (tmp_path / "old").mkdir()
     old = checkout(RELEASE_0_4_0, tmp_path / "old")

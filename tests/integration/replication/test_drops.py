@@ -1,5 +1,7 @@
 """Lowering and raising the number of replicas under a slow multipart read, on real nodes."""
 
+import pytest
+
 from tests.support.cluster.nodes import Cluster
 from tests.support.cluster.objects import (
     BUCKET,
@@ -19,6 +21,7 @@ from tests.support.cluster.recorded_load import PART_BYTES_MIN, upload_parts
 PARTS = 8  # More than the socket buffers hold, so the last parts are opened after the drops.
 
 
+@pytest.mark.long
 def test_slow_multipart_read_outlasts_the_drops_of_its_replicas(tmp_path):
     """P26: the read began while every node held every part."""
     with Cluster(tmp_path, environment={"SOS_TEST_UNLINK_DELAY_S": "0.2"}) as cluster:

@@ -295,6 +295,7 @@ def test_session_fixtures_keep_their_buckets_and_keys(project, outer_account):
 @pytest.mark.parametrize(
     "arguments", [("-o", "sos_redirect=true"), ("--sos-redirect", "-n", "1")], ids=["ini", "xdist"]
 )
+@pytest.mark.long_except("ini")
 def test_redirect_precedes_every_import(project, outer_account, arguments):
     for name, text in {
         "pyproject.toml": "[tool.pytest.ini_options]\n"

@@ -41,6 +41,7 @@ def run(line, node):
 
 
 @pytest.mark.parametrize("count", [1, 3])
+@pytest.mark.long_except("1")
 def test_copy_of_a_stopped_node_restores_the_cluster(tmp_path, count):
     page = PAGE.read_text().partition("## Copy a stopped node")[2]
     blocks = re.findall(r"```sh\n(.*?)\n *```", page, re.DOTALL)

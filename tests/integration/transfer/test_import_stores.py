@@ -64,6 +64,7 @@ def listed(s3, bucket, kind="Versions"):
     return [entry["Key"] for page in pages for entry in page.get(kind, [])]
 
 
+@pytest.mark.long_except("minio")
 def test_more_than_a_page_of_keys_arrives_with_all_versions(node, name, store):
     old, new, bucket = store.client(), s3_client(node), f"{name}-paged"
     old.create_bucket(Bucket=bucket)

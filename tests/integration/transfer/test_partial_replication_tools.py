@@ -64,6 +64,7 @@ def test_tools_work_with_two_replicas_on_three_nodes(tmp_path):
 
 
 @pytest.mark.timeout(600)  # Five nodes start, and the drops wait for the backup's hold.
+@pytest.mark.long
 def test_backup_during_a_rebalancing_restores_every_object(tmp_path):
     """The backup begins as five nodes go from full replication to three replicas."""
     for name in ("old", "new"):

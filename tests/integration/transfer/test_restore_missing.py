@@ -114,6 +114,7 @@ def wait_whole(node):
 
 @needs("tmpfs")
 @pytest.mark.timeout(400)  # Five nodes start, one after the other.
+@pytest.mark.long
 def test_backup_larger_than_any_disk_is_restored_to_several_nodes(released, tmp_path):
     with ExitStack() as stack, backups.unstarted_node(tmp_path) as cluster:
         cluster.variables |= ENCRYPTING

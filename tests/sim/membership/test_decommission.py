@@ -7,6 +7,8 @@ from contextlib import contextmanager
 from dataclasses import replace
 from typing import Any, Final
 
+import pytest
+
 from sos.catalog.schema.model import AccessKeyId, NodeId, Stored, StoredHeaders
 from sos.cluster.reporting.member_status import member_views
 from sos.raft.log.format import HEADER_BYTES
@@ -241,6 +243,7 @@ def test_slow_leader_does_not_hand_over_to_a_leaving_member() -> None:
         assert not scenario.cluster.world.counts["core.leader.hands_over"]
 
 
+@pytest.mark.long
 def test_rebuilt_leaving_member_hands_over_the_blobs_it_kept() -> None:
     """The member lost its journal but kept its blobs. It can leave after it is added again."""
     with _scenario(5) as scenario:

@@ -49,6 +49,7 @@ def _are_rebuilt(machines: list[Machine], before: list[str]) -> bool:
 
 
 @pytest.mark.parametrize("seed", [1, 2, 3])
+@pytest.mark.long
 def test_two_rolled_back_members_of_five_are_rebuilt_in_turn(seed: int) -> None:
     """Only one is down at a time, so any third member may fail meanwhile."""
     cluster = Cluster(seed, nodes=5)

@@ -139,6 +139,7 @@ TWO_LEAD: Final = changes.Rules(
         "one voter and a storage node",
     ],
 )
+@pytest.mark.long_except("replace")
 def test_a_change_of_members_loses_nothing_and_blocks_nothing(
     rules: changes.Rules, reached: set[tuple[int, ...]]
 ) -> None:
