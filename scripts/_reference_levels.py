@@ -39,12 +39,13 @@ _ACTIONS = {
     "An `arn:minio:` notification rule": [(30, 6), (100, 2)],
     "A webhook with a token, or with a name that starts with `_`": [(120, 2)],
     "`sos minio server` with a changed root password, or a former root user": [(42, 2)],
-    "`sos cluster raise-level`": [(12, 7)],
+    "A snapshot, a history window": [(101, 1), (102, 1), (103, 1), (104, 1)],
+    "`sos cluster raise-level`": [(12, 8)],
 }
 # These raise the level through the member list, which is not a command.
 _MEMBER_CHANGES = {"Adding a storage node, `sos member demote`": LEVEL_TRANSACTIONS}
 # The versions of RaiseLevel that no upgraded cluster proposes.
-_NOT_AFTER_UPGRADES = [(12, 3), (12, 5), (12, 6)]
+_NOT_AFTER_UPGRADES = [(12, 3), (12, 5), (12, 6), (12, 7)]
 
 
 def actions_by_level() -> list[tuple[int, str]]:

@@ -11,6 +11,7 @@ from sos.base.features import (
     LEVEL_IDENTITIES,
     LEVEL_PAGED_INLINE,
     LEVEL_QUOTAS,
+    LEVEL_SNAPSHOTS,
     LEVEL_TRANSACTIONS,
 )
 from sos.base.node_id import name_of
@@ -22,6 +23,7 @@ from sos.raft.node import RaftNode
 # The levels that a new cluster can adopt, highest first.
 _ADOPTED_LEVELS: Final = (
     LEVEL_IDENTITIES,
+    LEVEL_SNAPSHOTS,
     LEVEL_HOLDER_INDEX,
     LEVEL_TRANSACTIONS,
     LEVEL_QUOTAS,

@@ -34,6 +34,7 @@ from sos.catalog.schema.model import (
     AccountId,
     BucketRecord,
     BucketSetting,
+    History,
     Versioning,
 )
 from sos.catalog.schema.results import Done, Rejection
@@ -130,6 +131,8 @@ def decide_delete_bucket(view: CatalogView, command: DeleteBucket, position: Pos
         return Decision(bucket)
     if bucket.object_count or bucket.version_count:
         return Decision(Rejection.BUCKET_NOT_EMPTY)
+    if bucket.keeps_history:
+        return Decision(Rejection.BUCKET_HAS_HISTORY)
     writes: list[Write] = [RemoveBucket(command.bucket)]
     writes.extend(
         PutSetting(bucket.bucket_id, setting, None)
@@ -188,7 +191,13 @@ def decide_put_bucket_setting(
 
 
 def recounted(
-    bucket: BucketRecord, objects: int, size_bytes: int, *, versions: int = 0, uploads: int = 0
+    bucket: BucketRecord,
+    objects: int,
+    size_bytes: int,
+    *,
+    versions: int = 0,
+    uploads: int = 0,
+    history: History | None = None,
 ) -> PutBucket:
     """Return the write that adds these differences to the bucket's counters."""
     object_count = bucket.object_count + objects
@@ -213,5 +222,7 @@ def recounted(
             configured=bucket.configured,
             upload_count=upload_count,
             quota=bucket.quota,
+            history=history or bucket.history,
+            switch=bucket.switch,
         )
     )

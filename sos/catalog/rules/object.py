@@ -276,7 +276,7 @@ def _revise(
     if isinstance(bucket, Rejection):
         return Decision(bucket)
     now_ms = 0  # Only a change of tags has an event, which needs a time.
-    if isinstance(command, PutObjectTags) and is_recording(bucket):
+    if isinstance(command, PutObjectTags) and _dates_changes(bucket):
         now_ms = command.modified_ms
         if not now_ms:
             return Decision(Rejection.DELETE_NEEDS_TIME)
@@ -326,6 +326,11 @@ def decide_delete_object(view: CatalogView, command: DeleteObject, position: Pos
     return Decision(result, change.writes())
 
 
+def _dates_changes(bucket: BucketRecord) -> bool:
+    """Return whether each change needs a time, for its event or for the history window."""
+    return is_recording(bucket) or bucket.window is not None
+
+
 def _locked(
     view: CatalogView,
     bucket: BucketRecord,
@@ -353,7 +358,7 @@ def _delete(
     version: VersionNumber | None,
     modified_ms: int,
 ) -> Deleted | Rejection | None:
-    if not modified_ms and is_recording(bucket):
+    if not modified_ms and _dates_changes(bucket):
         return Rejection.DELETE_NEEDS_TIME
     if version is None:
         if bucket.versioning is not Versioning.NEVER and not modified_ms:
@@ -374,7 +379,7 @@ def decide_delete_objects(
     bucket = authorized_bucket(view, command)
     if isinstance(bucket, Rejection):
         return Decision(bucket)
-    needs_time = bucket.versioning is not Versioning.NEVER or is_recording(bucket)
+    needs_time = bucket.versioning is not Versioning.NEVER or _dates_changes(bucket)
     if needs_time and not command.modified_ms:
         return Decision(Rejection.DELETE_NEEDS_TIME)
     if command.bypasses and not has_lock(bucket):

@@ -15,6 +15,7 @@ from typing import Final
 from sos.catalog.rules.blob import References
 from sos.catalog.rules.bucket import recounted
 from sos.catalog.rules.feed.events import EventRecorder
+from sos.catalog.rules.history.recorder import ImageRecorder
 from sos.catalog.rules.quota import quota_refusal
 from sos.catalog.rules.view import (
     AddVersionRow,
@@ -119,6 +120,9 @@ def new_marker(modified_ms: int, commit_index: int) -> ObjectRecord:
     )
 
 
+_ABSENT: Final = new_marker(0, 0)  # The before-image of a key that did not exist.
+
+
 class BucketChange:
     """Accumulates one command's changes to a bucket. A key or blob can change more than once.
 
@@ -131,6 +135,7 @@ class BucketChange:
         "_bucket",
         "_events",
         "_gone",
+        "_images",
         "_objects",
         "_position",
         "_rows",
@@ -166,6 +171,9 @@ class BucketChange:
         self._objects = 0
         self._versions = 0
         self._size_bytes = 0
+        self._images: ImageRecorder | None = None
+        if bucket.history is not None and bucket.keeps_history:
+            self._images = ImageRecorder(view, bucket, position.number, now_ms)
         self._events: EventRecorder | None = None
         if bucket.configured & RECORDING_BITS:
             self._events = EventRecorder(
@@ -186,6 +194,7 @@ class BucketChange:
         An imported record keeps its ``is_null``, and gets no default retention.
         """
         current = self.current(key)
+        self._keep_image(key, current)
         versioning = self._bucket.versioning
         if versioning is Versioning.NEVER:
             if current is not None:
@@ -247,6 +256,7 @@ class BucketChange:
             marker = self.place(key, new_marker(modified_ms, self._position.index), cause)
             return Deleted(version=marker.version, is_marker=True)
         if current is not None:
+            self._keep_image(key, current)
             self._drop(current)
             self._remove_row(key)
             self._record_removal(cause, key, current)
@@ -262,6 +272,7 @@ class BucketChange:
         if current is None:
             return Deleted(version=version, is_marker=False)
         if current.version == version:
+            self._keep_image(key, current)
             self._drop(current)
             self._promote(key, current)
             self._record_removal(cause, key, current)
@@ -288,6 +299,7 @@ class BucketChange:
                 cause = Cause.PUT_TAGS if record.tags else Cause.DELETE_TAGS
                 self._events.record(cause, key, record, current)
         if current.version == record.version:
+            self._keep_image(key, current)
             self._put_row(key, current, record)
             return
         self._rows.append(RemoveVersionRow(self._bucket.bucket_id, key, record.order))
@@ -331,14 +343,21 @@ class BucketChange:
             *self.references.writes(),
             *self._rows,
             *(() if self._events is None else self._events.writes),
+            *(() if self._images is None else self._images.writes),
             recounted(
                 self._bucket,
                 self._objects,
                 self._size_bytes,
                 versions=self._versions,
                 uploads=uploads,
+                history=None if self._images is None else self._images.history,
             ),
         ]
+
+    def _keep_image(self, key: str, current: ObjectRecord | None) -> None:
+        """Let history reference the current version. This must precede the version's release."""
+        if self._images is not None and self._images.keep(key, current or _ABSENT) and current:
+            self.references.share(current)
 
     def _record_removal(self, cause: Cause, key: str, removed: ObjectRecord) -> None:
         if self._events is not None:

@@ -11,6 +11,7 @@ from typing import Any, Generic, Protocol
 
 from sos.base.values import value
 from sos.catalog.schema.feed.changes import EventPosition
+from sos.catalog.schema.history import ImageSpan
 from sos.catalog.schema.master_keys import MasterKeyState, RewrappedRow
 from sos.catalog.schema.model import (
     AccessKeyId,
@@ -45,6 +46,10 @@ class CatalogView(Protocol):
         """Yield the rows whose database keys begin with ``table``, from ``start`` on."""
         ...
 
+    def row_before(self, table: bytes, end: bytes) -> tuple[bytes, bytes] | None:
+        """Return the last row before ``end``, if its database key begins with ``table``."""
+        ...
+
     def bucket(self, name: str) -> BucketRecord | None: ...
 
     def usage(self, bucket: BucketRecord) -> BucketUsage:
@@ -52,6 +57,24 @@ class CatalogView(Protocol):
         ...
 
     def object(self, bucket_id: int, key: str) -> ObjectRecord | None: ...
+
+    def visible_object(self, bucket: BucketRecord, key: str) -> ObjectRecord | None:
+        """Return the current version as readers see it, through the bucket's switch."""
+        ...
+
+    def object_at(self, bucket_id: int, key: str, number: int) -> ObjectRecord | None:
+        """Return the object at a number that history keeps. It is never a delete marker."""
+        ...
+
+    def objects_at(
+        self, bucket_id: int, number: int, prefix: str = ..., after: str = ...
+    ) -> Iterator[tuple[str, ObjectRecord | None]]:
+        """Yield keys in order, each with its ``object_at``."""
+        ...
+
+    def newest_image(self, bucket_id: int, key: str) -> int:
+        """Return the number of the last change of ``key`` that has a before-image, or 0."""
+        ...
 
     def setting(self, bucket_id: int, setting: BucketSetting) -> bytes | None:
         """Return a configuration document of a bucket."""
@@ -202,6 +225,21 @@ class RemoveVersionRow:
     bucket_id: int
     key: str
     order: int
+
+
+@value(kw_only=False)
+class AddImage:
+    """Store the newest before-image of a key."""
+
+    bucket_id: int
+    span: ImageSpan
+    record: ObjectRecord
+
+
+@value(kw_only=False)
+class RemoveImage:
+    bucket_id: int
+    span: ImageSpan
 
 
 @value(kw_only=False)
@@ -372,6 +410,8 @@ Write = (
     | PutSetting
     | AddVersionRow
     | RemoveVersionRow
+    | AddImage
+    | RemoveImage
     | AddUpload
     | CountPart
     | FinishUpload

@@ -32,6 +32,7 @@ from sos.base.features import (
     LEVEL_PAGED_INLINE,
     LEVEL_QUOTAS,
     LEVEL_RECOVERY_EPOCH,
+    LEVEL_SNAPSHOTS,
     LEVEL_TRANSACTIONS,
 )
 from sos.base.key_wrapping import WrappedKey
@@ -76,6 +77,13 @@ from sos.catalog.schema.fields import (
     number,
     refuse,
     text,
+)
+from sos.catalog.schema.history import (
+    CreateSnapshot,
+    DeleteSnapshot,
+    HistoryCommand,
+    SetHistoryWindow,
+    TrimHistory,
 )
 from sos.catalog.schema.identities import ChangeIdentities
 from sos.catalog.schema.layout import Computed, Layout, Registry, Version, codec_of
@@ -793,6 +801,7 @@ class RaiseGcWatermark:
     Version(5, LEVEL_TRANSACTIONS, implies=("level", LEVEL_TRANSACTIONS)),
     Version(6, LEVEL_HOLDER_INDEX, implies=("level", LEVEL_HOLDER_INDEX)),
     Version(7, LEVEL_IDENTITIES, implies=("level", LEVEL_IDENTITIES)),
+    Version(8, LEVEL_SNAPSHOTS, implies=("level", LEVEL_SNAPSHOTS)),
     layout="",
 )
 @value()
@@ -1025,6 +1034,12 @@ command(91, Version(1, LEVEL_TRANSACTIONS))(DropReplicas)
 command(92, Version(1, LEVEL_TRANSACTIONS))(ClearDropped)
 command(95, Version(1, LEVEL_TRANSACTIONS))(RecordRebalance)
 
+# --- bucket snapshots -----------------------------------------------------------------------------
+command(101, Version(1, LEVEL_SNAPSHOTS))(CreateSnapshot)
+command(102, Version(1, LEVEL_SNAPSHOTS))(DeleteSnapshot)
+command(103, Version(1, LEVEL_SNAPSHOTS))(SetHistoryWindow)
+command(104, Version(1, LEVEL_SNAPSHOTS))(TrimHistory)
+
 
 # --- wrappers -------------------------------------------------------------------------------------
 # A wrapper adds a field to several released commands and leaves their own bytes unchanged.
@@ -1231,6 +1246,7 @@ Command = (
     | SetBucketQuota
     | SetDefaultEncryption
     | FeedCommand
+    | HistoryCommand
     | RecordDelivery
     | PutObjectTags
     | PutObjectAcl

@@ -227,6 +227,33 @@ class Quota:
     object_count: int | None = None
 
 
+class Window(NamedTuple):
+    """Keeps every state of a bucket from the number ``floor`` and the time ``since_ms`` on."""
+
+    keep_s: int
+    opened: int  # ``Position.number`` of the command that opened the window.
+    floor: int
+    since_ms: int
+    unmarked_s: int = 0  # The second after the newest time mark.
+
+
+class History(NamedTuple):
+    """What a bucket keeps of its past (docs/internals/history.md)."""
+
+    snapshot_count: int = 0
+    newest: int = 0  # The greatest number of a snapshot.
+    image_count: int = 0
+    retained_bytes: int = 0  # The size of all before-images, even if they share their bytes.
+    window: Window | None = None
+
+
+class Switch(NamedTuple):
+    """Readers see the keys that start with ``prefix`` as they were at ``number``."""
+
+    prefix: str
+    number: int
+
+
 @value()
 class BucketRecord:
     """A bucket and its counters, which every write updates in the same transaction.
@@ -250,6 +277,18 @@ class BucketRecord:
     configured: int = 0  # Bit ``1 << setting.value`` is set for each stored ``BucketSetting``.
     upload_count: int = 0  # Multipart uploads in progress.
     quota: Quota | None = None  # If present, it has at least one limit.
+    history: History | None = None
+    switch: Switch | None = None
+
+    @property
+    def window(self) -> Window | None:
+        return None if self.history is None else self.history.window
+
+    @property
+    def keeps_history(self) -> bool:
+        """Whether the bucket has a snapshot or a window."""
+        history = self.history
+        return history is not None and (history.snapshot_count > 0 or history.window is not None)
 
 
 @value()

@@ -43,12 +43,15 @@ from sos.catalog.schema.model import (
     BlobRecord,
     BucketRecord,
     Checksum,
+    History,
     NodeId,
     ObjectRecord,
     Origin,
     Quota,
     Removal,
+    Switch,
     Versioning,
+    Window,
 )
 from sos.catalog.schema.results import ListedObject, MemberReplicas
 
@@ -141,6 +144,10 @@ def encode_bucket(record: BucketRecord) -> bytes:
         record.bucket_id,
     )
     more = bucket_details(record)
+    if record.history is not None:
+        limits = record.quota or Quota()
+        past = history_fields(record.history, record.switch)
+        return pack((32, 4, *plain, *more, limits.size_bytes, limits.object_count, past))
     if (quota := record.quota) is not None:
         return pack((32, 3, *plain, *more, quota.size_bytes, quota.object_count))
     return pack((32, 1, *plain) if more == PLAIN_BUCKET else (32, 2, *plain, *more))
@@ -161,11 +168,28 @@ def bucket_details(record: BucketRecord) -> tuple[int, int, str, int, int, int]:
     )
 
 
-def decode_bucket(row_key: bytes, value: bytes) -> BucketRecord:
-    _, _, name, created_ms, object_count, size_bytes, bucket_id, *more = unseal_fields(
-        row_key, value, 32, 5, 11, 13
+def history_fields(history: History, switch: Switch | None) -> tuple[object, ...]:
+    """Return the field that version 4 adds. Retained copies can add up to more than 64 bits."""
+    snapshot_count, newest, image_count, retained_bytes, window = history
+    return snapshot_count, newest, image_count, retained_bytes.to_bytes(16, "big"), window, switch
+
+
+def _history_from(fields: Sequence[Any]) -> tuple[History, Switch | None]:
+    snapshot_count, newest, image_count, retained, window, switch = fields
+    retained_bytes = int.from_bytes(retained, "big")
+    history = History(
+        snapshot_count, newest, image_count, retained_bytes, window and Window(*window)
     )
+    return history, switch and Switch(*switch)
+
+
+def decode_bucket(row_key: bytes, value: bytes) -> BucketRecord:
+    _, version, name, created_ms, object_count, size_bytes, bucket_id, *more = unseal_fields(
+        row_key, value, 32, 5, 11, 13, 14
+    )
+    history, switch = _history_from(more.pop()) if version == 4 else (None, None)
     versioning, versions, owner, access_epoch, configured, uploads, *limits = more or PLAIN_BUCKET
+    has_quota = limits and limits != [None, None]
     return BucketRecord(
         name=name,
         created_ms=created_ms,
@@ -178,7 +202,9 @@ def decode_bucket(row_key: bytes, value: bytes) -> BucketRecord:
         access_epoch=access_epoch,
         configured=configured,
         upload_count=uploads,
-        quota=Quota(size_bytes=limits[0], object_count=limits[1]) if limits else None,
+        quota=Quota(size_bytes=limits[0], object_count=limits[1]) if has_quota else None,
+        history=history,
+        switch=switch,
     )
 
 
@@ -329,7 +355,7 @@ _PLAIN_LISTED: Final[tuple[Any, ...]] = (False, False, NULL_VERSION, 0, 0, "")
 
 
 def is_marker_row(value: bytes) -> bool:
-    """Return whether an object row is a delete marker, from six bytes and without verifying it."""
+    """Return whether a listed row shows no object, from six bytes and without verifying it."""
     return value.startswith(_MARKER_STARTS, CHECKSUM_BYTES)
 
 
@@ -339,7 +365,11 @@ _DETAILED_START: Final = pack((33, 2, *range(21)))[:5]
 _LONGER_STARTS: Final = tuple(
     pack((33, version, *range(count)))[:5] for version, count in enumerate(_OBJECT_COUNTS[2:], 3)
 )
-_MARKER_STARTS: Final = (pack((33, 2, True, *range(20)))[:6], pack((33, 4, True, *range(22)))[:6])
+_MARKER_STARTS: Final = (
+    pack((33, 2, True, *range(20)))[:6],
+    pack((33, 4, True, *range(22)))[:6],
+    pack((221, 1, 0))[:4],  # A key that has only before-images (``history_tables.IMAGE_KEYS``).
+)
 # This bypasses the named tuple's constructor, which is written in Python.
 _listed_object: Final = partial(tuple.__new__, ListedObject)
 

@@ -92,6 +92,12 @@ class Rejection(Enum):
     TOKEN_REUSED = 114  # The saved result belongs to another request.
     TOTAL_SIZE_EXCEEDED = 115  # See ``TOTAL_BYTES_MAX``.
     MEMBERS_TOO_FEW = 170  # The cluster has fewer non-leaving members than replicas.
+    NO_SUCH_SNAPSHOT = 180
+    SNAPSHOT_EXISTS = 181
+    SNAPSHOTS_TOO_MANY = 182
+    TIME_OUTSIDE_WINDOW = 183  # Also if the bucket has no history window.
+    BUCKET_HAS_HISTORY = 184  # A bucket with snapshots or a window cannot be deleted.
+    BUCKET_SWITCHING = 185  # A rollback is running. The command can be sent again afterwards.
 
 
 @value()

@@ -18,7 +18,7 @@ from functools import lru_cache
 from typing import Final, NamedTuple
 
 from sos.catalog.schema.identities import IdentityRecord
-from sos.catalog.schema.model import AccessKeyId, AccessKeyRecord, AccountId
+from sos.catalog.schema.model import ANONYMOUS, AccessKeyId, AccessKeyRecord, AccountId
 
 NO_KEY: Final = AccessKeyId("!session")  # The key in the identity id of a web identity.
 _OPERATOR_PREFIX: Final = "!operator:"
@@ -90,3 +90,9 @@ def parse_identity_id(signer: AccessKeyId) -> IdentitySigner | None:
         account=AccountId(account.removeprefix("@")),
         identities=tuple(zip(rest[::2], map(int, rest[1::2]), strict=True)),
     )
+
+
+def shown_key(signer: AccessKeyId) -> str:
+    """Return the id of the signer's access key for a record that users see, or "" without one."""
+    is_key = plain_id(signer) not in (ANONYMOUS, NO_KEY) and operator_account(signer) is None
+    return plain_id(signer) if is_key else ""

@@ -43,6 +43,7 @@ from sos.catalog.schema.records import CatalogState
 from sos.catalog.schema.results import Rejection, Result
 from sos.catalog.store.blob_writer import BlobRowWriter
 from sos.catalog.store.environment import Transaction
+from sos.catalog.store.history_writer import HistoryWriter
 from sos.catalog.store.part_counter import PartCounter
 from sos.catalog.store.upload_writer import UploadWriter
 from sos.catalog.store.wrapped_keys import KeyRewrapper
@@ -88,6 +89,7 @@ class Batch:
         self._handlers = self._rows.handlers() | self._blobs.handlers() | self._uploads.handlers()
         self._rewrapper = KeyRewrapper(self._rows)
         self._handlers |= self._part_counter.handlers() | self._rewrapper.handlers()
+        self._handlers |= HistoryWriter(self._rows).handlers()
         self._dedupe_entries = dedupe_entries
         self._epoch: int | None = None  # The recovery epoch, loaded on first use.
         self.loss_index = 0  # The last entry that reported the loss of a listed replica.

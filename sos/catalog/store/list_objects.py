@@ -9,10 +9,13 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
+from sos.catalog.schema.history_tables import IMAGE_KEYS
 from sos.catalog.schema.keys import OBJECTS, PIECE, Tree, deep_node, root_node, seek_key, successor
+from sos.catalog.schema.model import Switch
 from sos.catalog.schema.records import decode_listed, is_marker_row, unseal
 from sos.catalog.schema.results import KeyPage
 from sos.catalog.store.environment import Transaction
+from sos.catalog.store.past_rows import merge_past
 from sos.catalog.store.seek import rows_of
 
 # The delete markers that one page may skip, which block the event loop for 8 ms.
@@ -38,6 +41,17 @@ def rows_under(
             unseal(row[1], row[2])
             return
         yield row
+
+
+def visible_rows(
+    transaction: Transaction, bucket_id: int, prefix: bytes, target: bytes, switch: Switch | None
+) -> Iterator[tuple[bytes, bytes, bytes]]:
+    """Like ``rows_under``, but show the past where ``switch`` says so (see ``merge_past``)."""
+    live = rows_under(transaction, bucket_id, prefix, target)
+    if switch is None:
+        return live
+    changed = rows_under(transaction, bucket_id, prefix, target, IMAGE_KEYS)
+    return merge_past(transaction.cursor(), bucket_id, switch, live, changed)
 
 
 def common_prefix(row: tuple[bytes, bytes, bytes], prefix: bytes, delimiter: bytes) -> bytes | None:
@@ -88,6 +102,7 @@ def list_keys(
     limit: int,
     is_inside: bool = False,
     ends_inside: bool = False,
+    switch: Switch | None = None,
 ) -> KeyPage:
     """Return the first ``limit`` keys and common prefixes after ``after``.
 
@@ -107,7 +122,7 @@ def list_keys(
     left = limit
     markers_left = MARKERS_MAX
     while target is not None:
-        rows = rows_under(transaction, bucket_id, start, target)
+        rows = visible_rows(transaction, bucket_id, start, target, switch)
         target = None
         for row in rows:
             key = row[0]

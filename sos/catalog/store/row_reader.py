@@ -16,6 +16,7 @@ from sos.catalog.schema.backups import BackupState, LifecyclePause
 from sos.catalog.schema.codec import decode_formation, decode_member_list, decode_result
 from sos.catalog.schema.feed.change_tables import event_position, events_prefix
 from sos.catalog.schema.feed.changes import EventPosition
+from sos.catalog.schema.history_tables import IMAGE_KEYS, decode_newest_image
 from sos.catalog.schema.model import (
     AccessKeyId,
     AccessKeyRecord,
@@ -34,6 +35,7 @@ from sos.catalog.schema.model import (
     Quota,
     Removal,
     RequestId,
+    Switch,
     UploadId,
     UploadRecord,
     VersionNumber,
@@ -55,8 +57,9 @@ from sos.catalog.schema.tables import (
 from sos.catalog.store.environment import (
     Transaction,
 )
-from sos.catalog.store.list_objects import rows_from
-from sos.catalog.store.seek import check_absent, rows_of, seek
+from sos.catalog.store.list_objects import rows_from, visible_rows
+from sos.catalog.store.past_rows import image_row
+from sos.catalog.store.seek import check_absent, key_before, rows_of, seek
 
 _Value = TypeVar("_Value")
 
@@ -114,6 +117,12 @@ class RowReader:
         """Yield the (database key, value) pairs of a table, beginning at ``start``."""
         return rows_of(self.transaction, table, start)
 
+    def row_before(self, table: bytes, end: bytes) -> tuple[bytes, bytes] | None:
+        """Return the last row before ``end``, if its database key begins with ``table``."""
+        row_key = key_before(self.transaction, end)
+        value = self.read_value(row_key) if row_key.startswith(table) else None
+        return None if value is None else (row_key, value)
+
     def bucket(self, name: str) -> BucketRecord | None:
         """Return the bucket with this name."""
         return self.read_row(keys.bucket_key(name), records.decode_bucket)
@@ -145,6 +154,44 @@ class RowReader:
     def object(self, bucket_id: int, key: str) -> ObjectRecord | None:
         """Return the current version of ``key``."""
         return self.read_row(keys.object_key(bucket_id, key.encode()), records.decode_object)
+
+    def visible_object(self, bucket: BucketRecord, key: str) -> ObjectRecord | None:
+        """Return the current version as readers see it, through the bucket's switch."""
+        switch = bucket.switch
+        if switch is None or not key.startswith(switch.prefix):
+            return self.object(bucket.bucket_id, key)
+        return self._version_at(bucket.bucket_id, key, switch.number)
+
+    def object_at(self, bucket_id: int, key: str, number: int) -> ObjectRecord | None:
+        """Return the object at a number that history keeps. It is never a delete marker."""
+        record = self._version_at(bucket_id, key, number)
+        return None if record is None or record.is_marker else record
+
+    def _version_at(self, bucket_id: int, key: str, number: int) -> ObjectRecord | None:
+        if self.newest_image(bucket_id, key) <= number:
+            return self.object(bucket_id, key)
+        row = image_row(self.transaction.cursor(), bucket_id, key.encode(), number)
+        record = records.decode_object(*row)
+        return record if record.commit_index else None  # No entry wrote an absent key's marker.
+
+    def objects_at(
+        self, bucket_id: int, number: int, prefix: str = "", after: str = ""
+    ) -> Iterator[tuple[str, ObjectRecord | None]]:
+        """Yield keys in order, each with its ``object_at``. Absent ones let a caller stop early."""
+        start = max(prefix.encode(), after.encode() + b"\0")
+        rows = visible_rows(self.transaction, bucket_id, prefix.encode(), start, Switch("", number))
+        for key, row_key, value in rows:
+            if records.is_marker_row(value):
+                unseal(row_key, value)
+                record = None
+            else:
+                record = records.decode_object(row_key, value)
+            yield key.decode(), record
+
+    def newest_image(self, bucket_id: int, key: str) -> int:
+        """Return the number of the last change of ``key`` that has a before-image, or 0."""
+        row_key = keys.tree_key(IMAGE_KEYS, bucket_id, key.encode())
+        return self.read_row(row_key, decode_newest_image) or 0
 
     def setting(self, bucket_id: int, setting: BucketSetting) -> bytes | None:
         """Return a configuration document of a bucket."""

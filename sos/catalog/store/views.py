@@ -21,6 +21,7 @@ from sos.catalog.schema.model import (
     BlobRecord,
     BucketRecord,
     NodeId,
+    Switch,
     UploadId,
 )
 from sos.catalog.schema.records import CatalogState, unseal
@@ -125,6 +126,7 @@ class View(RowReader):
         limit: int,
         is_inside: bool = False,
         ends_inside: bool = False,
+        switch: Switch | None = None,
     ) -> KeyPage:
         """Return the first ``limit`` entries after ``after``. An empty parameter counts as absent.
 
@@ -139,6 +141,7 @@ class View(RowReader):
             limit=limit,
             is_inside=is_inside,
             ends_inside=ends_inside,
+            switch=switch,
         )
 
     def list_versions(

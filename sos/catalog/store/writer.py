@@ -235,6 +235,8 @@ class RowWriter(RowReader):
             self.trail.append(pack(details))
         if (quota := record.quota) is not None:
             self.trail.append(pack((quota.size_bytes, quota.object_count)))
+        if record.history is not None:
+            self.trail.append(pack(records.history_fields(record.history, record.switch)))
 
     def _remove_bucket(self, write: writes.RemoveBucket) -> None:
         self.state.bucket_count -= 1

@@ -43,6 +43,7 @@ from sos.catalog.schema.commands import (
 )
 from sos.catalog.schema.feed.changes import EndFeedLease, RenewFeedLease, SetFeed, TrimFeed
 from sos.catalog.schema.feed.webhooks import PutWebhook, RecordDelivery, RemoveWebhook
+from sos.catalog.schema.history import TrimHistory
 from sos.catalog.schema.identities import ChangeIdentities
 from sos.catalog.schema.replicas.drops import ClearDropped, DropReplicas
 from sos.catalog.schema.replicas.placement import (
@@ -97,6 +98,8 @@ def with_token(command: Command, token: FencingToken) -> Command:
         case BeginHold() | RenewHold() | EndHold() | PauseLifecycle() | ResumeLifecycle():
             return command
         case SetFeed() | RenewFeedLease() | EndFeedLease() | TrimFeed() | RecordDelivery():
+            return command
+        case TrimHistory():
             return command
         case ImportVersion() | ReviseImported() | DeleteImported():
             raise AssertionError("no S3 request changes an import")

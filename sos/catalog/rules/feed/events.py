@@ -9,14 +9,13 @@ from sos.catalog.schema.feed.change_tables import EVENTS
 from sos.catalog.schema.feed.changes import Cause, CurrentVersion, Event, EventPosition
 from sos.catalog.schema.feed.notifications import has_minio_rules
 from sos.catalog.schema.model import (
-    ANONYMOUS,
     AccessKeyId,
     BucketRecord,
     BucketSetting,
     ObjectRecord,
     Versioning,
 )
-from sos.catalog.schema.signers import NO_KEY, operator_account, plain_id
+from sos.catalog.schema.signers import shown_key
 
 
 class EventRecorder:
@@ -48,8 +47,7 @@ class EventRecorder:
         self._is_versioned = bucket.versioning is not Versioning.NEVER
         self._number = position.number
         self._now_ms = now_ms
-        is_key = plain_id(signer) not in (ANONYMOUS, NO_KEY) and operator_account(signer) is None
-        self._access_key = plain_id(signer) if is_key else ""
+        self._access_key = shown_key(signer)
         self._in_transaction = in_transaction
         # The version may be overwritten before delivery, so the event needs its own copy.
         self._keeps_headers = has_notifications(bucket) and has_minio_rules(

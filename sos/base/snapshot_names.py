@@ -1,0 +1,37 @@
+"""The names of bucket snapshots, and the aliases under which S3 clients read them. Pure."""
+
+from __future__ import annotations
+
+import hashlib
+import re
+from typing import Final
+
+ALIAS_SUFFIX: Final = "-s3alias"
+NAME_RULES: Final = "use 1 to 63 characters of a-z and 0-9, with single dots or hyphens inside"
+_NAME: Final = re.compile(r"[a-z0-9]+([.-][a-z0-9]+)*")
+_CHARS_MAX: Final = 63
+_SEPARATOR: Final = "--"  # No snapshot's name has it, so the last one ends the bucket's name.
+
+
+def is_snapshot_name(name: str) -> bool:
+    """Return whether a snapshot can have this name."""
+    return len(name) <= _CHARS_MAX and _NAME.fullmatch(name) is not None
+
+
+def alias_of(bucket: str, name: str) -> str:
+    """Return ``BUCKET--NAME-s3alias``, or a digest of it if that is too long for a bucket name."""
+    alias = f"{bucket}{_SEPARATOR}{name}{ALIAS_SUFFIX}"
+    if len(alias) <= _CHARS_MAX:
+        return alias
+    return f"snapshot-{hashlib.blake2b(alias.encode(), digest_size=16).hexdigest()}{ALIAS_SUFFIX}"
+
+
+def is_alias(name: str) -> bool:
+    """Return whether a bucket name in a request has the form of an alias."""
+    return name.endswith(ALIAS_SUFFIX) and len(name) <= _CHARS_MAX and name.isascii()
+
+
+def split_alias(alias: str) -> tuple[str, str] | None:
+    """Return the bucket and the snapshot that an alias spells out. A digest spells out none."""
+    bucket, _, name = alias.removesuffix(ALIAS_SUFFIX).rpartition(_SEPARATOR)
+    return (bucket, name) if bucket and is_alias(alias) else None

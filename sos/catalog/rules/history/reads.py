@@ -1,0 +1,176 @@
+"""Reads a bucket's snapshots, and the differences between its states. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import replace
+from typing import Any, Final, NamedTuple, Protocol
+
+from sos.base.snapshot_names import alias_of, is_alias, is_snapshot_name
+from sos.catalog.rules.view import CatalogView
+from sos.catalog.schema.fields import NUMBER_MAX
+from sos.catalog.schema.history import BucketSnapshot, HistoryOwner, ImageSpan
+from sos.catalog.schema.history_tables import (
+    HISTORIES,
+    IMAGE_LOG,
+    SNAPSHOT_ORDER,
+    SNAPSHOTS,
+    TIME_MARKS,
+    packed,
+)
+from sos.catalog.schema.keys import NODE_BYTES
+from sos.catalog.schema.model import BucketRecord, EncryptionMode, ObjectRecord, Switch, Window
+from sos.catalog.schema.tables import Key, Record, Table
+
+CURSOR_BYTES: Final = 8 + NODE_BYTES
+SCAN_ROWS_MAX: Final = 1000  # A page of a diff ends after this many changes, even if it is empty.
+
+
+class Rows(Protocol):
+    """The part of a view that reads declared tables."""
+
+    def get(self, table: Table[Key, Record], key: Key) -> Record | None: ...
+
+    def scan_rows(self, table: bytes, start: bytes) -> Iterator[tuple[bytes, bytes]]: ...
+
+
+def bucket_rows(
+    view: Rows, table: Table[Any, Record], bucket_id: int, start: bytes = b""
+) -> Iterator[Record]:
+    """Yield a bucket's records in ``table``, from the key that continues with ``start``."""
+    prefix = table.prefix + packed(bucket_id)
+    return (table.decode(*row) for row in view.scan_rows(prefix, prefix + start))
+
+
+def histories(view: Rows, bucket_id: int = 0) -> Iterator[HistoryOwner]:
+    """Yield the buckets that have history rows, from ``bucket_id`` on."""
+    rows = view.scan_rows(HISTORIES.prefix, HISTORIES.row_key(bucket_id))
+    return (HISTORIES.decode(*row) for row in rows)
+
+
+def owning_bucket(view: CatalogView, owner: HistoryOwner) -> BucketRecord | None:
+    """Return the bucket of a history, unless it was deleted."""
+    bucket = view.bucket(owner.bucket)
+    return bucket if bucket is not None and bucket.bucket_id == owner.bucket_id else None
+
+
+# --- snapshots ------------------------------------------------------------------------------------
+def find_snapshot(view: Rows, bucket: BucketRecord, name: str) -> BucketSnapshot | None:
+    """Return the bucket's snapshot with this name, which can be any text."""
+    return view.get(SNAPSHOTS, alias_of(bucket.name, name)) if is_snapshot_name(name) else None
+
+
+def find_alias(view: Rows, alias: str) -> BucketSnapshot | None:
+    """Return the snapshot with this alias, which can be any text."""
+    return view.get(SNAPSHOTS, alias) if is_alias(alias) else None
+
+
+def snapshots_of(
+    view: Rows, bucket_id: int, number: int = 0, after: str = ""
+) -> Iterator[BucketSnapshot]:
+    """Yield snapshots by number and name, beginning at ``number`` with names above ``after``."""
+    return bucket_rows(view, SNAPSHOT_ORDER, bucket_id, packed(number) + after.encode() + b"\0")
+
+
+def snapshots_with_key(
+    view: CatalogView, bucket_id: int, key: str, number: int = 0, after: str = ""
+) -> Iterator[tuple[BucketSnapshot, ObjectRecord | None]]:
+    """Yield each of ``snapshots_of`` with the object that it holds under ``key``, if any."""
+    for snapshot in snapshots_of(view, bucket_id, number, after):
+        yield snapshot, view.object_at(bucket_id, key, snapshot.number)
+
+
+def bucket_at(bucket: BucketRecord, number: int) -> BucketRecord:
+    """Return a record through which readers see all keys at ``number``. Never store it."""
+    return replace(bucket, switch=Switch("", number))
+
+
+# --- the window -----------------------------------------------------------------------------------
+def window_start_ms(window: Window, now_ms: int) -> int:
+    """Return the earliest time whose state the window offers."""
+    return max(window.since_ms, now_ms - window.keep_s * 1000)
+
+
+def number_at(view: Rows, bucket: BucketRecord, at_ms: int, now_ms: int) -> int | None:
+    """Return the number of the state at the start of a second, or None if it is not in the window.
+
+    The result is ``NUMBER_MAX`` if the bucket has not changed since.
+    """
+    window = bucket.window
+    if window is None or not window_start_ms(window, now_ms) <= at_ms <= now_ms:
+        return None
+    marks = bucket_rows(view, TIME_MARKS, bucket.bucket_id, packed(window.opened, at_ms // 1000))
+    latest = NUMBER_MAX if bucket.switch is None else bucket.switch.number
+    return next((mark.number for mark in marks), latest)
+
+
+# --- differences ----------------------------------------------------------------------------------
+class Difference(NamedTuple):
+    """A key that was added (``old`` is None), deleted (``new`` is None) or changed."""
+
+    key: str
+    old: ObjectRecord | None
+    new: ObjectRecord | None
+
+
+class DiffPage(NamedTuple):
+    """Differences in the order of each key's first change. The last page has no ``cursor``."""
+
+    differences: list[Difference]
+    cursor: bytes | None
+
+
+def spans_after(
+    view: Rows, bucket_id: int, number: int, cursor: bytes = b""
+) -> Iterator[tuple[bytes, ImageSpan]]:
+    """Yield the cursor and span of each before-image written after ``number`` and ``cursor``.
+
+    Each key that has changed since a kept ``number`` has exactly one span with ``since <= number``.
+    """
+    prefix = IMAGE_LOG.prefix + packed(bucket_id)
+    start = max(packed(number + 1), cursor[:CURSOR_BYTES] + b"\0")
+    for row_key, stored in view.scan_rows(prefix, prefix + start):
+        yield row_key[len(prefix) :], IMAGE_LOG.decode(row_key, stored)
+
+
+def diff(
+    view: CatalogView,
+    bucket: BucketRecord,
+    old: int,
+    new: int | None = None,
+    *,
+    prefix: str = "",
+    cursor: bytes = b"",
+    limit: int = SCAN_ROWS_MAX,
+) -> DiffPage:
+    """Compare the states at two numbers, in either order. None stands for what readers see now."""
+    first, last = sorted((old, NUMBER_MAX if new is None else new))
+    target = bucket if new is None else bucket_at(bucket, new)
+    found: list[Difference] = []
+    for scanned, (place, span) in enumerate(spans_after(view, bucket.bucket_id, first, cursor)):
+        if span.until > last:
+            break
+        if len(found) >= limit or scanned >= SCAN_ROWS_MAX:
+            return DiffPage(found, cursor)
+        cursor = place
+        if span.since <= first and span.key.startswith(prefix):
+            before = view.object_at(bucket.bucket_id, span.key, old)
+            after = view.visible_object(target, span.key)
+            if not is_same_object(before, after):
+                found.append(Difference(span.key, before, after if _content(after) else None))
+    return DiffPage(found, None)
+
+
+def is_same_object(one: ObjectRecord | None, other: ObjectRecord | None) -> bool:
+    """Compare content, metadata, tags and encryption, but not times, versions, ACLs or locks."""
+    return _content(one) == _content(other)
+
+
+def _content(record: ObjectRecord | None) -> tuple[object, ...]:
+    if record is None or record.is_marker:
+        return ()
+    protection: object = None
+    if (encryption := record.encryption) is not None:
+        # The same bytes under another customer key are lost to the holder of the first key.
+        protection = encryption if encryption.mode is EncryptionMode.SSE_C else encryption.mode
+    return record.etag, record.size_bytes, record.checksum, record.headers, record.tags, protection

@@ -1,0 +1,52 @@
+"""Keeps the before-images of the changes that ``BucketChange`` makes. Pure."""
+
+from __future__ import annotations
+
+from sos.catalog.rules.view import AddImage, CatalogView, PutRow, Write
+from sos.catalog.schema.history import ImageSpan, TimeMark
+from sos.catalog.schema.history_tables import TIME_MARKS
+from sos.catalog.schema.model import BucketRecord, History, ObjectRecord, Window
+
+
+class ImageRecorder:
+    """Collects the before-images of one command. ``history`` is for the bucket's new row."""
+
+    __slots__ = ("_bucket", "_keys", "_now_ms", "_number", "_view", "history", "writes")
+
+    def __init__(self, view: CatalogView, bucket: BucketRecord, number: int, now_ms: int) -> None:
+        assert bucket.history is not None
+        self.history = bucket.history
+        self.writes: list[Write] = []
+        self._view = view
+        self._bucket = bucket
+        self._number = number
+        self._now_ms = now_ms
+        self._keys: set[str] = set()
+
+    def keep(self, key: str, record: ObjectRecord) -> bool:
+        """Keep ``record`` if a snapshot or the window shows it, and return whether it is kept."""
+        if key in self._keys:
+            return False
+        self._keys.add(key)
+        snapshot_count, newest, image_count, retained_bytes, window = self.history
+        since = self._view.newest_image(self._bucket.bucket_id, key)
+        if window is not None:
+            window = self._mark_time(window)
+        elif since > newest:
+            return False
+        span = ImageSpan(key, since, self._number)
+        self.writes.append(AddImage(self._bucket.bucket_id, span, record))
+        retained_bytes += record.size_bytes
+        self.history = History(snapshot_count, newest, image_count + 1, retained_bytes, window)
+        return True
+
+    def _mark_time(self, window: Window) -> Window:
+        """Write a mark before the first change of a second. The marks never go back in time."""
+        time_s = max(self._now_ms, window.since_ms) // 1000
+        if time_s < window.unmarked_s:
+            return window
+        switch = self._bucket.switch  # No mark may name a state in the middle of a switch.
+        mark = TimeMark(window.opened, time_s, switch.number if switch else self._number - 1)
+        key = (self._bucket.bucket_id, window.opened, time_s)
+        self.writes.append(PutRow(TIME_MARKS, key, mark, is_new=True))
+        return window._replace(unmarked_s=time_s + 1)

@@ -1,0 +1,156 @@
+"""The rules that create and delete snapshots, and set a bucket's history window. Pure."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from sos.catalog.rules.bucket import authorized_bucket
+from sos.catalog.rules.history.reads import find_snapshot, number_at, snapshots_of
+from sos.catalog.rules.history.trimming import queue_trim
+from sos.catalog.rules.registry import rule_for
+from sos.catalog.rules.view import CatalogView, Decision, DeleteRow, PutBucket, PutRow, Write
+from sos.catalog.schema.commands import Position
+from sos.catalog.schema.history import (
+    SNAPSHOTS_MAX,
+    BucketSnapshot,
+    CreateSnapshot,
+    DeleteSnapshot,
+    HistoryOwner,
+    SetHistoryWindow,
+)
+from sos.catalog.schema.history_tables import HISTORIES, SNAPSHOT_ORDER, SNAPSHOTS, packed
+from sos.catalog.schema.model import BucketRecord, History, Window
+from sos.catalog.schema.results import Done, Rejection
+from sos.catalog.schema.signers import shown_key
+
+
+@rule_for(CreateSnapshot)
+def decide_create_snapshot(
+    view: CatalogView, command: CreateSnapshot, position: Position
+) -> Decision:
+    """Create a snapshot. The result says whether the same call has created it before."""
+    bucket = authorized_bucket(view, command)
+    if isinstance(bucket, Rejection):
+        return Decision(bucket)
+    existing = find_snapshot(view, bucket, command.name)
+    if existing is not None and command.token and existing.token == command.token:
+        return Decision(Done(existed=True))
+    number, time_ms = position.number, command.now_ms
+    if command.at_ms is not None:
+        past = number_at(view, bucket, command.at_ms, command.now_ms)
+        if past is None:
+            return Decision(Rejection.TIME_OUTSIDE_WINDOW)
+        number, time_ms = min(past, number), command.at_ms // 1000 * 1000
+    snapshot = BucketSnapshot(
+        bucket=bucket.name,
+        name=command.name,
+        number=number,
+        time_ms=time_ms,
+        created_ms=command.now_ms,
+        creator=shown_key(command.access_key),
+        token=command.token,
+    )
+    added = add_snapshot(view, bucket, snapshot)
+    if isinstance(added, Rejection):
+        return Decision(added)
+    bucket, writes = added
+    return Decision(Done(existed=False), [*writes, PutBucket(bucket)])
+
+
+def add_snapshot(
+    view: CatalogView, bucket: BucketRecord, snapshot: BucketSnapshot
+) -> tuple[BucketRecord, list[Write]] | Rejection:
+    """Return the bucket's new row, which the caller stores, and the other writes.
+
+    The same command must not change an object of the bucket.
+    """
+    history, writes = _begin_history(bucket)
+    if bucket.switch is not None:
+        return Rejection.BUCKET_SWITCHING
+    if view.get(SNAPSHOTS, snapshot.alias) is not None:
+        return Rejection.SNAPSHOT_EXISTS
+    if history.snapshot_count >= SNAPSHOTS_MAX:
+        return Rejection.SNAPSHOTS_TOO_MANY
+    writes += [
+        PutRow(SNAPSHOTS, snapshot.alias, snapshot),
+        PutRow(SNAPSHOT_ORDER, (bucket.bucket_id, snapshot.number, snapshot.name), snapshot),
+    ]
+    history = history._replace(
+        snapshot_count=history.snapshot_count + 1, newest=max(history.newest, snapshot.number)
+    )
+    return replace(bucket, history=history), writes
+
+
+@rule_for(DeleteSnapshot)
+def decide_delete_snapshot(
+    view: CatalogView, command: DeleteSnapshot, position: Position
+) -> Decision:
+    """Delete a snapshot."""
+    bucket = authorized_bucket(view, command)
+    if isinstance(bucket, Rejection):
+        return Decision(bucket)
+    snapshot = find_snapshot(view, bucket, command.name)
+    if snapshot is None:
+        return Decision(Rejection.NO_SUCH_SNAPSHOT)
+    bucket, writes = remove_snapshot(view, bucket, snapshot, position)
+    return Decision(Done(), [*writes, PutBucket(bucket)])
+
+
+def remove_snapshot(
+    view: CatalogView, bucket: BucketRecord, snapshot: BucketSnapshot, position: Position
+) -> tuple[BucketRecord, list[Write]]:
+    """Return the bucket's new row, which the caller stores, and the other writes.
+
+    A command that removes the newest snapshot must not remove another.
+    """
+    history, bucket_id = bucket.history, bucket.bucket_id
+    assert history is not None, "a bucket with a snapshot has no history"
+    place = (bucket_id, snapshot.number, snapshot.name)
+    following = next(snapshots_of(view, *place), None)
+    newest = history.newest
+    if following is None and newest == snapshot.number:
+        row = view.row_before(
+            SNAPSHOT_ORDER.prefix + packed(bucket_id), SNAPSHOT_ORDER.row_key(place)
+        )
+        newest = 0 if row is None else SNAPSHOT_ORDER.decode(*row).number
+    # A later before-image that this snapshot shows is also shown by the following one.
+    end = position.number if following is None else following.number
+    writes: list[Write] = [
+        DeleteRow(SNAPSHOTS, snapshot.alias),
+        DeleteRow(SNAPSHOT_ORDER, place),
+        queue_trim(view, bucket_id, snapshot.number, end),
+    ]
+    history = history._replace(snapshot_count=history.snapshot_count - 1, newest=newest)
+    return replace(bucket, history=history), writes
+
+
+@rule_for(SetHistoryWindow)
+def decide_set_history_window(
+    view: CatalogView, command: SetHistoryWindow, position: Position
+) -> Decision:
+    """Open, resize or discard the window. The result says whether the bucket had one."""
+    bucket = authorized_bucket(view, command)
+    if isinstance(bucket, Rejection):
+        return Decision(bucket)
+    if bucket.switch is not None:
+        return Decision(Rejection.BUCKET_SWITCHING)
+    history, writes = _begin_history(bucket)
+    window, number = history.window, position.number
+    if window is None:
+        if not command.keep_s:
+            return Decision(Done(existed=False))
+        window = Window(command.keep_s, opened=number, floor=number, since_ms=command.now_ms)
+    elif command.keep_s:
+        window = window._replace(keep_s=command.keep_s)
+    else:
+        writes.append(queue_trim(view, bucket.bucket_id, window.floor, number))
+        window = None
+    writes.append(PutBucket(replace(bucket, history=history._replace(window=window))))
+    return Decision(Done(existed=history.window is not None), writes)
+
+
+def _begin_history(bucket: BucketRecord) -> tuple[History, list[Write]]:
+    if bucket.history is not None:
+        return bucket.history, []
+    owner = HistoryOwner(bucket.bucket_id, bucket.name)
+    return History(), [PutRow(HISTORIES, bucket.bucket_id, owner)]

@@ -1,0 +1,53 @@
+"""Writes the three rows of a before-image: the record, its log entry and its key."""
+
+from __future__ import annotations
+
+from sos.catalog.rules.view import AddImage, RemoveImage
+from sos.catalog.schema.history_tables import (
+    IMAGE_KEYS,
+    IMAGE_LOG,
+    IMAGES,
+    encode_newest_image,
+    image_id,
+    key_digest,
+    packed,
+)
+from sos.catalog.schema.keys import PIECE, tree_key
+from sos.catalog.store.writer import Handlers, RowWriter
+
+
+class HistoryWriter:
+    """Performs the writes of before-images. The rules count their references."""
+
+    def __init__(self, rows: RowWriter) -> None:
+        self._rows = rows
+
+    def handlers(self) -> Handlers:
+        """Return the method that performs each kind of write."""
+        return {AddImage: self._add, RemoveImage: self._remove}
+
+    def _add(self, write: AddImage) -> None:
+        rows, span, key = self._rows, write.span, write.span.key.encode()
+        image = (write.bucket_id, key_digest(key), span.until)
+        rows.add(IMAGES.row_key(image), IMAGES.encode(write.record))
+        rows.add(IMAGE_LOG.row_key(image), IMAGE_LOG.encode(span))
+        store = rows.replace if span.since else rows.add
+        store(tree_key(IMAGE_KEYS, write.bucket_id, key), encode_newest_image(span.until))
+        if not span.since and len(key) > PIECE:
+            rows.count_pointers(write.bucket_id, key, 1, IMAGE_KEYS)
+
+    def _remove(self, write: RemoveImage) -> None:
+        rows, span, key = self._rows, write.span, write.span.key.encode()
+        bucket_id, digest = write.bucket_id, key_digest(key)
+        image = (bucket_id, digest, span.until)
+        rows.take(IMAGES.row_key(image))
+        rows.take(IMAGE_LOG.row_key(image))
+        if rows.newest_image(bucket_id, span.key) != span.until:
+            return
+        row_key = tree_key(IMAGE_KEYS, bucket_id, key)
+        older = rows.row_before(IMAGES.prefix + packed(bucket_id) + digest, IMAGES.row_key(image))
+        if older is None:
+            rows.take(row_key)
+            rows.count_pointers(bucket_id, key, -1, IMAGE_KEYS)
+        else:
+            rows.replace(row_key, encode_newest_image(image_id(older[0])[2]))
