@@ -22,8 +22,8 @@ from sos.raft.node import RaftNode
 
 # The levels that a new cluster can adopt, highest first.
 _ADOPTED_LEVELS: Final = (
-    LEVEL_IDENTITIES,
     LEVEL_SNAPSHOTS,
+    LEVEL_IDENTITIES,
     LEVEL_HOLDER_INDEX,
     LEVEL_TRANSACTIONS,
     LEVEL_QUOTAS,
