@@ -44,6 +44,7 @@ from sos.s3.errors import (
     MethodNotAllowed,
     NoSuchBucket,
     NoSuchKey,
+    NoSuchSnapshot,
     NoSuchUpload,
     NoSuchVersion,
     PreconditionFailed,
@@ -51,6 +52,9 @@ from sos.s3.errors import (
     S3Error,
     ServiceUnavailable,
     SlowDown,
+    SnapshotAlreadyExists,
+    TimeOutsideHistory,
+    TooManySnapshots,
 )
 from sos.service.encryption.key_requests import NoMasterKey
 
@@ -151,6 +155,22 @@ def s3_error_for(rejection: Rejection, subject: Subject) -> S3Error:
             return BucketAlreadyExists(subject.bucket)
         case Rejection.BUCKET_NOT_EMPTY:
             return BucketNotEmpty(subject.bucket)
+        case Rejection.BUCKET_HAS_HISTORY:
+            return BucketNotEmpty(
+                subject.bucket,
+                message="The bucket has snapshots or a history window. Remove them first, or use"
+                " `sos bucket delete --force`.",
+            )
+        case Rejection.BUCKET_SWITCHING:
+            return _try_again("A rollback of the bucket is running")
+        case Rejection.NO_SUCH_SNAPSHOT:
+            return NoSuchSnapshot()
+        case Rejection.SNAPSHOT_EXISTS:
+            return SnapshotAlreadyExists()
+        case Rejection.TIME_OUTSIDE_WINDOW:
+            return TimeOutsideHistory()
+        case Rejection.SNAPSHOTS_TOO_MANY:
+            return TooManySnapshots()
         case Rejection.NO_SUCH_KEY:
             return NoSuchKey(subject.key)
         case Rejection.NO_SUCH_VERSION:
