@@ -107,7 +107,7 @@ class LifecycleScan:
                 if count:
                     log.info("expiry.bucket.done", bucket=bucket.name, proposed=count)
                 proposed += count
-                if self._access.peek(partial(is_paused, bucket=bucket.name)):
+                if self._access.peek(partial(_must_wait, name=bucket.name)):
                     continue  # Apply ignored the proposals that followed the pause.
                 if any(is_due(rule.date_ms, now_ms) for rule in rules):
                     # A rule's date has passed, so new objects expire at once. Scan again next time.
@@ -155,12 +155,18 @@ class LifecycleScan:
         await asyncio.sleep((self._clock.monotonic() - started_s) * _SLEEP_FACTOR)
 
 
+def _must_wait(view: View, name: str) -> bool:
+    """Return whether the bucket's rules are paused, by the operator or by a running switch."""
+    bucket = view.bucket(name)
+    return is_paused(view, name) or (bucket is not None and bucket.switch is not None)
+
+
 def _buckets_with_rules(view: View) -> list[tuple[BucketRecord, Rules]]:
     bit = 1 << BucketSetting.LIFECYCLE.value
     return [
         (bucket, lifecycle(view, bucket))
         for bucket in view.buckets()
-        if bucket.configured & bit and not is_paused(view, bucket.name)
+        if bucket.configured & bit and not _must_wait(view, bucket.name)
     ]
 
 

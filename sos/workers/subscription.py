@@ -201,7 +201,7 @@ class Subscription:
             return _Step(stored, floor, is_gap=True)
         configuration = view.setting(bucket.bucket_id, BucketSetting.NOTIFICATION)
         rules = unpack_notifications(configuration or b"")
-        for entry in islice(events_after(view, bucket.bucket_id, position), _SCAN_ROWS_MAX):
+        for entry in islice(events_after(view, bucket, position), _SCAN_ROWS_MAX):
             rule = matching_rule(rules, self._webhook, entry.event)
             rule = rule or matching_minio_rule(rules, self._webhook, entry.event)
             if rule is not None:

@@ -9,6 +9,7 @@ from sos.catalog.rules.feed.feed_state import expire_events, setting_writes
 from sos.catalog.rules.feed.webhooks import delivery_writes
 from sos.catalog.rules.fencing import account_of, has_other_rights, is_outdated_identity
 from sos.catalog.rules.registry import rule_for
+from sos.catalog.rules.task_state import conflicts_with_switch
 from sos.catalog.rules.view import (
     AbandonUploads,
     CatalogView,
@@ -38,7 +39,7 @@ from sos.catalog.schema.model import (
     Versioning,
 )
 from sos.catalog.schema.results import Done, Rejection
-from sos.catalog.schema.tables import LIFECYCLE_PAUSES
+from sos.catalog.schema.tables import LIFECYCLE_PAUSES, RUNNING_TASKS, SCHEDULES
 
 # Authorization depends on these settings. A request that was authorized before one of them changed
 # must be authorized again.
@@ -68,7 +69,8 @@ class AuthorizedCommand(Protocol):
 def authorized_bucket(view: CatalogView, command: AuthorizedCommand) -> BucketRecord | Rejection:
     """Return the command's bucket, unless the key was revoked or the authorization is stale.
 
-    A bucket that never had access settings admits only its owner.
+    A bucket that never had access settings admits only its owner. A running switch admits no
+    command that touches its keys.
     """
     account = account_of(view, command.access_key)
     bucket = view.bucket(command.bucket)
@@ -80,6 +82,8 @@ def authorized_bucket(view: CatalogView, command: AuthorizedCommand) -> BucketRe
         return Rejection.ACCESS_CHANGED
     if has_other_rights(view, command.access_key):
         return Rejection.ACCESS_CHANGED
+    if bucket.switch is not None and conflicts_with_switch(bucket, command):
+        return Rejection.BUCKET_SWITCHING
     return bucket
 
 
@@ -98,12 +102,8 @@ def decide_create_bucket(view: CatalogView, command: CreateBucket, position: Pos
         return Decision(Rejection.INVALID_ACCESS_KEY)
     if is_outdated_identity(view, command.access_key):
         return Decision(Rejection.ACCESS_CHANGED)
-    there = view.bucket(command.bucket)
-    if there is not None:
-        is_own = there.owner == owner
-        return Decision(
-            Rejection.BUCKET_ALREADY_OWNED_BY_YOU if is_own else Rejection.BUCKET_ALREADY_EXISTS
-        )
+    if (refusal := name_refusal(view, command.bucket, owner)) is not None:
+        return Decision(refusal)
     bucket_id = position.number
     settings = dict(command.settings)
     record = BucketRecord(
@@ -123,6 +123,23 @@ def decide_create_bucket(view: CatalogView, command: CreateBucket, position: Pos
     return Decision(Done(existed=False), [*rows, PutBucket(record)])
 
 
+def name_refusal(view: CatalogView, name: str, owner: AccountId | None) -> Rejection | None:
+    """Return why ``owner`` cannot have a new bucket with this name, or None."""
+    if (there := view.bucket(name)) is None:
+        return None if view.get(RUNNING_TASKS, name) is None else Rejection.FORK_IN_PROGRESS
+    is_own = there.owner == owner
+    return Rejection.BUCKET_ALREADY_OWNED_BY_YOU if is_own else Rejection.BUCKET_ALREADY_EXISTS
+
+
+def removal_writes(bucket: BucketRecord) -> list[Write]:
+    """Return the writes that remove a bucket's row and its configuration documents."""
+    settings = (one for one in BucketSetting if bucket.configured >> one.value & 1)
+    return [
+        RemoveBucket(bucket.name),
+        *(PutSetting(bucket.bucket_id, one, None) for one in settings),
+    ]
+
+
 @rule_for(DeleteBucket)
 def decide_delete_bucket(view: CatalogView, command: DeleteBucket, position: Position) -> Decision:
     """Delete a bucket that has no objects, versions or delete markers, and abort its uploads."""
@@ -133,12 +150,9 @@ def decide_delete_bucket(view: CatalogView, command: DeleteBucket, position: Pos
         return Decision(Rejection.BUCKET_NOT_EMPTY)
     if bucket.keeps_history:
         return Decision(Rejection.BUCKET_HAS_HISTORY)
-    writes: list[Write] = [RemoveBucket(command.bucket)]
-    writes.extend(
-        PutSetting(bucket.bucket_id, setting, None)
-        for setting in BucketSetting
-        if bucket.configured >> setting.value & 1
-    )
+    writes = removal_writes(bucket)
+    if view.get(SCHEDULES, bucket.name) is not None:
+        writes.append(DeleteRow(SCHEDULES, bucket.name))
     if view.get(LIFECYCLE_PAUSES, bucket.name) is not None:
         writes.append(DeleteRow(LIFECYCLE_PAUSES, bucket.name))
     if is_recording(bucket):

@@ -15,6 +15,7 @@ from sos.catalog.rules.encryption_default import encryption_refusal
 from sos.catalog.rules.master_keys import master_key_refusal
 from sos.catalog.rules.multipart import Assembled, assemble
 from sos.catalog.rules.registry import rule_for
+from sos.catalog.rules.task_state import is_switching
 from sos.catalog.rules.versions import BucketChange, has_lock, new_marker
 from sos.catalog.rules.view import CatalogView, Decision, FinishUpload, PutRow, Write
 from sos.catalog.schema.commands import (
@@ -90,6 +91,8 @@ def import_refusal(
     view: CatalogView, bucket: BucketRecord, command: ImportVersion
 ) -> Rejection | None:
     """Return why the version cannot become current, whatever its content is."""
+    if is_switching(bucket, command.key):
+        return Rejection.BUCKET_SWITCHING
     if bucket.versioning is Versioning.NEVER and not command.is_null:
         return Rejection.BUCKET_NEVER_VERSIONED
     if command.lock is not None and not has_lock(bucket):
@@ -248,6 +251,8 @@ def _find(
     bucket = view.bucket(command.bucket)
     if bucket is None:
         return Rejection.NO_SUCH_BUCKET
+    if is_switching(bucket, command.key):
+        return Rejection.BUCKET_SWITCHING
     record = view.version(bucket.bucket_id, command.key, command.version)
     if record is None or record.version != command.version:
         return Rejection.NO_SUCH_VERSION

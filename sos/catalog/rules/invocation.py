@@ -12,13 +12,16 @@ from sos.catalog.schema.commands import ConditionalWrite, Idempotent, Position
 from sos.catalog.schema.results import Rejection, Result, Transacted, TransactionRefused
 from sos.catalog.schema.transaction import Transact
 
-# These rejections are not answers for the client. The gateway corrects the command and proposes it
-# again, so saving one would make the call fail for good.
+# These rejections are not final. The gateway corrects the command and proposes it again, or the
+# client retries, so saving one would make the call fail for good.
 TRANSIENT_REJECTIONS: Final = frozenset(
     {
         Rejection.ACCESS_CHANGED,
         Rejection.BLOB_ALREADY_NAMED,
         Rejection.BLOB_BELOW_FLOOR,
+        Rejection.BUCKET_SWITCHING,
+        Rejection.FORK_IN_PROGRESS,
+        Rejection.TASKS_TOO_MANY,
         Rejection.DELETE_NEEDS_TIME,
         Rejection.ENCRYPTION_REQUIRED,
         Rejection.HOLDERS_TOO_FEW,

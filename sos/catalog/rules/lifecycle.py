@@ -11,6 +11,7 @@ from typing import Final
 
 from sos.catalog.rules.bucket import recounted
 from sos.catalog.rules.registry import rule_for
+from sos.catalog.rules.task_state import is_switching
 from sos.catalog.rules.versions import BucketChange, lifecycle
 from sos.catalog.rules.view import (
     CatalogView,
@@ -81,7 +82,7 @@ def decide_expire(view: CatalogView, command: Expire, position: Position) -> Dec
     # Handle noncurrent versions first. Expiring a current version makes it noncurrent, or replaces
     # the null version.
     for due in sorted(command.versions, key=lambda due: due.version is None):
-        if due.rule < len(rules):
+        if due.rule < len(rules) and not is_switching(bucket, due.key):
             _expire_version(change, view, bucket, rules[due.rule], due, command.now_ms)
     aborted: dict[UploadId, UploadRecord] = {}
     for upload, rule in command.uploads:

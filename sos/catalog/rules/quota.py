@@ -10,10 +10,11 @@ from dataclasses import replace
 
 from sos.catalog.rules.registry import rule_for
 from sos.catalog.rules.view import CatalogView, Decision, PutBucket
+from sos.catalog.schema.bucket_tasks import TaskPhase
 from sos.catalog.schema.commands import Position, SetBucketQuota
 from sos.catalog.schema.model import BucketRecord, Quota, UploadId
 from sos.catalog.schema.results import Done, Rejection
-from sos.catalog.schema.tables import PARTS
+from sos.catalog.schema.tables import PARTS, RUNNING_TASKS
 
 
 @rule_for(SetBucketQuota)
@@ -48,9 +49,13 @@ def quota_refusal(
     if quota is None:
         return None
     usage = view.usage(bucket)
+    used_bytes, used_objects = usage.charged_bytes, usage.charged_objects
+    task = None if bucket.switch is None else view.get(RUNNING_TASKS, bucket.name)
+    if task is not None and task.phase is TaskPhase.APPLYING:  # It can no longer be refused.
+        used_bytes, used_objects = used_bytes + task.net_bytes, used_objects + task.net_objects
     for used, added, limit in (
-        (usage.charged_bytes, added_bytes, quota.size_bytes),
-        (usage.charged_objects, added_objects, quota.object_count),
+        (used_bytes, added_bytes, quota.size_bytes),
+        (used_objects, added_objects, quota.object_count),
     ):
         if limit is not None and added > 0 and used + added > limit:
             return Rejection.QUOTA_EXCEEDED

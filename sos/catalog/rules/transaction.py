@@ -18,7 +18,7 @@ from sos.catalog.rules.encryption_default import encryption_refusal, requires_en
 from sos.catalog.rules.invocation import TRANSIENT_REJECTIONS
 from sos.catalog.rules.master_keys import master_key_refusal
 from sos.catalog.rules.registry import rule_for
-from sos.catalog.rules.versions import BucketChange
+from sos.catalog.rules.versions import BucketChange, as_new_version
 from sos.catalog.rules.view import CatalogView, Decision, Write
 from sos.catalog.schema.commands import Position
 from sos.catalog.schema.feed.changes import Cause
@@ -236,15 +236,7 @@ class _Planner:
             return Rejection.SOURCE_HAS_CUSTOMER_KEY
         self._change.references.share(source)
         return replace(
-            source,
-            modified_ms=self._command.modified_ms,
-            commit_index=self._position.index,
-            number=0,
-            is_null=True,
-            older=0,
-            null_order=0,
+            as_new_version(source, self._command.modified_ms, self._position.index),
             acl=copy.acl,
             owner=owner_of_object(self._view, self._bucket, self._command.access_key, copy.acl),
-            lock=None,
-            origin=None,
         )

@@ -32,6 +32,7 @@ from sos.catalog.schema.lifecycle import NO_RULES, Rules, first_expiry, unpack_r
 from sos.catalog.schema.model import (
     ANONYMOUS,
     AccessKeyId,
+    AccountId,
     BucketRecord,
     BucketSetting,
     Checksum,
@@ -102,6 +103,23 @@ def put_quota_refusal(
     change = BucketChange(view, bucket, Position(index=0, ordinal=0), now_ms=0)
     change.place(key, replace(new_marker(0, 0), is_marker=False, size_bytes=size_bytes))
     return change.quota_refusal()
+
+
+def as_new_version(source: ObjectRecord, modified_ms: int, commit_index: int) -> ObjectRecord:
+    """Return an unplaced record with the bytes, metadata and tags of ``source``, and no more."""
+    return replace(
+        source,
+        modified_ms=modified_ms,
+        commit_index=commit_index,
+        number=0,
+        is_null=True,
+        older=0,
+        null_order=0,
+        acl="",
+        owner=AccountId(""),
+        lock=None,
+        origin=None,
+    )
 
 
 def new_marker(modified_ms: int, commit_index: int) -> ObjectRecord:

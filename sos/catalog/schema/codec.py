@@ -62,6 +62,7 @@ from sos.catalog.schema.results import (
     PartRefused,
     Rejection,
     Result,
+    TaskStarted,
     Transacted,
     TransactionRefused,
     UploadCreated,
@@ -165,11 +166,14 @@ def encode_result(result: Result) -> bytes:
         return pack(_TRANSACTED.encoder(1, 110, 1)(result))
     if type(result) is TransactionRefused:
         return pack(_TRANSACTION_REFUSED.encoder(1, 111, 1)(result))
+    if type(result) is TaskStarted:
+        return pack((105, 1, result.task_id))
     assert type(result) is Rejection
     return pack((4, 1, result.value))
 
 
 _NOTHING_MORE_STORED: Final = (None, False, None)
+_TASK_STARTED: Final = Layout(TaskStarted)
 _TRANSACTED: Final = Layout(Transacted)
 _TRANSACTION_REFUSED: Final = Layout(TransactionRefused)
 
@@ -264,6 +268,7 @@ _RESULTS: Final[dict[tuple[int, int], Callable[[list[Any]], Result]]] = {
     (6, 1): _upload_created,
     (6, 2): _upload_created,
     (7, 1): _part_refused,
+    (105, 1): lambda fields: TaskStarted(**_TASK_STARTED.decode(fields)),
     (110, 1): lambda fields: Transacted(**_TRANSACTED.decode(fields)),
     (111, 1): lambda fields: TransactionRefused(**_TRANSACTION_REFUSED.decode(fields)),
 }

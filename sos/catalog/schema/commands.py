@@ -38,6 +38,14 @@ from sos.base.features import (
 from sos.base.key_wrapping import WrappedKey
 from sos.base.values import value
 from sos.catalog.schema.backups import CompletedBackup, HoldId, LifecyclePause, PauseReason
+from sos.catalog.schema.bucket_tasks import (
+    AdvanceTask,
+    RunSchedule,
+    SetSnapshotSchedule,
+    StartFork,
+    StartRollback,
+    TaskCommand,
+)
 from sos.catalog.schema.encryption import SALT_BYTES, encryption_fields, encryption_from
 from sos.catalog.schema.feed.changes import (
     EndFeedLease,
@@ -1039,6 +1047,11 @@ command(101, Version(1, LEVEL_SNAPSHOTS))(CreateSnapshot)
 command(102, Version(1, LEVEL_SNAPSHOTS))(DeleteSnapshot)
 command(103, Version(1, LEVEL_SNAPSHOTS))(SetHistoryWindow)
 command(104, Version(1, LEVEL_SNAPSHOTS))(TrimHistory)
+command(105, Version(1, LEVEL_SNAPSHOTS))(StartRollback)
+command(106, Version(1, LEVEL_SNAPSHOTS))(StartFork)
+command(107, Version(1, LEVEL_SNAPSHOTS))(AdvanceTask)
+command(108, Version(1, LEVEL_SNAPSHOTS))(SetSnapshotSchedule)
+command(109, Version(1, LEVEL_SNAPSHOTS))(RunSchedule)
 
 
 # --- wrappers -------------------------------------------------------------------------------------
@@ -1247,6 +1260,7 @@ Command = (
     | SetDefaultEncryption
     | FeedCommand
     | HistoryCommand
+    | TaskCommand
     | RecordDelivery
     | PutObjectTags
     | PutObjectAcl

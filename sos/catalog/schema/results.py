@@ -98,6 +98,9 @@ class Rejection(Enum):
     TIME_OUTSIDE_WINDOW = 183  # Also if the bucket has no history window.
     BUCKET_HAS_HISTORY = 184  # A bucket with snapshots or a window cannot be deleted.
     BUCKET_SWITCHING = 185  # A rollback is running. The command can be sent again afterwards.
+    SNAPSHOT_IN_USE = 186  # A running rollback or fork needs the snapshot.
+    TASKS_TOO_MANY = 187
+    FORK_IN_PROGRESS = 188  # An unfinished fork has reserved the bucket's name.
 
 
 @value()
@@ -183,6 +186,13 @@ class TransactionRefused:
     request_digest: bytes = b""
 
 
+@value()
+class TaskStarted:
+    """The result of StartRollback and StartFork."""
+
+    task_id: int
+
+
 Result = (
     Stored
     | Done
@@ -190,6 +200,7 @@ Result = (
     | DeletedMany
     | UploadCreated
     | PartRefused
+    | TaskStarted
     | Transacted
     | TransactionRefused
     | Rejection

@@ -15,6 +15,7 @@ from sos.base.packing import pack
 from sos.base.values import value
 from sos.catalog.schema import keys, upload_records
 from sos.catalog.schema.backups import BackupState, LifecyclePause
+from sos.catalog.schema.bucket_tasks import BucketTask, SnapshotSchedule
 from sos.catalog.schema.encryption_default import ClusterEncryption
 from sos.catalog.schema.feed.webhooks import BucketDeliveries, WebhookNames, WebhookRecord
 from sos.catalog.schema.layout import Layout
@@ -150,6 +151,18 @@ PLACEMENT: Final[Table[None, PlacementPolicy]] = declare_table(
 # This table has one row once the first rebalancing pass has begun.
 REBALANCE_PASS: Final[Table[None, RebalancePass]] = declare_table(
     0x8C, "rebalance_pass", RebalancePass, tag=200, key=lambda _: b"state"
+)
+
+# The key is the name of the task's target, which reserves the name of a fork.
+RUNNING_TASKS: Final[Table[str, BucketTask]] = declare_table(
+    0xB0, "running_tasks", BucketTask, tag=230, key=str.encode
+)
+FINISHED_TASKS: Final[Table[int, BucketTask]] = declare_table(
+    0xB1, "finished_tasks", BucketTask, tag=231, key=lambda task_id: task_id.to_bytes(8, "big")
+)
+# The key is the name of a bucket.
+SCHEDULES: Final[Table[str, SnapshotSchedule]] = declare_table(
+    0xB2, "snapshot_schedules", SnapshotSchedule, tag=232, key=str.encode
 )
 
 # These two tables have compact released encodings that cannot be derived from the record type.

@@ -112,7 +112,7 @@ def read_events(
         )
     entries: list[FeedEntry] = []
     position, has_more = after, False
-    for scanned, entry in enumerate(events_after(view, bucket.bucket_id, after)):
+    for scanned, entry in enumerate(events_after(view, bucket, after)):
         event = entry.event
         is_full = len(entries) >= limit or scanned >= SCAN_ROWS_MAX
         if is_full and not (event.in_transaction and entry.position.number == position.number):
@@ -124,12 +124,21 @@ def read_events(
     return EventPage(entries=tuple(entries), position=position, has_more=has_more)
 
 
-def events_after(view: View, bucket_id: int, after: EventPosition) -> Iterator[FeedEntry]:
+def events_after(view: View, bucket: BucketRecord, after: EventPosition) -> Iterator[FeedEntry]:
     """Yield the stored events after a position, without checking for a gap."""
-    start = EVENTS.row_key((bucket_id, after)) + b"\0"
-    for row_key, stored in view.scan_rows(events_prefix(bucket_id), start):
+    start, end = EVENTS.row_key((bucket.bucket_id, after)) + b"\0", _visible_end(bucket)
+    for row_key, stored in view.scan_rows(events_prefix(bucket.bucket_id), start):
         event = EVENTS.decode(row_key, stored)
+        if row_key >= end:
+            return
         yield FeedEntry(event_position(row_key), event)
+
+
+def _visible_end(bucket: BucketRecord) -> bytes:
+    """Return the database key at which the feed ends. A running switch holds back later events."""
+    if bucket.switch is None:
+        return events_prefix(bucket.bucket_id + 1)
+    return EVENTS.row_key((bucket.bucket_id, EventPosition(bucket.switch.number + 1, 0)))
 
 
 def oldest_position(view: View, bucket: BucketRecord) -> EventPosition:
@@ -145,7 +154,7 @@ def oldest_position(view: View, bucket: BucketRecord) -> EventPosition:
 def newest_position(view: View, bucket: BucketRecord) -> EventPosition:
     """Return the position after which the view has no event. Raises: NotRecording."""
     floor = oldest_position(view, bucket)
-    last = key_before(view.transaction, events_prefix(bucket.bucket_id + 1))
+    last = key_before(view.transaction, _visible_end(bucket))
     if not last.startswith(events_prefix(bucket.bucket_id)):
         return floor
     return max(floor, event_position(last))
@@ -153,7 +162,7 @@ def newest_position(view: View, bucket: BucketRecord) -> EventPosition:
 
 def event_times_ms(view: View, bucket: BucketRecord) -> tuple[int, int] | None:
     """Return the times of the oldest and the newest kept event, if any. Raises: NotRecording."""
-    oldest = next(events_after(view, bucket.bucket_id, oldest_position(view, bucket)), None)
+    oldest = next(events_after(view, bucket, oldest_position(view, bucket)), None)
     newest = view.get(EVENTS, (bucket.bucket_id, newest_position(view, bucket)))
     return None if oldest is None or newest is None else (oldest.event.time_ms, newest.time_ms)
 

@@ -13,6 +13,7 @@ from typing import Final
 
 from sos.base.errors import Corruption
 from sos.catalog.schema import keys, records
+from sos.catalog.schema.bucket_tasks import HIDDEN_PREFIX
 from sos.catalog.schema.model import (
     AccessKeyId,
     AccessKeyRecord,
@@ -102,9 +103,12 @@ class View(RowReader):
 
     # --- lists ------------------------------------------------------------------------------------
     def buckets(self, *, after: str = "", limit: int | None = None) -> list[BucketRecord]:
-        """Return the buckets after the name ``after``, sorted by name in byte order."""
+        """Return the buckets after the name ``after`` in byte order, without unfinished forks."""
         rows = self.scan_rows(keys.BUCKET, keys.BUCKET + _past(after.encode()))
-        return [records.decode_bucket(*row) for row in islice(rows, limit)]
+        buckets = (records.decode_bucket(*row) for row in rows)
+        return list(
+            islice((one for one in buckets if not one.name.startswith(HIDDEN_PREFIX)), limit)
+        )
 
     def access_keys(self, *, after: str = "", limit: int) -> list[AccessKeyRecord]:
         """Return access keys by id, including revoked ones."""

@@ -239,6 +239,10 @@ class RowWriter(RowReader):
             self.trail.append(pack(records.history_fields(record.history, record.switch)))
 
     def _remove_bucket(self, write: writes.RemoveBucket) -> None:
+        removed = self.bucket(write.name)  # It has objects if a fork is getting its real name.
+        assert removed is not None, "a bucket that is removed has no row"
+        self.state.object_count -= removed.object_count
+        self.state.size_bytes -= removed.size_bytes
         self.state.bucket_count -= 1
         self._buckets[write.name] = None
         self._changed_buckets[write.name] = None

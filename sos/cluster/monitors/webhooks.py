@@ -107,7 +107,7 @@ def _sample(view: View, row: BucketDeliveries, now_ms: int) -> list[_Sample]:
     floor = oldest_position(view, bucket)
     samples = []
     for delivery in row.deliveries:
-        waiting = next(events_after(view, bucket.bucket_id, max(delivery.position, floor)), None)
+        waiting = next(events_after(view, bucket, max(delivery.position, floor)), None)
         lag_ms = 0 if waiting is None else max(0, now_ms - waiting.event.time_ms)
         samples.append(_Sample(delivery, lag_ms // 1000))
     return samples

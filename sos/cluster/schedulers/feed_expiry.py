@@ -20,6 +20,7 @@ from sos.catalog.schema.feed.changes import (
     FeedRange,
     TrimFeed,
 )
+from sos.catalog.schema.model import BucketRecord
 from sos.catalog.schema.results import Done, Result
 from sos.catalog.store.changes import events_after, feeds_from
 from sos.catalog.store.views import View
@@ -110,7 +111,7 @@ class FeedExpiry:
         oldest = view.event_positions(bucket_id, 1)
         if oldest and oldest[0] <= feed.floor:
             return TrimFeed(bucket_id=bucket_id, through=feed.floor)
-        through = self._last_expired(view, bucket_id, feed, retention_s(bucket, setting) * 1000)
+        through = self._last_expired(view, bucket, feed, retention_s(bucket, setting) * 1000)
         return None if through is None else TrimFeed(bucket_id=bucket_id, through=through)
 
     def _has_expired(self, bucket_id: int, lease: int) -> bool:
@@ -124,7 +125,7 @@ class FeedExpiry:
         return now_s - since_s >= LEASE_S
 
     def _last_expired(
-        self, view: View, bucket_id: int, feed: FeedRange, keep_ms: int
+        self, view: View, bucket: BucketRecord, feed: FeedRange, keep_ms: int
     ) -> EventPosition | None:
         """Return the end of the next batch of expired events. It never splits a transaction."""
         majority_ms = self._majority_time_ms()
@@ -134,7 +135,7 @@ class FeedExpiry:
         expired_ms = min(self._clock.wall_ms(), majority_ms) - keep_ms
         overdue_ms = expired_ms - min(keep_ms // 10, _SLACK_MS_MAX)
         last: EventPosition | None = None
-        for count, (position, event) in enumerate(events_after(view, bucket_id, feed.floor)):
+        for count, (position, event) in enumerate(events_after(view, bucket, feed.floor)):
             is_inside = last is not None and event.in_transaction and position.number == last.number
             due_ms = overdue_ms if last is None else expired_ms
             if not is_inside and (count >= TRIM_ROWS_MAX or event.time_ms > due_ms):

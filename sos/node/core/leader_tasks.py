@@ -20,6 +20,7 @@ from sos.cluster.reporting.member_status import leader_table, member_views, repo
 from sos.cluster.schedulers.capacities import changed_capacities
 from sos.cluster.schedulers.feed_expiry import FeedExpiry
 from sos.cluster.schedulers.gc_watermark import HoldLeases, WatermarkSamples
+from sos.cluster.schedulers.history_steps import HistorySteps
 from sos.cluster.schedulers.leader_jobs import LEADER_JOBS, LeaderJobScheduler
 from sos.cluster.schedulers.resync import MemberView
 from sos.config.model import Config
@@ -53,6 +54,11 @@ class LeaderTasks:
             propose=member.propose,
             majority_time_ms=member.consensus.cluster_clock.majority_time_ms,
         )
+        self._history_steps = HistorySteps(
+            open_view=member.store.view,
+            propose=member.propose,
+            majority_time_ms=member.consensus.cluster_clock.majority_time_ms,
+        )
         self._proposals: dict[type, asyncio.Task[None]] = {}  # Keyed by the command's type.
         self._loop = asyncio.get_running_loop()
 
@@ -71,6 +77,7 @@ class LeaderTasks:
         member.membership.partitions.reset()
         self._hold_leases.reset()
         self._feed_expiry.reset()
+        self._history_steps.reset()
         self._upgraded_at_s = None
 
     def run(self, own_disk: DiskReport, peers: Sequence[str]) -> None:
@@ -93,6 +100,7 @@ class LeaderTasks:
         self._record_capacities()
         if not member.consensus.proposer.is_blocked_by_full_disks:
             self._feed_expiry.update()
+            self._history_steps.update()
         to_remove = member.membership.changes.member_to_remove
         member.replication.under_replication.update(views, to_remove)
         member.membership.partitions.update(reporting_members(member), member.peers.unreached())

@@ -9,6 +9,7 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, NamedTuple, cast
 
+from sos.catalog.schema.bucket_tasks import AdvanceTask, RunSchedule
 from sos.catalog.schema.commands import (
     AdoptMasterKey,
     AdvanceKeyRotation,
@@ -99,7 +100,7 @@ def with_token(command: Command, token: FencingToken) -> Command:
             return command
         case SetFeed() | RenewFeedLease() | EndFeedLease() | TrimFeed() | RecordDelivery():
             return command
-        case TrimHistory():
+        case TrimHistory() | AdvanceTask() | RunSchedule():
             return command
         case ImportVersion() | ReviseImported() | DeleteImported():
             raise AssertionError("no S3 request changes an import")

@@ -8,6 +8,7 @@ from sos.catalog.rules.bucket import authorized_bucket
 from sos.catalog.rules.history.reads import find_snapshot, number_at, snapshots_of
 from sos.catalog.rules.history.trimming import queue_trim
 from sos.catalog.rules.registry import rule_for
+from sos.catalog.rules.task_state import pinned_snapshots
 from sos.catalog.rules.view import CatalogView, Decision, DeleteRow, PutBucket, PutRow, Write
 from sos.catalog.schema.commands import Position
 from sos.catalog.schema.history import (
@@ -92,6 +93,8 @@ def decide_delete_snapshot(
     snapshot = find_snapshot(view, bucket, command.name)
     if snapshot is None:
         return Decision(Rejection.NO_SUCH_SNAPSHOT)
+    if snapshot.name in pinned_snapshots(view, bucket):
+        return Decision(Rejection.SNAPSHOT_IN_USE)
     bucket, writes = remove_snapshot(view, bucket, snapshot, position)
     return Decision(Done(), [*writes, PutBucket(bucket)])
 

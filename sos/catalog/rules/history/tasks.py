@@ -1,0 +1,257 @@
+"""The rules that start, advance and end rollbacks and forks. Pure.
+
+Both make the keys of a target equal to a snapshot, while readers cannot see the target's new rows.
+See docs/internals/rollback.md.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from itertools import islice
+from typing import Final
+
+from sos.base.limits import TOTAL_BYTES_MAX
+from sos.catalog.rules.bucket import (
+    authorized_bucket,
+    decide_create_bucket,
+    name_refusal,
+    removal_writes,
+)
+from sos.catalog.rules.encryption_default import has_cluster_default
+from sos.catalog.rules.feed.feed_state import expire_events
+from sos.catalog.rules.fencing import account_of
+from sos.catalog.rules.history.reads import find_snapshot
+from sos.catalog.rules.history.snapshots import add_snapshot, remove_snapshot
+from sos.catalog.rules.history.task_steps import apply_batch, check_batch, next_batch
+from sos.catalog.rules.quota import quota_refusal
+from sos.catalog.rules.registry import rule_for
+from sos.catalog.rules.task_state import running_tasks
+from sos.catalog.rules.view import (
+    CatalogView,
+    Decision,
+    DeleteRow,
+    PutBucket,
+    PutRow,
+    RemoveBucket,
+    Write,
+)
+from sos.catalog.schema.bucket_tasks import (
+    HIDDEN_PREFIX,
+    TASK_KEPT_MS,
+    TASKS_MAX,
+    AdvanceTask,
+    BucketTask,
+    StartFork,
+    StartRollback,
+    TaskKind,
+    TaskPhase,
+)
+from sos.catalog.schema.commands import CreateBucket, Position
+from sos.catalog.schema.feed.change_tables import FEEDS
+from sos.catalog.schema.history import BucketSnapshot
+from sos.catalog.schema.model import BucketRecord, BucketSetting, Switch
+from sos.catalog.schema.results import Done, Rejection, TaskStarted
+from sos.catalog.schema.signers import shown_key
+from sos.catalog.schema.tables import FINISHED_TASKS, RUNNING_TASKS
+
+_PURGED_PER_TASK: Final = 2  # More than one, so that the backlog of old outcomes shrinks.
+_FORK_OWNER: Final = "fork"
+
+
+@rule_for(StartRollback)
+def decide_start_rollback(
+    view: CatalogView, command: StartRollback, position: Position
+) -> Decision:
+    """Take the undo snapshot, and show it to the readers of the prefix until the task ends."""
+    found = _new_task(view, command, position)
+    if isinstance(found, Rejection):
+        return Decision(found)
+    bucket, task = found
+    added = add_snapshot(view, bucket, _snapshot_at_start(task, command.undo_snapshot))
+    if isinstance(added, Rejection):
+        return Decision(added)
+    bucket, writes = added
+    writes.append(PutBucket(replace(bucket, switch=Switch(command.prefix, task.task_id))))
+    task = replace(task, undo_snapshot=command.undo_snapshot, prefix=command.prefix)
+    return Decision(TaskStarted(task_id=task.task_id), [*writes, _save(task)])
+
+
+@rule_for(StartFork)
+def decide_start_fork(view: CatalogView, command: StartFork, position: Position) -> Decision:
+    """Reserve the target's name, and create the target under a hidden one."""
+    found = _new_task(view, command, position)
+    if isinstance(found, Rejection):
+        return Decision(found)
+    source, task = found
+    if refusal := name_refusal(view, command.target, account_of(view, command.access_key)):
+        return Decision(refusal)
+    settings = command.settings
+    if (encryption := view.setting(source.bucket_id, BucketSetting.ENCRYPTION)) is not None:
+        settings = ((BucketSetting.ENCRYPTION, encryption), *settings)
+    creation = CreateBucket(
+        access_key=command.access_key,
+        bucket=HIDDEN_PREFIX + command.target,
+        created_ms=command.now_ms,
+        settings=settings,
+    )
+    created = decide_create_bucket(view, creation, position)
+    if isinstance(created.result, Rejection):
+        return created
+    writes = list(created.writes)
+    if command.snapshot is None:
+        snapshot = _snapshot_at_start(task, f"fork-{task.task_id:x}", _FORK_OWNER)
+        added = add_snapshot(view, source, snapshot)
+        if isinstance(added, Rejection):
+            return Decision(added)
+        writes += [*added[1], PutBucket(added[0])]
+        task = replace(task, temporary_snapshot=snapshot.name)
+    bytes_max = source.size_bytes + (source.history.retained_bytes if source.history else 0)
+    if not has_cluster_default(view) and _fits_cluster(view, bytes_max):  # No check can fail.
+        task = replace(
+            task, phase=TaskPhase.APPLYING, total=source.object_count, adds_bytes=bytes_max
+        )
+    return Decision(TaskStarted(task_id=task.task_id), [*writes, _save(task)])
+
+
+def _new_task(
+    view: CatalogView, command: StartRollback | StartFork, position: Position
+) -> tuple[BucketRecord, BucketTask] | Rejection:
+    bucket = authorized_bucket(view, command)
+    if isinstance(bucket, Rejection):
+        return bucket
+    number = position.number
+    if command.snapshot is not None:
+        snapshot = find_snapshot(view, bucket, command.snapshot)
+        if snapshot is None:
+            return Rejection.NO_SUCH_SNAPSHOT
+        # The end of a running task can delete the snapshot that it took.
+        if any(task.task_id == snapshot.number for task in running_tasks(view)):
+            return Rejection.SNAPSHOT_IN_USE
+        number = snapshot.number
+    if len(running_tasks(view)) >= TASKS_MAX:
+        return Rejection.TASKS_TOO_MANY
+    return bucket, BucketTask(
+        task_id=position.number,
+        kind=TaskKind.FORK if isinstance(command, StartFork) else TaskKind.ROLLBACK,
+        phase=TaskPhase.CHECKING,
+        bucket=bucket.name,
+        bucket_id=bucket.bucket_id,
+        target=command.target if isinstance(command, StartFork) else bucket.name,
+        snapshot=command.snapshot or "",
+        number=number,
+        signer=command.access_key,
+        started_ms=command.now_ms,
+        updated_ms=command.now_ms,
+    )
+
+
+def _snapshot_at_start(task: BucketTask, name: str, owner: str = "") -> BucketSnapshot:
+    return BucketSnapshot(
+        bucket=task.bucket,
+        name=name,
+        number=task.task_id,
+        time_ms=task.started_ms,
+        created_ms=task.started_ms,
+        creator=shown_key(task.signer),
+        owner=owner,
+    )
+
+
+@rule_for(AdvanceTask)
+def decide_advance_task(view: CatalogView, command: AdvanceTask, position: Position) -> Decision:
+    """Check or apply the next batch of keys. The result says whether the task is still running."""
+    task = view.get(RUNNING_TASKS, command.target)
+    if task is None:
+        return Decision(Done(existed=False))
+    is_fork = task.kind is TaskKind.FORK
+    target = view.bucket(HIDDEN_PREFIX + task.target if is_fork else task.target)
+    assert target is not None, "the target of a running task was deleted"
+    batch, cursor = next_batch(view, task)
+    task = replace(task, cursor=cursor, updated_ms=max(task.updated_ms, command.now_ms))
+    writes: list[Write] = []
+    if task.phase is TaskPhase.CHECKING:
+        task = check_batch(view, task, target, batch)
+        if not cursor and task.refusal is None:
+            task = replace(
+                task, phase=TaskPhase.APPLYING, refusal=_size_refusal(view, task, target)
+            )
+        if task.refusal is None:
+            return Decision(Done(), [_save(task)])
+        task = replace(task, phase=TaskPhase.REFUSED)
+    else:
+        task, target, writes = apply_batch(view, task, target, batch, position)
+        if cursor:
+            return Decision(Done(), [*writes, PutBucket(target), _save(task)])
+        task = replace(task, phase=TaskPhase.DONE, total=task.restored + task.deleted)
+    writes += (_end_fork if is_fork else _end_rollback)(view, task, target, position)
+    return Decision(Done(existed=False), writes + _record_outcome(view, task))
+
+
+def _save(task: BucketTask) -> Write:
+    return PutRow(RUNNING_TASKS, task.target, task)
+
+
+def _size_refusal(view: CatalogView, task: BucketTask, target: BucketRecord) -> Rejection | None:
+    if not _fits_cluster(view, task.adds_bytes):
+        return Rejection.TOTAL_SIZE_EXCEEDED
+    return quota_refusal(view, target, added_bytes=task.net_bytes, added_objects=task.net_objects)
+
+
+def _fits_cluster(view: CatalogView, size_bytes: int) -> bool:
+    accepted = (task for task in running_tasks(view) if task.phase is TaskPhase.APPLYING)
+    reserved_bytes = sum(task.adds_bytes for task in accepted)
+    return size_bytes <= max(TOTAL_BYTES_MAX - view.total_bytes() - reserved_bytes, 0)
+
+
+def _end_rollback(
+    view: CatalogView, task: BucketTask, bucket: BucketRecord, position: Position
+) -> list[Write]:
+    """Show readers the current rows again, and release the events that were held back."""
+    bucket = replace(bucket, switch=None)
+    writes: list[Write] = [PutBucket(bucket)]
+    if task.phase is TaskPhase.REFUSED:
+        writes = _drop_snapshot(view, bucket, task.undo_snapshot, position)
+    if (feed := view.get(FEEDS, bucket.bucket_id)) is None:
+        return writes
+    if feed.floor.number > task.task_id:  # Recording began too late to have all of its events.
+        return [*writes, expire_events(bucket, position)]
+    return [*writes, PutRow(FEEDS, bucket.bucket_id, feed)]  # This wakes the feed's readers.
+
+
+def _end_fork(
+    view: CatalogView, task: BucketTask, hidden: BucketRecord, position: Position
+) -> list[Write]:
+    """Publish the hidden bucket, or remove it after a refusal."""
+    if task.phase is TaskPhase.REFUSED:
+        writes = removal_writes(hidden)
+    else:
+        writes = [RemoveBucket(hidden.name), PutBucket(replace(hidden, name=task.target))]
+    if task.temporary_snapshot:
+        source = view.bucket(task.bucket)
+        assert source is not None, "a bucket with a snapshot was deleted"
+        writes += _drop_snapshot(view, source, task.temporary_snapshot, position)
+    return writes
+
+
+def _drop_snapshot(
+    view: CatalogView, bucket: BucketRecord, name: str, position: Position
+) -> list[Write]:
+    snapshot = find_snapshot(view, bucket, name)
+    assert snapshot is not None, "the snapshot of a running task was deleted"
+    bucket, writes = remove_snapshot(view, bucket, snapshot, position)
+    return [*writes, PutBucket(bucket)]
+
+
+def _record_outcome(view: CatalogView, task: BucketTask) -> list[Write]:
+    if task.phase is TaskPhase.REFUSED:
+        task = replace(task, undo_snapshot="")
+    writes: list[Write] = [
+        DeleteRow(RUNNING_TASKS, task.target),
+        PutRow(FINISHED_TASKS, task.task_id, task),
+    ]
+    table = FINISHED_TASKS.prefix
+    for row in islice(view.scan_rows(table, table), _PURGED_PER_TASK):
+        old = FINISHED_TASKS.decode(*row)
+        if old.updated_ms + TASK_KEPT_MS < task.updated_ms:
+            writes.append(DeleteRow(FINISHED_TASKS, old.task_id))
+    return writes

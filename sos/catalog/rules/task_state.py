@@ -1,0 +1,68 @@
+"""Reads the rows of rollbacks and forks, and says what a running one forbids. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Final
+
+from sos.catalog.rules.view import CatalogView
+from sos.catalog.schema import commands
+from sos.catalog.schema.bucket_tasks import BucketTask
+from sos.catalog.schema.model import BucketRecord, BucketSetting
+from sos.catalog.schema.tables import FINISHED_TASKS, RUNNING_TASKS
+from sos.catalog.schema.transaction import CopyKey, Transact
+
+# All steps of a switch must be checked, stored and reported under the same settings.
+_FROZEN_SETTINGS: Final = frozenset(
+    {BucketSetting.ENCRYPTION, BucketSetting.OBJECT_LOCK, BucketSetting.NOTIFICATION}
+)
+
+
+def running_tasks(view: CatalogView) -> list[BucketTask]:
+    """Return the running tasks of all buckets, of which there are at most ``TASKS_MAX``."""
+    rows = view.scan_rows(RUNNING_TASKS.prefix, RUNNING_TASKS.prefix)
+    return [RUNNING_TASKS.decode(*row) for row in rows]
+
+
+def find_task(view: CatalogView, task_id: int) -> BucketTask | None:
+    """Return a task that is running or has finished recently."""
+    running = (task for task in running_tasks(view) if task.task_id == task_id)
+    return view.get(FINISHED_TASKS, task_id) or next(running, None)
+
+
+def pinned_snapshots(view: CatalogView, bucket: BucketRecord) -> set[str]:
+    """Return the names of the bucket's snapshots that running tasks need."""
+    return {
+        name
+        for task in running_tasks(view)
+        if task.bucket_id == bucket.bucket_id
+        for name in (task.snapshot, task.undo_snapshot, task.temporary_snapshot)
+    }
+
+
+def is_switching(bucket: BucketRecord, key: str) -> bool:
+    """Return whether ``key`` is in the range of a running switch, which alone may write it."""
+    return bucket.switch is not None and key.startswith(bucket.switch.prefix)
+
+
+def conflicts_with_switch(bucket: BucketRecord, command: object) -> bool:
+    """Return whether a client's command must wait for the end of the bucket's running switch."""
+    keys: Iterable[str]
+    match command:
+        case commands.SetVersioning() | commands.DeleteBucket():
+            return True
+        case commands.PutBucketSetting():
+            return command.setting in _FROZEN_SETTINGS
+        case commands.UploadPart() | commands.AbortUpload():
+            return False
+        case commands.DeleteObjects():
+            keys = (entry.key for entry in command.entries)
+        case Transact():
+            keys = (
+                *(one.key for one in command.conditions),
+                *(one.key for one in command.operations),
+                *(one.source for one in command.operations if isinstance(one, CopyKey)),
+            )
+        case _:
+            keys = (command.key,) if hasattr(command, "key") else ()
+    return any(is_switching(bucket, key) for key in keys)

@@ -1,0 +1,155 @@
+"""Rollbacks, forks and snapshot schedules: their records and commands. Pure.
+
+A *task* is a rollback or a fork. See docs/internals/rollback.md.
+"""
+
+from __future__ import annotations
+
+from enum import Enum
+from typing import Annotated, Final
+
+from sos.base.values import value
+from sos.catalog.schema.fields import BucketName, Codec, key_text, number, refuse
+from sos.catalog.schema.history import SnapshotName
+from sos.catalog.schema.model import AccessKeyId, BucketSetting
+from sos.catalog.schema.results import Rejection
+
+TASKS_MAX: Final = 64  # The tasks that can run at once in a cluster.
+TASK_KEPT_MS: Final = 86_400_000  # The outcome of a task can be read for at least this long.
+EVERY_MAX_S: Final = 366 * 86_400
+SCHEDULE_KEEP_MAX: Final = 1000
+# Starts the name of an unfinished fork. No command or request can hold a bucket name this long.
+HIDDEN_PREFIX: Final = "~" * 100
+_TIME_MAX_MS: Final = 253_402_300_799_999  # The end of the year 9999, the last that has a date.
+
+
+class TaskKind(Enum):
+    """What a task does. Values are stored: never reuse one."""
+
+    ROLLBACK = 1
+    FORK = 2
+
+
+class TaskPhase(Enum):
+    """The state of a task. Only CHECKING can lead to REFUSED. Values are stored."""
+
+    CHECKING = 1
+    APPLYING = 2
+    DONE = 3
+    REFUSED = 4
+
+
+@value()
+class BucketTask:
+    """A running or finished task, with all that the next step needs."""
+
+    task_id: int  # ``Position.number`` of the command that started it.
+    kind: TaskKind
+    phase: TaskPhase
+    bucket: str
+    bucket_id: int
+    target: str  # The bucket that is written. For a rollback, this is ``bucket``.
+    snapshot: str  # "" for a fork of the current state.
+    number: int  # The position of the state that is restored.
+    signer: AccessKeyId
+    started_ms: int
+    updated_ms: int
+    undo_snapshot: str = ""
+    temporary_snapshot: str = ""  # Holds the state for a fork that names no snapshot.
+    prefix: str = ""
+    cursor: bytes = b""  # Where the current phase continues.
+    total: int = 0  # The keys to change. It grows during CHECKING, and is an estimate for a fork.
+    restored: int = 0
+    deleted: int = 0
+    # What the remaining steps add to the target's counters, and remove from them.
+    adds_bytes: int = 0
+    frees_bytes: int = 0
+    adds_objects: int = 0
+    frees_objects: int = 0
+    refusal: Rejection | None = None
+    refused_key: str = ""
+
+    @property
+    def net_bytes(self) -> int:
+        return self.adds_bytes - self.frees_bytes
+
+    @property
+    def net_objects(self) -> int:
+        return self.adds_objects - self.frees_objects
+
+
+@value()
+class SnapshotSchedule:
+    """Takes a snapshot at each multiple of ``every_s``, and keeps the newest ``keep`` of them."""
+
+    bucket: str
+    every_s: int
+    keep: int
+    due_ms: int
+    has_surplus: bool = False  # Whether more than ``keep`` of its snapshots may exist.
+
+
+def _at_most(limit: int) -> Codec:
+    def decode(item: object) -> int:
+        if (amount := number(item)) > limit:
+            raise refuse("schedule")
+        return amount
+
+    return Codec(decode)
+
+
+@value()
+class StartRollback:
+    """Take ``undo_snapshot``, and start to return the keys under ``prefix`` to ``snapshot``."""
+
+    access_key: AccessKeyId
+    bucket: BucketName
+    snapshot: SnapshotName
+    undo_snapshot: SnapshotName
+    now_ms: int
+    prefix: Annotated[str, Codec(lambda item: "" if item == "" else key_text(item))] = ""
+    access_epoch: int = 0
+
+
+@value()
+class StartFork:
+    """Start to fill the new bucket ``target`` from a snapshot, or from the current state."""
+
+    access_key: AccessKeyId
+    bucket: BucketName
+    target: BucketName
+    now_ms: int
+    snapshot: SnapshotName | None = None
+    settings: tuple[tuple[BucketSetting, bytes], ...] = ()  # As in ``CreateBucket``.
+    access_epoch: int = 0
+
+
+@value()
+class AdvanceTask:
+    """Take the next step of the task that writes ``target``. Any node may propose this."""
+
+    target: BucketName
+    now_ms: int
+
+
+@value()
+class SetSnapshotSchedule:
+    """Set the bucket's schedule. A 0 in either amount removes it, and keeps its snapshots."""
+
+    access_key: AccessKeyId
+    bucket: BucketName
+    every_s: Annotated[int, _at_most(EVERY_MAX_S)]
+    keep: Annotated[int, _at_most(SCHEDULE_KEEP_MAX)]
+    now_ms: Annotated[int, _at_most(_TIME_MAX_MS)]
+    access_epoch: int = 0
+
+
+@value()
+class RunSchedule:
+    """Delete surplus snapshots of the schedule, or else take the one that is due."""
+
+    bucket: BucketName
+    now_ms: Annotated[int, _at_most(_TIME_MAX_MS)]
+
+
+TaskCommand = StartRollback | StartFork | AdvanceTask | SetSnapshotSchedule | RunSchedule
