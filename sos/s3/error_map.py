@@ -53,6 +53,7 @@ from sos.s3.errors import (
     ServiceUnavailable,
     SlowDown,
     SnapshotAlreadyExists,
+    SnapshotInUse,
     TimeOutsideHistory,
     TooManySnapshots,
 )
@@ -163,6 +164,12 @@ def s3_error_for(rejection: Rejection, subject: Subject) -> S3Error:
             )
         case Rejection.BUCKET_SWITCHING:
             return _try_again("A rollback of the bucket is running")
+        case Rejection.TASKS_TOO_MANY:
+            return _try_again("Too many rollbacks and forks are running")
+        case Rejection.FORK_IN_PROGRESS:
+            return _try_again("A fork with this name is being created")
+        case Rejection.SNAPSHOT_IN_USE:
+            return SnapshotInUse()
         case Rejection.NO_SUCH_SNAPSHOT:
             return NoSuchSnapshot()
         case Rejection.SNAPSHOT_EXISTS:

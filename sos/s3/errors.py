@@ -682,6 +682,12 @@ class NoSuchObjectLockConfiguration(
     """The answer to ``?retention`` or ``?legal-hold`` if the version has none."""
 
 
+class SnapshotInUse(
+    S3Error, status=409, message="A running rollback or fork needs the snapshot. Wait for its end."
+):
+    """A task's snapshots cannot be deleted, and the one that it took cannot start another task."""
+
+
 class InvalidBucketState(
     S3Error,
     status=409,

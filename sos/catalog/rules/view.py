@@ -84,6 +84,12 @@ class CatalogView(Protocol):
         """Return a current or noncurrent version by its number."""
         ...
 
+    def visible_version(
+        self, bucket: BucketRecord, key: str, version: VersionNumber
+    ) -> ObjectRecord | None:
+        """Like ``version``, but without what the bucket's running switch has changed."""
+        ...
+
     def older_version(self, bucket_id: int, key: str, order: int) -> ObjectRecord | None:
         """Return the noncurrent version with this order."""
         ...

@@ -6,14 +6,16 @@ Most keys have no noncurrent version, so current versions are read in bulk as in
 from __future__ import annotations
 
 from collections.abc import Iterator
+from dataclasses import replace
 from itertools import islice
 
 from sos.catalog.schema import keys
-from sos.catalog.schema.model import NULL_VERSION
-from sos.catalog.schema.records import decode_listed, decode_object
+from sos.catalog.schema.history_tables import IMAGE_KEYS
+from sos.catalog.schema.model import NULL_VERSION, Switch
+from sos.catalog.schema.records import decode_listed, decode_object, is_marker_row
 from sos.catalog.schema.results import ListedObject, VersionPage, VersionPosition
 from sos.catalog.store.environment import Transaction
-from sos.catalog.store.list_objects import common_prefix, first_target, rows_under
+from sos.catalog.store.list_objects import MARKERS_MAX, common_prefix, first_target, visible_rows
 from sos.catalog.store.seek import rows_of
 
 __all__ = ["list_versions"]
@@ -30,22 +32,33 @@ def list_versions(
     delimiter: str,
     after: VersionPosition | None,
     limit: int,
+    switch: Switch | None = None,
 ) -> VersionPage:
-    """Return the first ``limit`` versions and common prefixes after ``after``."""
+    """Return the first ``limit`` versions and common prefixes after ``after``.
+
+    A running ``switch`` only adds a version to a key, so the key's before-image counts the others.
+    """
     page = _Page(limit)
     start, cut = prefix.encode(), delimiter.encode()
     if limit > 0 and after is not None and after.version is not None:
         key = after.key.encode()
         grouped = cut and key.startswith(start) and key.find(cut, len(start)) >= 0
         if key.startswith(start) and not grouped:
-            _rest_of_key(transaction, bucket_id, after, page)
+            _rest_of_key(transaction, bucket_id, after, page, switch)
     target = first_target(start, cut, after.key.encode() if after is not None else b"")
+    absent_left = MARKERS_MAX
     while target is not None and not page.is_full():
-        rows = rows_under(transaction, bucket_id, start, target)
+        rows = visible_rows(transaction, bucket_id, start, target, switch)
         target = None
         block: list[_Row] = []
         common: bytes | None = None
         for row in rows:
+            if switch is not None and _is_absent(row):
+                absent_left -= 1
+                if absent_left >= 0 or (cut and common_prefix(row, start, cut) is not None):
+                    continue
+                _add_block(transaction, bucket_id, block, page)
+                return page.finish_early(row[0].decode())
             if cut and (common := common_prefix(row, start, cut)) is not None:
                 break
             block.append(row)
@@ -58,6 +71,14 @@ def list_versions(
     return page.finish()
 
 
+def _is_absent(row: _Row) -> bool:
+    """Return whether one of ``visible_rows`` stands for a key that has no version at all."""
+    _, row_key, value = row
+    if row_key.startswith(IMAGE_KEYS):
+        return True
+    return is_marker_row(value) and not decode_object(row_key, value).commit_index
+
+
 def _add_block(transaction: Transaction, bucket_id: int, block: list[_Row], page: _Page) -> None:
     entries = decode_listed(block)
     if not any(entry.older for entry in entries):
@@ -68,7 +89,7 @@ def _add_block(transaction: Transaction, bucket_id: int, block: list[_Row], page
             return
         page.add(entry, is_latest=True)
         if entry.older:
-            _add_older(transaction, bucket_id, row[0], _ORDER_MAX, page)
+            _add_older(transaction, bucket_id, row[0], entry.number or _ORDER_MAX, page)
 
 
 def _add_older(
@@ -91,24 +112,27 @@ def _older_rows(
 
 
 def _rest_of_key(
-    transaction: Transaction, bucket_id: int, after: VersionPosition, page: _Page
+    transaction: Transaction,
+    bucket_id: int,
+    after: VersionPosition,
+    page: _Page,
+    switch: Switch | None,
 ) -> None:
     """Add the remaining versions of the position's own key."""
     key = after.key.encode()
-    row_key = keys.object_key(bucket_id, key)
-    value = transaction.get(row_key)
-    if value is None:
+    row = next(visible_rows(transaction, bucket_id, key, key, switch), None)
+    if row is None or row[0] != key or _is_absent(row):
         return
-    current = decode_object(row_key, value)
+    current = decode_object(row[1], row[2])
     order = after.version or after.order
     if not order:  # Look up the null version, if it still exists.
         order = current.order if current.is_null else current.null_order
     if not order:
         return
     if current.order < order:
-        page.add(decode_listed([(key, row_key, value)])[0], is_latest=True)
+        page.add(decode_listed([row])[0], is_latest=True)
     if current.older:
-        _add_older(transaction, bucket_id, key, order, page)
+        _add_older(transaction, bucket_id, key, min(order, current.order), page)
 
 
 class _Page:
@@ -168,6 +192,12 @@ class _Page:
             last=self._position(),
             truncated=self._is_truncated,
         )
+
+    def finish_early(self, key: str) -> VersionPage:
+        """End after many skipped rows. Unless the page is full, the next starts after ``key``."""
+        if self._is_truncated:
+            return self.finish()
+        return replace(self.finish(), last=VersionPosition(key=key), truncated=True)
 
     def _position(self) -> VersionPosition | None:
         """Return the position of the last entry."""

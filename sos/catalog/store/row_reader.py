@@ -232,7 +232,17 @@ class RowReader:
 
     def version(self, bucket_id: int, key: str, version: VersionNumber) -> ObjectRecord | None:
         """Return a current or noncurrent version by its number."""
-        current = self.object(bucket_id, key)
+        return self._version_of(self.object(bucket_id, key), bucket_id, key, version)
+
+    def visible_version(
+        self, bucket: BucketRecord, key: str, version: VersionNumber
+    ) -> ObjectRecord | None:
+        """Like ``version``, but without what the bucket's running switch has changed."""
+        return self._version_of(self.visible_object(bucket, key), bucket.bucket_id, key, version)
+
+    def _version_of(
+        self, current: ObjectRecord | None, bucket_id: int, key: str, version: VersionNumber
+    ) -> ObjectRecord | None:
         if current is None or current.version == version:
             return current
         order = version or current.null_order

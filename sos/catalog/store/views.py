@@ -156,6 +156,7 @@ class View(RowReader):
         delimiter: str = "",
         after: VersionPosition | None = None,
         limit: int,
+        switch: Switch | None = None,
     ) -> VersionPage:
         """Return the first ``limit`` versions and common prefixes after a position."""
         return list_versions(
@@ -165,6 +166,7 @@ class View(RowReader):
             delimiter=delimiter,
             after=after,
             limit=limit,
+            switch=switch,
         )
 
     def list_uploads(

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import replace
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from typing import Final
 
 from sos.catalog.rules.bucket import authorized_bucket
@@ -72,7 +72,7 @@ def decide_run_schedule(view: CatalogView, command: RunSchedule, position: Posit
     advance = PutRow(SCHEDULES, bucket.name, schedule)
     snapshot = BucketSnapshot(
         bucket=bucket.name,
-        name=f"auto-{datetime.fromtimestamp(now_ms // 1000, timezone.utc):%Y%m%d-%H%M%S}",
+        name=f"auto-{datetime.fromtimestamp(now_ms // 1000, UTC):%Y%m%d-%H%M%S}",
         number=position.number,
         time_ms=now_ms,
         created_ms=now_ms,
