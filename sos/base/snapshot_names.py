@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import hashlib
 import re
+from collections.abc import Sequence
 from typing import Final
 
 ALIAS_SUFFIX: Final = "-s3alias"
 NAME_RULES: Final = "use 1 to 63 characters of a-z and 0-9, with single dots or hyphens inside"
+REPORTED_MAX: Final = 10  # A damage report names this many snapshots of one object, oldest first.
 _NAME: Final = re.compile(r"[a-z0-9]+([.-][a-z0-9]+)*")
 _CHARS_MAX: Final = 63
 _SEPARATOR: Final = "--"  # No snapshot's name has it, so the last one ends the bucket's name.
@@ -35,3 +37,13 @@ def split_alias(alias: str) -> tuple[str, str] | None:
     """Return the bucket and the snapshot that an alias spells out. A digest spells out none."""
     bucket, _, name = alias.removesuffix(ALIAS_SUFFIX).rpartition(_SEPARATOR)
     return (bucket, name) if bucket and is_alias(alias) else None
+
+
+def history_note(snapshots: Sequence[str] | None) -> str:
+    """Return what follows a damaged object's name. None means that it is not a before-image."""
+    if snapshots is None:
+        return ""
+    if not snapshots:
+        return " (in the bucket's history)"
+    more = " and perhaps later ones" if len(snapshots) == REPORTED_MAX else ""
+    return f" (in the snapshot{'s' * (len(snapshots) > 1)} {', '.join(snapshots)}{more})"

@@ -72,7 +72,7 @@ class MissingRoutes:
         secret = await self._catalog.read(lambda view: view.formation().token_secret)
         async for found in affected_objects(self._catalog, frozenset(map(BlobId, ids))):
             version = "" if found.upload else version_id(secret, found.version)
-            await call.send_message([found.bucket.name, found.key, version])
+            await call.send_message([found.bucket.name, found.key, version, found.snapshots])
 
     async def _store(self, call: BulkCall) -> None:
         (room_bytes,) = msgspec.convert(call.arguments, tuple[dict[NodeId, int]])

@@ -6,11 +6,13 @@ import asyncio
 import secrets
 from collections.abc import AsyncIterator
 from functools import partial
+from itertools import islice
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from sos.base.errors import Corruption, ReplicasUnreachable
 from sos.blob.store.inventory import InventoryCursor
 from sos.catalog.schema.model import BlobId, BlobRecord, NodeId, UploadId, VersionNumber
+from sos.catalog.store.scans import image_names, images_of
 from sos.catalog.store.views import View
 
 if TYPE_CHECKING:
@@ -104,18 +106,19 @@ async def _has_file(record: BlobRecord, inventories: dict[NodeId, InventoryCurso
 
 
 class AffectedObject(NamedTuple):
-    """A version, or an unfinished ``upload``, that uses a missing blob."""
+    """A version, a before-image or an unfinished ``upload`` that uses a missing blob."""
 
     bucket: BucketRecord
     key: str
     version: VersionNumber = VersionNumber(0)
     upload: UploadId | None = None
+    snapshots: list[str] | None = None  # Only for a before-image. See ``image_names``.
 
 
 async def affected_objects(
     catalog: CatalogClient, blobs: frozenset[BlobId]
 ) -> AsyncIterator[AffectedObject]:
-    """Yield the versions and then the unfinished uploads that use ``blobs``. Raises: Unavailable.
+    """Yield the versions, before-images and uploads that use ``blobs``. Raises: Unavailable.
 
     The catalog has no index from blobs to objects, so this scans all keys.
     """
@@ -131,6 +134,12 @@ async def affected_objects(
             for key, version in versions:
                 yield AffectedObject(bucket, key, version)
             await asyncio.sleep(0)  # Yield to client requests.
+        row_key = None if bucket.history is None else b""
+        while row_key is not None:
+            images, row_key = catalog.peek(partial(_images_page, bucket, sought, row_key))
+            for image in images:
+                yield image
+            await asyncio.sleep(0)
     for upload in sorted(uploads):
         record = catalog.peek(partial(_unfinished, upload))
         if record is not None and record.bucket_id in buckets:
@@ -152,6 +161,17 @@ def _versions_page(
     bucket_id: int, sought: frozenset[BlobId | UploadId], after: tuple[str, int], view: View
 ) -> tuple[list[tuple[str, VersionNumber]], tuple[str, int] | None]:
     return view.objects_of(bucket_id, sought, after, _PAGE_ROWS)
+
+
+def _images_page(
+    bucket: BucketRecord, sought: frozenset[BlobId | UploadId], after: bytes, view: View
+) -> tuple[list[AffectedObject], bytes | None]:
+    found, row_key = [], None
+    for row_key, record in islice(images_of(view, bucket.bucket_id, after), _PAGE_ROWS):
+        if record.blob in sought or record.manifest in sought:
+            key, snapshots = image_names(view, row_key)
+            found.append(AffectedObject(bucket, key, record.version, snapshots=snapshots))
+    return found, row_key
 
 
 def _uploads_page(

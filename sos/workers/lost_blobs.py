@@ -6,6 +6,7 @@ from collections.abc import Callable, Set
 from typing import TYPE_CHECKING, Final
 
 from sos.base.limits import LOST_BLOBS_LISTED_MAX
+from sos.base.snapshot_names import history_note
 from sos.base.telemetry import log
 from sos.catalog.schema.model import Versioning, VersionNumber
 from sos.service.missing_blobs import AffectedObject, affected_objects
@@ -81,12 +82,17 @@ class LostBlobs:
         In a versioned bucket the name includes the version, because neither an overwrite nor a
         delete marker releases the lost blob.
         """
-        bucket, key, version, upload = affected
+        bucket, key, version, upload, snapshots = affected
         name, fields = f"{bucket.name}/{key}", {"bucket": bucket.name, "key": key}
         if upload is not None:
             name += f" (unfinished upload {upload.hex()})"
             if name not in logged:
                 log.error("scrub.upload.damaged", upload=name)
+            return name
+        if snapshots is not None:
+            name += history_note(snapshots)
+            if name not in logged:  # Another event, because the key's current object may be intact.
+                log.error("scrub.history.damaged", snapshots=",".join(snapshots), **fields)
             return name
         if bucket.versioning is not Versioning.NEVER:
             secret = self._access.peek(lambda view: view.formation().token_secret)

@@ -14,13 +14,15 @@ from typing import Final
 from sos.base.errors import Corruption
 from sos.base.features import LEVEL_QUOTAS
 from sos.base.packing import PackingError
+from sos.catalog.integrity.history_audit import HISTORY_INDEXES, HistoryAudit
 from sos.catalog.integrity.holder_audit import HOLDER_TABLES, HolderAudit
 from sos.catalog.integrity.identity_audit import IDENTITY_TABLES, identity_problem
 from sos.catalog.schema import keys, records, upload_records
 from sos.catalog.schema.feed.change_tables import EVENTS, FEEDS
 from sos.catalog.schema.feed.changes import is_recording
-from sos.catalog.schema.keys import PIECE
-from sos.catalog.schema.model import BlobId, NodeId, UploadId
+from sos.catalog.schema.history_tables import IMAGES
+from sos.catalog.schema.model import BlobId, NodeId, ObjectRecord, UploadId
+from sos.catalog.schema.object_rows import OBJECT_TABLES, is_pointer
 from sos.catalog.schema.records import SUM_MODULUS, CatalogState, record_hash
 from sos.catalog.schema.tables import (
     BUCKET_PART_BYTES,
@@ -45,6 +47,7 @@ class _Totals:
     """The totals computed from the rows."""
 
     holders: HolderAudit
+    history: HistoryAudit
     record_sum: int = 0
     buckets: int = 0
     objects: int = 0
@@ -80,7 +83,7 @@ class _Totals:
 
 def audit(transaction: Transaction, report: ReportProblem, on_rows: Callable[[int], None]) -> bool:
     """Report each problem to ``report``, and return whether there was none. Raises: LmdbError."""
-    totals = _Totals(holders=HolderAudit(transaction))
+    totals = _Totals(holders=HolderAudit(transaction), history=HistoryAudit(RowReader(transaction)))
     state: CatalogState | None = None
     is_intact = True
     cursor = transaction.cursor()
@@ -119,7 +122,7 @@ def audit(transaction: Transaction, report: ReportProblem, on_rows: Callable[[in
 def _take(transaction: Transaction, totals: _Totals, row_key: bytes, value: bytes) -> str:
     """Add a row to the totals. Return a description of any dangling reference, or ""."""
     table = row_key[: keys.PREFIX_BYTES]
-    if table in (keys.OBJECT, keys.OBJECT_DEEP, keys.VERSION):
+    if table in OBJECT_TABLES:
         return _take_object(transaction, totals, row_key, value)
     if table == keys.BUCKET:
         bucket = records.decode_bucket(row_key, value)
@@ -131,7 +134,10 @@ def _take(transaction: Transaction, totals: _Totals, row_key: bytes, value: byte
         totals.versions_of_buckets += bucket.version_count
         if is_recording(bucket) and transaction.get(FEEDS.row_key(bucket.bucket_id)) is None:
             return "records its changes, but has no feed state"
-    elif table == EVENTS.prefix:
+        return totals.history.take_bucket(bucket)
+    if table in HISTORY_INDEXES:
+        return totals.history.take_index_row(row_key, value)
+    if table == EVENTS.prefix:
         EVENTS.decode(row_key, value)
         bucket_id = int.from_bytes(row_key[keys.PREFIX_BYTES :][:8], "big")
         if transaction.get(FEEDS.row_key(bucket_id)) is None:
@@ -190,7 +196,7 @@ def _take_upload(transaction: Transaction, totals: _Totals, row_key: bytes, valu
         if transaction.get(keys.abandoned_key(record.bucket_id)) is not None:
             totals.uploads_of_buckets += 1  # The counter was deleted with the bucket.
     elif table in (keys.UPLOADS_OF, keys.UPLOADS_OF_DEEP):
-        if not is_pointer(row_key, keys.UPLOADS_OF):
+        if not is_pointer(row_key, keys.UPLOADS):
             uploads = upload_records.decode_uploads_of(row_key, value)
             totals.uploads_of_keys += len(uploads)
             if any(transaction.get(keys.upload_key(upload)) is None for upload in uploads):
@@ -257,18 +263,14 @@ def _take_reference(
     return ""
 
 
-def is_pointer(row_key: bytes, root: bytes) -> bool:
-    """Return whether a row of a tree points to a deeper node."""
-    node_bytes = 8 if row_key.startswith(root) else keys.NODE_BYTES
-    return len(row_key) - keys.PREFIX_BYTES - node_bytes > PIECE
-
-
 def _take_object(transaction: Transaction, totals: _Totals, row_key: bytes, value: bytes) -> str:
-    is_current = not row_key.startswith(keys.VERSION)
-    if is_current and is_pointer(row_key, keys.OBJECT):
+    if is_pointer(row_key):
         records.decode_pointer(row_key, value)
         return ""
     record = records.decode_object(row_key, value)
+    if row_key.startswith(IMAGES.prefix):
+        return totals.history.take_image(row_key, record) or _take_body(transaction, totals, record)
+    is_current = not row_key.startswith(keys.VERSION)
     if is_current:
         totals.older_of_keys += record.older
     else:
@@ -278,6 +280,10 @@ def _take_object(transaction: Transaction, totals: _Totals, row_key: bytes, valu
     else:
         totals.versions += 1
     totals.object_bytes += record.size_bytes
+    return _take_body(transaction, totals, record)
+
+
+def _take_body(transaction: Transaction, totals: _Totals, record: ObjectRecord) -> str:
     if record.manifest is not None:
         totals.manifest_references += _blob_hash(record.manifest)
         if transaction.get(keys.manifest_key(record.manifest)) is None:
@@ -332,4 +338,4 @@ def _compare(totals: _Totals, state: CatalogState) -> list[str]:
             problems.append(
                 f"missing replicas of {node}: the rows give {found_missing}, unlike the counters"
             )
-    return problems + totals.holders.compare()
+    return [*problems, *totals.holders.compare(), *totals.history.compare()]

@@ -24,11 +24,12 @@ from pathlib import Path
 from typing import Final
 
 from sos.base.errors import EXIT_DAMAGE, EXIT_DISK, Corruption
-from sos.catalog.integrity.audit import audit, is_pointer
+from sos.catalog.integrity.audit import audit
 from sos.catalog.rules.view import AddBlob, AddInline, AddMissingReplica, SetInlineCount
 from sos.catalog.schema import keys, records, upload_records
 from sos.catalog.schema.encryption import body_size
 from sos.catalog.schema.model import BlobId, BlobRecord, ObjectRecord, PartRecord
+from sos.catalog.schema.object_rows import OBJECT_TABLES, is_pointer
 from sos.catalog.schema.records import CHECKSUM_BYTES, SUM_MODULUS, bad_row, is_sealed, record_hash
 from sos.catalog.schema.results import CatalogRepairResult
 from sos.catalog.store.blob_writer import BlobRowWriter
@@ -162,10 +163,10 @@ class BodyRepair:
 
     def _rows_without_body(self) -> Iterator[_Reference]:
         """Yield the rows that reference a missing inline body."""
-        for table in (keys.OBJECT, keys.OBJECT_DEEP, keys.VERSION, keys.PART):
+        for table in (*OBJECT_TABLES, keys.PART):
             decode = upload_records.decode_part if table == keys.PART else records.decode_object
             for row_key, value in self._rows.scan_rows(table, table):
-                if table in (keys.OBJECT, keys.OBJECT_DEEP) and is_pointer(row_key, keys.OBJECT):
+                if is_pointer(row_key):
                     continue
                 record = decode(row_key, value)
                 if record.inline and record.blob and self._rows.inline_row(record.blob) is None:

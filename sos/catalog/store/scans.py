@@ -10,7 +10,10 @@ from typing import Final
 
 from sos.base.checksum import crc64nvme
 from sos.base.errors import Corruption, CorruptRow
+from sos.base.snapshot_names import REPORTED_MAX
+from sos.catalog.rules.history.reads import snapshots_of
 from sos.catalog.schema import keys, records, upload_records
+from sos.catalog.schema.history_tables import IMAGE_LOG, IMAGES, image_id, packed
 from sos.catalog.schema.model import (
     BlobId,
     ObjectRecord,
@@ -76,6 +79,23 @@ def _versions_behind(
             start = keys.version_key(bucket_id, key, order) + b"\x00" if name == after else table
             for row in reader.scan_rows(table, start):
                 yield name, records.decode_object(*row)
+
+
+def images_of(
+    reader: RowReader, bucket_id: int, after: bytes = b""
+) -> Iterator[tuple[bytes, ObjectRecord]]:
+    """Yield the database key and the record of a bucket's before-images after the key ``after``."""
+    table = IMAGES.prefix + packed(bucket_id)
+    for row_key, value in reader.scan_rows(table, max(table, after + b"\x00")):
+        yield row_key, IMAGES.decode(row_key, value)
+
+
+def image_names(reader: RowReader, row_key: bytes) -> tuple[str, list[str]]:
+    """Return the object key of a before-image, and the first few snapshots that show it."""
+    image = image_id(row_key)
+    span = reader.require_row(IMAGE_LOG.row_key(image), IMAGE_LOG.decode)
+    snapshots = islice(snapshots_of(reader, image[0], span.since), REPORTED_MAX)
+    return span.key, [one.name for one in snapshots if one.number < span.until]
 
 
 def uploads_with(

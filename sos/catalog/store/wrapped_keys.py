@@ -18,6 +18,7 @@ from sos.catalog.schema.identities import ProviderRecord, TokenSeal, secret_of
 from sos.catalog.schema.identity_tables import ACCESS_KEYS, PROVIDERS, TOKEN_SEALS
 from sos.catalog.schema.master_keys import MasterKeyState, RewrappedRow, plain_secret
 from sos.catalog.schema.model import AccessKeyRecord, ObjectRecord, UploadRecord
+from sos.catalog.schema.object_rows import OBJECT_TABLES, is_pointer
 from sos.catalog.schema.tables import MASTER_KEYS, WEBHOOKS
 from sos.catalog.store.row_reader import RowReader
 from sos.catalog.store.writer import Handlers, RowWriter
@@ -34,6 +35,7 @@ _Record = AccessKeyRecord | ObjectRecord | UploadRecord | WebhookRecord | Provid
 _RECORD_WRITES: Final = (
     writes.PutObjectRow,
     writes.AddVersionRow,
+    writes.AddImage,
     writes.AddUpload,
     writes.PutAccessKey,
 )
@@ -42,15 +44,10 @@ _RECORD_WRITES: Final = (
 class _Table(NamedTuple):
     decode: Callable[[bytes, bytes], _Record]
     encode: Callable[[Any], bytes]
-    pointer_key_bytes: int = 0  # The key length of pointer rows, which hold no record.
 
 
-_OBJECTS: Final = _Table(records.decode_object, records.encode_object)
-_POINTER_BYTES: Final = keys.PREFIX_BYTES + keys.POINTER_BYTES
 _TABLES: Final = {
-    keys.OBJECT: _OBJECTS._replace(pointer_key_bytes=_POINTER_BYTES + 8),
-    keys.OBJECT_DEEP: _OBJECTS._replace(pointer_key_bytes=_POINTER_BYTES + keys.NODE_BYTES),
-    keys.VERSION: _OBJECTS,
+    **dict.fromkeys(OBJECT_TABLES, _Table(records.decode_object, records.encode_object)),
     keys.UPLOAD: _Table(upload_records.decode_upload, upload_records.encode_upload),
     **{table.prefix: _Table(table.decode, table.encode) for table in SECRET_TABLES},
 }
@@ -98,7 +95,7 @@ class KeyRewrapper:
     def note_writes(self, performed: Iterable[writes.Write]) -> None:
         """Demand another pass if a row was written with a key that is not the current one.
 
-        A copy, a completed upload or a new version can move such a key behind the pass.
+        A copy, a completed upload, a new version or a rollback can move such a key behind the pass.
         """
         state = self._state
         if state is None or state.is_dirty:
@@ -132,7 +129,7 @@ class KeyRewrapper:
 
 def _decode(row_key: bytes, value: bytes) -> _Record | None:
     table = _TABLES[row_key[: keys.PREFIX_BYTES]]
-    return None if len(row_key) == table.pointer_key_bytes else table.decode(row_key, value)
+    return None if is_pointer(row_key) else table.decode(row_key, value)
 
 
 def _logged(wrapped: WrappedKey) -> bytes:

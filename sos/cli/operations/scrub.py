@@ -306,6 +306,11 @@ def scrub_problems(rows: list[JsonObject], request: str) -> list[str]:
             "(if there are many, only `scrub.object.damaged` in a node's log lists all of them): "
             + (", ".join(objects) or "not known yet")
         )
+        if any(" (in the " in name for name in objects):
+            problems.append(
+                "an object in snapshots or in history is an earlier state of its key: restore it "
+                "or delete those snapshots, not the key (`scrub.history.damaged` lists all)"
+            )
     return list(dict.fromkeys(problems))  # two incarnations may have the same problem
 
 

@@ -12,6 +12,7 @@ from typing import Any
 import click
 
 from sos.base.log_text import printable
+from sos.base.snapshot_names import history_note
 from sos.base.units import format_bytes
 from sos.cli.options import TRIMMED, fail
 from sos.cli.progress import TransferProgress
@@ -180,7 +181,8 @@ def _describe(damaged: DamagedObject) -> str:
     if damaged.parts:
         details.append(f"part {', '.join(map(str, damaged.parts))}")
     details.append(f"in backup {', '.join(damaged.backups)}")
-    return f"damaged object: {damaged.bucket}/{printable(damaged.key)} ({'; '.join(details)})"
+    name = printable(f"{damaged.bucket}/{damaged.key}{history_note(damaged.snapshots)}")
+    return f"damaged object: {name} ({'; '.join(details)})"
 
 
 def _print_json(result: Verification) -> None:

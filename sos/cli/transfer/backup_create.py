@@ -8,6 +8,7 @@ import time
 import click
 
 from sos.admin.client import for_terminal
+from sos.base.snapshot_names import history_note
 from sos.base.units import format_bytes
 from sos.cli.credentials import data_option, root_secret
 from sos.cli.options import TRIMMED, admins_option, fail
@@ -145,4 +146,5 @@ def _as_text(result: BackupResult, elapsed_s: float) -> str:
 
 def _describe_lost(lost: DamagedObject) -> str:
     version = f"version {lost.version_id}" if lost.version_id else "unfinished upload"
-    return f"  lost: {lost.bucket}/{for_terminal(lost.key)} ({version})"
+    where = history_note(lost.snapshots) or f" ({version})"
+    return f"  lost: {lost.bucket}/{for_terminal(lost.key)}{where}"

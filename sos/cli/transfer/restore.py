@@ -56,6 +56,7 @@ _KINDS_OF_OPTION: Final = {
     "metadata_only": (_NODE,),
     "into": (_BUCKET,),
     "prefix": (_BUCKET,),
+    "snapshot": (_BUCKET,),
     "admin": (_BUCKET, _MISSING),
     "backup_id": (_NODE, _BUCKET),
     "skip_damaged": (_NODE, _BUCKET),
@@ -111,6 +112,7 @@ _KINDS_OF_OPTION: Final = {
 @click.option("--bucket", metavar="NAME", type=TRIMMED, help="Restore only this bucket.")
 @click.option("--into", metavar="NEW", type=TRIMMED, help="The bucket that receives --bucket.")
 @click.option("--prefix", metavar="TEXT", help="Restore only the keys that start with this text.")
+@click.option("--snapshot", metavar="NAME", type=TRIMMED, help="Restore this snapshot of --bucket.")
 @restore_admin_option
 @click.option(
     "--skip-damaged",
@@ -133,6 +135,7 @@ def restore(
     bucket: str | None,
     into: str | None,
     prefix: str | None,
+    snapshot: str | None,
     admin: Address,
     skip_damaged: bool,
     endpoint: str | None,
@@ -189,6 +192,7 @@ def restore(
             bucket=bucket,
             into=into,
             prefix=prefix or "",
+            snapshot=snapshot,
             skips_damaged=skip_damaged,
             admin=admin,
             root_secret=_target_secret(data),

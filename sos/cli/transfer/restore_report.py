@@ -11,7 +11,9 @@ from typing import IO, TYPE_CHECKING, Any, Final
 
 import click
 
+from sos.base.features import LEVEL_SNAPSHOTS
 from sos.base.key_wrapping import MASTER_KEY_SETTING
+from sos.base.snapshot_names import history_note
 from sos.base.units import format_bytes
 from sos.catalog.schema.replicas.placement import FULL_REPLICATION
 from sos.tools.backup.manifest import Manifest
@@ -81,6 +83,7 @@ def _describe_omission(omission: Omission) -> str:
     """Quote the names, which come from clients and may contain control characters."""
     path = f"{omission.bucket}/{omission.key}" if omission.key else omission.bucket
     version = f" (version {omission.version_id})" if omission.version_id else ""
+    version = history_note(omission.snapshots) or version
     effect = "; the key has gone back to an older version" if omission.has_gone_back else ""
     return f"not restored: {path!r}{version}: {omission.reason}{effect}"
 
@@ -112,6 +115,8 @@ def _describe_node(manifest: Manifest, node: RestoredNode) -> Iterator[str]:
     yield "Keys that were revoked or rotated after the backup are valid again: revoke them again."
     yield "Users and policies are as in the backup too. Temporary credentials must be renewed."
     yield "Lifecycle rules are paused. Check them, then run `sos lifecycle resume`."
+    if manifest.feature_level >= LEVEL_SNAPSHOTS:
+        yield "Until then, snapshot schedules and history windows delete nothing either."
     yield "Before you add nodes with --join, choose another cluster key than the old cluster's."
     yield from _describe_replicas(node)
     if node.missing_count:
@@ -122,6 +127,8 @@ def _describe_node(manifest: Manifest, node: RestoredNode) -> Iterator[str]:
         )
     if node.lost_count:
         yield "The objects listed above still exist, but cannot be read: delete or replace them."
+        if manifest.feature_level >= LEVEL_SNAPSHOTS:
+            yield "For an object that is listed with snapshots, delete those and not the key."
     yield from (f"warning: {warning}" for warning in node.warnings)
 
 
@@ -148,9 +155,10 @@ def _describe_blobs(blobs: RestoredBlobs) -> Iterator[str]:
 
 
 def _describe_bucket(manifest: Manifest, bucket: RestoredBucket) -> Iterator[str]:
+    snapshot = "" if bucket.snapshot is None else f"the snapshot {bucket.snapshot} of "
     yield (
         f"Restored {bucket.restored_count:,} versions ({format_bytes(bucket.restored_bytes)}) of "
-        f"{bucket.bucket} into {bucket.into}, from {_describe_backup(manifest)}."
+        f"{snapshot}{bucket.bucket} into {bucket.into}, from {_describe_backup(manifest)}."
     )
     if bucket.present_count:
         yield f"{bucket.present_count:,} versions were already there."

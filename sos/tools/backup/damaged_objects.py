@@ -1,4 +1,4 @@
-"""Finds the object versions and uploads that use damaged bodies.
+"""Finds the object versions, before-images and uploads that use damaged bodies.
 
 Rows lead from an object to its bodies and not back, so each affected backup's rows are scanned. The
 results and all intermediate sets are in a temporary database, since everything may be damaged.
@@ -12,8 +12,11 @@ from collections.abc import AsyncIterator, Iterator
 from dataclasses import dataclass
 from typing import Final
 
+from sos.base.snapshot_names import REPORTED_MAX
 from sos.catalog.schema import keys, records, upload_records
 from sos.catalog.schema.codec import decode_formation
+from sos.catalog.schema.history import ImageSpan
+from sos.catalog.schema.history_tables import IMAGE_LOG, IMAGES, SNAPSHOT_ORDER, image_id
 from sos.catalog.schema.model import BlobId, ObjectRecord
 from sos.s3.protocol.version_ids import version_id
 from sos.tools.backup.inventory import blob_of, body_rows
@@ -29,7 +32,12 @@ _SCHEMA: Final = """
     CREATE TABLE bad_parts (upload BLOB, number INTEGER, PRIMARY KEY (upload, number));
     -- The bucket and the key, or the start of the key, that a hash in a row's key stands for.
     CREATE TABLE names (prefix BLOB PRIMARY KEY, bucket_id INTEGER, key BLOB);
-    CREATE TABLE findings (bucket TEXT, key BLOB, version TEXT, parts TEXT, backup TEXT);
+    -- The damaged rows of IMAGES, by their keys in IMAGE_LOG.
+    CREATE TABLE bad_images (log_key BLOB PRIMARY KEY, row_key BLOB, value BLOB);
+    CREATE TABLE snapshots (row_key BLOB PRIMARY KEY, name TEXT) WITHOUT ROWID;
+    CREATE TABLE findings (
+        bucket TEXT, key BLOB, version TEXT, parts TEXT, snapshots TEXT, backup TEXT
+    );
 """
 
 
@@ -42,6 +50,7 @@ class DamagedObject:
     version_id: str | None  # None for an unfinished multipart upload.
     parts: list[int]  # The numbers of the damaged parts, if it has parts.
     backups: list[str]
+    snapshots: list[str] | None  # For a before-image, the first snapshots that show it.
 
 
 class DamagedObjects:
@@ -68,9 +77,9 @@ class DamagedObjects:
         return count
 
     def __iter__(self) -> Iterator[DamagedObject]:
-        for bucket, key, version, parts, backups in self._database.execute(
-            "SELECT bucket, key, version, parts, group_concat(DISTINCT backup) FROM findings"
-            " GROUP BY bucket, key, version, parts ORDER BY bucket, key, version, parts"
+        for bucket, key, version, parts, snapshots, backups in self._database.execute(
+            "SELECT bucket, key, version, parts, snapshots, group_concat(DISTINCT backup)"
+            " FROM findings GROUP BY 1, 2, 3, 4, 5 ORDER BY 1, 2, 3, 4, 5"
         ):
             yield DamagedObject(
                 bucket=bucket,
@@ -78,6 +87,7 @@ class DamagedObjects:
                 version_id=version,
                 parts=json.loads(parts),
                 backups=sorted(backups.split(",")),
+                snapshots=json.loads(snapshots),
             )
 
 
@@ -115,6 +125,31 @@ class _Scan:
             upload = upload_records.decode_upload(*row)
             if parts := self._bad_parts(upload.upload):
                 self._report(upload.bucket_id, upload.key.encode(), None, parts)
+        await self._check_images()
+
+    async def _check_images(self) -> None:
+        execute = self._database.execute
+        execute("DELETE FROM bad_images")
+        execute("DELETE FROM snapshots")
+        async for row in self._rows(SNAPSHOT_ORDER.prefix):
+            name = SNAPSHOT_ORDER.decode(*row).name
+            execute("INSERT INTO snapshots VALUES (?, ?)", (row[0], name))
+        async for row in self._rows(IMAGES.prefix):
+            record = IMAGES.decode(*row)
+            if self._bad_parts(record.manifest) if record.manifest else self.is_bad(record.blob):
+                log_key = IMAGE_LOG.row_key(image_id(row[0]))
+                execute("INSERT INTO bad_images VALUES (?, ?, ?)", (log_key, *row))
+        query = "SELECT row_key, value FROM bad_images WHERE log_key = ?"
+        async for log_key, value in self._rows(IMAGE_LOG.prefix):
+            if row := execute(query, (log_key,)).fetchone():
+                bucket_id, span = image_id(row[0])[0], IMAGE_LOG.decode(log_key, value)
+                snapshots = self._snapshots(bucket_id, span)
+                self._check_version(bucket_id, span.key.encode(), IMAGES.decode(*row), snapshots)
+
+    def _snapshots(self, bucket_id: int, span: ImageSpan) -> list[str]:
+        ends = [SNAPSHOT_ORDER.row_key((bucket_id, end, "")) for end in (span.since, span.until)]
+        query = "SELECT name FROM snapshots WHERE row_key BETWEEN ? AND ? ORDER BY row_key LIMIT ?"
+        return [name for (name,) in self._database.execute(query, (*ends, REPORTED_MAX))]
 
     async def _find_parts(self) -> None:
         database = self._database
@@ -150,19 +185,29 @@ class _Scan:
             if len(piece) < keys.POINTER_BYTES and (node := self._recall(row_key[:_NODE_END])):
                 yield node[0], node[1] + piece, records.decode_object(row_key, value)
 
-    def _check_version(self, bucket_id: int, key: bytes, record: ObjectRecord) -> None:
+    def _check_version(
+        self, bucket_id: int, key: bytes, record: ObjectRecord, snapshots: list[str] | None = None
+    ) -> None:
         parts = self._bad_parts(record.manifest) if record.manifest else []
         if parts or self.is_bad(record.blob):
-            self._report(bucket_id, key, version_id(self._secret, record.version), parts)
+            self._report(bucket_id, key, version_id(self._secret, record.version), parts, snapshots)
 
     def _bad_parts(self, upload: bytes) -> list[int]:
         query = "SELECT number FROM bad_parts WHERE upload = ? ORDER BY number"
         return [number for (number,) in self._database.execute(query, (upload,))]
 
-    def _report(self, bucket_id: int, key: bytes, version: str | None, parts: list[int]) -> None:
+    def _report(
+        self,
+        bucket_id: int,
+        key: bytes,
+        version: str | None,
+        parts: list[int],
+        snapshots: list[str] | None = None,
+    ) -> None:
         if bucket := self._buckets.get(bucket_id):  # The rows of a deleted bucket go gradually.
-            finding = (bucket, key, version, json.dumps(parts), self._manifest.backup_id)
-            self._database.execute("INSERT INTO findings VALUES (?, ?, ?, ?, ?)", finding)
+            lists = json.dumps(parts), json.dumps(snapshots)
+            finding = (bucket, key, version, *lists, self._manifest.backup_id)
+            self._database.execute("INSERT INTO findings VALUES (?, ?, ?, ?, ?, ?)", finding)
 
     def _remember_node(self, bucket_id: int, lead: bytes) -> None:
         self._remember(keys.deep_node(bucket_id, lead), bucket_id, lead)

@@ -12,6 +12,7 @@ from sos.base.errors import StartRefused
 from sos.base.features import check_level
 from sos.base.values import value
 from sos.catalog.schema import keys, records
+from sos.catalog.schema.history_tables import IMAGE_KEYS, IMAGES, SNAPSHOT_ORDER
 from sos.catalog.schema.model import BlobId, BucketRecord, ObjectRecord
 from sos.catalog.store.row_reader import RowReader
 from sos.net.address import Address
@@ -26,10 +27,11 @@ from sos.tools.restore.staging import (
     OnOmission,
     Staging,
     blobs_of,
-    current_versions,
     decoding_rows,
     history,
     open_staging,
+    snapshot_versions,
+    visible_versions,
 )
 from sos.tools.restore.versions import VersionRestore
 from sos.tools.transfer.bulk_client import BulkClient, BulkRefused
@@ -47,6 +49,7 @@ class BucketRequest:
     skips_damaged: bool
     admin: Address
     root_secret: str
+    snapshot: str | None = None  # Restore this state instead of the backup's present.
 
 
 @value()
@@ -56,6 +59,7 @@ class RestoredBucket:
     bucket: str
     into: str
     prefix: str
+    snapshot: str | None
     restored_count: int
     restored_bytes: int
     present_count: int  # The versions that the bucket already had.
@@ -93,7 +97,7 @@ async def restore_bucket(
             open_staging(Path(directory), manifest) as staging,
         ):
             meter.begin("reading the backup's catalog", unit="rows")
-            await _stage(repository, manifest, source, staging, meter)
+            await _stage(repository, manifest, _ranges(source, request), staging, meter)
             async with await BodyIndex.load(repository) as index:
                 with staging.reading() as rows:
                     count, size_bytes = _totals(rows, source, request)
@@ -112,7 +116,7 @@ async def restore_bucket(
                         meter=meter,
                         on_omission=on_omission,
                     )
-                    await copier.copy(request.prefix)
+                    await copier.copy(request.prefix, _selected(rows, source, request))
                     repaired_count = 0
                     if copier.present_count:
                         with closing(BlobRepair(repository, index, bulk, meter)) as repair:
@@ -124,6 +128,7 @@ async def restore_bucket(
         bucket=request.bucket,
         into=request.into,
         prefix=request.prefix,
+        snapshot=request.snapshot,
         restored_count=copier.restored_count,
         restored_bytes=copier.restored_bytes,
         present_count=copier.present_count,
@@ -148,7 +153,7 @@ async def _repair_present(
 
     def selection() -> Iterator[BlobId]:
         if request.into == request.bucket:  # The versions in a restored copy have other blobs.
-            for record in _versions(rows, source, request.prefix):
+            for record in _versions(rows, source, request):
                 yield from blobs_of(rows, record)
 
     try:
@@ -165,13 +170,24 @@ async def _repair_present(
         return 0
     async for lost in repair.unreadable_objects():
         is_selected = lost.bucket == request.into and lost.key.startswith(request.prefix)
-        if is_selected and lost.version_id and rows.object(source.bucket_id, lost.key):
+        is_version = lost.version_id and lost.snapshots is None
+        if is_selected and is_version and rows.object(source.bucket_id, lost.key):
             on_omission(lost)
     return result.restored_count
 
 
-def _versions(rows: RowReader, source: BucketRecord, prefix: str) -> Iterator[ObjectRecord]:
-    for key, current in current_versions(rows, source.bucket_id, prefix):
+def _selected(
+    rows: RowReader, source: BucketRecord, request: BucketRequest
+) -> Iterator[tuple[str, ObjectRecord]]:
+    if request.snapshot is None:
+        return visible_versions(rows, source, request.prefix)
+    return snapshot_versions(rows, source, request.snapshot, request.prefix)
+
+
+def _versions(
+    rows: RowReader, source: BucketRecord, request: BucketRequest
+) -> Iterator[ObjectRecord]:
+    for key, current in _selected(rows, source, request):
         yield from history(rows, source.bucket_id, key, current)
 
 
@@ -187,13 +203,16 @@ async def _find_bucket(repository: Repository, manifest: Manifest, name: str) ->
         return records.decode_bucket(*rows[0])
 
 
-async def _stage(
-    repository: Repository, manifest: Manifest, source: BucketRecord, staging: Staging, meter: Meter
-) -> None:
-    """Copy the rows that may belong to the bucket. Long keys and parts are not sorted by bucket."""
+def _reads_history(source: BucketRecord, request: BucketRequest) -> bool:
+    return request.snapshot is not None or source.switch is not None
+
+
+def _ranges(source: BucketRecord, request: BucketRequest) -> list[bytes]:
+    """Return the prefixes of the rows to stage. Long keys and parts are not sorted by bucket."""
     with decoding_rows():
         own = keys.root_node(source.bucket_id)[keys.PREFIX_BYTES :]
-    for start in (
+    past = IMAGES.prefix + own, IMAGE_KEYS.root + own, IMAGE_KEYS.deep, SNAPSHOT_ORDER.prefix + own
+    return [
         keys.FORMATION_KEY,
         keys.SETTING + own,
         keys.OBJECT + own,
@@ -201,22 +220,30 @@ async def _stage(
         keys.VERSION + own,
         keys.PART,
         keys.MANIFEST,
-    ):
+        *(past if _reads_history(source, request) else ()),
+    ]
+
+
+async def _stage(
+    repository: Repository, manifest: Manifest, ranges: list[bytes], staging: Staging, meter: Meter
+) -> None:
+    for start in ranges:
         async for batch in read_row_batches(repository, manifest, start, keys.successor(start)):
             staging.append(batch)
             meter.advance(count=len(batch))
 
 
 def _totals(rows: RowReader, source: BucketRecord, request: BucketRequest) -> tuple[int, int]:
-    """Return the number and size of the versions. Raises: StartRefused for an unused prefix."""
-    if not request.prefix:
+    """Return the number and size of the versions. Raises: StartRefused for a wrong selection."""
+    if not request.prefix and not _reads_history(source, request):
         return source.object_count + source.version_count, source.size_bytes
     count = size_bytes = 0
-    for record in _versions(rows, source, request.prefix):
+    for record in _versions(rows, source, request):
         count += 1
         size_bytes += record.size_bytes
-    if not count:
+    if request.prefix and not count:
+        where = "this backup" if request.snapshot is None else f"the snapshot {request.snapshot}"
         raise StartRefused(
-            f"in this backup, no key of the bucket {source.name} starts with {request.prefix!r}"
+            f"in {where}, no key of the bucket {source.name} starts with {request.prefix!r}"
         )
     return count, size_bytes

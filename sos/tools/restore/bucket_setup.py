@@ -105,6 +105,11 @@ class BucketSetup:
                 "Policies of users, groups, roles and keys were not changed: a Deny that names "
                 f"{self._source.name} does not protect {self._name}."
             )
+        if self._source.keeps_history:
+            self.notes.append(
+                f"{self._name} gets no snapshots, schedule or history window from the backup. "
+                "--snapshot NAME restores the objects of one snapshot."
+            )
         if count := self._source.upload_count:
             self.notes.append(f"Unfinished multipart uploads ({count:,}) were not restored.")
 

@@ -55,6 +55,7 @@ from sos.catalog.schema.tables import (
 from sos.catalog.store.apply import CHAIN_BYTES, FORMAT_VERSION
 from sos.catalog.store.blob_writer import BlobRowWriter
 from sos.catalog.store.row_reader import RowReader
+from sos.catalog.store.scans import image_names, images_of
 from sos.catalog.store.writer import RowWriter
 from sos.config.parsers import REGION
 from sos.tools.backup.manifest import Manifest
@@ -222,18 +223,24 @@ def _refuse(where: str, what: str) -> None:
 
 
 def damaged_objects(rows: RowReader, lost: Set[BlobId]) -> Iterator[Omission]:
-    """Yield the versions and unfinished uploads of a completed catalog that have a lost body."""
+    """Yield the versions, before-images and uploads of a completed catalog with a lost body."""
 
     def is_lost(record: ObjectRecord | PartRecord) -> bool:
-        return record.blob in lost
+        parts = parts_of(rows, record) if isinstance(record, ObjectRecord) else ()
+        return record.blob in lost or any(map(is_lost, parts))
 
     secret = rows.formation().token_secret
     for row in rows.scan_rows(keys.BUCKET, keys.BUCKET):
         bucket = records.decode_bucket(*row)
         for key, current in current_versions(rows, bucket.bucket_id):
             for record in history(rows, bucket.bucket_id, key, current):
-                if is_lost(record) or any(map(is_lost, parts_of(rows, record))):
+                if is_lost(record):
                     yield omitted_version(secret, bucket.name, key, record, DAMAGED)
+        for row_key, record in images_of(rows, bucket.bucket_id):
+            if is_lost(record):
+                key, snapshots = image_names(rows, row_key)
+                omission = omitted_version(secret, bucket.name, key, record, DAMAGED)
+                yield replace(omission, snapshots=snapshots)
         for name, upload in rows.uploads_of_bucket(bucket.bucket_id):
             if any(map(is_lost, rows.parts(upload).values())):
                 reason = "a part of an unfinished upload is missing or damaged in the backup"

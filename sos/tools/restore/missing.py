@@ -146,6 +146,7 @@ class BlobRepair:
                         bucket=name.bucket,
                         key=name.key,
                         version_id=name.version_id,
+                        snapshots=name.snapshots,
                         reason=reason if name.version_id else f"an unfinished upload: {reason}",
                         is_damaged=state is State.DAMAGED,
                     )

@@ -4,15 +4,19 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import closing, contextmanager
+from dataclasses import replace
+from itertools import islice
 from pathlib import Path
 from typing import Final
 
-from sos.base.errors import Corruption, SosError
+from sos.base.errors import Corruption, SosError, StartRefused
 from sos.base.limits import INLINE_BYTES_MAX
 from sos.base.packing import PackingError
+from sos.base.snapshot_names import REPORTED_MAX
 from sos.base.values import value
+from sos.catalog.rules.history.reads import snapshots_of
 from sos.catalog.schema import keys, records
-from sos.catalog.schema.model import BlobId, ObjectRecord, PartRecord
+from sos.catalog.schema.model import BlobId, BucketRecord, ObjectRecord, PartRecord
 from sos.catalog.store.environment import Environment, LmdbError, Transaction, begin, open_writer
 from sos.catalog.store.list_objects import rows_under
 from sos.catalog.store.row_reader import RowReader
@@ -55,6 +59,7 @@ class Omission:
     reason: str
     is_damaged: bool = False  # The backup lacks its bytes.
     has_gone_back: bool = False  # An older version of the key is now its current one.
+    snapshots: list[str] | None = None  # For a before-image, the first snapshots that show it.
 
 
 OnOmission = Callable[[Omission], None]
@@ -135,14 +140,44 @@ def current_versions(
             yield key.decode(), records.decode_object(row_key, stored)
 
 
+def visible_versions(
+    rows: RowReader, bucket: BucketRecord, prefix: str
+) -> Iterator[tuple[str, ObjectRecord]]:
+    """Like ``current_versions``, but without the changes of an unfinished rollback."""
+    if bucket.switch is None:
+        yield from current_versions(rows, bucket.bucket_id, prefix)
+        return
+    with decoding_rows():
+        for key, _ in rows.objects_at(bucket.bucket_id, bucket.switch.number, prefix):
+            if (record := rows.visible_object(bucket, key)) is not None:
+                yield key, record
+
+
+def snapshot_versions(
+    rows: RowReader, bucket: BucketRecord, name: str, prefix: str
+) -> Iterator[tuple[str, ObjectRecord]]:
+    """Yield a snapshot's objects, without older versions or ACLs. Raises: StartRefused."""
+    with decoding_rows():
+        numbers = {one.name: one.number for one in snapshots_of(rows, bucket.bucket_id)}
+        if name not in numbers:
+            newest = ", ".join(list(numbers)[-REPORTED_MAX:])
+            raise StartRefused(
+                f"in this backup, the bucket {bucket.name} has no snapshot {name!r}: "
+                + (f"the newest are {newest}" if newest else "try another --backup")
+            )
+        for key, record in rows.objects_at(bucket.bucket_id, numbers[name], prefix):
+            if record is not None:
+                yield key, replace(record, older=0, acl="")
+
+
 def history(
     rows: RowReader, bucket_id: int, key: str, current: ObjectRecord
 ) -> Iterator[ObjectRecord]:
-    """Yield all versions of a key, oldest first."""
+    """Yield the versions of a key up to ``current``, oldest first. A rollback may add more."""
     if current.older:
         with decoding_rows():
             table = keys.version_prefix(bucket_id, key.encode())
-            for row in _rows_reversed(rows.transaction, table):
+            for row in islice(_rows_reversed(rows.transaction, table), current.older):
                 yield records.decode_object(*row)
     yield current
 

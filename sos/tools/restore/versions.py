@@ -40,7 +40,6 @@ from sos.tools.restore.staging import (
     Omission,
     OnOmission,
     blobs_of,
-    current_versions,
     decoding_rows,
     history,
     omitted_version,
@@ -113,22 +112,24 @@ class VersionRestore:
         self._read_error: Exception | None = None
         self.restored_count = self.restored_bytes = self.present_count = 0
 
-    async def copy(self, prefix: str) -> None:
-        """Copy the keys that start with ``prefix``. Raises: SosError, OSError."""
+    async def copy(self, prefix: str, selected: Iterator[tuple[str, ObjectRecord]]) -> None:
+        """Copy the ``selected`` keys, which start with ``prefix``. Raises: SosError, OSError."""
         self._lacking_restriction = await lacking_restriction(
             self._ingest, self._rows, self._source, self._into
         )
         async with self._reader.serving(parallel=_READS_MAX, count_max=_READ_BODIES_MAX):
             await self._copier.run(
-                self._pending_keys(prefix), self._copy_key, batches_max=_BATCHES_MAX
+                self._pending_keys(prefix, selected), self._copy_key, batches_max=_BATCHES_MAX
             )
 
     # --- comparing --------------------------------------------------------------------------------
-    async def _pending_keys(self, prefix: str) -> AsyncIterator[_Key]:
+    async def _pending_keys(
+        self, prefix: str, selected: Iterator[tuple[str, ObjectRecord]]
+    ) -> AsyncIterator[_Key]:
         """Merge the backup's keys with the cluster's listing, and yield those with work to do."""
         listing = self._ingest.list_versions(self._into, prefix)
         listed = await anext(listing, None)
-        for name, current in current_versions(self._rows, self._source.bucket_id, prefix):
+        for name, current in selected:
             key, newest = _Key(name=name, current=current, chain=VersionChain()), None
             present: set[object] = set()
             while listed is not None and listed.key.encode() <= name.encode():

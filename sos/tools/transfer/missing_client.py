@@ -24,6 +24,7 @@ class ObjectName(NamedTuple):
     bucket: str
     key: str
     version_id: str  # "" for an unfinished upload.
+    snapshots: list[str] | None  # Only for a before-image.
 
 
 class MissingClient:
@@ -51,7 +52,7 @@ class MissingClient:
                 await backoff.wait(error)
 
     async def objects(self, blobs: Sequence[BlobId]) -> list[ObjectName]:
-        """Return the versions and unfinished uploads that use ``blobs``."""
+        """Return the versions, before-images and unfinished uploads that use ``blobs``."""
 
         async def attempt() -> list[ObjectName]:
             names = []

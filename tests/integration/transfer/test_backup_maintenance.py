@@ -164,10 +164,10 @@ def test_verify_names_damaged_objects_and_the_next_backup_heals_them(s3, place):
 
     found = place.json("verify", exit_code=1)
     assert [list(damaged.values()) for damaged in found["damaged_objects"]] == [
-        ["data", "parts", parts_id, [2], [second]],
-        ["data", "small\x1b", small_id, [], [second]],
-        ["data", "unfinished", None, [1], [second]],
-        ["data", long_key, old_id, [], [first, second]],
+        ["data", "parts", parts_id, [2], [second], None],
+        ["data", "small\x1b", small_id, [], [second], None],
+        ["data", "unfinished", None, [1], [second], None],
+        ["data", long_key, old_id, [], [first, second], None],
     ]
     assert list(found["damaged_backups"]) == [first, second]
     assert "damaged object: data/small\\x1b (version" in place.run("verify").stdout

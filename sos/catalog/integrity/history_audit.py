@@ -1,0 +1,80 @@
+"""Audits the before-images and snapshots against their indexes and the buckets' counters."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator
+from typing import Final
+
+from sos.catalog.schema import history_tables, keys, records
+from sos.catalog.schema.history_tables import (
+    HISTORIES,
+    IMAGE_KEYS,
+    IMAGE_LOG,
+    SNAPSHOT_ORDER,
+    SNAPSHOTS,
+)
+from sos.catalog.schema.model import BucketRecord, History, ObjectRecord
+from sos.catalog.schema.object_rows import is_pointer
+from sos.catalog.store.row_reader import RowReader
+
+HISTORY_INDEXES: Final = (IMAGE_LOG.prefix, *IMAGE_KEYS, SNAPSHOTS.prefix, SNAPSHOT_ORDER.prefix)
+
+
+class HistoryAudit:
+    """Collects the totals of one scan. The ``take_`` methods return a row's problem, or ""."""
+
+    def __init__(self, rows: RowReader) -> None:
+        self._rows = rows
+        self._kept: dict[int, History] = {}
+        self._found: Counter[tuple[int, str]] = Counter()  # By bucket id and field of ``History``.
+        self._surplus: Counter[bytes] = Counter()  # The rows of an index that nothing accounts for.
+
+    def take_bucket(self, bucket: BucketRecord) -> str:
+        has_row = self._rows.get(HISTORIES, bucket.bucket_id) is not None
+        if bucket.history is not None:
+            self._kept[bucket.bucket_id] = bucket.history
+        return "" if has_row == (bucket.history is not None) else "disagrees with its history's row"
+
+    def take_image(self, row_key: bytes, record: ObjectRecord) -> str:
+        bucket_id, _, until = image = history_tables.image_id(row_key)
+        span = self._rows.get(IMAGE_LOG, image)
+        if span is None or (newest := self._rows.newest_image(bucket_id, span.key)) < until:
+            return "is a before-image that an index lacks"
+        self._found[bucket_id, "image_count"] += 1
+        self._found[bucket_id, "retained_bytes"] += record.size_bytes
+        self._surplus[IMAGE_LOG.prefix] -= 1
+        self._surplus[IMAGE_KEYS.root] -= newest == until
+        if bucket_id not in self._kept and self._rows.get(HISTORIES, bucket_id) is None:
+            return "is a before-image that belongs to no history"
+        return ""
+
+    def take_index_row(self, row_key: bytes, value: bytes) -> str:
+        if row_key.startswith(SNAPSHOTS.prefix):
+            return self._take_snapshot(row_key, value)
+        if is_pointer(row_key, IMAGE_KEYS):
+            records.decode_pointer(row_key, value)
+        else:  # The row is decoded when its before-image or snapshot is taken.
+            is_key = row_key.startswith(IMAGE_KEYS)
+            self._surplus[IMAGE_KEYS.root if is_key else row_key[: keys.PREFIX_BYTES]] += 1
+        return ""
+
+    def _take_snapshot(self, row_key: bytes, value: bytes) -> str:
+        snapshot = SNAPSHOTS.decode(row_key, value)
+        bucket = self._rows.bucket(snapshot.bucket)
+        if bucket is None or bucket.history is None or bucket.history.newest < snapshot.number:
+            return "is a snapshot that no bucket preserves"
+        self._found[bucket.bucket_id, "snapshot_count"] += 1
+        self._surplus[SNAPSHOT_ORDER.prefix] -= 1
+        listed = self._rows.get(SNAPSHOT_ORDER, (bucket.bucket_id, snapshot.number, snapshot.name))
+        return "" if listed == snapshot else "is a snapshot that its bucket does not list"
+
+    def compare(self) -> Iterator[str]:
+        """Yield the differences between the rows and the counters."""
+        for table, count in self._surplus.items():
+            if count:
+                yield f"{keys.TABLES[table[0]]}: {count} rows refer to nothing"
+        for bucket_id, history in self._kept.items():
+            for name in ("snapshot_count", "image_count", "retained_bytes"):
+                if (found := self._found[bucket_id, name]) != (kept := getattr(history, name)):
+                    yield f"{name} of bucket {bucket_id}: the rows give {found}, but it has {kept}"
