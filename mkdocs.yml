@@ -97,6 +97,7 @@ nav:
       - internals/s3-rules.md
       - internals/catalog.md
       - internals/change-feed.md
+      - internals/history.md
       - internals/raft.md
       - internals/blob-lifecycle.md
       - internals/rebalancing.md

@@ -474,26 +474,6 @@ class InvalidPolicyDocument(
     """The policy of a browser form is invalid for the reason in ``message``."""
 
 
-class NoSuchSnapshot(S3Error, status=404, message="The bucket has no snapshot with this name."): ...
-
-
-class SnapshotAlreadyExists(
-    S3Error, status=409, message="The bucket already has a snapshot with this name."
-): ...
-
-
-class TimeOutsideHistory(
-    S3Error,
-    status=400,
-    message="The time is outside the bucket's history window, or the bucket has no window.",
-): ...
-
-
-class TooManySnapshots(
-    S3Error, status=400, message="A bucket can have at most 10,000 snapshots. Delete some first."
-): ...
-
-
 class NoSuchUpload(
     S3Error,
     status=404,
@@ -503,6 +483,31 @@ class NoSuchUpload(
     fields=("UploadId",),
 ):
     """The upload does not exist, or belongs to another key."""
+
+
+# --- bucket snapshots -----------------------------------------------------------------------------
+class NoSuchSnapshot(S3Error, status=404, message="The bucket has no snapshot with this name."):
+    """The snapshot was never created, or was deleted."""
+
+
+class SnapshotAlreadyExists(
+    S3Error, status=409, message="The bucket already has a snapshot with this name."
+):
+    """Snapshot names are unique within a bucket."""
+
+
+class TimeOutsideHistory(
+    S3Error,
+    status=400,
+    message="The time is outside the bucket's history window, or the bucket has no window.",
+):
+    """The bucket does not keep its state at that time."""
+
+
+class TooManySnapshots(
+    S3Error, status=400, message="A bucket can have at most 10,000 snapshots. Delete some first."
+):
+    """The bucket has reached ``SNAPSHOTS_MAX``."""
 
 
 # --- the change feed ------------------------------------------------------------------------------

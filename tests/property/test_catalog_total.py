@@ -86,6 +86,7 @@ from sos.catalog.schema.feed.webhooks import (
     RemoveWebhook,
     WebhookRecord,
 )
+from sos.catalog.schema.history import CreateSnapshot, DeleteSnapshot, SetHistoryWindow, TrimHistory
 from sos.catalog.schema.identities import ChangeIdentities, DeletedRow, SeenRows
 from sos.catalog.schema.identity_tables import ACCESS_KEYS, IDENTITIES
 from sos.catalog.schema.keys import access_key_key
@@ -651,6 +652,21 @@ feed_commands = st.one_of(
     ),
 )
 
+snapshot_names = st.sampled_from(["one", "two", "n" * 63, "a--b"])
+in_bucket = {
+    "access_key": st.just(ROOT),
+    "bucket": st.just("b") | buckets,
+    "access_epoch": st.just(0),
+}
+history_commands = st.one_of(
+    st.builds(
+        CreateSnapshot, **in_bucket, name=snapshot_names, now_ms=numbers, at_ms=st.none() | numbers
+    ),
+    st.builds(DeleteSnapshot, **in_bucket, name=snapshot_names),
+    st.builds(SetHistoryWindow, **in_bucket, keep_s=numbers, now_ms=numbers),
+    st.builds(TrimHistory, bucket_id=st.just(2 << 16) | numbers, now_ms=numbers),
+)
+
 surplus = st.builds(Surplus, blob=blobs, node=nodes, keep=st.lists(nodes, max_size=4).map(tuple))
 drop_commands = st.one_of(
     st.builds(DropReplicas, replicas=st.lists(surplus, max_size=4).map(tuple)),
@@ -669,6 +685,7 @@ commands: st.SearchStrategy[Command] = (
     second_level
     | drop_commands
     | feed_commands
+    | history_commands
     | transactions
     | st.builds(Idempotent, fingerprint=st.just(bytes(32)), now_ms=numbers, write=transactions)
     | import_commands

@@ -39,10 +39,10 @@ def merge_past(
         while ahead is not None and ahead[0] < key:
             yield ahead
             ahead = next(live, None)
-        if ahead is not None and ahead[0] == key:
-            shown, ahead = ahead, next(live, None)
-        elif ahead is not None:
-            unseal(ahead[1], ahead[2])  # A damaged key must not make this one look absent.
+        if ahead is not None:
+            unseal(ahead[1], ahead[2])  # A damaged key must neither hide nor pass for this one.
+            if ahead[0] == key:
+                shown, ahead = ahead, next(live, None)
         if has_changed and key.startswith(prefix):
             shown = (key, *image_row(cursor, bucket_id, key, number))
         yield shown

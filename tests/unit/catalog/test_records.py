@@ -14,6 +14,7 @@ import pytest
 from sos.base.errors import Corruption, NewerFormat
 from sos.base.packing import PackingError, pack, unpack_each
 from sos.catalog.schema import keys, records, upload_records
+from sos.catalog.schema.history_tables import IMAGE_KEYS, decode_newest_image, encode_newest_image
 from sos.catalog.schema.model import (
     AccessKeyId,
     AccessKeyRecord,
@@ -25,6 +26,7 @@ from sos.catalog.schema.model import (
     Checksum,
     ChecksumAlgorithm,
     FinishedUpload,
+    History,
     LockMode,
     Manifest,
     ObjectLock,
@@ -33,9 +35,11 @@ from sos.catalog.schema.model import (
     Quota,
     Stored,
     StoredHeaders,
+    Switch,
     UploadId,
     UploadRecord,
     Versioning,
+    Window,
     account_number,
 )
 from sos.catalog.schema.results import MemberReplicas
@@ -55,6 +59,7 @@ from tests.support.samples.catalog import (
     put,
     run,
 )
+from tests.support.samples.history import HISTORY_ROWS
 from tests.support.samples.identities import ELEVENTH_COMMANDS
 
 GOLDEN: dict[str, str] = json.loads(
@@ -71,6 +76,9 @@ BUCKET_OF_TWO = replace(
     access_epoch=9 << 16,
     configured=1 << BucketSetting.CORS.value,
     upload_count=8,
+)
+BUCKET_OF_FOUR = replace(
+    BUCKET, history=History(1, 7, 2, 1 << 70, Window(60, 3, 4, 5, 6)), switch=Switch("p/", 7)
 )
 OBJECT_OF_TWO = replace(
     object_record(),
@@ -331,6 +339,22 @@ CASES: dict[str, Case] = {
         BUCKET_PART_BYTES.decode,
         PartBytes(5),
     ),
+    "bucket_4": (
+        keys.bucket_key("bucket"),
+        records.encode_bucket(BUCKET_OF_FOUR),
+        records.decode_bucket,
+        BUCKET_OF_FOUR,
+    ),
+    "history_key": (
+        keys.tree_key(IMAGE_KEYS, 2, b"key"),
+        encode_newest_image(9),
+        decode_newest_image,
+        9,
+    ),
+    **{
+        name: (table.row_key(key), table.encode(record), table.decode, record)
+        for name, (table, key, record) in HISTORY_ROWS.items()
+    },
     "backfill_position": (
         keys.COUNTING_KEY,
         records.encode_number_and_bytes(7, b"u" * 16),
@@ -390,7 +414,7 @@ def test_a_row_of_a_newer_release_is_no_damage() -> None:
     """A downgrade that comes too late is reported as such, and nothing is quarantined."""
     row_key, deep_key = keys.bucket_key("bucket"), keys.object_key(4 << 16, b"key")
 
-    with pytest.raises(NewerFormat, match=r"version 4.*use that version"):
+    with pytest.raises(NewerFormat, match=r"version 5.*use that version"):
         records.decode_bucket(
             row_key, records.seal(row_key, pack([32, 4, "bucket", 1, 2, 3, 4, 5]))
         )

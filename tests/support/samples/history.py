@@ -1,0 +1,52 @@
+"""Commands and rows of bucket snapshots and history windows."""
+
+from sos.catalog.schema import history_tables as tables
+from sos.catalog.schema.commands import RaiseLevel
+from sos.catalog.schema.history import (
+    BucketSnapshot,
+    CreateSnapshot,
+    DeleteSnapshot,
+    HistoryOwner,
+    ImageSpan,
+    SetHistoryWindow,
+    TimeMark,
+    TrimHistory,
+    TrimRange,
+)
+from tests.support.samples.catalog import ROOT, object_record
+from tests.support.samples.uploads import NOW
+
+
+def create_snapshot(name, *, now_ms=NOW, bucket="bucket", **more):
+    return CreateSnapshot(access_key=ROOT, bucket=bucket, name=name, now_ms=now_ms, **more)
+
+
+def delete_snapshot(name):
+    return DeleteSnapshot(access_key=ROOT, bucket="bucket", name=name)
+
+
+def set_window(keep_s, now_ms=NOW):
+    return SetHistoryWindow(access_key=ROOT, bucket="bucket", keep_s=keep_s, now_ms=now_ms)
+
+
+TWELFTH_COMMANDS = {
+    "raise_level_12": RaiseLevel(level=12),
+    "create_snapshot": create_snapshot("daily", at_ms=5),
+    "delete_snapshot": delete_snapshot("daily"),
+    "set_history_window": set_window(60),
+    "trim_history": TrimHistory(bucket_id=2 << 16, now_ms=5),
+}
+
+_IMAGE = (2, tables.key_digest(b"key"), 9)
+_SNAPSHOT = BucketSnapshot(
+    bucket="bucket", name="daily", number=7, time_ms=5, created_ms=6, creator=ROOT
+)
+HISTORY_ROWS = {
+    "history_image": (tables.IMAGES, _IMAGE, object_record()),
+    "history_log": (tables.IMAGE_LOG, _IMAGE, ImageSpan("key", 3, 9)),
+    "bucket_snapshot": (tables.SNAPSHOTS, _SNAPSHOT.alias, _SNAPSHOT),
+    "bucket_snapshot_order": (tables.SNAPSHOT_ORDER, (2, 7, "daily"), _SNAPSHOT),
+    "history_mark": (tables.TIME_MARKS, (2, 3, 5), TimeMark(3, 5, 7)),
+    "history_trim": (tables.TRIM_RANGES, (2, 7), TrimRange(7, 9, b"cursor")),
+    "history_owner": (tables.HISTORIES, 2, HistoryOwner(2, "bucket")),
+}
