@@ -416,7 +416,7 @@ def test_a_row_of_a_newer_release_is_no_damage() -> None:
 
     with pytest.raises(NewerFormat, match=r"version 5.*use that version"):
         records.decode_bucket(
-            row_key, records.seal(row_key, pack([32, 4, "bucket", 1, 2, 3, 4, 5]))
+            row_key, records.seal(row_key, pack([32, 5, "bucket", 1, 2, 3, 4, 5]))
         )
     body = records.seal(deep_key, pack((33, 6, *range(10))))
     with pytest.raises(NewerFormat, match=r"version 6.*use that version"):
