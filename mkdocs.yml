@@ -81,6 +81,7 @@ nav:
       - MinIO's command line: reference/minio-server.md
       - MinIO's admin API: reference/minio-admin.md
       - Admin API: reference/admin-api.md
+      - Snapshot API: reference/snapshot-api.md
       - IAM API: reference/iam-api.md
       - Python API: reference/python-api.md
       - Metrics: reference/metrics.md

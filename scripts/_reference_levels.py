@@ -39,7 +39,7 @@ _ACTIONS = {
     "An `arn:minio:` notification rule": [(30, 6), (100, 2)],
     "A webhook with a token, or with a name that starts with `_`": [(120, 2)],
     "`sos minio server` with a changed root password, or a former root user": [(42, 2)],
-    "A snapshot, a history window": [(101, 1), (102, 1), (103, 1), (104, 1)],
+    "A snapshot, a history window": [(101, 1), (102, 1), (103, 1), (104, 1), (37, 4)],
     "A rollback, a fork, a snapshot schedule": [(105, 1), (106, 1), (107, 1), (108, 1), (109, 1)],
     "`sos cluster raise-level`": [(12, 8)],
 }

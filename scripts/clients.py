@@ -37,7 +37,7 @@ from _environment import ROOT, install_debian_packages, is_root_on_debian, run_i
 HERE = ROOT / "tests" / "compat" / "clients"
 SCENARIOS = HERE / "scenarios"
 HOME = ROOT / ".clients"
-CHECKED_GROUPS = ("small", "conda", "stores", "javascript", "oidc", "helm", "kubernetes")
+CHECKED_GROUPS = ("small", "tigris", "conda", "stores", "javascript", "oidc", "helm", "kubernetes")
 NPM_LOCKS = {
     "javascript": HERE / "requirements" / "package-lock.json",
     "oidc": HERE / "requirements" / "oidc" / "package-lock.json",

@@ -18,6 +18,7 @@ from sos.s3.cluster_info import ClusterInfo
 from sos.s3.handlers.acl import AclHandlers
 from sos.s3.handlers.bucket import BucketHandlers
 from sos.s3.handlers.bucket_config import SettingHandlers
+from sos.s3.handlers.bucket_snapshots import SnapshotHandlers
 from sos.s3.handlers.changes import ChangeHandlers
 from sos.s3.handlers.common import BucketChecker, bind_handlers
 from sos.s3.handlers.listing import ListingHandlers
@@ -77,6 +78,7 @@ class Handlers:
             BucketHandlers(buckets, checker, cluster, settings),
             ListingHandlers(buckets, checker, cluster, settings),
             ChangeHandlers(services.changes, checker, cluster),
+            SnapshotHandlers(services.snapshots, checker, settings),
             ObjectReadHandlers(reader, checker, cluster, clock),
             ObjectWriteHandlers(
                 objects, services.copies, defaults, checker, cluster, clock, admission

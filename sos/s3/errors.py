@@ -474,6 +474,9 @@ class InvalidPolicyDocument(
     """The policy of a browser form is invalid for the reason in ``message``."""
 
 
+class NoSuchTask(S3Error, status=404, message="The bucket has no recent task with this id."): ...
+
+
 class NoSuchUpload(
     S3Error,
     status=404,

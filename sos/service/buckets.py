@@ -217,6 +217,7 @@ class BucketService:
                 limit=limit,
                 is_inside=is_inside,
                 ends_inside=ends_inside,
+                switch=record.switch,
             )
 
         return await session.read(query)

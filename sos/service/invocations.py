@@ -112,6 +112,15 @@ def of_delete(
     )
 
 
+def of_call(
+    invocation: Invocation | None, key: AccessKeyId, bucket: str, arguments: object, now_ms: int
+) -> Attempt | None:
+    """Identify an operation on a whole bucket, such as a rollback."""
+    if invocation is None:
+        return None
+    return Attempt(key, _digest(invocation.id, key, bucket) + _digest(arguments), now_ms)
+
+
 def _head(
     invocation: Invocation, operation: str, target: ObjectRef, condition: WriteCondition
 ) -> bytes:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
+from sos.catalog.rules.history.reads import snapshot_as_bucket
 from sos.catalog.schema.model import ANONYMOUS
 
 if TYPE_CHECKING:
@@ -48,11 +49,11 @@ class Lookups:
         return key
 
     def bucket(self, view: View, name: str) -> BucketRecord | None:
-        """Return the bucket with this name in ``view``."""
+        """Return the bucket with this name in ``view``, or the snapshot with this alias."""
         if view.position == self._position and name in self._buckets:
             return self._buckets[name]
         self._make_room(view)
-        record = self._buckets[name] = view.bucket(name)
+        record = self._buckets[name] = view.bucket(name) or snapshot_as_bucket(view, name)
         return record
 
     def take_object(self, view: View, bucket_id: int, key: str) -> ObjectRecord | None:

@@ -280,7 +280,7 @@ def find_record(view: View, bucket: BucketRecord, target: ObjectRef) -> ObjectRe
     """Return the version that ``target`` names. It may be a delete marker."""
     version = target.version
     if version is None:
-        return view.object(bucket.bucket_id, target.key) or Rejection.NO_SUCH_KEY
+        return view.visible_object(bucket, target.key) or Rejection.NO_SUCH_KEY
     if bucket.versioning is Versioning.NEVER and version != NULL_VERSION:
         return Rejection.BUCKET_NEVER_VERSIONED
     return view.version(bucket.bucket_id, target.key, version) or Rejection.NO_SUCH_VERSION

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Self
 from sos.base.values import value
 from sos.config.master_key import MasterKeys
 from sos.service.bodies import BodyStore
+from sos.service.bucket_snapshots import SnapshotService
 from sos.service.buckets import BucketService
 from sos.service.changes import ChangeService
 from sos.service.encryption.keys import DataKeys
@@ -40,6 +41,7 @@ class Services:
     keys: DataKeys
     buckets: BucketService
     changes: ChangeService
+    snapshots: SnapshotService
     reader: ObjectReader
     objects: ObjectService
     copies: CopyService
@@ -84,6 +86,7 @@ class Services:
             keys=keys,
             buckets=BucketService(clock),
             changes=ChangeService(sessions),
+            snapshots=SnapshotService(sessions, clock, ids),
             reader=reader,
             objects=ObjectService(bodies=bodies, keys=keys, encryption=encryption, clock=clock),
             copies=CopyService(

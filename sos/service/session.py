@@ -22,13 +22,13 @@ from sos.base.limits import COMMIT_S_MAX
 from sos.catalog.rules.versions import has_lock, lifecycle
 from sos.catalog.schema.commands import (
     CompleteUpload,
-    ConditionalWrite,
     CopyObject,
     CreateUpload,
     Idempotent,
     ImportVersion,
     PutBucketSetting,
     PutObject,
+    RetriedWrite,
 )
 from sos.catalog.schema.model import STANDARD_CLASS, Stored
 from sos.catalog.schema.results import Rejection, Transacted
@@ -330,10 +330,10 @@ class CatalogSession:
     def _send(self, command: Command, attempt: Attempt | None) -> Awaitable[Result]:
         if attempt is None:
             return self._catalog.link.propose(command)
-        assert isinstance(command, ConditionalWrite)
+        assert isinstance(command, RetriedWrite)
         return self._send_once(command, attempt)
 
-    async def _send_once(self, write: ConditionalWrite, attempt: Attempt) -> Result:
+    async def _send_once(self, write: RetriedWrite, attempt: Attempt) -> Result:
         """Propose with deduplication, or without it while a member runs an older release.
 
         Catching FeatureNotEnabled is not enough. After a leader change it arrives as an unknown

@@ -342,20 +342,20 @@ def test_listen_action_is_accepted_beside_the_action_that_implies_it(start):
 
 
 @pytest.mark.parametrize("settings", [AWS, MINIO])
-def test_tigris_extensions_are_refused(start, settings):
+def test_other_tigris_extensions_are_refused(start, settings):
     _, s3, bucket = start(settings)
     create = partial(s3.create_bucket, Bucket="fork")
     for name, value, call in (
-        ("Enable-Snapshot", "true", create),
-        ("Fork-Source-Bucket", bucket, create),
-        ("Snapshot", bucket, s3.list_buckets),
-        ("Snapshot-Version", "1", partial(s3.list_objects_v2, Bucket=bucket)),
-        ("Snapshot-Version", "1", partial(s3.delete_bucket, Bucket=bucket)),
-        ("Snapshot-Version", "", partial(s3.delete_bucket, Bucket=bucket)),
+        ("Fork-Source-Bucket-Snapshot", "1", create),
+        ("Fork", bucket, s3.list_buckets),
+        ("Snapshot", "true", partial(s3.delete_bucket, Bucket=bucket)),
+        ("Snapshot-Version", "1", partial(s3.delete_object, Bucket=bucket, Key="k")),
         ("Soft-Delete", "true", partial(s3.delete_object, Bucket=bucket, Key="k")),
     ):
         with sending(s3, f"X-Tigris-{name}", value), pytest.raises(ClientError, match="NotImpl"):
             call()
+    with sending(s3, "X-Tigris-Snapshot-Version", ""), pytest.raises(ClientError, match="Invalid"):
+        s3.delete_bucket(Bucket=bucket)
     with sending(s3, "X-Tigris-Consistent", "true"):
         s3.head_bucket(Bucket=bucket)
 

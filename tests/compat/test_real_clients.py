@@ -79,6 +79,13 @@ def test_scenario(node_in_mode, name, group, encrypts):
     assert outcome.result == "passed", outcome.result
 
 
+def test_tigris_snapshots_and_forks(node_in_mode):
+    require("tigris", "tigris-boto3-ext")
+    command = [*clients.python_script("tigris.py", "tigris")(), node_in_mode("aws").endpoint, *KEYS]
+    done = subprocess.run(command, env={}, capture_output=True, text=True, timeout=120, check=False)
+    assert done.returncode == 0, done.stderr
+
+
 # --- lines to paste -------------------------------------------------------------------------------
 @pytest.fixture(scope="module")
 def s3(node_in_mode):

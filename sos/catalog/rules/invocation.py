@@ -8,7 +8,7 @@ from sos.base.limits import INVOCATION_KEPT_MS
 from sos.catalog.rules.fencing import account_of, is_outdated_identity
 from sos.catalog.rules.registry import decide, rule_for
 from sos.catalog.rules.view import CatalogView, Decision, SaveInvocation
-from sos.catalog.schema.commands import ConditionalWrite, Idempotent, Position
+from sos.catalog.schema.commands import Idempotent, Position, RetriedWrite
 from sos.catalog.schema.results import Rejection, Result, Transacted, TransactionRefused
 from sos.catalog.schema.transaction import Transact
 
@@ -32,7 +32,7 @@ TRANSIENT_REJECTIONS: Final = frozenset(
 )
 
 
-def replayed_result(write: ConditionalWrite, saved: Result) -> Result:
+def replayed_result(write: RetriedWrite, saved: Result) -> Result:
     """Return the answer to a retry. A client chooses a transaction's token, and may reuse it."""
     if isinstance(write, Transact) and isinstance(saved, Transacted | TransactionRefused):
         return saved if saved.request_digest == write.request_digest else Rejection.TOKEN_REUSED

@@ -17,6 +17,7 @@ from sos.catalog.rules.bucket import authorized_bucket, is_still_authorized
 from sos.catalog.rules.conditions import source_allows, write_refusal
 from sos.catalog.rules.encryption_default import encryption_refusal
 from sos.catalog.rules.fencing import account_of
+from sos.catalog.rules.history.reads import snapshot_as_bucket
 from sos.catalog.rules.imports import with_client_changes
 from sos.catalog.rules.master_keys import master_key_refusal
 from sos.catalog.rules.registry import rule_for
@@ -187,7 +188,7 @@ def _copy_source(
     view: CatalogView, command: CopyObject
 ) -> tuple[BucketRecord, ObjectRecord] | Rejection:
     """Return the version to copy, or a rejection. Source conditions are checked first."""
-    bucket = view.bucket(command.source_bucket)
+    bucket = view.bucket(command.source_bucket) or snapshot_as_bucket(view, command.source_bucket)
     if bucket is None:
         return Rejection.NO_SUCH_SOURCE_BUCKET
     account = account_of(view, command.access_key)
@@ -195,7 +196,7 @@ def _copy_source(
         return Rejection.ACCESS_CHANGED
     version = command.source_version
     if version is None:
-        source = view.object(bucket.bucket_id, command.source_key)
+        source = view.visible_object(bucket, command.source_key)
         if source is None or source.is_marker:
             return Rejection.NO_SUCH_SOURCE_KEY
     elif bucket.versioning is Versioning.NEVER and version != NULL_VERSION:

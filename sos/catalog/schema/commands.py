@@ -1193,11 +1193,13 @@ COMMAND_REGISTRY.declare_wrapper(
 
 FINGERPRINT_BYTES: Final = 32
 ConditionalWrite = PutObject | CopyObject | DeleteObject | DeleteObjects | CompleteUpload | Transact
+_SnapshotWrite = CreateSnapshot | DeleteSnapshot | StartRollback | StartFork
+RetriedWrite = ConditionalWrite | _SnapshotWrite
 
 
-def _conditional_write(data: bytes) -> ConditionalWrite:
+def _retried_write(data: bytes) -> RetriedWrite:
     write = COMMAND_REGISTRY.decode(data)
-    if not isinstance(write, ConditionalWrite):
+    if not isinstance(write, RetriedWrite):
         raise refuse("idempotent command")
     return write
 
@@ -1212,6 +1214,7 @@ def _has_encryption(once: Idempotent) -> bool:
     Version(1, LEVEL_IDEMPOTENT_WRITES),
     Version(2, LEVEL_QUOTAS, when=_has_encryption),
     Version(3, LEVEL_TRANSACTIONS, when=lambda c: isinstance(c.write, Transact)),
+    Version(4, LEVEL_SNAPSHOTS, when=lambda c: isinstance(c.write, _SnapshotWrite)),
 )
 @value()
 class Idempotent:
@@ -1219,7 +1222,7 @@ class Idempotent:
 
     fingerprint: Annotated[bytes, fixed_bytes(FINGERPRINT_BYTES)]
     now_ms: int
-    write: Annotated[ConditionalWrite, Codec(_conditional_write, COMMAND_REGISTRY.encode)]
+    write: Annotated[RetriedWrite, Codec(_retried_write, COMMAND_REGISTRY.encode)]
 
 
 Command = (

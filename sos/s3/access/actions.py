@@ -55,16 +55,18 @@ _UNUSED: Final = {
         *("replicateobject", "replicatetags", "restoreobject"),
     ),
 }
-# Every action that a bucket policy may name, and the type of resource that it applies to.
+# Every S3 action that a bucket policy may name, and the type of resource that it applies to.
 ACTIONS: Final[dict[str, str]] = {
     **{f"s3:{name}": kind for kind, names in _UNUSED.items() for name in names},
     **{
         action: OBJECT if issubclass(each.operation, ops.ObjectOperation) else BUCKET
         for each in DECLARATIONS
         for action in (*each.actions, *each.version_actions)
+        if action not in ops.SNAPSHOT_ACTIONS
     },
     BYPASS: OBJECT,
 }
+WITH_SOS_ACTIONS: Final = ACTIONS | dict.fromkeys(ops.SNAPSHOT_ACTIONS, BUCKET)
 # AWS's actions for features that SOS lacks, and then MinIO's. No request requires them.
 _FOREIGN: Final = """
     associateaccessgrantsidentitycenter createaccessgrant createaccessgrantsinstance
@@ -98,9 +100,9 @@ _FOREIGN: Final = """
     resetbucketreplicationstate
 """
 LISTEN: Final = "s3:listenbucketnotification"  # MinIO's; SOS requires LIST instead
-# Every S3 action that an identity or session policy may name.
+# Every S3 or SOS action that an identity or session policy may name.
 IDENTITY_ACTIONS: Final = frozenset(
-    {*ACTIONS, "s3:createbucket", "s3:listallmybuckets", LISTEN}
+    {*WITH_SOS_ACTIONS, "s3:createbucket", "s3:listallmybuckets", LISTEN}
     | {f"s3:{name}" for name in _FOREIGN.split()}
 )
 

@@ -18,6 +18,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
 from sos.base.errors import NotAllowed
+from sos.base.snapshot_names import is_alias
 from sos.catalog.schema.commands import CopyObject
 from sos.catalog.schema.model import NOBODY, ROOT_ACCOUNT, AccountId
 from sos.catalog.schema.results import Rejection
@@ -111,6 +112,9 @@ class RequestAuthorization:
             or getattr(self._operation, "acl", "") not in NO_OP_ACLS
             or self._requested_acl not in NO_OP_ACLS
             or (self._evaluator is not None and self._evaluator.has_document)
+            or (
+                isinstance(self._operation, WITH_SOURCE) and is_alias(self._operation.source.bucket)
+            )
         )
 
     @property
@@ -164,6 +168,7 @@ class RequestAuthorization:
             or bucket.owner != self._caller.account
             or self.needs_precheck
             or type(self._operation) in WITH_SOURCE
+            or (bucket.switch is not None and self._caller.key.buckets)  # It may be a snapshot.
         ):
             self._authorize_fully(view, lookups, bucket)
         elif self._rules is not None:  # The bucket was created again, or the caller has changed.
@@ -178,6 +183,7 @@ class RequestAuthorization:
             not isinstance(operation, PLAIN_READS)
             or operation.version_id is not None
             or bucket.owner != caller.account
+            or bucket.switch is not None
             or readable is None
             or not readable.allows(f"{bucket.name}/{operation.key}", client.address, client.scheme)
         ):
@@ -193,6 +199,8 @@ class RequestAuthorization:
 
     def _authorize_fully(self, view: View, lookups: Lookups, bucket: BucketRecord | None) -> None:
         self.is_authorized = False  # The fencing token changes below, even if a check fails.
+        if is_alias(self.bucket):
+            self._evaluation().check_snapshot(view, lookups, self.bucket)
         if bucket is None:
             if self._caller.account == NOBODY:  # Other callers get NoSuchBucket later.
                 raise NotAllowed(AccessDenied())
@@ -239,7 +247,7 @@ class RequestAuthorization:
             raise NotAllowed(error) from error
         self._caller = caller
         if self._evaluator is not None:
-            self._evaluator.principal = caller.principal
+            self._evaluator.principal, self._evaluator.key = caller.principal, caller.key
 
     def has_valid_caller(self, view: View) -> bool:
         """Whether the caller's credentials are still valid in ``view``."""
@@ -331,7 +339,7 @@ class RequestAuthorization:
             return True
         assert isinstance(self._operation, ops.ReadOperation)
         key, version_id = self._operation.key, self._operation.version_id
-        permission = Permission(action, self.bucket, key, version_id)
+        permission = Permission(action, self._rules.name, key, version_id)
         evaluator = self._evaluation()
         context = with_version(evaluator.context_for(self._rules), permission)
         if has_existing_tag_keys(permission):

@@ -5,10 +5,12 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from enum import Enum, auto
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from sos.base.errors import NotAllowed
+from sos.base.snapshot_names import is_alias, split_alias
 from sos.catalog.schema.commands import SeenSource
 from sos.catalog.schema.model import (
     NOBODY,
@@ -35,8 +37,10 @@ from sos.s3.access.actions import (
     source_permission,
     source_tags_permission,
 )
+from sos.s3.access.bucket_snapshots import check_snapshot_operation
 from sos.s3.access.decisions import Grant
 from sos.s3.access.fencing import FencingToken
+from sos.s3.access.limited_keys import check_bucket
 from sos.s3.access.permissions import (
     CONTENT_ACTIONS,
     BucketRules,
@@ -61,7 +65,7 @@ from sos.s3.access.policy_context import (
     with_version,
 )
 from sos.s3.access.rules_cache import read_rules
-from sos.s3.errors import AccessDenied, InvalidArgument
+from sos.s3.errors import AccessDenied, InvalidArgument, NoSuchBucket
 from sos.s3.routing import operations as ops
 
 if TYPE_CHECKING:
@@ -136,6 +140,7 @@ class Evaluator:
     ) -> None:
         self._shared = shared
         self.principal = caller.principal
+        self.key = caller.key
         self._operation = operation
         self._head = head
         self._client = client
@@ -196,6 +201,24 @@ class Evaluator:
             )
         if isinstance(self._operation, _WithAcl):
             self._authorize_new_acl(view, rules, self._operation)
+        elif isinstance(self._operation, ops.SnapshotOperation):
+            context = self.context_for(rules)
+            check_snapshot_operation(self.principal, rules, self._operation, context)
+
+    def check_snapshot(self, view: View, lookups: Lookups, alias: str) -> None:
+        """Check that the caller may read the snapshot, and that it exists. Raises: NotAllowed."""
+        bucket = found = lookups.bucket(view, alias)
+        if found is None and (names := split_alias(alias)):
+            bucket = view.bucket(names[0])  # Others must not learn which snapshots it has.
+        if bucket is not None:
+            try:
+                check_bucket(self.key, bucket.name)
+            except AccessDenied as error:
+                raise NotAllowed(error) from error
+            self._check_permission(view, bucket, Permission(ops.READ_SNAPSHOT, bucket.name))
+        if found is None:
+            missing = NoSuchBucket(alias, message="No snapshot has this alias.")
+            raise NotAllowed(missing if self._auth_type else AccessDenied())
 
     def token(self, access_epoch: int) -> FencingToken:
         """Return the fencing token for the last ``check_operation``."""
@@ -214,12 +237,15 @@ class Evaluator:
         """Authorize only the source of a copy, and report whether it exists in ``view``."""
         permission = source_permission(self._operation)
         assert permission is not None
+        if is_alias(permission.bucket):
+            self.check_snapshot(view, lookups, permission.bucket)
         bucket = lookups.bucket(view, permission.bucket)
         if bucket is None:
             return SourceAccess.MISSING
         rules = self.rules_of(view, bucket)
+        in_bucket = permission._replace(bucket=bucket.name)
         if is_denied(
-            self.principal, rules, permission, with_version(self.context_for(rules), permission)
+            self.principal, rules, in_bucket, with_version(self.context_for(rules), permission)
         ):
             return SourceAccess.DENIED
         try:
@@ -273,6 +299,8 @@ class Evaluator:
         permission = source_permission(self._operation)
         if permission is None:
             return ()
+        if is_alias(permission.bucket):
+            self.check_snapshot(view, lookups, permission.bucket)
         bucket = lookups.bucket(view, permission.bucket)
         if bucket is None:
             if not self.principal.is_restricted:
@@ -299,6 +327,10 @@ class Evaluator:
         """Check one permission. Return its object if the decision used it. Raises: NotAllowed."""
         rules, principal = self.rules_of(view, bucket), self.principal
         policy = rules.policy
+        is_past = permission.bucket != bucket.name
+        if is_past:
+            permission = permission._replace(bucket=bucket.name)
+            self._check_current_object(view, bucket, permission)
         if self._awaits_document and (
             principal.uses_document_keys or (policy is not None and policy.uses_document_keys)
         ):
@@ -319,11 +351,13 @@ class Evaluator:
         if sees_tags:
             self.depends_on_object = True
             context = {**context, **context_of_object(() if record is None else record.tags)}
-        grant = find_grant(principal, rules, permission, context, record)
+        is_owner = principal.account == bucket.owner and not principal.is_restricted
+        # An old ACL may have been revoked. It still lets the bucket's owner read others' objects.
+        judged = replace(record, acl="") if is_past and record and not is_owner else record
+        grant = find_grant(principal, rules, permission, context, judged)
         if permission.action in (PUT, DELETE):
             self._grant = grant
         is_allowed = grant is not None
-        is_owner = principal.account == bucket.owner and not principal.is_restricted
         if reads and record is not None and not is_owner:
             # The key may be gone in a newer view, and only a caller who may list it may learn that.
             self.depends_on_object = True
@@ -342,6 +376,17 @@ class Evaluator:
         if not self._auth_type:
             self._client.note_authenticated()
         return record
+
+    def _check_current_object(self, view: View, past: BucketRecord, permission: Permission) -> None:
+        """Deny the past of a key whose current tags or ACL deny it. Raises: NotAllowed."""
+        rules = self.rules_of(view, past)
+        uses_tags = self.principal.uses_object_tags or (
+            rules.policy and rules.policy.uses_object_tags
+        )
+        if permission.key and (uses_tags or rules.has_acls):
+            bucket = view.bucket(past.name)
+            if bucket is not None and self._find(view, bucket, permission) is not None:
+                self._check_permission(view, bucket, permission)
 
     def _with_upload_encryption(
         self, view: View, rules: BucketRules, permission: Permission, context: Mapping[str, str]
@@ -394,7 +439,7 @@ class Evaluator:
         if bucket.bucket_id == _NO_BUCKET:
             return None
         if permission.version_id is None:
-            record = view.object(bucket.bucket_id, permission.key)
+            record = view.visible_object(bucket, permission.key)
             return None if record is None or record.is_marker else record
         try:
             version = self._shared.cluster.parse_version_id(permission.version_id)

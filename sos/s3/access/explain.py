@@ -9,7 +9,7 @@ from sos.base.limits import KEY_BYTES_MAX
 from sos.catalog.rules.identity_reader import IdentityReader
 from sos.catalog.schema.identities import IdentityKind, IdentityRecord
 from sos.s3.access import stored_principals
-from sos.s3.access.actions import ACTIONS, BUCKET, IDENTITY_ACTIONS, OBJECT, Permission
+from sos.s3.access.actions import BUCKET, IDENTITY_ACTIONS, OBJECT, WITH_SOS_ACTIONS, Permission
 from sos.s3.access.decisions import Decision, decide, decide_trust
 from sos.s3.access.permissions import decide_s3
 from sos.s3.access.policy import ARN_PREFIX, PolicyKind, split_arn
@@ -61,7 +61,7 @@ def explain(
         raise ValueError(f"unknown action {action!r}: name one action, such as s3:GetObject")
     principal = _principal(view, record).with_context(context_of_time(now_ms) | _checked(context))
     question = _Question(view, principal, name)
-    if name.startswith("s3:"):
+    if name in IDENTITY_ACTIONS:
         decision = question.about_s3(resource.removeprefix(ARN_PREFIX).removeprefix("s3://"))
     else:
         decision = question.about_arn(resource or "*")
@@ -105,10 +105,10 @@ class _Question:
 
     def about_s3(self, path: str) -> Decision:
         action = self._action
-        if action not in ACTIONS and action != "s3:createbucket":
+        if action not in WITH_SOS_ACTIONS and action != "s3:createbucket":
             return decide(self._principal, action, "*", {})
         name, _, key = path.partition("/")
-        needs_key = ACTIONS.get(action, BUCKET) is OBJECT
+        needs_key = WITH_SOS_ACTIONS.get(action, BUCKET) is OBJECT
         if not _BUCKET_NAME.fullmatch(name) or needs_key != bool(key):
             form = "BUCKET/KEY" if needs_key else "BUCKET, with any s3:prefix as context"
             raise ValueError(f"{action} needs the resource as {form}")
@@ -117,13 +117,13 @@ class _Question:
         bucket = self._view.bucket(name)
         if bucket is None:
             self._notes.append(f"the bucket {name} does not exist")
-        if bucket is None or action not in ACTIONS:
+        if bucket is None or action not in WITH_SOS_ACTIONS:
             return decide(self._principal, action, ARN_PREFIX + (path if key else name), {})
         rules, permission = RulesCache().of(self._view, bucket), Permission(action, name, key)
         if rules.policy is not None:
             self._policies.append(rules.policy)
         uses_object = has_existing_tag_keys(permission)
-        record = self._view.object(bucket.bucket_id, key) if uses_object else None
+        record = self._view.visible_object(bucket, key) if uses_object else None
         if record is None or record.is_marker:
             return decide_s3(self._principal, rules, permission, {})
         return decide_s3(self._principal, rules, permission, context_of_object(record.tags), record)

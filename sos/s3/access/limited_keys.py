@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, assert_never
 
+from sos.base.snapshot_names import is_alias
 from sos.s3.access.acl import OWNER_ONLY_ACLS
 from sos.s3.errors import AccessDenied
 from sos.s3.routing import operations as ops
@@ -43,10 +44,14 @@ def check_limits(key: AccessKeyRecord, operation: ops.Operation) -> None:
             raise needs_admin("bypass governance retention")
         # The handler checks an ACL that comes in the body.
         check_object_acl(key, getattr(operation, "acl", ""))
+    if isinstance(operation, ops.ForkBucket):
+        check_bucket(key, operation.target)
     if declaration.is_copy:
         assert isinstance(operation, ops.CopyObject | ops.UploadPartCopy)
         source = operation.source
-        if (key.buckets and source.bucket not in key.buckets) or not allows_key(key, source.key):
+        if is_alias(source.bucket):
+            _check_may_read_snapshots(key)
+        elif (key.buckets and source.bucket not in key.buckets) or not allows_key(key, source.key):
             raise _denied("the copy source is outside the buckets or prefixes of this access key")
 
 
@@ -61,10 +66,24 @@ def check_target(
         raise _denied("this access key is read-only")
     if key.objects_only and declaration.key_level is KeyLevel.ADMIN:
         raise needs_admin(declaration.admin_task)
-    if key.buckets and bucket is not None and bucket not in key.buckets:
-        raise _denied("this access key is limited to other buckets")
+    if bucket is not None and is_alias(bucket):
+        _check_may_read_snapshots(key)
+    elif bucket is not None:
+        check_bucket(key, bucket)
     if key.prefixes and not _is_within_prefixes(key, name, declaration.key_scope):
         raise _denied("this access key is limited to key prefixes that do not cover the request")
+
+
+def check_bucket(key: AccessKeyRecord, bucket: str) -> None:
+    """Refuse a bucket outside the key's limits. Raises: AccessDenied."""
+    if key.buckets and bucket not in key.buckets:
+        raise _denied("this access key is limited to other buckets")
+
+
+def _check_may_read_snapshots(key: AccessKeyRecord) -> None:
+    """The ``Evaluator`` checks the snapshot's bucket, which only the catalog knows."""
+    if key.read_only or key.objects_only or key.prefixes:
+        raise _denied("snapshots need an access key with the level admin and no prefix limit")
 
 
 def _is_within_prefixes(key: AccessKeyRecord, name: str, scope: KeyScope) -> bool:

@@ -24,6 +24,7 @@ from sos.s3.access.policy_patterns import Pattern, Template
 
 S3_SCOPE: Final = "arn:aws:s3::"
 ARN_PREFIX: Final = f"{S3_SCOPE}:"
+SOS_SERVICE: Final = "sos:"  # starts the names of the actions on snapshots
 _INDEXED_ACTIONS_MAX: Final = 256
 
 
@@ -93,12 +94,24 @@ class Statement:
     resources: tuple[Resource, ...]
     is_not_resources: bool
     conditions: tuple[Condition, ...]
+    is_of_bucket: bool = False
 
     def __str__(self) -> str:
         return f"statement {self.sid or self.position!r} of {self.policy_name}"
 
     def covers(self, action: str) -> bool:
+        if action.startswith(SOS_SERVICE):
+            return self._covers_sos_action(action)
         return any(each.matches(action) for each in self.actions) is not self.is_not_actions
+
+    def _covers_sos_action(self, action: str) -> bool:
+        """A statement that was written for S3 can deny access to the past, but cannot grant it."""
+        matching = [each.text for each in self.actions if each.matches(action)]
+        if self.is_not_actions:
+            return self.effect is Effect.DENY and not matching
+        if self.effect is Effect.DENY:
+            return bool(matching) or any(each.text == "s3:*" for each in self.actions)
+        return any(text.startswith(SOS_SERVICE) or not self.is_of_bucket for text in matching)
 
     def applies(self, request: PolicyRequest) -> bool:
         """Whether the principal, resource and all conditions match. ``covers`` tests the action."""

@@ -5,7 +5,7 @@ operator. It also reads stored policies, so it must keep accepting what it has a
 
 A stored bucket or trust policy may start with the field ``Bindings``, which maps the ARNs of its
 principals to unique ids (``policy_binding``). A bucket policy without that field has the basic
-grammar, which needs no identities: its principals are accounts, and it has no variables.
+grammar: its principals are accounts, and it has no variables and no ``sos:`` actions.
 Sources: S3 API: PutBucketPolicy; IAM User Guide, policy grammar.
 """
 
@@ -17,11 +17,12 @@ from collections.abc import Collection, Iterator, Mapping
 from typing import Any, Final, NamedTuple
 
 from sos.catalog.schema.model import BOUND_POLICY_START, CANONICAL_ID
-from sos.s3.access.actions import ACTIONS, IDENTITY_ACTIONS, LIST, LISTEN, OBJECT
+from sos.s3.access.actions import ACTIONS, IDENTITY_ACTIONS, LIST, LISTEN, OBJECT, WITH_SOS_ACTIONS
 from sos.s3.access.minio_policy import DIALECT_FIELD, MINIO, in_aws_terms, whole_buckets
 from sos.s3.access.policy import (
     ARN_PREFIX,
     S3_SCOPE,
+    SOS_SERVICE,
     Effect,
     Policy,
     PolicyKind,
@@ -34,6 +35,7 @@ from sos.s3.access.policy_keys import KeyTypes, basic_key_type, permission_key_t
 from sos.s3.access.policy_patterns import ESCAPE, Pattern, Template, search_cost
 from sos.s3.access.policy_trust import TRUST_ACTIONS, check_trust_statement
 from sos.s3.errors import MalformedPolicy, PolicyTooLarge
+from sos.s3.routing.operations import SNAPSHOT_ACTIONS
 
 POLICY_BYTES_MAX: Final = 20 * 1024
 # These three limits bound the time that one evaluation takes.
@@ -58,7 +60,7 @@ _PRINCIPAL_ARNS: Final = {
 }
 _ACTION: Final = re.compile(r"\*|(?:\*|[a-z0-9-]+):[a-z0-9*?-]+")
 _SCOPE: Final = re.compile(r"arn:[a-z0-9:*?-]+")
-_SERVICES_WITH_RESOURCES: Final = ("*", "s3:", "iam:")
+_SERVICES_WITH_RESOURCES: Final = ("*", "s3:", SOS_SERVICE, "iam:")
 _SERVICES: Final = (*_SERVICES_WITH_RESOURCES, "sts:", "admin:")
 _EVERYTHING: Final = Resource(Pattern("*"), Pattern("*"))
 _S3_SCOPE: Final = Pattern(S3_SCOPE)
@@ -233,7 +235,7 @@ def _parse_statement(row: object, position: int, grammar: _Grammar) -> Statement
     actions = _texts(_one_of(row, "Action"), "action")
     resources = _resource_texts(row, actions, grammar.kind)
     if grammar.kind is PolicyKind.BUCKET:
-        _check_bucket_statement(row, actions, resources, grammar.bucket)
+        _check_bucket_statement(row, actions, resources, grammar)
     else:
         for text in dict.fromkeys(actions):
             _check_action(text, grammar.kind)
@@ -254,13 +256,28 @@ def _parse_statement(row: object, position: int, grammar: _Grammar) -> Statement
         conditions=parse_conditions(
             row.get("Condition", {}), grammar.key_types, has_variables=grammar.has_variables
         ),
+        is_of_bucket=grammar.kind is PolicyKind.BUCKET,
     )
+    if statement.is_of_bucket:
+        _check_past_is_private(statement)
     if grammar.kind is PolicyKind.TRUST:
         check_trust_statement(statement, principals or ())
     denies_listening = effect is Effect.DENY and LISTEN in map(str.lower, actions)
     if denies_listening and statement.covers(LISTEN) and not statement.covers(LIST):
         raise MalformedPolicy(message="In SOS, listening needs s3:ListBucket. Deny that action.")
     return statement
+
+
+def _check_past_is_private(statement: Statement) -> None:
+    is_open = statement.principals is None or statement.is_not_principals
+    if (
+        is_open
+        and statement.effect is Effect.ALLOW
+        and any(map(statement.covers, SNAPSHOT_ACTIONS))
+    ):
+        raise MalformedPolicy(
+            message="A statement that allows sos: actions must name its principals."
+        )
 
 
 def _concerns(row: dict[str, Any], actions: list[str], services: tuple[str, ...]) -> bool:
@@ -361,20 +378,21 @@ def _check_action(text: str, kind: PolicyKind) -> None:
         raise MalformedPolicy(message=f"Policy has invalid action: {text!r}")
     if kind is PolicyKind.TRUST:
         _check_action_exists(text, TRUST_ACTIONS)
-    elif text.lower().startswith("s3:"):
+    elif text.lower().startswith(("s3:", SOS_SERVICE)):
         _check_action_exists(text, IDENTITY_ACTIONS)
 
 
 def _check_bucket_statement(
-    row: dict[str, Any], actions: list[str], resources: list[str], bucket: str
+    row: dict[str, Any], actions: list[str], resources: list[str], grammar: _Grammar
 ) -> None:
+    bucket, known = grammar.bucket, ACTIONS if grammar.is_basic else WITH_SOS_ACTIONS
     for text in resources:
         _check_resource(text, bucket)
     if "NotAction" in row or "NotResource" in row:
         for text in actions:
-            _check_action_exists(text)
+            _check_action_exists(text, known)
     else:
-        _check_actions(actions, resources, bucket)
+        _check_actions(actions, resources, bucket, known)
 
 
 def _check_resource(text: str, bucket: str) -> None:
@@ -384,26 +402,29 @@ def _check_resource(text: str, bucket: str) -> None:
         raise MalformedPolicy(message=f"Policy has invalid resource: {text!r}")
 
 
-def _check_actions(actions: list[str], resources: list[str], bucket: str) -> None:
+def _check_actions(
+    actions: list[str], resources: list[str], bucket: str, known: Mapping[str, str]
+) -> None:
     """Check that each action applies to at least one resource of the statement."""
     paths = [text.removeprefix(ARN_PREFIX) for text in resources]
     on_objects = any("/" in path or path.endswith("*") for path in paths)
     on_bucket = any(Pattern(path).matches(bucket) for path in paths)
     for text in dict.fromkeys(actions):
-        if any(on_objects if ACTIONS[each] is OBJECT else on_bucket for each in _actions_of(text)):
+        kinds = (known[each] for each in _actions_of(text, known))
+        if any(on_objects if kind is OBJECT else on_bucket for kind in kinds):
             continue
-        _check_action_exists(text)
+        _check_action_exists(text, known)
         raise MalformedPolicy(
             message=f"Action does not apply to any resource(s) in statement: {text!r}"
         )
 
 
-def _check_action_exists(text: str, known: Collection[str] = ACTIONS) -> None:
+def _check_action_exists(text: str, known: Collection[str]) -> None:
     if text.lower() not in known and not any(_actions_of(text, known)):
         raise MalformedPolicy(message=f"Policy has invalid action: {text!r}")
 
 
-def _actions_of(text: str, known: Collection[str] = ACTIONS) -> Iterator[str]:
+def _actions_of(text: str, known: Collection[str]) -> Iterator[str]:
     """Yield the actions that match a pattern. This is lazy, because callers mostly need only
     one.
     """

@@ -18,6 +18,7 @@ from typing import Final, NamedTuple
 from sos.s3.auth.canonical import canonical_paths
 from sos.s3.auth.redaction import without_secrets
 from sos.s3.auth.sigv4 import (
+    TIGRIS_SELECTORS,
     UNSIGNED,
     Payload,
     Verified,
@@ -102,6 +103,8 @@ def parse_claim(head: RequestHead, target: Target, settings: S3Settings, now_ms:
             " which selects this operation. Please use AWS4-HMAC-SHA256."
         )
     headers = head.headers
+    if any(name.startswith(TIGRIS_SELECTORS) for name in headers):
+        raise AccessDenied(message="Tigris's headers need a signature with AWS4-HMAC-SHA256.")
     presigned = not headers.get("authorization")
     if presigned:
         headers = query_headers(head) | headers

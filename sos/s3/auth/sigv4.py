@@ -137,6 +137,10 @@ class Claim:
     token: str = ""  # the session token; an empty ``AWS_SESSION_TOKEN`` counts as none
 
 
+# Whoever holds a signed request must not be able to direct it at a snapshot.
+TIGRIS_SELECTORS: Final = ("x-tigris-snapshot", "x-tigris-fork-")
+
+
 class Verified(NamedTuple):
     """A verified signature, with the values needed to verify chunk and trailer signatures."""
 
@@ -642,7 +646,7 @@ def _check_all_signed(claim: Claim, head: RequestHead) -> None:
     them.
     """
     unsigned = head.headers.keys() - claim.signed_headers
-    loose = [name for name in unsigned if name.startswith("x-amz-")]
+    loose = [name for name in unsigned if name.startswith(("x-amz-", *TIGRIS_SELECTORS))]
     if "host" in claim.signed_headers and (not loose or loose == ["x-amz-content-sha256"]):
         return
     names = [name for name in head.headers if name in loose and name != "x-amz-content-sha256"]

@@ -36,6 +36,7 @@ from sos.s3.routing.operations import (
     PutBucketVersioning,
     PutSubresource,
 )
+from sos.s3.routing.unsupported_headers import TIGRIS_ENABLE
 
 if TYPE_CHECKING:
     from sos.catalog.schema.model import BucketRecord
@@ -159,6 +160,7 @@ class BucketHandlers:
                 ("x-amz-bucket-region", self._region),
                 ("x-amz-bucket-arn", bucket_arn(operation.bucket)),
                 ("x-amz-access-point-alias", "false"),
+                (TIGRIS_ENABLE, "true"),
                 ("Content-Type", "application/xml"),
             ]
         )

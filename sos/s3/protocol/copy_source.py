@@ -12,6 +12,7 @@ import re
 from typing import Final, NamedTuple
 
 from sos.base.limits import KEY_BYTES_MAX
+from sos.base.snapshot_names import is_alias
 from sos.s3.errors import InvalidArgument, InvalidURI, KeyTooLongError
 from sos.s3.http.head import percent_decode
 
@@ -47,7 +48,8 @@ def parse_copy_source(text: str) -> CopySource:
         if not bucket or not key:
             raise _invalid(text)
         readings.append(CopySource(bucket, key, version_id))
-    if path == text:  # no plain ?versionId=, so the key may end with an encoded one
+    # Without a plain ?versionId=, the key may end with an encoded one.
+    if path == text and not is_alias(readings[0].bucket):
         split = [CopySource(each.bucket, *_split_version(each.key)) for each in readings]
         readings += [each for each in split if each.key and each not in readings]
     possible = [each for each in readings if len(each.key.encode()) <= KEY_BYTES_MAX]

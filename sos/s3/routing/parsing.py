@@ -9,11 +9,13 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, Final
 
 from sos.base.bucket_names import is_bucket_name
+from sos.base.snapshot_names import alias_of, is_alias
 from sos.s3.auth.sigv4 import Payload
 from sos.s3.documents.tagging import TAGGING_HEADER
-from sos.s3.errors import FeatureNotImplemented
+from sos.s3.errors import AccessDenied, FeatureNotImplemented
 from sos.s3.http.head import RequestHead, with_query_headers
 from sos.s3.protocol.encryption import AES256, SSE_HEADER
+from sos.s3.routing import operations as ops
 from sos.s3.routing.declaration import Declaration, Request
 from sos.s3.routing.operations import DeleteObjects, Operation
 from sos.s3.routing.operations.common import streaming_refused
@@ -55,6 +57,11 @@ _OPTIONAL_IN_READS: Final = frozenset(
         *("response-content-language", "response-content-type", "response-expires"),
     }
 )
+_SNAPSHOT_READS: Final = (
+    *(ops.GetObject, ops.HeadObject, ops.GetObjectTagging, ops.GetObjectAttributes),
+    *(ops.ListObjects, ops.ListObjectsV2),
+    *(ops.HeadBucket, ops.GetBucketLocation, ops.GetBucketVersioning),
+)
 
 
 def parse_operation(
@@ -85,6 +92,11 @@ def parse_operation(
     accepted = declaration.headers
     if settings.minio_compat and headers.get(SSE_HEADER) == AES256 and _stores_nothing(declaration):
         accepted |= {SSE_HEADER}  # Some clients add this header to every request.
+    if ops.TIGRIS_VERSION in headers and declaration.operation in _SNAPSHOT_READS:
+        accepted |= {ops.TIGRIS_VERSION}
+        if not is_bucket_name(bucket):
+            raise declaration.invalid_name_error(bucket)
+        bucket = alias_of(bucket, ops.parse_snapshot_name("version", headers[ops.TIGRIS_VERSION]))
     is_conditional = refuse_headers(headers, accepted)
     owner = headers.get("x-amz-expected-bucket-owner")
     assert declaration.parse is not None, "the handler of a form parses it"
@@ -106,8 +118,19 @@ def parse_operation(
     if payload.is_chunked and not declaration.streams:
         raise streaming_refused()
     if bucket and not is_bucket_name(bucket):
-        raise declaration.invalid_name_error(bucket)
+        _check_snapshot_read(declaration, operation, bucket)
     return operation
+
+
+def _check_snapshot_read(declaration: Declaration[Any], operation: Operation, name: str) -> None:
+    """Refuse a name that no bucket can have, unless the operation reads a snapshot under it."""
+    if not is_alias(name) or declaration.operation is ops.CreateBucket:
+        raise declaration.invalid_name_error(name)
+    if declaration.method not in ("GET", "HEAD"):
+        raise AccessDenied(message="Access Denied: a snapshot is read-only.")
+    if declaration.operation not in _SNAPSHOT_READS:
+        raise FeatureNotImplemented(declaration.selector, f"{declaration.label} on a snapshot")
+    ops.check_readable(name, getattr(operation, "version_id", None))
 
 
 def _stores_nothing(declaration: Declaration[Any]) -> bool:

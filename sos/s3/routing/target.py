@@ -18,6 +18,7 @@ from sos.s3.errors import (
 from sos.s3.http.head import RequestHead
 from sos.s3.routing.addressing import split_path
 from sos.s3.routing.declaration import Declaration, Resource
+from sos.s3.routing.operations import SnapshotOperation
 from sos.s3.routing.registry import DECLARATIONS, ROUTES
 from sos.s3.routing.unknown_parameters import unknown_selector
 from sos.s3.settings import S3Settings
@@ -81,6 +82,10 @@ _OBJECT_ROUTES: Final = ROUTES[_OBJECT]
 # Any other selector on an object's path addresses the bucket, as it does on AWS. ``uploads``
 # addresses the object only with POST. The set includes "", which stands for no selector.
 _OBJECT_SELECTORS: Final = (REFUSED_ON_OBJECTS | {name for _, name in _OBJECT_ROUTES}) - {"uploads"}
+# These get a 501 on an object's path, so that a rollback of /BUCKET/folder/ cannot hit the bucket.
+_SNAPSHOT_SELECTORS: Final = {
+    each.selector for each in DECLARATIONS if issubclass(each.operation, SnapshotOperation)
+}
 
 _SELECTOR_METHODS: Final = ("GET", "PUT", "POST", "DELETE")
 # An undeclared method on a selector gets a 501, except for these, which get a 405.
@@ -121,7 +126,10 @@ def parse_target(head: RequestHead, settings: S3Settings) -> Target:
     if not bucket:  # the service has no selectors, and ignores the known ones
         target = _route(head, resource, bucket, key, "")
     elif (
-        key and selector not in _OBJECT_SELECTORS and (head.method, selector) not in _OBJECT_ROUTES
+        key
+        and selector not in _OBJECT_SELECTORS
+        and selector not in _SNAPSHOT_SELECTORS
+        and (head.method, selector) not in _OBJECT_ROUTES
     ):
         target = _route(head, Resource.BUCKET, bucket, "", selector)
     else:

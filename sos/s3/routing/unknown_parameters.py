@@ -17,6 +17,7 @@ import re
 from typing import TYPE_CHECKING, Final
 
 from sos.s3.routing.declaration import Resource
+from sos.s3.routing.operations import SnapshotOperation
 from sos.s3.routing.registry import DECLARATIONS
 
 if TYPE_CHECKING:
@@ -28,11 +29,15 @@ _SIGNATURE_V2: Final = frozenset(
     {"awsaccesskeyid", "expires", "signature", "content-md5", "content-type"}
 )
 # The parameters of implemented operations. Clients send some of them with an empty value.
-_PARAMETERS: Final = frozenset(name for each in DECLARATIONS for name in each.parameters)
+# Those of snapshots count only on their own routes: ``DELETE /BUCKET?name=N`` must be refused.
+_SHARED: Final = [
+    each for each in DECLARATIONS if not issubclass(each.operation, SnapshotOperation)
+]
+_PARAMETERS: Final = frozenset(name for each in _SHARED for name in each.parameters)
 _DELETE_PARAMETERS: Final = {
     resource: {
         name
-        for each in DECLARATIONS
+        for each in _SHARED
         if each.method == "DELETE" and each.resource is resource
         for name in each.parameters
     }
@@ -66,7 +71,9 @@ def unknown_selector(
     for name, value in head.params.items():
         if name == "list-type" and value.isdigit() and value not in ("1", "2"):
             return name
-        if name in valued and name not in own:
+        if name in own:
+            continue
+        if name in valued:
             return name
         lower = name.lower()
         if name in known or name == selector or lower.startswith("x-") or lower in _SIGNATURE_V2:

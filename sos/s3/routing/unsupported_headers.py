@@ -33,10 +33,11 @@ _REFUSED_PREFIXES: Final = (
 FORCE_CREATE: Final = frozenset({"x-minio-force-create"})
 FORCE_DELETE: Final = frozenset({"x-minio-force-delete"})
 # Tigris's extensions change what an operation means: DeleteBucket can delete only a snapshot. They
-# are refused with any value, except these, without which the answer stays correct.
+# are refused unless the operation handles them, except these, which need no handling.
 _HARMLESS_TIGRIS: Final = frozenset(
     {"x-tigris-consistent", "x-tigris-force-delete", "x-tigris-regions"}
 )
+TIGRIS_ENABLE: Final = "x-tigris-enable-snapshot"  # Every bucket can have snapshots.
 _AUTO_EXTRACT: Final = "x-amz-meta-snowball-auto-extract"
 
 
@@ -59,7 +60,7 @@ def refuse_headers(headers: Mapping[str, str], accepted: frozenset[str]) -> bool
                 raise FeatureNotImplemented(name)
             is_conditional = True
         elif name.startswith("x-tigris-"):
-            if name not in _HARMLESS_TIGRIS:
+            if name not in _HARMLESS_TIGRIS and name not in accepted:
                 raise FeatureNotImplemented(name)
         elif (
             name.startswith("x-minio-")

@@ -9,6 +9,7 @@ import json
 import time
 from collections.abc import Callable
 from dataclasses import dataclass
+from urllib.parse import parse_qsl
 
 from tests.support.s3.raw_client import (
     Credentials,
@@ -66,7 +67,24 @@ def _of(selector: str) -> Pairs:
     return ((selector, ""),)
 
 
+def _snapshots(method: str, query: str, status: int = 404, code: str = "NoSuchSnapshot") -> Route:
+    """None of these counts as a read, because a read-only key may not use snapshots."""
+    return _bucket(method, status, code, query=tuple(parse_qsl(query, keep_blank_values=True)))
+
+
+SNAPSHOT_ROUTES = {
+    "ListSnapshots": _snapshots("GET", "sos-snapshots", 200, ""),
+    "CreateSnapshot": _snapshots("PUT", "sos-snapshots&name=s&at-ms=1", 400, "TimeOutsideHistory"),
+    "DeleteSnapshot": _snapshots("DELETE", "sos-snapshots&name=s"),
+    "DiffSnapshots": _snapshots("GET", "sos-diff&from=s"),
+    "RollbackBucket": _snapshots("POST", "sos-rollback&snapshot=s"),
+    "ForkBucket": _snapshots("POST", "sos-fork&snapshot=s&target=buk"),
+    "GetBucketTask": _snapshots("GET", "sos-task&id=1", 404, "NoSuchTask"),
+    "PutBucketHistory": _snapshots("PUT", "sos-history&keep-s=0", 204, ""),
+    "PutSnapshotSchedule": _snapshots("PUT", "sos-schedule&every-s=0", 204, ""),
+}
 ROUTES: dict[str, Route] = {
+    **SNAPSHOT_ROUTES,
     "ListBuckets": Route(method="GET", path="/", status=200, reads=True),
     "CreateBucket": _bucket("PUT", 200),
     "HeadBucket": _bucket("HEAD", 200, reads=True),

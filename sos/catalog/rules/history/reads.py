@@ -19,7 +19,15 @@ from sos.catalog.schema.history_tables import (
     packed,
 )
 from sos.catalog.schema.keys import NODE_BYTES
-from sos.catalog.schema.model import BucketRecord, EncryptionMode, ObjectRecord, Switch, Window
+from sos.catalog.schema.model import (
+    BucketRecord,
+    BucketSetting,
+    EncryptionMode,
+    ObjectRecord,
+    Switch,
+    Versioning,
+    Window,
+)
 from sos.catalog.schema.tables import Key, Record, Table
 
 CURSOR_BYTES: Final = 8 + NODE_BYTES
@@ -83,6 +91,16 @@ def snapshots_with_key(
 def bucket_at(bucket: BucketRecord, number: int) -> BucketRecord:
     """Return a record through which readers see all keys at ``number``. Never store it."""
     return replace(bucket, switch=Switch("", number))
+
+
+def snapshot_as_bucket(view: CatalogView, alias: str) -> BucketRecord | None:
+    """Return what an alias shows: its bucket's past, without versions, expiry or object lock."""
+    snapshot = find_alias(view, alias)
+    if snapshot is None or (bucket := view.bucket(snapshot.bucket)) is None:
+        return None
+    hidden = 1 << BucketSetting.LIFECYCLE.value | 1 << BucketSetting.OBJECT_LOCK.value
+    past = bucket_at(bucket, snapshot.number)
+    return replace(past, versioning=Versioning.NEVER, configured=bucket.configured & ~hidden)
 
 
 # --- the window -----------------------------------------------------------------------------------

@@ -8,6 +8,7 @@ The package re-exports every module, so that importing it declares all operation
 from sos.s3.routing.operations.acl import *  # noqa: F403
 from sos.s3.routing.operations.bucket import *  # noqa: F403
 from sos.s3.routing.operations.bucket_config import *  # noqa: F403
+from sos.s3.routing.operations.bucket_snapshots import *  # noqa: F403
 from sos.s3.routing.operations.changes import *  # noqa: F403
 from sos.s3.routing.operations.common import *  # noqa: F403
 from sos.s3.routing.operations.common import BucketOperation
@@ -17,6 +18,7 @@ from sos.s3.routing.operations.multipart import *  # noqa: F403
 from sos.s3.routing.operations.object import *  # noqa: F403
 from sos.s3.routing.operations.object_lock import *  # noqa: F403
 from sos.s3.routing.operations.tagging import *  # noqa: F403
+from sos.s3.routing.operations.tigris import *  # noqa: F403
 from sos.s3.routing.operations.transaction import *  # noqa: F403
 
 Operation = ListBuckets | BucketOperation

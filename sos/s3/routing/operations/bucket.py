@@ -12,7 +12,7 @@ from sos.s3.errors import InvalidArgument, InvalidBucketName
 from sos.s3.protocol.body_plan import BodyPlan, has_body
 from sos.s3.routing.declaration import Declaration, KeyLevel, KeyScope, Request, Resource, declare
 from sos.s3.routing.operations.common import BucketOperation, plan_configuration
-from sos.s3.routing.unsupported_headers import FORCE_CREATE, FORCE_DELETE
+from sos.s3.routing.unsupported_headers import FORCE_CREATE, FORCE_DELETE, TIGRIS_ENABLE
 
 _OWNERSHIPS: Final = frozenset(each.value for each in Ownership)
 
@@ -49,7 +49,7 @@ declare(
         operation=CreateBucket,
         method="PUT",
         resource=Resource.BUCKET,
-        headers=GRANT_HEADERS | FORCE_CREATE,
+        headers=GRANT_HEADERS | FORCE_CREATE | {TIGRIS_ENABLE},
         parse=_parse_create,
         actions=(),
         key_level=KeyLevel.WRITE,

@@ -5,10 +5,12 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Self
 
+from sos.base.bucket_names import is_bucket_name
 from sos.base.limits import XML_CONFIG_BYTES_MAX
+from sos.base.snapshot_names import is_alias
 from sos.base.values import value
 from sos.s3.access.acl import parse_acl
-from sos.s3.errors import InvalidArgument, InvalidRequest
+from sos.s3.errors import InvalidArgument, InvalidRequest, NoSuchBucket
 from sos.s3.protocol.body_plan import BodyPlan, plan_document
 from sos.s3.protocol.metadata import parse_storage_class
 from sos.s3.routing.declaration import Request
@@ -60,6 +62,16 @@ def parse_version_id(params: Mapping[str, str]) -> str | None:
     if version_id == "":
         raise InvalidArgument("versionId", "", message="Version id cannot be the empty string")
     return version_id
+
+
+def check_readable(bucket: str, version_id: str | None) -> None:
+    """Check a name that a bucket or a snapshot may have. Raises: NoSuchBucket, InvalidArgument."""
+    if is_bucket_name(bucket):
+        return
+    if not is_alias(bucket):
+        raise NoSuchBucket(bucket)
+    if version_id is not None:
+        raise InvalidArgument("versionId", version_id, message="A snapshot has no versions.")
 
 
 def parse_new_object_acl(headers: Mapping[str, str]) -> str:

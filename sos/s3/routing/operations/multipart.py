@@ -6,7 +6,6 @@ import re
 from collections.abc import Mapping
 from typing import Final
 
-from sos.base.bucket_names import is_bucket_name
 from sos.base.limits import LIST_KEYS_MAX, PARTS_MAX, XML_BYTES_MAX
 from sos.base.values import value
 from sos.catalog.schema.model import (
@@ -23,7 +22,7 @@ from sos.s3.access.acl import GRANT_HEADERS
 from sos.s3.documents.listing import INT32_MAX
 from sos.s3.documents.object_lock import LOCK_HEADERS, parse_lock_headers
 from sos.s3.documents.tagging import TAGGING_HEADER, parse_tags
-from sos.s3.errors import InvalidArgument, InvalidRequest, NoSuchBucket, NoSuchUpload
+from sos.s3.errors import InvalidArgument, InvalidRequest, NoSuchUpload
 from sos.s3.protocol.body_plan import BodyPlan, has_body, plan_document, plan_object
 from sos.s3.protocol.checksums import (
     COMPOSITE,
@@ -48,7 +47,7 @@ from sos.s3.protocol.encryption import (
 )
 from sos.s3.protocol.metadata import parse_stored_headers
 from sos.s3.routing.declaration import Declaration, KeyLevel, KeyScope, Request, Resource, declare
-from sos.s3.routing.operations.common import ObjectOperation, parse_new_object_acl
+from sos.s3.routing.operations.common import ObjectOperation, check_readable, parse_new_object_acl
 from sos.service.encryption.key_requests import CustomerKey, EncryptionRequest
 
 _COMPOSITE_ALGORITHMS: Final = frozenset(ChecksumAlgorithm) - {ChecksumAlgorithm.CRC64NVME}
@@ -211,8 +210,7 @@ class UploadPartCopy(UploadOperation):
 def _parse_upload_part_copy(request: Request) -> UploadPartCopy:
     headers = request.headers
     source = parse_copy_source(headers["x-amz-copy-source"])
-    if not is_bucket_name(source.bucket):
-        raise NoSuchBucket(source.bucket)
+    check_readable(source.bucket, source.version_id)
     if request.payload.is_chunked or has_body(headers):
         raise InvalidRequest(message="A copy takes no body.")
     names = source_condition_names(headers)

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final, Self
 
-from sos.base.bucket_names import is_bucket_name
 from sos.base.limits import XML_BYTES_MAX
 from sos.base.values import value
 from sos.catalog.schema.model import (
@@ -26,7 +25,7 @@ from sos.s3.documents.object_lock import (
     parse_lock_headers,
 )
 from sos.s3.documents.tagging import TAGGING_HEADER, parse_tags
-from sos.s3.errors import FeatureNotImplemented, InvalidArgument, InvalidRequest, NoSuchBucket
+from sos.s3.errors import FeatureNotImplemented, InvalidArgument, InvalidRequest
 from sos.s3.http.head import RequestHead, check_header_value
 from sos.s3.protocol.body_plan import BodyPlan, has_body, plan_document, plan_object
 from sos.s3.protocol.checksums import parse_algorithm
@@ -52,6 +51,7 @@ from sos.s3.routing.operations.common import (
     BucketOperation,
     ObjectOperation,
     VersionOperation,
+    check_readable,
     parse_new_object_acl,
     parse_version_id,
     streaming_refused,
@@ -339,8 +339,7 @@ def _parse_copy(request: Request) -> CopyObject:
     replaces_tags = _parse_directive(headers, "x-amz-tagging-directive")
     algorithm = headers.get("x-amz-checksum-algorithm")
     names = source_condition_names(headers)
-    if not is_bucket_name(source.bucket):
-        raise NoSuchBucket(source.bucket)
+    check_readable(source.bucket, source.version_id)
     return CopyObject(
         bucket=request.bucket,
         expected_owner=request.expected_owner,

@@ -12,6 +12,7 @@ from sos.s3.errors import AccessDenied
 from sos.s3.routing import operations as ops
 from sos.s3.routing.registry import DECLARATIONS
 from tests.support.s3.requests import find_operation
+from tests.support.s3.routes import BUCKET, SNAPSHOT_ROUTES
 
 SIZE = {"content-length": "0"}
 UPLOAD = "0" * 32
@@ -89,6 +90,10 @@ REQUESTS: dict[type, tuple[str, str, dict[str, str], bool, bool]] = {
     ops.ListParts: ("GET", f"/buk/in/k?uploadId={UPLOAD}", {}, True, True),
     ops.CompleteMultipartUpload: ("POST", f"/buk/in/k?uploadId={UPLOAD}", SIZE, False, True),
     ops.AbortMultipartUpload: ("DELETE", f"/buk/in/k?uploadId={UPLOAD}", {}, False, True),
+}
+REQUESTS |= {
+    getattr(ops, name): (route.method, route.target.replace(BUCKET, "buk"), {}, False, False)
+    for name, route in SNAPSHOT_ROUTES.items()
 }
 # The handlers of these operations check each of their keys.
 KEY_BY_KEY = (ops.DeleteObjects, ops.Transaction, ops.RenameObject)

@@ -58,21 +58,23 @@ def test_operation_without_a_handler_is_found_at_start():
 
 def test_only_get_and_head_are_open_to_read_only_keys():
     for each in DECLARATIONS:
-        assert (each.key_level is KeyLevel.READ) == (each.method in ("GET", "HEAD")), each.label
+        is_of_past = issubclass(each.operation, ops.SnapshotOperation)
+        is_open = each.method in ("GET", "HEAD") and not is_of_past
+        assert (each.key_level is KeyLevel.READ) == is_open, each.label
 
 
 def test_action_names_are_in_lower_case():
     """Policies are compared in lower case, so a Deny would never match any other spelling."""
     for each in DECLARATIONS:
         for action in (*each.actions, *each.version_actions):
-            assert action.startswith("s3:")
+            assert action.startswith(("s3:", "sos:"))
             assert action.islower()
 
 
 def test_class_with_several_declarations_is_told_apart_by_selector():
     counts = Counter(each.operation for each in DECLARATIONS)
     for each in DECLARATIONS:
-        if counts[each.operation] > 1:
+        if counts[each.operation] > 1 and not issubclass(each.operation, ops.SnapshotOperation):
             path = "/buk/k" if issubclass(each.operation, ops.ObjectOperation) else "/buk"
             target = f"{path}?{each.selector}"
             operation = find_operation(each.method, target, {"content-length": "0"})

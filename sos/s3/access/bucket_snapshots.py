@@ -1,0 +1,57 @@
+"""The permissions that operations on snapshots need besides their declared actions. Pure."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final, NoReturn
+
+from sos.base.errors import NotAllowed
+from sos.s3.access.actions import DELETE, GET, PUT, PUT_TAGGING, Permission
+from sos.s3.access.decisions import decide
+from sos.s3.access.permissions import BucketRules, may, may_list_key
+from sos.s3.access.policy import ARN_PREFIX
+from sos.s3.access.whole_prefix import may_on_prefix
+from sos.s3.errors import AccessDenied
+from sos.s3.routing import operations as ops
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+
+    from sos.s3.access.principal import Principal
+
+_READ: Final = (GET, "s3:getobjecttagging")
+_ON_EVERY_KEY: Final[dict[type, tuple[str, ...]]] = {
+    ops.DiffSnapshots: _READ,
+    ops.ForkBucket: _READ,
+    ops.RollbackBucket: (*_READ, PUT, PUT_TAGGING, DELETE),
+}
+_TAKE_OWNERSHIP: Final = "s3:putbucketownershipcontrols"
+
+
+def check_snapshot_operation(
+    principal: Principal,
+    rules: BucketRules,
+    operation: ops.SnapshotOperation,
+    context: Mapping[str, str],
+) -> None:
+    """Check that the caller could get the same result by ordinary requests. Raises: NotAllowed."""
+    prefix = getattr(operation, "prefix", "")
+    for action in _ON_EVERY_KEY.get(type(operation), ()):
+        if not may_on_prefix(principal, rules, action, prefix, context):
+            _deny(f"{action} on every key that it covers")
+    if isinstance(operation, ops.ForkBucket):
+        target = ARN_PREFIX + operation.target
+        if not decide(principal, "s3:createbucket", target, context).is_allowed:
+            _deny(f"s3:createbucket on {target}")
+    # With ACLs, objects of other accounts may be unreadable. Their copies belong to the bucket.
+    takes_objects = rules.has_acls and isinstance(operation, ops.ForkBucket | ops.RollbackBucket)
+    if takes_objects and not may(
+        principal, rules, Permission(_TAKE_OWNERSHIP, rules.name), context
+    ):
+        _deny(f"{_TAKE_OWNERSHIP}, because the bucket has ACLs enabled")
+    key = operation.holding if isinstance(operation, ops.ListSnapshots) else ""
+    if key and not may_list_key(principal, rules, key, context):
+        _deny("s3:listbucket for the key")
+
+
+def _deny(needed: str) -> NoReturn:
+    raise NotAllowed(AccessDenied(message=f"Access Denied: this operation needs {needed}."))

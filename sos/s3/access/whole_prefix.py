@@ -1,0 +1,70 @@
+"""Decides whether a principal has an action on every key under a prefix. Pure.
+
+A fork, diff or rollback covers too many keys to authorize each one. Every statement that depends on
+the object is resolved against the caller, so a grant is certain. ``prediction`` does the opposite.
+"""
+
+from __future__ import annotations
+
+import re
+from dataclasses import replace
+from typing import TYPE_CHECKING, Final
+
+from sos.s3.access.actions import Permission
+from sos.s3.access.permissions import BucketRules, may
+from sos.s3.access.policy import S3_SCOPE, Effect, Policy, Resource, Statement
+from sos.s3.access.policy_keys import EXISTING_TAG_PREFIX, REQUEST_TAG_PREFIX, TAG_KEYS
+from sos.s3.access.policy_patterns import Pattern
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+
+    from sos.s3.access.principal import Principal
+
+_OBJECT_KEYS: Final = (EXISTING_TAG_PREFIX, REQUEST_TAG_PREFIX, TAG_KEYS)
+_WILDCARD: Final = re.compile(r"[*?$]")
+
+
+def may_on_prefix(
+    principal: Principal, rules: BucketRules, action: str, prefix: str, context: Mapping[str, str]
+) -> bool:
+    """Whether policies allow ``action`` on any key under ``prefix``, with any tags."""
+    start = f"{rules.name}/{prefix}"
+
+    def resolve(policy: Policy) -> Policy:
+        found = (_resolved(each, start, principal.context) for each in policy.covering(action))
+        return Policy(name=policy.name, statements=tuple(filter(None, found)))
+
+    worst_case = replace(
+        principal,
+        policies=principal.policies and tuple(map(resolve, principal.policies)),
+        narrowing=tuple(map(resolve, principal.narrowing)),
+    )
+    rules = rules._replace(policy=rules.policy and resolve(rules.policy), acl="")
+    return may(worst_case, rules, Permission(action, rules.name, f"{prefix}*"), context)
+
+
+def _resolved(statement: Statement, start: str, known: Mapping[str, str]) -> Statement | None:
+    """Keep an Allow that holds for all objects under ``start``, or a Deny that may hold for one."""
+    resources = [each for each in statement.resources if each.scope.matches(S3_SCOPE)]
+    prefixes = [each.path.open_prefix(known) for each in resources]
+    matches_all = any(each is not None and start.startswith(each) for each in prefixes)
+    matches_some = any(_may_match(each, start, known) for each in resources)
+    if statement.is_not_resources:
+        matches_all, matches_some = not matches_some, not matches_all
+    widened = replace(statement, resources=(), is_not_resources=True)
+    uses_object = any(key.startswith(_OBJECT_KEYS) for key in statement.condition_keys)
+    if statement.effect is Effect.ALLOW:
+        return widened if matches_all and not uses_object else None
+    if not matches_some:
+        return None
+    return replace(widened, conditions=()) if uses_object else widened
+
+
+def _may_match(resource: Resource, start: str, known: Mapping[str, str]) -> bool:
+    path = resource.path
+    if isinstance(path, Pattern):
+        fixed, *rest = _WILDCARD.split(path.text, maxsplit=1)
+        return fixed.startswith(start) or (bool(rest) and start.startswith(fixed))
+    fixed = path.open_prefix(known) or ""
+    return fixed.startswith(start) or start.startswith(fixed)

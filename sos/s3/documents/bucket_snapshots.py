@@ -1,0 +1,101 @@
+"""The cursors and answers of the snapshot API (docs/reference/snapshot-api.md). Pure."""
+
+from __future__ import annotations
+
+import re
+from typing import TYPE_CHECKING, Final
+
+from sos.catalog.rules.history.reads import CURSOR_BYTES, DiffPage, window_start_ms
+from sos.s3.error_map import Subject, s3_error_for
+from sos.s3.errors import InvalidArgument
+from sos.s3.protocol.dates import format_iso
+from sos.s3.protocol.xml import document, element, render_owner
+
+if TYPE_CHECKING:
+    from sos.catalog.schema.bucket_tasks import BucketTask
+    from sos.catalog.schema.history import BucketSnapshot
+    from sos.service.bucket_snapshots import SnapshotPage
+
+Json = dict[str, object]
+_LIST_CURSOR: Final = re.compile(r"([0-9a-f]{16}[a-z0-9.-]{1,63})?")
+_DIFF_CURSOR: Final = re.compile(rf"([0-9a-f]{{{2 * CURSOR_BYTES}}})?")
+
+
+def parse_list_cursor(text: str) -> tuple[int, str]:
+    """Return the number and name of the last snapshot of a page. Raises: InvalidArgument."""
+    _check_cursor(_LIST_CURSOR, text)
+    return int(text[:16] or "0", 16), text[16:]
+
+
+def parse_diff_cursor(text: str) -> bytes:
+    """Return the position in a diff. Raises: InvalidArgument."""
+    _check_cursor(_DIFF_CURSOR, text)
+    return bytes.fromhex(text)
+
+
+def _check_cursor(form: re.Pattern[str], text: str) -> None:
+    if not form.fullmatch(text):
+        raise InvalidArgument("after", text, message="The cursor is not from an earlier page.")
+
+
+def _list_cursor(last: BucketSnapshot) -> str:
+    return f"{last.number:016x}{last.name}"
+
+
+def snapshot_json(snapshot: BucketSnapshot) -> Json:
+    return _fields(snapshot, "name", "alias", "time_ms", "created_ms", "creator")
+
+
+def page_json(page: SnapshotPage) -> Json:
+    history, window = page.bucket.history, page.bucket.window
+    since_ms = window and window_start_ms(window, page.now_ms)
+    return {
+        "snapshots": [snapshot_json(each) for each in page.snapshots],
+        "next": page.last and _list_cursor(page.last),
+        "retained_bytes": 0 if history is None else history.retained_bytes,
+        "history": window and {"keep_s": window.keep_s, "since_ms": since_ms},
+        "schedule": page.schedule and _fields(page.schedule, "every_s", "keep"),
+        "tasks": [task_json(each) for each in page.tasks],
+    }
+
+
+def diff_json(page: DiffPage) -> Json:
+    changes = []
+    for key, old, new in page.differences:
+        record = new or old
+        assert record is not None
+        change = "added" if old is None else "deleted" if new is None else "changed"
+        changes.append({"key": key, "change": change, "size": record.size_bytes})
+    return {"changes": changes, "next": None if page.cursor is None else page.cursor.hex()}
+
+
+def task_json(task: BucketTask) -> Json:
+    error = None
+    if task.refusal is not None:
+        cause = s3_error_for(task.refusal, Subject(bucket=task.target, key=task.refused_key))
+        error = {"code": cause.code, "message": cause.message, "key": task.refused_key}
+    return {
+        "id": str(task.task_id),
+        "kind": task.kind.name.lower(),
+        "state": task.phase.name.lower(),
+        **_fields(task, "bucket", "target", "snapshot", "undo_snapshot", "prefix"),
+        **_fields(task, "total", "restored", "deleted"),
+        "error": error,
+    }
+
+
+def _fields(record: object, *names: str) -> Json:
+    return {name: getattr(record, name) for name in names}
+
+
+def render_tigris_list(page: SnapshotPage, owner_id: str) -> bytes:
+    """Render snapshots as Tigris does: as buckets named ``VERSION; name=NAME``."""
+    parts = [render_owner(owner_id), "<Buckets>"]
+    for each in page.snapshots:
+        name = element("Name", f"{each.name}; name={each.name}")
+        created = element("CreationDate", format_iso(each.time_ms // 1000))
+        parts.append(f"<Bucket>{name}{created}</Bucket>")
+    parts.append("</Buckets>")
+    if page.last is not None:
+        parts.append(element("ContinuationToken", _list_cursor(page.last)))
+    return document("ListAllMyBucketsResult", *parts)

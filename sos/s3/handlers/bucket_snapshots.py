@@ -1,0 +1,144 @@
+"""Serves the snapshot API. The ordinary handlers serve the objects of a snapshot."""
+
+from __future__ import annotations
+
+import json
+from typing import TYPE_CHECKING, Final, TypeVar
+
+from sos.catalog.schema.results import Rejection
+from sos.s3.documents import bucket_snapshots as documents
+from sos.s3.documents.create_bucket import check_location, initial_settings, parse_create_bucket
+from sos.s3.errors import FeatureNotImplemented, InvalidArgument, NoSuchSnapshot, NoSuchTask
+from sos.s3.exchange import Response, xml_response
+from sos.s3.handlers.common import handles, rejected
+from sos.s3.protocol.body import read_document
+from sos.s3.protocol.retries import parse_invocation
+from sos.s3.routing import operations as ops
+from sos.service.bucket_snapshots import BucketCall
+
+if TYPE_CHECKING:
+    from sos.s3.exchange import Exchange
+    from sos.s3.handlers.common import BucketChecker
+    from sos.s3.settings import S3Settings
+    from sos.service.bucket_snapshots import SnapshotService
+
+T = TypeVar("T")
+_HEADERS: Final = (("Content-Type", "application/json"), ("Cache-Control", "no-store"))
+
+
+class SnapshotHandlers:
+    """The operations of docs/reference/snapshot-api.md."""
+
+    def __init__(
+        self, service: SnapshotService, checker: BucketChecker, settings: S3Settings
+    ) -> None:
+        self._service = service
+        self._checker = checker
+        self._settings = settings
+
+    @handles(ops.ListSnapshots)
+    async def list_page(self, exchange: Exchange, operation: ops.ListSnapshots) -> Response:
+        result = await self._service.list_page(
+            await self._call(exchange, operation),
+            holding=operation.holding,
+            after=documents.parse_list_cursor(operation.after),
+            limit=operation.limit,
+        )
+        page = _accepted(result, exchange, operation.bucket)
+        if operation.is_tigris:
+            owner_id = exchange.authorization.owner_id()
+            return xml_response(documents.render_tigris_list(page, owner_id))
+        return _json(documents.page_json(page))
+
+    @handles(ops.CreateSnapshot)
+    async def create(self, exchange: Exchange, operation: ops.CreateSnapshot) -> Response:
+        at_ms, ago_s = operation.at_ms, operation.ago_s
+        if at_ms is not None and ago_s is not None:
+            raise InvalidArgument("ago-s", message="Give either at-ms or ago-s.")
+        call = await self._call(exchange, operation)
+        result = await self._service.create(call, operation.name, at_ms=at_ms, ago_s=ago_s)
+        snapshot = _accepted(result, exchange, operation.bucket, operation.name)
+        if operation.is_tigris:
+            return Response(headers=[(ops.TIGRIS_VERSION, snapshot.name)])
+        return _json(documents.snapshot_json(snapshot))
+
+    @handles(ops.DeleteSnapshot)
+    async def delete(self, exchange: Exchange, operation: ops.DeleteSnapshot) -> Response:
+        result = await self._service.delete(await self._call(exchange, operation), operation.name)
+        _accepted(result, exchange, operation.bucket, operation.name)
+        return Response(status=204)
+
+    @handles(ops.DiffSnapshots)
+    async def diff(self, exchange: Exchange, operation: ops.DiffSnapshots) -> Response:
+        call, names = await self._call(exchange, operation), (operation.old, operation.new)
+        cursor = documents.parse_diff_cursor(operation.after)
+        result = await self._service.diff(
+            call, *names, prefix=operation.prefix, cursor=cursor, limit=operation.limit
+        )
+        return _json(documents.diff_json(_accepted(result, exchange, operation.bucket, *names)))
+
+    @handles(ops.RollbackBucket)
+    async def rollback(self, exchange: Exchange, operation: ops.RollbackBucket) -> Response:
+        call, name = await self._call(exchange, operation), operation.snapshot
+        result = await self._service.rollback(call, name, operation.prefix)
+        return _json(documents.task_json(_accepted(result, exchange, operation.bucket, name)))
+
+    @handles(ops.ForkBucket)
+    async def fork(self, exchange: Exchange, operation: ops.ForkBucket) -> Response:
+        call, target = await self._call(exchange, operation), operation.target
+        settings = initial_settings("", "", is_open=self._settings.opens_new_buckets)
+        result = await self._service.fork(call, target, operation.snapshot, settings)
+        if result in (Rejection.BUCKET_ALREADY_EXISTS, Rejection.BUCKET_ALREADY_OWNED_BY_YOU):
+            raise rejected(result, exchange, target)
+        task = _accepted(result, exchange, operation.bucket, operation.snapshot)
+        if not operation.is_tigris:
+            return _json(documents.task_json(task))
+        _accepted((await self._service.wait_for(task)).refusal, exchange, target)
+        return Response(headers=[("Location", f"/{target}")])
+
+    @handles(ops.GetBucketTask)
+    async def get_task(self, exchange: Exchange, operation: ops.GetBucketTask) -> Response:
+        call = await self._call(exchange, operation)
+        result = await self._service.find_task(call, operation.task_id)
+        if result is None:
+            raise NoSuchTask
+        return _json(documents.task_json(_accepted(result, exchange, operation.bucket)))
+
+    @handles(ops.PutBucketHistory)
+    async def put_history(self, exchange: Exchange, operation: ops.PutBucketHistory) -> Response:
+        call = await self._call(exchange, operation)
+        _accepted(await self._service.set_window(call, operation.keep_s), exchange, call.bucket)
+        return Response(status=204)
+
+    @handles(ops.PutSnapshotSchedule)
+    async def schedule(self, exchange: Exchange, operation: ops.PutSnapshotSchedule) -> Response:
+        if operation.every_s and not operation.keep:
+            raise InvalidArgument("keep", message="A schedule must keep at least one snapshot.")
+        call = await self._call(exchange, operation)
+        result = await self._service.set_schedule(call, operation.every_s, operation.keep)
+        _accepted(result, exchange, operation.bucket)
+        return Response(status=204)
+
+    async def _call(self, exchange: Exchange, operation: ops.SnapshotOperation) -> BucketCall:
+        await self._checker.check_access(exchange, operation)
+        if operation.body is not None:
+            asked = parse_create_bucket(await read_document(exchange, operation.body))
+            check_location(asked.constraint, self._settings)
+            if asked.tags:
+                raise FeatureNotImplemented("Tags")
+        invocation = parse_invocation(exchange.head.headers)
+        return BucketCall(exchange.session, exchange.access_key, operation.bucket, invocation)
+
+
+def _accepted(result: T | Rejection, exchange: Exchange, bucket: str, *names: str | None) -> T:
+    """Raise the error for a rejection. ``names`` are the snapshots that the request names."""
+    if result is Rejection.NO_SUCH_SNAPSHOT:
+        missing = ", or none named ".join(filter(None, names))
+        raise NoSuchSnapshot(message=f"The bucket {bucket} has no snapshot named {missing}.")
+    if isinstance(result, Rejection):
+        raise rejected(result, exchange, bucket)
+    return result
+
+
+def _json(document: documents.Json) -> Response:
+    return Response(headers=_HEADERS, body=json.dumps(document).encode())

@@ -1,0 +1,198 @@
+"""Operations on the snapshots of a bucket. See docs/reference/snapshot-api.md. Pure."""
+
+from __future__ import annotations
+
+import re
+from typing import TYPE_CHECKING, Any, Final
+
+from sos.base.bucket_names import is_bucket_name
+from sos.base.limits import KEY_BYTES_MAX, LIST_KEYS_MAX
+from sos.base.snapshot_names import NAME_RULES, is_snapshot_name
+from sos.base.values import value
+from sos.catalog.schema.bucket_tasks import EVERY_MAX_S, SCHEDULE_KEEP_MAX
+from sos.s3.errors import InvalidArgument, InvalidBucketName, InvalidRequest
+from sos.s3.protocol.body_plan import BodyPlan, has_body
+from sos.s3.routing.declaration import Declaration, KeyLevel, KeyScope, Request, Resource, declare
+from sos.s3.routing.operations.common import BucketOperation
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+READ_SNAPSHOT: Final = "sos:readsnapshot"
+_CREATE: Final = "sos:createsnapshot"
+_DELETE: Final = "sos:deletesnapshot"
+SNAPSHOT_ACTIONS: Final = (READ_SNAPSHOT, _CREATE, _DELETE)
+_NUMBER: Final = re.compile(r"\d{1,19}", re.ASCII)
+_KEEP_S_MAX: Final = 100 * 366 * 86_400
+_NUMBER_MAX: Final = 2**63 - 1
+
+
+@value()
+class SnapshotOperation(BucketOperation):
+    """A request in Tigris's form has no ``selector``, and may have the body of a CreateBucket."""
+
+    selector: str = ""
+    body: BodyPlan | None = None
+
+    @property
+    def is_tigris(self) -> bool:
+        return not self.selector
+
+
+@value()
+class ListSnapshots(SnapshotOperation):
+    holding: str = ""  # if set, only the snapshots that hold this key are listed
+    after: str = ""
+    limit: int = LIST_KEYS_MAX
+
+
+@value()
+class CreateSnapshot(SnapshotOperation):
+    name: str  # SOS chooses one if a request of Tigris's has none
+    at_ms: int | None = None
+    ago_s: int | None = None
+
+
+@value()
+class DeleteSnapshot(SnapshotOperation):
+    name: str
+
+
+@value()
+class DiffSnapshots(SnapshotOperation):
+    old: str
+    new: str | None = None  # None for the current state
+    prefix: str = ""
+    after: str = ""
+    limit: int = LIST_KEYS_MAX
+
+
+@value()
+class RollbackBucket(SnapshotOperation):
+    snapshot: str
+    prefix: str = ""
+
+
+@value()
+class ForkBucket(SnapshotOperation):
+    target: str
+    snapshot: str | None = None
+
+
+@value()
+class GetBucketTask(SnapshotOperation):
+    task_id: int
+
+
+@value()
+class PutBucketHistory(SnapshotOperation):
+    keep_s: int
+
+
+@value()
+class PutSnapshotSchedule(SnapshotOperation):
+    every_s: int
+    keep: int = 0
+
+
+def parse_snapshot_name(argument: str, text: str) -> str:
+    """Return ``text`` if a snapshot can have that name. Raises: InvalidArgument."""
+    if not is_snapshot_name(text):
+        raise InvalidArgument(argument, text, message=f"Invalid snapshot name: {NAME_RULES}.")
+    return text
+
+
+def _key(argument: str, text: str) -> str:
+    if len(text.encode()) > KEY_BYTES_MAX:
+        raise InvalidArgument(argument, message=f"{argument} exceeds {KEY_BYTES_MAX} bytes.")
+    return text
+
+
+def _bucket(argument: str, text: str) -> str:
+    if not is_bucket_name(text):
+        raise InvalidBucketName(text)
+    return text
+
+
+def _number(least: int = 0, most: int = _NUMBER_MAX) -> Callable[[str, str], int]:
+    def parse(argument: str, text: str) -> int:
+        if not _NUMBER.fullmatch(text) or not least <= int(text) <= most:
+            message = f"{argument} must be an integer between {least} and {most}."
+            raise InvalidArgument(argument, text, message=message)
+        return int(text)
+
+    return parse
+
+
+# For each query parameter: the field of the operation, and its parser.
+_ARGUMENTS: Final[dict[str, tuple[str, Callable[[str, str], Any]]]] = {
+    "after": ("after", _key),
+    "ago-s": ("ago_s", _number()),
+    "at-ms": ("at_ms", _number()),
+    "every-s": ("every_s", _number(most=EVERY_MAX_S)),
+    "from": ("old", parse_snapshot_name),
+    "id": ("task_id", _number()),
+    "keep": ("keep", _number(most=SCHEDULE_KEEP_MAX)),
+    "keep-s": ("keep_s", _number(most=_KEEP_S_MAX)),
+    "key": ("holding", _key),
+    "limit": ("limit", _number(1, LIST_KEYS_MAX)),
+    "name": ("name", parse_snapshot_name),
+    "prefix": ("prefix", _key),
+    "snapshot": ("snapshot", parse_snapshot_name),
+    "target": ("target", _bucket),
+    "to": ("new", parse_snapshot_name),
+}
+
+
+def _declare(operation: type[SnapshotOperation], route: str, *actions: str) -> None:
+    """Declare ``METHOD SELECTOR ARGUMENT...``, where the optional arguments are in brackets."""
+    method, selector, *words = route.split()
+    parameters = tuple(word.strip("[]") for word in words)
+
+    def parse(request: Request) -> SnapshotOperation:
+        if has_body(request.headers):
+            raise InvalidRequest(
+                message=f"{selector} takes its arguments in the query, and no body."
+            )
+        fields: dict[str, Any] = {"selector": selector}
+        for name, text in request.query:
+            if name in parameters:
+                field, parser = _ARGUMENTS[name]
+                if field in fields:
+                    raise InvalidArgument(name, text, message=f"{name} is repeated.")
+                fields[field] = parser(name, text)
+            elif name != selector and not name.lower().startswith("x-"):
+                # With a misspelt prefix, a rollback would change the whole bucket.
+                raise InvalidArgument(name, text, message=f"{selector} has no such argument.")
+        for name in parameters:
+            if name in words and name not in request.params:
+                raise InvalidArgument(name, message=f"{selector} needs the argument {name}.")
+        return operation(bucket=request.bucket, expected_owner=request.expected_owner, **fields)
+
+    declare(
+        Declaration(
+            operation=operation,
+            method=method,
+            resource=Resource.BUCKET,
+            selector=selector,
+            parameters=parameters,
+            parse=parse,
+            actions=actions,
+            key_level=KeyLevel.ADMIN,
+            key_scope=KeyScope.BUCKET,
+            admin_task="use snapshots",
+        )
+    )
+
+
+# ``sos.s3.access.bucket_snapshots`` adds the permissions on objects.
+_LIST: Final = "s3:listbucket"
+_declare(ListSnapshots, "GET sos-snapshots [key] [after] [limit]", READ_SNAPSHOT)
+_declare(CreateSnapshot, "PUT sos-snapshots name [at-ms] [ago-s]", _CREATE)
+_declare(DeleteSnapshot, "DELETE sos-snapshots name", _DELETE)
+_declare(DiffSnapshots, "GET sos-diff from [to] [prefix] [after] [limit]", READ_SNAPSHOT, _LIST)
+_declare(RollbackBucket, "POST sos-rollback snapshot [prefix]", READ_SNAPSHOT, _CREATE, _LIST)
+_declare(ForkBucket, "POST sos-fork target [snapshot]", READ_SNAPSHOT, _LIST)
+_declare(GetBucketTask, "GET sos-task id", READ_SNAPSHOT)
+_declare(PutBucketHistory, "PUT sos-history keep-s", _CREATE, _DELETE)
+_declare(PutSnapshotSchedule, "PUT sos-schedule every-s [keep]", _CREATE, _DELETE)

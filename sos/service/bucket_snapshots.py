@@ -1,0 +1,228 @@
+"""Creates, lists, compares and deletes bucket snapshots, and starts rollbacks and forks."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from contextlib import contextmanager, suppress
+from itertools import islice
+from typing import TYPE_CHECKING, Final, NamedTuple, TypeVar
+
+from sos.base.errors import OutcomeUnknown, Unavailable
+from sos.base.snapshot_names import alias_of
+from sos.catalog.rules.history import reads
+from sos.catalog.rules.task_state import find_task, running_tasks
+from sos.catalog.schema import bucket_tasks, history
+from sos.catalog.schema.bucket_tasks import AdvanceTask, BucketTask, SnapshotSchedule, TaskPhase
+from sos.catalog.schema.results import Done, Rejection, TaskStarted
+from sos.catalog.schema.tables import SCHEDULES
+from sos.service import invocations
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator
+
+    from sos.base.clock import Clock, IdSource
+    from sos.catalog.schema.history import BucketSnapshot
+    from sos.catalog.schema.model import AccessKeyId, BucketRecord, BucketSetting
+    from sos.catalog.schema.results import Result
+    from sos.catalog.store.views import View
+    from sos.service.requests import Invocation
+    from sos.service.session import CatalogSession, SessionFactory
+
+T = TypeVar("T")
+_FIRST_STEPS: Final = 3  # These finish a small task within its request. The leader does the rest.
+_POLL_S: Final = 0.1
+
+
+class BucketCall(NamedTuple):
+    """One client's call on a bucket."""
+
+    session: CatalogSession
+    access_key: AccessKeyId
+    bucket: str
+    invocation: Invocation | None
+
+    async def read(self, query: Callable[[View, BucketRecord], T]) -> T | Rejection:
+        def on_bucket(view: View) -> T | Rejection:
+            if not self.session.lookups.is_valid_key(view, self.access_key):
+                return Rejection.INVALID_ACCESS_KEY
+            bucket = self.session.lookups.bucket(view, self.bucket)
+            return Rejection.NO_SUCH_BUCKET if bucket is None else query(view, bucket)
+
+        return await self.session.read(on_bucket)
+
+
+class SnapshotPage(NamedTuple):
+    """Some snapshots, and the bucket's history settings. The next page follows ``last``."""
+
+    snapshots: list[BucketSnapshot]
+    last: BucketSnapshot | None
+    bucket: BucketRecord
+    schedule: SnapshotSchedule | None
+    tasks: list[BucketTask]
+    now_ms: int
+
+
+class SnapshotService:
+    """The operations on snapshots. A method returns a ``Rejection`` if the catalog refuses it."""
+
+    def __init__(self, sessions: SessionFactory, clock: Clock, ids: IdSource) -> None:
+        self._sessions = sessions
+        self._clock = clock
+        self._ids = ids
+
+    async def list_page(
+        self, call: BucketCall, *, holding: str, after: tuple[int, str], limit: int
+    ) -> SnapshotPage | Rejection:
+        """Examine ``limit`` snapshots. If ``holding`` is a key, return only those that hold it."""
+
+        def query(view: View, bucket: BucketRecord) -> SnapshotPage:
+            bucket_id = bucket.bucket_id
+            following = reads.snapshots_of(view, bucket_id, *after)
+            found = list(islice(following, limit))
+            last = found[-1] if next(following, None) else None
+            if holding:
+                found = [one for one in found if view.object_at(bucket_id, holding, one.number)]
+            tasks = [task for task in running_tasks(view) if task.bucket_id == bucket_id]
+            schedule = view.get(SCHEDULES, bucket.name)
+            return SnapshotPage(found, last, bucket, schedule, tasks, self._clock.wall_ms())
+
+        return await call.read(query)
+
+    async def diff(
+        self, call: BucketCall, old: str, new: str | None, *, prefix: str, cursor: bytes, limit: int
+    ) -> reads.DiffPage | Rejection:
+        """Compare two snapshots, or a snapshot with the current state."""
+
+        def query(view: View, bucket: BucketRecord) -> reads.DiffPage | Rejection:
+            first = reads.find_snapshot(view, bucket, old)
+            second = None if new is None else reads.find_snapshot(view, bucket, new)
+            if first is None or (second is None and new is not None):
+                return Rejection.NO_SUCH_SNAPSHOT
+            numbers = first.number, None if second is None else second.number
+            return reads.diff(view, bucket, *numbers, prefix=prefix, cursor=cursor, limit=limit)
+
+        return await call.read(query)
+
+    async def create(
+        self, call: BucketCall, name: str, *, at_ms: int | None, ago_s: int | None
+    ) -> BucketSnapshot | Rejection:
+        """Create a snapshot of now, or of a time in the window. An empty name is generated."""
+        now_ms, name = self._clock.wall_ms(), name or self._new_name("snap")
+        command = history.CreateSnapshot(
+            access_key=call.access_key,
+            bucket=call.bucket,
+            name=name,
+            now_ms=now_ms,
+            at_ms=at_ms if ago_s is None else max(0, now_ms - ago_s * 1000),
+        )
+        attempt = self._attempt(call, "create", name, at_ms, ago_s)
+        result = await call.session.propose(command, attempt)
+        if isinstance(result, Rejection):
+            return result
+        alias = alias_of(call.bucket, name)
+        with _after_commit():
+            found = await call.session.read_unauthorized(lambda view: reads.find_alias(view, alias))
+        return found or Rejection.NO_SUCH_SNAPSHOT
+
+    async def delete(self, call: BucketCall, name: str) -> Result:
+        command = history.DeleteSnapshot(access_key=call.access_key, bucket=call.bucket, name=name)
+        return await call.session.propose(command, self._attempt(call, "delete", name))
+
+    async def set_window(self, call: BucketCall, keep_s: int) -> Result:
+        now_ms = self._clock.wall_ms()
+        command = history.SetHistoryWindow(
+            access_key=call.access_key, bucket=call.bucket, keep_s=keep_s, now_ms=now_ms
+        )
+        return await call.session.propose(command)
+
+    async def set_schedule(self, call: BucketCall, every_s: int, keep: int) -> Result:
+        command = bucket_tasks.SetSnapshotSchedule(
+            access_key=call.access_key,
+            bucket=call.bucket,
+            every_s=every_s,
+            keep=keep,
+            now_ms=self._clock.wall_ms(),
+        )
+        return await call.session.propose(command)
+
+    async def rollback(self, call: BucketCall, name: str, prefix: str) -> BucketTask | Rejection:
+        command = bucket_tasks.StartRollback(
+            access_key=call.access_key,
+            bucket=call.bucket,
+            snapshot=name,
+            undo_snapshot=self._new_name("undo"),
+            now_ms=self._clock.wall_ms(),
+            prefix=prefix,
+        )
+        started = await call.session.propose(command, self._attempt(call, "rollback", name, prefix))
+        return await self._take_first_steps(started, call.bucket)
+
+    async def fork(
+        self,
+        call: BucketCall,
+        target: str,
+        name: str | None,
+        settings: tuple[tuple[BucketSetting, bytes], ...],
+    ) -> BucketTask | Rejection:
+        command = bucket_tasks.StartFork(
+            access_key=call.access_key,
+            bucket=call.bucket,
+            target=target,
+            now_ms=self._clock.wall_ms(),
+            snapshot=name,
+            settings=settings,
+        )
+        started = await call.session.propose(command, self._attempt(call, "fork", target, name))
+        return await self._take_first_steps(started, target)
+
+    async def find_task(self, call: BucketCall, task_id: int) -> BucketTask | Rejection | None:
+        """Return a rollback or fork of the call's bucket."""
+
+        def query(view: View, bucket: BucketRecord) -> BucketTask | None:
+            task = find_task(view, task_id)
+            return task if task is not None and task.bucket_id == bucket.bucket_id else None
+
+        return await call.read(query)
+
+    async def wait_for(self, task: BucketTask) -> BucketTask:
+        """Return the final state of a task that this request has started."""
+        while task.phase in (TaskPhase.CHECKING, TaskPhase.APPLYING):
+            await asyncio.sleep(_POLL_S)
+            task = await self._started_task(task.task_id)
+        return task
+
+    async def _take_first_steps(self, started: Result, target: str) -> BucketTask | Rejection:
+        if isinstance(started, Rejection):
+            return started
+        assert isinstance(started, TaskStarted)
+        with suppress(Unavailable, OutcomeUnknown):
+            for _ in range(_FIRST_STEPS):
+                step = AdvanceTask(target=target, now_ms=self._clock.wall_ms())
+                if await self._sessions.internal().propose(step) != Done(existed=True):
+                    break
+        return await self._started_task(started.task_id)
+
+    async def _started_task(self, task_id: int) -> BucketTask:
+        with _after_commit():
+            task = await self._sessions.internal().read(lambda view: find_task(view, task_id))
+        if task is None:
+            raise OutcomeUnknown("the outcome of the task is no longer recorded")
+        return task
+
+    def _attempt(self, call: BucketCall, *arguments: object) -> invocations.Attempt | None:
+        now_ms = self._clock.wall_ms()
+        return invocations.of_call(call.invocation, call.access_key, call.bucket, arguments, now_ms)
+
+    def _new_name(self, kind: str) -> str:
+        stamp = time.strftime("%Y%m%d-%H%M%S", time.gmtime(self._clock.wall_ms() // 1000))
+        return f"{kind}-{stamp}-{self._ids.random_bytes(3).hex()}"
+
+
+@contextmanager
+def _after_commit() -> Iterator[None]:
+    """Keep a failed read from becoming a 503, which promises that nothing was changed."""
+    try:
+        yield
+    except Unavailable as error:
+        raise OutcomeUnknown(str(error)) from error

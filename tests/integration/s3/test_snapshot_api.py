@@ -1,0 +1,267 @@
+"""The snapshot API and aliases over HTTP: answers, retries, bad input and permissions."""
+
+import json
+from contextlib import closing
+from urllib.parse import parse_qsl
+
+import pytest
+
+from tests.integration.access.test_access_races import add_guest
+from tests.integration.access.test_cross_account import OWNED_BY_WRITERS, Bucket
+from tests.support.cluster.identity import allow, policy
+from tests.support.s3.endpoint import serve
+from tests.support.s3.identities import Identities
+from tests.support.s3.routes import FORMS, Route, plain
+from tests.support.s3.transactions import element
+
+READ, CREATE, DELETE = "sos:ReadSnapshot", "sos:CreateSnapshot", "sos:DeleteSnapshot"
+EVERYTHING = allow(["s3:*", "sos:*"])
+
+
+@pytest.fixture(scope="module")
+def endpoint(tmp_path_factory):
+    with serve(tmp_path_factory.mktemp("node")) as endpoint:
+        add_guest(endpoint)
+        yield endpoint
+
+
+@pytest.fixture
+def ids(endpoint):
+    with closing(Identities(endpoint)) as identities:
+        yield identities
+
+
+class Past(Bucket):
+    """A bucket whose snapshot ``s`` holds ``in/gone`` and ``kept``. The first is deleted since."""
+
+    def __init__(self, endpoint):
+        super().__init__(endpoint)
+        self.arn = f"arn:aws:s3:::{self.name}"
+        self.put(self.owner, "in/gone", {"x-amz-tagging": "a=b", "x-amz-meta-m": "old"})
+        self.put(self.owner, "kept")
+        self.alias = self.json("PUT /BUCKET?sos-snapshots&name=s")["alias"]
+        assert self.ask("DELETE /BUCKET/in/gone").status == 204
+
+    def fill(self, text):
+        return text.replace("ALIAS", "BUCKET--s-s3alias").replace("BUCKET", self.name)
+
+    def ask(self, line, client=None, headers=None):
+        """Send ``METHOD TARGET [COPY-SOURCE]``."""
+        method, target, *source = self.fill(line).split()
+        path, _, query = target.partition("?")
+        headers = {"x-amz-copy-source": source[0]} if source else headers
+        pairs = parse_qsl(query, keep_blank_values=True)
+        return (client or self.owner).request(method, path, query=pairs, headers=headers)
+
+    def json(self, line, **more):
+        response = self.ask(line, **more)
+        assert response.status == 200, response.body
+        return json.loads(response.body)
+
+    def names(self, query=""):
+        return [one["name"] for one in self.json(f"GET /BUCKET?sos-snapshots{query}")["snapshots"]]
+
+
+@pytest.fixture
+def past(endpoint):
+    made = Past(endpoint)
+    yield made
+    made.owner.close()
+    made.guest.close()
+
+
+def test_alias_reads_lists_and_copies_the_past(past):
+    past.put(past.owner, "new")
+    assert past.alias == past.fill("ALIAS")
+    assert past.ask("GET /ALIAS/in/gone").body == b"x"
+    assert past.ask("GET /ALIAS/new").code == "NoSuchKey"
+    assert past.ask("HEAD /ALIAS").status == 200
+    assert element(past.ask("GET /ALIAS/in/gone?tagging"), "Value") == "b"
+    listing = past.ask("GET /ALIAS?list-type=2")
+    assert (element(listing, "Key"), element(listing, "KeyCount")) == ("in/gone", "2")
+    upload = element(past.ask("POST /BUCKET/big?uploads"), "UploadId")
+    assert past.ask(f"PUT /BUCKET/big?partNumber=1&uploadId={upload} ALIAS/in/gone").status == 200
+    assert past.ask("PUT /BUCKET/in/gone ALIAS/in/gone").status == 200
+    changes = past.json("GET /BUCKET?sos-diff&from=s")["changes"]
+    assert changes == [{"key": "new", "change": "added", "size": 1}]
+
+
+def test_lists_and_diffs_have_pages(past):
+    past.put(past.owner, "new")
+    past.json("PUT /BUCKET?sos-snapshots&name=t")
+    cursor = past.json("GET /BUCKET?sos-snapshots&limit=1")["next"]
+    assert past.names(f"&after={cursor}") == ["t"]
+    assert past.names("&key=in/gone") == ["s"]
+    first = past.json("GET /BUCKET?sos-diff&from=s&to=t&limit=1")
+    second = past.json(f"GET /BUCKET?sos-diff&from=s&to=t&after={first['next']}")
+    assert [one["change"] for one in first["changes"] + second["changes"]] == ["deleted", "added"]
+    assert second["next"] is None
+
+
+def test_retry_repeats_the_answer_and_not_the_effect(past):
+    for line in (
+        "PUT /BUCKET?sos-snapshots&name=t",
+        "DELETE /BUCKET?sos-snapshots&name=t",
+        "POST /BUCKET?sos-fork&target=BUCKET-fork",
+        "POST /BUCKET?sos-rollback&snapshot=s",
+    ):
+        first = past.ask(line, headers={"amz-sdk-invocation-id": line})
+        past.put(past.owner, "between")
+        second = past.ask(line, headers={"amz-sdk-invocation-id": line})
+        assert first.status == second.status < 300
+        assert first.body == second.body
+    assert past.ask("GET /BUCKET/between").status == 200
+    task = json.loads(first.body)
+    assert (task["state"], task["restored"], task["deleted"]) == ("done", 1, 1)
+    assert past.json(f"GET /BUCKET?sos-task&id={task['id']}") == task
+    assert past.ask(f"GET /BUCKET-fork?sos-task&id={task['id']}").code == "NoSuchTask"
+
+
+def test_bad_requests_change_nothing(past):
+    for line, code in {
+        "PUT /ALIAS": "InvalidBucketName",
+        "PUT /ALIAS/kept": "AccessDenied",
+        "DELETE /ALIAS/kept": "AccessDenied",
+        "DELETE /ALIAS?sos-snapshots&name=s": "AccessDenied",
+        "GET /ALIAS?versions": "NotImplemented",
+        "GET /ALIAS/kept?versionId=null": "InvalidArgument",
+        "GET /BUCKET--t-s3alias/kept": "NoSuchBucket",
+        "GET /---s3alias/kept": "NoSuchBucket",
+        "PUT /BUCKET/k BUCKET--t-s3alias/kept": "NoSuchBucket",
+        "PUT /BUCKET/k ALIAS/kept?versionId=null": "InvalidArgument",
+        "PUT /BUCKET?sos-snapshots": "InvalidArgument",
+        "PUT /BUCKET?sos-snapshots&name=a--b": "InvalidArgument",
+        "PUT /BUCKET?sos-snapshots&name=s": "SnapshotAlreadyExists",
+        f"PUT /BUCKET?sos-snapshots&name=t&at-ms={2**63 - 1}": "TimeOutsideHistory",
+        f"PUT /BUCKET?sos-snapshots&name=t&ago-s={2**63 - 1}": "TimeOutsideHistory",
+        "PUT /BUCKET?sos-snapshots&name=t&ago-s=1&at-ms=1": "InvalidArgument",
+        "DELETE /BUCKET?name=s": "NotImplemented",
+        "DELETE /BUCKET?sos-snapshots&name=t": "NoSuchSnapshot",
+        "GET /BUCKET?sos-snapshots&after=x": "InvalidArgument",
+        "GET /BUCKET?sos-diff&from=s&after=00": "InvalidArgument",
+        "GET /BUCKET?sos-diff&from=s&to=t": "NoSuchSnapshot",
+        "POST /BUCKET?sos-rollback&snapshot=s&prefx=out/": "InvalidArgument",
+        "POST /BUCKET?sos-rollback&snapshot=s&prefix=i&prefix=o": "InvalidArgument",
+        "POST /BUCKET/out/?sos-rollback&snapshot=s": "NotImplemented",
+        "POST /BUCKET?sos-fork&target=ALIAS": "InvalidBucketName",
+        "POST /BUCKET?sos-fork&target=BUCKET": "BucketAlreadyOwnedByYou",
+        "PUT /BUCKET?sos-history&keep-s=-1": "InvalidArgument",
+        "PUT /BUCKET?sos-schedule&every-s=60": "InvalidArgument",
+    }.items():
+        assert past.ask(line).code == code, line
+    assert past.names() == ["s"]
+    assert element(past.ask("GET /BUCKET?list-type=2"), "KeyCount") == "1"
+
+
+# --- permissions ----------------------------------------------------------------------------------
+NEEDS = {
+    "GET /ALIAS/in/gone": {READ},
+    "GET /ALIAS": {READ},
+    "PUT /BUCKET/in/copy ALIAS/in/gone": {READ},
+    "GET /BUCKET?sos-snapshots": {READ},
+    "GET /BUCKET?sos-diff&from=s&prefix=in/": {READ},
+    "POST /BUCKET?sos-fork&target=BUCKET-fork": {READ},
+    "POST /BUCKET?sos-rollback&snapshot=s&prefix=in/": {READ, CREATE},
+    "PUT /BUCKET?sos-snapshots&name=t": {CREATE},
+    "PUT /BUCKET?sos-history&keep-s=0": {CREATE, DELETE},
+    "PUT /BUCKET?sos-schedule&every-s=0": {CREATE, DELETE},
+    "DELETE /BUCKET?sos-snapshots&name=s": {DELETE},
+}
+
+
+def assert_has_no_access(past, client):
+    for line in (*NEEDS, "GET /BUCKET--unknown-s3alias/in/gone"):
+        assert past.ask(line, client).code == "AccessDenied", line
+
+
+@pytest.mark.parametrize("kind", ["user", "other account"])
+def test_each_operation_needs_exactly_its_actions(past, ids, kind):
+    def granted(actions):
+        if kind == "user":
+            return ids.user(
+                allow(["s3:*", *actions], [past.arn, f"{past.arn}/*", f"{past.arn}-fork"])
+            )
+        past.allow("s3:*", *actions)
+        return past.guest
+
+    for line, needed in NEEDS.items():
+        for missing in needed:
+            assert past.ask(line, granted({READ, CREATE, DELETE} - {missing})).status == 403, line
+        assert past.ask(line, granted(needed)).status < 300, line
+
+
+def test_only_admin_keys_without_prefixes_have_access(past, ids):
+    for limit in ("read_only", "objects_only"):
+        assert_has_no_access(past, ids.client(ids.key(**{limit: True})))
+    assert_has_no_access(past, ids.client(ids.key(buckets=(past.name,), prefixes=("in/",))))
+    admin = ids.client(ids.key(buckets=(past.name, f"{past.name}-fork")))
+    assert past.ask("POST /BUCKET?sos-fork&target=elsewhere", admin).status == 403
+    for line in NEEDS:
+        assert past.ask(line, admin).status < 300, line
+
+
+def test_bucket_limit_covers_short_aliases_and_copy_sources(past, ids):
+    for line in ("PUT /BUCKET-a", "PUT /BUCKET-b", "PUT /BUCKET-a/k"):
+        assert past.ask(line).status == 200
+    alias = past.json(f"PUT /BUCKET-a?sos-snapshots&name={'n' * 63}")["alias"]
+    for suffixes, status in (("b", 403), ("ab", 200)):
+        client = ids.client(ids.key(buckets=tuple(f"{past.name}-{one}" for one in suffixes)))
+        assert past.ask(f"GET /{alias}/k", client).status == status
+        assert past.ask(f"PUT /BUCKET-b/k {alias}/k", client).status == status
+
+
+def test_policies_written_for_s3_do_not_grant_the_past(past):
+    for fields in (
+        {"Action": "*"},
+        {"NotAction": "s3:PutBucketAcl"},
+        {"Action": "*", "Principal": "*"},
+    ):
+        past.set_policy({"Effect": "Allow", **fields})
+        assert_has_no_access(past, past.guest)
+    for name, status in ((past.name, 200), (past.alias, 403)):
+        assert (
+            plain(past.guest, Route(method="GET", path=f"/{name}/kept", status=0)).status == status
+        )
+    assert past.set("policy", policy(allow(READ, past.arn, Principal="*")).encode()) == 400
+
+
+def test_deny_of_all_s3_actions_covers_snapshots(past, ids):
+    assert_has_no_access(past, ids.user(EVERYTHING, allow("s3:*", Effect="Deny")))
+
+
+def test_unreadable_objects_stay_unreadable(past, ids):
+    tagged = {"StringEquals": {"s3:ExistingObjectTag/a": "b"}}
+    deny = {"Effect": "Deny", "Action": "s3:GetObject"}
+    for statements, status_elsewhere in (
+        ([EVERYTHING, deny | {"Resource": f"{past.arn}/in/gone"}], 200),
+        ([EVERYTHING, deny | {"NotResource": f"{past.arn}/k*"}], 200),
+        ([allow("*", [past.arn, f"{past.arn}-fork", f"{past.arn}/k*"])], 200),
+        ([EVERYTHING, deny | {"Resource": f"{past.arn}/*gone"}], 403),
+        ([EVERYTHING, deny | {"Resource": "*", "Condition": tagged}], 403),
+    ):
+        user = ids.user(*statements)
+        for line in NEEDS:
+            if "in/" in line or "fork" in line:
+                assert past.ask(line, user).status == 403, (line, statements)
+        assert past.ask("GET /ALIAS/kept", user).status == 200
+        assert past.ask("GET /BUCKET?sos-diff&from=s&prefix=k", user).status == status_elsewhere
+    past.put(past.owner, "kept", {"x-amz-tagging": "a=b"})
+    assert past.ask("GET /ALIAS/kept", user).status == 403
+
+
+def test_old_acl_grants_nothing(past):
+    assert past.set("ownershipControls", OWNED_BY_WRITERS) == 200
+    past.put(past.owner, "open", {"x-amz-acl": "public-read"})
+    past.allow(READ)
+    assert past.ask("GET /BUCKET/open", past.guest).status == 200
+    past.json("PUT /BUCKET?sos-snapshots&name=t")
+    past.ask("DELETE /BUCKET/open")
+    assert past.ask("GET /BUCKET--t-s3alias/open", past.guest).status == 403
+
+
+def test_signed_request_cannot_be_directed_at_a_snapshot(past):
+    client, path = past.owner, f"/{past.name}/in/gone"
+    route = Route(method="GET", path=path, status=0, headers=(("x-tigris-snapshot-version", "s"),))
+    assert FORMS["presigned"](client, route, client.credentials).status == 200
+    assert plain(client, route, client.signer.presign("GET", client.authority, path)).status == 403
+    assert FORMS["SigV2 in the query"](client, route, client.credentials).status == 403
