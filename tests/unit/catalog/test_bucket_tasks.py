@@ -1,0 +1,422 @@
+"""Rollbacks, forks and schedules, observed after each of their steps."""
+
+from dataclasses import replace
+
+import pytest
+
+from sos.catalog.rules.history import schedules, task_steps, tasks
+from sos.catalog.rules.history.reads import histories, snapshots_of
+from sos.catalog.rules.task_state import find_task
+from sos.catalog.schema.backups import LifecyclePause, PauseReason
+from sos.catalog.schema.bucket_tasks import (
+    TASK_KEPT_MS,
+    AdvanceTask,
+    RunSchedule,
+    SetSnapshotSchedule,
+    StartFork,
+    StartRollback,
+    TaskPhase,
+)
+from sos.catalog.schema.commands import (
+    DeleteBucket,
+    DeleteEntry,
+    DeleteImported,
+    DeleteObjects,
+    DueVersion,
+    Expire,
+    Idempotent,
+    PauseLifecycle,
+    PutBucketSetting,
+    PutObjectTags,
+    ResumeLifecycle,
+    SetDefaultEncryption,
+    SetVersioning,
+)
+from sos.catalog.schema.feed.changes import SetFeed
+from sos.catalog.schema.feed.cursors import CursorExpired
+from sos.catalog.schema.history import CreateSnapshot, DeleteSnapshot, SetHistoryWindow, TrimHistory
+from sos.catalog.schema.lifecycle import DAY_MS, LifecycleRule, pack_rules
+from sos.catalog.schema.model import (
+    BucketSetting,
+    CopySourceCondition,
+    LockMode,
+    ObjectLock,
+    Stored,
+    Versioning,
+)
+from sos.catalog.schema.object_lock import DefaultRetention, pack_retention
+from sos.catalog.schema.results import Done, Rejection
+from sos.catalog.schema.transaction import CopyKey, KeyCondition
+from sos.catalog.store import list_versions
+from sos.catalog.store.changes import read_changes
+from tests.support.samples.catalog import ROOT, create_bucket, delete, put, put_key, transact
+from tests.support.samples.uploads import NOW, open_catalog
+
+OWN = {"access_key": ROOT, "bucket": "bucket"}
+ROLLBACK = StartRollback(**OWN, snapshot="good", undo_snapshot="undo", now_ms=NOW + 5000)
+FORK = StartFork(**OWN, target="fork", snapshot="good", now_ms=NOW + 5000)
+LONG_KEY = "a/" + "x" * 900
+GOOD = {"a/changed": 10, "a/same": 11, LONG_KEY: 12, "b/1": 13, "b/2": 14, "c": 15}
+BAD = {"a/added": 21, "a/changed": 22, "a/same": 11}
+
+
+@pytest.fixture
+def catalog(tmp_path, monkeypatch):
+    monkeypatch.setattr(task_steps, "STEP_ROWS_MAX", 2)
+    with open_catalog(tmp_path) as opened:
+        yield opened
+
+
+def snapshot(catalog, name, **more):
+    return catalog.do(CreateSnapshot(**OWN, name=name, **{"now_ms": NOW} | more))
+
+
+def remove(catalog, key, **more):
+    return catalog.do(replace(delete(key), modified_ms=NOW, **more))
+
+
+def configure(catalog, setting, document):
+    return catalog.do(PutBucketSetting(**OWN, setting=setting, document=document))
+
+
+def have_accident(catalog):
+    """Store ``GOOD`` in the snapshot "good", and then change the bucket to ``BAD``."""
+    versions = {key: catalog.put(key, size).version for key, size in GOOD.items()}
+    snapshot(catalog, "good")
+    catalog.put("a/changed", 20)
+    snapshot(catalog, "between")
+    remove(catalog, LONG_KEY)
+    for key in ("b/1", "b/2", "c"):
+        remove(catalog, key, version=versions[key])
+    for key in ("a/added", "a/changed"):
+        catalog.put(key, BAD[key])
+
+
+def steps(catalog, target="bucket", now_ms=NOW):
+    """Yield before each step, until the task has ended."""
+    yield
+    while catalog.do(AdvanceTask(target=target, now_ms=now_ms)).existed:
+        yield
+
+
+def task_of(catalog, started):
+    with catalog.store.view() as view:
+        return find_task(view, started.task_id)
+
+
+def finish(catalog, command):
+    started = catalog.do(command)
+    list(steps(catalog, getattr(command, "target", "bucket")))
+    return task_of(catalog, started)
+
+
+def sizes(catalog, name="bucket"):
+    with catalog.store.view() as view:
+        bucket = view.bucket(name)
+        page = view.list_keys(bucket.bucket_id, limit=100, switch=bucket.switch)
+        for one in page.objects:
+            assert view.visible_object(bucket, one.key).size_bytes == one.size_bytes
+    return {one.key: one.size_bytes for one in page.objects}
+
+
+def versions(catalog, limit=100, delimiter=""):
+    bucket, found, after = catalog.bucket(), set(), None
+    with catalog.store.view() as view:
+        while True:
+            page = view.list_versions(
+                bucket.bucket_id,
+                delimiter=delimiter,
+                after=after,
+                limit=limit,
+                switch=bucket.switch,
+            )
+            for one, is_latest in zip(page.versions, page.is_latest, strict=True):
+                record = view.visible_version(bucket, one.key, one.version)
+                entry = (one.key, one.version, record.size_bytes, is_latest)
+                assert entry not in found
+                found.add(entry)
+            found.update(page.common_prefixes)
+            if not page.truncated:
+                return found
+            after = page.last
+
+
+def record_of(catalog, key, name="bucket"):
+    with catalog.store.view() as view:
+        return view.object(view.bucket(name).bucket_id, key)
+
+
+def snapshot_names(catalog):
+    with catalog.store.view() as view:
+        return [one.name for one in snapshots_of(view, view.bucket("bucket").bucket_id)]
+
+
+def bucket_names(catalog):
+    with catalog.store.view() as view:
+        return [one.name for one in view.buckets()]
+
+
+def changes(catalog, cursor):
+    with catalog.store.view() as view:
+        return read_changes(view, view.bucket("bucket"), cursor)
+
+
+def trim(catalog):
+    with catalog.store.view() as view:
+        owners = list(histories(view))
+    for owner in owners:
+        while catalog.do(TrimHistory(bucket_id=owner.bucket_id, now_ms=NOW)).existed:
+            pass
+
+
+@pytest.mark.parametrize("versioning", Versioning)
+def test_readers_see_the_old_state_until_the_last_step(catalog, versioning, monkeypatch):
+    monkeypatch.setattr(list_versions, "MARKERS_MAX", 1)
+    if versioning is not Versioning.NEVER:
+        catalog.do(SetVersioning(**OWN, versioning=versioning))
+    have_accident(catalog)
+    before, folders = versions(catalog), versions(catalog, delimiter="/")
+    started = catalog.do(ROLLBACK)
+
+    for _ in steps(catalog):
+        trim(catalog)
+        assert sizes(catalog) == BAD
+        assert versions(catalog) == versions(catalog, limit=1) == before
+        assert versions(catalog, delimiter="/") == folders
+        catalog.do(DeleteSnapshot(**OWN, name="between"))
+
+    task = task_of(catalog, started)
+    assert (task.phase, task.total, task.restored, task.deleted) == (TaskPhase.DONE, 6, 5, 1)
+    assert sizes(catalog) == GOOD
+    assert catalog.bucket().versioning is versioning
+    if versioning is not Versioning.NEVER:
+        assert {one[:3] for one in before} < {one[:3] for one in versions(catalog)}
+    finish(catalog, replace(ROLLBACK, snapshot="undo", undo_snapshot="redo"))
+    assert sizes(catalog) == BAD
+
+
+def test_only_commands_that_touch_the_prefix_must_wait(catalog):
+    have_accident(catalog)
+    upload = catalog.create("a/parts")
+    catalog.do(replace(ROLLBACK, prefix="a/"))
+    retried = Idempotent(fingerprint=bytes(32), now_ms=NOW, write=put("a/new"))
+    exists = KeyCondition("a/same", CopySourceCondition(if_match=("*",)))
+
+    for command in (
+        retried,
+        delete("a/same"),
+        DeleteObjects(**OWN, entries=(DeleteEntry(key="z"), DeleteEntry(key="a/same"))),
+        PutObjectTags(**OWN, key="a/same", tags=()),
+        DeleteImported(bucket="bucket", key="a/same", version=0, origin=bytes(16), now_ms=NOW),
+        transact(put_key("a/new")),
+        transact(CopyKey(key="z", source="a/same")),
+        transact(put_key("z"), conditions=(exists,)),
+        SetVersioning(**OWN, versioning=Versioning.ENABLED),
+        PutBucketSetting(**OWN, setting=BucketSetting.ENCRYPTION, document=None),
+        CreateSnapshot(**OWN, name="half", now_ms=NOW),
+        replace(ROLLBACK, undo_snapshot="second"),
+        replace(FORK, snapshot=None),
+    ):
+        assert catalog.do(command) is Rejection.BUCKET_SWITCHING, command
+    for name in ("good", "undo"):
+        assert catalog.do(DeleteSnapshot(**OWN, name=name)) is Rejection.SNAPSHOT_IN_USE
+    assert catalog.do(replace(FORK, snapshot="undo")) is Rejection.SNAPSHOT_IN_USE
+    catalog.part(upload, 1, catalog.body(30), "a/parts")
+    assert catalog.complete(upload, 1, key="a/parts") is Rejection.BUCKET_SWITCHING
+    catalog.put("z", 5)
+    assert sizes(catalog) == BAD | {"z": 5}
+
+    list(steps(catalog))
+    catalog.do(retried)
+    catalog.complete(upload, 1, key="a/parts")
+    restored = {key: size for key, size in GOOD.items() if key.startswith("a/")}
+    assert sizes(catalog) == restored | {"z": 5, "a/new": 0, "a/parts": 30}
+
+
+def test_lifecycle_leaves_the_range_alone(catalog):
+    have_accident(catalog)
+    rule = LifecycleRule(name="rule", is_enabled=True, days=1)
+    configure(catalog, BucketSetting.LIFECYCLE, pack_rules((rule,)))
+    expire = Expire(
+        bucket="bucket", now_ms=NOW + 9 * DAY_MS, versions=(DueVersion("a/same", 0, None),)
+    )
+    catalog.do(ROLLBACK)
+    for _ in steps(catalog):
+        catalog.do(expire)
+    assert sizes(catalog) == GOOD
+    assert catalog.do(expire) == Done()
+
+
+@pytest.mark.parametrize("limit", [{"size_bytes": sum(GOOD.values()) - 1}, {"object_count": 5}])
+def test_quota_refuses_before_the_first_change(catalog, limit):
+    have_accident(catalog)
+    catalog.limit(**limit)
+    before = catalog.bucket()
+    task = finish(catalog, ROLLBACK)
+    assert (task.phase, task.refusal) == (TaskPhase.REFUSED, Rejection.QUOTA_EXCEEDED)
+    assert catalog.bucket() == before
+    assert sizes(catalog) == BAD
+
+
+def test_writes_outside_the_prefix_cannot_take_the_quota_of_an_accepted_rollback(catalog):
+    have_accident(catalog)
+    catalog.limit(size_bytes=sum(BAD.values()) + GOOD["b/1"] + GOOD["b/2"] + 1)
+    started = catalog.do(replace(ROLLBACK, prefix="b/"))
+    for _ in steps(catalog):
+        if task_of(catalog, started).phase is TaskPhase.APPLYING:
+            assert catalog.put("z", 2) is Rejection.QUOTA_EXCEEDED
+            assert isinstance(catalog.put("z", 1), Stored)
+    assert catalog.usage().size_bytes == catalog.usage().quota.size_bytes
+
+
+@pytest.mark.parametrize("command", [ROLLBACK, FORK, replace(FORK, snapshot=None)])
+@pytest.mark.parametrize("refusal", [Rejection.SOURCE_IN_CLEAR, Rejection.TOTAL_SIZE_EXCEEDED])
+def test_refused_task_leaves_nothing_behind(catalog, command, refusal, monkeypatch):
+    have_accident(catalog)
+    if refusal is Rejection.SOURCE_IN_CLEAR:
+        catalog.do(SetDefaultEncryption(is_enabled=True))
+    else:
+        monkeypatch.setattr(tasks, "TOTAL_BYTES_MAX", 100)
+    assert finish(catalog, command).refusal is refusal
+    assert (sizes(catalog), snapshot_names(catalog)) == (BAD, ["good", "between"])
+    assert catalog.do(create_bucket("fork")) == Done(existed=False)
+
+
+def test_restored_version_has_the_default_retention_and_no_acl(catalog):
+    catalog.do(SetVersioning(**OWN, versioning=Versioning.ENABLED))
+    default = DefaultRetention(LockMode.GOVERNANCE, days=1, years=0)
+    configure(catalog, BucketSetting.OBJECT_LOCK, pack_retention(default))
+    lock = ObjectLock(LockMode.COMPLIANCE, NOW + 99 * DAY_MS)
+    catalog.do(replace(put("k"), acl="public-read", lock=lock, tags=(("t", "1"),)))
+    snapshot(catalog, "good")
+    locked = catalog.do(replace(put("k", catalog.body(5)), lock=lock)).version
+
+    finish(catalog, ROLLBACK)
+    finish(catalog, FORK)
+
+    restored, forked = record_of(catalog, "k"), record_of(catalog, "k", "fork")
+    assert (restored.acl, restored.lock) == ("", default.lock(None, ROLLBACK.now_ms))
+    assert (forked.acl, forked.lock) == ("", None)
+    assert restored.tags == forked.tags == (("t", "1"),)
+    assert (restored.modified_ms, forked.modified_ms) == (ROLLBACK.now_ms, put("k").modified_ms)
+    assert remove(catalog, "k", version=locked) is Rejection.OBJECT_LOCKED
+
+
+def test_feed_holds_back_the_events_until_readers_see_them(catalog):
+    catalog.do(SetFeed(bucket="bucket", keep_s=3600))
+    have_accident(catalog)
+    cursor = changes(catalog, "now").cursor
+    catalog.do(ROLLBACK)
+    for _ in steps(catalog):
+        assert changes(catalog, cursor).entries == ()
+        assert changes(catalog, "now").cursor == cursor
+    events = [entry.event for entry in changes(catalog, cursor).entries]
+    replayed = BAD | {one.key: one.current and one.current.size_bytes for one in events}
+    assert replayed == GOOD | {"a/added": None}
+
+
+def test_cursor_of_a_feed_that_began_during_the_rollback_expires(catalog):
+    have_accident(catalog)
+    catalog.do(ROLLBACK)
+    catalog.do(SetFeed(bucket="bucket", keep_s=3600))
+    cursor = changes(catalog, "now").cursor
+    list(steps(catalog))
+    with pytest.raises(CursorExpired):
+        changes(catalog, cursor)
+
+
+def test_no_time_in_the_window_shows_half_a_rollback(catalog):
+    catalog.do(SetHistoryWindow(**OWN, keep_s=3600, now_ms=NOW))
+    have_accident(catalog)
+    catalog.do(ROLLBACK)
+    times_ms = range(NOW + 6000, NOW + 18_000, 1000)
+    for now_ms in times_ms:
+        catalog.do(AdvanceTask(target="bucket", now_ms=now_ms))
+    for at_ms in times_ms:
+        name = f"at-{at_ms}"
+        snapshot(catalog, name, at_ms=at_ms, now_ms=NOW + 60_000)
+        finish(catalog, replace(FORK, snapshot=name, target=name))
+        assert sizes(catalog, name) in (BAD, GOOD)
+
+
+@pytest.mark.parametrize(("name", "expected"), [("good", GOOD), (None, BAD)])
+def test_fork_appears_complete_and_outlives_its_source(catalog, name, expected):
+    upload = catalog.create()
+    catalog.part(upload, 1, catalog.body(30))
+    catalog.complete(upload, 1)
+    have_accident(catalog)
+    catalog.do(replace(FORK, snapshot=name))
+    for _ in steps(catalog, "fork"):
+        assert bucket_names(catalog) == ["bucket"]
+        assert catalog.do(create_bucket("fork")) is catalog.do(FORK) is Rejection.FORK_IN_PROGRESS
+        catalog.check()
+        for key in sizes(catalog):
+            remove(catalog, key)
+    assert catalog.do(FORK) is Rejection.BUCKET_ALREADY_OWNED_BY_YOU
+
+    for old in ("good", "between"):
+        catalog.do(DeleteSnapshot(**OWN, name=old))
+    assert catalog.do(DeleteBucket(**OWN)) == Done()
+    trim(catalog)
+
+    assert sizes(catalog, "fork") == expected | {"k": 30}
+    assert catalog.blobs() == len(expected) + 1
+
+
+def test_running_tasks_and_their_outcomes_are_bounded(catalog, monkeypatch):
+    monkeypatch.setattr(tasks, "TASKS_MAX", 1)
+    assert catalog.do(ROLLBACK) is Rejection.NO_SUCH_SNAPSHOT
+    snapshot(catalog, "good")
+    first = catalog.do(FORK)
+    assert catalog.do(ROLLBACK) is Rejection.TASKS_TOO_MANY
+    list(steps(catalog, "fork"))
+    finish(catalog, ROLLBACK)
+    assert task_of(catalog, first).phase is TaskPhase.DONE
+    finish(catalog, replace(FORK, target="later", now_ms=NOW + 2 * TASK_KEPT_MS))
+    assert task_of(catalog, first) is None
+
+
+def set_schedule(catalog, keep):
+    catalog.do(SetSnapshotSchedule(**OWN, every_s=60, keep=keep, now_ms=0))
+
+
+def run_schedule(catalog, *times_s):
+    for now_s in times_s:
+        while catalog.do(RunSchedule(bucket="bucket", now_ms=now_s * 1000)) == Done():
+            pass
+    return [name.removeprefix("auto-19700101-00") for name in snapshot_names(catalog)]
+
+
+def test_schedule_deletes_only_its_own_oldest_snapshots(catalog, monkeypatch):
+    monkeypatch.setattr(schedules, "_DELETED_MAX", 2)
+    snapshot(catalog, "auto-mine")
+    set_schedule(catalog, keep=4)
+    for size, now_s in enumerate((5, 59, 60, 600, 30, 660, 720), 1):
+        catalog.put("k", size)
+        names = run_schedule(catalog, now_s)
+    assert names == ["auto-mine", "0100", "1000", "1100", "1200"]
+    set_schedule(catalog, keep=1)
+    assert run_schedule(catalog, 721) == ["auto-mine", "1200"]
+    trim(catalog)
+    assert catalog.blobs() == 1
+
+
+def test_schedule_keeps_what_a_fork_or_a_restored_cluster_needs(catalog):
+    set_schedule(catalog, keep=1)
+    run_schedule(catalog, 0)
+    catalog.do(replace(FORK, snapshot="auto-19700101-000000"))
+    assert run_schedule(catalog, 60, 120) == ["0000", "0200"]
+    list(steps(catalog, "fork"))
+    catalog.do(
+        PauseLifecycle(bucket=None, pause=LifecyclePause(reason=PauseReason.RESTORE, since_ms=0))
+    )
+    assert run_schedule(catalog, 180) == ["0000", "0200", "0300"]
+    catalog.do(ResumeLifecycle(bucket=None))
+    assert run_schedule(catalog, 181) == ["0300"]
+
+
+def test_schedule_is_deleted_with_its_bucket(catalog):
+    set_schedule(catalog, keep=1)
+    catalog.do(DeleteBucket(**OWN))
+    catalog.do(create_bucket())
+    assert run_schedule(catalog, 60) == []
