@@ -99,6 +99,7 @@ nav:
       - internals/catalog.md
       - internals/change-feed.md
       - internals/history.md
+      - internals/rollback.md
       - internals/raft.md
       - internals/blob-lifecycle.md
       - internals/rebalancing.md

@@ -89,6 +89,10 @@ class SnapshotSchedule:
     has_surplus: bool = False  # Whether more than ``keep`` of its snapshots may exist.
 
 
+def _prefix(item: object) -> str:
+    return "" if item == "" else key_text(item)
+
+
 def _at_most(limit: int) -> Codec:
     def decode(item: object) -> int:
         if (amount := number(item)) > limit:
@@ -107,7 +111,7 @@ class StartRollback:
     snapshot: SnapshotName
     undo_snapshot: SnapshotName
     now_ms: int
-    prefix: Annotated[str, Codec(lambda item: "" if item == "" else key_text(item))] = ""
+    prefix: Annotated[str, Codec(_prefix)] = ""
     access_epoch: int = 0
 
 
