@@ -15,6 +15,13 @@ from sos.base.key_wrapping import WrappedKey
 from sos.base.packing import PackingError
 from sos.catalog.integrity.audit import audit
 from sos.catalog.schema.backups import CompletedBackup, LifecyclePause, PauseReason
+from sos.catalog.schema.bucket_tasks import (
+    AdvanceTask,
+    RunSchedule,
+    SetSnapshotSchedule,
+    StartFork,
+    StartRollback,
+)
 from sos.catalog.schema.codec import (
     command_level,
     decode_command,
@@ -664,6 +671,24 @@ history_commands = st.one_of(
     ),
     st.builds(DeleteSnapshot, **in_bucket, name=snapshot_names),
     st.builds(SetHistoryWindow, **in_bucket, keep_s=numbers, now_ms=numbers),
+    st.builds(
+        StartRollback,
+        **in_bucket,
+        snapshot=snapshot_names,
+        undo_snapshot=snapshot_names,
+        prefix=st.sampled_from(["", "k", "é" * 1024]),
+        now_ms=numbers,
+    ),
+    st.builds(
+        StartFork,
+        **in_bucket,
+        target=st.just("\U0001f600" * 100) | buckets,
+        snapshot=st.none() | snapshot_names,
+        now_ms=numbers,
+    ),
+    st.builds(AdvanceTask, target=st.just("b") | buckets, now_ms=numbers),
+    st.builds(SetSnapshotSchedule, **in_bucket, every_s=numbers, keep=numbers, now_ms=numbers),
+    st.builds(RunSchedule, bucket=st.just("b") | buckets, now_ms=numbers),
     st.builds(TrimHistory, bucket_id=st.just(2 << 16) | numbers, now_ms=numbers),
 )
 

@@ -124,6 +124,7 @@ from sos.catalog.schema.results import (
     PartRefused,
     Rejection,
     Result,
+    TaskStarted,
     Transacted,
     TransactionRefused,
     UploadCreated,
@@ -730,6 +731,7 @@ RESULTS: dict[str, Result] = {
     ),
     "part_refused": PartRefused(fault=PartFault.TOO_SMALL, number=3, size_bytes=5),
     "deleted": Deleted(version=VersionNumber(9 << 16), is_marker=True),
+    "task_started": TaskStarted(task_id=9 << 16),
     "transacted": Transacted(
         commit_index=9,
         version=VersionNumber(9 << 16),

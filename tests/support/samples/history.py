@@ -1,6 +1,17 @@
 """Commands and rows of bucket snapshots and history windows."""
 
 from sos.catalog.schema import history_tables as tables
+from sos.catalog.schema.bucket_tasks import (
+    AdvanceTask,
+    BucketTask,
+    RunSchedule,
+    SetSnapshotSchedule,
+    SnapshotSchedule,
+    StartFork,
+    StartRollback,
+    TaskKind,
+    TaskPhase,
+)
 from sos.catalog.schema.commands import RaiseLevel
 from sos.catalog.schema.history import (
     BucketSnapshot,
@@ -13,6 +24,7 @@ from sos.catalog.schema.history import (
     TrimHistory,
     TrimRange,
 )
+from sos.catalog.schema.tables import FINISHED_TASKS, RUNNING_TASKS, SCHEDULES
 from tests.support.samples.catalog import ROOT, object_record
 from tests.support.samples.uploads import NOW
 
@@ -34,6 +46,22 @@ TWELFTH_COMMANDS = {
     "create_snapshot": create_snapshot("daily", at_ms=5),
     "delete_snapshot": delete_snapshot("daily"),
     "set_history_window": set_window(60),
+    "start_rollback": StartRollback(
+        access_key=ROOT,
+        bucket="bucket",
+        snapshot="daily",
+        undo_snapshot="undo",
+        now_ms=5,
+        prefix="a/",
+    ),
+    "start_fork": StartFork(
+        access_key=ROOT, bucket="bucket", target="fork", now_ms=5, snapshot="daily"
+    ),
+    "advance_task": AdvanceTask(target="fork", now_ms=5),
+    "set_snapshot_schedule": SetSnapshotSchedule(
+        access_key=ROOT, bucket="bucket", every_s=60, keep=2, now_ms=5
+    ),
+    "run_schedule": RunSchedule(bucket="bucket", now_ms=5),
     "trim_history": TrimHistory(bucket_id=2 << 16, now_ms=5),
 }
 
@@ -41,7 +69,28 @@ _IMAGE = (2, tables.key_digest(b"key"), 9)
 _SNAPSHOT = BucketSnapshot(
     bucket="bucket", name="daily", number=7, time_ms=5, created_ms=6, creator=ROOT
 )
+_TASK = BucketTask(
+    task_id=9,
+    kind=TaskKind.FORK,
+    phase=TaskPhase.APPLYING,
+    bucket="bucket",
+    bucket_id=2,
+    target="fork",
+    snapshot="daily",
+    number=7,
+    signer=ROOT,
+    started_ms=5,
+    updated_ms=6,
+    cursor=b"key",
+)
 HISTORY_ROWS = {
+    "running_task": (RUNNING_TASKS, "fork", _TASK),
+    "finished_task": (FINISHED_TASKS, 9, _TASK),
+    "snapshot_schedule": (
+        SCHEDULES,
+        "bucket",
+        SnapshotSchedule(bucket="bucket", every_s=60, keep=2, due_ms=5),
+    ),
     "history_image": (tables.IMAGES, _IMAGE, object_record()),
     "history_log": (tables.IMAGE_LOG, _IMAGE, ImageSpan("key", 3, 9)),
     "bucket_snapshot": (tables.SNAPSHOTS, _SNAPSHOT.alias, _SNAPSHOT),
