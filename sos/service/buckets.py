@@ -179,7 +179,12 @@ class BucketService:
             if record is None:
                 return Rejection.NO_SUCH_BUCKET
             return view.list_versions(
-                record.bucket_id, prefix=prefix, delimiter=delimiter, after=after, limit=limit
+                record.bucket_id,
+                prefix=prefix,
+                delimiter=delimiter,
+                after=after,
+                limit=limit,
+                switch=record.switch,
             )
 
         return await session.read(query)

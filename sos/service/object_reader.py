@@ -283,7 +283,7 @@ def find_record(view: View, bucket: BucketRecord, target: ObjectRef) -> ObjectRe
         return view.visible_object(bucket, target.key) or Rejection.NO_SUCH_KEY
     if bucket.versioning is Versioning.NEVER and version != NULL_VERSION:
         return Rejection.BUCKET_NEVER_VERSIONED
-    return view.version(bucket.bucket_id, target.key, version) or Rejection.NO_SUCH_VERSION
+    return view.visible_version(bucket, target.key, version) or Rejection.NO_SUCH_VERSION
 
 
 def _without_location(record: ObjectRecord) -> FoundObject:

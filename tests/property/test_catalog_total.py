@@ -670,6 +670,12 @@ history_commands = st.one_of(
         CreateSnapshot, **in_bucket, name=snapshot_names, now_ms=numbers, at_ms=st.none() | numbers
     ),
     st.builds(DeleteSnapshot, **in_bucket, name=snapshot_names),
+    st.builds(
+        Idempotent,
+        fingerprint=st.just(bytes(32)),
+        now_ms=numbers,
+        write=st.builds(DeleteSnapshot, **in_bucket, name=snapshot_names),
+    ),
     st.builds(SetHistoryWindow, **in_bucket, keep_s=numbers, now_ms=numbers),
     st.builds(
         StartRollback,

@@ -202,7 +202,7 @@ def _copy_source(
     elif bucket.versioning is Versioning.NEVER and version != NULL_VERSION:
         return Rejection.BUCKET_NEVER_VERSIONED
     else:
-        source = view.version(bucket.bucket_id, command.source_key, version)
+        source = view.visible_version(bucket, command.source_key, version)
         if source is None:
             return Rejection.NO_SUCH_SOURCE_VERSION
         if source.is_marker:

@@ -306,6 +306,8 @@ class Evaluator:
             if not self.principal.is_restricted:
                 return ()
             bucket = self.missing_bucket(permission.bucket)
+        if bucket.name != permission.bucket:  # A condition on the source also covers its aliases.
+            self.override_context({"s3:x-amz-copy-source": f"{bucket.name}/{permission.key}"})
         self.source_epoch = bucket.access_epoch
         record = self._check_permission(view, bucket, permission)
         if not (access_epoch or self.source_epoch or self.principal.is_restricted):
@@ -445,7 +447,7 @@ class Evaluator:
             version = self._shared.cluster.parse_version_id(permission.version_id)
         except InvalidArgument:
             return None
-        return view.version(bucket.bucket_id, permission.key, version)
+        return view.visible_version(bucket, permission.key, version)
 
     def context_for(self, rules: BucketRules) -> Mapping[str, str]:
         """Return the request's condition keys, or none if no policy uses them."""

@@ -158,7 +158,7 @@ class TransactionAuthorizer:
 
     def _current(self, view: View, key: str) -> ObjectRecord | None:
         bucket = self._lookups.bucket(view, self._bucket)
-        record = None if bucket is None else view.object(bucket.bucket_id, key)
+        record = None if bucket is None else view.visible_object(bucket, key)
         return None if record is None or record.is_marker else record
 
 

@@ -249,6 +249,13 @@ def test_unreadable_objects_stay_unreadable(past, ids):
     assert past.ask("GET /ALIAS/kept", user).status == 403
 
 
+def test_condition_on_a_copy_source_covers_aliases(past, ids):
+    condition = {"StringLike": {"s3:x-amz-copy-source": f"{past.name}/in/*"}}
+    user = ids.user(EVERYTHING, allow("s3:PutObject", Effect="Deny", Condition=condition))
+    assert past.ask("PUT /BUCKET/k ALIAS/in/gone", user).status == 403
+    assert past.ask("PUT /BUCKET/k ALIAS/kept", user).status == 200
+
+
 def test_old_acl_grants_nothing(past):
     assert past.set("ownershipControls", OWNED_BY_WRITERS) == 200
     past.put(past.owner, "open", {"x-amz-acl": "public-read"})

@@ -12,7 +12,7 @@ from sos.catalog.schema.bucket_tasks import (
     TaskKind,
     TaskPhase,
 )
-from sos.catalog.schema.commands import RaiseLevel
+from sos.catalog.schema.commands import Idempotent, RaiseLevel
 from sos.catalog.schema.history import (
     BucketSnapshot,
     CreateSnapshot,
@@ -45,6 +45,7 @@ TWELFTH_COMMANDS = {
     "raise_level_12": RaiseLevel(level=12),
     "create_snapshot": create_snapshot("daily", at_ms=5),
     "delete_snapshot": delete_snapshot("daily"),
+    "idempotent_snapshot": Idempotent(fingerprint=b"f" * 32, now_ms=5, write=delete_snapshot("a")),
     "set_history_window": set_window(60),
     "start_rollback": StartRollback(
         access_key=ROOT,
