@@ -251,7 +251,7 @@ class CatalogSession:
 
         def find(view: View) -> ObjectRecord | None:
             bucket = self.lookups.bucket(view, command.bucket)
-            return None if bucket is None else view.object(bucket.bucket_id, command.key)
+            return None if bucket is None else view.visible_object(bucket, command.key)
 
         current = await self.read_unauthorized(find)
         for _ in conflict_attempts():

@@ -119,7 +119,7 @@ class Predictor:
         bucket = self._view.bucket(target.bucket)
         if bucket is None or not target.key:
             return False
-        record = self._view.object(bucket.bucket_id, target.key)
+        record = self._view.visible_object(bucket, target.key)
         if record is None or record.is_marker:
             return False
         rules = self._rules.of(self._view, bucket)

@@ -207,11 +207,15 @@ class IngestService:
 
         def query(view: View) -> tuple[list[ListedVersion], VersionPosition | None]:
             page = view.list_versions(
-                bucket.bucket_id, prefix=prefix, after=after, limit=LIST_KEYS_MAX // 2
+                bucket.bucket_id,
+                prefix=prefix,
+                after=after,
+                limit=LIST_KEYS_MAX // 2,
+                switch=bucket.switch,
             )
             listed = []
             for entry in page.versions:
-                record = view.version(bucket.bucket_id, entry.key, entry.version)
+                record = view.visible_version(bucket, entry.key, entry.version)
                 assert record is not None, "a listed version has no row"
                 listed.append(_listed(entry.key, record))
             return listed, page.last if page.truncated else None
