@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from sos.catalog.schema import history_tables, keys, records
+from sos.catalog.schema.bucket_tasks import HIDDEN_PREFIX
 from sos.catalog.schema.history_tables import (
     HISTORIES,
     IMAGE_KEYS,
@@ -16,6 +17,7 @@ from sos.catalog.schema.history_tables import (
 )
 from sos.catalog.schema.model import BucketRecord, History, ObjectRecord
 from sos.catalog.schema.object_rows import is_pointer
+from sos.catalog.schema.tables import RUNNING_TASKS
 from sos.catalog.store.row_reader import RowReader
 
 HISTORY_INDEXES: Final = (IMAGE_LOG.prefix, *IMAGE_KEYS, SNAPSHOTS.prefix, SNAPSHOT_ORDER.prefix)
@@ -31,6 +33,10 @@ class HistoryAudit:
         self._surplus: Counter[bytes] = Counter()  # The rows of an index that nothing accounts for.
 
     def take_bucket(self, bucket: BucketRecord) -> str:
+        is_busy = bucket.switch is not None or bucket.name.startswith(HIDDEN_PREFIX)
+        task = self._rows.get(RUNNING_TASKS, bucket.name.removeprefix(HIDDEN_PREFIX))
+        if is_busy != (task is not None):
+            return "disagrees with the list of running rollbacks and forks"
         has_row = self._rows.get(HISTORIES, bucket.bucket_id) is not None
         if bucket.history is not None:
             self._kept[bucket.bucket_id] = bucket.history

@@ -14,6 +14,7 @@ from typing import Final
 
 from sos.base.snapshot_names import REPORTED_MAX
 from sos.catalog.schema import keys, records, upload_records
+from sos.catalog.schema.bucket_tasks import HIDDEN_PREFIX
 from sos.catalog.schema.codec import decode_formation
 from sos.catalog.schema.history import ImageSpan
 from sos.catalog.schema.history_tables import IMAGE_LOG, IMAGES, SNAPSHOT_ORDER, image_id
@@ -112,7 +113,7 @@ class _Scan:
             self._secret = decode_formation(records.unseal(*row)).token_secret
         async for row in self._rows(keys.BUCKET):
             bucket = records.decode_bucket(*row)
-            self._buckets[bucket.bucket_id] = bucket.name
+            self._buckets[bucket.bucket_id] = bucket.name.removeprefix(HIDDEN_PREFIX)
         await self._find_parts()
         async for bucket_id, key, record in self._current_versions():
             self._check_version(bucket_id, key, record)

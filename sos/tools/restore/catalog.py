@@ -21,6 +21,7 @@ from sos.catalog.integrity.repair import BodyRepair
 from sos.catalog.rules.view import AddMissingReplica
 from sos.catalog.schema import keys, records
 from sos.catalog.schema.backups import LifecyclePause, PauseReason
+from sos.catalog.schema.bucket_tasks import HIDDEN_PREFIX
 from sos.catalog.schema.codec import (
     decode_formation,
     decode_member_list,
@@ -232,6 +233,7 @@ def damaged_objects(rows: RowReader, lost: Set[BlobId]) -> Iterator[Omission]:
     secret = rows.formation().token_secret
     for row in rows.scan_rows(keys.BUCKET, keys.BUCKET):
         bucket = records.decode_bucket(*row)
+        bucket = replace(bucket, name=bucket.name.removeprefix(HIDDEN_PREFIX))
         for key, current in current_versions(rows, bucket.bucket_id):
             for record in history(rows, bucket.bucket_id, key, current):
                 if is_lost(record):

@@ -19,6 +19,7 @@ from tests.support.cluster.objects import (
     make_bucket,
     put_ok,
     referenced_blobs,
+    request,
 )
 from tests.support.cluster.operator import refusal, run_json
 from tests.support.cluster.releases import RELEASE_0_5_0, checkout
@@ -68,7 +69,7 @@ class Upgrade:
         cluster.wait(lambda: have_equal_digests(cluster), "all members agree")
 
 
-def check_identities_must_wait(node, released_key):
+def check_new_features_must_wait(node, released_key):
     assert "every member" in refusal(node, "user", "create", "ann")
     with pytest.raises(ClientError, match="every member"):
         aws_client(node, "iam").create_user(UserName="ann")
@@ -82,6 +83,7 @@ def check_identities_must_wait(node, released_key):
         access_key=released_key["access_key"], secret_key=released_key["secret_key"]
     )
     assert console.s3("GET", BUCKET, "0").status == 200
+    assert request(node, "PUT", f"/{BUCKET}", query="name=early&sos-snapshots=").status == 501
     assert node.status()["level"] == 9
 
 
@@ -119,7 +121,7 @@ def test_either_release_repairs_the_other_until_the_level_is_raised(tmp_path):
         upgrade.restart(first, REPOSITORY)
         assert "needs every member" in refusal(first, "cluster", "raise-level", "--yes")
         check_only_released_webhooks_work(cluster, first)
-        check_identities_must_wait(first, released_key)
+        check_new_features_must_wait(first, released_key)
         assert "older release without traces" in refusal(last, "trace")
         with tracing(first) as trace:
             trace.wait_for_note(f"requests to {last.name} are missing: it runs release 0.5.0")
@@ -131,7 +133,7 @@ def test_either_release_repairs_the_other_until_the_level_is_raised(tmp_path):
         upgrade.restart(last, REPOSITORY)
         upgrade.restart(last, old)
         check_only_released_webhooks_work(cluster, first)
-        check_identities_must_wait(first, released_key)
+        check_new_features_must_wait(first, released_key)
         cluster.wait(lambda: is_balanced(first), "the substitutes are relieved", deadline_s=WAIT_S)
         run_json(cluster.leader(), "cluster", "set", "replicas", "all")
         upgrade.wait_repaired()
@@ -140,7 +142,7 @@ def test_either_release_repairs_the_other_until_the_level_is_raised(tmp_path):
         upgrade.restart(last, REPOSITORY)
         assert last.status()["level"] == 9
         run_json(last, "user", "create", "ann", "--policy", "read-write", "--no-key")
-        assert run_json(last, "cluster", "raise-level", "--yes") == {"previous": 11, "level": 11}
+        assert run_json(last, "cluster", "raise-level", "--yes") == {"previous": 11, "level": 12}
         key = aws_client(last, "iam").create_access_key(UserName="ann")["AccessKey"]
         session = aws_client(second, "sts", key).get_session_token()["Credentials"]
         upgrade.restart(first, REPOSITORY)

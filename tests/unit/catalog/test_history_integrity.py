@@ -1,4 +1,4 @@
-"""The audit, key rotation, salvage and bucket restore on a catalog with before-images."""
+"""The audit, key rotation and salvage on a catalog with before-images."""
 
 from contextlib import closing
 from dataclasses import replace
@@ -8,6 +8,7 @@ import pytest
 from sos.catalog.integrity.repair import repair_catalog
 from sos.catalog.rules.history.reads import find_snapshot
 from sos.catalog.schema import keys, records
+from sos.catalog.schema.bucket_tasks import AdvanceTask, StartFork, StartRollback
 from sos.catalog.schema.commands import AdoptMasterKey
 from sos.catalog.schema.history import CreateSnapshot
 from sos.catalog.schema.history_tables import (
@@ -18,12 +19,16 @@ from sos.catalog.schema.history_tables import (
     SNAPSHOT_ORDER,
     SNAPSHOTS,
 )
+from sos.catalog.schema.tables import RUNNING_TASKS
 from sos.catalog.store.row_reader import RowReader
 from tests.support.samples.catalog import ROOT, blob_body, inline_body
 from tests.unit.catalog.test_audit import _audit as audit_after
 from tests.unit.catalog.test_master_keys import NEW, OLD, Catalog, encrypted
 
 SNAPSHOT = CreateSnapshot(access_key=ROOT, bucket="bucket", name="then", now_ms=1)
+ROLLBACK = StartRollback(
+    access_key=ROOT, bucket="bucket", snapshot="then", undo_snapshot="undo", now_ms=2
+)
 
 
 @pytest.fixture
@@ -45,6 +50,7 @@ def closed(tmp_path):
         catalog.do(SNAPSHOT)
         catalog.delete("small")
         catalog.delete("l" * 900)
+        catalog.do(ROLLBACK)
     return tmp_path / "catalog" / "1"
 
 
@@ -61,6 +67,7 @@ def last_row(transaction, table):
         (SNAPSHOTS.prefix, "snapshot_count of bucket"),
         (SNAPSHOT_ORDER.prefix, "its bucket does not list"),
         (HISTORIES.prefix, "its history's row"),
+        (RUNNING_TASKS.prefix, "running rollbacks"),
         (keys.INLINE, "which has no row"),
     ],
 )
@@ -112,3 +119,21 @@ def test_rotation_rewraps_what_only_a_snapshot_holds(catalog):
         bucket = view.bucket("bucket")
         past = view.objects_at(bucket.bucket_id, find_snapshot(view, bucket, "then").number)
         assert [record.encryption for _, record in past] == [encrypted(b"data key", NEW)] * 3
+
+
+@pytest.mark.parametrize("target", ["bucket", "fork"])
+def test_task_that_moves_a_key_behind_the_pass_delays_the_retirement(catalog, target):
+    catalog.put("key", encryption=encrypted(b"data key"))
+    catalog.do(SNAPSHOT)
+    catalog.delete("key")
+    catalog.rotate()
+    batch = catalog.batch()
+    fork = StartFork(access_key=ROOT, bucket="bucket", target="fork", snapshot="then", now_ms=2)
+    catalog.do(fork if target == "fork" else ROLLBACK)
+    while catalog.do(AdvanceTask(target=target, now_ms=3)).existed:
+        pass
+    catalog.do(batch)
+    catalog.finish()
+    with catalog.store.view() as view:
+        record = view.object(view.bucket(target).bucket_id, "key")
+    assert record.encryption == encrypted(b"data key", NEW)

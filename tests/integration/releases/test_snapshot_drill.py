@@ -1,0 +1,168 @@
+"""Snapshots through an upgrade, a lost disk, a key rotation, restores and a forced recovery."""
+
+import pytest
+
+from tests.integration.encryption.test_master_key import NEW_ID, NEW_KEY, give_keys, keys_of
+from tests.integration.releases.test_upgrade_from_0_3_0 import have_equal_digests
+from tests.support.cluster.backups import unstarted_node
+from tests.support.cluster.balancing import set_replicas
+from tests.support.cluster.disks import WAIT_S, blob_names, disk_flags, unmount, wait_state
+from tests.support.cluster.encryption import SSE_S3
+from tests.support.cluster.nodes import MASTER_KEY, REPOSITORY, Cluster
+from tests.support.cluster.objects import referenced_blobs, request, until
+from tests.support.cluster.operator import run, s3_client
+from tests.support.cluster.past_states import (
+    call,
+    run_task,
+    state_of,
+    take_snapshot,
+    write_generation,
+)
+from tests.support.cluster.releases import RELEASE_0_5_0, checkout
+from tests.support.cluster.restores import admin_of, back_up, sos, sos_json
+
+BUCKETS = ("plain", "versioned")
+
+
+def configure(node, *master_keys):
+    """Give a node two disks and a file with these keys."""
+    disks = [node.data.with_name(f"{node.name}-disk{number}") for number in (1, 2)]
+    for disk in disks:
+        disk.mkdir(exist_ok=True)
+    give_keys(node, *master_keys)
+    node.flags += disk_flags(*disks)
+
+
+def restart(cluster, node):
+    assert cluster.stop_node(node, deadline_s=WAIT_S) == 0
+    node.program = REPOSITORY
+    cluster.start_node(node)
+    cluster.wait_ready(deadline_s=WAIT_S)
+    cluster.wait_in_sync(deadline_s=WAIT_S)
+
+
+def check(node, expected):
+    s3 = s3_client(node)
+    for bucket, state in expected.items():
+        assert state_of(s3, bucket) == state, bucket
+
+
+def upgrade(cluster):
+    """Fill the buckets under 0.5.0, and upgrade one node at a time."""
+    first = cluster.nodes[0]
+    set_replicas(first, 2)
+    until(lambda: keys_of(first).get("current"), "the master key is in use", WAIT_S)
+    s3 = s3_client(first)
+    for bucket in BUCKETS:
+        s3.create_bucket(Bucket=bucket)
+    s3.put_bucket_versioning(Bucket="versioned", VersioningConfiguration={"Status": "Enabled"})
+    for bucket in BUCKETS:
+        write_generation(s3, bucket, "released", **SSE_S3)
+    for node in cluster.nodes[:-1]:
+        restart(cluster, node)
+        for method, query in (
+            ("PUT", "name=early&sos-snapshots="),
+            ("PUT", "keep-s=3600&sos-history="),
+            ("PUT", "every-s=3600&keep=2&sos-schedule="),
+            ("POST", "sos-fork=&target=early"),
+        ):
+            assert request(node, method, "/plain", query=query).status == 501, query
+            # The older release must not take the request for another operation.
+            assert request(cluster.nodes[-1], method, "/plain", query=query).status >= 400, query
+        assert node.status()["level"] == 9
+    restart(cluster, cluster.nodes[-1])
+
+
+def make_history(node):
+    """Leave the first objects to the snapshots alone. Return the state of each bucket and alias."""
+    s3, expected = s3_client(node), {}
+    for bucket in BUCKETS:
+        expected[take_snapshot(node, bucket, "first")] = state_of(s3, bucket)
+        for row in s3.list_object_versions(Bucket=bucket)["Versions"]:
+            s3.delete_object(Bucket=bucket, Key=row["Key"], VersionId=row["VersionId"])
+        write_generation(s3, bucket, "upgraded", **SSE_S3)
+        expected[bucket] = state_of(s3, bucket)
+    run_task(node, "plain", "sos-fork=&target=fork")
+    return expected | {"fork": expected["plain"]}
+
+
+def lose_a_disk(cluster):
+    """Take away the fullest disk, and wait until each blob has two files again."""
+    disks = {disk: node for node in cluster.nodes for disk in node.blob_disks}
+    disk = max(disks, key=lambda one: len(blob_names(one)))
+    node, names = disks.pop(disk), blob_names(disk)
+    assert names
+    unmount(disk)
+    wait_state(cluster, node, disk, "missing")
+
+    def is_repaired():
+        files = [blob_names(one) for one in disks]
+        return all(sum(name in held for held in files) >= 2 for name in names)
+
+    until(is_repaired, "the disk's blobs are back", WAIT_S)
+
+
+def rotate(cluster):
+    """Change the master key, and restart every node without the old key."""
+    for node in cluster.nodes:
+        configure(node, MASTER_KEY, NEW_KEY)
+    done = run(cluster.leader(), "master-key", "rotate")
+    assert "can be removed" in done.stdout, (done.output, done.exception)
+    for node in cluster.nodes:
+        configure(node, NEW_KEY)
+        restart(cluster, node)
+
+
+def delete_everything(node):
+    for row in s3_client(node).list_buckets()["Buckets"]:
+        done = run(node, "bucket", "delete", row["Name"], "--force", "--yes")
+        assert done.exit_code == 0, (done.output, done.exception)
+    until(lambda: not referenced_blobs(node), "no blob is referenced", WAIT_S)
+
+
+@pytest.mark.long
+@pytest.mark.timeout(1200)
+def test_snapshots_survive_every_maintenance_operation(tmp_path):
+    (tmp_path / "old").mkdir()
+    old, backup = checkout(RELEASE_0_5_0, tmp_path / "old"), tmp_path / "backup"
+    with Cluster(tmp_path) as cluster:
+        for node in cluster.nodes:
+            node.program = old
+            configure(node, MASTER_KEY)
+        cluster.start(ready_s=WAIT_S)
+        cluster.wait_in_sync(deadline_s=WAIT_S)
+        upgrade(cluster)
+        first = cluster.nodes[0]
+        expected = make_history(first)
+        rotate(cluster)
+        lose_a_disk(cluster)
+        for node in cluster.nodes:
+            check(node, expected)
+        back_up(first, backup)
+        cluster.wait(lambda: have_equal_digests(cluster), "all members agree", deadline_s=WAIT_S)
+
+    with unstarted_node(tmp_path / "new") as cluster:
+        (node,) = cluster.nodes
+        configure(node, NEW_KEY)
+        result = sos_json("restore", backup, "--data", node.data, "--metadata-only", *node.flags)
+        assert result["master_key_ids"] == [NEW_ID]
+        cluster.start(ready_s=WAIT_S)
+        sos_json("restore", backup, "--missing", *admin_of(node))
+        check(node, expected)
+
+        cluster.stop_node(node, deadline_s=WAIT_S)
+        done = sos("recover", node.data, "--only", node.name, "--yes")
+        assert done.returncode == 0, done.stderr
+        cluster.start(ready_s=WAIT_S)
+        for bucket in BUCKETS:
+            run_task(node, bucket, "snapshot=first&sos-rollback=")
+            target, undo = call(node, "GET", bucket, "sos-snapshots=")["snapshots"]
+            expected[undo["alias"]] = expected[bucket]
+            expected[bucket] = expected[f"{bucket}-copy"] = expected[target["alias"]]
+            words = ("--bucket", bucket, "--snapshot", "first", "--into", f"{bucket}-copy")
+            sos_json("restore", backup, *words, *admin_of(node))
+        check(node, expected)
+        delete_everything(node)
+        cluster.stop_node(node, deadline_s=WAIT_S)
+        done = sos("verify", node.data)
+        assert done.returncode == 0, done.stdout
