@@ -37,7 +37,6 @@ class BucketSnapshot:
     created_ms: int
     creator: str = ""  # The id of an access key, if one signed the request.
     owner: str = ""  # The feature that manages the snapshot, such as a schedule. Empty for a user.
-    token: str = ""  # Identifies the client's call, so that a retry succeeds.
 
     @property
     def alias(self) -> str:
@@ -85,7 +84,6 @@ class CreateSnapshot:
     name: SnapshotName
     now_ms: int
     at_ms: int | None = None
-    token: str = ""
     access_epoch: int = 0
 
 

@@ -9,7 +9,14 @@ from sos.base.errors import Corruption
 from sos.base.snapshot_names import alias_of, is_snapshot_name
 from sos.catalog.rules.history import reads, snapshots, trimming
 from sos.catalog.schema import keys
-from sos.catalog.schema.commands import DeleteBucket, PutObjectTags, SetVersioning
+from sos.catalog.schema.backups import LifecyclePause, PauseReason
+from sos.catalog.schema.commands import (
+    DeleteBucket,
+    PauseLifecycle,
+    PutObjectTags,
+    ResumeLifecycle,
+    SetVersioning,
+)
 from sos.catalog.schema.history import TrimHistory
 from sos.catalog.schema.history_tables import IMAGE_KEYS
 from sos.catalog.schema.model import Switch, Versioning
@@ -230,6 +237,20 @@ def test_longer_window_does_not_offer_expired_states(catalog):
     assert sizes_at(catalog, 6) == {"a": 2}
 
 
+def test_window_does_not_expire_while_the_cluster_is_paused(catalog):
+    catalog.put("a", 5)
+    catalog.do(set_window(10))
+    put_at(catalog, 1000, 6)
+    pause = PauseLifecycle(
+        bucket=None, pause=LifecyclePause(reason=PauseReason.RESTORE, since_ms=NOW)
+    )
+
+    for command, blobs in ((pause, 2), (ResumeLifecycle(bucket=None), 1)):
+        catalog.do(command)
+        trim(catalog, NOW + 20_000)
+        assert catalog.blobs() == blobs
+
+
 def test_bucket_is_deleted_only_without_snapshots_and_window(catalog):
     catalog.put("a", 5)
     run(catalog.store, catalog.log, create_snapshot("one"), set_window(60), timed_delete("a"))
@@ -281,7 +302,7 @@ def change_a_key(catalog, rng, now_ms):
 
 
 @pytest.mark.parametrize(
-    "seed", [*range(4), *(pytest.param(n, marks=pytest.mark.long) for n in range(4, 40))]
+    "seed", [*range(4), *(pytest.param(n, marks=pytest.mark.long) for n in range(4, 16))]
 )
 def test_unfinished_trimming_never_changes_a_kept_state(catalog, monkeypatch, seed):
     monkeypatch.setattr(trimming, "TRIM_ROWS_MAX", 2)

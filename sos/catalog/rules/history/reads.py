@@ -80,14 +80,6 @@ def snapshots_of(
     return bucket_rows(view, SNAPSHOT_ORDER, bucket_id, packed(number) + after.encode() + b"\0")
 
 
-def snapshots_with_key(
-    view: CatalogView, bucket_id: int, key: str, number: int = 0, after: str = ""
-) -> Iterator[tuple[BucketSnapshot, ObjectRecord | None]]:
-    """Yield each of ``snapshots_of`` with the object that it holds under ``key``, if any."""
-    for snapshot in snapshots_of(view, bucket_id, number, after):
-        yield snapshot, view.object_at(bucket_id, key, snapshot.number)
-
-
 def bucket_at(bucket: BucketRecord, number: int) -> BucketRecord:
     """Return a record through which readers see all keys at ``number``. Never store it."""
     return replace(bucket, switch=Switch("", number))

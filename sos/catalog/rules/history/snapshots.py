@@ -29,13 +29,10 @@ from sos.catalog.schema.signers import shown_key
 def decide_create_snapshot(
     view: CatalogView, command: CreateSnapshot, position: Position
 ) -> Decision:
-    """Create a snapshot. The result says whether the same call has created it before."""
+    """Create a snapshot of the current state, or of a state in the window."""
     bucket = authorized_bucket(view, command)
     if isinstance(bucket, Rejection):
         return Decision(bucket)
-    existing = find_snapshot(view, bucket, command.name)
-    if existing is not None and command.token and existing.token == command.token:
-        return Decision(Done(existed=True))
     number, time_ms = position.number, command.now_ms
     if command.at_ms is not None:
         past = number_at(view, bucket, command.at_ms, command.now_ms)
@@ -49,7 +46,6 @@ def decide_create_snapshot(
         time_ms=time_ms,
         created_ms=command.now_ms,
         creator=shown_key(command.access_key),
-        token=command.token,
     )
     added = add_snapshot(view, bucket, snapshot)
     if isinstance(added, Rejection):
