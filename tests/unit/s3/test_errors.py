@@ -36,6 +36,8 @@ STATUS: dict[str, int] = {  # the status of each error code
     "SnapshotAlreadyExists": 409,
     "TimeOutsideHistory": 400,
     "TooManySnapshots": 400,
+    "NoSuchTask": 404,
+    "SnapshotInUse": 409,
     "EntityTooLarge": 400,
     "EntityTooSmall": 400,
     "IllegalLocationConstraintException": 400,
