@@ -1,6 +1,8 @@
 /** Formats numbers, times and names for people. */
 
 const UNITS = ["B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB"];
+/** @type {[number, string][]} */
+export const PERIOD_UNITS = [[1, "second"], [60, "minute"], [3600, "hour"], [86400, "day"]];
 const TIME = new Intl.DateTimeFormat(undefined, { dateStyle: "medium", timeStyle: "short" });
 const EXACT_TIME = new Intl.DateTimeFormat(undefined, { dateStyle: "medium", timeStyle: "medium" });
 
@@ -20,13 +22,24 @@ export function plural(count, noun) {
   return `${formatCount(count)} ${noun}${count === 1 ? "" : "s"}`;
 }
 
+export function inLargestUnit(seconds) {
+  const [unitS, noun] = PERIOD_UNITS.findLast(([each]) => seconds % each === 0) ?? PERIOD_UNITS[0];
+  return { count: seconds / unitS, unitS, noun };
+}
+
+/** Formats a period without rounding: "36 hours". */
+export function formatPeriod(seconds) {
+  const { count, noun } = inLargestUnit(seconds);
+  return plural(count, noun);
+}
+
 /** Formats a Date, a date string or seconds since the epoch, in the browser's time zone. */
 export function formatTime(time) {
   const date = new Date(typeof time === "number" ? time * 1000 : time);
   return time && !Number.isNaN(date.getTime()) ? TIME.format(date) : "";
 }
 
-/** Formats a date string with its seconds. */
+/** Formats a date string or milliseconds since the epoch, with its seconds. */
 export function formatExactTime(time) {
   return EXACT_TIME.format(new Date(time));
 }

@@ -6,6 +6,7 @@ const ROUTES = [
   { pattern: /^\/buckets$/, page: "buckets", section: "buckets" },
   { pattern: /^\/buckets\/(?<bucket>[^/]+)\/objects$/, page: "objects", section: "buckets" },
   { pattern: /^\/buckets\/(?<bucket>[^/]+)\/settings$/, page: "bucket-settings", section: "buckets" },
+  { pattern: /^\/buckets\/(?<bucket>[^/]+)\/snapshots$/, page: "snapshots", section: "buckets" },
   { pattern: /^\/(?<kind>users|groups|roles|policies)$/, page: "identities", section: "users" },
   { pattern: /^\/connect$/, page: "connect", section: "connect" },
   { pattern: /^\/keys$/, page: "keys", section: "keys" },
@@ -25,15 +26,15 @@ export function currentRoute() {
   return null;
 }
 
-/** Returns the link to a bucket's "objects" or "settings" page. Empty parameters are left out. */
+/** Returns the link to one of a bucket's pages. Empty parameters are left out. */
 export function bucketHref(bucket, page = "objects", params = {}) {
   const query = encodeQuery(Object.fromEntries(Object.entries(params).filter(([, v]) => v)));
   return `#/buckets/${encodeURIComponent(bucket)}/${page}${query && "?"}${query}`;
 }
 
 /** Returns the link that opens an object's panel above its folder. */
-export function objectHref(bucket, key) {
-  return bucketHref(bucket, "objects", { object: key });
+export function objectHref(bucket, key, snapshot) {
+  return bucketHref(bucket, "objects", { snapshot, object: key });
 }
 
 export function navigate(href) {

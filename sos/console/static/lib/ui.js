@@ -104,11 +104,11 @@ export function pageHeader(title, { description, actions } = {}) {
   );
 }
 
-/** The heading and tabs of a bucket's pages. `current` is "objects" or "settings". */
+/** The heading and tabs of a bucket's pages. `current` is the page in the route. */
 export function bucketHeader(bucket, current, actions) {
   const tab = (page, label) =>
     h("a", { href: bucketHref(bucket, page), "aria-current": page === current && "page" }, label);
-  const tabs = [tab("objects", "Objects"), tab("settings", "Settings")];
+  const tabs = ["Objects", "Snapshots", "Settings"].map((label) => tab(label.toLowerCase(), label));
   return h(
     "div",
     {},

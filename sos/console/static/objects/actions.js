@@ -10,7 +10,7 @@ import { nameList, sizeOf } from "./bulk.js";
 import { deleteEntries } from "./delete.js";
 import { purgeEntries, restoreEntries } from "./deleted.js";
 import { objectsIn } from "./listing.js";
-import { COPY, MOVE, transferEntries } from "./transfer.js";
+import { COPY, MOVE, restoreFromSnapshot, transferEntries } from "./transfer.js";
 import { downloadZip } from "./zip.js";
 
 const OBJECT_OPERATIONS = [
@@ -29,12 +29,12 @@ const ACTIONS = {
   Copy: {
     icon: "copy",
     needs: ["GetObject"],
-    run: ({ bucket, folder }, entries) => transferEntries(COPY, bucket, folder, entries),
+    run: (place, entries) => transferEntries(COPY, place, entries),
   },
   Move: {
     icon: "folder-up",
     needs: ["GetObject", "DeleteObject"],
-    run: ({ bucket, folder }, entries) => transferEntries(MOVE, bucket, folder, entries),
+    run: (place, entries) => transferEntries(MOVE, place, entries),
   },
   Delete: {
     icon: "trash",
@@ -53,23 +53,38 @@ const ACTIONS = {
   },
 };
 
-export function folderPermissions(bucket, prefix, signal) {
-  const operations = [...OBJECT_OPERATIONS, "ListObjectsV2", "ListObjectVersions"];
-  return permissions({ bucket, prefix }, operations, signal);
+const SNAPSHOT_ACTIONS = {
+  ...ACTIONS,
+  Restore: {
+    icon: "history",
+    needs: ["GetObject", "PutObject"],
+    run: ({ snapshot }, entries) => restoreFromSnapshot(snapshot, entries),
+  },
+};
+
+/** Returns the names of the actions that write. A snapshot itself is read-only. */
+export function writeActions({ snapshot }) {
+  return snapshot ? ["Copy", "Restore"] : ["Copy", "Move", "Delete"];
 }
 
-export function objectPermissions(object) {
-  return permissions(object, OBJECT_OPERATIONS);
+export function folderPermissions(bucket, prefix, signal) {
+  const operations = [...OBJECT_OPERATIONS, "ListObjectsV2", "ListObjectVersions"];
+  return permissions({ bucket, prefix }, [...operations, "RollbackBucket"], signal);
+}
+
+export function objectPermissions({ bucket, key, snapshot }) {
+  return permissions({ bucket: snapshot?.bucket ?? bucket, key }, OBJECT_OPERATIONS);
 }
 
 /**
  * Returns the button of an action, disabled if the login may not use it. `place` is
  * {bucket, folder, may, onChange}, and `entries()` returns or resolves to the entries to act on.
+ * In a snapshot, `place` also has `snapshot`, and its `bucket` is the alias.
  * With the option `label`, the button shows only its icon.
  * @type {(name: string, place: any, entries: () => any, options?: Record<string, any>) => any}
  */
 export function actionButton(name, place, entries, { label = "", text = name, ...rest } = {}) {
-  const { icon, needs, run } = ACTIONS[name];
+  const { icon, needs, run } = (place.snapshot ? SNAPSHOT_ACTIONS : ACTIONS)[name];
   const onclick = async () => {
     try {
       if (await run(place, await entries())) place.onChange();

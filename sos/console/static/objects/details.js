@@ -2,8 +2,9 @@
 
 import { openDialog } from "../lib/dialog.js";
 import { fill, h, uniqueId } from "../lib/dom.js";
+import { bucketHref } from "../lib/router.js";
 import { button, load, notice } from "../lib/ui.js";
-import { actionButton, objectPermissions } from "./actions.js";
+import { actionButton, objectPermissions, writeActions } from "./actions.js";
 import { folderOf, nameOf } from "./keys.js";
 import { findObjects } from "./listing.js";
 import { metadataTab } from "./metadata.js";
@@ -13,7 +14,7 @@ import { renameObject } from "./rename.js";
 import { linksTab, share } from "./share.js";
 import { versionsTab } from "./versions.js";
 
-/** Opens the panel of {bucket, key}, and resolves when it closes. */
+/** Opens the panel of {bucket, key, snapshot}, and resolves when it closes. */
 export function openDetails(object, onChange) {
   const content = h("div", { class: "stack" });
   const drawer = openDialog({ title: nameOf(object.key), kind: "drawer", content });
@@ -36,17 +37,18 @@ export function openDetails(object, onChange) {
       head(object).then(() => false, (error) => error.status === 404),
     ]);
     const versions = { Versions: () => versionsTab(object, may, showChanged("Versions")) };
+    if (isMissing && object.snapshot) return notice("info", "The snapshot has no such object.");
     if (isMissing) {
       const text = "This object has been deleted, or never existed.";
-      return [notice("info", text), tabGroup(versions, "Versions")];
+      return [notice("info", text, " ", snapshotsLink(object)), tabGroup(versions, "Versions")];
     }
     const producers = {
       Preview: () => previewTab(object),
       Metadata: () => metadataTab(object, may, showChanged("Metadata")),
-      ...versions,
+      ...(object.snapshot ? {} : versions),
       Links: () => linksTab(object),
     };
-    return [actions(object, may, closeChanged), tabGroup(producers, tab)];
+    return [actions(object, may, closeChanged), snapshotsLink(object), tabGroup(producers, tab)];
   }
 
   async function show(tab) {
@@ -58,8 +60,13 @@ export function openDetails(object, onChange) {
   return new Promise((resolve) => drawer.addEventListener("close", resolve));
 }
 
+function snapshotsLink({ bucket, key, snapshot }) {
+  const href = bucketHref(snapshot?.bucket ?? bucket, "snapshots", { key });
+  return h("a", { href }, "Find in snapshots");
+}
+
 function actions(object, may, onChange) {
-  const place = { bucket: object.bucket, folder: folderOf(object.key), may, onChange };
+  const place = { ...object, folder: folderOf(object.key), may, onChange };
   const entries = async () => [await currentEntry(object)];
   const rename = async () => (await renameObject(object)) && onChange();
   const link = { icon: "download", kind: "primary", ...downloadLink(object) };
@@ -68,8 +75,9 @@ function actions(object, may, onChange) {
     { class: "row" },
     may.guard(button("Download", link), "GetObject"),
     may.guard(button("Share", { icon: "link", onclick: () => share(object) }), "GetObject"),
-    may.guard(button("Rename", { icon: "edit", onclick: rename }), "GetObject", "DeleteObject"),
-    ["Copy", "Move", "Delete"].map((name) => actionButton(name, place, entries)),
+    !object.snapshot &&
+      may.guard(button("Rename", { icon: "edit", onclick: rename }), "GetObject", "DeleteObject"),
+    writeActions(place).map((name) => actionButton(name, place, entries)),
   );
 }
 

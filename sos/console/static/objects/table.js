@@ -4,7 +4,7 @@ import { fill, h } from "../lib/dom.js";
 import { formatBytes, formatCount, formatTime, visible } from "../lib/format.js";
 import { icon } from "../lib/icons.js";
 import { badge, button, iconButton } from "../lib/ui.js";
-import { actionButton } from "./actions.js";
+import { actionButton, writeActions } from "./actions.js";
 import { kindOf } from "./keys.js";
 import { downloadLink } from "./object.js";
 import { ScrollingRows } from "./scrolling-rows.js";
@@ -107,7 +107,7 @@ export class ObjectTable {
     return [
       h("b", {}, `${formatCount(entries.length)} selected`),
       button("Clear", { kind: "ghost small", onclick: () => this.select([]) }),
-      buttons(["Count", "Download", "Copy", "Move", "Delete"], live),
+      buttons(["Count", "Download", ...writeActions(this.place)], live),
       this.showsDeleted && buttons(["Restore", "Purge"], deleted),
     ];
   }
@@ -145,12 +145,13 @@ export class ObjectTable {
     const action = (name) =>
       actionButton(name, place, () => [entry], { label: `${name} ${label}` });
     if (entry.isDeleted) return ["Restore", "Purge"].map(action);
-    if (entry.isFolder) return ["Download", "Count", "Delete"].map(action);
+    const write = place.snapshot ? "Restore" : "Delete";
+    if (entry.isFolder) return ["Download", "Count", write].map(action);
     const object = { bucket: place.bucket, key: entry.key };
     const reads = [
       iconButton("download", `Download ${label}`, downloadLink(object)),
       iconButton("link", `Share ${label}`, { onclick: () => share(object) }),
     ];
-    return [reads.map((control) => place.may.guard(control, "GetObject")), action("Delete")];
+    return [reads.map((control) => place.may.guard(control, "GetObject")), action(write)];
   }
 }

@@ -24,11 +24,20 @@ const CHANGED = "The source or the destination has changed in the meantime. Both
 
 export const COPY = { op: "copy", verb: "Copy", past: "Copied" };
 export const MOVE = { op: "move", verb: "Move", past: "Moved" };
+const RESTORE = { op: "copy", verb: "Restore", past: "Restored" };
 
 /** Copies or moves entries of `folder`. Resolves to whether anything was attempted. */
-export async function transferEntries(kind, bucket, folder, entries) {
-  const destination = await askDestination(kind, bucket, folder, entries);
-  if (!destination) return false;
+export async function transferEntries(kind, { bucket, folder, snapshot }, entries) {
+  const destination = await askDestination(kind, bucket, folder, entries, snapshot?.bucket);
+  return Boolean(destination) && transfer(kind, bucket, entries, destination);
+}
+
+/** Copies entries of a snapshot to their keys in its bucket. */
+export function restoreFromSnapshot({ bucket, alias }, entries) {
+  return transfer(RESTORE, alias, entries, { newBucket: bucket, oldPrefix: "", newPrefix: "" });
+}
+
+function transfer(kind, bucket, entries, destination) {
   const { newBucket, oldPrefix, newPrefix } = destination;
   const job = { kind, bucket, ...destination };
   const toItem = ({ key, size, etag }) => {
@@ -46,7 +55,7 @@ export async function transferEntries(kind, bucket, folder, entries) {
 }
 
 /** Resolves to {newBucket, oldPrefix, newPrefix}, or to null. A single entry can be renamed. */
-function askDestination({ verb }, bucket, folder, entries) {
+function askDestination({ verb }, bucket, folder, entries, suggestedBucket = bucket) {
   const known = h("datalist", { id: uniqueId() });
   api("GET", "buckets").then(
     ({ buckets }) => fill(known, buckets.map(({ name }) => h("option", { value: name }))),
@@ -55,7 +64,7 @@ function askDestination({ verb }, bucket, folder, entries) {
   const only = entries.length === 1 ? entries[0] : null;
   const slash = only?.isFolder ? "/" : "";
   const oldName = only?.key.slice(folder.length, slash ? -1 : undefined) ?? "";
-  const bucketInput = textInput({ required: true, value: bucket, list: known.id });
+  const bucketInput = textInput({ required: true, value: suggestedBucket, list: known.id });
   const folderInput = textInput({ class: "mono", value: folder });
   const nameInput = textInput({ class: "mono", required: true, value: oldName });
   // An input drops line breaks, so an untouched one stands for the original text.

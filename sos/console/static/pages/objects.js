@@ -2,10 +2,11 @@
  * The object browser. The route's `prefix` is the folder, followed by the start of a name.
  * `filter` is a part of a name, `sort` a column, and `object` the key whose panel is open.
  * With `deleted`, the listing includes the objects that can be restored.
+ * With `snapshot`, the browser reads that snapshot through its alias.
  */
 
 import { fill, h, throttled } from "../lib/dom.js";
-import { formatBytes, formatCount, plural } from "../lib/format.js";
+import { formatBytes, formatCount, formatExactTime, plural } from "../lib/format.js";
 import { icon } from "../lib/icons.js";
 import { disable } from "../lib/permissions.js";
 import { bucketHref, objectHref } from "../lib/router.js";
@@ -19,6 +20,8 @@ import { breadcrumbs, deniedState, folderActions, ownPrefixes } from "../objects
 import { folderOf } from "../objects/keys.js";
 import { FolderScan, ROWS_MAX } from "../objects/scan.js";
 import { ObjectTable } from "../objects/table.js";
+import { findSnapshot } from "../snapshots/requests.js";
+import { rollbackDialog } from "../snapshots/tasks.js";
 import { events as uploadEvents } from "../uploads/queue.js";
 import { textInput } from "./shared/widgets.js";
 
@@ -29,13 +32,14 @@ const FILTERED = "This applies to the whole folder. Clear the filters, or select
 export async function render(container, params, signal) {
   const { bucket, object = "", filter = "", sort = "", deleted } = params;
   const prefix = params.prefix ?? folderOf(object);
-  const view = { prefix, object, filter, sort, showsDeleted: Boolean(deleted) };
+  const view = { prefix, object, filter, sort, showsDeleted: Boolean(deleted) && !params.snapshot };
   const own = ownPrefixes(view.prefix);
   if (own.length === 1) view.prefix = own[0];
   fill(container, loadingState());
   const may = await folderPermissions(bucket, view.prefix, signal);
+  const snapshot = params.snapshot ? await findSnapshot(bucket, params.snapshot, signal) : null;
   signal.throwIfAborted();
-  const browser = new ObjectBrowser(bucket, view, may, signal);
+  const browser = new ObjectBrowser(bucket, snapshot, view, may, signal);
   browser.show(container);
   if (object) await browser.open(object);
 }
@@ -58,21 +62,24 @@ class ObjectBrowser {
   summary = h("span", { role: "status" });
   scanButton = button("", { kind: "small", hidden: true, onclick: () => this.toggleScan() });
 
-  constructor(bucket, view, may, signal) {
+  constructor(bucket, snapshot, view, may, signal) {
+    this.bucket = bucket;
     this.view = view;
     this.signal = signal;
-    this.place = { bucket, folder: folderOf(view.prefix), may, onChange: () => this.afterChange() };
-    this.scan = new FolderScan(bucket, this.place.folder, view);
+    const [folder, onChange] = [folderOf(view.prefix), () => this.afterChange()];
+    this.place = { bucket: snapshot?.alias ?? bucket, snapshot, folder, may, onChange };
+    this.scan = new FolderScan(this.place.bucket, folder, view);
     this.table = new ObjectTable(this.place, this, signal);
   }
 
   hrefOf = (prefix, params = {}) => {
     const deleted = this.view.showsDeleted && "1";
-    return bucketHref(this.place.bucket, "objects", { prefix, deleted, ...params });
+    const snapshot = this.place.snapshot?.name;
+    return bucketHref(this.bucket, "objects", { snapshot, prefix, deleted, ...params });
   };
 
   hrefOfEntry({ key, isFolder }) {
-    return isFolder ? this.hrefOf(key) : objectHref(this.place.bucket, key);
+    return isFolder ? this.hrefOf(key) : objectHref(this.bucket, key, this.place.snapshot?.name);
   }
 
   show(container) {
@@ -80,7 +87,9 @@ class ObjectBrowser {
     const status = h("div", { class: "row scan" }, this.spinner, this.summary, this.scanButton);
     fill(
       container,
-      bucketHeader(place.bucket, "objects", folderActions(place, this.hrefOf, signal)),
+      place.snapshot
+        ? snapshotHeader(place)
+        : bucketHeader(place.bucket, "objects", folderActions(place, this.hrefOf, signal)),
       h("div", { class: "object-toolbar" }, this.path, this.filters()),
       h("div", { class: "row spread" }, status, this.folderBar),
       this.results,
@@ -112,7 +121,7 @@ class ObjectBrowser {
       { class: "row filters", role: "search" },
       search("Name contains", view.filter, (filter) => this.arrange({ filter })),
       search("Starts with", view.prefix.slice(place.folder.length), applyPrefix),
-      h("label", { class: "check" }, deleted, "Show deleted"),
+      !place.snapshot && h("label", { class: "check" }, deleted, "Show deleted"),
       iconButton("refresh", "Refresh", { onclick: () => this.refresh() }),
     );
   }
@@ -126,7 +135,7 @@ class ObjectBrowser {
 
   changeListing(changes) {
     this.setView(changes);
-    fill(this.path, breadcrumbs(this.place.bucket, this.place.folder, this.hrefOf));
+    fill(this.path, breadcrumbs(this.bucket, this.place.folder, this.hrefOf));
     this.drawFolderBar();
     this.restart(1);
   }
@@ -140,8 +149,12 @@ class ObjectBrowser {
     const whole = () => [{ key: place.folder, isFolder: true }];
     const action = (name, text) => actionButton(name, place, whole, { text, kind: "ghost small" });
     const change = (name, text) => disable(action(name, text), this.isFiltered ? FILTERED : "");
+    const onclick = () => rollbackDialog(place.snapshot, place.folder);
+    const rollback = button("Roll back folder", { icon: "refresh", kind: "ghost small", onclick });
+    disable(rollback, this.isFiltered ? FILTERED : place.may.reason("RollbackBucket"));
     fill(
       this.folderBar,
+      place.snapshot && [change("Restore", "Restore folder"), rollback],
       view.showsDeleted && [change("Restore", "Restore folder"), change("Purge", "Purge deleted")],
       action("Count", "Folder size"),
       action("Download", "Download folder"),
@@ -180,7 +193,8 @@ class ObjectBrowser {
 
   async open(key) {
     this.setView({ object: key });
-    await openDetails({ bucket: this.place.bucket, key }, () => this.refresh());
+    const { bucket, snapshot } = this.place;
+    await openDetails({ bucket, key, snapshot }, () => this.refresh());
     if (this.view.object === key) this.setView({ object: "" });
   }
 
@@ -260,6 +274,7 @@ class ObjectBrowser {
       const text = "Subfolders are not searched, and “Starts with” is case-sensitive.";
       return emptyState("search", "No matches", text);
     }
+    if (place.snapshot) return emptyState("history", "The snapshot has no objects here");
     const title = `This ${place.folder ? "folder" : "bucket"} is empty`;
     const advice = "Drop files or folders here, or use the upload buttons.";
     return emptyState("upload", title, !place.may.reason("PutObject") && advice);
@@ -275,6 +290,15 @@ class ObjectBrowser {
     const back = button("Show buckets", { href: "#/buckets" });
     return emptyState("bucket", "No such bucket", `There is no bucket “${place.bucket}”.`, back);
   }
+}
+
+function snapshotHeader({ snapshot: { bucket, name, alias, time_ms: timeMs }, folder }) {
+  const href = bucketHref(bucket, "objects", { prefix: folder });
+  const text = ` is a read-only snapshot of ${formatExactTime(timeMs)}. S3 clients read it as `;
+  return [
+    bucketHeader(bucket, "snapshots", button("Show current objects", { href })),
+    notice("info", h("b", {}, name), text, h("code", {}, `s3://${alias}/`)),
+  ];
 }
 
 /** Says what the rows are, and never presents a part of the folder as the whole. */

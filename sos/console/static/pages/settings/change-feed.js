@@ -3,14 +3,11 @@
 import { admin, session } from "../../lib/api.js";
 import { formDialog } from "../../lib/dialog.js";
 import { fill, h } from "../../lib/dom.js";
-import { plural } from "../../lib/format.js";
+import { formatPeriod } from "../../lib/format.js";
 import { disable } from "../../lib/permissions.js";
-import { badge, button, card, field } from "../../lib/ui.js";
-import { select } from "../shared/widgets.js";
-import { numberInput } from "./fields.js";
+import { badge, button, card } from "../../lib/ui.js";
+import { periodField } from "./fields.js";
 
-/** @type {[number, string][]} */
-const UNITS = [[1, "second"], [60, "minute"], [3600, "hour"], [86400, "day"]];
 const KEEP_DEFAULT_S = 7 * 86400;
 const KEEP_MAX_S = 100 * 365 * 86400;
 const CURSORS_EXPIRE =
@@ -37,16 +34,13 @@ export function changeFeedCard({ name, describe }, feed) {
   }
 
   function enable() {
-    const { count, unitS } = inLargestUnit(feed.is_enabled ? feed.keep_s : KEEP_DEFAULT_S);
-    const period = numberInput(count, { required: true });
-    const unit = select(UNITS.map(([seconds, noun]) => [seconds, `${noun}s`]), { value: unitS });
-    const fields = [field("Keep events for", period), field("Unit", unit)];
+    const keep = periodField("Keep events for", feed.is_enabled ? feed.keep_s : KEEP_DEFAULT_S);
     formDialog({
       title: "Change feed",
-      content: h("div", { class: "with-unit" }, fields),
+      content: keep.element,
       submitLabel: "Save",
       async submit() {
-        const body = { name, keep_s: period.valueAsNumber * unit.value };
+        const body = { name, keep_s: keep.read() };
         if (body.keep_s > KEEP_MAX_S) throw new Error("A feed keeps events for at most 100 years.");
         show(await admin("POST", "/buckets/changes/enable", { body }));
       },
@@ -73,16 +67,10 @@ export function changeFeedCard({ name, describe }, feed) {
   };
 }
 
-function inLargestUnit(seconds) {
-  const [unitS, noun] = UNITS.findLast(([each]) => seconds % each === 0) ?? UNITS[0];
-  return { count: seconds / unitS, unitS, noun };
-}
-
 function explain(feed) {
   if (!feed) return "You may not see the state of the feed.";
   if (!feed.keep_s) return "This bucket does not record its changes.";
-  const { count, noun } = inLargestUnit(feed.keep_s);
-  const kept = `Events are kept for ${plural(count, noun)}`;
+  const kept = `Events are kept for ${formatPeriod(feed.keep_s)}`;
   const readers = feed.has_notifications ? "event rules" : "listeners";
   return feed.is_enabled ? `${kept}.` : `${kept}, as long as the bucket has ${readers}.`;
 }

@@ -1,6 +1,7 @@
 /** The controls that the settings forms share. */
 
 import { h } from "../../lib/dom.js";
+import { inLargestUnit, PERIOD_UNITS } from "../../lib/format.js";
 import { field } from "../../lib/ui.js";
 import { checkbox, select, textInput } from "../shared/widgets.js";
 
@@ -43,6 +44,15 @@ export function numberOf(input) {
 export function showField(control, isShown) {
   control.disabled = !isShown;
   control.closest(".field").hidden = !isShown;
+}
+
+/** Returns {element, read}: a period with its unit. `read()` returns seconds. */
+export function periodField(label, seconds, attributes = {}) {
+  const { count, unitS } = inLargestUnit(seconds);
+  const period = numberInput(count, { required: true, ...attributes });
+  const unit = select(PERIOD_UNITS.map(([each, noun]) => [each, `${noun}s`]), { value: unitS });
+  const element = h("div", { class: "with-unit" }, field(label, period), field("Unit", unit));
+  return { element, read: () => period.valueAsNumber * unit.value };
 }
 
 /** Returns {element, read}: a size with its unit. `bytes` and `read()` are null for no limit. */

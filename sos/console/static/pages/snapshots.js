@@ -1,0 +1,95 @@
+/**
+ * A bucket's snapshots. The route's `task` is a rollback or fork to report on. With `key`, the page
+ * lists only the snapshots that hold this key.
+ */
+
+import { fill, h, keepingFocus } from "../lib/dom.js";
+import { formatBytes, formatExactTime, formatPeriod, visible } from "../lib/format.js";
+import { permissions } from "../lib/permissions.js";
+import { bucketHref } from "../lib/router.js";
+import { bucketHeader, button, emptyState, errorState, iconButton, notice } from "../lib/ui.js";
+import { createDialog, deleteDialog, scheduleDialog, windowDialog } from "../snapshots/dialogs.js";
+import { diffDialog } from "../snapshots/diff.js";
+import { listSnapshots } from "../snapshots/requests.js";
+import { followTask, forkDialog, rollbackDialog } from "../snapshots/tasks.js";
+import { filteredTable } from "./shared/filtered-table.js";
+import { stat } from "./shared/widgets.js";
+
+const OPERATIONS = [
+  ...["CreateSnapshot", "DeleteSnapshot", "DiffSnapshots", "RollbackBucket", "ForkBucket"],
+  ...["PutBucketHistory", "PutSnapshotSchedule"],
+];
+
+export async function render(container, { bucket, task, key }, signal) {
+  const may = await permissions({ bucket }, OPERATIONS, signal);
+  const [tasks, content] = [h("div", { class: "stack slot" }), h("div", { class: "stack" })];
+  let state = { snapshots: [], tasks: [] };
+
+  async function refresh() {
+    try {
+      state = await listSnapshots(bucket, signal, key);
+      const rows = state.snapshots.map((snapshot) => ({ bucket, ...snapshot }));
+      const scope = key && notice("info", `Only snapshots that hold ${visible(key)} are listed.`);
+      keepingFocus(content, () => fill(content, figures(state), scope, list(rows, key, control)));
+    } catch (error) {
+      fill(content, errorState(error, refresh));
+    }
+  }
+
+  /** Makes `element` open a dialog, unless the login may not use `operation`. */
+  function control(element, operation, open) {
+    element.addEventListener("click", async () => (await open(bucket, state)) && refresh());
+    return may.guard(element, operation);
+  }
+
+  const create = button("Create snapshot", { icon: "plus", kind: "primary" });
+  const actions = [
+    control(button("History window"), "PutBucketHistory", windowDialog),
+    control(button("Schedule"), "PutSnapshotSchedule", scheduleDialog),
+    control(button("Fork bucket"), "ForkBucket", () => forkDialog(bucket)),
+    control(create, "CreateSnapshot", createDialog),
+  ];
+  await refresh();
+  fill(container, bucketHeader(bucket, "snapshots", actions), tasks, content);
+  for (const id of new Set([task, ...state.tasks.map(({ id }) => id)].filter(Boolean))) {
+    followTask(tasks.appendChild(h("div", { role: "status" })), bucket, id, signal).then(refresh);
+  }
+}
+
+function figures({ retained_bytes: bytes, history, schedule }) {
+  const since = history && `Reaches back to ${formatExactTime(history.since_ms)}`;
+  const kept = schedule && `Keeps the newest ${schedule.keep}`;
+  return h(
+    "div",
+    { class: "stats tiles" },
+    stat("Retained", formatBytes(bytes), "Replaced and deleted objects"),
+    stat("History window", history ? formatPeriod(history.keep_s) : "Off", since),
+    stat("Schedule", schedule ? `Every ${formatPeriod(schedule.every_s)}` : "Off", kept),
+  );
+}
+
+function list(rows, object, control) {
+  if (rows.length === 0) {
+    const text = "A snapshot keeps the objects as they are now, and copies no data.";
+    return h("div", { class: "card" }, emptyState("history", "No snapshots", text));
+  }
+  const link = ({ bucket, name }) =>
+    h("a", { href: bucketHref(bucket, "objects", { snapshot: name, object }) }, name);
+  const actions = (row) => {
+    const action = (icon, verb, operation, open) =>
+      control(iconButton(icon, `${verb} ${row.name}`), operation, open);
+    return [
+      action("search", "Changes since", "DiffSnapshots", () => diffDialog(row, rows)),
+      action("history", "Roll back to", "RollbackBucket", () => rollbackDialog(row)),
+      action("copy", "Fork", "ForkBucket", () => forkDialog(row.bucket, row.name)),
+      action("trash", "Delete", "DeleteSnapshot", () => deleteDialog(row)),
+    ];
+  };
+  const columns = [
+    { label: "Name", class: "grow", cell: link },
+    { label: "State of", class: "optional", cell: (row) => formatExactTime(row.time_ms) },
+    { label: "Created by", class: "optional secondary", cell: (row) => row.creator },
+    { label: "Actions", class: "actions", cell: actions },
+  ];
+  return filteredTable({ noun: "snapshots", columns, rows, searchText: (row) => row.name });
+}

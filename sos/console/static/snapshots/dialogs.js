@@ -1,0 +1,59 @@
+/** The dialogs that create and delete snapshots, and set the history window and the schedule. */
+
+import { formDialog } from "../lib/dialog.js";
+import { h } from "../lib/dom.js";
+import { field } from "../lib/ui.js";
+import { numberInput, periodField } from "../pages/settings/fields.js";
+import { textInput } from "../pages/shared/widgets.js";
+import { request } from "./requests.js";
+
+export function createDialog(bucket, { history }) {
+  const name = textInput({ required: true });
+  const time = h("input", { type: "datetime-local", step: 1, disabled: !history });
+  const hint = history ? "In your time zone. Empty means now." : "This needs a history window.";
+  return formDialog({
+    title: "Create snapshot",
+    content: [field("Name", name), field("Earlier time", time, hint)],
+    submitLabel: "Create",
+    submit() {
+      const atMs = time.value ? new Date(time.value).getTime() : null;
+      return request("PUT", bucket, "snapshots", { name: name.value.trim(), "at-ms": atMs });
+    },
+  });
+}
+
+export function deleteDialog({ bucket, name }) {
+  return formDialog({
+    title: `Delete the snapshot ${name}?`,
+    content: h("p", {}, "Objects that only this snapshot holds are deleted permanently."),
+    submitLabel: "Delete",
+    isDanger: true,
+    submit: () => request("DELETE", bucket, "snapshots", { name }),
+  });
+}
+
+export function windowDialog(bucket, { history }) {
+  const keep = periodField("Keep every state for", history?.keep_s ?? 7 * 86400, { min: 0 });
+  const hint = "0 turns the window off. States outside the window are lost, but snapshots stay.";
+  return formDialog({
+    title: "History window",
+    content: [keep.element, h("p", { class: "hint" }, hint)],
+    submitLabel: "Save",
+    submit: () => request("PUT", bucket, "history", { "keep-s": keep.read() }),
+  });
+}
+
+export function scheduleDialog(bucket, { schedule }) {
+  const every = periodField("Take a snapshot every", schedule?.every_s ?? 3600, { min: 0 });
+  const keep = numberInput(schedule?.keep ?? 48, { required: true });
+  const hint = "Older scheduled snapshots are deleted. An interval of 0 ends the schedule.";
+  return formDialog({
+    title: "Snapshot schedule",
+    content: [every.element, field("Snapshots to keep", keep, hint)],
+    submitLabel: "Save",
+    submit() {
+      const parameters = { "every-s": every.read(), keep: every.read() && keep.valueAsNumber };
+      return request("PUT", bucket, "schedule", parameters);
+    },
+  });
+}

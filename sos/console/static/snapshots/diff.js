@@ -1,0 +1,53 @@
+/** Shows the keys that have changed since a snapshot. */
+
+import { openDialog } from "../lib/dialog.js";
+import { h } from "../lib/dom.js";
+import { formatBytes, formatCount, visible } from "../lib/format.js";
+import { badge, field, load, notice } from "../lib/ui.js";
+import { compareKeys } from "../objects/keys.js";
+import { filteredTable } from "../pages/shared/filtered-table.js";
+import { select } from "../pages/shared/widgets.js";
+import { request } from "./requests.js";
+
+const CHANGES_MAX = 10000;
+const TONES = { added: "ok", changed: "warning", deleted: "danger" };
+const COLUMNS = [
+  { label: "Change", cell: ({ change }) => badge(change, TONES[change]) },
+  { label: "Key", class: "grow", cell: ({ key }) => h("span", { class: "exact" }, visible(key)) },
+  { label: "Size", class: "number optional", cell: ({ size }) => formatBytes(size) },
+];
+
+export function diffDialog({ bucket, name: from }, snapshots) {
+  const others = snapshots.filter(({ name }) => name !== from).map(({ name }) => [name, name]);
+  let changes = changeList(bucket, { from });
+  const onchange = () => {
+    const previous = changes;
+    changes = changeList(bucket, { from, to: to.value || null });
+    previous.replaceWith(changes);
+  };
+  const to = select([["", "The current objects"], ...others], { onchange });
+  const content = [field("Compare with", to), changes];
+  openDialog({ title: `Changes since ${from}`, kind: "wide", content });
+}
+
+/** Returns an element that loads the diff of {from, to, prefix} while it is in the document. */
+export function changeList(bucket, range) {
+  const element = h("div", { class: "stack" });
+  load(element, async () => {
+    const rows = [];
+    let page;
+    do {
+      page = await request("GET", bucket, "diff", { ...range, after: page?.next });
+      rows.push(...page.changes);
+    } while (page.next && rows.length < CHANGES_MAX && element.isConnected);
+    if (rows.length === 0) return notice("ok", "No object differs.");
+    rows.sort((a, b) => compareKeys(a.key, b.key));
+    const count = (kind) => formatCount(rows.filter(({ change }) => change === kind).length);
+    return [
+      page.next && notice("warning", "This list is incomplete. “sos snapshot diff” shows all keys."),
+      h("b", {}, Object.keys(TONES).map((kind) => `${count(kind)} ${kind}`).join(", ")),
+      filteredTable({ noun: "changes", columns: COLUMNS, rows, searchText: ({ key }) => key }),
+    ];
+  });
+  return element;
+}

@@ -1,0 +1,79 @@
+/** Starts rollbacks and forks, and shows their progress. The cluster runs them, not the page. */
+
+import { formDialog } from "../lib/dialog.js";
+import { fill, h } from "../lib/dom.js";
+import { plural, visible } from "../lib/format.js";
+import { bucketHref, navigate } from "../lib/router.js";
+import { button, field, notice } from "../lib/ui.js";
+import { meter, textInput } from "../pages/shared/widgets.js";
+import { pause } from "../uploads/retry.js";
+import { changeList } from "./diff.js";
+import { request } from "./requests.js";
+
+const POLL_MS = 500;
+const ROLLBACK_EFFECT =
+  "The changes below are undone, so added objects are deleted. Writes are refused meanwhile. " +
+  "SOS first takes a snapshot, with which you can undo the rollback.";
+
+export function rollbackDialog({ bucket, name }, prefix = "") {
+  return formDialog({
+    title: `Roll back ${visible(prefix) || bucket} to ${name}?`,
+    kind: "wide",
+    content: [h("p", {}, ROLLBACK_EFFECT), changeList(bucket, { from: name, prefix })],
+    submitLabel: "Roll back",
+    isDanger: true,
+    submit: () => start(bucket, "rollback", { snapshot: name, prefix }),
+  });
+}
+
+/** Without `snapshot`, the fork gets the current objects. */
+export function forkDialog(bucket, snapshot) {
+  const name = textInput({ required: true, maxlength: 63 });
+  return formDialog({
+    title: `Fork ${snapshot ?? bucket}`,
+    content: field("New bucket", name, "A fork is private and independent, and copies no data."),
+    submitLabel: "Fork",
+    submit: () => start(bucket, "fork", { target: name.value.trim(), snapshot }),
+  });
+}
+
+/** The address holds the task, so that its outcome survives a reload. */
+async function start(bucket, kind, parameters) {
+  const { id } = await request("POST", bucket, kind, parameters);
+  navigate(bucketHref(bucket, "snapshots", { task: id }));
+}
+
+/** Shows a task in `element` until it ends. */
+export async function followTask(element, bucket, id, signal) {
+  try {
+    for (;;) {
+      const task = await request("GET", bucket, "task", { id }, signal);
+      fill(element, taskState(task));
+      if (task.state === "done" || task.state === "refused") return;
+      await pause(POLL_MS);
+    }
+  } catch (error) {
+    fill(element, notice("warning", `The state of the operation is unknown. ${error.message}`));
+  }
+}
+
+function taskState(task) {
+  const { bucket, target, prefix, state, error, restored, deleted } = task;
+  const rollback = `The rollback of ${visible(prefix) || bucket} to ${task.snapshot}`;
+  const label = task.kind === "fork" ? `The fork ${target}` : rollback;
+  if (state === "refused") {
+    const cause = error.key ? `${visible(error.key)}: ${error.message}` : error.message;
+    return notice("danger", `${label} was refused, and changed no object. ${cause}`);
+  }
+  if (state !== "done") {
+    const aside = state === "checking" ? "Checking" : plural(restored + deleted, "object");
+    const share = (restored + deleted) / (task.total || 1);
+    return meter({ label, text: `${label} is running.`, aside, share, tone: "" });
+  }
+  if (task.kind === "fork") {
+    return notice("ok", `${label} is ready. `, h("a", { href: bucketHref(target) }, "Open it"));
+  }
+  const onclick = () => rollbackDialog({ bucket, name: task.undo_snapshot }, prefix);
+  const counts = `restored ${plural(restored, "object")} and deleted ${plural(deleted, "object")}`;
+  return notice("ok", `${label} ${counts}. `, button("Undo", { kind: "small", onclick }));
+}
