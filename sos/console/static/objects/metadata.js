@@ -57,7 +57,7 @@ function storedSections(object, { size, headers }, edit) {
   const metadata = pairList(userMetadataOf(headers), "This object has no user metadata.");
   return [
     section("Properties", properties),
-    section("User metadata", [metadata, h("div", {}, edit)]),
+    section("User metadata", [metadata, !object.snapshot && h("div", {}, edit)]),
   ];
 }
 
@@ -75,5 +75,5 @@ async function tagList(object, may, reload) {
   const tags = await getTags(object);
   const edit = editButton("tags", () => editTags(object, tags), reload);
   may.guard(edit, "PutObjectTagging");
-  return [pairList(tags, "This object has no tags."), h("div", {}, edit)];
+  return [pairList(tags, "This object has no tags."), !object.snapshot && h("div", {}, edit)];
 }

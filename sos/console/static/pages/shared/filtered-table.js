@@ -31,6 +31,8 @@ export function filteredTable({ noun, columns, rows, searchText }) {
   }
 
   search.addEventListener("input", () => show(ROWS_PER_STEP));
+  // Enter must not submit a dialog that contains the table.
+  search.addEventListener("keydown", (event) => event.key === "Enter" && event.preventDefault());
   show(ROWS_PER_STEP);
   return h("div", { class: "stack" }, h("div", { class: "filter" }, search), results);
 }
