@@ -32,6 +32,8 @@ _CONCURRENT_CHECKS_MAX: Final = 8
 _POLICY: Final = (("policy", ""),)
 _BLOCK: Final = (("publicAccessBlock", ""),)
 _LISTING: Final = (("list-type", "2"), ("max-keys", "1"))
+_SNAPSHOTS: Final = (("sos-snapshots", ""), ("limit", "1"))
+_HISTORY_FIELDS: Final = ("snapshots", "retained_bytes", "history_keep_s")
 _USAGE_FIELDS: Final = (
     *("account", "created", "objects", "bytes", "versions"),
     *("uploads", "upload_bytes", "is_counting", "quota"),
@@ -148,6 +150,10 @@ class BucketRoutes:
     ) -> JsonObject:
         """Return the part of the core's ``row`` that the login could find out through S3."""
         may_count = await self._may_read(call, row["name"], _LISTING)
+        has_history = any(row[field] for field in _HISTORY_FIELDS)
+        hides_history = not (has_history and await self._may_read(call, row["name"], _SNAPSHOTS))
+        if hides_history:
+            row = {field: row[field] for field in row if field not in _HISTORY_FIELDS}
         if call.session.is_plain_key:
             return row if may_count else {}
         readable = {
@@ -158,6 +164,8 @@ class BucketRoutes:
         fields = [field for field, needed in settings.items() if readable.issuperset(needed)]
         if may_count:
             fields += _USAGE_FIELDS
+        if not hides_history:
+            fields += _HISTORY_FIELDS
         return {field: row[field] for field in fields}
 
     async def _may_read(self, call: Call, bucket: str, query: Query) -> bool:

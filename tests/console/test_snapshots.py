@@ -166,3 +166,20 @@ def test_a_key_that_only_writes_objects_cannot_use_snapshots(open_console, admin
     shows(page, "You have no access")
     for name in ("Create snapshot", "Fork bucket", "Schedule", "History window"):
         expect(page.get_by_role("button", name=name)).to_be_disabled()
+    visit(page, "/buckets")
+    expect(page.get_by_role("row", name=spoiled)).not_to_contain_text("snapshot")
+
+
+@pytest.mark.long
+def test_deleting_an_empty_bucket_with_a_snapshot_needs_consent(page, s3, spoiled):
+    for key in AFTER:
+        s3.delete_object(Bucket=spoiled, Key=key)
+    visit(page, "/buckets")
+    expect(page.get_by_role("row", name=spoiled)).to_contain_text("1 snapshot")
+    click(page, f"Delete {spoiled}")
+    page.get_by_label("Type the bucket's name").fill(spoiled)
+    confirm(page, "Delete")
+    expect(page.get_by_role("alert")).to_contain_text("not empty")
+    page.get_by_label("Also delete everything").check()
+    confirm(page, "Delete")
+    shows(page, f"Deleted the bucket {spoiled}.")

@@ -107,6 +107,9 @@ class BucketRow:
     lifecycle_paused: Literal["bucket", "cluster"] | None = None
     default_encryption: Literal["bucket", "cluster"] | None = None
     changes: FeedRow = FeedRow()
+    snapshots: int = 0
+    retained_bytes: int = 0
+    history_keep_s: int | None = None
 
 
 class Buckets:
@@ -315,6 +318,9 @@ def _row(view: View, bucket: BucketRecord) -> BucketRow:
         lifecycle_paused=_pause_scope(view, bucket.name),
         default_encryption=default_scope(view, bucket),
         changes=_feed_row(view, bucket),
+        snapshots=usage.snapshot_count,
+        retained_bytes=usage.retained_bytes,
+        history_keep_s=bucket.window.keep_s if bucket.window else None,
     )
 
 

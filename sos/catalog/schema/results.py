@@ -357,6 +357,8 @@ class BucketUsage:
     part_bytes: int  # The bytes of their parts.
     is_counting: bool
     quota: Quota
+    snapshot_count: int
+    retained_bytes: int  # What snapshots and the window keep. Quotas do not count it.
 
     @property
     def charged_bytes(self) -> int:

@@ -140,6 +140,8 @@ class RowReader:
             is_counting=has_uploads
             and (self.level() < LEVEL_QUOTAS or self.backfill_position() is not None),
             quota=bucket.quota or Quota(),
+            snapshot_count=bucket.history.snapshot_count if bucket.history else 0,
+            retained_bytes=bucket.history.retained_bytes if bucket.history else 0,
         )
 
     def backfill_position(self) -> tuple[UploadId, int] | None:

@@ -100,6 +100,7 @@ def info(admin: Address, data: str | None, as_json: bool, name: str) -> None:
         "encryption": _ENCRYPTION[row.get("default_encryption")],
         "access": _access(row),
         "change feed": _feed(row.get("changes", {})),
+        "snapshots": _snapshots(row),
     }
     _print(row, as_json, "\n".join(f"{label:12} {fact}" for label, fact in facts.items()))
 
@@ -280,6 +281,13 @@ def _feed(feed: JsonObject) -> str:
     if readers := [each for each in ("notifications", "listeners") if feed[f"has_{each}"]]:
         state += f", recording for {' and '.join(readers)}"
     return f"{state}, keeps events for {format_duration(feed['keep_s'])}"
+
+
+def _snapshots(row: JsonObject) -> str:
+    """Describe a bucket's history. A node of an older release reports none."""
+    text = f"{row.get('snapshots', 0):,}, {format_bytes(row.get('retained_bytes', 0))} retained"
+    keep_s = row.get("history_keep_s")
+    return f"{text}, keeps every state for {format_duration(keep_s)}" if keep_s else text
 
 
 def _quota(row: JsonObject) -> str:

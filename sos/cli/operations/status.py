@@ -164,6 +164,7 @@ def render(body: dict[str, Any], *, is_narrow: bool = False) -> RenderableType:
         if tls.outdated_key and tls.key_rotation is None:
             parts.append(Text(f"started with a former cluster key: {', '.join(tls.outdated_key)}"))
     parts += [Text(line) for line in (_backup_line(state), state.describe_pauses()) if line]
+    parts += map(Text, _history_lines(state))
     if state.master_key is not None:
         parts.append(Text(state.master_key.describe()))
     parts += [Text(f"warning: {warning}") for warning in state.warnings]
@@ -195,6 +196,17 @@ def _backup_line(state: ClusterStatus) -> str:
     if count := state.backups_running:
         facts.append("a backup is running" if count == 1 else f"{count} backups are running")
     return "; ".join(facts)
+
+
+def _history_lines(state: ClusterStatus) -> Iterator[str]:
+    history = state.history
+    if (count := history.snapshots) or history.retained_bytes or history.is_partial:
+        yield (
+            f"history: {'at least ' if history.is_partial else ''}{count:,} "
+            f"snapshot{'' if count == 1 else 's'}, {format_bytes(history.retained_bytes)} retained"
+        )
+    for task in history.tasks:
+        yield f"{task.kind} of {task.bucket}: {task.state}, {task.done:,} of {task.total:,} keys"
 
 
 def _resync_line(row: MemberStatus, resync: ResyncProgress) -> str:

@@ -178,6 +178,25 @@ class DigestStatus(Struct, frozen=True, kw_only=True):
     chain: str = ""
 
 
+class TaskStatus(Struct, frozen=True, kw_only=True):
+    """A running rollback or fork. The status can be public, so it names no key or prefix."""
+
+    kind: str
+    state: str
+    bucket: str
+    done: int
+    total: int
+
+
+class HistoryStatus(Struct, frozen=True, kw_only=True):
+    """What bucket snapshots and history windows keep."""
+
+    snapshots: int = 0
+    retained_bytes: int = 0
+    is_partial: bool = False  # Too many buckets have history, so the totals are lower bounds.
+    tasks: list[TaskStatus] = []
+
+
 class BackupStatus(Struct, frozen=True, kw_only=True):
     """The last successful backup. ``age_s`` is measured by the node that answered."""
 
@@ -324,6 +343,7 @@ class ClusterStatus(Struct, frozen=True, kw_only=True):
     storage: StorageReport | None = None  # Of the node that answered.
     survives_disk_loss: bool | None = None  # Whether any one disk can be lost without losing data.
     coded_warnings: list[StatusWarning] = []  # The same as ``warnings``, since 0.6.0.
+    history: HistoryStatus = HistoryStatus()
 
     @property
     def replica_number(self) -> int | None:

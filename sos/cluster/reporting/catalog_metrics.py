@@ -12,6 +12,7 @@ from typing import Final
 
 from sos.base.metrics import Metrics
 from sos.catalog.rules.feed.feed_state import feed_setting, recording_bucket, retention_s
+from sos.catalog.rules.task_state import running_tasks
 from sos.catalog.schema import keys, records
 from sos.catalog.schema.backups import BackupState, CompletedBackup
 from sos.catalog.schema.results import BucketUsage
@@ -37,6 +38,8 @@ class BucketMetrics:
         self._resume_key = keys.BUCKET
         for name, help_text, read in _GAUGES:
             metrics.gauges(name, help_text, ("bucket",), partial(self._samples, read))
+        self._task_count = 0
+        metrics.gauge("sos_tasks_running", "Running rollbacks and forks", lambda: self._task_count)
 
     def refresh(self) -> None:
         """Select the buckets and read their counters. Call this before each scrape."""
@@ -45,6 +48,7 @@ class BucketMetrics:
             buckets = [records.decode_bucket(*row) for row in rows]
             buckets += filter(None, map(view.bucket, self._exported))
             usages = {bucket.name: view.usage(bucket) for bucket in buckets}
+            self._task_count = len(running_tasks(view))
         is_at_end = len(rows) < BUCKETS_EXAMINED_MAX
         self._resume_key = keys.BUCKET if is_at_end else rows[-1][0] + b"\x00"
         self._exported = dict(sorted(usages.items(), key=_rank)[:BUCKETS_EXPORTED_MAX])
@@ -57,7 +61,7 @@ class BucketMetrics:
 def _rank(item: tuple[str, BucketUsage]) -> tuple[float, int, str]:
     name, usage = item
     ratio = _quota_used_ratio(usage) or 0.0
-    return -ratio if ratio >= _NEARLY_FULL else 0.0, -usage.charged_bytes, name
+    return -ratio if ratio >= _NEARLY_FULL else 0.0, -usage.charged_bytes - usage.retained_bytes, name
 
 
 def _quota_used_ratio(usage: BucketUsage) -> float | None:
@@ -81,6 +85,8 @@ _GAUGES: Final[tuple[tuple[str, str, _Reader], ...]] = (
         "Bytes in the parts of unfinished uploads",
         lambda u: None if u.is_counting else u.part_bytes,
     ),
+    ("sos_bucket_snapshots", "Snapshots of the bucket", lambda u: u.snapshot_count),
+    ("sos_bucket_retained_bytes", "Bytes in the bucket's history", lambda u: u.retained_bytes),
     ("sos_bucket_quota_bytes", "The bucket's byte limit", lambda u: u.quota.size_bytes),
     ("sos_bucket_quota_objects", "The bucket's object limit", lambda u: u.quota.object_count),
     (

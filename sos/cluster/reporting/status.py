@@ -37,6 +37,7 @@ from sos.cluster.health.tolerance import (
 )
 from sos.cluster.local_member import LocalMember
 from sos.cluster.master_keys.status import master_key_status
+from sos.cluster.reporting.history import history_status
 from sos.cluster.reporting.member_status import member_rows, member_views, waiting_nodes
 from sos.cluster.reporting.replication import (
     configured_replication,
@@ -87,6 +88,7 @@ def formed_status(
         counters = view.counters()
         digests = view.digests()
         backups = view.backups()
+        history = history_status(view)
         is_paused = view.get(LIFECYCLE_PAUSES, WHOLE_CLUSTER) is not None
         paused_buckets = len(view.paused_buckets(limit=_PAUSES_COUNTED_MAX))
     waiting = _table(member).waiting
@@ -134,6 +136,7 @@ def formed_status(
         usable_bytes=capacity.usable_bytes,
         last_backup=None if backups.last is None else _backup_status(backups.last, now_ms),
         backups_running=len(backups.holds),
+        history=history,
         lifecycle_paused=is_paused,
         lifecycle_paused_buckets=paused_buckets,
         node_tls=member.consensus.node_tls.status(),

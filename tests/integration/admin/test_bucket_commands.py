@@ -8,6 +8,7 @@ from urllib.parse import quote
 import pytest
 
 from tests.support.cluster.nodes import Cluster
+from tests.support.cluster.objects import metric
 from tests.support.cluster.operator import (
     error_code,
     http_status,
@@ -17,6 +18,7 @@ from tests.support.cluster.operator import (
     run_json,
     s3_client,
 )
+from tests.support.console_client import ConsoleClient
 
 
 @pytest.fixture(scope="module")
@@ -66,6 +68,20 @@ def test_info_and_list_show_usage(node, s3):
     assert row in run_json(node, "bucket", "list")
     assert "8 B," in run(node, "bucket", "info", "usage").stdout
     assert "usage" in run(node, "bucket", "list").stdout
+
+
+def test_info_status_and_metrics_show_what_history_retains(node, s3):
+    s3.create_bucket(Bucket="past")
+    s3.put_object(Bucket="past", Key="a", Body=b"12345")
+    console = ConsoleClient(node).sign_in()
+    assert console.s3("PUT", "past", query="sos-snapshots&name=one").status == 200
+    assert console.s3("PUT", "past", query="sos-history&keep-s=7200").status == 204
+    s3.delete_object(Bucket="past", Key="a")
+
+    assert "1, 5 B retained, keeps every state for 2h" in run(node, "bucket", "info", "past").stdout
+    assert "history: 1 snapshot, 5 B retained" in run(node, "status").stdout
+    assert metric(node, 'sos_bucket_retained_bytes{bucket="past"') == 5
+    assert metric(node, 'sos_bucket_snapshots{bucket="past"') == 1
 
 
 def test_list_spans_pages(node, s3):

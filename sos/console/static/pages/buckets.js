@@ -2,13 +2,13 @@
 
 import { api, session } from "../lib/api.js";
 import { fill, h } from "../lib/dom.js";
-import { formatBytes, formatCount, formatTime } from "../lib/format.js";
+import { formatBytes, formatCount, formatTime, plural } from "../lib/format.js";
 import { icon } from "../lib/icons.js";
 import { denials, disable } from "../lib/permissions.js";
 import { bucketHref } from "../lib/router.js";
 import { badge, button, emptyState, iconButton, load, pageHeader } from "../lib/ui.js";
 import { createBucketDialog, deleteBucketDialog, openBucketDialog } from "./buckets/dialogs.js";
-import { hasUsage, quotaBars } from "./buckets/usage.js";
+import { hasUsage, quotaBars, retainedHint } from "./buckets/usage.js";
 import { filteredTable } from "./shared/filtered-table.js";
 import { stat } from "./shared/widgets.js";
 
@@ -57,7 +57,7 @@ export async function render(container, _params, signal) {
 
 function totals(buckets) {
   const visible = buckets.filter(hasUsage);
-  const sum = (name) => visible.reduce((total, bucket) => total + bucket[name], 0);
+  const sum = (name) => visible.reduce((total, bucket) => total + (bucket[name] ?? 0), 0);
   return (
     visible.length > 0 &&
     h(
@@ -65,7 +65,7 @@ function totals(buckets) {
       { class: "stats tiles" },
       stat("Buckets", formatCount(buckets.length)),
       stat("Objects", formatCount(sum("objects"))),
-      stat("Size", formatBytes(sum("bytes"))),
+      stat("Size", formatBytes(sum("bytes")), retainedHint(sum("retained_bytes"))),
     )
   );
 }
@@ -103,6 +103,7 @@ function nameCell(bucket) {
     h("a", { class: "bucket-link", href: bucketHref(bucket.name) }, icon("bucket"), bucket.name),
     bucket.is_public && badge("Public", "warning"),
     bucket.versioning === "enabled" && badge("Versioned"),
+    bucket.snapshots > 0 && badge(plural(bucket.snapshots, "snapshot")),
     bucket.is_counting && badge("Counting…", "accent"),
     h("div", { class: "slot phone-only" }, quotaBars(bucket)[0]),
   );

@@ -7,7 +7,7 @@ import { plural } from "../../lib/format.js";
 import { bucketHref, navigate } from "../../lib/router.js";
 import { s3 } from "../../lib/s3.js";
 import { toast } from "../../lib/toast.js";
-import { field } from "../../lib/ui.js";
+import { field, notice } from "../../lib/ui.js";
 import { showField } from "../settings/fields.js";
 import { setVersioning } from "../settings/versioning.js";
 import { listAccountNames } from "../shared/listing.js";
@@ -94,11 +94,14 @@ export function deleteBucketDialog(bucket) {
   const report = (text) => fill(progress, text);
   const count = bucket.objects + bucket.versions;
   const contents = count ? `It holds ${plural(count, "object")}, counting old versions.` : "";
+  const hasHistory = bucket.snapshots > 0 || bucket.history_keep_s > 0;
+  const isEmpty = !count && !hasHistory;
   return formDialog({
     title: "Delete bucket",
     content: [
       h("p", {}, "Deleting ", h("b", {}, name), " cannot be undone. ", contents),
-      count > 0 && (session.is_root ? forceLabel : h("p", {}, "Delete its objects first.")),
+      hasHistory && notice("warning", "Its contents include snapshots or a history window."),
+      !isEmpty && (session.is_root ? forceLabel : h("p", {}, "Delete its contents first.")),
       field("Type the bucket's name to confirm", typed),
       progress,
     ],
@@ -106,7 +109,7 @@ export function deleteBucketDialog(bucket) {
     isDanger: true,
     async submit(signal) {
       if (typed.value.trim() !== name) throw new Error(`Type ${name} to confirm.`);
-      if (session.is_root && count > 0 && !force.checked) {
+      if (session.is_root && !isEmpty && !force.checked) {
         throw new Error("The bucket is not empty. Select the option to delete its contents, too.");
       }
       const deletion = session.is_root

@@ -10,6 +10,10 @@ export function hasUsage(bucket) {
   return Number.isFinite(bucket.bytes);
 }
 
+export function retainedHint(bytes) {
+  return bytes > 0 && `History retains ${formatBytes(bytes)}`;
+}
+
 /** Returns one bar for each limit of the quota, the fullest first. */
 export function quotaBars(bucket) {
   if (!hasUsage(bucket)) return [];

@@ -30,6 +30,7 @@ export function summaryPanel() {
         format(status.used_bytes, formatBytes),
         Number.isFinite(status.usable_bytes) && `Room for ${formatBytes(status.usable_bytes)} more`,
       ),
+      status.history?.retained_bytes > 0 && historyStat(status.history),
       backupStat(status),
       nodeTlsStat(status),
     );
@@ -38,6 +39,11 @@ export function summaryPanel() {
   const tiles = h("div", { class: "stats tiles" }, health, figures);
   const showUnknown = () => showHealth(["Unknown", ""], "No answer");
   return { element: tiles, update, showUnknown };
+}
+
+function historyStat({ retained_bytes: bytes, snapshots, is_partial: isPartial }) {
+  const bound = isPartial ? "At least " : "";
+  return stat("History", bound + formatBytes(bytes), bound + plural(snapshots, "snapshot"));
 }
 
 const AGE_UNITS = [[86400, "day"], [3600, "hour"], [60, "minute"]];

@@ -6,7 +6,7 @@ import { fill, h } from "../../lib/dom.js";
 import { formatBytes, formatCount } from "../../lib/format.js";
 import { toast } from "../../lib/toast.js";
 import { button, card, field, notice } from "../../lib/ui.js";
-import { hasUsage, quotaBars } from "../buckets/usage.js";
+import { hasUsage, quotaBars, retainedHint } from "../buckets/usage.js";
 import { stat } from "../shared/widgets.js";
 import { numberInput, numberOf, sizeField } from "./fields.js";
 
@@ -21,7 +21,8 @@ export function quotaCard(bucket, describe) {
       fill(body, usage(bucket));
     });
   const actions = session.is_root && button("Edit quota", { icon: "edit", onclick });
-  const description = "A quota counts old versions and uploaded parts. Deletes always work.";
+  const description =
+    "A quota counts old versions and uploaded parts, but not history. Deletes always work.";
   return card({ title: "Usage and quota", description, actions }, body);
 }
 
@@ -35,7 +36,7 @@ function usage(bucket) {
       "div",
       { class: "stats" },
       stat("Objects", formatCount(bucket.objects)),
-      stat("Size", formatBytes(bucket.bytes)),
+      stat("Size", formatBytes(bucket.bytes), retainedHint(bucket.retained_bytes)),
       stat("Old versions", formatCount(bucket.versions)),
       stat("Unfinished uploads", formatCount(bucket.uploads), partBytes),
     ),

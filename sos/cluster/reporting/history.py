@@ -1,0 +1,35 @@
+"""The cluster's totals of bucket snapshots, and its running rollbacks and forks."""
+
+from __future__ import annotations
+
+from itertools import islice
+from typing import Final
+
+from sos.catalog.rules.history.reads import histories, owning_bucket
+from sos.catalog.rules.task_state import running_tasks
+from sos.catalog.store.views import View
+from sos.cluster.health.status_types import HistoryStatus, TaskStatus
+
+_BUCKETS_COUNTED_MAX: Final = 500  # The status is built on Raft's event loop.
+
+
+def history_status(view: View) -> HistoryStatus:
+    """Add up the counters of the buckets that have history."""
+    owners = list(islice(histories(view), _BUCKETS_COUNTED_MAX + 1))
+    buckets = (owning_bucket(view, owner) for owner in owners[:_BUCKETS_COUNTED_MAX])
+    kept = [bucket.history for bucket in buckets if bucket and bucket.history]
+    return HistoryStatus(
+        snapshots=sum(each.snapshot_count for each in kept),
+        retained_bytes=sum(each.retained_bytes for each in kept),
+        is_partial=len(owners) > _BUCKETS_COUNTED_MAX,
+        tasks=[
+            TaskStatus(
+                kind=task.kind.name.lower(),
+                state=task.phase.name.lower(),
+                bucket=task.bucket,
+                done=task.restored + task.deleted,
+                total=task.total,
+            )
+            for task in running_tasks(view)
+        ],
+    )
