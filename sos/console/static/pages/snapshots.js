@@ -23,7 +23,8 @@ const OPERATIONS = [
 export async function render(container, { bucket, task, key }, signal) {
   const may = await permissions({ bucket }, OPERATIONS, signal);
   const [tasks, content] = [h("div", { class: "stack slot" }), h("div", { class: "stack" })];
-  let state = { snapshots: [], tasks: [] };
+  /** @type {any} The last answer of `listSnapshots`. */
+  let state = { tasks: [] };
 
   async function refresh() {
     try {
