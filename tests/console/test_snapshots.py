@@ -90,6 +90,7 @@ def test_a_refused_rollback_says_why(page, s3, admin, spoiled):
     assert contents(s3, spoiled) == AFTER
 
 
+@pytest.mark.long
 def test_snapshots_are_created_compared_forked_and_deleted(page, s3, spoiled):
     visit(page, f"/buckets/{spoiled}/snapshots")
     click(page, "Create snapshot")

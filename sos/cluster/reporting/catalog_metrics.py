@@ -13,7 +13,6 @@ from typing import Final
 from sos.base.metrics import Metrics
 from sos.catalog.rules.feed.feed_state import feed_setting, recording_bucket, retention_s
 from sos.catalog.rules.task_state import running_tasks
-from sos.catalog.schema import keys, records
 from sos.catalog.schema.backups import BackupState, CompletedBackup
 from sos.catalog.schema.results import BucketUsage
 from sos.catalog.store.changes import event_times_ms, feeds_from
@@ -35,7 +34,7 @@ class BucketMetrics:
     def __init__(self, metrics: Metrics, open_view: Callable[[], View]) -> None:
         self._open_view = open_view
         self._exported: dict[str, BucketUsage] = {}
-        self._resume_key = keys.BUCKET
+        self._resume_after = ""
         for name, help_text, read in _GAUGES:
             metrics.gauges(name, help_text, ("bucket",), partial(self._samples, read))
         self._task_count = 0
@@ -44,13 +43,11 @@ class BucketMetrics:
     def refresh(self) -> None:
         """Select the buckets and read their counters. Call this before each scrape."""
         with self._open_view() as view:
-            rows = list(islice(view.scan_rows(keys.BUCKET, self._resume_key), BUCKETS_EXAMINED_MAX))
-            buckets = [records.decode_bucket(*row) for row in rows]
-            buckets += filter(None, map(view.bucket, self._exported))
+            examined = view.buckets(after=self._resume_after, limit=BUCKETS_EXAMINED_MAX)
+            buckets = [*examined, *filter(None, map(view.bucket, self._exported))]
             usages = {bucket.name: view.usage(bucket) for bucket in buckets}
             self._task_count = len(running_tasks(view))
-        is_at_end = len(rows) < BUCKETS_EXAMINED_MAX
-        self._resume_key = keys.BUCKET if is_at_end else rows[-1][0] + b"\x00"
+        self._resume_after = "" if len(examined) < BUCKETS_EXAMINED_MAX else examined[-1].name
         self._exported = dict(sorted(usages.items(), key=_rank)[:BUCKETS_EXPORTED_MAX])
 
     def _samples(self, read: _Reader) -> list[tuple[tuple[str, ...], float]]:

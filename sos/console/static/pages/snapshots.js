@@ -30,7 +30,8 @@ export async function render(container, { bucket, task, key }, signal) {
     try {
       state = await listSnapshots(bucket, signal, key);
       const rows = state.snapshots.map((snapshot) => ({ bucket, ...snapshot }));
-      const scope = key && notice("info", `Only snapshots that hold ${visible(key)} are listed.`);
+      const caveat = state.history && " The history window may hold it, too.";
+      const scope = key && notice("info", `Showing snapshots that hold ${visible(key)}.`, caveat);
       keepingFocus(content, () => fill(content, figures(state), scope, list(rows, key, control)));
     } catch (error) {
       fill(content, errorState(error, refresh));

@@ -12,8 +12,8 @@ import { request } from "./requests.js";
 
 const POLL_MS = 500;
 const ROLLBACK_EFFECT =
-  "The changes below are undone, so added objects are deleted. Writes are refused meanwhile. " +
-  "SOS first takes a snapshot, with which you can undo the rollback.";
+  "All changes since the snapshot are undone, whatever the filter shows, so added objects are " +
+  "deleted. Writes are refused meanwhile. SOS first takes a snapshot, so you can undo this.";
 
 export function rollbackDialog({ bucket, name }, prefix = "") {
   return formDialog({

@@ -1,6 +1,8 @@
 """The per-bucket gauges have a bounded number of series."""
 
 from sos.base.metrics import Metrics
+from sos.base.features import LEVEL_SNAPSHOTS
+from sos.catalog.schema.bucket_tasks import StartFork
 from sos.catalog.schema.commands import DeleteBucket, SetBucketQuota
 from sos.catalog.schema.model import Quota
 from sos.cluster.reporting.catalog_metrics import (
@@ -8,6 +10,9 @@ from sos.cluster.reporting.catalog_metrics import (
     BUCKETS_EXPORTED_MAX,
     BucketMetrics,
 )
+from sos.cli.operations.status import render
+from sos.cluster.health.status_types import ClusterStatus, to_document
+from sos.cluster.reporting.history import history_status
 from tests.support.samples.catalog import ROOT, create_bucket, put, run
 from tests.support.samples.uploads import open_catalog
 
@@ -35,3 +40,22 @@ def test_nearly_full_and_large_buckets_are_exported_among_many(tmp_path):
         assert scrape("sos_bucket_quota_used_ratio") == {full: 1.0}
         catalog.do(DeleteBucket(access_key=ROOT, bucket=names[0]))
         assert names[0] not in scrape("sos_bucket_objects")
+
+
+def test_an_unfinished_fork_is_reported_as_a_task_and_not_as_a_bucket(tmp_path):
+    metrics = Metrics()
+    with open_catalog(tmp_path, level=LEVEL_SNAPSHOTS) as catalog:
+        catalog.do(create_bucket("source"))
+        catalog.do(put("key", None, bucket="source"))
+        catalog.do(
+            StartFork(access_key=ROOT, bucket="source", target="fork", snapshot=None, now_ms=1)
+        )
+        BucketMetrics(metrics, catalog.store.view).refresh()
+        with catalog.store.view() as view:
+            status = ClusterStatus(cluster_id="c", node="n1", history=history_status(view))
+
+    samples = {sample[1]: sample[4] for sample in metrics.samples()}
+    assert [value for _, value in samples["sos_tasks_running"]] == [1]
+    assert not any("fork" in labels[0] for labels, _ in samples["sos_bucket_bytes"])
+    lines = map(str, render(to_document(status)).renderables)
+    assert "fork of source: applying, 0 of 1 keys" in list(lines)
