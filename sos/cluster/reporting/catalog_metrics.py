@@ -58,7 +58,11 @@ class BucketMetrics:
 def _rank(item: tuple[str, BucketUsage]) -> tuple[float, int, str]:
     name, usage = item
     ratio = _quota_used_ratio(usage) or 0.0
-    return -ratio if ratio >= _NEARLY_FULL else 0.0, -usage.charged_bytes - usage.retained_bytes, name
+    return (
+        -ratio if ratio >= _NEARLY_FULL else 0.0,
+        -usage.charged_bytes - usage.retained_bytes,
+        name,
+    )
 
 
 def _quota_used_ratio(usage: BucketUsage) -> float | None:

@@ -1,17 +1,16 @@
 """The per-bucket gauges have a bounded number of series."""
 
 from sos.base.metrics import Metrics
-from sos.base.features import LEVEL_SNAPSHOTS
 from sos.catalog.schema.bucket_tasks import StartFork
 from sos.catalog.schema.commands import DeleteBucket, SetBucketQuota
 from sos.catalog.schema.model import Quota
+from sos.cli.operations.status import render
+from sos.cluster.health.status_types import ClusterStatus, to_document
 from sos.cluster.reporting.catalog_metrics import (
     BUCKETS_EXAMINED_MAX,
     BUCKETS_EXPORTED_MAX,
     BucketMetrics,
 )
-from sos.cli.operations.status import render
-from sos.cluster.health.status_types import ClusterStatus, to_document
 from sos.cluster.reporting.history import history_status
 from tests.support.samples.catalog import ROOT, create_bucket, put, run
 from tests.support.samples.uploads import open_catalog
@@ -44,7 +43,7 @@ def test_nearly_full_and_large_buckets_are_exported_among_many(tmp_path):
 
 def test_an_unfinished_fork_is_reported_as_a_task_and_not_as_a_bucket(tmp_path):
     metrics = Metrics()
-    with open_catalog(tmp_path, level=LEVEL_SNAPSHOTS) as catalog:
+    with open_catalog(tmp_path) as catalog:
         catalog.do(create_bucket("source"))
         catalog.do(put("key", None, bucket="source"))
         catalog.do(
