@@ -68,9 +68,14 @@ def upgrade(cluster):
         ):
             assert request(node, method, "/plain", query=query).status == 501, query
             # The older release must not take the request for another operation.
-            assert request(cluster.nodes[-1], method, "/plain", query=query).status >= 400, query
+            assert request(cluster.nodes[-1], method, "/plain", query=query).status in (412, 501)
         assert node.status()["level"] == 9
     restart(cluster, cluster.nodes[-1])
+
+
+def delete_versions(s3, bucket):
+    for row in s3.list_object_versions(Bucket=bucket)["Versions"]:
+        s3.delete_object(Bucket=bucket, Key=row["Key"], VersionId=row["VersionId"])
 
 
 def make_history(node):
@@ -78,8 +83,7 @@ def make_history(node):
     s3, expected = s3_client(node), {}
     for bucket in BUCKETS:
         expected[take_snapshot(node, bucket, "first")] = state_of(s3, bucket)
-        for row in s3.list_object_versions(Bucket=bucket)["Versions"]:
-            s3.delete_object(Bucket=bucket, Key=row["Key"], VersionId=row["VersionId"])
+        delete_versions(s3, bucket)
         write_generation(s3, bucket, "upgraded", **SSE_S3)
         expected[bucket] = state_of(s3, bucket)
     run_task(node, "plain", "sos-fork=&target=fork")
@@ -87,7 +91,7 @@ def make_history(node):
 
 
 def lose_a_disk(cluster):
-    """Take away the fullest disk, and wait until each blob has two files again."""
+    """Take away the fullest disk, wait until its blobs have two files, and return its node."""
     disks = {disk: node for node in cluster.nodes for disk in node.blob_disks}
     disk = max(disks, key=lambda one: len(blob_names(one)))
     node, names = disks.pop(disk), blob_names(disk)
@@ -100,6 +104,7 @@ def lose_a_disk(cluster):
         return all(sum(name in held for held in files) >= 2 for name in names)
 
     until(is_repaired, "the disk's blobs are back", WAIT_S)
+    return node
 
 
 def rotate(cluster):
@@ -113,10 +118,33 @@ def rotate(cluster):
         restart(cluster, node)
 
 
+def recover_without(cluster, lost):
+    for node in cluster.nodes:
+        cluster.stop_node(node, deadline_s=WAIT_S)
+    cluster.nodes.remove(lost)
+    survivors = ",".join(node.name for node in cluster.nodes)
+    for node in cluster.nodes:
+        done = sos("recover", node.data, "--only", survivors, "--yes")
+        assert done.returncode == 0, done.stderr
+    cluster.start(ready_s=WAIT_S)
+
+
+def check_rollbacks(node, before):
+    """Roll back across a recovery or a restore, each of which renumbers the log."""
+    expected = dict(before)
+    for bucket in BUCKETS:
+        run_task(node, bucket, "snapshot=first&sos-rollback=")
+        target, undo = call(node, "GET", bucket, "sos-snapshots=")["snapshots"]
+        expected |= {bucket: before[target["alias"]], undo["alias"]: before[bucket]}
+    check(node, expected)
+
+
 def delete_everything(node):
-    for row in s3_client(node).list_buckets()["Buckets"]:
-        done = run(node, "bucket", "delete", row["Name"], "--force", "--yes")
-        assert done.exit_code == 0, (done.output, done.exception)
+    s3 = s3_client(node)
+    for bucket in (row["Name"] for row in s3.list_buckets()["Buckets"]):
+        delete_versions(s3, bucket)
+        for snapshot in call(node, "GET", bucket, "sos-snapshots=")["snapshots"]:
+            call(node, "DELETE", bucket, f"name={snapshot['name']}&sos-snapshots=")
     until(lambda: not referenced_blobs(node), "no blob is referenced", WAIT_S)
 
 
@@ -135,11 +163,13 @@ def test_snapshots_survive_every_maintenance_operation(tmp_path):
         first = cluster.nodes[0]
         expected = make_history(first)
         rotate(cluster)
-        lose_a_disk(cluster)
+        weakest = lose_a_disk(cluster)
         for node in cluster.nodes:
             check(node, expected)
         back_up(first, backup)
         cluster.wait(lambda: have_equal_digests(cluster), "all members agree", deadline_s=WAIT_S)
+        recover_without(cluster, weakest)
+        check_rollbacks(cluster.nodes[0], expected)
 
     with unstarted_node(tmp_path / "new") as cluster:
         (node,) = cluster.nodes
@@ -149,19 +179,11 @@ def test_snapshots_survive_every_maintenance_operation(tmp_path):
         cluster.start(ready_s=WAIT_S)
         sos_json("restore", backup, "--missing", *admin_of(node))
         check(node, expected)
-
-        cluster.stop_node(node, deadline_s=WAIT_S)
-        done = sos("recover", node.data, "--only", node.name, "--yes")
-        assert done.returncode == 0, done.stderr
-        cluster.start(ready_s=WAIT_S)
         for bucket in BUCKETS:
-            run_task(node, bucket, "snapshot=first&sos-rollback=")
-            target, undo = call(node, "GET", bucket, "sos-snapshots=")["snapshots"]
-            expected[undo["alias"]] = expected[bucket]
-            expected[bucket] = expected[f"{bucket}-copy"] = expected[target["alias"]]
+            expected[f"{bucket}-copy"] = expected[f"{bucket}--first-s3alias"]
             words = ("--bucket", bucket, "--snapshot", "first", "--into", f"{bucket}-copy")
             sos_json("restore", backup, *words, *admin_of(node))
-        check(node, expected)
+        check_rollbacks(node, expected)
         delete_everything(node)
         cluster.stop_node(node, deadline_s=WAIT_S)
         done = sos("verify", node.data)
