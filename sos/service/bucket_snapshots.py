@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-import time
 from contextlib import contextmanager, suppress
+from datetime import UTC, datetime
 from itertools import islice
 from typing import TYPE_CHECKING, Final, NamedTuple, TypeVar
 
@@ -215,8 +215,8 @@ class SnapshotService:
         return invocations.of_call(call.invocation, call.access_key, call.bucket, arguments, now_ms)
 
     def _new_name(self, kind: str) -> str:
-        stamp = time.strftime("%Y%m%d-%H%M%S", time.gmtime(self._clock.wall_ms() // 1000))
-        return f"{kind}-{stamp}-{self._ids.random_bytes(3).hex()}"
+        now = datetime.fromtimestamp(self._clock.wall_ms() // 1000, UTC)
+        return f"{kind}-{now:%Y%m%d-%H%M%S}-{self._ids.random_bytes(3).hex()}"
 
 
 @contextmanager

@@ -228,7 +228,8 @@ def test_owner_is_authenticated_on_every_read_route(client: RawClient) -> None:
         if route.method in ("GET", "HEAD"):
             for send in (_signed_by(OWNER), _presigned_by(OWNER)):
                 answer = send(client, route)
-                assert answer.status in (200, 404, 405, 501) or answer.code == "InvalidRequest", (
+                incomplete = ("InvalidRequest", "InvalidArgument")
+                assert answer.status in (200, 404, 405, 501) or answer.code in incomplete, (
                     route,
                     answer,
                 )

@@ -6,6 +6,8 @@ from urllib.parse import parse_qsl
 
 import pytest
 
+from sos.catalog.schema.identities import IdentityKind
+from sos.s3.access.explain import explain
 from tests.integration.access.test_access_races import add_guest
 from tests.integration.access.test_cross_account import OWNED_BY_WRITERS, Bucket
 from tests.support.cluster.identity import allow, policy
@@ -79,11 +81,28 @@ def test_alias_reads_lists_and_copies_the_past(past):
     assert element(past.ask("GET /ALIAS/in/gone?tagging"), "Value") == "b"
     listing = past.ask("GET /ALIAS?list-type=2")
     assert (element(listing, "Key"), element(listing, "KeyCount")) == ("in/gone", "2")
-    upload = element(past.ask("POST /BUCKET/big?uploads"), "UploadId")
-    assert past.ask(f"PUT /BUCKET/big?partNumber=1&uploadId={upload} ALIAS/in/gone").status == 200
     assert past.ask("PUT /BUCKET/in/gone ALIAS/in/gone").status == 200
     changes = past.json("GET /BUCKET?sos-diff&from=s")["changes"]
     assert changes == [{"key": "new", "change": "added", "size": 1}]
+
+
+def test_multipart_version_is_copied_back_after_its_permanent_deletion(past):
+    enabled = b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>"
+    assert past.set("versioning", enabled) == 200
+    upload = element(past.ask("POST /BUCKET/big?uploads"), "UploadId")
+    etag = element(
+        past.ask(f"PUT /BUCKET/big?partNumber=1&uploadId={upload} ALIAS/in/gone"), "ETag"
+    )
+    part = f"<Part><PartNumber>1</PartNumber><ETag>{etag}</ETag></Part>"
+    body = f"<CompleteMultipartUpload>{part}</CompleteMultipartUpload>".encode()
+    done = past.owner.request("POST", f"/{past.name}/big", query=[("uploadId", upload)], body=body)
+    alias = past.json("PUT /BUCKET?sos-snapshots&name=t")["alias"]
+    version = dict(done.headers)["x-amz-version-id"]
+    assert past.ask(f"DELETE /BUCKET/big?versionId={version}").status == 204
+    old = past.ask(f"GET /{alias}/big")
+    assert (old.body, dict(old.headers).get("x-amz-version-id")) == (b"x", None)
+    assert past.ask(f"PUT /BUCKET/big {alias}/big").status == 200
+    assert past.ask("GET /BUCKET/big").body == b"x"
 
 
 def test_lists_and_diffs_have_pages(past):
@@ -254,6 +273,26 @@ def test_condition_on_a_copy_source_covers_aliases(past, ids):
     user = ids.user(EVERYTHING, allow("s3:PutObject", Effect="Deny", Condition=condition))
     assert past.ask("PUT /BUCKET/k ALIAS/in/gone", user).status == 403
     assert past.ask("PUT /BUCKET/k ALIAS/kept", user).status == 200
+
+
+def test_rollback_and_fork_need_the_permissions_of_their_writes(past, ids):
+    rollback, fork = "POST /BUCKET?sos-rollback&snapshot=s", "POST /BUCKET?sos-fork&target=BUCKET-f"
+    assert past.set("ownershipControls", OWNED_BY_WRITERS) == 200
+    for line, action in (
+        (rollback, "s3:putobject"),
+        (rollback, "s3:deleteobject"),
+        (fork, "s3:createbucket"),
+        (fork, "s3:putbucketownershipcontrols"),
+    ):
+        user = ids.user(EVERYTHING, allow(action, Effect="Deny"))
+        assert f"needs {action}" in element(past.ask(line, user), "Message")
+
+
+def test_explain_knows_the_actions(past, ids, endpoint):
+    user = ids.identity(IdentityKind.USER, allow(["s3:*", READ], past.arn))
+    with endpoint.store.view() as view:
+        assert explain(view, user, READ, past.name, {}, now_ms=1).is_allowed
+        assert not explain(view, user, DELETE, past.name, {}, now_ms=1).is_allowed
 
 
 def test_old_acl_grants_nothing(past):
