@@ -104,6 +104,9 @@ _LAZY: Final = {
     "session": _Lazy(
         "identity.role", "session", "Rotate the seal of temporary credentials, or end all sessions."
     ),
+    "snapshot": _Lazy(
+        "buckets.snapshot", "snapshot", "Keep, compare and return to past states of a bucket."
+    ),
     "status": _Lazy("operations.status", "status", "Show the cluster as one node sees it."),
     "trace": _Lazy("trace.command", "trace", "Print the S3 requests of all nodes as they finish."),
     "user": _Lazy("identity.user", "user", "Manage users, their policies and their access keys."),
@@ -120,7 +123,7 @@ _LAZY: Final = {
 _TASKS: Final = {
     "Run a node": ("serve", "demo", "minio", "config"),
     "Monitor": ("status", "doctor", "trace", "scrub"),
-    "Manage buckets": ("bucket", "lifecycle", "watch", "webhook"),
+    "Manage buckets": ("bucket", "snapshot", "lifecycle", "watch", "webhook"),
     "Control access": ("key", "user", "group", "policy", "role", "session", "issuer", "account"),
     "Encrypt": ("encryption", "master-key"),
     "Change the cluster": ("member", "disk", "cluster", "compact"),

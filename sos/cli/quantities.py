@@ -1,9 +1,10 @@
-"""The types of options that take a size, a count or a duration."""
+"""The types of options that take a size, a count, a duration or a time."""
 
 from __future__ import annotations
 
 import re
 from collections.abc import Callable
+from datetime import datetime
 from typing import Final, cast
 
 import click
@@ -50,6 +51,20 @@ def _parse_duration_s(text: str) -> int:
     return seconds
 
 
+def _parse_past_time_s(text: str) -> int:
+    """Return a Unix time, or a negative age, which the node subtracts from its own clock."""
+    if _DURATION_PART.match(text):
+        return -_parse_duration_s(text.removesuffix(" ago"))
+    try:
+        moment = datetime.fromisoformat(text)
+        first_s, second_s = (moment.replace(fold=fold).timestamp() for fold in (0, 1))
+    except (ValueError, OverflowError, OSError):
+        raise ValueError('expected an age such as 10m, or a time as "2027-01-05 14:30"') from None
+    if first_s != second_s:
+        raise ValueError("the clocks changed at that time, so add an offset such as +01:00")
+    return max(0, int(first_s))
+
+
 def format_duration(seconds: int) -> str:
     """Return a positive duration in the form that ``DURATION_S`` parses, such as 1d12h."""
     text = ""
@@ -62,3 +77,4 @@ def format_duration(seconds: int) -> str:
 SIZE_LIMIT: Final = _Quantity("size", _parse_size)
 COUNT_LIMIT: Final = _Quantity("n", _parse_count)
 DURATION_S: Final = _Quantity("duration", _parse_duration_s)
+PAST_TIME_S: Final = _Quantity("time", _parse_past_time_s)

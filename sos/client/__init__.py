@@ -1,4 +1,4 @@
-"""Transactions and the change feed of SOS, through a boto3 client.
+"""The transactions, change feed and snapshots of SOS, through a boto3 client.
 
 The public API is the names in ``__all__``; see docs/guides/python-client.md. Modules whose names
 start with an underscore may change. This package imports nothing of the server.
@@ -18,8 +18,10 @@ from sos.client._errors import (
     ConditionFailed,
     CursorExpired,
     OperationRefused,
+    TaskRefused,
     UnexpectedResponse,
 )
+from sos.client._snapshots import Difference, HistoryStatus, Snapshot, Snapshots, Task
 from sos.client._transactions import (
     Condition,
     Copy,
@@ -41,7 +43,9 @@ __all__ = [
     "Copy",
     "CursorExpired",
     "Delete",
+    "Difference",
     "Event",
+    "HistoryStatus",
     "IfAbsent",
     "IfMatch",
     "Move",
@@ -49,6 +53,10 @@ __all__ = [
     "OperationRefused",
     "Put",
     "Result",
+    "Snapshot",
+    "Snapshots",
+    "Task",
+    "TaskRefused",
     "UnexpectedResponse",
     "Version",
 ]

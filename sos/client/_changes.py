@@ -2,27 +2,15 @@
 
 from __future__ import annotations
 
-import random
-import time
 from collections import deque
 from collections.abc import Mapping
 from dataclasses import dataclass
 from datetime import datetime
 from typing import Any, Final, Literal, NamedTuple, Self
 
-from botocore import exceptions
-
 from sos.client._transport import Request, Transport
 
 _WAIT_S_MAX: Final = 20.0  # Proxies commonly close a connection after 30 or 60 silent seconds.
-_FIRST_PAUSE_S: Final = 0.1
-_PAUSE_S_MAX: Final = 2.0
-_TRANSIENT_STATUSES: Final = frozenset({408, 429, 500, 502, 503, 504})
-_NETWORK_ERRORS: Final = (
-    exceptions.ConnectionError,
-    exceptions.HTTPClientError,
-    exceptions.IncompleteReadError,
-)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -84,7 +72,7 @@ class Changes:
         timeout_s = transport.read_timeout_s
         self._wait_s = _WAIT_S_MAX if timeout_s is None else min(_WAIT_S_MAX, timeout_s / 2)
         self._cursor = after
-        self._page = self._request(after, wait_s=0)
+        self._page = transport.send(self._request(after, wait_s=0), _parse_page)
         self._unread = deque(self._page.events)
 
     @property
@@ -121,34 +109,17 @@ class Changes:
 
     def _read_page(self) -> None:
         after = self._page.cursor
-        page = self._request_with_retries(after, self._wait_s if self._follows else 0)
+        request = self._request(after, self._wait_s if self._follows else 0)
+        # An immediate response ends an outage, so the next one has a new deadline.
+        retry = self._request(after, wait_s=0)
+        page = self._transport.send_with_retries(request, _parse_page, self._reconnect_s, retry)
         self._cursor, self._page, self._unread = after, page, deque(page.events)
 
-    def _request_with_retries(self, after: str, wait_s: float) -> _Page:
-        deadline_s, pause_s = None, _FIRST_PAUSE_S
-        while True:
-            try:
-                return self._request(after, wait_s)
-            except (exceptions.ClientError, *_NETWORK_ERRORS) as error:
-                deadline_s = deadline_s or time.monotonic() + self._reconnect_s
-                if not _is_transient(error) or time.monotonic() >= deadline_s:
-                    raise
-            time.sleep(pause_s * random.uniform(0.5, 1))  # noqa: S311 - only jitter
-            pause_s = min(2 * pause_s, _PAUSE_S_MAX)
-            wait_s = 0  # An immediate response ends the outage, so the next one has a new deadline.
-
-    def _request(self, after: str | None, wait_s: float) -> _Page:
+    def _request(self, after: str | None, wait_s: float) -> Request:
         query = {"sos-changes": "", "prefix": self._prefix, "wait": f"{wait_s:.3f}"}
         if after is not None:
             query["after"] = after
-        request = Request(name="Changes", method="GET", bucket=self._bucket, query=query)
-        return self._transport.send(request, _parse_page)
-
-
-def _is_transient(error: Exception) -> bool:
-    if isinstance(error, exceptions.ClientError):
-        return error.response["ResponseMetadata"]["HTTPStatusCode"] in _TRANSIENT_STATUSES
-    return True
+        return Request(name="Changes", method="GET", bucket=self._bucket, query=query)
 
 
 def _parse_page(document: Mapping[str, Any]) -> _Page:

@@ -6,12 +6,13 @@ import secrets
 from collections.abc import Iterable
 
 from sos.client._changes import Changes
+from sos.client._snapshots import Snapshots
 from sos.client._transactions import Condition, Operation, Result, encode_transaction, parse_results
 from sos.client._transport import Request, Transport
 
 
 class Client:
-    """Adds transactions and the change feed to ``s3``, a boto3 S3 client.
+    """Adds transactions, the change feed and snapshots to ``s3``, a boto3 S3 client.
 
     Requests use the endpoint, credentials, addressing style, TLS settings and retries of ``s3``.
     Threads may share a ``Client``.
@@ -75,3 +76,7 @@ class Client:
             follow=follow,
             reconnect_s=reconnect_s,
         )
+
+    def snapshots(self, bucket: str) -> Snapshots:
+        """Return the methods for the bucket's snapshots, history, rollbacks and forks."""
+        return Snapshots(self._transport, bucket)

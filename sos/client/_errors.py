@@ -39,6 +39,10 @@ class ChangeFeedNotEnabled(_Error):
     """The bucket records no events. ``sos bucket changes enable`` turns the feed on."""
 
 
+class TaskRefused(_Error):
+    """SOS refused a rollback or a fork after checking its objects, so it changed nothing."""
+
+
 class UnexpectedResponse(_Error):
     """The endpoint reported success without the expected document, so it is probably not SOS."""
 

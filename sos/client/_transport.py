@@ -9,18 +9,28 @@ The handlers leave the application's own calls of GetBucketPolicy unchanged.
 from __future__ import annotations
 
 import json
+import random
+import time
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import Any, Final, TypeVar, cast
 from urllib.parse import quote, urlencode
 
-from botocore.exceptions import ClientError
+from botocore import exceptions
 
 from sos.client._errors import UnexpectedResponse, error_from
 
 Parsed = TypeVar("Parsed")
 
 _PARAMETER: Final = "SosRequest"
+_FIRST_PAUSE_S: Final = 0.1
+_PAUSE_S_MAX: Final = 2.0
+_TRANSIENT_STATUSES: Final = frozenset({408, 429, 500, 502, 503, 504})
+_NETWORK_ERRORS: Final = (
+    exceptions.ConnectionError,
+    exceptions.HTTPClientError,
+    exceptions.IncompleteReadError,
+)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -32,6 +42,7 @@ class Request:
     bucket: str
     query: Mapping[str, str]
     body: bytes = b""
+    release: str = "0.5.0"  # The first release that has the operation.
 
 
 class Transport:
@@ -55,14 +66,41 @@ class Transport:
         """Send the request, and parse its JSON response. Raises: botocore's exceptions."""
         try:
             response = self._s3.get_bucket_policy(Bucket=request.bucket, **{_PARAMETER: request})
-        except ClientError as error:
+        except exceptions.ClientError as error:
             raise error_from(error.response, request.name, type(error)) from None
+        is_empty = response["ResponseMetadata"]["HTTPStatusCode"] == 204
         try:
-            return parse(json.loads(response["Policy"]))
+            return parse({} if is_empty else json.loads(response["Policy"]))
         except (KeyError, TypeError, ValueError) as error:
-            message = "Check that the endpoint is the S3 port of SOS 0.5.0 or later."
+            message = f"Check that the endpoint is the S3 port of SOS {request.release} or later."
             response["Error"] = {"Code": "UnexpectedResponse", "Message": message}
             raise UnexpectedResponse(response, request.name) from error
+
+    def send_with_retries(
+        self,
+        request: Request,
+        parse: Callable[[Any], Parsed],
+        reconnect_s: float,
+        retry: Request | None = None,
+    ) -> Parsed:
+        """Send a read. While the node is unavailable, repeat it or ``retry``, up to a deadline."""
+        deadline_s, pause_s = None, _FIRST_PAUSE_S
+        while True:
+            try:
+                return self.send(request, parse)
+            except (exceptions.ClientError, *_NETWORK_ERRORS) as error:
+                deadline_s = deadline_s or time.monotonic() + reconnect_s
+                if not _is_transient(error) or time.monotonic() >= deadline_s:
+                    raise
+            time.sleep(pause_s * random.uniform(0.5, 1))  # noqa: S311 - only jitter
+            pause_s = min(2 * pause_s, _PAUSE_S_MAX)
+            request = retry or request
+
+
+def _is_transient(error: Exception) -> bool:
+    if isinstance(error, exceptions.ClientError):
+        return error.response["ResponseMetadata"]["HTTPStatusCode"] in _TRANSIENT_STATUSES
+    return True
 
 
 def _take_request(params: dict[str, Any], context: dict[str, Any], **_: object) -> None:

@@ -106,7 +106,7 @@ class SharedNode:
         try:
             for bucket in self._s3.list_buckets()["Buckets"]:
                 self._remove_bucket(bucket["Name"])
-        except (ClientError, BotoCoreError, ResponseParserError):
+        except (ClientError, BotoCoreError, ResponseParserError, ClusterError):
             self.cluster._replace_single_node()  # noqa: SLF001 - private to this package
 
     def _remove_bucket(self, name: str) -> None:
@@ -125,7 +125,12 @@ class SharedNode:
         if rows:
             versions = [{"Key": row["Key"], "VersionId": row["VersionId"]} for row in rows]
             s3.delete_objects(Bucket=name, Delete={"Objects": versions, "Quiet": True})
-        s3.delete_bucket(Bucket=name)
+        try:
+            s3.delete_bucket(Bucket=name)
+        except ClientError:
+            if page["IsTruncated"]:
+                raise
+            self.cluster._delete_bucket(name)  # noqa: SLF001 - this also deletes snapshots
 
     def warn_about_earlier_clients(self) -> None:
         """Warn if boto3 clients of another S3 exist, because no variable can redirect them."""

@@ -5,7 +5,7 @@ pytest loads this module in every run, so everything else is imported only when 
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing
 from typing import TYPE_CHECKING, Any, Final
 
@@ -143,6 +143,21 @@ def sos_s3(_sos_shared_node: SharedNode, monkeypatch: pytest.MonkeyPatch) -> Ite
     _sos_shared_node.redirect_sdks(monkeypatch)
     with _sos_shared_node.for_one_test(), closing(_sos_shared_node.cluster.client()) as client:
         yield client
+
+
+@pytest.fixture
+def sos_fork(sos_s3: object) -> Callable[..., str]:
+    """``sos_fork(bucket, *, name=None, snapshot=None)`` returns a fork's name, for one test."""
+    import secrets
+
+    from sos.client import Client
+
+    def fork(bucket: str, *, name: str | None = None, snapshot: str | None = None) -> str:
+        name = f"fork-{secrets.token_hex(8)}" if name is None else name
+        Client(sos_s3).snapshots(bucket).fork(name, snapshot=snapshot)
+        return name
+
+    return fork
 
 
 @pytest.fixture

@@ -12,6 +12,7 @@ from sos.admin.messages import JsonObject
 from sos.base.bucket_names import check_bucket_name
 from sos.base.errors import SosError
 from sos.base.units import format_bytes
+from sos.cli.buckets.snapshot import fork, history
 from sos.cli.credentials import data_option, list_as_root, request_as_root
 from sos.cli.options import TRIMMED, Function, admin_option, fail
 from sos.cli.progress import LiveLine
@@ -45,6 +46,10 @@ _name_argument = click.argument("name", type=TRIMMED, callback=_check_name)
 @click.group()
 def bucket() -> None:
     """Show, create, delete and configure the buckets of every account."""
+
+
+bucket.add_command(fork)
+bucket.add_command(history)
 
 
 @bucket.command("list")
@@ -120,7 +125,7 @@ def create(admin: Address, data: str | None, as_json: bool, account: str | None,
 
 @bucket.command()
 @_common_options
-@click.option("--force", is_flag=True, help="Also delete all objects, versions and delete markers.")
+@click.option("--force", is_flag=True, help="Also delete all objects, versions and snapshots.")
 @_name_argument
 def delete(admin: Address, data: str | None, as_json: bool, force: bool, name: str) -> None:
     """Delete the bucket NAME and its unfinished uploads.

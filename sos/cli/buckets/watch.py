@@ -4,27 +4,21 @@ from __future__ import annotations
 
 import asyncio
 import json
-import os
 from contextlib import suppress
-from dataclasses import replace
 from typing import Final
 
 import click
 import msgspec
 
-from sos.admin.endpoint import client_context
 from sos.base.backoff import Backoff
 from sos.base.bucket_names import check_bucket_name
 from sos.base.log_text import printable
-from sos.cli.credentials import data_option
+from sos.cli.buckets.s3_endpoint import endpoint_options, s3_settings
 from sos.cli.live_output import PIPE_CHECK_S, is_output_closed, note
-from sos.cli.local_node import default_directory
 from sos.cli.options import TRIMMED, fail
-from sos.config import root_keys_file
-from sos.config.addresses_file import read_addresses
 from sos.tools.transfer.s3_client import RetryPolicy, S3Client
 from sos.tools.transfer.s3_replies import S3Refused, S3Unreachable
-from sos.tools.transfer.s3_settings import NoEndpoint, S3Settings, settings_from_environment
+from sos.tools.transfer.s3_settings import S3Settings
 
 _WAIT_S: Final = 20
 _FIRST_PAUSE_S: Final = 0.1
@@ -53,13 +47,7 @@ class _Page(msgspec.Struct):
 
 @click.command()
 @click.argument("bucket", type=TRIMMED)
-@click.option(
-    "--endpoint",
-    metavar="URL",
-    type=TRIMMED,
-    help="The S3 endpoint of any node. [default: AWS_ENDPOINT_URL, else SOS_DATA's node]",
-)
-@data_option
+@endpoint_options
 @click.option("--prefix", metavar="PREFIX", default="", help="Print only keys with this prefix.")
 @click.option(
     "--after",
@@ -94,7 +82,7 @@ def watch(
         raise click.UsageError(str(error)) from error
     if after == "":
         raise click.UsageError("--after needs a cursor, or `now`")
-    settings = _settings(endpoint, data)
+    settings = s3_settings(endpoint, data)
     watcher = _Watcher(bucket, prefix, after, follows=not no_follow, as_json=as_json)
     try:
         asyncio.run(watcher.run(settings))
@@ -102,33 +90,6 @@ def watch(
         if watcher.cursor is not None:
             note(f"interrupted; to continue, add --after {watcher.cursor}")
         raise SystemExit(130) from None
-
-
-def _settings(endpoint: str | None, data: str | None) -> S3Settings:
-    """``--data`` overrides the AWS variables and profile, which override SOS_DATA."""
-    if data is None:
-        try:
-            return settings_from_environment(endpoint, os.environ, uses_proxy=False)
-        except NoEndpoint:
-            if (data := default_directory()) is None:
-                raise
-    if (node := read_addresses(data)) is None:
-        fail(f"no node's address can be read from {data!r}: set AWS_ENDPOINT_URL instead", 2)
-    try:
-        root = root_keys_file.read_file(data)
-    except (OSError, ValueError):
-        fail(f"no root keys can be read from {data!r}: set the AWS variables instead", 2)
-    variables = {
-        "AWS_ACCESS_KEY_ID": root.access_key,
-        "AWS_SECRET_ACCESS_KEY": root.secret_key,
-        "AWS_REGION": node.region,
-        "AWS_CA_BUNDLE": os.environ.get("AWS_CA_BUNDLE", ""),
-    }
-    settings = settings_from_environment(endpoint or node.s3_url, variables, uses_proxy=False)
-    if node.s3_certificate and not endpoint:
-        with suppress(ValueError):  # The usual authorities apply if the file is not readable.
-            return replace(settings, tls=client_context(node.s3_certificate))
-    return settings
 
 
 class _Watcher:

@@ -1,0 +1,251 @@
+"""`sos snapshot`, `sos bucket fork` and `sos bucket history`: the past states of a bucket."""
+
+from __future__ import annotations
+
+import functools
+import json
+import shlex
+from collections import Counter
+from collections.abc import Callable, Iterator
+from datetime import UTC, datetime
+from operator import itemgetter
+from typing import NamedTuple
+
+import click
+from rich.console import Console
+
+from sos.admin.client import for_terminal
+from sos.admin.messages import JsonObject
+from sos.base.units import format_bytes
+from sos.cli.buckets.arguments import BUCKET, KEY_TEXT, SNAPSHOT
+from sos.cli.buckets.s3_endpoint import endpoint_options, s3_settings
+from sos.cli.buckets.snapshot_api import SnapshotApi, connect, describe_task
+from sos.cli.options import confirm
+from sos.cli.progress import LiveLine
+from sos.cli.quantities import COUNT_LIMIT, DURATION_S, PAST_TIME_S, format_duration
+from sos.cli.text import columns
+
+
+class _Output(NamedTuple):
+    """What a command prints with and without ``--json``."""
+
+    document: object
+    lines: list[str]
+
+
+def _on_bucket(function: Callable[..., _Output]) -> Callable[..., None]:
+    """Add BUCKET and the shared options, pass the bucket's API, and print the output."""
+
+    @click.argument("bucket", type=BUCKET)
+    @endpoint_options
+    @click.option("--json", "as_json", is_flag=True, help="Print JSON.")
+    @functools.wraps(function)
+    def command(
+        bucket: str, endpoint: str | None, data: str | None, as_json: bool, **flags: object
+    ) -> None:
+        with connect(s3_settings(endpoint, data), bucket) as api:
+            document, lines = function(api, **flags)
+        text = json.dumps(document, indent=2) if as_json else "\n".join(map(for_terminal, lines))
+        click.echo(text)
+
+    return command
+
+
+_prefix_option = click.option(
+    "--prefix", type=KEY_TEXT, help="Only keys that start with this text. It has no wildcards."
+)
+
+
+@click.group()
+def snapshot() -> None:
+    """Keep, compare and return to past states of a bucket.
+
+    The node and the keys come from --data, else from the AWS variables, else from SOS_DATA. See
+    also `sos bucket history` and `sos bucket fork`.
+    """
+
+
+@snapshot.command()
+@_on_bucket
+@click.argument("name", type=SNAPSHOT)
+@click.option(
+    "--at",
+    "at_s",
+    type=PAST_TIME_S,
+    help='A past state that `sos bucket history` keeps: an age such as 10m, or "2027-01-05 14:30". '
+    "A time without Z or an offset is in this machine's time zone.",
+)
+def create(api: SnapshotApi, name: str, at_s: int | None) -> _Output:
+    """Keep the current objects of BUCKET as the snapshot NAME."""
+    arguments: JsonObject = {"name": name}
+    if at_s is not None:
+        arguments |= {"ago-s": -at_s} if at_s < 0 else {"at-ms": at_s * 1000}
+    row = api.change("PUT", "snapshots", arguments)
+    created = f"created the snapshot {name} of {api.bucket} as of {_local_time(row['time_ms'])}"
+    return _Output(row, [created, f"any S3 client reads it at s3://{row['alias']}/"])
+
+
+@snapshot.command("list")
+@_on_bucket
+def list_snapshots(api: SnapshotApi) -> _Output:
+    """Show the snapshots of BUCKET, the space that they retain, and running operations."""
+    listing = _listing(api)
+    lines = _table(listing) or [f"no snapshots: `sos snapshot create {api.bucket} NAME` takes one"]
+    facts = [
+        ("retained", format_bytes(listing["retained_bytes"])),
+        ("history", _window(listing["history"])),
+        ("schedule", _schedule(listing["schedule"])),
+        *(("running", describe_task(task)) for task in listing["tasks"]),
+    ]
+    return _Output(listing, [*lines, "", *columns(facts)])
+
+
+@snapshot.command()
+@_on_bucket
+@click.argument("key", type=KEY_TEXT)
+def find(api: SnapshotApi, key: str) -> _Output:
+    """Show the snapshots of BUCKET that hold an object with exactly this KEY."""
+    listing = _listing(api, key)
+    lines = _table(listing) or [f"no snapshot of {api.bucket} holds {key!r}"]
+    if listing["history"]:
+        lines.append(f"the bucket's history may hold the key: it {_window(listing['history'])}")
+    return _Output(listing, lines)
+
+
+@snapshot.command()
+@_on_bucket
+@click.argument("name", type=SNAPSHOT)
+def delete(api: SnapshotApi, name: str) -> _Output:
+    """Delete the snapshot NAME of BUCKET. Objects that only this snapshot holds are lost."""
+    api.change("DELETE", "snapshots", {"name": name})
+    return _Output({"name": name}, [f"deleted the snapshot {name} of {api.bucket}"])
+
+
+@snapshot.command()
+@_on_bucket
+@click.argument("old", type=SNAPSHOT)
+@click.argument("new", type=SNAPSHOT, required=False)
+@_prefix_option
+def diff(api: SnapshotApi, old: str, new: str | None, prefix: str | None) -> _Output:
+    """Show the keys that differ between the snapshot OLD and the snapshot NEW, or the present."""
+    changes = sorted(_changes(api, old, new, prefix), key=itemgetter("key"))
+    lines = [f"{row['change']:7}  {format_bytes(row['size']):>10}  {row['key']}" for row in changes]
+    return _Output(changes, lines or [f"no differences{_under(prefix)}"])
+
+
+@snapshot.command()
+@_on_bucket
+@click.argument("name", type=SNAPSHOT)
+@_prefix_option
+@click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
+def rollback(api: SnapshotApi, name: str, prefix: str | None, yes: bool) -> _Output:
+    """Return BUCKET to the snapshot NAME. This also deletes the objects that were added since.
+
+    SOS first takes a snapshot with which the rollback can be undone. Readers see the old state or
+    the new one, and writes to the affected range get 503 meanwhile.
+    """
+    scope = f"{api.bucket}{_under(prefix)}"
+    if not yes:
+        if click.get_current_context().params["as_json"]:
+            raise click.UsageError("--json needs --yes")
+        counts = Counter(row["change"] for row in _changes(api, name, None, prefix))
+        if not counts:
+            return _Output(None, [f"nothing to roll back: {scope} does not differ from {name}"])
+        confirm(
+            f"This restores {counts['deleted']:,} deleted and {counts['changed']:,} changed "
+            f"object(s), and deletes {counts['added']:,} added since. Roll back {scope} to {name}?"
+        )
+    task = api.run_task("rollback", {"snapshot": name, "prefix": prefix})
+    undo = ["sos", "snapshot", "rollback", api.bucket, task["undo_snapshot"]]
+    for flag in ("prefix", "endpoint", "data"):
+        if value := click.get_current_context().params[flag]:
+            undo += [f"--{flag}", value]
+    effect = f"restored {task['restored']:,} and deleted {task['deleted']:,} object(s)"
+    return _Output(task, [f"rolled back {scope} to {name}: {effect}", f"undo: {shlex.join(undo)}"])
+
+
+@snapshot.command()
+@_on_bucket
+@click.option("--every", "every_s", type=DURATION_S, help="The interval, such as 1h or 1d.")
+@click.option("--keep", type=COUNT_LIMIT, help="How many scheduled snapshots to keep.")
+@click.option("--off", is_flag=True, help="End the schedule. Its snapshots stay.")
+def schedule(api: SnapshotApi, every_s: int | None, keep: int | None, off: bool) -> _Output:
+    """Set or show the schedule of regular snapshots of BUCKET."""
+    if (every_s is None) != (keep is None) or (off and every_s):
+        raise click.UsageError("give both --every and --keep, or only --off")
+    if off or every_s:
+        api.change("PUT", "schedule", {"every-s": every_s or 0, "keep": keep})
+        plan = None if off else {"every_s": every_s, "keep": keep}
+    else:
+        plan = api.overview()["schedule"]
+    return _Output({"schedule": plan}, [f"schedule of {api.bucket}: {_schedule(plan)}"])
+
+
+@click.command()
+@_on_bucket
+@click.option("--keep", "keep_s", type=DURATION_S, help="How long to keep each state, such as 7d.")
+@click.option("--off", is_flag=True, help="Discard the states that no snapshot holds.")
+def history(api: SnapshotApi, keep_s: int | None, off: bool) -> _Output:
+    """Set or show how long BUCKET keeps every past state, for `sos snapshot create --at`."""
+    if off and keep_s:
+        raise click.UsageError("--off contradicts --keep: give one or the other")
+    if off or keep_s:
+        api.change("PUT", "history", {"keep-s": keep_s or 0})
+    window = api.overview()["history"]
+    return _Output({"history": window}, [f"history of {api.bucket}: {_window(window)}"])
+
+
+@click.command()
+@_on_bucket
+@click.argument("new", type=BUCKET)
+@click.option("--snapshot", "name", type=SNAPSHOT, help="Fork this snapshot, not the present.")
+def fork(api: SnapshotApi, new: str, name: str | None) -> _Output:
+    """Create the private, independent bucket NEW with the objects of BUCKET, copying no data."""
+    task = api.run_task("fork", {"target": new, "snapshot": name})
+    source = f"the snapshot {name} of {api.bucket}" if name else api.bucket
+    return _Output(task, [f"created {new} with {task['restored']:,} object(s) from {source}"])
+
+
+def _listing(api: SnapshotApi, key: str | None = None) -> JsonObject:
+    listing, *rest = api.pages("snapshots", {"key": key})
+    listing["snapshots"] += [row for page in rest for row in page["snapshots"]]
+    del listing["next"]
+    return listing
+
+
+def _changes(
+    api: SnapshotApi, old: str, new: str | None, prefix: str | None
+) -> Iterator[JsonObject]:
+    count = 0
+    with LiveLine(Console(stderr=True)) as line:
+        for page in api.pages("diff", {"from": old, "to": new, "prefix": prefix}):
+            yield from page["changes"]
+            count += len(page["changes"])
+            line.show(f"found {count:,} difference(s)")
+
+
+def _table(listing: JsonObject) -> list[str]:
+    rows = [
+        (row["name"], _local_time(row["time_ms"]), row["creator"] or "-", f"s3://{row['alias']}/")
+        for row in listing["snapshots"]
+    ]
+    return columns([("name", "state of", "creator", "read at"), *rows]) if rows else []
+
+
+def _window(window: JsonObject | None) -> str:
+    if window is None:
+        return "off"
+    oldest = _local_time(window["since_ms"] + 999)  # The first whole second that --at accepts.
+    return f"keeps every state for {format_duration(window['keep_s'])}, now back to {oldest}"
+
+
+def _schedule(plan: JsonObject | None) -> str:
+    return f"every {format_duration(plan['every_s'])}, keeps {plan['keep']:,}" if plan else "off"
+
+
+def _under(prefix: str | None) -> str:
+    return f" under {prefix!r}" if prefix else ""
+
+
+def _local_time(time_ms: int) -> str:
+    return datetime.fromtimestamp(time_ms // 1000, UTC).astimezone().isoformat(" ")

@@ -1,0 +1,117 @@
+"""The requests of the snapshot commands, which go to a node's S3 port."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import time
+import uuid
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from typing import Final
+
+from rich.console import Console
+
+from sos.admin.client import for_terminal
+from sos.admin.messages import JsonObject
+from sos.base.backoff import Backoff
+from sos.base.errors import SosError
+from sos.cli.options import fail
+from sos.cli.progress import LiveLine
+from sos.tools.transfer.s3_client import RetryPolicy, S3Client
+from sos.tools.transfer.s3_replies import S3Refused
+from sos.tools.transfer.s3_settings import S3Settings
+
+_RETRY: Final = RetryPolicy(attempts=12, pause_s_max=2.0)  # This outlasts an election.
+_FIRST_POLL_S: Final = 0.05
+_POLL_S_MAX: Final = 0.5
+_NEXT_STEPS: Final = {
+    "NoSuchSnapshot": "`sos snapshot list {bucket}` shows the snapshots",
+    "TimeOutsideHistory": "`sos bucket history {bucket}` shows the times that are kept",
+}
+
+
+class SnapshotApi:
+    """Sends blocking requests about one bucket. Every method raises SosError if it fails."""
+
+    def __init__(self, runner: asyncio.Runner, client: S3Client, bucket: str) -> None:
+        self.bucket = bucket
+        self._runner = runner
+        self._client = client
+
+    def overview(self) -> JsonObject:
+        """Return the bucket's window, schedule, retained bytes and running tasks."""
+        return self._send("GET", "snapshots", {"limit": 1})
+
+    def pages(self, resource: str, arguments: JsonObject) -> Iterator[JsonObject]:
+        yield (page := self._send("GET", resource, arguments))
+        while page["next"] is not None:
+            yield (page := self._send("GET", resource, {**arguments, "after": page["next"]}))
+
+    def change(self, method: str, resource: str, arguments: JsonObject) -> JsonObject:
+        """Send a write, unless the store would mistake it for CreateBucket or DeleteBucket."""
+        try:
+            self.overview()
+        except S3Refused as error:
+            if error.code != "AccessDenied":  # A key may create snapshots without reading them.
+                raise
+        return self._send(method, resource, arguments)
+
+    def run_task(self, kind: str, arguments: JsonObject) -> JsonObject:
+        """Start a rollback or a fork, show its progress, and return the finished task."""
+        unfinished = f"a {kind} that has started continues: see `sos snapshot list {self.bucket}`"
+        backoff = Backoff(_FIRST_POLL_S, _POLL_S_MAX)
+        task: JsonObject = {}
+        try:
+            task = self.change("POST", kind, arguments)
+            with LiveLine(Console(stderr=True)) as line:
+                while task["state"] not in ("done", "refused"):
+                    line.show(describe_task(task))
+                    time.sleep(backoff.next_pause_s())
+                    task = self._send("GET", "task", {"id": task["id"]})
+        except KeyboardInterrupt:
+            fail(f"interrupted, but {unfinished}", 130)
+        except SosError as error:
+            if not task:
+                raise
+            fail(f"{error} ({unfinished})")
+        if refusal := task["error"]:
+            key = f" (key {refusal['key']!r})" if refusal["key"] else ""
+            cause = for_terminal(f"{refusal['code']}: {refusal['message'].rstrip('.')}{key}")
+            fail(f"the {kind} was refused, and changed nothing: {cause}")
+        return task
+
+    def _send(self, method: str, resource: str, arguments: JsonObject) -> JsonObject:
+        query = [(name, str(value)) for name, value in arguments.items() if value is not None]
+        query.append((f"sos-{resource}", ""))
+        headers = {"amz-sdk-invocation-id": str(uuid.uuid4())}  # A retry gets the first result.
+        request = self._client.request(method, self.bucket, query=query, headers=headers)
+        try:
+            reply = self._runner.run(request)
+        except S3Refused as error:
+            if error.code not in _NEXT_STEPS:
+                raise
+            fail(f"{error}; {_NEXT_STEPS[error.code].format(bucket=self.bucket)}")
+        with suppress(TypeError, ValueError):
+            return {} if reply.status == 204 else dict(json.loads(reply.body))
+        fail(f"{self._client.endpoint} has no snapshots: use the S3 port of SOS 0.6.0 or later")
+
+
+@contextmanager
+def connect(settings: S3Settings, bucket: str) -> Iterator[SnapshotApi]:
+    async def new_client() -> S3Client:  # aiohttp needs a running loop.
+        return S3Client(settings, _RETRY)
+
+    with asyncio.Runner() as runner:
+        client = runner.run(new_client())
+        try:
+            yield SnapshotApi(runner, client, bucket)
+        finally:
+            runner.run(client.__aexit__())
+
+
+def describe_task(task: JsonObject) -> str:
+    """Describe the progress of a running rollback or fork."""
+    goal = task["target"] if task["kind"] == "fork" else task["snapshot"]
+    progress = f"{task['restored'] + task['deleted']:,} of about {task['total']:,} keys"
+    return f"{task['kind']} to {goal}: {'checking' if task['state'] == 'checking' else progress}"

@@ -1,0 +1,194 @@
+"""The snapshots, history, rollbacks and forks of one bucket."""
+
+from __future__ import annotations
+
+import math
+import time
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import dataclass, fields
+from datetime import UTC, datetime, timedelta
+from typing import Any, Final, Literal, TypeAlias
+
+from botocore.exceptions import ClientError
+
+from sos.client._errors import TaskRefused
+from sos.client._transport import Request, Transport
+
+_Json: TypeAlias = Mapping[str, Any]
+
+_EPOCH: Final = datetime.fromtimestamp(0, UTC)
+_MILLISECOND: Final = timedelta(milliseconds=1)
+_POLL_S: Final = 0.1
+_RECONNECT_S: Final = 300.0
+_ROUTES: Final = {
+    "CreateSnapshot": ("PUT", "sos-snapshots"),
+    "DeleteSnapshot": ("DELETE", "sos-snapshots"),
+    "DiffSnapshots": ("GET", "sos-diff"),
+    "ForkBucket": ("POST", "sos-fork"),
+    "GetBucketTask": ("GET", "sos-task"),
+    "ListSnapshots": ("GET", "sos-snapshots"),
+    "PutBucketHistory": ("PUT", "sos-history"),
+    "PutSnapshotSchedule": ("PUT", "sos-schedule"),
+    "RollbackBucket": ("POST", "sos-rollback"),
+}
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Snapshot:
+    """An immutable state of a bucket's current objects."""
+
+    name: str
+    alias: str  # The bucket name under which S3 calls read the snapshot.
+    time: datetime  # When the bucket had this state.
+    creator: str
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Difference:
+    """A key whose content, metadata or tags differ between two states."""
+
+    key: str
+    change: Literal["added", "changed", "deleted"]
+    size: int  # The size in the second state, or that of the deleted object.
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Task:
+    """The progress of a rollback or a fork, counted in keys."""
+
+    kind: Literal["rollback", "fork"]
+    state: Literal["checking", "applying", "done"]
+    target: str  # The bucket that the task writes to.
+    undo_snapshot: str | None  # The state before a rollback.
+    total: int
+    restored: int
+    deleted: int
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class HistoryStatus:
+    """What a bucket keeps of its past. A setting that is off is None."""
+
+    retained_bytes: int
+    keep_s: int | None
+    since: datetime | None  # The oldest time that ``Snapshots.create`` accepts.
+    schedule_every_s: int | None
+    schedule_keep: int | None
+    tasks: tuple[Task, ...]  # The running rollbacks and forks.
+
+
+_Progress: TypeAlias = Callable[[Task], object] | None
+
+
+class Snapshots:
+    """The past of one bucket, from ``Client.snapshots``. Methods raise botocore's exceptions."""
+
+    def __init__(self, transport: Transport, bucket: str) -> None:
+        self._transport = transport
+        self._bucket = bucket
+
+    def create(self, name: str, *, at: datetime | timedelta | None = None) -> Snapshot:
+        """Keep the present state, or that of the time or age ``at`` within the bucket's history."""
+        arguments: dict[str, object] = {"name": name}
+        if isinstance(at, timedelta):
+            arguments["ago-s"] = math.ceil(at.total_seconds())
+        elif isinstance(at, datetime) and at.tzinfo:
+            arguments["at-ms"] = (at - _EPOCH) // _MILLISECOND
+        elif at is not None:
+            raise TypeError(f"at must be a timedelta or a datetime with a time zone, not {at!r}")
+        return _parse_snapshot(self._change("CreateSnapshot", arguments))
+
+    def list(self, *, key: str | None = None) -> list[Snapshot]:
+        """Return all snapshots, or those that hold ``key``, oldest first."""
+        return [*map(_parse_snapshot, self._rows("ListSnapshots", {"key": key}, "snapshots"))]
+
+    def delete(self, name: str) -> None:
+        """Delete a snapshot. Objects that only this snapshot holds are lost."""
+        self._change("DeleteSnapshot", {"name": name})
+
+    def diff(self, old: str, new: str | None = None, *, prefix: str = "") -> Iterator[Difference]:
+        """Yield the differences from the snapshot ``old`` to ``new`` or the present, unsorted."""
+        arguments = {"from": old, "to": new, "prefix": prefix}
+        for row in self._rows("DiffSnapshots", arguments, "changes"):
+            yield Difference(key=row["key"], change=row["change"], size=row["size"])
+
+    def rollback(self, name: str, *, prefix: str = "", progress: _Progress = None) -> Task:
+        """Return the keys under ``prefix`` to a snapshot, and wait. Raises: TaskRefused."""
+        return self._run_task("RollbackBucket", {"snapshot": name, "prefix": prefix}, progress)
+
+    def fork(self, new: str, *, snapshot: str | None = None, progress: _Progress = None) -> Task:
+        """Create the bucket ``new`` from a snapshot or the present. Raises: TaskRefused."""
+        return self._run_task("ForkBucket", {"target": new, "snapshot": snapshot}, progress)
+
+    def set_history(self, *, keep_s: int) -> None:
+        """Keep every state for ``keep_s``. 0 discards the states that no snapshot holds."""
+        self._change("PutBucketHistory", {"keep-s": keep_s})
+
+    def set_schedule(self, *, every_s: int, keep: int | None = None) -> None:
+        """Take regular snapshots, and keep the newest ``keep``. An interval of 0 ends that."""
+        self._change("PutSnapshotSchedule", {"every-s": every_s, "keep": keep})
+
+    def status(self) -> HistoryStatus:
+        """Return the settings, the retained bytes and the running tasks."""
+        return self._transport.send(self._request("ListSnapshots", {"limit": 1}), _parse_status)
+
+    def _rows(self, operation: str, arguments: _Json, field: str) -> Iterator[_Json]:
+        while True:
+            page: _Json = self._transport.send(self._request(operation, arguments), dict)
+            yield from page[field]
+            if page["next"] is None:
+                return
+            arguments = {**arguments, "after": page["next"]}
+
+    def _change(self, operation: str, arguments: _Json) -> _Json:
+        """Send a write, unless the store would mistake it for CreateBucket or DeleteBucket."""
+        try:
+            self.status()
+        except ClientError as error:
+            # A key may create snapshots without reading them.
+            if error.response["Error"]["Code"] != "AccessDenied":
+                raise
+        return self._transport.send(self._request(operation, arguments), dict)
+
+    def _run_task(self, operation: str, arguments: _Json, progress: _Progress) -> Task:
+        row = self._change(operation, arguments)
+        poll = self._request("GetBucketTask", {"id": row["id"]})
+        while not row["error"]:
+            task = _parse_task(row)
+            if progress is not None:
+                progress(task)
+            if task.state == "done":
+                return task
+            time.sleep(_POLL_S)
+            row = self._transport.send_with_retries(poll, dict, _RECONNECT_S)
+        error = {name.title(): value for name, value in row["error"].items()}
+        raise TaskRefused({"Error": error}, operation)
+
+    def _request(self, operation: str, arguments: _Json) -> Request:
+        method, resource = _ROUTES[operation]
+        given = {name: str(value) for name, value in arguments.items() if value is not None}
+        query = {resource: "", **given}
+        return Request(
+            name=operation, method=method, bucket=self._bucket, query=query, release="0.6.0"
+        )
+
+
+def _parse_snapshot(row: _Json) -> Snapshot:
+    moment = _EPOCH + row["time_ms"] * _MILLISECOND
+    return Snapshot(name=row["name"], alias=row["alias"], time=moment, creator=row["creator"])
+
+
+def _parse_task(row: _Json) -> Task:
+    return Task(**{field.name: row[field.name] for field in fields(Task)})
+
+
+def _parse_status(document: _Json) -> HistoryStatus:
+    window, schedule = document["history"] or {}, document["schedule"] or {}
+    return HistoryStatus(
+        retained_bytes=document["retained_bytes"],
+        keep_s=window.get("keep_s"),
+        since=_EPOCH + window["since_ms"] * _MILLISECOND if window else None,
+        schedule_every_s=schedule.get("every_s"),
+        schedule_keep=schedule.get("keep"),
+        tasks=tuple(map(_parse_task, document["tasks"])),
+    )
