@@ -40,6 +40,7 @@ nav:
       - Clients: guides/clients.md
       - Coming from MinIO: guides/minio.md
       - Conditional writes and retries: guides/conditional-writes.md
+      - Snapshots, undo and forks: guides/snapshots.md
       - Transactions and rename: guides/transactions.md
       - Change feed: guides/change-feed.md
       - Buckets and quotas: guides/buckets.md

@@ -7,7 +7,7 @@ import json
 import time
 import uuid
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from typing import Final
 
 from rich.console import Console
@@ -92,9 +92,10 @@ class SnapshotApi:
             if error.code not in _NEXT_STEPS:
                 raise
             fail(f"{error}; {_NEXT_STEPS[error.code].format(bucket=self.bucket)}")
-        with suppress(TypeError, ValueError):
+        try:
             return {} if reply.status == 204 else dict(json.loads(reply.body))
-        fail(f"{self._client.endpoint} has no snapshots: use the S3 port of SOS 0.6.0 or later")
+        except (TypeError, ValueError):
+            fail(f"{self._client.endpoint} has no snapshots: use the S3 port of SOS 0.6.0 or later")
 
 
 @contextmanager

@@ -48,6 +48,11 @@ def denied(s3):
     policy = {"Version": "2012-10-17", "Statement": [deny]}
     s3.put_bucket_policy(Bucket="data", Policy=json.dumps(policy))
 
+def snapshots(s3):
+    from sos.client import Client
+    plain(s3)
+    Client(s3).snapshots("data").create("kept")
+
 def locked(s3):
     s3.create_bucket(Bucket="locked", ObjectLockEnabledForBucket=True)
     s3.put_object(
@@ -55,7 +60,7 @@ def locked(s3):
         ObjectLockRetainUntilDate="2999-01-01T00:00:00Z",
     )
 
-@pytest.mark.parametrize("fill", [plain, versions, denied, locked, versions])
+@pytest.mark.parametrize("fill", [plain, versions, denied, snapshots, locked, versions])
 def test_starts_empty(sos_s3, fill):
     CACHED.append(boto3.client("s3"))
     assert CACHED[0].list_buckets()["Buckets"] == []
