@@ -104,7 +104,7 @@ async def delete_bucket(call: Call, deletion: Deletion) -> Response:
 
     While the `state` of the response is `checking` or `deleting`, repeat the request with the
     response's `position`. The final state is `deleted`. A bucket with a locked version gives 409,
-    as does a bucket that is not empty unless `force` is set.
+    as does a bucket with objects, snapshots or history unless `force` is set.
     """
     progress = await call.stores.buckets.delete(
         deletion.name, force=deletion.force, position=deletion.position

@@ -11,8 +11,13 @@ from sos.admin.stores.catalog import OperatorCatalog, signer_for
 from sos.base.clock import Clock
 from sos.base.errors import Conflict, FeatureNotEnabled, Unavailable
 from sos.base.limits import UPLOADS_AT_ONCE_MAX
+from sos.catalog.rules.history.reads import snapshots_of
+from sos.catalog.rules.task_state import pinned_snapshots
+from sos.catalog.schema.bucket_tasks import SetSnapshotSchedule
+from sos.catalog.schema.history import DeleteSnapshot, SetHistoryWindow
+from sos.catalog.schema.tables import SCHEDULES
 from sos.catalog.rules.versions import has_lock
-from sos.catalog.schema.commands import DeleteBucket, DeleteEntry, DeleteObjects
+from sos.catalog.schema.commands import Command, DeleteBucket, DeleteEntry, DeleteObjects
 from sos.catalog.schema.model import BucketRecord, ObjectLock, VersionNumber
 from sos.catalog.schema.object_lock import is_locked
 from sos.catalog.schema.results import DeletedMany, Rejection, VersionPosition
@@ -71,18 +76,27 @@ class BucketDeletion:
                 if position.bucket_id != str(bucket.bucket_id):
                     raise Conflict(f"{name} was deleted and created again: the new bucket is kept")
                 left = bucket.object_count + bucket.version_count
-                if left and not force:
+                if pinned_snapshots(view, bucket):
+                    raise Conflict(
+                        f"a rollback or fork of {name} is running: try again when "
+                        f"`sos snapshot list {name}` no longer shows it"
+                    )
+                if (left or bucket.keeps_history) and not force:
                     raise Conflict(f"{name} holds {_contents(bucket)}: --force also deletes them")
                 if left and has_lock(bucket) and not position.is_checked:
                     position = self._check_locks(view, bucket, position)
                     continue
-                command = self._next_batch(view, bucket) if left else _last_step(view, bucket)
+                command = self._history_step(view, bucket) if force else None
+                if command is None:
+                    command = self._next_batch(view, bucket) if left else _last_step(view, bucket)
             if isinstance(command, DeleteObjects):
                 position = await self._delete_batch(command, position)
+            elif not isinstance(command, DeleteBucket):
+                await self._catalog.propose(name, command)  # A rejected step is repeated.
             elif await self._delete_bucket(command):
                 return DeletionProgress(state="deleted", position=position, left=0)
         assert position is not None
-        is_checking = has_lock(bucket) and not position.is_checked
+        is_checking = left > 0 and has_lock(bucket) and not position.is_checked
         return DeletionProgress(
             state="checking" if is_checking else "deleting", position=position, left=left
         )
@@ -116,6 +130,18 @@ class BucketDeletion:
             version=str(last.version or 0),
             order=str(last.order),
         )
+
+    def _history_step(self, view: View, bucket: BucketRecord) -> Command | None:
+        """Return the next command that discards the past, which would retain deleted objects."""
+        signer, name, epoch = signer_for(view, bucket.owner), bucket.name, bucket.access_epoch
+        now_ms = self._clock.wall_ms()
+        if view.get(SCHEDULES, name) is not None:
+            return SetSnapshotSchedule(access_key=signer, bucket=name, every_s=0, keep=0, now_ms=now_ms, access_epoch=epoch)
+        if bucket.window is not None:
+            return SetHistoryWindow(access_key=signer, bucket=name, keep_s=0, now_ms=now_ms, access_epoch=epoch)
+        if (oldest := next(snapshots_of(view, bucket.bucket_id), None)) is None:
+            return None
+        return DeleteSnapshot(access_key=signer, bucket=name, name=oldest.name, access_epoch=epoch)
 
     def _next_batch(self, view: View, bucket: BucketRecord) -> DeleteObjects:
         page = view.list_versions(bucket.bucket_id, limit=_STEP_VERSIONS)
@@ -173,10 +199,14 @@ def _last_step(view: View, bucket: BucketRecord) -> DeleteBucket:
 
 
 def _contents(bucket: BucketRecord) -> str:
-    objects = f"{bucket.object_count:,} object(s)"
-    if not bucket.version_count:
-        return objects
-    return f"{objects} and {bucket.version_count:,} old version(s) or delete marker(s)"
+    parts = [f"{bucket.object_count:,} object(s)"]
+    if bucket.version_count:
+        parts.append(f"{bucket.version_count:,} old version(s) or delete marker(s)")
+    if bucket.history is not None and bucket.history.snapshot_count:
+        parts.append(f"{bucket.history.snapshot_count:,} snapshot(s)")
+    if bucket.window is not None:
+        parts.append("a history of past states")
+    return " and ".join(parts)
 
 
 def _describe(lock: ObjectLock) -> str:

@@ -238,7 +238,7 @@ def wait(condition):
 def test_each_test_gets_an_empty_node_whatever_the_user_has_set(project, arguments):
     proxy = f"http://127.0.0.1:{free_ports(1)[0]}"  # Nothing listens there.
     output = project.run(ISOLATION, *arguments, **USER_VARIABLES, http_proxy=proxy)
-    assert re.search(r"^6 passed in", output, re.MULTILINE), output
+    assert re.search(r"^7 passed in", output, re.MULTILINE), output
     assert not project.leftovers()
 
 
