@@ -13,14 +13,14 @@ from sos.base.errors import Conflict, FeatureNotEnabled, Unavailable
 from sos.base.limits import UPLOADS_AT_ONCE_MAX
 from sos.catalog.rules.history.reads import snapshots_of
 from sos.catalog.rules.task_state import pinned_snapshots
-from sos.catalog.schema.bucket_tasks import SetSnapshotSchedule
-from sos.catalog.schema.history import DeleteSnapshot, SetHistoryWindow
-from sos.catalog.schema.tables import SCHEDULES
 from sos.catalog.rules.versions import has_lock
+from sos.catalog.schema.bucket_tasks import SetSnapshotSchedule
 from sos.catalog.schema.commands import Command, DeleteBucket, DeleteEntry, DeleteObjects
+from sos.catalog.schema.history import DeleteSnapshot, SetHistoryWindow
 from sos.catalog.schema.model import BucketRecord, ObjectLock, VersionNumber
 from sos.catalog.schema.object_lock import is_locked
 from sos.catalog.schema.results import DeletedMany, Rejection, VersionPosition
+from sos.catalog.schema.tables import SCHEDULES
 from sos.catalog.store.views import View
 from sos.cluster.clocks import ClusterClock
 from sos.s3.protocol.dates import format_iso_ms
@@ -136,9 +136,13 @@ class BucketDeletion:
         signer, name, epoch = signer_for(view, bucket.owner), bucket.name, bucket.access_epoch
         now_ms = self._clock.wall_ms()
         if view.get(SCHEDULES, name) is not None:
-            return SetSnapshotSchedule(access_key=signer, bucket=name, every_s=0, keep=0, now_ms=now_ms, access_epoch=epoch)
+            return SetSnapshotSchedule(
+                access_key=signer, bucket=name, every_s=0, keep=0, now_ms=now_ms, access_epoch=epoch
+            )
         if bucket.window is not None:
-            return SetHistoryWindow(access_key=signer, bucket=name, keep_s=0, now_ms=now_ms, access_epoch=epoch)
+            return SetHistoryWindow(
+                access_key=signer, bucket=name, keep_s=0, now_ms=now_ms, access_epoch=epoch
+            )
         if (oldest := next(snapshots_of(view, bucket.bucket_id), None)) is None:
             return None
         return DeleteSnapshot(access_key=signer, bucket=name, name=oldest.name, access_epoch=epoch)
