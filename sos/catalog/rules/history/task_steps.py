@@ -31,10 +31,8 @@ def next_batch(view: CatalogView, task: BucketTask) -> tuple[list[Difference], b
     batch = []
     for _, (key, since, _) in spans:
         if since <= task.number and key.startswith(task.prefix):
-            old, new = (
-                view.object(task.bucket_id, key),
-                view.object_at(task.bucket_id, key, task.number),
-            )
+            old = view.object(task.bucket_id, key)
+            new = view.object_at(task.bucket_id, key, task.number)
             if not is_same_object(old, new):
                 batch.append(Difference(key, old, new))
     return batch, spans[-1][0] if len(spans) == STEP_ROWS_MAX else b""
