@@ -26,6 +26,7 @@ if TYPE_CHECKING:
     from sos.catalog.schema.model import AccessKeyId, BucketRecord, BucketSetting
     from sos.catalog.schema.results import Result
     from sos.catalog.store.views import View
+    from sos.service.bodies import BodyStore
     from sos.service.requests import Invocation
     from sos.service.session import CatalogSession, SessionFactory
 
@@ -66,8 +67,11 @@ class SnapshotPage(NamedTuple):
 class SnapshotService:
     """The operations on snapshots. A method returns a ``Rejection`` if the catalog refuses it."""
 
-    def __init__(self, sessions: SessionFactory, clock: Clock, ids: IdSource) -> None:
+    def __init__(
+        self, sessions: SessionFactory, bodies: BodyStore, clock: Clock, ids: IdSource
+    ) -> None:
         self._sessions = sessions
+        self._bodies = bodies
         self._clock = clock
         self._ids = ids
 
@@ -147,6 +151,7 @@ class SnapshotService:
         return await call.session.propose(command)
 
     async def rollback(self, call: BucketCall, name: str, prefix: str) -> BucketTask | Rejection:
+        self._bodies.check_space()
         command = bucket_tasks.StartRollback(
             access_key=call.access_key,
             bucket=call.bucket,
@@ -165,6 +170,7 @@ class SnapshotService:
         name: str | None,
         settings: tuple[tuple[BucketSetting, bytes], ...],
     ) -> BucketTask | Rejection:
+        self._bodies.check_space()
         command = bucket_tasks.StartFork(
             access_key=call.access_key,
             bucket=call.bucket,

@@ -29,7 +29,7 @@ class Lookups:
         self._keys: dict[AccessKeyId, AccessKeyRecord | None] = {}
         self._buckets: dict[str, BucketRecord | None] = {}
         # The view, bucket id and key of the object that an authorization has just read.
-        self.handed_over: tuple[tuple[View, int, str], ObjectRecord] | None = None
+        self.handed_over: tuple[tuple[View, BucketRecord, str], ObjectRecord] | None = None
 
     def is_valid_key(self, view: View, access_key: AccessKeyId) -> bool:
         """Whether the key exists and is enabled in ``view``. The anonymous key is always valid."""
@@ -56,10 +56,13 @@ class Lookups:
         record = self._buckets[name] = view.bucket(name) or snapshot_as_bucket(view, name)
         return record
 
-    def take_object(self, view: View, bucket_id: int, key: str) -> ObjectRecord | None:
-        """Return the current version of ``key`` if it was handed over, to save a second read."""
+    def take_object(self, view: View, bucket: BucketRecord, key: str) -> ObjectRecord | None:
+        """Return the current version of ``key`` if it was handed over, to save a second read.
+
+        Requests share views, and a snapshot has its bucket's id, so the whole record must match.
+        """
         handed, self.handed_over = self.handed_over, None
-        return handed[1] if handed and handed[0] == (view, bucket_id, key) else None
+        return handed[1] if handed and handed[0] == (view, bucket, key) else None
 
     def _make_room(self, view: View) -> None:
         """Empty the cache if it is full, or if its rows are from another state than ``view``."""

@@ -87,7 +87,7 @@ class ObjectReader:
                 return Rejection.NO_SUCH_BUCKET
             known = None
             if lookups.handed_over and target.version is None:
-                known = lookups.take_object(view, bucket.bucket_id, target.key)
+                known = lookups.take_object(view, bucket, target.key)
             record = known or find_record(view, bucket, target)
             if isinstance(record, Rejection):
                 return record

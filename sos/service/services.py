@@ -86,7 +86,7 @@ class Services:
             keys=keys,
             buckets=BucketService(clock),
             changes=ChangeService(sessions),
-            snapshots=SnapshotService(sessions, clock, ids),
+            snapshots=SnapshotService(sessions, bodies, clock, ids),
             reader=reader,
             objects=ObjectService(bodies=bodies, keys=keys, encryption=encryption, clock=clock),
             copies=CopyService(

@@ -194,7 +194,7 @@ class RequestAuthorization:
         record = view.object(bucket.bucket_id, operation.key)
         if record is None or record.is_marker or record.owner:
             return False
-        lookups.handed_over = (view, bucket.bucket_id, operation.key), record
+        lookups.handed_over = (view, bucket, operation.key), record
         return True
 
     def _authorize_fully(self, view: View, lookups: Lookups, bucket: BucketRecord | None) -> None:

@@ -194,7 +194,7 @@ class Evaluator:
             record = self._check_permission(view, bucket, permission)
             is_read = isinstance(self._operation, PLAIN_READS)
             if is_read and record is not None and permission.version_id is None:
-                lookups.handed_over = (view, bucket.bucket_id, permission.key), record
+                lookups.handed_over = (view, bucket, permission.key), record
         if self._copied_tags and isinstance(self._operation, ops.CopyObject):
             self._check_permission(
                 view, bucket, Permission(PUT_TAGGING, bucket.name, self._operation.key)

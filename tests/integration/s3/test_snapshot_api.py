@@ -1,7 +1,10 @@
 """The snapshot API and aliases over HTTP: answers, retries, bad input and permissions."""
 
+import asyncio
 import json
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
+from dataclasses import replace
 from urllib.parse import parse_qsl
 
 import pytest
@@ -172,6 +175,16 @@ def test_bad_requests_change_nothing(past):
     assert element(past.ask("GET /BUCKET?list-type=2"), "KeyCount") == "1"
 
 
+def test_nearly_full_disk_refuses_tasks_but_not_deletions(past, endpoint, monkeypatch):
+    full = replace(endpoint.link.state, is_disk_low=True, takes_rows=False)
+    monkeypatch.setattr(type(endpoint.link), "state", property(lambda _: full), raising=False)
+    refused = past.ask("PUT /BUCKET/copy ALIAS/kept")
+    assert refused.status >= 500
+    for query in ("sos-fork&target=BUCKET-fork", "sos-rollback&snapshot=s"):
+        assert past.ask(f"POST /BUCKET?{query}").status == refused.status
+    assert past.ask("DELETE /BUCKET?sos-snapshots&name=s").status == 204
+
+
 # --- permissions ----------------------------------------------------------------------------------
 NEEDS = {
     "GET /ALIAS/in/gone": {READ},
@@ -311,3 +324,29 @@ def test_signed_request_cannot_be_directed_at_a_snapshot(past):
     assert FORMS["presigned"](client, route, client.credentials).status == 200
     assert plain(client, route, client.signer.presign("GET", client.authority, path)).status == 403
     assert FORMS["SigV2 in the query"](client, route, client.credentials).status == 403
+
+
+def test_public_bucket_acl_does_not_grant_the_past(past):
+    assert past.set("ownershipControls", OWNED_BY_WRITERS) == 200
+    assert past.ask("PUT /BUCKET?acl", headers={"x-amz-acl": "public-read-write"}).status == 200
+    assert_has_no_access(past, past.guest)
+
+
+def test_concurrent_reads_of_a_bucket_and_its_alias_stay_apart(past, ids, endpoint, monkeypatch):
+    """Concurrent reads share a view. The owner's check authorizes an object without reading it."""
+    owner = {"x-amz-expected-bucket-owner": element(past.ask("GET /BUCKET?acl"), "ID")}
+    reads = []
+    for _ in range(3):
+        reads.append(("GET /BUCKET/in/gone", ids.client(ids.key()), None))
+        reads.append(("GET /ALIAS/in/gone", ids.user(EVERYTHING), owner))
+    barrier, rounds = endpoint.link.barrier, []
+
+    async def shared_barrier():
+        if not rounds or rounds[-1].done():
+            rounds.append(asyncio.create_task(asyncio.sleep(0.02, await barrier())))
+        return await rounds[-1]
+
+    monkeypatch.setattr(endpoint.link, "barrier", shared_barrier)
+    with ThreadPoolExecutor(len(reads)) as pool:
+        statuses = list(pool.map(lambda read: {past.ask(*read).status for _ in range(10)}, reads))
+    assert statuses == [{404}, {200}] * 3
