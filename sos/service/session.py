@@ -350,15 +350,17 @@ class CatalogSession:
         return await link.propose(write)
 
     async def _reject_if_time_matters(self, authorization: Authorization) -> None:
-        """Reject a write from a skewed clock if the bucket has lifecycle rules or object lock.
+        """Reject a write from a skewed clock if the bucket depends on the times of writes.
 
-        A wrong timestamp would expire the version early, or end its retention early.
+        A wrong timestamp would expire a version or its retention early, or spoil a history window.
         Raises: ExcessiveClockSkew, Unavailable, NotAllowed.
         """
 
         def depends_on_time(view: View) -> bool:
             bucket = view.bucket(authorization.bucket)
-            return bucket is not None and (has_lock(bucket) or bool(lifecycle(view, bucket)))
+            return bucket is not None and bool(
+                has_lock(bucket) or bucket.window or lifecycle(view, bucket)
+            )
 
         # Authorizing again would renew the token on decisions that the handler made under the old.
         checked = None if authorization.handler_retries else authorization

@@ -185,6 +185,14 @@ def test_nearly_full_disk_refuses_tasks_but_not_deletions(past, endpoint, monkey
     assert past.ask("DELETE /BUCKET?sos-snapshots&name=s").status == 204
 
 
+def test_node_with_a_wrong_clock_dates_no_change_in_a_window(past, endpoint, monkeypatch):
+    assert past.ask("PUT /BUCKET?sos-history&keep-s=3600").status == 204
+    skewed = replace(endpoint.link.state, is_clock_off=True)
+    monkeypatch.setattr(type(endpoint.link), "state", property(lambda _: skewed), raising=False)
+    assert past.ask("DELETE /BUCKET/kept").status == 503
+    assert past.ask("GET /BUCKET/kept").status == 200
+
+
 # --- permissions ----------------------------------------------------------------------------------
 NEEDS = {
     "GET /ALIAS/in/gone": {READ},
