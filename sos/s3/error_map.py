@@ -105,7 +105,7 @@ def _cause_and_advice(error: Unavailable) -> tuple[str, str]:
         case ExcessiveClockSkew():
             return (
                 "The clock of this node differs from that of the others, and this bucket has"
-                " lifecycle rules or locks",
+                " a history window, lifecycle rules or locks",
                 "Please use another node, or set the clock",
             )
         case StorageFull():
