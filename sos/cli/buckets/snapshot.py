@@ -20,7 +20,7 @@ from sos.base.units import format_bytes
 from sos.cli.buckets.arguments import BUCKET, KEY_TEXT, SNAPSHOT
 from sos.cli.buckets.s3_endpoint import endpoint_options, s3_settings
 from sos.cli.buckets.snapshot_api import SnapshotApi, connect, describe_task
-from sos.cli.options import confirm
+from sos.cli.options import confirm, warn
 from sos.cli.progress import LiveLine
 from sos.cli.quantities import COUNT_LIMIT, DURATION_S, PAST_TIME_S, format_duration
 from sos.cli.text import columns
@@ -51,8 +51,17 @@ def _on_bucket(function: Callable[..., _Output]) -> Callable[..., None]:
     return command
 
 
+def _check_prefix(_: click.Context, __: click.Parameter, prefix: str | None) -> str | None:
+    if prefix and ("*" in prefix or prefix.startswith(("/", "s3://"))):
+        warn(f"only keys that start with exactly {prefix!r} match: write a folder as docs/")
+    return prefix
+
+
 _prefix_option = click.option(
-    "--prefix", type=KEY_TEXT, help="Only keys that start with this text. It has no wildcards."
+    "--prefix",
+    type=KEY_TEXT,
+    callback=_check_prefix,
+    help="Only keys that start with this text. It has no wildcards.",
 )
 
 

@@ -25,7 +25,11 @@ from sos.tools.transfer.s3_settings import S3Settings
 _RETRY: Final = RetryPolicy(attempts=12, pause_s_max=2.0)  # This outlasts an election.
 _FIRST_POLL_S: Final = 0.05
 _POLL_S_MAX: Final = 0.5
+_USE_S3_PORT: Final = "use the S3 port of SOS 0.6.0 or later"
 _NEXT_STEPS: Final = {
+    "": _USE_S3_PORT,  # The reply is not an S3 error, as from the admin port.
+    "NotImplemented": "every node must run SOS 0.6.0 or later",
+    "NoSuchBucket": "the first argument is the bucket, and `sos bucket list` shows the buckets",
     "NoSuchSnapshot": "`sos snapshot list {bucket}` shows the snapshots",
     "TimeOutsideHistory": "`sos bucket history {bucket}` shows the times that are kept",
 }
@@ -89,13 +93,13 @@ class SnapshotApi:
         try:
             reply = self._runner.run(request)
         except S3Refused as error:
-            if error.code not in _NEXT_STEPS:
+            if error.is_transient or error.code not in _NEXT_STEPS:
                 raise
-            fail(f"{error}; {_NEXT_STEPS[error.code].format(bucket=self.bucket)}")
+            fail(f"{error.without_advice}; {_NEXT_STEPS[error.code].format(bucket=self.bucket)}")
         try:
             return {} if reply.status == 204 else dict(json.loads(reply.body))
         except (TypeError, ValueError):
-            fail(f"{self._client.endpoint} has no snapshots: use the S3 port of SOS 0.6.0 or later")
+            fail(f"{self._client.endpoint} has no snapshots: {_USE_S3_PORT}")
 
 
 @contextmanager

@@ -189,7 +189,7 @@ def test_force_keeps_the_snapshots_of_a_bucket_with_a_locked_version(node, s3):
     assert names("snapshot list locked") == ["kept"]
 
 
-def test_mistakes_are_explained_and_change_nothing(s3, bucket):
+def test_mistakes_are_explained_and_change_nothing(node, s3, bucket):
     for line, reason in {
         "snapshot create B first": "SnapshotAlreadyExists",
         "snapshot create B 'My Name'": "InvalidArgument",
@@ -197,6 +197,9 @@ def test_mistakes_are_explained_and_change_nothing(s3, bucket):
         "snapshot create B x --at yesterday": "expected an age",
         "snapshot create B \udcff": "UTF-8",
         "snapshot list B--first-s3alias": "the bucket's own name",
+        f"snapshot list B --endpoint http://127.0.0.1:{node.admin_port}": "use the S3 port",
+        "snapshot rollback first B": "the first argument is the bucket",
+        "snapshot diff B absent --prefix 'docs/*'": "write a folder as docs/",
         "snapshot delete B absent": "`sos snapshot list",
         "snapshot rollback B absent --yes": "`sos snapshot list",
         "snapshot rollback B first --prefix '' --yes": "empty",
