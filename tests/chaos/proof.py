@@ -73,6 +73,7 @@ class BackgroundProve:
         evidence = self._run.evidence
         self.extensions = {one.value: evidence.answers[one] for one in Extension}
         found = {**evidence.unsupported, **evidence.violations}
+        found.pop(Extension.SNAPSHOT, None)  # A run in an existing bucket does not check them.
         problems = [f"proof: {one.value}: {reason}" for one, reason in found.items()]
         problems += [
             f"proof: the change feed had a gap: {reason}"

@@ -1,4 +1,4 @@
-"""Tests the verdicts on transactions, moves and the change feed, for correct and faulty stores."""
+"""Tests the verdicts on SOS's extensions, for correct and faulty stores."""
 
 import asyncio
 import json
@@ -16,11 +16,12 @@ from sos.tools.prove.json_report import to_document
 from sos.tools.prove.run import Plan, Run
 from sos.tools.prove.s3 import parse_endpoint
 from sos.tools.prove.verdict import Verdict
+from tests.support.prove import snapshot_store
 from tests.support.prove import transaction_store as stores
 from tests.support.prove.memory_store import MemoryStore, Server
 
 _AT_A_TIME = 6
-CORRECT = (stores.TransactionStore, stores.LosesResponses, stores.ExpiresFirstCursor)
+CORRECT = (snapshot_store.SnapshotStore, stores.LosesResponses, stores.ExpiresFirstCursor)
 FAULTY = {
     stores.IgnoresConditions: (Extension.TRANSACTION, "balances"),
     stores.AppliesInTwoSteps: (Extension.TRANSACTION, "expected 6 accounts with a total of 600"),
@@ -37,6 +38,11 @@ FAULTY = {
     stores.MarksNoTransaction: (Extension.FEED, "are not marked as one transaction"),
     stores.SplitsTransactions: (Extension.FEED, "a page ended inside a transaction"),
     stores.ChangesKeysSilently: (Extension.FEED, "the replay has None"),
+    snapshot_store.SnapshotFollowsBucket: (Extension.SNAPSHOT, "after later writes listed"),
+    snapshot_store.SnapshotLosesBytes: (Extension.SNAPSHOT, "returned other bytes"),
+    snapshot_store.DiffOmitsDeletes: (Extension.SNAPSHOT, "a diff gave"),
+    snapshot_store.PublishesForkEarly: (Extension.SNAPSHOT, "a running fork listed"),
+    snapshot_store.ShowsHalfRollback: (Extension.SNAPSHOT, "a running rollback listed"),
 }
 
 
@@ -87,7 +93,10 @@ def test_correct_store_holds_every_extension(kind, runs):
     """A lost response and a reported gap are not violations."""
     store, report = runs[kind]
 
-    assert verdicts(report) == dict.fromkeys(Extension, Verdict.HELD), report.extensions
+    expected = dict.fromkeys(Extension, Verdict.HELD)
+    if kind is not snapshot_store.SnapshotStore:
+        expected[Extension.SNAPSHOT] = Verdict.UNSUPPORTED
+    assert verdicts(report) == expected, report.extensions
     assert store.buckets == {}
     assert runs[stores.LosesResponses][0].lost
     assert runs[stores.ExpiresFirstCursor][0].has_expired
@@ -128,6 +137,18 @@ def test_no_transaction_is_sent_if_extensions_are_not_checked():
     report = asyncio.run(prove(store, checks_extensions=False, seconds=0.5))
 
     assert (report.extensions, store.results, store.is_recording) == ((), {}, False)
+
+
+def test_run_in_an_existing_bucket_takes_no_snapshot():
+    store = snapshot_store.SnapshotStore()
+    store.buckets["given"] = {}
+
+    report = asyncio.run(
+        prove(store, bucket="given", is_enough_evidence=lambda evidence: bool(evidence.unsupported))
+    )
+
+    assert "--bucket turns it off" in report.extensions[-1].reason
+    assert (store.buckets, store.tasks) == ({"given": {}}, [])
 
 
 def test_violation_appears_in_every_format(runs):

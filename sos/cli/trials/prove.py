@@ -82,8 +82,8 @@ _PIPE_WIDTH: Final = 140  # The line width if the output is not a terminal.
 @click.option(
     "--no-extensions",
     is_flag=True,
-    help="Do not check transactions, renames and the change feed. On an upgraded SOS cluster, "
-    "their first use raises the feature level, which rules out a downgrade.",
+    help="Do not check transactions, renames, the change feed and snapshots. On an upgraded SOS "
+    "cluster, their first use raises the feature level, which rules out a downgrade.",
 )
 @click.option("--first", is_flag=True, help="Stop at the first violation.")
 @click.option(
@@ -130,8 +130,8 @@ def prove(
 
     Concurrent clients write, read, list, copy and compare-and-swap a few keys through all endpoints
     of one store. A checker then searches for an order of events that explains every response. The
-    run uses its own bucket and removes it at the end. If the store has SOS's transactions and
-    change feed, the run also checks those, with bank transfers and a consumer of the feed.
+    run uses its own bucket and removes it at the end. If the store has SOS's transactions,
+    change feed and snapshots, the run also checks those.
 
     The exit code is 0 if every supported property held, 1 if one was violated, and 2 if the run was
     inconclusive.

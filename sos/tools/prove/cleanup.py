@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from urllib.parse import quote
 
+from sos.tools.prove.extensions.session import json_rows
 from sos.tools.prove.s3 import (
     NO_BUCKET,
     Outcome,
@@ -57,6 +58,21 @@ async def clean(
         removed = await with_retries(store.delete_bucket)
         return removed.is_ok or removed.reason == NO_BUCKET  # only an empty bucket can be removed
     return is_empty
+
+
+async def remove_buckets(store: Store, limiter: RequestRateLimiter, names: Sequence[str]) -> bool:
+    """Remove buckets that the run created, with their snapshots. Returns whether all are gone."""
+    for bucket in map(store.at, names):
+        page = await with_retries(partial(bucket.look, "sos-snapshots"))
+        if page.reason == NO_BUCKET:
+            continue
+        for row in json_rows(page, "snapshots") or ():
+            query = f"name={quote(str(row.get('name')), safe='')}&sos-snapshots"
+            await limiter.acquire()
+            await with_retries(partial(bucket.call, "DELETE", query))
+        if not page.is_ok or not await clean(bucket, limiter, "", is_own_bucket=True):
+            return False
+    return True
 
 
 async def _remove_all(

@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from itertools import count
 
-from sos.tools.prove.cleanup import clean
+from sos.tools.prove.cleanup import clean, remove_buckets
 from sos.tools.prove.client import Credentials
 from sos.tools.prove.extensions.evidence import Evidence, ExtensionResult
 from sos.tools.prove.extensions.rounds import ExtensionCheck
@@ -59,7 +59,7 @@ class Plan:
     # Whether a conditional DELETE of a missing object may succeed. General purpose buckets and SOS
     # answer 404, and directory buckets answer 204 (S3 API reference, DeleteObject).
     is_absent_ok: bool = True
-    checks_extensions: bool = True  # transactions, moves and the change feed
+    checks_extensions: bool = True  # transactions, moves, the change feed and snapshots
     # Whether an extension that could not be checked makes the run inconclusive.
     requires_extensions: bool = False
     is_enough_evidence: Callable[[Evidence], bool] = lambda _: False  # ends the run early
@@ -113,6 +113,7 @@ class Run:
         self._prefix = f"sos-prove/{secrets.token_hex(4)}/"
         self._is_bucket_ours = False  # whether cleanup is needed
         self._is_bucket_there = not self._is_own_bucket  # true only if that is certain
+        self._further_buckets: list[str] = []  # which the check of snapshots may have created
         self._seconds = 0.0
         self.began = asyncio.Event()
         self.may_end = asyncio.Event()  # while this is cleared, the load runs past its time
@@ -342,6 +343,8 @@ class Run:
         check = ExtensionCheck(
             connect, self._limiter, self.tally, self.evidence, self._stopping,
             prefix=f"{self._prefix}bank/", timeout_s=plan.timeout_s, patience_s=plan.reread_pause_s,
+            region=plan.credentials.region,
+            created=self._further_buckets if self._is_own_bucket else None,
         )  # fmt: skip
         await check.run(grace_s=plan.final_read_s_max + plan.reread_pause_s)
         self._extensions = self.evidence.results()
@@ -404,6 +407,7 @@ class Run:
         if not self._is_bucket_there:
             advice = "may or may not have been created: remove it if it exists"
         self.notes.append(f"{what}bucket {self._bucket} {advice}")
+        self.notes += [f"remove bucket {name} if it exists" for name in self._further_buckets]
 
     async def _clean_through_any(self) -> bool:
         for endpoint in self._endpoints or self.plan.endpoints:
@@ -411,7 +415,7 @@ class Run:
             try:
                 if await clean(
                     store, self._limiter, self._prefix, is_own_bucket=self._is_own_bucket
-                ):
+                ) and await remove_buckets(store, self._limiter, self._further_buckets):
                     return True
             finally:
                 store.close()

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import copy
 import html
 import os
 import re
@@ -180,6 +181,12 @@ class Store:
     def close(self) -> None:
         self._connection.close()
 
+    def at(self, bucket: str) -> Store:
+        """Return a store for another bucket, which shares this connection."""
+        other = copy.copy(self)
+        other.bucket = bucket
+        return other
+
     # --- objects ---
     async def put(self, key: str, body: bytes, headers: Headers = ()) -> Outcome:
         return await self._ask("PUT", key, body=body, headers=headers)
@@ -261,6 +268,10 @@ class Store:
     async def look(self, query: str) -> Outcome:
         """Send a GET for the bucket. The outcome's ``text`` is the response document."""
         return await self._ask("GET", query=query)
+
+    async def call(self, method: str, query: str, headers: Headers = ()) -> Outcome:
+        """Like ``look``, with any method."""
+        return await self._ask(method, query=query, headers=headers)
 
     # --- one attempt ---
     async def _ask(

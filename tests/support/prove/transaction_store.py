@@ -8,7 +8,7 @@ from urllib.parse import unquote
 from tests.support.prove.memory_store import MemoryStore, Response, md5, refusal
 
 
-def _json(**document):
+def json_response(**document):
     return Response(body=json.dumps(document).encode())
 
 
@@ -52,7 +52,9 @@ class TransactionStore(MemoryStore):
         self.apply(objects, operations)
         self.record(_differences(before, objects), token)
         etags = [objects[one["key"]].etag if one["key"] in objects else None for one in operations]
-        self.results[token] = _json(results=[{"etag": etag and f'"{etag}"'} for etag in etags])
+        self.results[token] = json_response(
+            results=[{"etag": etag and f'"{etag}"'} for etag in etags]
+        )
         return self.results[token]
 
     def conditions_hold(self, objects, conditions):
@@ -80,7 +82,7 @@ class TransactionStore(MemoryStore):
         if not self.is_recording:
             return refusal(404, "ChangeFeedNotEnabled")
         if query["after"] == "now":
-            return _json(events=[], cursor=str(len(self.events)))
+            return json_response(events=[], cursor=str(len(self.events)))
         page, position = [], int(query["after"])
         for event in self.events[position:]:
             if len(page) >= int(query["limit"]) and self.may_end_page(page[-1], event):
@@ -88,7 +90,7 @@ class TransactionStore(MemoryStore):
             position += 1
             if event["key"].startswith(query["prefix"]):
                 page.append({**event, "cursor": str(position)})
-        return _json(events=page, cursor=str(position))
+        return json_response(events=page, cursor=str(position))
 
     def may_end_page(self, last, following):
         return last["transaction"] is None or last["transaction"] != following["transaction"]

@@ -15,6 +15,7 @@ class Extension(Enum):
     TOKEN = "transaction-token"  # noqa: S105 - no secret
     MOVE = "move"
     FEED = "change-feed"
+    SNAPSHOT = "snapshot"
 
 
 EXTENSION_TEXTS = {
@@ -37,6 +38,11 @@ EXTENSION_TEXTS = {
         title="Change feed",
         claim="every change appears once, in order, and a replay equals the bucket",
         failure="the change feed did not match the writes",
+    ),
+    Extension.SNAPSHOT: PropertyText(
+        title="Snapshots",
+        claim="a snapshot never changes, and its diff, fork and rollback are exact and atomic",
+        failure="a snapshot, diff, fork or rollback was wrong",
     ),
 }
 

@@ -9,9 +9,12 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Awaitable, Callable, Sequence
+from contextlib import closing, suppress
 from itertools import count
 
+from sos.tools.prove.cleanup import remove_buckets
 from sos.tools.prove.extensions.bank import Bank, RoundAbandoned, put_operation, transaction
+from sos.tools.prove.extensions.bucket_snapshots import SnapshotRound
 from sos.tools.prove.extensions.consumer import (
     NOT_ENABLED,
     Consumer,
@@ -38,18 +41,24 @@ class ExtensionCheck:
     """Runs rounds below ``prefix`` until ``stopping`` is set, and adds to ``evidence``.
 
     ``connect`` returns one store per endpoint, with the given timeout. ``patience_s`` is the time
-    after which an event counts as missing.
+    after which an event counts as missing. ``created`` receives the names of further buckets that
+    the caller must remove. If it is None, no bucket may be created.
     """
 
     def __init__(
         self, connect: Callable[[float], Sequence[Store]], limiter: RequestRateLimiter,
         tally: Tally, evidence: Evidence, stopping: asyncio.Event, *, prefix: str,
-        timeout_s: float, patience_s: float,
+        timeout_s: float, patience_s: float, region: str, created: list[str] | None,
     ) -> None:  # fmt: skip
         self._connect = connect
+        self._limiter = limiter
+        self._tally = tally
+        self._region = region
+        self._created = created
         self._evidence = evidence
         self._stopping = stopping
         self._prefix = prefix
+        self._timeout_s = timeout_s
         self._patience_s = patience_s
         self._reader, self._mover, *self._tellers = (
             Session(connect(timeout_s), limiter, tally, evidence) for _ in range(2 + _TELLERS)
@@ -71,10 +80,15 @@ class ExtensionCheck:
     async def _run_rounds(self) -> None:
         try:
             self._has_begun = await self._has_transactions()
-            for number in count():
-                if not self._has_begun or self._stopping.is_set():
-                    return
-                await self._run_round(number)
+            if not self._has_begun:
+                return
+            async with asyncio.TaskGroup() as group:
+                if buckets := await self._prepare_snapshots():
+                    group.create_task(self._run_snapshot_rounds(*buckets))
+                for number in count():
+                    if self._stopping.is_set():
+                        break
+                    await self._run_round(number)
         finally:
             for listener in self._listeners:
                 listener.cancel()
@@ -89,6 +103,40 @@ class ExtensionCheck:
         reason = f"the store has no SOS transactions ({_refusal(outcome)})"
         self._evidence.unsupported = dict.fromkeys(Extension, reason)
         return False
+
+    async def _prepare_snapshots(self) -> tuple[str, str] | None:
+        """Return the names for a bucket and its fork, or None if snapshots cannot be checked."""
+        reason = "this check creates buckets, so --bucket turns it off"
+        if self._created is not None:
+            outcome = await self._mover.resolve(lambda store: store.look("sos-snapshots"))
+            if json_rows(outcome, "snapshots") is not None:
+                bucket = self._mover.stores[0].bucket
+                names = f"{bucket}-source", f"{bucket}-fork"
+                self._created += names
+                return names
+            reason = f"the store or the key has no SOS snapshots ({_refusal(outcome)})"
+        self._evidence.unsupported[Extension.SNAPSHOT] = reason
+        return None
+
+    def _session_at(self, bucket: str) -> closing[Session]:
+        stores = [store.at(bucket) for store in self._connect(self._timeout_s)]
+        return closing(Session(stores, self._limiter, self._tally, self._evidence))
+
+    async def _run_snapshot_rounds(self, source: str, fork: str) -> None:
+        for number in count():
+            with self._session_at(source) as session, self._session_at(source) as rival:
+                await session.resolve(lambda store: store.create_bucket(self._region))
+                try:
+                    await SnapshotRound(f"r{number}", session, rival, self._evidence).run(fork)
+                except* RoundAbandoned:
+                    pass  # the evidence has the reason
+            with suppress(TimeoutError):
+                await asyncio.wait_for(self._stopping.wait(), _ROUND_S)
+                return
+            with self._session_at(source) as session:
+                for store in session.stores:
+                    if await remove_buckets(store, self._limiter, (source, fork)):
+                        break
 
     async def _start_consumer(self, prefix: str) -> Consumer | None:
         """Return a consumer at the end of the feed, or None if the bucket has no feed.
