@@ -36,13 +36,14 @@ _REQUIRED_LAYERS = {
     range(81, 83): [_CRASH],
     range(83, 85): [_CLUSTER],
     range(85, 90): [_SIM],
+    range(90, 102): [_UNIT],
 }
 
 each_mutant = pytest.mark.parametrize("mutant", MUTANTS, ids=lambda mutant: mutant.name)
 
 
 def test_mutants_are_numbered_without_gaps():
-    assert [mutant.name for mutant in MUTANTS] == [f"M{number}" for number in range(1, 90)]
+    assert [mutant.name for mutant in MUTANTS] == [f"M{number}" for number in range(1, 102)]
 
 
 @each_mutant

@@ -40,6 +40,8 @@ _NODE_SIMULATION: Final = "test_no_promise_is_broken_by_whole_nodes"
 _PARTITIONED_CLUSTER: Final = "test_partitioned_nodes_stay_consistent"
 _GROUP_COMMIT: Final = "test_power_loss_after_a_group_commit"
 _ELECTION: Final = "test_voter_rejects_a_candidate_without_acknowledged_entries"
+_HISTORY_MODEL = "test_snapshots_diffs_forks_and_rollbacks_equal_the_model"
+_HISTORY_FAILOVERS = "test_snapshots_forks_and_rollbacks_survive_failovers"
 _FREQUENT_READS: Final = "test_frequent_reads_are_never_stale_under_random_faults"
 _DEPOSED_LEADER: Final = "test_deposed_leader_does_not_serve_its_old_catalog"
 _BANK_SIMULATION: Final = "test_total_and_replay_survive_failovers_and_restarts"
@@ -1214,5 +1216,94 @@ MUTANTS: Final = (
             )
         ],
         tests={"sim": ["test_new_leader_does_not_answer_with_an_outdated_commit_index"]},
+    ),
+    # Bucket snapshots
+    Mutant(
+        name="M90",
+        bug="A before-image takes no reference to its blob.",
+        promises=("P29",),
+        edits=[delete("BucketChange._keep_image", "self.references.share(current)")],
+        tests={"property": [_HISTORY_MODEL]},
+    ),
+    Mutant(
+        name="M91",
+        bug="Only a key's first change keeps a before-image, despite later snapshots.",
+        promises=("P29", "P30"),
+        edits=[Edit("ImageRecorder.keep", "since > newest", "since > 0")],
+        tests={"property": [_HISTORY_MODEL], "sim": [_HISTORY_FAILOVERS]},
+    ),
+    Mutant(
+        name="M92",
+        bug="Trimming deletes the before-images of other snapshots.",
+        promises=("P29",),
+        edits=[Edit("_trim_range", "_is_in_snapshot(...)", "False")],
+        tests={"property": [_HISTORY_MODEL]},
+    ),
+    Mutant(
+        name="M93",
+        bug="Trimming does not release the blobs of before-images.",
+        promises=("P14",),
+        edits=[delete("_trim_range", "references.release(record.blob)")],
+        tests={"property": [_HISTORY_MODEL]},
+    ),
+    Mutant(
+        name="M94",
+        bug="The state at a time includes the first change after that time.",
+        promises=("P29",),
+        edits=[Edit("ImageRecorder._mark_time", "self._number - 1", "self._number")],
+        tests={"property": [_HISTORY_MODEL]},
+    ),
+    Mutant(
+        name="M95",
+        bug="A diff reports a key once for each of its changes.",
+        promises=("P29",),
+        edits=[Edit("diff", "span.since <= first", "True", uses="spans_after")],
+        tests={"property": [_HISTORY_MODEL]},
+    ),
+    Mutant(
+        name="M96",
+        bug="Readers see each batch of a rollback.",
+        promises=("P30",),
+        edits=[Edit("decide_start_rollback", "Switch(...)", "Switch(command.prefix, 1 << 62)")],
+        tests={"property": [_HISTORY_MODEL], "sim": [_HISTORY_FAILOVERS]},
+    ),
+    Mutant(
+        name="M97",
+        bug="Clients can write to the range of a running rollback.",
+        promises=("P30",),
+        edits=[Edit("conflicts_with_switch", "is_switching(...)", "False")],
+        tests={"property": [_HISTORY_MODEL]},
+    ),
+    Mutant(
+        name="M98",
+        bug="A rollback keeps the keys that were added after the snapshot.",
+        promises=("P30",),
+        edits=[
+            Edit("next_batch", "not is_same_object(...)", "ORIGINAL and new", uses="spans_after")
+        ],
+        tests={"property": [_HISTORY_MODEL], "sim": [_HISTORY_FAILOVERS]},
+    ),
+    Mutant(
+        name="M99",
+        bug="A rollback or fork ends after its first batch.",
+        promises=("P30",),
+        edits=[Edit("decide_advance_task", "if cursor: ...", "pass")],
+        tests={"property": [_HISTORY_MODEL], "sim": [_HISTORY_FAILOVERS]},
+    ),
+    Mutant(
+        name="M100",
+        bug="A rollback of a suspended bucket replaces null versions.",
+        promises=("P30",),
+        edits=[
+            Edit("apply_batch", "versioning is Versioning.SUSPENDED", "False", uses="BucketChange")
+        ],
+        tests={"property": [_HISTORY_MODEL]},
+    ),
+    Mutant(
+        name="M101",
+        bug="The feed shows the events of an unfinished rollback.",
+        promises=("P30",),
+        edits=[Edit("_visible_end", "bucket.switch is None", "True")],
+        tests={"property": [_HISTORY_MODEL]},
     ),
 )

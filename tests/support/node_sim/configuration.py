@@ -40,6 +40,10 @@ class Configuration:
         "users and sessions whose access changes, once the newest level is active",
         {False: 4, True: 1},
     )
+    snapshots: bool = _choice(
+        "bucket snapshots, forks and rollbacks, once the newest level is active",
+        {False: 3, True: 1},
+    )
     level: str = _choice(
         "the newest feature level, or the level without a holder index, raised mid-run or kept",
         {"newest": 3, "raised": 2, "kept": 1},

@@ -48,6 +48,7 @@ from tests.support.node_sim.placement_faults import (
 )
 from tests.support.node_sim.status_checks import check_status
 from tests.support.node_sim.workloads.bank import BANK, Bank, Turn
+from tests.support.node_sim.workloads.bucket_history import PAST, BucketHistory
 from tests.support.node_sim.workloads.clients import BUCKET, Clients
 from tests.support.node_sim.workloads.cold_objects import COLD, COLD_MAX, ColdReader, put_cold
 from tests.support.node_sim.workloads.feed_consumer import FeedConsumer
@@ -55,6 +56,7 @@ from tests.support.node_sim.workloads.multi_key_clients import MultiKeyClients
 from tests.support.node_sim.workloads.users import TEAM, Users
 from tests.support.raft_sim.checks import Violation
 from tests.support.raft_sim.world import START_S
+from tests.support.samples.small_batches import small_batches
 
 # Time to detect dead connections (2 s), hold one or two elections, back off and restart.
 LIVENESS_S: Final = 15.0
@@ -254,6 +256,8 @@ def _adjusting_constants(chosen: Configuration) -> Iterator[None]:
     with ExitStack() as stack:
         for change in changes:
             stack.enter_context(patch.object(*change))
+        if chosen.snapshots:
+            stack.enter_context(small_batches())
         yield
 
 
@@ -303,6 +307,8 @@ def _start_load(cluster: PlacedCluster, *, is_calm: bool) -> tuple[Clients, list
     buckets = (BUCKET, BANK) if chosen.transactions else (BUCKET,)
     if chosen.identities:
         buckets += (TEAM,)
+    if chosen.snapshots:
+        buckets += (PAST,)
     for bucket in (*buckets, COLD):
         _create_bucket(cluster, bucket)
     if chosen.replica_count or chosen.changes:
@@ -326,6 +332,8 @@ def _start_load(cluster: PlacedCluster, *, is_calm: bool) -> tuple[Clients, list
         checks.append(bank.check)
     if chosen.identities:
         checks.append(Users(cluster, clients).check)
+    if chosen.snapshots:
+        checks.append(BucketHistory(cluster, clients).check)
     if chosen.feed:
         checks += [FeedConsumer(clients, world, bucket).check for bucket in buckets]
     return clients, checks

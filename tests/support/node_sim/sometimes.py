@@ -48,6 +48,11 @@ EXPECTED: Final[tuple[str, ...]] = (
     "feed_compared",
     "user_allowed",
     "upload_revoked",
+    "bucket_snapshot_deleted",
+    "bucket_rolled_back",
+    "bucket_forked",
+    "read_during_task",
+    "past_read",
     "status_checked",
 )
 

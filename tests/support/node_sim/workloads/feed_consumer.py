@@ -47,11 +47,15 @@ class FeedConsumer:
         """Replay one page, and return whether more follow."""
         after, limit = self._cursor, self._draw.choice([1, 3, 1000])
 
-        def query(view: View) -> tuple[ChangePage, Objects, int]:
+        def query(view: View) -> tuple[ChangePage, Objects, int | None]:
             bucket = view.bucket(self._bucket)
             listed = view.list_keys(bucket.bucket_id, limit=100_000).objects
             objects = {one.key: (one.etag, one.size_bytes) for one in listed}
             page = read_changes(view, bucket, after, limit=limit)
+            if bucket.switch is not None:  # The feed waits for the end of a rollback.
+                switch = bucket.switch._replace(prefix="")
+                listed = view.list_keys(bucket.bucket_id, limit=100_000, switch=switch).objects
+                return page, {one.key: (one.etag, one.size_bytes) for one in listed}, None
             return page, objects, bucket.object_count + bucket.version_count
 
         try:
@@ -72,7 +76,7 @@ class FeedConsumer:
             self._world.count("feed_compared")
             if differences := sorted(objects.items() ^ self._objects.items()):
                 self._fail(f"the replay differs from the bucket in {differences[:4]}")
-            if len(self._versions) != version_count:
+            if version_count not in (None, len(self._versions)):
                 self._fail(f"the replay has {len(self._versions)} versions, not {version_count}")
         return page.has_more
 
