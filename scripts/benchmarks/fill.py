@@ -1,4 +1,4 @@
-"""Fills a bucket of a stopped node with empty objects, at a few microseconds for each."""
+"""Fills a bucket of a stopped node with objects, at a few microseconds for each."""
 
 from __future__ import annotations
 
@@ -9,8 +9,9 @@ from itertools import islice
 from pathlib import Path
 from typing import Final
 
-from sos.catalog.rules.view import PutBucket
+from sos.catalog.rules.view import AddInline, PutBucket, PutObjectRow
 from sos.catalog.schema import keys, records
+from sos.catalog.schema.model import BlobId
 from sos.catalog.schema.records import CatalogState
 from sos.catalog.store.environment import (
     Environment,
@@ -24,6 +25,7 @@ from sos.catalog.store.writer import RowWriter
 
 KEYS_PER_PREFIX: Final = 1000
 _ROWS_PER_COMMIT: Final = 500_000  # A transaction keeps its pages in memory.
+_BODIES_PER_COMMIT: Final = 100_000
 _ROW_BYTES_MAX: Final = 256
 
 
@@ -51,6 +53,36 @@ def fill(catalog: Path, bucket: str, count: int) -> None:
         while batch := list(islice(row_keys, _ROWS_PER_COMMIT)):
             _append(environment, state, bucket, batch, body)
         environment.sync(True)
+
+
+def fill_with_bodies(catalog: Path, bucket: str, count: int, data: bytes) -> None:
+    """Like ``fill``, but slower, for an object that holds ``data``. Each copy has its own body."""
+    path = generation_directory(catalog, read_pointer(catalog))
+    expected_bytes = 4 * count * (_ROW_BYTES_MAX + len(data))
+    with closing(open_writer(path, expected_bytes=expected_bytes)) as environment:
+        for first in range(1, count, _BODIES_PER_COMMIT):
+            with View(begin(environment), 0) as view:
+                state = view.state()
+            with environment.begin(write=True) as transaction:
+                numbers = range(first, min(count, first + _BODIES_PER_COMMIT))
+                _add_with_bodies(RowWriter(transaction, state), bucket, numbers, data)
+        environment.sync(True)
+
+
+def _add_with_bodies(writer: RowWriter, bucket: str, numbers: range, data: bytes) -> None:
+    handlers, record = writer.handlers(), writer.bucket(bucket)
+    assert record is not None
+    template = writer.object(record.bucket_id, key_of(0))
+    assert template is not None
+    assert template.blob is not None
+    for number in numbers:
+        blob = BlobId(template.blob[:8] + number.to_bytes(8, "big"))
+        handlers[AddInline](AddInline(blob, data))
+        row = PutObjectRow(record.bucket_id, key_of(number), replace(template, blob=blob), False)
+        handlers[PutObjectRow](row)
+    counted = replace(record, object_count=numbers.stop, size_bytes=numbers.stop * len(data))
+    handlers[PutBucket](PutBucket(counted))
+    writer.finish()
 
 
 def _append(
