@@ -13,6 +13,7 @@ from sos.catalog.rules.view import AddInline, PutBucket, PutObjectRow
 from sos.catalog.schema import keys, records
 from sos.catalog.schema.model import BlobId
 from sos.catalog.schema.records import CatalogState
+from sos.catalog.store.blob_writer import BlobRowWriter
 from sos.catalog.store.environment import (
     Environment,
     begin,
@@ -70,7 +71,8 @@ def fill_with_bodies(catalog: Path, bucket: str, count: int, data: bytes) -> Non
 
 
 def _add_with_bodies(writer: RowWriter, bucket: str, numbers: range, data: bytes) -> None:
-    handlers, record = writer.handlers(), writer.bucket(bucket)
+    handlers = {**writer.handlers(), **BlobRowWriter(writer).handlers()}
+    record = writer.bucket(bucket)
     assert record is not None
     template = writer.object(record.bucket_id, key_of(0))
     assert template is not None
