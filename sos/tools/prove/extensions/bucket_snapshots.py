@@ -118,7 +118,7 @@ class SnapshotRound:
             raise RoundAbandoned
         listed = {key.removeprefix(self._prefix): one.size for key, one in page.entries.items()}
         found = listed if page.is_ok else None
-        sizes = [state and {key: len(body) for key, body in state.items()} for state in allowed]
+        sizes = [None if one is None else {key: len(one[key]) for key in one} for one in allowed]
         self._require(found in sizes, f"{what} listed the sizes {found}; expected one of {sizes}")
         return allowed[sizes.index(found)] or {}
 
