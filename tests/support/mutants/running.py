@@ -35,7 +35,7 @@ _PROMISE_FAILURE: Final = re.compile(
     r"^(?:AssertionError|assert |(?:[\w.]+\.)?Violation\b|Failed: DID NOT RAISE|"
     r"(?:hypothesis\.errors\.)?FlakyFailure|ExceptionGroup: Hypothesis)"
 )
-_PROMISE: Final = re.compile(r"\bP(?:1?[0-9]|2[0-9])\b")
+_PROMISE: Final = re.compile(r"\bP[1-3]?[0-9]\b")
 _PROVE_MINUTES: Final = "4"  # `sos prove` stops earlier, at its first finding.
 _TRACING_SLOWDOWN: Final = 3
 # Installed as sitecustomize.py, which every Python process imports at startup.
