@@ -13,6 +13,7 @@ from itertools import count
 from urllib.parse import urlencode
 from uuid import uuid4
 
+from sos.base.snapshot_names import alias_of
 from sos.tools.prove.extensions.bank import Bank, RoundAbandoned, put_operation, transaction
 from sos.tools.prove.extensions.evidence import Evidence, Extension
 from sos.tools.prove.extensions.session import Session, json_field, json_rows, status_of
@@ -47,7 +48,7 @@ class SnapshotRound:
         async with asyncio.TaskGroup() as group:
             writing = group.create_task(self._write(("first", "second")))
             await self._call("PUT", "sos-snapshots", {"name": self._name})
-        after, alias = before | writing.result(), self._alias(self._name)
+        after, alias = before | writing.result(), alias_of(self._bucket, self._name)
         saved = self._saved = await self._expect("a new snapshot", alias, before, after)
 
         delete = {"op": "delete", "key": f"{self._prefix}large"}
@@ -56,14 +57,11 @@ class SnapshotRound:
         await self._check_diff(_CHANGES + ([] if saved == after else [("second", "changed")]))
         await self._run_task("fork", {"target": fork}, fork, None)
         done = await self._run_task("rollback", {"prefix": self._prefix}, self._bucket, live)
-        undo = self._alias(str(json_field(done, "undo_snapshot")))
+        undo = alias_of(self._bucket, str(json_field(done, "undo_snapshot")))
         await self._expect("the snapshot that undoes a rollback", undo, live)
         await self._write(("first",), delete)
         await self._expect_bytes("a fork after writes to its source", fork, saved)
         self._evidence.answers[Extension.SNAPSHOT] += self._answers
-
-    def _alias(self, snapshot: str) -> str:
-        return f"{self._bucket}--{snapshot}-s3alias"
 
     async def _write(self, keys: tuple[str, ...], *others: dict[str, str]) -> State:
         """Give ``keys`` new bodies, in one transaction with the ``others`` operations."""
@@ -113,8 +111,11 @@ class SnapshotRound:
 
     async def _expect(self, what: str, bucket: str, *allowed: State | None) -> State:
         """List ``bucket``, and return the allowed state that it has. None is an absent bucket."""
+        last_failure = self._evidence.last_failure
         page = await self._rival.resolve(lambda store: store.at(bucket).list_keys(self._prefix))
-        if not page.is_ok and page.reason != NO_BUCKET:
+        if page.reason == NO_BUCKET:
+            self._evidence.last_failure = last_failure  # this response is an answer
+        elif not page.is_ok:
             raise RoundAbandoned
         listed = {key.removeprefix(self._prefix): one.size for key, one in page.entries.items()}
         found = listed if page.is_ok else None
