@@ -469,6 +469,7 @@ histories = given(
 )
 
 
+@pytest.mark.timeout(240)
 @settings(
     max_examples=14,
     deadline=None,
