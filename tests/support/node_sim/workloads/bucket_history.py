@@ -17,7 +17,12 @@ from sos.base.errors import Corruption
 from sos.base.features import LEVEL_SNAPSHOTS
 from sos.base.snapshot_names import alias_of
 from sos.catalog.rules.task_state import running_tasks
-from sos.catalog.schema.bucket_tasks import SetSnapshotSchedule, StartFork, StartRollback
+from sos.catalog.schema.bucket_tasks import (
+    AdvanceTask,
+    SetSnapshotSchedule,
+    StartFork,
+    StartRollback,
+)
 from sos.catalog.schema.history import CreateSnapshot, DeleteSnapshot, SetHistoryWindow
 from sos.catalog.schema.model import AccessKeyId
 from sos.catalog.schema.results import Rejection, TransactionRefused
@@ -150,6 +155,10 @@ class BucketHistory:
         await self._change_to(self._saved[alias_of(PAST, name)], start)
         self._note_snapshot(undo, before)
         self._world.count("bucket_rolled_back")
+        # The leader's own steps follow each other too quickly for the reader to get between them.
+        for _ in range(self._draw.randint(3, 12)):
+            await cases.sessions.internal().propose(AdvanceTask(target=PAST, now_ms=0))
+            await self._list(cases, PAST)
 
     async def _fork(self, cases):
         name, target = self._draw.choice([None, *self._snapshots]), f"fork{next(self._numbers)}"
