@@ -1,0 +1,1 @@
+"""Erasure coding of blobs: the code itself, and reads from fragments."""
