@@ -36,7 +36,8 @@ LEVEL_HOLDER_INDEX: Final = 10
 # Also arn:minio: notification rules, and the bearer tokens of webhooks.
 LEVEL_IDENTITIES: Final = 11
 LEVEL_SNAPSHOTS: Final = 12  # Bucket snapshots, history windows, rollbacks and forks.
-LEVEL: Final = LEVEL_SNAPSHOTS  # The highest level that this build can apply.
+LEVEL_ERASURE: Final = 13  # Erasure coding.
+LEVEL: Final = LEVEL_ERASURE  # The highest level that this build can apply.
 LEVEL_UNKNOWN: Final = 1 << 16  # The level of anything that this build does not recognize.
 
 

@@ -19,6 +19,9 @@ from sos.catalog.schema.model import BlobId, Member, NodeId
 from sos.catalog.schema.replicas.placement import PlacementPolicy, write_quorum
 
 _MASK: Final = (1 << 64) - 1
+# Fragments follow one of this many rankings. That bounds the number of holder sets, which would
+# otherwise be 134,596 for six of 24 members.
+PLACEMENT_GROUPS: Final = 1024
 
 
 class _Candidate(NamedTuple):
@@ -49,7 +52,8 @@ class Placement:
         self._zones = {node: entry.zone or node for node, entry in entries.items()}
         self._has_shared_zone = len(set(self._zones.values())) < len(staying)
         self._out = frozenset(node for node, entry in entries.items() if entry.is_out)
-        self.eligible = tuple(node for node in staying if node not in self._out)
+        skipped = () if policy.replicas is None else self._out  # Under `all`, only fragments move.
+        self.eligible = tuple(node for node in staying if node not in skipped)
         self.copies = min(policy.replicas or len(staying), len(self.eligible))
 
     def targets(self, blob: BlobId) -> tuple[NodeId, ...]:
@@ -80,6 +84,13 @@ class Placement:
         if self._has_shared_zone:
             ranked = self._spread(ranked, holders)
         return ranked + last
+
+    def rank_fragments(
+        self, blob: BlobId, *, avoid: Collection[NodeId] = (), holders: Collection[NodeId] = ()
+    ) -> list[NodeId]:
+        """Like ``rank``, for the fragments of ``blob``. Any fragment can be on any target."""
+        group = _hash(blob) % PLACEMENT_GROUPS
+        return self.rank(BlobId(group.to_bytes(16, "big")), avoid=avoid, holders=holders)
 
     def _spread(self, ranked: list[NodeId], holders: Collection[NodeId]) -> list[NodeId]:
         """Reorder ``ranked`` into rounds that each take the best remaining member of each zone."""

@@ -11,7 +11,7 @@ from collections.abc import Collection, Iterable, Sequence
 from itertools import accumulate
 
 from sos.base.node_id import name_of
-from sos.catalog.schema.model import NodeId
+from sos.catalog.schema.model import NodeId, Scheme
 from sos.catalog.schema.replicas.placement import ListedMember, PlacementPolicy, write_quorum
 
 Holders = Collection[NodeId]
@@ -21,7 +21,8 @@ class Redundancy:
     """The answers for one policy and one state of the members. Build it once for many blobs.
 
     A blob should be on ``wanted`` members, and can be read from any ``needed`` of them. Under full
-    replication, ``wanted`` is the number of staying members.
+    replication, ``wanted`` is the number of staying members. For an encoded blob, ask
+    ``of(scheme)`` about the holders of its fragments, each of which then counts as a replica.
 
     Each of these sets is a subset of the one before:
 
@@ -32,8 +33,6 @@ class Redundancy:
     - ``accepting``: with room for another replica.
     """
 
-    needed = 1  # Each replica is a whole copy.
-
     def __init__(
         self,
         policy: PlacementPolicy,
@@ -42,24 +41,48 @@ class Redundancy:
         reachable: Iterable[NodeId] | None = None,
         full: Iterable[NodeId] = (),
         learners: Iterable[NodeId] = (),
+        scheme: Scheme | None = None,
     ) -> None:
         """By default, every member is reachable and has room."""
+        self._policy, self._listed, self._full = policy, members, frozenset(full)
+        self._by_scheme: dict[Scheme | None, Redundancy] = {}
+        self.scheme = scheme
+        self.is_full_replication = policy.replicas is None and scheme is None
         entries = {NodeId(one.node): policy.node(name_of(one.node)) for one in members}
         self.members = frozenset(entries)
         self.reachable = self.members if reachable is None else self.members.intersection(reachable)
         self.staying = frozenset(NodeId(one.node) for one in members if not one.leaving)
-        self.counted = frozenset(node for node in self.staying if not entries[node].is_out)
+        out = [node for node, entry in entries.items() if entry.is_out]
+        self.counted = self.staying.difference(() if self.is_full_replication else out)
         self.usable = self.counted & self.reachable
-        self.accepting = self.usable.difference(full)
+        self.accepting = self.usable.difference(self._full)
         self._possible_sources = self.members.union(learners)
-        self.is_full_replication = policy.replicas is None
-        self.wanted = policy.replicas or len(self.staying)
-        self.write_quorum = write_quorum(members, policy.replicas)
-        # Full replication marks no member as out, so nothing may wait for all of them.
-        self._enough = policy.replicas or self.write_quorum
+        if scheme is None:
+            self.needed, self.wanted = 1, policy.replicas or len(self.staying)
+            self.write_quorum = write_quorum(members, policy.replicas)
+        else:
+            self.needed, self.wanted = scheme.data, scheme.total
+            self.write_quorum = scheme.data + 1  # With fewer, the next failure loses the blob.
+        # Full replication treats no member as out, so nothing may wait for all of them.
+        self._enough = self.write_quorum if self.is_full_replication else self.wanted
         # A member without a zone is a zone of its own. No zone's name contains the "@" of an id.
         self._zones = {node: entry.zone or node for node, entry in entries.items()}
         self._accepting_zones = self._zones_of(self.accepting)
+
+    def of(self, scheme: Scheme | None) -> Redundancy:
+        """Return the answers for the blobs with this scheme, or with None for replicated ones."""
+        if scheme == self.scheme:
+            return self
+        if scheme not in self._by_scheme:
+            self._by_scheme[scheme] = Redundancy(
+                self._policy,
+                self._listed,
+                reachable=self.reachable,
+                full=self._full,
+                learners=self._possible_sources,
+                scheme=scheme,
+            )
+        return self._by_scheme[scheme]
 
     def source_count(self, holders: Holders) -> int:
         """Return how many of the holders can be read, including leaving members."""

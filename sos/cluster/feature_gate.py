@@ -6,6 +6,7 @@ from collections.abc import Callable, Collection
 from typing import Final
 
 from sos.base.features import (
+    LEVEL_ERASURE,
     LEVEL_HOLDER_INDEX,
     LEVEL_IDEMPOTENT_WRITES,
     LEVEL_IDENTITIES,
@@ -22,6 +23,7 @@ from sos.raft.node import RaftNode
 
 # The levels that a new cluster can adopt, highest first.
 _ADOPTED_LEVELS: Final = (
+    LEVEL_ERASURE,
     LEVEL_SNAPSHOTS,
     LEVEL_IDENTITIES,
     LEVEL_HOLDER_INDEX,

@@ -25,6 +25,7 @@ from sos.base.features import (
     LEVEL_ACCESS_CONTROL,
     LEVEL_BASE,
     LEVEL_DEFERRED_CLEANUP,
+    LEVEL_ERASURE,
     LEVEL_HOLDER_INDEX,
     LEVEL_IDEMPOTENT_WRITES,
     LEVEL_IDENTITIES,
@@ -810,6 +811,7 @@ class RaiseGcWatermark:
     Version(6, LEVEL_HOLDER_INDEX, implies=("level", LEVEL_HOLDER_INDEX)),
     Version(7, LEVEL_IDENTITIES, implies=("level", LEVEL_IDENTITIES)),
     Version(8, LEVEL_SNAPSHOTS, implies=("level", LEVEL_SNAPSHOTS)),
+    Version(9, LEVEL_ERASURE, implies=("level", LEVEL_ERASURE)),
     layout="",
 )
 @value()

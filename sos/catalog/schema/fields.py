@@ -27,10 +27,12 @@ from sos.catalog.schema.model import (
     Checksum,
     ChecksumAlgorithm,
     CopySourceCondition,
+    Fragment,
     InlineBody,
     LockMode,
     NodeId,
     ObjectLock,
+    Scheme,
     StoredHeaders,
     UploadId,
     VersionNumber,
@@ -337,6 +339,18 @@ def body_from(value: object) -> Body | None:
     )
 
 
+def _scheme(value: object) -> Scheme:
+    scheme = Scheme(*map(number, items(value)))
+    if not scheme.is_valid:
+        raise refuse("erasure scheme")
+    return scheme
+
+
+def _new_fragment(value: object) -> Fragment:
+    blob, size_bytes, crc64, holder = items(value)
+    return Fragment(blob_id(blob), _blob_size(size_bytes), exact_bytes(crc64, 8), node_id(holder))
+
+
 LockFields = tuple[int, int, bool | None]
 
 
@@ -445,7 +459,9 @@ CODECS: Final[dict[object, Codec]] = {
     Checksum: Codec(checksum_from, checksum_fields),
     ChecksumAlgorithm: Codec(ALGORITHMS.__getitem__, ALGORITHM_NUMBERS.__getitem__),
     CopySourceCondition: Codec(source_condition_from, source_condition_fields),
+    Fragment: Codec(_new_fragment, tuple),
     ObjectLock: Codec(lock_from, lock_fields),
+    Scheme: Codec(_scheme, tuple),
     StoredHeaders: Codec(headers_from, headers_fields),
     WriteCondition: Codec(condition_from, condition_fields),
 }

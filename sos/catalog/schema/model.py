@@ -291,6 +291,48 @@ class BucketRecord:
         return history is not None and (history.snapshot_count > 0 or history.window is not None)
 
 
+FRAGMENTS_MAX: Final = 32  # Of one blob.
+
+
+class Scheme(NamedTuple):
+    """An erasure code. Any ``data`` of a blob's ``total`` fragments restore the blob."""
+
+    data: int
+    parity: int
+
+    @property
+    def total(self) -> int:
+        return self.data + self.parity
+
+    @property
+    def is_valid(self) -> bool:
+        return self.data >= 2 and self.parity >= 1 and self.total <= FRAGMENTS_MAX
+
+    def __str__(self) -> str:
+        return f"{self.data}+{self.parity}"
+
+
+class Fragment(NamedTuple):
+    """One file of an encoded blob. ``holder`` is None once the file is reported as lost."""
+
+    blob: BlobId
+    size_bytes: int
+    crc64: bytes
+    holder: NodeId | None
+
+    def record(self, parent: BlobId) -> BlobRecord:
+        """Return the fragment's own row, whose one reference is the parent."""
+        return BlobRecord(
+            blob=self.blob,
+            size_bytes=self.size_bytes,
+            crc64=self.crc64,
+            reference_count=1,
+            inline=False,
+            holders=() if self.holder is None else (self.holder,),
+            parent=parent,
+        )
+
+
 @value()
 class BlobRecord:
     """A reference-counted blob. At zero references it is forgotten and cannot be referenced again.
@@ -298,6 +340,9 @@ class BlobRecord:
     ``holders`` lists, sorted by name, every node that reported a replica. That includes
     non-members: a learner collects replicas before it votes, and a removed member stays listed
     until the blob is deleted. Inline blobs have no ``crc64`` and no holders.
+
+    An encoded blob has a ``scheme`` and ``fragments``, data before parity, and no ``holders``. Each
+    fragment also has a row of its own, which names the encoded blob as its ``parent``.
     """
 
     blob: BlobId
@@ -306,6 +351,25 @@ class BlobRecord:
     reference_count: int
     inline: bool
     holders: tuple[NodeId, ...] = ()
+    scheme: Scheme | None = None
+    fragments: tuple[Fragment, ...] = ()
+    parent: BlobId | None = None
+    is_exempt: bool = False  # Its bucket has opted out of erasure coding.
+
+    @property
+    def is_replicated(self) -> bool:
+        """Whether the blob is neither encoded nor a fragment."""
+        return self.scheme is None and self.parent is None
+
+    @property
+    def nodes(self) -> tuple[NodeId, ...]:
+        """The sorted holders of the replicas or of the fragments. No node has two fragments."""
+        if self.scheme is None:
+            return self.holders
+        return tuple(sorted(one.holder for one in self.fragments if one.holder is not None))
+
+    def fragment_records(self) -> list[BlobRecord]:
+        return [one.record(self.blob) for one in self.fragments]
 
 
 @value()

@@ -43,12 +43,14 @@ from sos.catalog.schema.model import (
     BlobRecord,
     BucketRecord,
     Checksum,
+    Fragment,
     History,
     NodeId,
     ObjectRecord,
     Origin,
     Quota,
     Removal,
+    Scheme,
     Switch,
     Versioning,
     Window,
@@ -384,11 +386,19 @@ def decode_pointer(row_key: bytes, value: bytes) -> int:
 
 
 def encode_blob(record: BlobRecord) -> bytes:
-    return pack((35, 1, record.size_bytes, record.crc64, record.reference_count, record.holders))
+    plain = (record.size_bytes, record.crc64, record.reference_count, record.holders)
+    more = (record.scheme, record.fragments, record.parent, record.is_exempt)
+    return pack((35, 1, *plain) if more == _PLAIN_BLOB else (35, 2, *plain, *more))
+
+
+_PLAIN_BLOB: Final = (None, (), None, False)
 
 
 def decode_blob(row_key: bytes, value: bytes) -> BlobRecord:
-    _, _, size_bytes, crc64, reference_count, holders = unseal_fields(row_key, value, 35, 4)
+    _, _, size_bytes, crc64, reference_count, holders, *more = unseal_fields(
+        row_key, value, 35, 4, 8
+    )
+    scheme, fragments, parent, is_exempt = more or _PLAIN_BLOB
     return BlobRecord(
         blob=BlobId(row_key[-16:]),
         size_bytes=size_bytes,
@@ -396,6 +406,10 @@ def decode_blob(row_key: bytes, value: bytes) -> BlobRecord:
         reference_count=reference_count,
         inline=False,
         holders=tuple(holders),
+        scheme=scheme and Scheme(*scheme),
+        fragments=tuple(map(Fragment._make, fragments)) if fragments else (),
+        parent=parent,
+        is_exempt=is_exempt,
     )
 
 
@@ -406,8 +420,8 @@ def with_holders(
 
     This is faster than decoding and encoding a record. Raises: Corruption.
     """
-    fields = unseal_fields(row_key, value, 35, 4)
-    _, _, size_bytes, _, _, listed = fields
+    fields = unseal_fields(row_key, value, 35, 4, 8)
+    size_bytes, listed = fields[2], fields[5]
     holders = tuple(listed)
     listed[:] = change(holders)
     return pack(fields), size_bytes, holders

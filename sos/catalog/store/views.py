@@ -22,11 +22,13 @@ from sos.catalog.schema.model import (
     BlobRecord,
     BucketRecord,
     NodeId,
+    Scheme,
     Switch,
     UploadId,
 )
 from sos.catalog.schema.records import CatalogState, unseal
-from sos.catalog.schema.replicas.holder_sets import HOLDER_SETS, HolderSet, indexed_prefix
+from sos.catalog.schema.replicas.erasure_tables import ENCODABLE, ENCODABLE_BLOBS, Encodable
+from sos.catalog.schema.replicas.holder_sets import HOLDER_SETS, HolderSet, indexed_prefix, set_key
 from sos.catalog.schema.results import (
     Counters,
     Digests,
@@ -260,28 +262,48 @@ class View(RowReader):
         state = self.holder_index()
         return state is not None and state.position is None
 
-    def holder_sets(self, after: Sequence[NodeId] | None = None) -> Iterator[HolderSet]:
-        """Yield the holder sets that follow the set ``after``, in a fixed but arbitrary order.
+    def holder_sets(
+        self, after: Sequence[NodeId] | None = None, scheme: Scheme | None = None
+    ) -> Iterator[HolderSet]:
+        """Yield the sets that follow that of ``after`` and ``scheme``, in a fixed but arbitrary order.
 
         The sets cover every blob only if ``has_holder_index``. There can be one for each
         combination of nodes, so a caller on the event loop reads them in slices.
         """
-        start = HOLDER_SETS.prefix if after is None else HOLDER_SETS.row_key(after) + b"\x00"
+        start = HOLDER_SETS.prefix
+        if after is not None:
+            start = HOLDER_SETS.row_key(set_key(after, scheme)) + b"\x00"
         for row in self.scan_rows(HOLDER_SETS.prefix, start):
             yield HOLDER_SETS.decode(*row)
 
     def blobs_held_by(
-        self, holders: Sequence[NodeId], after: bytes = b"", limit: int = 1000
+        self,
+        holders: Sequence[NodeId],
+        after: bytes = b"",
+        limit: int = 1000,
+        scheme: Scheme | None = None,
     ) -> list[BlobRecord]:
         """Return the blobs of one holder set with ids above ``after``, in order."""
-        blobs = self.ids_held_by(holders, after, limit)
+        blobs = self.ids_held_by(holders, after, limit, scheme)
         return [self.require_row(keys.blob_key(blob), records.decode_blob) for blob in blobs]
 
     def ids_held_by(
-        self, holders: Sequence[NodeId], after: bytes = b"", limit: int = 1000
+        self,
+        holders: Sequence[NodeId],
+        after: bytes = b"",
+        limit: int = 1000,
+        scheme: Scheme | None = None,
     ) -> list[BlobId]:
         """Return the ids of ``blobs_held_by``, without reading the blobs' rows."""
-        return self._ids(indexed_prefix(holders), after, limit)
+        return self._ids(indexed_prefix(holders, scheme), after, limit)
+
+    def encodable(self) -> Encodable | None:
+        """Return the totals of ``encodable_ids``, or None below feature level 13."""
+        return self.get(ENCODABLE, None)
+
+    def encodable_ids(self, after: bytes = b"", limit: int = 1000) -> list[BlobId]:
+        """Return the ids above ``after`` of the blobs that can be encoded, oldest first."""
+        return self._ids(ENCODABLE_BLOBS, after, limit)
 
     def blob_ids(self, after: bytes, limit: int) -> list[BlobId]:
         """Return the ids of ``blobs``, without decoding their rows."""

@@ -10,13 +10,15 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Sequence
+from dataclasses import field
 from functools import lru_cache
 from typing import Final
 
 from sos.base.features import LEVEL_HOLDER_INDEX
 from sos.base.values import value
 from sos.catalog.schema import keys
-from sos.catalog.schema.model import BlobId, NodeId
+from sos.catalog.schema.fields import SINCE_V2
+from sos.catalog.schema.model import BlobId, NodeId, Scheme
 from sos.catalog.schema.tables import Table, declare_table
 
 _DIGEST_BYTES: Final = 16
@@ -45,21 +47,34 @@ class HolderIndexState:
 class HolderSet:
     """The blobs that have exactly these holders. A set without blobs has no row.
 
-    ``holders`` is sorted, can be empty, and can include learners and removed members.
+    ``holders`` is sorted, can be empty, and can include learners and removed members. With a
+    ``scheme``, the blobs are encoded, and each holder has one fragment of each. The fragments' own
+    rows are in no set.
     """
 
     holders: tuple[NodeId, ...]
     blob_count: int
     size_bytes: int
+    scheme: Scheme | None = field(default=None, metadata=SINCE_V2)
+
+    @property
+    def node_bytes(self) -> int:
+        """The bytes that each holder stores, without the padding of fragments."""
+        return self.size_bytes if self.scheme is None else -(-self.size_bytes // self.scheme.data)
 
 
-def holders_digest(holders: Sequence[NodeId]) -> bytes:
-    """Return the key of a sorted set of holders. It is unambiguous: node ids contain no NUL."""
+def set_key(holders: Sequence[NodeId], scheme: Scheme | None) -> tuple[str, ...]:
+    """Return the key of a set in ``HOLDER_SETS``. No node id looks like a scheme."""
+    return tuple(holders) if scheme is None else (str(scheme), *holders)
+
+
+def holders_digest(holders: Sequence[str]) -> bytes:
+    """Return the digest of a ``set_key``. It is unambiguous: node ids contain no NUL."""
     return _digest(tuple(holders))
 
 
 @lru_cache(maxsize=1024)  # Apply needs a digest several times for each blob.
-def _digest(holders: tuple[NodeId, ...]) -> bytes:
+def _digest(holders: tuple[str, ...]) -> bytes:
     return hashlib.blake2b("\0".join(holders).encode(), digest_size=_DIGEST_BYTES).digest()
 
 
@@ -67,13 +82,13 @@ def _digest(holders: tuple[NodeId, ...]) -> bytes:
 HOLDER_INDEX: Final[Table[None, HolderIndexState]] = declare_table(
     0x84, "holder_index", HolderIndexState, tag=180, key=lambda _: b"state"
 )
-HOLDER_SETS: Final[Table[Sequence[NodeId], HolderSet]] = declare_table(
+HOLDER_SETS: Final[Table[Sequence[str], HolderSet]] = declare_table(
     0x85, "holder_sets", HolderSet, tag=181, key=holders_digest
 )
 # The key is the digest of the holders and the blob id. The rows have no body.
 BLOBS_BY_HOLDERS: Final = keys.table_prefix(0x86, "blobs_by_holders")
 
 
-def indexed_prefix(holders: Sequence[NodeId]) -> bytes:
+def indexed_prefix(holders: Sequence[NodeId], scheme: Scheme | None = None) -> bytes:
     """Return the prefix of the index rows of a holder set. The blob id follows it."""
-    return BLOBS_BY_HOLDERS + holders_digest(holders)
+    return BLOBS_BY_HOLDERS + _digest(set_key(holders, scheme))

@@ -7,12 +7,15 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
+from dataclasses import field
 from typing import Annotated, Final, Protocol
 
 from sos.base.values import value
-from sos.catalog.schema.fields import Codec, number, refuse, text
+from sos.catalog.schema.fields import SINCE_V2, Codec, number, refuse, text
+from sos.catalog.schema.model import Scheme
 
 AWAY_DEFAULT_S: Final = 600
+ERASURE_AFTER_DEFAULT_S: Final = 600
 AWAY_MAX_S: Final = 365 * 24 * 3600
 # Every release must accept the same log entries, so this does not follow the syntax of `--zone`.
 _ZONE: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,62}")
@@ -55,7 +58,7 @@ class NodePlacement:
 class PlacementPolicy:
     """How many replicas each blob has, and where. A catalog without the row has the defaults.
 
-    ``nodes`` is sorted by name, and is empty while ``replicas`` is None. It can lack a new member
+    ``nodes`` is sorted by name, and is empty unless ``is_placed``. It can lack a new member
     and still list a removed one. ``revision`` rises with each change that calls for rebalancing:
     of ``replicas``, of a zone or a weight, a new entry, and a member's return from being out.
     """
@@ -64,6 +67,14 @@ class PlacementPolicy:
     away_s: AwaySeconds = AWAY_DEFAULT_S
     revision: int = 0
     nodes: tuple[NodePlacement, ...] = ()
+    erasure: Scheme | None = field(default=None, metadata=SINCE_V2)
+    erasure_after_s: int = field(default=ERASURE_AFTER_DEFAULT_S, metadata=SINCE_V2)
+    may_have_fragments: bool = field(default=False, metadata=SINCE_V2)  # A scheme was ever set.
+
+    @property
+    def is_placed(self) -> bool:
+        """Whether some blobs may belong on only some members, so that ``nodes`` matters."""
+        return self.replicas is not None or self.may_have_fragments
 
     def node(self, name: str) -> NodePlacement:
         """Return a member's entry, or the defaults if it has none."""
@@ -99,14 +110,14 @@ class SetAwayTime:
 
 @value()
 class RecordCapacities:
-    """Record the zones and capacities of some members. It does nothing under full replication."""
+    """Record the zones and capacities of some members, if the policy ``is_placed``."""
 
     nodes: tuple[NodeCapacity, ...]
 
 
 @value()
 class SetNodeOut:
-    """Mark a member as out, or as back. It does nothing under full replication."""
+    """Mark a member as out, or as back, if the policy ``is_placed``."""
 
     name: str
     is_out: bool

@@ -1,0 +1,99 @@
+"""The commands of erasure coding. ``commands`` gives the tags. Pure.
+
+A command that changes the form of a blob returns ``Done(existed=False)`` if apply refuses it.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from sos.base.values import value
+from sos.catalog.schema.fields import BucketName
+from sos.catalog.schema.model import BlobId, Fragment, NodeId, Scheme
+from sos.catalog.schema.replicas.placement import NodeCapacity
+
+ENCODED_BYTES_MIN: Final = 1 << 20  # Apply uses this, so a change needs a new feature level.
+MARKS_MAX: Final = 256  # For one command. Each blob blocks the apply loop of every member briefly.
+
+
+@value()
+class SetErasure:
+    """Set the scheme, or None for off. ``nodes`` lets the first placement use the right weights."""
+
+    scheme: Scheme | None
+    nodes: tuple[NodeCapacity, ...] = ()
+
+
+@value()
+class SetErasureAge:
+    """Set the age at which a blob is encoded."""
+
+    after_s: int
+
+
+@value()
+class SetBucketErasure:
+    """Set whether the blobs that are written to a bucket are exempt from encoding."""
+
+    bucket: BucketName
+    is_exempt: bool
+
+
+@value()
+class MarkExempt:
+    """Give existing blobs of a bucket the bucket's current exemption, or clear their mark."""
+
+    bucket: BucketName
+    blobs: tuple[BlobId, ...]
+
+
+@value()
+class EncodeBlob:
+    """Replace a blob's replicas, or its fragments of another scheme, with ``fragments``.
+
+    The fragments have fresh ids and are durable on their holders, and a decode has been verified.
+    """
+
+    blob: BlobId
+    scheme: Scheme
+    fragments: tuple[Fragment, ...]
+
+
+@value()
+class Swap:
+    """A durable fragment with a fresh id, which has the same bytes as the fragment ``old``."""
+
+    old: BlobId
+    new: Fragment
+
+
+@value()
+class ReplaceFragments:
+    """Swap in rebuilt or moved fragments of ``blob``, either all of them or none."""
+
+    blob: BlobId
+    swaps: tuple[Swap, ...]
+
+
+@value()
+class DecodeBlob:
+    """Replace a blob's fragments with the whole replicas on ``holders``.
+
+    Before the replicas were written or verified, the proposer saw that the holders had no dropped
+    row for the blob at ``checked_index``.
+    """
+
+    blob: BlobId
+    holders: tuple[NodeId, ...]
+    checked_index: int
+
+
+ErasureCommand = (
+    SetErasure
+    | SetErasureAge
+    | SetBucketErasure
+    | MarkExempt
+    | EncodeBlob
+    | ReplaceFragments
+    | DecodeBlob
+)

@@ -1,0 +1,49 @@
+"""The tables that say which blobs can be erasure-coded. Pure."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from sos.base.values import value
+from sos.catalog.schema import keys
+from sos.catalog.schema.model import BlobRecord
+from sos.catalog.schema.replicas.erasure import ENCODED_BYTES_MIN
+from sos.catalog.schema.tables import Table, declare_table
+
+
+def is_encodable(record: BlobRecord) -> bool:
+    """Return whether a blob is replicated, large enough to be encoded, and not exempt."""
+    return record.size_bytes >= ENCODED_BYTES_MIN and record.is_replicated and not record.is_exempt
+
+
+@value()
+class Encodable:
+    """The totals of the index of encodable blobs, whatever their age and the cluster's scheme."""
+
+    blob_count: int = 0
+    size_bytes: int = 0
+    # While the backfill runs, the id of the last visited blob. None once every blob is visited.
+    position: bytes | None = b""
+
+    def lists(self, record: BlobRecord) -> bool:
+        """Return whether the index has a row for this blob."""
+        return is_encodable(record) and (self.position is None or record.blob <= self.position)
+
+
+@value(kw_only=False)
+class Exemption:
+    """A bucket opted out of erasure coding at log ``index``."""
+
+    index: int
+
+
+# This table has one row from feature level 13 on.
+ENCODABLE: Final[Table[None, Encodable]] = declare_table(
+    0x8D, "encodable", Encodable, tag=201, key=lambda _: b"state"
+)
+# The key is the blob id. The rows have no body.
+ENCODABLE_BLOBS: Final = keys.table_prefix(0x8E, "encodable_blobs")
+# The key is the name of a bucket.
+EXEMPT_BUCKETS: Final[Table[str, Exemption]] = declare_table(
+    0x8F, "exempt_buckets", Exemption, tag=202, key=str.encode
+)
