@@ -14,6 +14,7 @@ from typing import Final
 from sos.base.errors import Corruption
 from sos.base.features import LEVEL_QUOTAS
 from sos.base.packing import PackingError
+from sos.catalog.integrity.erasure_audit import ErasureAudit
 from sos.catalog.integrity.history_audit import HISTORY_INDEXES, HistoryAudit
 from sos.catalog.integrity.holder_audit import HOLDER_TABLES, HolderAudit
 from sos.catalog.integrity.identity_audit import IDENTITY_TABLES, identity_problem
@@ -21,9 +22,10 @@ from sos.catalog.schema import keys, records, upload_records
 from sos.catalog.schema.feed.change_tables import EVENTS, FEEDS
 from sos.catalog.schema.feed.changes import is_recording
 from sos.catalog.schema.history_tables import IMAGES
-from sos.catalog.schema.model import BlobId, NodeId, ObjectRecord, UploadId
+from sos.catalog.schema.model import BlobId, BlobRecord, NodeId, ObjectRecord, UploadId
 from sos.catalog.schema.object_rows import OBJECT_TABLES, is_pointer
 from sos.catalog.schema.records import SUM_MODULUS, CatalogState, record_hash
+from sos.catalog.schema.replicas.erasure_tables import ENCODABLE_BLOBS
 from sos.catalog.schema.tables import (
     BUCKET_PART_BYTES,
     MANIFEST_REFERENCES,
@@ -48,6 +50,7 @@ class _Totals:
 
     holders: HolderAudit
     history: HistoryAudit
+    erasure: ErasureAudit
     record_sum: int = 0
     buckets: int = 0
     objects: int = 0
@@ -83,7 +86,10 @@ class _Totals:
 
 def audit(transaction: Transaction, report: ReportProblem, on_rows: Callable[[int], None]) -> bool:
     """Report each problem to ``report``, and return whether there was none. Raises: LmdbError."""
-    totals = _Totals(holders=HolderAudit(transaction), history=HistoryAudit(RowReader(transaction)))
+    reader = RowReader(transaction)
+    totals = _Totals(
+        holders=HolderAudit(transaction), history=HistoryAudit(reader), erasure=ErasureAudit(reader)
+    )
     state: CatalogState | None = None
     is_intact = True
     cursor = transaction.cursor()
@@ -143,11 +149,9 @@ def _take(transaction: Transaction, totals: _Totals, row_key: bytes, value: byte
         if transaction.get(FEEDS.row_key(bucket_id)) is None:
             return "is an event that belongs to no feed"
     elif table == keys.BLOB:
-        blob = records.decode_blob(row_key, value)
-        totals.blobs += 1
-        totals.blob_bytes += blob.size_bytes
-        totals.counts += blob.reference_count * _blob_hash(blob.blob)
-        return totals.holders.take_blob(blob)
+        return _take_blob(totals, records.decode_blob(row_key, value))
+    elif table == ENCODABLE_BLOBS:
+        totals.erasure.index_rows += 1
     elif table in HOLDER_TABLES:
         return totals.holders.take_row(row_key, value)
     elif table == keys.INLINE:
@@ -171,6 +175,15 @@ def _take(transaction: Transaction, totals: _Totals, row_key: bytes, value: byte
     else:
         return _take_upload(transaction, totals, row_key, value)
     return ""
+
+
+def _take_blob(totals: _Totals, blob: BlobRecord) -> str:
+    if blob.parent is not None:
+        return totals.erasure.take_blob(blob)
+    totals.blobs += 1
+    totals.blob_bytes += blob.size_bytes
+    totals.counts += blob.reference_count * _blob_hash(blob.blob)
+    return totals.holders.take_blob(blob) or totals.erasure.take_blob(blob)
 
 
 def _take_missing_replica(
@@ -338,4 +351,9 @@ def _compare(totals: _Totals, state: CatalogState) -> list[str]:
             problems.append(
                 f"missing replicas of {node}: the rows give {found_missing}, unlike the counters"
             )
-    return [*problems, *totals.holders.compare(), *totals.history.compare()]
+    return [
+        *problems,
+        *totals.holders.compare(),
+        *totals.history.compare(),
+        *totals.erasure.compare(),
+    ]

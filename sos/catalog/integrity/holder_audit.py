@@ -7,18 +7,20 @@ from contextlib import suppress
 from typing import Final
 
 from sos.base.errors import Corruption
-from sos.catalog.schema.model import BlobRecord, NodeId
+from sos.catalog.schema.model import BlobRecord, NodeId, Scheme
 from sos.catalog.schema.replicas.holder_sets import (
     BLOBS_BY_HOLDERS,
     HOLDER_INDEX,
     HOLDER_SETS,
     HolderIndexState,
     indexed_prefix,
+    set_key,
 )
 from sos.catalog.store.environment import Transaction
 from sos.catalog.store.row_reader import RowReader
 
 HOLDER_TABLES: Final = frozenset({HOLDER_INDEX.prefix, HOLDER_SETS.prefix, BLOBS_BY_HOLDERS})
+_Set = tuple[tuple[NodeId, ...], Scheme | None]
 
 
 class HolderAudit:
@@ -31,18 +33,18 @@ class HolderAudit:
         with suppress(Corruption):  # The scan reports the row when it gets there.
             if (stored := transaction.get(row_key)) is not None:
                 self._state = HOLDER_INDEX.decode(row_key, stored)
-        self._blobs: Counter[tuple[NodeId, ...]] = Counter()
-        self._bytes: Counter[tuple[NodeId, ...]] = Counter()
-        self._counters: dict[tuple[NodeId, ...], tuple[int, int]] = {}
+        self._blobs: Counter[_Set] = Counter()
+        self._bytes: Counter[_Set] = Counter()
+        self._counters: dict[_Set, tuple[int, int]] = {}
         self._index_rows = 0
 
     def take_blob(self, blob: BlobRecord) -> str:
         """Count a blob. Return a description of what is wrong with its index row, or ""."""
         if self._state is None or not self._state.covers(blob.blob):
             return ""
-        self._blobs[blob.holders] += 1
-        self._bytes[blob.holders] += blob.size_bytes
-        if self._transaction.get(indexed_prefix(blob.holders) + blob.blob) is None:
+        self._blobs[blob.nodes, blob.scheme] += 1
+        self._bytes[blob.nodes, blob.scheme] += blob.size_bytes
+        if self._transaction.get(indexed_prefix(blob.nodes, blob.scheme) + blob.blob) is None:
             return "is not indexed under its holders"
         return ""
 
@@ -52,8 +54,8 @@ class HolderAudit:
             self._index_rows += 1
         elif row_key.startswith(HOLDER_SETS.prefix):
             counter = HOLDER_SETS.decode(row_key, value)
-            self._counters[counter.holders] = counter.blob_count, counter.size_bytes
-            if row_key != HOLDER_SETS.row_key(counter.holders):
+            self._counters[counter.holders, counter.scheme] = counter.blob_count, counter.size_bytes
+            if row_key != HOLDER_SETS.row_key(set_key(counter.holders, counter.scheme)):
                 return "is not stored under its holders"
         else:
             HOLDER_INDEX.decode(row_key, value)
@@ -65,8 +67,12 @@ class HolderAudit:
         if self._state is None or not self._state.counts_missing(rows.level()):
             return {}
 
-        def lacking(node: NodeId, totals: Counter[tuple[NodeId, ...]]) -> int:
-            return sum(total for holders, total in totals.items() if node not in holders)
+        def lacking(node: NodeId, totals: Counter[_Set]) -> int:
+            return sum(
+                total
+                for (holders, scheme), total in totals.items()
+                if scheme is None and node not in holders
+            )
 
         nodes = [member.node for member in rows.members()]
         return {node: (lacking(node, self._blobs), lacking(node, self._bytes)) for node in nodes}
@@ -78,11 +84,11 @@ class HolderAudit:
             problems.append(
                 f"holder index: it has {self._index_rows} rows for {self._blobs.total()} blobs"
             )
-        for holders in sorted(self._blobs.keys() | self._counters.keys()):
-            found = self._blobs[holders], self._bytes[holders]
-            if found != self._counters.get(holders):
+        for one in sorted(self._blobs.keys() | self._counters.keys(), key=lambda s: set_key(*s)):
+            found = self._blobs[one], self._bytes[one]
+            if found != self._counters.get(one):
                 problems.append(
-                    f"blobs held by {', '.join(holders) or 'no node'}: the rows give {found}, "
-                    f"but the counter gives {self._counters.get(holders)}"
+                    f"blobs held by {', '.join(one[0]) or 'no node'}: the rows give {found}, "
+                    f"but the counter gives {self._counters.get(one)}"
                 )
         return problems

@@ -18,6 +18,7 @@ from sos.catalog.rules import (  # noqa: F401
     bucket,
     drops,
     encryption_default,
+    erasure,
     identities,
     imports,
     invocation,

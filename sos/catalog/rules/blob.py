@@ -6,6 +6,7 @@ from dataclasses import replace
 from itertools import groupby
 
 from sos.catalog.rules.drops import refused_gains
+from sos.catalog.rules.fragment_reports import decide_fragment_reports
 from sos.catalog.rules.placement import placement_policy
 from sos.catalog.rules.registry import rule_for
 from sos.catalog.rules.view import (
@@ -38,20 +39,28 @@ from sos.catalog.schema.model import (
     ObjectRecord,
     UploadId,
 )
+from sos.catalog.schema.replicas.erasure_tables import EXEMPT_BUCKETS
 from sos.catalog.schema.replicas.placement import write_quorum
 from sos.catalog.schema.results import Done, Rejection
 from sos.catalog.schema.tables import MANIFEST_REFERENCES, ManifestReferences
 
 
-def decide_new_blob(view: CatalogView, body: BlobBody) -> Rejection | list[Write]:
+def id_refusal(view: CatalogView, blob: BlobId) -> Rejection | None:
+    """Return why a new file cannot be registered under this id, or None."""
+    if view.is_taken(blob) or view.was_forgotten(blob):
+        return Rejection.BLOB_ALREADY_NAMED
+    if first_index_of(blob) < view.gc_watermark():
+        return Rejection.BLOB_BELOW_FLOOR
+    return None
+
+
+def decide_new_blob(view: CatalogView, body: BlobBody, bucket: str) -> Rejection | list[Write]:
     """Return the writes that register a new blob, or a rejection.
 
     See docs/internals/blob-lifecycle.md.
     """
-    if view.is_taken(body.blob) or view.was_forgotten(body.blob):
-        return Rejection.BLOB_ALREADY_NAMED
-    if first_index_of(body.blob) < view.gc_watermark():
-        return Rejection.BLOB_BELOW_FLOOR
+    if (refusal := id_refusal(view, body.blob)) is not None:
+        return refusal
     members, replicas = view.members(), placement_policy(view).replicas
     held = set(body.holders)
     counted = sum(member.node in held for member in members if not member.leaving)
@@ -65,13 +74,14 @@ def decide_new_blob(view: CatalogView, body: BlobBody) -> Rejection | list[Write
         reference_count=1,
         inline=False,
         holders=tuple(sorted(held)),
+        is_exempt=view.get(EXEMPT_BUCKETS, bucket) is not None,
     )
     writes: list[Write] = [AddBlob(record)]
     writes.extend(AddMissingReplica(node, body.blob, body.size_bytes) for node in missing)
     return writes
 
 
-def decide_body(view: CatalogView, body: Body | None) -> Rejection | list[Write]:
+def decide_body(view: CatalogView, body: Body | None, bucket: str) -> Rejection | list[Write]:
     """Return the writes that store or register ``body``, or a rejection."""
     if body is None:
         return []
@@ -79,7 +89,7 @@ def decide_body(view: CatalogView, body: Body | None) -> Rejection | list[Write]
         if view.is_taken(body.blob):
             return Rejection.BLOB_ALREADY_NAMED
         return [AddInline(body.blob, body.data)]
-    return decide_new_blob(view, body)
+    return decide_new_blob(view, body, bucket)
 
 
 def size_of(body: Body | None, *, is_encrypted: bool = False) -> int:
@@ -157,7 +167,7 @@ class References:
         elif count:
             writes.append(ReplaceBlob(replace(record, reference_count=count)))
         else:
-            writes.append(ForgetBlob(record))
+            writes.extend(map(ForgetBlob, (record, *record.fragment_records())))
             writes.extend(
                 RemoveMissingReplica(member.node, blob)
                 for member in self._view.members()
@@ -187,6 +197,8 @@ def decide_report_holders(
         else:
             del holds[blob]
     holds.update(dict.fromkeys(command.lost, False))
+    fragment_writes, holds = decide_fragment_reports(view, node, holds, position.index)
+    writes += fragment_writes
     # Keep the command's order, because the chain digest of every release depends on it.
     for has_copy, blobs in groupby(holds, holds.__getitem__):
         if has_copy:

@@ -38,6 +38,7 @@ from sos.catalog.schema.model import (
     History,
     Versioning,
 )
+from sos.catalog.schema.replicas.erasure_tables import EXEMPT_BUCKETS
 from sos.catalog.schema.results import Done, Rejection
 from sos.catalog.schema.tables import LIFECYCLE_PAUSES, RUNNING_TASKS, SCHEDULES
 
@@ -153,6 +154,8 @@ def decide_delete_bucket(view: CatalogView, command: DeleteBucket, position: Pos
     writes = removal_writes(bucket)
     if view.get(SCHEDULES, bucket.name) is not None:
         writes.append(DeleteRow(SCHEDULES, bucket.name))
+    if view.get(EXEMPT_BUCKETS, bucket.name) is not None:
+        writes.append(DeleteRow(EXEMPT_BUCKETS, bucket.name))
     if view.get(LIFECYCLE_PAUSES, bucket.name) is not None:
         writes.append(DeleteRow(LIFECYCLE_PAUSES, bucket.name))
     if is_recording(bucket):

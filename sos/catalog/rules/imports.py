@@ -66,7 +66,9 @@ def decide_import_version(
     content: _Content | PartRefused | Rejection
     if command.whole is not None:
         record = replace(_with_metadata(record, command), encryption=command.encryption)
-        content = master_key_refusal(view, record.encryption) or _whole(view, record, command.whole)
+        content = master_key_refusal(view, record.encryption) or _whole(
+            view, command.bucket, record, command.whole
+        )
     elif command.in_parts is not None:
         content = _in_parts(view, bucket, _with_metadata(record, command), command)
     elif bucket.versioning is Versioning.NEVER:
@@ -130,9 +132,11 @@ def _with_metadata(record: ObjectRecord, command: ImportVersion) -> ObjectRecord
     )
 
 
-def _whole(view: CatalogView, record: ObjectRecord, whole: WholeContent) -> _Content | Rejection:
+def _whole(
+    view: CatalogView, bucket: str, record: ObjectRecord, whole: WholeContent
+) -> _Content | Rejection:
     body = whole.body
-    naming = decide_body(view, body)
+    naming = decide_body(view, body, bucket)
     if isinstance(naming, Rejection):
         return naming
     record = replace(

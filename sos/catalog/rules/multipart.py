@@ -143,7 +143,7 @@ def decide_upload_part(view: CatalogView, command: UploadPart, position: Positio
     if command.whole is not None and command.whole.algorithm is not whole_algorithm(upload):
         return Decision(Rejection.PART_CHECKSUM_TYPE)
     body = command.body
-    naming = decide_body(view, body)
+    naming = decide_body(view, body, command.bucket)
     if isinstance(naming, Rejection):
         return Decision(naming)
     size_bytes = size_of(body, is_encrypted=is_encrypted)

@@ -73,7 +73,7 @@ def decide_put_object(view: CatalogView, command: PutObject, position: Position)
     if refusal is not None:
         return Decision(refusal)
     body = command.body
-    naming = decide_body(view, body)
+    naming = decide_body(view, body, command.bucket)
     if isinstance(naming, Rejection):
         return Decision(naming)
     record = ObjectRecord(
@@ -170,7 +170,7 @@ def _bytes_of_copy(
     size_bytes = size_of(new.body, is_encrypted=command.encryption is not None)
     if command.checksum is None or size_bytes != source.size_bytes:
         return Rejection.SOURCE_CHANGED
-    naming = decide_body(view, new.body)
+    naming = decide_body(view, new.body, command.bucket)
     if isinstance(naming, Rejection):
         return naming
     blob = None if new.body is None else new.body.blob

@@ -5,8 +5,9 @@ from __future__ import annotations
 from dataclasses import replace
 
 from sos.catalog.rules.registry import rule_for
-from sos.catalog.rules.view import CatalogView, Decision, PutRow, SetReplicaMode
+from sos.catalog.rules.view import CatalogView, Decision, LowerEncodableSize, PutRow, SetReplicaMode
 from sos.catalog.schema.commands import Position
+from sos.catalog.schema.replicas.erasure import SetErasure, SetErasureAge
 from sos.catalog.schema.replicas.placement import (
     FULL_REPLICATION,
     NodeCapacity,
@@ -35,10 +36,40 @@ def decide_set_replicas(view: CatalogView, command: SetReplicas, position: Posit
         return Decision(Done(existed=False))
     if replicas is not None and replicas > sum(not member.leaving for member in view.members()):
         return Decision(Rejection.MEMBERS_TOO_FEW)
-    nodes = () if replicas is None else _with_capacities(view, policy, command.nodes)
-    policy = replace(policy, replicas=replicas, nodes=nodes, revision=policy.revision + 1)
+    policy = _revised(view, replace(policy, replicas=replicas), command.nodes)
     mode = SetReplicaMode(is_partial=replicas is not None)
     return Decision(Done(), [PutRow(PLACEMENT, None, policy), mode])
+
+
+@rule_for(SetErasure)
+def decide_set_erasure(view: CatalogView, command: SetErasure, position: Position) -> Decision:
+    """Set the scheme, unless it has more fragments than there are non-leaving members."""
+    policy, scheme = placement_policy(view), command.scheme
+    size = LowerEncodableSize(command.min_bytes)
+    if scheme == policy.erasure:
+        return Decision(Done(existed=False), [size])
+    if scheme is not None and scheme.total > sum(not member.leaving for member in view.members()):
+        return Decision(Rejection.MEMBERS_TOO_FEW)
+    policy = _revised(view, replace(policy, erasure=scheme, may_have_fragments=True), command.nodes)
+    return Decision(Done(), [PutRow(PLACEMENT, None, policy), size])
+
+
+def _revised(
+    view: CatalogView, policy: PlacementPolicy, reports: tuple[NodeCapacity, ...]
+) -> PlacementPolicy:
+    nodes = _with_capacities(view, policy, reports) if policy.is_placed else ()
+    return replace(policy, nodes=nodes, revision=policy.revision + 1)
+
+
+@rule_for(SetErasureAge)
+def decide_set_erasure_age(
+    view: CatalogView, command: SetErasureAge, position: Position
+) -> Decision:
+    """Set the age at which a blob is encoded."""
+    policy = placement_policy(view)
+    if command.after_s == policy.erasure_after_s:
+        return Decision(Done(existed=False))
+    return _store(replace(policy, erasure_after_s=command.after_s))
 
 
 @rule_for(SetAwayTime)
@@ -57,7 +88,7 @@ def decide_record_capacities(
     """Record zones and weights, and delete the entries of former members."""
     policy = placement_policy(view)
     nodes = _with_capacities(view, policy, command.nodes)
-    if policy.replicas is None or set(nodes) <= set(policy.nodes):
+    if not policy.is_placed or set(nodes) <= set(policy.nodes):
         return Decision(Done(existed=False))
     return _store(replace(policy, nodes=nodes, revision=policy.revision + 1))
 
@@ -68,7 +99,7 @@ def decide_set_node_out(view: CatalogView, command: SetNodeOut, position: Positi
     policy = placement_policy(view)
     entry = policy.node(command.name)
     is_member = any(member.name == command.name for member in view.members())
-    if policy.replicas is None or not is_member or entry.is_out == command.is_out:
+    if not policy.is_placed or not is_member or entry.is_out == command.is_out:
         return Decision(Done(existed=False))
     entries = {node.name: node for node in policy.nodes}
     entries[entry.name] = replace(entry, is_out=command.is_out)

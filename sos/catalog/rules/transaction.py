@@ -200,7 +200,7 @@ class _Planner:
             if body.blob in self._new_blobs:
                 return Rejection.BLOB_ALREADY_NAMED
             self._new_blobs.add(body.blob)
-        naming = decide_body(view, body)
+        naming = decide_body(view, body, self._command.bucket)
         if isinstance(naming, Rejection):
             return naming
         self.naming += naming

@@ -25,6 +25,7 @@ from sos.catalog.schema.model import (
     NodeId,
     ObjectRecord,
     PartRecord,
+    Removal,
     UploadId,
     UploadRecord,
     VersionNumber,
@@ -148,6 +149,10 @@ class CatalogView(Protocol):
 
     def members(self) -> tuple[Member, ...]:
         """Return the voters at this log position."""
+        ...
+
+    def removals(self) -> tuple[Removal, ...]:
+        """Return the most recently removed incarnations."""
         ...
 
     def report_sequence(self, node: NodeId) -> int:
@@ -317,7 +322,7 @@ class AddBlob:
 
 @value(kw_only=False)
 class ReplaceBlob:
-    """Update the reference count or the holders of a blob."""
+    """Update the reference count, the holders or the form of a blob."""
 
     record: BlobRecord
 
@@ -363,6 +368,13 @@ class SetReplicaMode:
     """
 
     is_partial: bool
+
+
+@value(kw_only=False)
+class LowerEncodableSize:
+    """Index the blobs of ``min_bytes`` and more as encodable, if that includes more of them."""
+
+    min_bytes: int
 
 
 @value(kw_only=False)
@@ -437,6 +449,7 @@ Write = (
     | AddMissingReplica
     | RemoveMissingReplica
     | SetReplicaMode
+    | LowerEncodableSize
     | SetReportSequence
     | SetGcWatermark
     | PutAccessKey

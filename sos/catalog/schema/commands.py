@@ -125,6 +125,16 @@ from sos.catalog.schema.model import (
 )
 from sos.catalog.schema.node_tls import NodeTlsRecord
 from sos.catalog.schema.replicas.drops import ClearDropped, DropCommand, DropReplicas
+from sos.catalog.schema.replicas.erasure import (
+    DecodeBlob,
+    EncodeBlob,
+    ErasureCommand,
+    MarkExempt,
+    ReplaceFragments,
+    SetBucketErasure,
+    SetErasure,
+    SetErasureAge,
+)
 from sos.catalog.schema.replicas.placement import (
     PlacementCommand,
     RecordCapacities,
@@ -1043,6 +1053,13 @@ command(87, Version(1, LEVEL_TRANSACTIONS))(SetNodeOut)
 command(91, Version(1, LEVEL_TRANSACTIONS))(DropReplicas)
 command(92, Version(1, LEVEL_TRANSACTIONS))(ClearDropped)
 command(95, Version(1, LEVEL_TRANSACTIONS))(RecordRebalance)
+command(111, Version(1, LEVEL_ERASURE))(SetErasure)
+command(112, Version(1, LEVEL_ERASURE))(SetErasureAge)
+command(113, Version(1, LEVEL_ERASURE))(SetBucketErasure)
+command(114, Version(1, LEVEL_ERASURE))(MarkExempt)
+command(115, Version(1, LEVEL_ERASURE))(EncodeBlob)
+command(116, Version(1, LEVEL_ERASURE))(ReplaceFragments)
+command(117, Version(1, LEVEL_ERASURE))(DecodeBlob)
 
 # --- bucket snapshots -----------------------------------------------------------------------------
 command(101, Version(1, LEVEL_SNAPSHOTS))(CreateSnapshot)
@@ -1255,6 +1272,7 @@ Command = (
     | RemoveWebhook
     | PlacementCommand
     | DropCommand
+    | ErasureCommand
     | RecordRebalance
     | Expire
     | CreateAccount

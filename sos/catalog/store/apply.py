@@ -13,6 +13,7 @@ from typing import Final, Protocol
 
 from sos.base.failpoints import hit
 from sos.base.features import (
+    LEVEL_ERASURE,
     LEVEL_HOLDER_INDEX,
     LEVEL_QUOTAS,
     LEVEL_RECOVERY_EPOCH,
@@ -199,7 +200,7 @@ class Batch:
         self._rows.replace(keys.LEVEL_KEY, records.encode_level(level))
         if before < LEVEL_QUOTAS <= level:
             self._part_counter.start_backfill()
-        if before < LEVEL_HOLDER_INDEX <= level:
+        if before < LEVEL_HOLDER_INDEX <= level or before < LEVEL_ERASURE <= level:
             self._blobs.advance_index()
 
     def _forget_requests(self, index: int) -> None:

@@ -15,6 +15,7 @@ from sos.catalog.schema.model import (
     NodeId,
 )
 from sos.catalog.schema.replicas.drop_tables import DROP_PROGRESS, dropped_prefix
+from sos.catalog.store.encodable_index import EncodableIndex
 from sos.catalog.store.holder_index import HolderIndex, Indexed
 from sos.catalog.store.seek import check_absent
 from sos.catalog.store.writer import Handlers, RowWriter
@@ -34,6 +35,7 @@ class BlobRowWriter:
     def __init__(self, rows: RowWriter) -> None:
         self._rows = rows
         self._index = HolderIndex(rows)
+        self._encodable = EncodableIndex(rows)
         self._dropping = list(rows.discarded_lists())
 
     def handlers(self) -> Handlers:
@@ -49,6 +51,7 @@ class BlobRowWriter:
             writes.AddMissingReplica: self._add_missing,
             writes.RemoveMissingReplica: self._remove_missing,
             writes.SetReplicaMode: self._set_replica_mode,
+            writes.LowerEncodableSize: lambda write: self._encodable.lower_size(write.min_bytes),
             writes.SetReportSequence: self._set_report_sequence,
             writes.SetGcWatermark: self._set_gc_watermark,
         }
@@ -91,16 +94,21 @@ class BlobRowWriter:
         before = self._rows.read_value(row_key)
         assert before is None, "the new blob already has a row"
         self._rows.add(row_key, records.encode_blob(record))
-        self._rows.state.blob_count += 1
-        self._rows.state.blob_bytes += record.size_bytes
-        self._index.update(added=(record,))
+        if record.parent is None:  # The totals and the indexes have the parent of a fragment.
+            self._rows.state.blob_count += 1
+            self._rows.state.blob_bytes += record.size_bytes
+            self._index.update(added=(record,))
+            self._encodable.update(record)
 
     def _replace_blob(self, write: writes.ReplaceBlob) -> None:
         record = write.record
         before = None if self._index.state is None else self._rows.blob_file(record.blob)
         self._rows.replace(keys.blob_key(record.blob), records.encode_blob(record))
-        if before is not None and before.holders != record.holders:
+        if before is None or record.parent is not None:
+            return
+        if (before.nodes, before.scheme) != (record.nodes, record.scheme):
             self._index.update(removed=(before,), added=(record,))
+        self._encodable.update(record)
 
     def _add_holder(self, write: writes.AddHolder) -> None:
         """Add a holder to many blobs.
@@ -133,20 +141,22 @@ class BlobRowWriter:
                 settled.append(size_bytes)
         if settled and node not in self._dropping:
             rows.count_missing(node, -len(settled), -sum(settled))
-        for blob, _, holders in before if is_older and removed else ():
+        for blob, _, holders, _ in before if is_older and removed else ():
             if pruned(holders) != added(holders) and (record := rows.blob_file(blob)):
                 record = replace(record, holders=pruned(holders))
                 rows.replace(keys.blob_key(blob), records.encode_blob(record))
-        after = (Indexed(blob, size_bytes, pruned(holders)) for blob, size_bytes, holders in before)
+        after = (Indexed(one.blob, one.size_bytes, pruned(one.nodes)) for one in before)
         self._index.update(removed=before, added=after)
 
     def _forget_blob(self, write: writes.ForgetBlob) -> None:
         record, state = write.record, self._rows.state
         blob = record.blob
         self._rows.take(keys.blob_key(blob))
-        self._index.update(removed=(record,))
-        state.blob_count -= 1
-        state.blob_bytes -= record.size_bytes
+        if record.parent is None:
+            self._index.update(removed=(record,))
+            self._encodable.update(record, is_forgotten=True)
+            state.blob_count -= 1
+            state.blob_bytes -= record.size_bytes
         state.forgotten_count += 1
         forgotten = records.encode_forgotten(record.size_bytes)
         self._rows.add(keys.forgotten_key(state.index, blob), forgotten)
@@ -206,8 +216,9 @@ class BlobRowWriter:
         return not self._index.is_partial and not self._index.counts_missing
 
     def advance_index(self) -> None:
-        """Start or continue the backfill of the holder index."""
+        """Start or continue the backfills of the indexes."""
         self._index.continue_backfill()
+        self._encodable.continue_backfill()
         self._retire_rows()
 
     def _retire_rows(self) -> None:

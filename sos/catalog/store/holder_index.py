@@ -16,13 +16,14 @@ from typing import Final, NamedTuple
 
 from sos.base.features import LEVEL_HOLDER_INDEX, LEVEL_TRANSACTIONS
 from sos.catalog.schema import keys, records
-from sos.catalog.schema.model import BlobId, BlobRecord, NodeId
+from sos.catalog.schema.model import BlobId, BlobRecord, NodeId, Scheme
 from sos.catalog.schema.replicas.holder_sets import (
     HOLDER_INDEX,
     HOLDER_SETS,
     HolderIndexState,
     HolderSet,
     indexed_prefix,
+    set_key,
 )
 from sos.catalog.store.writer import RowWriter
 
@@ -35,7 +36,8 @@ class Indexed(NamedTuple):
 
     blob: BlobId
     size_bytes: int
-    holders: tuple[NodeId, ...]
+    nodes: tuple[NodeId, ...]
+    scheme: Scheme | None = None
 
 
 class HolderIndex:
@@ -58,13 +60,13 @@ class HolderIndex:
     def recount(self) -> None:
         """Compute each member's missing replicas from the sets, and keep them current from now on.
 
-        Only full replication has such counters, and it has few sets.
+        Only full replication has such counters. They leave out encoded blobs.
         """
         self.counts_missing = True
         rows = self._rows.scan_rows(HOLDER_SETS.prefix, HOLDER_SETS.prefix)
         sets = [HOLDER_SETS.decode(*row) for row in rows]
         for member in self._rows.members():
-            lacking = [one for one in sets if member.node not in one.holders]
+            lacking = [one for one in sets if one.scheme is None and member.node not in one.holders]
             blob_count = sum(one.blob_count for one in lacking)
             size_bytes = sum(one.size_bytes for one in lacking)
             self._rows.count_missing(member.node, blob_count, size_bytes, is_total=True)
@@ -100,28 +102,31 @@ class HolderIndex:
         """Remove and add blobs under their holders. Each changed counter is written once."""
         if self.state is None:
             return
-        blobs: dict[tuple[NodeId, ...], int] = defaultdict(int)
-        size_bytes: dict[tuple[NodeId, ...], int] = defaultdict(int)
+        blobs: dict[tuple[tuple[NodeId, ...], Scheme | None], int] = defaultdict(int)
+        size_bytes: dict[tuple[tuple[NodeId, ...], Scheme | None], int] = defaultdict(int)
         for sign, changed in ((-1, removed), (1, added)):
             for record in changed:
                 if not self.state.covers(record.blob):
                     continue
-                row_key = indexed_prefix(record.holders) + record.blob
+                place = record.nodes, record.scheme
+                row_key = indexed_prefix(*place) + record.blob
                 if sign > 0:
                     self._rows.add(row_key, b"")
                 else:
                     taken = self._rows.take(row_key)
                     assert taken is not None, "a blob is missing from the holder index"
-                blobs[record.holders] += sign
-                size_bytes[record.holders] += sign * record.size_bytes
-        for holders, change in blobs.items():
-            self._count(holders, change, size_bytes[holders])
+                blobs[place] += sign
+                size_bytes[place] += sign * record.size_bytes
+        for place, change in blobs.items():
+            self._count(*place, change, size_bytes[place])
 
-    def _count(self, holders: tuple[NodeId, ...], blob_count: int, size_bytes: int) -> None:
-        for member in self._rows.members() if self.counts_missing else ():
+    def _count(
+        self, holders: tuple[NodeId, ...], scheme: Scheme | None, blob_count: int, size_bytes: int
+    ) -> None:
+        for member in self._rows.members() if self.counts_missing and scheme is None else ():
             if member.node not in holders:
                 self._rows.count_missing(member.node, blob_count, size_bytes)
-        row_key = HOLDER_SETS.row_key(holders)
+        row_key = HOLDER_SETS.row_key(set_key(holders, scheme))
         before = self._rows.read_value(row_key)
         if before is not None:
             counted = HOLDER_SETS.decode(row_key, before)
@@ -129,7 +134,9 @@ class HolderIndex:
             size_bytes += counted.size_bytes
         assert blob_count >= 0, "a holder set has a negative number of blobs"
         if blob_count:
-            after = HolderSet(holders=holders, blob_count=blob_count, size_bytes=size_bytes)
+            after = HolderSet(
+                holders=holders, blob_count=blob_count, size_bytes=size_bytes, scheme=scheme
+            )
             self._rows.overwrite(row_key, before, HOLDER_SETS.encode(after))
         else:
             self._rows.take(row_key)

@@ -22,6 +22,7 @@ class SetErasure:
 
     scheme: Scheme | None
     nodes: tuple[NodeCapacity, ...] = ()
+    min_bytes: int = ENCODED_BYTES_MIN  # Tests encode smaller blobs. The limit never rises again.
 
 
 @value()

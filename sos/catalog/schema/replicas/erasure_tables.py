@@ -11,11 +11,6 @@ from sos.catalog.schema.replicas.erasure import ENCODED_BYTES_MIN
 from sos.catalog.schema.tables import Table, declare_table
 
 
-def is_encodable(record: BlobRecord) -> bool:
-    """Return whether a blob is replicated, large enough to be encoded, and not exempt."""
-    return record.size_bytes >= ENCODED_BYTES_MIN and record.is_replicated and not record.is_exempt
-
-
 @value()
 class Encodable:
     """The totals of the index of encodable blobs, whatever their age and the cluster's scheme."""
@@ -24,10 +19,11 @@ class Encodable:
     size_bytes: int = 0
     # While the backfill runs, the id of the last visited blob. None once every blob is visited.
     position: bytes | None = b""
+    min_bytes: int = ENCODED_BYTES_MIN
 
-    def lists(self, record: BlobRecord) -> bool:
-        """Return whether the index has a row for this blob."""
-        return is_encodable(record) and (self.position is None or record.blob <= self.position)
+    def admits(self, record: BlobRecord) -> bool:
+        """Return whether a blob is large enough to be encoded, replicated and not exempt."""
+        return record.size_bytes >= self.min_bytes and record.is_replicated and not record.is_exempt
 
 
 @value(kw_only=False)

@@ -1,0 +1,181 @@
+"""The rules that change the form of a blob, between replicas and fragments. Pure.
+
+``tests/support/models/erasure.py`` shows what goes wrong without each of them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+
+from sos.catalog.redundancy import Redundancy
+from sos.catalog.rules.blob import id_refusal
+from sos.catalog.rules.drops import drop_progress, fenced
+from sos.catalog.rules.placement import placement_policy
+from sos.catalog.rules.registry import rule_for
+from sos.catalog.rules.view import (
+    AddBlob,
+    CatalogView,
+    Decision,
+    DeleteRow,
+    ForgetBlob,
+    PutRow,
+    ReplaceBlob,
+    Write,
+)
+from sos.catalog.schema.commands import Position
+from sos.catalog.schema.model import BlobRecord, Fragment, NodeId
+from sos.catalog.schema.replicas.drop_tables import DROPPED, Dropped
+from sos.catalog.schema.replicas.erasure import (
+    DecodeBlob,
+    EncodeBlob,
+    MarkExempt,
+    ReplaceFragments,
+    SetBucketErasure,
+)
+from sos.catalog.schema.replicas.erasure_tables import EXEMPT_BUCKETS, Exemption
+from sos.catalog.schema.replicas.holder_sets import HOLDER_INDEX
+from sos.catalog.schema.results import Done, Rejection
+
+_UNCHANGED = Decision(Done(existed=False))
+
+
+@rule_for(EncodeBlob)
+def decide_encode_blob(view: CatalogView, command: EncodeBlob, position: Position) -> Decision:
+    """List the fragments, and drop the replicas or forget the fragments that they replace."""
+    record = view.blob_file(command.blob)
+    if record is None or not _is_due(view, record, command) or not _covers(record, command):
+        return _UNCHANGED
+    encoded = replace(record, holders=(), scheme=command.scheme, fragments=command.fragments)
+    if not _can_list(view, encoded, command.fragments):
+        return _UNCHANGED
+    drops = (
+        PutRow(DROPPED, (member.node, record.blob), Dropped(position.index))
+        for member in view.members()  # No other node would clear the row.
+        if member.node in record.holders
+    )
+    return Decision(Done(), [*_change_form(record, encoded), *drops])
+
+
+def _is_due(view: CatalogView, record: BlobRecord, command: EncodeBlob) -> bool:
+    """Return whether the policy at this log index asks for the command's scheme."""
+    index = view.get(HOLDER_INDEX, None)
+    if index is None or index.position is not None:  # Repair finds encoded blobs only there.
+        return False
+    if record.parent is not None or (record.is_exempt and record.is_replicated):
+        return False
+    return record.scheme != command.scheme == placement_policy(view).erasure
+
+
+def _covers(record: BlobRecord, command: EncodeBlob) -> bool:
+    """Return whether the fragments are complete, and the data fragments add up to the blob."""
+    scheme, fragments = command.scheme, command.fragments
+    data_bytes = sum(one.size_bytes for one in fragments[: scheme.data])
+    return len(fragments) == scheme.total and data_bytes == record.size_bytes
+
+
+@rule_for(ReplaceFragments)
+def decide_replace_fragments(
+    view: CatalogView, command: ReplaceFragments, position: Position
+) -> Decision:
+    """Swap in fragments, if the blob still has all those that they replace."""
+    record = view.blob_file(command.blob)
+    if record is None or not command.swaps:
+        return _UNCHANGED
+    new = {swap.old: swap.new for swap in command.swaps}
+    pairs = [(old, new[old.blob]) for old in record.fragments if old.blob in new]
+    if len(pairs) != len(command.swaps) or not all(_has_same_bytes(*pair) for pair in pairs):
+        return _UNCHANGED
+    changed = replace(record, fragments=tuple(new.get(old.blob, old) for old in record.fragments))
+    if not _can_list(view, changed, list(new.values())):
+        return _UNCHANGED
+    return Decision(Done(), _change_form(record, changed))
+
+
+def _has_same_bytes(old: Fragment, new: Fragment) -> bool:
+    return (old.size_bytes, old.crc64) == (new.size_bytes, new.crc64)
+
+
+def _can_list(view: CatalogView, record: BlobRecord, new: Sequence[Fragment]) -> bool:
+    """Return whether ``record``, which includes the ``new`` fragments, may be stored."""
+    return _are_fresh(view, new) and _are_staying(view, new) and _are_apart(record)
+
+
+def _are_fresh(view: CatalogView, new: Sequence[Fragment]) -> bool:
+    ids = {one.blob for one in new}
+    return len(ids) == len(new) and all(id_refusal(view, blob) is None for blob in ids)
+
+
+def _are_staying(view: CatalogView, new: Sequence[Fragment]) -> bool:
+    staying = {member.node for member in view.members() if not member.leaving}
+    return all(one.holder in staying for one in new)
+
+
+def _are_apart(record: BlobRecord) -> bool:
+    return len(set(record.nodes)) == len(record.nodes)
+
+
+@rule_for(DecodeBlob)
+def decide_decode_blob(view: CatalogView, command: DecodeBlob, position: Position) -> Decision:
+    """List whole replicas and forget the fragments, if a write quorum of the replicas is safe.
+
+    The policy does not matter, because a restore also brings back a lost blob in this way.
+    """
+    record = view.blob_file(command.blob)
+    if record is None or record.scheme is None:
+        return _UNCHANGED
+    holders = sorted({node for node in command.holders if not _may_unlink(view, node, command)})
+    if not _is_quorum(view, holders):
+        return _UNCHANGED
+    whole = replace(record, holders=tuple(holders), scheme=None, fragments=())
+    return Decision(Done(), _change_form(record, whole))
+
+
+def _may_unlink(view: CatalogView, node: NodeId, command: DecodeBlob) -> bool:
+    """Return whether the node may have unlinked its replica since the check, or soon will."""
+    is_outdated = command.checked_index < drop_progress(view, node).cleared_through
+    return is_outdated or bool(fenced(view, node, [command.blob]))
+
+
+def _is_quorum(view: CatalogView, holders: Sequence[NodeId]) -> bool:
+    redundancy = Redundancy(placement_policy(view), view.members())
+    return len(redundancy.staying.intersection(holders)) >= redundancy.write_quorum
+
+
+def _change_form(before: BlobRecord, after: BlobRecord) -> list[Write]:
+    """Return the writes that store ``after``, and add and forget the rows of its fragments."""
+    old, new = before.fragment_records(), after.fragment_records()
+    return [
+        ReplaceBlob(after),
+        *(AddBlob(one) for one in new if one not in old),
+        *(ForgetBlob(one) for one in old if one not in new),
+    ]
+
+
+@rule_for(SetBucketErasure)
+def decide_set_bucket_erasure(
+    view: CatalogView, command: SetBucketErasure, position: Position
+) -> Decision:
+    """Opt a bucket out of erasure coding, or back in."""
+    name = command.bucket
+    if view.bucket(name) is None:
+        return Decision(Rejection.NO_SUCH_BUCKET)
+    if command.is_exempt == (view.get(EXEMPT_BUCKETS, name) is not None):
+        return _UNCHANGED
+    if command.is_exempt:
+        return Decision(Done(), [PutRow(EXEMPT_BUCKETS, name, Exemption(position.index))])
+    return Decision(Done(), [DeleteRow(EXEMPT_BUCKETS, name)])
+
+
+@rule_for(MarkExempt)
+def decide_mark_exempt(view: CatalogView, command: MarkExempt, position: Position) -> Decision:
+    """Mark blobs as the bucket is set now, so that a late command cannot undo a newer setting."""
+    if view.bucket(command.bucket) is None:
+        return Decision(Rejection.NO_SUCH_BUCKET)
+    is_exempt = view.get(EXEMPT_BUCKETS, command.bucket) is not None
+    writes: list[Write] = [
+        ReplaceBlob(replace(record, is_exempt=is_exempt))
+        for record in map(view.blob_file, dict.fromkeys(command.blobs))
+        if record is not None and record.parent is None and record.is_exempt != is_exempt
+    ]
+    return Decision(Done(existed=bool(writes)), writes)

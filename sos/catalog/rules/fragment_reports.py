@@ -1,0 +1,49 @@
+"""The rules for the part of a replica report that concerns encoded blobs and fragments. Pure."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from sos.catalog.rules.placement import placement_policy
+from sos.catalog.rules.view import CatalogView, PutRow, ReplaceBlob, Write
+from sos.catalog.schema.model import BlobId, BlobRecord, Fragment, NodeId
+from sos.catalog.schema.replicas.drop_tables import DROPPED, Dropped
+
+
+def decide_fragment_reports(
+    view: CatalogView, node: NodeId, holds: dict[BlobId, bool], index: int
+) -> tuple[list[Write], dict[BlobId, bool]]:
+    """Return the writes, and the entries of ``holds`` that concern replicated blobs."""
+    policy = placement_policy(view)
+    if not policy.may_have_fragments:
+        return [], holds
+    is_member = any(member.node == node for member in view.members())
+    writes: list[Write] = []
+    replicated: dict[BlobId, bool] = {}
+    parents: dict[BlobId, BlobRecord] = {}  # A report may name several fragments of one blob.
+    for blob, has_file in holds.items():
+        record = view.blob_file(blob)
+        if record is None or record.is_replicated:
+            replicated[blob] = has_file
+        elif record.parent is not None:
+            parent = parents.get(record.parent) or view.blob_file(record.parent)
+            assert parent is not None, "a fragment has no parent"
+            (old,) = (one for one in parent.fragments if one.blob == blob)
+            if _can_gain(view, node, parent, old) if has_file else old.holder == node:
+                new = old._replace(holder=node if has_file else None)
+                fragments = tuple(new if one is old else one for one in parent.fragments)
+                parents[parent.blob] = replace(parent, fragments=fragments)
+                writes.append(ReplaceBlob(new.record(parent.blob)))
+        elif has_file and is_member and policy.erasure is not None:
+            # A replica arrived after the encoding. With erasure coding off, decoding needs it.
+            writes.append(PutRow(DROPPED, (node, blob), Dropped(index)))
+    return [*writes, *map(ReplaceBlob, parents.values())], replicated
+
+
+def _can_gain(view: CatalogView, node: NodeId, parent: BlobRecord, fragment: Fragment) -> bool:
+    """Return whether a node that has found the fragment's file becomes its holder."""
+    members = {member.node for member in view.members()}
+    if node in parent.nodes or fragment.holder in members:
+        return False
+    # A late report of a removed incarnation must not displace the learner that has its disk.
+    return node in members or all(one.node != node for one in view.removals())
