@@ -131,6 +131,8 @@ XML_BYTES_MAX: Final = 8 * MIB
 XML_CONFIG_BYTES_MAX: Final = 1 * MIB
 # Response blocks buffered in one gateway. Clients that do not read would otherwise exhaust memory.
 STREAMED_BYTES_MAX: Final = 24 * MIB
+# The most that one gateway buffers of the later slices of erasure-coded blobs.
+READ_AHEAD_BYTES_MAX: Final = 64 * MIB
 # Connections that wait while a gateway restarts or during a burst. A client that finds the queue
 # full retries after 1, 3 and 7 seconds. Linux caps this at `net.core.somaxconn`, by default 4,096.
 LISTEN_BACKLOG: Final = 4096

@@ -15,17 +15,19 @@ from typing import Final
 
 from sos.base.errors import BlobLost, Corruption, ReplicasUnreachable, Unavailable
 from sos.base.limits import BLOCK_BYTES, KIB, PEER_DEAD_S
+from sos.blob.location import Location, Stripe
 from sos.blob.rate_limit import Throttle
 from sos.blob.rpc.client import PeerClient
 from sos.blob.rpc.errors import NotHere
 from sos.blob.rpc.handshake import PeerAddress
+from sos.blob.rpc.pin_keeper import PinKeeper
 from sos.blob.store.corrupt_replicas import CorruptReplicaHandler
 from sos.blob.store.files import BlobFiles
 from sos.blob.store.format import block_size, piece_stop
 from sos.catalog.schema.model import BlobId, NodeId
 
 Blocks = AsyncGenerator[memoryview, None]
-Locate = Callable[[BlobId], Awaitable[Sequence[PeerAddress]]]
+Locate = Callable[[BlobId], Awaitable[Location]]
 # The most streams that may wait for their first block from the local disk, equal to the number of
 # disk threads. Further streams would only hold a block in memory while they wait for the event
 # loop.
@@ -44,7 +46,8 @@ class BlobRead:
     """A read of one blob, with the size, checksum and holders that the catalog records.
 
     ``is_resync`` marks a resync read, for which no client waits. ``allow_quarantined`` allows
-    intact blocks to come from quarantined replicas.
+    intact blocks to come from quarantined replicas. An encoded blob has a ``stripe``. If a read
+    fails and the blob ``may_move``, its location is updated, and ``pins`` follow it.
     """
 
     __slots__ = (
@@ -53,7 +56,10 @@ class BlobRead:
         "crc64",
         "holders",
         "is_resync",
+        "may_move",
+        "pins",
         "size_bytes",
+        "stripe",
     )
 
     def __init__(
@@ -63,6 +69,7 @@ class BlobRead:
         crc64: bytes,
         holders: Sequence[PeerAddress],
         *,
+        stripe: Stripe | None = None,
         is_resync: bool = False,
     ) -> None:
         self.is_resync = is_resync
@@ -71,6 +78,9 @@ class BlobRead:
         self.size_bytes = size_bytes
         self.crc64 = crc64
         self.holders = holders
+        self.stripe = stripe
+        self.may_move = True
+        self.pins: PinKeeper | None = None
 
 
 class BlockFetcher:
@@ -91,7 +101,7 @@ class BlockFetcher:
         ``on_lost`` is called when the catalog lists this node as a holder but the local replica is
         missing or corrupt. The callback reports the loss to the catalog.
 
-        ``locate`` returns the current holders of a blob that may have moved, and otherwise none.
+        ``locate`` returns the current location of a blob that may have moved, or an empty one.
         """
         self._locate = locate
         self._files = files
@@ -105,6 +115,28 @@ class BlockFetcher:
         self._peer_slots: defaultdict[NodeId, asyncio.Semaphore] = defaultdict(
             lambda: asyncio.Semaphore(_OPENING_MAX)
         )
+
+    def is_local(self, holders: Sequence[PeerAddress]) -> bool:
+        return any(holder.node == self._self_id for holder in holders)
+
+    def is_up(self, holders: Sequence[PeerAddress]) -> bool:
+        """Return whether any of the holders is expected to answer promptly."""
+        return any(
+            not self._files.is_behind(DISK_STALLED_S)
+            if holder.node == self._self_id
+            else not self._peers.is_down(holder)
+            for holder in holders
+        )
+
+    def read_cached(self, wanted: BlobRead, start: int, stop: int) -> memoryview | None:
+        """Return a short range if the local page cache has it."""
+        found = self._files.read_cached(wanted.blob_id, start, stop)
+        if found is None:
+            return None
+        layout, pieces = found
+        if (layout.size_bytes, layout.crc64.to_bytes(8)) != (wanted.size_bytes, wanted.crc64):
+            return None
+        return pieces[0] if len(pieces) == 1 else memoryview(b"".join(pieces))
 
     async def has_valid_local_replica(
         self, wanted: BlobRead, throttle: Throttle, progress: Callable[[int], None]
@@ -137,7 +169,8 @@ class BlockFetcher:
         """Yield bytes ``[start, stop)``, cycling through the sources while any makes progress.
 
         If no source can supply a block, the blob may have moved to other holders. The block may
-        also be intact in a replica that was quarantined because of another block.
+        also be intact in a replica that was quarantined because of another block. If the blob has
+        been encoded, the fetch fails and sets ``wanted.stripe``.
         """
         while start < stop:
             before, unreachable = start, False
@@ -159,10 +192,12 @@ class BlockFetcher:
                     return
             if start == before:
                 try:
-                    if await self._follow_move(wanted):
+                    if await self.follow_move(wanted) and wanted.stripe is None:
                         continue
                 except Unavailable as error:
                     unreachable, last_error = True, error
+            if start == before and wanted.stripe is not None:
+                raise ReplicasUnreachable(f"blob {wanted.blob_id.hex()} has been encoded")
             if start == before and wanted.allow_quarantined:
                 async with aclosing(self._from_quarantine(wanted, start, stop)) as blocks:
                     async for block in blocks:
@@ -175,13 +210,20 @@ class BlockFetcher:
                 )
                 raise ReplicasUnreachable(message) if unreachable else BlobLost(message)
 
-    async def _follow_move(self, wanted: BlobRead) -> bool:
-        """Look up the holders again, and return whether one is new. Raises: Unavailable."""
-        holders = () if self._locate is None else await self._locate(wanted.blob_id)
-        known = {self._self_id} if wanted.is_resync else set()
-        if known.union(one.node for one in wanted.holders) >= {one.node for one in holders}:
+    async def follow_move(self, wanted: BlobRead) -> bool:
+        """Look the blob up again, and return whether it has a new source. Raises: Unavailable."""
+        if self._locate is None or not wanted.may_move:
             return False
-        wanted.holders = holders
+        location = await self._locate(wanted.blob_id)
+        known = {one.node for one in wanted.holders}
+        if wanted.is_resync and wanted.stripe is None:
+            known.add(self._self_id)
+        has_new_holder = any(one.node not in known for one in location.holders)
+        if not has_new_holder and location.stripe in (None, wanted.stripe):
+            return False
+        wanted.holders, wanted.stripe = location
+        if wanted.pins is not None:
+            wanted.pins.add(location.files(wanted.blob_id))
         return True
 
     def _sources(self, wanted: BlobRead, count: int, *, local: bool) -> list[PeerAddress | None]:
@@ -264,7 +306,7 @@ class BlockFetcher:
                 async for block in blocks:
                     yield block
         except FileNotFoundError:
-            if any(holder.node == self._self_id for holder in wanted.holders):
+            if self.is_local(wanted.holders):
                 self._on_lost(wanted.blob_id)
             raise
         except Corruption:

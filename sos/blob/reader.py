@@ -2,6 +2,7 @@
 
 ``block_fetch`` chooses the replica: the local disk first, then other holders, with failover in
 mid-stream. A short range in the page cache is read directly. Blobs are pinned for slow clients.
+An encoded blob is read by ``erasure.reader``. A stream continues when its blob changes form.
 """
 
 from __future__ import annotations
@@ -11,7 +12,10 @@ from contextlib import aclosing
 from typing import Final, Self
 
 from sos.base.errors import Corruption, ReplicasUnreachable, Unavailable
+from sos.base.limits import READ_AHEAD_BYTES_MAX
 from sos.blob.block_fetch import BlobRead, BlockFetcher, Blocks, Locate
+from sos.blob.erasure.reader import FragmentReader
+from sos.blob.location import Location, Stripe
 from sos.blob.rate_limit import unthrottled
 from sos.blob.rpc.client import PeerClient
 from sos.blob.rpc.handshake import PeerAddress
@@ -84,13 +88,18 @@ class BlobReader:
         members: Callable[[], Sequence[PeerAddress]],
         on_lost: Callable[[BlobId], None],
         locate: Locate | None = None,
+        read_ahead_bytes: int = READ_AHEAD_BYTES_MAX,
+        on_decoded: Callable[[int], None] = lambda _: None,
     ) -> None:
-        """``members``, ``on_lost`` and ``locate`` are described at ``BlockFetcher``."""
+        """``BlockFetcher`` and ``FragmentReader`` describe the arguments."""
         self._files = files
         self._peers = peers
         self._self_id = self_id
         self.blocks: Final = BlockFetcher(
             files, peers, self_id=self_id, members=members, on_lost=on_lost, locate=locate
+        )
+        self.fragments: Final = FragmentReader(
+            self.blocks, read_ahead_bytes=read_ahead_bytes, on_decoded=on_decoded
         )
 
     async def open(
@@ -100,6 +109,7 @@ class BlobReader:
         size_bytes: int,
         crc64: bytes,
         holders: Sequence[PeerAddress],
+        stripe: Stripe | None = None,
         start: int = 0,
         stop: int | None = None,
     ) -> BlobStream:
@@ -108,27 +118,66 @@ class BlobReader:
         Raises:
         - Unavailable: no valid replica was found, and either a listed holder was unreachable or a
           complete local download has not been verified yet.
-        - Corruption: every listed holder reported its replica as missing or corrupt.
+        - Corruption: every listed holder reported its replica as missing or corrupt, or too few
+          fragments are left.
         """
         stop = size_bytes if stop is None else stop
         assert 0 <= start <= stop <= size_bytes
-        wanted = BlobRead(blob_id, size_bytes, crc64, holders)
-        first, rest = self._read_cached(wanted, start, stop), None
+        wanted = BlobRead(blob_id, size_bytes, crc64, holders, stripe=stripe)
+        first, rest = None, None
+        if stripe is None:
+            first = self.blocks.read_cached(wanted, start, stop)
+        elif not self.fragments.seems_readable(stripe):
+            await self._check_slices(wanted, stripe, start, stop)
         if first is None:
-            rest = self._read_range(wanted, start, stop)
+            rest = self.read(wanted, start, stop)
             try:
                 first = await anext(rest, None)
             except (Unavailable, Corruption):
+                if wanted.stripe is not None:  # Quarantined fragments have been tried.
+                    raise
                 await self._check_range_is_complete(wanted, start, stop)
-                rest = self._read_range(wanted, start, stop)
+                rest = self.read(wanted, start, stop)
                 first = await anext(rest, None)
         wanted.allow_quarantined = True
+        wanted.pins = self.pin(Location(wanted.holders, wanted.stripe).files(blob_id))
         return BlobStream(
             first,
             rest,
-            self.pin([(blob_id, wanted.holders)]),
-            read_from=lambda position: self._read_range(wanted, start + position, stop),
+            wanted.pins,
+            read_from=lambda position: self.read(wanted, start + position, stop),
         )
+
+    async def read(self, wanted: BlobRead, start: int, stop: int) -> Blocks:
+        """Yield ``[start, stop)`` from replicas or fragments, without pins. Raises: as ``open``."""
+        while start < stop:
+            if (stripe := wanted.stripe) is None:
+                pieces = self.blocks.fetch(wanted, start, stop, local=True)
+            else:
+                pieces = self.fragments.read(wanted, stripe, start, stop)
+            try:
+                async for piece in pieces:
+                    start += len(piece)
+                    yield piece
+            except (Unavailable, Corruption):
+                if stripe is not None:  # A fetch of replicas has already looked the blob up again.
+                    await self.blocks.follow_move(wanted)
+                if wanted.stripe is stripe:
+                    raise
+            finally:
+                await pieces.aclose()
+
+    def seems_readable(self, location: Location) -> bool:
+        """Return False if a read is expected to fail."""
+        holders, stripe = location
+        return bool(holders) if stripe is None else self.fragments.seems_readable(stripe)
+
+    async def _check_slices(self, wanted: BlobRead, stripe: Stripe, start: int, stop: int) -> None:
+        """Read a byte of each slice, so that a client gets an error instead of a short body."""
+        for number, offset, _stop in stripe.slices(start, stop):
+            position = number * stripe.slice_bytes + offset
+            async for _ in self.read(wanted, position, position + 1):
+                pass
 
     async def _check_range_is_complete(self, wanted: BlobRead, start: int, stop: int) -> None:
         """Check that all replicas together, including quarantined ones, cover the whole range.
@@ -139,7 +188,7 @@ class BlobReader:
         # Check this first: a download that is renamed into place meanwhile is then read below.
         is_downloaded = await self._files.has_complete_download(wanted.blob_id, wanted.size_bytes)
         try:
-            async with aclosing(self._read_range(wanted, start, stop)) as blocks:
+            async with aclosing(self.read(wanted, start, stop)) as blocks:
                 async for _ in blocks:
                     pass
         except Corruption as error:
@@ -169,15 +218,3 @@ class BlobReader:
     async def close(self) -> None:
         """Wait until the corrupt replicas found so far are quarantined."""
         await self.blocks.close()
-
-    def _read_cached(self, wanted: BlobRead, start: int, stop: int) -> memoryview | None:
-        found = self._files.read_cached(wanted.blob_id, start, stop)
-        if found is None:
-            return None
-        layout, pieces = found
-        if (layout.size_bytes, layout.crc64.to_bytes(8)) != (wanted.size_bytes, wanted.crc64):
-            return None
-        return pieces[0] if len(pieces) == 1 else memoryview(b"".join(pieces))
-
-    def _read_range(self, wanted: BlobRead, start: int, stop: int) -> Blocks:
-        return self.blocks.fetch(wanted, start, stop, local=True)

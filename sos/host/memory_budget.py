@@ -11,7 +11,7 @@ from contextlib import contextmanager
 from typing import Final
 
 from sos.base.errors import QueueFull
-from sos.base.limits import MIB, STREAMED_BYTES_MAX
+from sos.base.limits import MIB, READ_AHEAD_BYTES_MAX, STREAMED_BYTES_MAX
 from sos.base.values import value
 
 # The idle size of the supervisor, the core and the admin process together, and of each gateway.
@@ -57,7 +57,7 @@ class MemoryBudget:
 
 @value()
 class MemorySizes:
-    """One gateway's budgets in bytes, for ``uploads`` and for responses (``responses``).
+    """One gateway's budgets in bytes, for ``uploads``, ``responses`` and their ``read_ahead``.
 
     Above a resident size of ``short_at``, the gateway rejects new work. The memory beyond that is
     for requests in progress.
@@ -65,15 +65,18 @@ class MemorySizes:
 
     uploads: int
     responses: int
+    read_ahead: int
     short_at: int
 
 
 def sizes_for(memory_bytes: int, gateways: int) -> MemorySizes:
     """Divide the memory beyond the idle processes: half for uploads, a quarter for responses."""
     rest = max(memory_bytes - _CORE_BYTES - gateways * _GATEWAY_BYTES, 64 * MIB) // gateways
+    responses = min(STREAMED_BYTES_MAX, rest // 4)
     return MemorySizes(
         uploads=rest // 2,
-        responses=min(STREAMED_BYTES_MAX, rest // 4),
+        responses=responses,
+        read_ahead=min(READ_AHEAD_BYTES_MAX, rest // 4 - responses),
         short_at=_GATEWAY_BYTES + rest * 3 // 4,
     )
 

@@ -21,13 +21,14 @@ from sos.base.key_wrapping import KeyWrapper
 from sos.base.limits import BLOB_DURABLE_S_MAX
 from sos.base.metrics import Metrics
 from sos.blob.disks.attached import AttachedDisks
+from sos.blob.location import Location
 from sos.blob.quorum_writer import BlobWriter
 from sos.blob.rate_limit import TokenBucket, resync_throttle
 from sos.blob.reader import BlobReader
 from sos.blob.replica_pull import ReplicaPuller
 from sos.blob.rpc.batch_fetch import BatchReader, BatchServer
 from sos.blob.rpc.client import PeerClient
-from sos.blob.rpc.handshake import PeerAddress, PeerIdentity
+from sos.blob.rpc.handshake import PeerIdentity
 from sos.blob.rpc.server import PeerServer
 from sos.blob.store.files import BlobFiles, prepare_directories
 from sos.blob.store.layout import FAN_OUT
@@ -177,6 +178,10 @@ async def open_gateway(
         fences_of=lambda blobs: access.peek(lambda view: read_fences(view, state.node, blobs)),
     )
     stack.push_async_callback(notices.close)
+    decoded = metrics.counter(
+        "sos_erasure_decoded_bytes",
+        "Bytes of fragments that this node computed from other fragments",
+    )
     blob_reader = BlobReader(
         files,
         peers,
@@ -184,6 +189,8 @@ async def open_gateway(
         members=members.all,
         on_lost=notices.lost,
         locate=partial(_locate, access, members),
+        read_ahead_bytes=memory_sizes(config).read_ahead,
+        on_decoded=decoded.add,
     )
     stack.push_async_callback(blob_reader.close)
     sent = metrics.counter(
@@ -278,13 +285,12 @@ async def open_gateway(
     )
 
 
-async def _locate(
-    access: CatalogClient, members: MemberAddresses, blob: BlobId
-) -> tuple[PeerAddress, ...]:
-    """Return a blob's current holders, unless blobs never move. Raises: Unavailable."""
+async def _locate(access: CatalogClient, members: MemberAddresses, blob: BlobId) -> Location:
+    """Return a blob's current location, unless blobs never move. Raises: Unavailable."""
     if not access.peek(may_have_drops):
-        return ()
-    return members.of(frozenset(await access.read(lambda view: view.holders(blob))))
+        return Location()
+    record = await access.read(lambda view: view.blob_file(blob))
+    return Location() if record is None else members.locate(record)
 
 
 def _open_reader(directory: Path, link: CoreLink, platform: GatewayPlatform) -> CatalogReader:

@@ -15,13 +15,7 @@ from sos.catalog.schema.lifecycle import first_expiry
 from sos.catalog.schema.model import NULL_VERSION, Versioning
 from sos.catalog.schema.results import Rejection
 from sos.service.encryption.blocks import stored_range
-from sos.service.parts import (
-    PartsStream,
-    SourceStream,
-    find_segments,
-    find_span,
-    replica_locations,
-)
+from sos.service.parts import PartsStream, SourceStream, find_segments, find_span
 from sos.service.requests import FoundObject, ObjectRef
 from sos.service.server_side_copy import one_piece
 
@@ -118,8 +112,8 @@ class ObjectReader:
         blob = view.blob_file(record.blob)
         if blob is None:
             raise Corruption(f"the blob {record.blob.hex()} has no row")
-        holders = self._members.of(frozenset(blob.holders))
-        return FoundObject(record=record, data=None, crc64=blob.crc64, holders=holders)
+        holders, stripe = self._members.locate(blob)
+        return FoundObject(record, None, blob.crc64, holders, stripe=stripe)
 
     def record_if_no_replicas(self, view: View, blob: BlobId | None) -> BlobRecord | None:
         """Return the record of a blob file if the catalog lists no member with a replica of it."""
@@ -168,6 +162,7 @@ class ObjectReader:
             size_bytes=body_size(record),
             crc64=found.crc64,
             holders=found.holders,
+            stripe=found.stripe,
         )
         if key is None:
             return await open_blob(start=start, stop=stop)
@@ -209,14 +204,14 @@ class ObjectReader:
         )
         if segments is None:
             raise Corruption("the parts of the object are let go")
-        locations = replica_locations(segments, self._members.of)
-        lost = {blob for blob, holders in locations if not holders}
-        stream = PartsStream(segments, partial(self._open_segment, key), self._blobs.pin(locations))
+        locations = {one.blob.blob: self._members.locate(one.blob) for one in segments if one.blob}
+        files = [file for blob, location in locations.items() for file in location.files(blob)]
+        stream = PartsStream(segments, partial(self._open_segment, key), self._blobs.pin(files))
         try:
             for segment in segments[1:]:
-                # The catalog lists no replica of this part. Fail before the response starts, unless
-                # the part can still be read from damaged replicas.
-                if segment.blob in lost:
+                # Fail before the response starts if a part lacks replicas or fragments, unless it
+                # can still be read from damaged ones.
+                if segment.blob and not self._blobs.seems_readable(locations[segment.blob.blob]):
                     await (await self._open_segment(key, segment, 0)).close()
             await stream.begin()
         except BaseException:
@@ -238,12 +233,14 @@ class ObjectReader:
             chunks = one_piece(plain[start:stop])
             return SourceStream(chunks, chunks.aclose)
         assert segment.blob is not None
+        holders, stripe = self._members.locate(segment.blob)
         open_blob = partial(
             self._blobs.open,
-            blob_id=segment.blob,
+            blob_id=segment.blob.blob,
             size_bytes=segment.size_bytes,
-            crc64=segment.crc64,
-            holders=self._members.of(frozenset(segment.holders)),
+            crc64=segment.blob.crc64,
+            holders=holders,
+            stripe=stripe,
         )
         stream = await (
             open_blob(start=start, stop=stop)

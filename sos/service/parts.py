@@ -10,16 +10,15 @@ from sos.base.errors import Corruption
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 
-    from sos.blob.rpc.handshake import PeerAddress
     from sos.blob.rpc.pin_keeper import PinKeeper
-    from sos.catalog.schema.model import BlobId, Checksum, NodeId, UploadId
+    from sos.catalog.schema.model import BlobRecord, Checksum, UploadId
     from sos.catalog.store.views import View
 
 
 class Segment(NamedTuple):
     """Bytes ``[start, stop)`` of one part.
 
-    An inline part has ``data``. Any other part has a ``blob`` and its ``holders``.
+    An inline part has ``data``. Any other part has the record of its ``blob``.
     ``size_bytes`` is the size of that body. If the part has a ``salt``, the body is ciphertext,
     while ``start`` and ``stop`` still count plaintext.
     """
@@ -27,10 +26,8 @@ class Segment(NamedTuple):
     start: int
     stop: int
     data: bytes | None
-    blob: BlobId | None
+    blob: BlobRecord | None
     size_bytes: int
-    crc64: bytes
-    holders: tuple[NodeId, ...]
     number: int = 0
     salt: bytes = b""
 
@@ -85,11 +82,9 @@ def _segment(view: View, manifest: UploadId, number: int, start: int, stop: int)
     if part.inline:
         data = view.inline_body(part.blob)
         if data is not None:
-            return Segment(start, stop, data, None, len(data), b"", (), *cipher)
+            return Segment(start, stop, data, None, len(data), *cipher)
     elif (blob := view.blob_file(part.blob)) is not None:
-        return Segment(
-            start, stop, None, part.blob, blob.size_bytes, blob.crc64, blob.holders, *cipher
-        )
+        return Segment(start, stop, None, blob, blob.size_bytes, *cipher)
     raise Corruption(f"the blob {part.blob.hex()} of a part has no row")
 
 
@@ -162,14 +157,3 @@ class PartsStream:
         current, self._current = self._current, None
         if current is not None:
             await current.close()
-
-
-def replica_locations(
-    segments: Sequence[Segment], addresses: Callable[[frozenset[NodeId]], Sequence[PeerAddress]]
-) -> list[tuple[BlobId, Sequence[PeerAddress]]]:
-    """Return the blob of each segment with the addresses of its holders."""
-    return [
-        (segment.blob, addresses(frozenset(segment.holders)))
-        for segment in segments
-        if segment.blob is not None
-    ]

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from sos.base.node_id import name_of
+from sos.blob.location import Fragment, Location, Stripe
 from sos.blob.rpc.handshake import PeerAddress
 from sos.catalog.placement import Placement
 from sos.catalog.redundancy import Redundancy
@@ -12,7 +13,7 @@ from sos.catalog.redundancy import Redundancy
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
 
-    from sos.catalog.schema.model import NodeId
+    from sos.catalog.schema.model import BlobRecord, NodeId
     from sos.catalog.schema.replicas.placement import PlacementPolicy
     from sos.link import NodeState
     from sos.link.client import CoreLink
@@ -111,6 +112,19 @@ class MemberAddresses:
             return holder.node in down, is_far
 
         return tuple(sorted((*found[first:], *found[:first]), key=distance))
+
+    def locate(self, record: BlobRecord) -> Location:
+        """Return the addresses of a blob's replicas, or of its fragments."""
+        if record.scheme is None:
+            return Location(self.of(frozenset(record.holders)))
+        serving: dict[NodeId | None, tuple[PeerAddress, ...]] = {
+            one.node: (one,) for one in (*self.all(), *self._others)
+        }
+        fragments = tuple(
+            Fragment(one.blob, one.size_bytes, one.crc64, serving.get(one.holder, ()))
+            for one in record.fragments
+        )
+        return Location(stripe=Stripe(record.scheme.data, fragments))
 
     def has_any(self, holders: Iterable[NodeId]) -> bool:
         """Whether any of a blob's ``holders`` is a member or a learner."""

@@ -14,8 +14,9 @@ from sos.catalog.schema.model import (
 )
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncGenerator
+    from collections.abc import AsyncGenerator, Sequence
 
+    from sos.blob.location import Stripe
     from sos.blob.rpc.handshake import PeerAddress
     from sos.catalog.schema.commands import ListedPart
     from sos.catalog.schema.model import (
@@ -148,7 +149,7 @@ class UploadDigests(NamedTuple):
 
 
 class FoundObject(NamedTuple):
-    """The record of a version, with its inline ``data`` or the ``holders`` of its blob.
+    """The record of a version, with its inline ``data`` or its blob's ``holders`` or ``stripe``.
 
     A multipart object has neither; ``ObjectReader.open`` looks up the parts that it needs.
 
@@ -162,12 +163,13 @@ class FoundObject(NamedTuple):
     record: ObjectRecord
     data: bytes | None
     crc64: bytes
-    holders: tuple[PeerAddress, ...]
+    holders: Sequence[PeerAddress]
     span: PartSpan | None = None
     is_versioned: bool = False
     has_lock: bool = False
     expiry: Expiry | None = None
     data_key: DataKey | None = None
+    stripe: Stripe | None = None
 
 
 class UploadBody(Protocol):

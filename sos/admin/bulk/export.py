@@ -195,14 +195,18 @@ class _BodySender:
         loop = asyncio.get_running_loop()
         while offset < record.size_bytes:
             # Replicas may have moved since the snapshot, and a deleted blob has no current row.
-            holders = self._catalog.peek(lambda view: view.holders(record.blob))
+            current = self._catalog.peek(lambda view: view.blob_file(record.blob)) or record
+            holders, stripe = self._members.locate(current)
+            if stripe is None:
+                holders = self._members.of(frozenset((*current.holders, *record.holders)))
             progress_s = loop.time()
             try:
                 async with await self._blobs.open(
                     blob_id=record.blob,
                     size_bytes=record.size_bytes,
                     crc64=record.crc64,
-                    holders=self._members.of(frozenset((*holders, *record.holders))),
+                    holders=holders,
+                    stripe=stripe,
                     start=offset,
                 ) as stream:
                     async for block in stream:

@@ -47,10 +47,18 @@ class PinKeeper:
         self._files = files
         self._peers = peers
         self._self_id = self_id
-        self._copies = copies
+        self._copies = list(copies)
+        self._has_begun = False
         self._tasks: list[asyncio.Task[None]] = []
         self._loop = asyncio.get_running_loop()
         self._timer = self._loop.call_later(PIN_AFTER_S, self._begin)
+
+    def add(self, copies: Sequence[tuple[BlobId, Sequence[PeerAddress]]]) -> None:
+        """Also pin the files to which a blob has moved."""
+        self._copies += copies
+        if self._has_begun:
+            self.stop()
+            self._begin()
 
     def stop(self) -> None:
         """Stop renewing. The existing pins expire by themselves."""
@@ -59,6 +67,7 @@ class PinKeeper:
             task.cancel()
 
     def _begin(self) -> None:
+        self._has_begun = True
         held_by: dict[PeerAddress, list[BlobId]] = {}
         for blob_id, holders in self._copies:
             for holder in holders:

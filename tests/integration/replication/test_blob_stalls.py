@@ -219,7 +219,7 @@ def test_parts_whose_client_waits_hold_nothing() -> None:
         return SourceStream(one_piece(segment.data[position:]), close)
 
     async def test() -> None:
-        segments = [Segment(0, 3, data, None, 3, b"", ()) for data in (b"abc", b"def", b"ghi")]
+        segments = [Segment(0, 3, data, None, 3) for data in (b"abc", b"def", b"ghi")]
         stream = PartsStream(segments, open_one, cast(Any, None))
         await stream.begin()
         for position in (4, 0, 3, 9):
