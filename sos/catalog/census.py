@@ -13,7 +13,7 @@ from msgspec import Struct
 
 from sos.base.node_id import name_of
 from sos.catalog.redundancy import Redundancy
-from sos.catalog.schema.model import NodeId
+from sos.catalog.schema.model import NodeId, Scheme
 from sos.catalog.schema.replicas.holder_sets import HolderSet
 from sos.catalog.schema.replicas.placement import NodePlacement, PlacementPolicy
 
@@ -36,6 +36,13 @@ class Scope(Struct, frozen=True):
 
     replicas: int | None
     members: tuple[CensusMember, ...]
+    erasure: Scheme | None = None
+    may_have_fragments: bool = False
+
+    @property
+    def is_placed(self) -> bool:
+        """Whether some blobs may belong on only some members."""
+        return self.replicas is not None or self.may_have_fragments
 
     def redundancy(
         self, *, only_compared: bool = False, without: NodeId | None = None
@@ -68,6 +75,16 @@ class RoomEstimate(NamedTuple):
     lacking_bytes: int
 
 
+class EncodedBlobs(Struct, kw_only=True):
+    """The totals of the erasure-coded blobs."""
+
+    blob_count: int = 0
+    size_bytes: int = 0
+    raw_bytes: int = 0  # Of the fragments on members.
+    to_convert: int = 0  # The blobs in another scheme than the cluster's.
+    fragments_max: int = 0  # Of the widest scheme that a readable blob has.
+
+
 class Census(Struct, kw_only=True):
     """Numbers of blobs. The default means that nothing is counted yet.
 
@@ -80,7 +97,9 @@ class Census(Struct, kw_only=True):
     short_of_zones: int | None = None  # Among the blobs that have all their replicas.
     surplus: int | None = None
     lost: int | None = None
-    # Of the least replicated blob or, without blobs, of the next one.
+    encoded: EncodedBlobs | None = None
+    # Of the least replicated blob or, without blobs, of the next one. An encoded blob counts as the
+    # number of replicas that survives as many failures.
     fewest_replicas: int | None = None
     fewest_zones: int | None = None
     held: dict[NodeId, int] = {}  # The unreachable blobs on each unreachable member, if known.
@@ -99,7 +118,7 @@ class _Risk:
         self.zone_failures: set[int] = set()
 
     def add(self, one: HolderSet) -> None:
-        redundancy, holders = self._redundancy, one.holders
+        redundancy, holders = self._redundancy.of(one.scheme), one.holders
         if redundancy.is_under_replicated(holders):
             self.under_replicated += one.blob_count
         if redundancy.is_at_risk(holders):
@@ -115,6 +134,8 @@ class Tally:
 
     def __init__(self, scope: Scope) -> None:
         self._redundancy = redundancy = scope.redundancy()
+        self._erasure = scope.erasure
+        self._encoded = EncodedBlobs()
         self._listed = _Risk(redundancy)
         self._compared = _Risk(scope.redundancy(only_compared=True))
         self._short_of_zones = self._surplus = self._lost = 0
@@ -126,8 +147,8 @@ class Tally:
         }
 
     def add(self, sets: Iterable[HolderSet]) -> Tally:
-        redundancy = self._redundancy
         for one in sets:
+            redundancy = self._redundancy.of(one.scheme)
             holders, blobs = one.holders, one.blob_count
             self._listed.add(one)
             self._compared.add(one)
@@ -135,21 +156,36 @@ class Tally:
                 self._short_of_zones += blobs
             if redundancy.has_surplus(holders):
                 self._surplus += blobs
-            if redundancy.is_lost(holders):
+            if is_lost := redundancy.is_lost(holders):
                 self._lost += blobs
+            if one.scheme is not None:
+                self._add_encoded(one, redundancy)
             for node in holders:
                 count, size_bytes = self._stored.get(node, (0, 0))
-                self._stored[node] = count + blobs, size_bytes + one.size_bytes
-                if node in self._held and not redundancy.is_readable(holders):
+                self._stored[node] = count + blobs, size_bytes + one.node_bytes
+                if node in self._held and not (is_lost or redundancy.is_readable(holders)):
                     self._held[node] += blobs
             for node in self._departures:
                 self._add_departure(node, one)
         return self
 
+    def _add_encoded(self, one: HolderSet, redundancy: Redundancy) -> None:
+        encoded = self._encoded
+        encoded.blob_count += one.blob_count
+        encoded.size_bytes += one.size_bytes
+        encoded.raw_bytes += one.node_bytes * len(redundancy.members.intersection(one.holders))
+        if one.scheme != self._erasure:
+            encoded.to_convert += one.blob_count
+        if redundancy.is_readable(one.holders):
+            encoded.fragments_max = max(encoded.fragments_max, redundancy.wanted)
+
     def _add_departure(self, node: NodeId, one: HolderSet) -> None:
         short, stranded = self._departures[node]
-        remaining, is_holder = self._remaining[node], node in one.holders
-        if not self._redundancy.is_readable(one.holders):
+        remaining, is_holder = self._remaining[node].of(one.scheme), node in one.holders
+        redundancy = self._redundancy.of(one.scheme)
+        if redundancy.is_lost(one.holders) and node not in redundancy.reachable:
+            return  # The removal of an unreachable member asks for consent to all lost blobs.
+        if not redundancy.is_readable(one.holders):
             stranded += one.blob_count if is_holder else 0
         # Under full replication, a change of members changes the write quorum of every blob.
         elif is_holder or remaining.is_full_replication:
@@ -166,6 +202,7 @@ class Tally:
             short_of_zones=self._short_of_zones,
             surplus=self._surplus,
             lost=self._lost,
+            encoded=self._encoded,
             fewest_replicas=self._fewest(
                 listed.failures, compared.failures, redundancy.failures_survived(redundancy.usable)
             ),
@@ -182,8 +219,10 @@ class Tally:
     def _fewest(self, listed: set[int], compared: set[int], possible: int) -> int | None:
         """Return the fewest failures that make a blob unreadable, given those that it survives."""
         if not listed:
-            return min(possible, self._redundancy.wanted - self._redundancy.needed) + 1
-        return min(listed) + 1 if min(listed) == min(compared) else None
+            listed = compared = {min(possible, self._redundancy.wanted - self._redundancy.needed)}
+        if self._erasure is not None:  # A blob can be encoded at any moment.
+            listed, compared = listed | {self._erasure.parity}, compared | {self._erasure.parity}
+        return max(min(listed) + 1, 0) if min(listed) == min(compared) else None
 
 
 def _if_proven(listed: int, compared: int) -> int | None:
@@ -198,7 +237,7 @@ def census_from_counters(scope: Scope, blobs: int, missing: Mapping[NodeId, int]
     """
     reachable = tuple(one.node for one in scope.members if one.is_reachable)
     complete = tuple(node for node in reachable if not missing[node])
-    if scope.replicas is not None or len(reachable) - len(complete) > 1:
+    if scope.is_placed or len(reachable) - len(complete) > 1:
         return None
     if not complete and len(scope.members) > 1:  # The holdings of unreachable members matter.
         return None
@@ -227,12 +266,13 @@ def estimate_room(
 
     for each in sorted(sets, key=choice_bytes):
         takers = sorted((node for node in left if node not in each.holders), key=left.__getitem__)
-        rest_bytes = min(remaining.missing_replicas(each.holders), len(takers)) * each.size_bytes
+        missing = remaining.of(each.scheme).missing_replicas(each.holders)
+        rest_bytes = min(missing, len(takers)) * each.node_bytes
         needed_bytes += rest_bytes
         takers_bytes = sum(left[node] for node in takers)
         for node in reversed(takers):
             share_bytes = -(-rest_bytes * left[node] // max(takers_bytes, 1))
-            taken_bytes = min(share_bytes, each.size_bytes, left[node])
+            taken_bytes = min(share_bytes, each.node_bytes, left[node])
             takers_bytes -= left[node]
             left[node] -= taken_bytes
             rest_bytes -= taken_bytes

@@ -44,13 +44,16 @@ class TakeCensus(Job[None, Counted], frozen=True):
         for start in range(0, len(sets), _PAGE_SETS):
             page = sets[start : start + _PAGE_SETS]
             tally.add(page)
-            short = [one for one in page if redundancy.is_under_replicated(one.holders)]
+            short = [
+                one for one in page if redundancy.of(one.scheme).is_under_replicated(one.holders)
+            ]
             short_from = min(short_from, catalog.peek(partial(_oldest_upload, short)))
             await asyncio.sleep(0)
         census = tally.census()
         remaining = self.scope.redundancy(without=self.to_remove)
         if self.to_remove is not None and remaining.usable <= self.room_bytes.keys():
-            held = [one for one in sets if self.to_remove in one.holders]
+            placed = (one for one in sets if not remaining.of(one.scheme).is_full_replication)
+            held = [one for one in placed if self.to_remove in one.holders]
             census.room[self.to_remove] = estimate_room(held, remaining, self.room_bytes)
         return Counted(census, index, short_from)
 
@@ -59,5 +62,9 @@ def _oldest_upload(sets: list[HolderSet], view: View) -> int:
     """Return the index at which the oldest upload in ``sets`` began, or 0 if that is unknown."""
     if not view.has_holder_index():
         return 0
-    oldest = [record for one in sets for record in view.blobs_held_by(one.holders, limit=1)]
+    oldest = [
+        record
+        for one in sets
+        for record in view.blobs_held_by(one.holders, limit=1, scheme=one.scheme)
+    ]
     return min((first_index_of(record.blob) for record in oldest), default=view.applied_index)

@@ -12,6 +12,7 @@ from sos.admin.authentication import AuthPolicy, Barrier, DirectoryAccess
 from sos.admin.messages import JsonObject, Response, json_response
 from sos.admin.routes.table import ROUTES, NoArguments
 from sos.admin.routing import Call
+from sos.catalog.schema.replicas.erasure import parse_scheme
 from sos.catalog.schema.replicas.placement import AWAY_MAX_S
 from sos.cluster.root_key_sync import DIRECTORY_SIGNER
 
@@ -65,9 +66,21 @@ class NewRepairDelay(Struct, frozen=True, forbid_unknown_fields=True):
     ]
 
 
+class NewErasure(Struct, frozen=True, forbid_unknown_fields=True):
+    erasure: Annotated[str, Meta(max_length=32, description="A scheme such as `4+2`, or `off`.")]
+    confirm: Annotated[bool, Meta(description="Required if fewer failures are survived.")] = False
+    dry_run: Annotated[bool, Meta(description="Check and describe, but change nothing.")] = False
+
+
+class NewErasureAge(Struct, frozen=True, forbid_unknown_fields=True):
+    erasure_after_s: Annotated[
+        int, Meta(ge=1, le=AWAY_MAX_S, description="Seconds, from 1 to a year.")
+    ]
+
+
 @ROUTES.route("GET", "/cluster/settings", body=NoArguments, audit=Audit("cluster.show"))
 async def show_settings(call: Call, _: NoArguments) -> Response:
-    """Return `replicas`, `repair_after_s`, the `write_quorum` and the losses that they survive."""
+    """Return `replicas`, `erasure`, their delays, the `write_quorum` and the losses survived."""
     return json_response(asdict(await call.stores.replication.show()))
 
 
@@ -96,6 +109,35 @@ async def set_replicas(call: Call, new: NewReplicas) -> Response:
 async def set_repair_delay(call: Call, new: NewRepairDelay) -> Response:
     """Set how long a node may be away before its replicas are restored elsewhere."""
     return json_response(asdict(await call.stores.replication.set_repair_delay(new.repair_after_s)))
+
+
+@ROUTES.route(
+    "POST",
+    "/cluster/erasure",
+    body=NewErasure,
+    audit=Audit("cluster.set_erasure", arguments=NewErasure.__struct_fields__),
+)
+async def set_erasure(call: Call, new: NewErasure) -> Response:
+    """Set the erasure scheme. A scheme that lacks members or space gives 409.
+
+    The response has the settings `before` and `after`. `size_bytes` of existing blobs change their
+    form, and then take `raw_after_bytes` in place of `raw_before_bytes`.
+    """
+    change = await call.stores.replication.set_erasure(
+        parse_scheme(new.erasure), may_lower=new.confirm, is_dry_run=new.dry_run
+    )
+    return json_response(asdict(change))
+
+
+@ROUTES.route(
+    "POST",
+    "/cluster/erasure-after",
+    body=NewErasureAge,
+    audit=Audit("cluster.set_erasure_after", arguments=("erasure_after_s",)),
+)
+async def set_erasure_age(call: Call, new: NewErasureAge) -> Response:
+    """Set the age at which a blob is erasure-coded, and return the settings."""
+    return json_response(asdict(await call.stores.replication.set_erasure_age(new.erasure_after_s)))
 
 
 @ROUTES.route("POST", "/cluster/raise-level", body=NoArguments, audit=Audit("cluster.raise_level"))

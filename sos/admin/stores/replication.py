@@ -1,20 +1,24 @@
-"""Shows, checks and changes the number of replicas and the repair delay, for `sos cluster`."""
+"""Shows, checks and changes the replicas, the erasure scheme and their delays."""
 
 from __future__ import annotations
 
+import asyncio
 from collections import Counter
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import replace
-from typing import Literal
+from typing import Final, Literal
 
 from sos.admin.stores.catalog import OperatorCatalog
 from sos.base.errors import Conflict, Unavailable
-from sos.base.features import LEVEL
+from sos.base.features import LEVEL, LEVEL_ERASURE
 from sos.base.values import value
+from sos.blob.erasure.codec import CodecMissing, load_library
 from sos.catalog.rules.placement import placement_policy
 from sos.catalog.schema.commands import RaiseLevel
-from sos.catalog.schema.model import Member, NodeId
+from sos.catalog.schema.model import Member, NodeId, Scheme
+from sos.catalog.schema.replicas.erasure import SetErasure, SetErasureAge
+from sos.catalog.schema.replicas.holder_sets import HOLDER_SETS
 from sos.catalog.schema.replicas.placement import (
     PlacementPolicy,
     SetAwayTime,
@@ -24,9 +28,12 @@ from sos.catalog.schema.replicas.placement import (
 from sos.catalog.schema.results import Rejection
 from sos.catalog.store.views import View
 from sos.cluster.health.capacity_types import StorageReport
+from sos.cluster.health.conversion import Conversion, EncodedSpace
 from sos.cluster.local_member import LocalMember
 from sos.cluster.reporting.status import leader_rows
 from sos.cluster.schedulers.capacities import changed_capacities
+
+_PAGE_SETS: Final = 128  # The holder sets that are decoded between two yields to Raft.
 
 
 @value()
@@ -46,6 +53,25 @@ class Replication:
     survives_when_replicated: int  # lost nodes, for a blob that has all its replicas
     survives_voters: int  # lost voters, for the catalog
     survives_zone: bool  # whether blobs and catalog survive the loss of any one zone
+    erasure: str  # a scheme, or "off"
+    erasure_after_s: int
+    overhead: float  # the bytes on disk for each byte of a large blob, once it has settled
+    survives_when_settled: int  # lost nodes, for such a blob
+    survives: int  # lost nodes, for all blobs and the catalog
+
+
+@value()
+class ErasureChange:
+    """A change of the erasure scheme, and its effect on the blobs that exist."""
+
+    before: Replication
+    after: Replication
+    lowers: bool  # whether large blobs survive fewer lost nodes, or no longer a lost zone
+    raises_level: bool  # whether the change rules out a downgrade
+    size_bytes: int  # of the blobs that change their form
+    raw_before_bytes: int
+    raw_after_bytes: int
+    is_upper_bound: bool  # the sizes include small blobs, because the large ones are not indexed
 
 
 class ReplicationSettings:
@@ -64,6 +90,7 @@ class ReplicationSettings:
         self, replicas: int | None, *, may_lower: bool, is_dry_run: bool
     ) -> Replication:
         """Set the number of replicas. None means every member. Raises: Conflict."""
+        encoded = await self._encoded_space(None)
         with await self._catalog.view() as view:
             policy, members = placement_policy(view), view.members()
             staying = [member for member in members if not member.leaving]
@@ -71,7 +98,9 @@ class ReplicationSettings:
             if replicas != policy.replicas and after > len(staying):
                 raise _too_few_members(after, len(staying))
             if after > before:
-                self._check_room(view, staying, after)
+                # Without a scheme, the encoded blobs are about to be replicated.
+                kept = encoded if policy.erasure else EncodedSpace(None)
+                self._check_room(view, staying, after, kept)
         is_lower = after < min(before, len(staying))
         if is_lower and not (may_lower or is_dry_run):
             raise Conflict(
@@ -80,16 +109,61 @@ class ReplicationSettings:
             )
         if replicas != policy.replicas and not is_dry_run:
             nodes = changed_capacities(policy, members, self._storage().get)
-            command = SetReplicas(replicas=replicas, nodes=nodes)
-            if await self._catalog.propose("the replicas", command) is Rejection.MEMBERS_TOO_FEW:
-                raise Conflict("a member began to leave during the request: try again")
-            # Apply the entry here too, so that the next status does not show the old counts.
-            with suppress(Unavailable), await self._catalog.view():
-                pass
+            await self._commit("the replicas", SetReplicas(replicas=replicas, nodes=nodes))
         described = self._describe(replace(policy, replicas=replicas), members)
         return replace(
             described, previous=policy.replicas or "all", lowers=is_lower, raises=after > before
         )
+
+    async def set_erasure(
+        self, scheme: Scheme | None, *, may_lower: bool, is_dry_run: bool
+    ) -> ErasureChange:
+        """Set the erasure scheme. None turns erasure coding off. Raises: Conflict."""
+        encoded = await self._encoded_space(scheme)
+        with await self._catalog.view() as view:
+            policy, members, level = placement_policy(view), view.members(), view.level()
+            encodable, blob_bytes = view.encodable(), view.counters().blob_bytes
+        if encodable is not None and encodable.position is not None:
+            encodable = None
+        before = self._describe(policy, members)
+        after = self._describe(replace(policy, erasure=scheme), members)
+        storage, staying = self._storage(), {one.node for one in members if not one.leaving}
+        conversion = encoded.conversion(
+            encodable_bytes=blob_bytes if encodable is None else encodable.size_bytes,
+            copies=after.survives_when_replicated + 1,
+            room_bytes={node: storage[node].room_bytes for node in staying & storage.keys()},
+        )
+        lowers = after.survives_when_settled < before.survives_when_settled or (
+            before.survives_zone and not after.survives_zone
+        )
+        if is_new := scheme != policy.erasure:
+            await _check_scheme(scheme, len(staying))
+            _check_conversion(after.erasure, conversion, is_room_known=bool(storage))
+        if is_new and not is_dry_run:
+            if lowers and not may_lower:
+                raise Conflict(
+                    f"with erasure {after.erasure}, large blobs survive fewer failures than now: "
+                    "set `confirm` to do it"
+                )
+            nodes = changed_capacities(policy, members, storage.get)
+            await self._commit("the erasure scheme", SetErasure(scheme=scheme, nodes=nodes))
+        return ErasureChange(
+            before=before,
+            after=after,
+            lowers=lowers,
+            raises_level=is_new and level < LEVEL_ERASURE,
+            size_bytes=conversion.size_bytes,
+            raw_before_bytes=conversion.raw_before_bytes,
+            raw_after_bytes=conversion.raw_after_bytes,
+            is_upper_bound=encodable is None and scheme is not None,
+        )
+
+    async def set_erasure_age(self, age_s: int) -> Replication:
+        """Set the age at which a blob is encoded."""
+        current = await self.show()
+        if age_s != current.erasure_after_s:
+            await self._catalog.propose("the age for encoding", SetErasureAge(after_s=age_s))
+        return replace(current, erasure_after_s=age_s)
 
     async def set_repair_delay(self, delay_s: int) -> Replication:
         """Set how long a member may be away before its replicas are restored."""
@@ -107,11 +181,35 @@ class ReplicationSettings:
         with await self._catalog.view() as view:
             return before, view.level()
 
-    def _check_room(self, view: View, staying: Sequence[Member], replicas: int) -> None:
-        """Raise Conflict unless ``replicas`` of all blobs fit, with at most one on each member."""
-        blob_bytes = view.counters().blob_bytes
+    async def _commit(self, subject: str, command: SetReplicas | SetErasure) -> None:
+        if await self._catalog.propose(subject, command) is Rejection.MEMBERS_TOO_FEW:
+            raise Conflict("a member began to leave during the request: try again")
+        # Apply the entry here too, so that the next status does not show the old counts.
+        with suppress(Unavailable), await self._catalog.view():
+            pass
+
+    async def _encoded_space(self, target: Scheme | None) -> EncodedSpace:
+        space = EncodedSpace(target)
+        with await self._catalog.view() as view:
+            if not placement_policy(view).may_have_fragments:
+                return space
+            rows = list(view.scan_rows(HOLDER_SETS.prefix, HOLDER_SETS.prefix))
+        for start in range(0, len(rows), _PAGE_SETS):
+            space.add(HOLDER_SETS.decode(*row) for row in rows[start : start + _PAGE_SETS])
+            await asyncio.sleep(0)
+        return space
+
+    def _check_room(
+        self, view: View, staying: Sequence[Member], replicas: int, encoded: EncodedSpace
+    ) -> None:
+        """Raise Conflict unless ``replicas`` of all but the ``encoded`` blobs fit the members."""
+        blob_bytes = max(view.counters().blob_bytes - encoded.size_bytes, 0)
         rows = leader_rows(self._member) or ()
-        held = {row.node: row.replica_bytes for row in rows if row.replica_bytes is not None}
+        held = {
+            row.node: max(row.replica_bytes - encoded.held_bytes[NodeId(row.node)], 0)
+            for row in rows
+            if row.replica_bytes is not None
+        }
         # Until the leader has counted, assume that the replicas are spread evenly.
         share_bytes = blob_bytes * (placement_policy(view).replicas or len(staying)) // len(staying)
         storage = self._storage()
@@ -144,7 +242,12 @@ class ReplicationSettings:
         zones = {one: reported.get(one.node, policy.node(one.name).zone) for one in members}
         voters = Counter(zone or one.node for one, zone in zones.items() if one.is_voter)
         voter_losses = (voters.total() - 1) // 2
-        has_zones = any(zones.values()) and len({zones[one] or one.node for one in staying}) > 1
+        zone_sizes = Counter(zones[one] or one.node for one in staying).values()
+        spans_zones = any(zones.values()) and len(zone_sizes) > 1 and copies > 1
+        overhead, settled_losses = float(copies), copies - 1
+        if (scheme := policy.erasure) is not None:
+            overhead, settled_losses = scheme.total / scheme.data, scheme.parity
+            spans_zones &= sum(min(size, scheme.parity) for size in zone_sizes) >= scheme.total
         return Replication(
             replicas=policy.replicas or "all",
             previous=policy.replicas or "all",
@@ -156,13 +259,46 @@ class ReplicationSettings:
             survives_at_once=quorum - 1,
             survives_when_replicated=copies - 1,
             survives_voters=voter_losses,
-            survives_zone=has_zones and copies > 1 and max(voters.values()) <= voter_losses,
+            survives_zone=spans_zones and max(voters.values()) <= voter_losses,
+            erasure=str(scheme or "off"),
+            erasure_after_s=policy.erasure_after_s,
+            overhead=overhead,
+            survives_when_settled=settled_losses,
+            survives=min(quorum - 1, settled_losses, voter_losses),
         )
 
     def _storage(self) -> dict[NodeId, StorageReport]:
         """Return the zone and the space of each member that reports to the leader."""
         rows = leader_rows(self._member) or ()
         return {NodeId(row.node): row.storage for row in rows if row.storage is not None}
+
+
+async def _check_scheme(scheme: Scheme | None, members: int) -> None:
+    """Raise Conflict unless the cluster has enough members, and this node has the codec."""
+    if scheme is None:
+        return
+    if scheme.total > members:
+        parity = min(scheme.parity, (members - 1) // 2)
+        instead = f", or choose {members - parity}+{parity}" if parity else ""
+        raise Conflict(
+            f"erasure {scheme} needs {scheme.total} members that are not leaving, and the cluster "
+            f"has {members}: add nodes first{instead}"
+        )
+    try:
+        await asyncio.to_thread(load_library)
+    except CodecMissing as error:
+        raise Conflict(str(error)) from error
+
+
+def _check_conversion(erasure: str, conversion: Conversion, *, is_room_known: bool) -> None:
+    if not is_room_known and conversion.raw_after_bytes > conversion.raw_before_bytes:
+        raise Unavailable("the leader has not reported the members' free space yet: try again")
+    if conversion.lacking_bytes:
+        raise Conflict(
+            f"with erasure {erasure}, {_size(conversion.size_bytes)} of blobs take "
+            f"{_size(conversion.raw_after_bytes)} and do not fit: the members lack "
+            f"{_size(conversion.lacking_bytes)}. Add a node or a disk, or delete objects"
+        )
 
 
 def _too_few_members(replicas: int, count: int) -> Conflict:

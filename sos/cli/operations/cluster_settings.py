@@ -1,10 +1,11 @@
-"""`sos cluster show` and `sos cluster set`: the number of replicas and the repair delay."""
+"""`sos cluster show` and `sos cluster set`: the replicas, the erasure scheme and their delays."""
 
 from __future__ import annotations
 
 import json
 import re
 import sys
+from collections.abc import Iterable
 from typing import Final
 
 import click
@@ -13,10 +14,21 @@ from sos.admin.client import for_terminal
 from sos.admin.endpoint import AdminEndpoint
 from sos.admin.messages import JsonObject
 from sos.base.text_input import trim
+from sos.base.units import format_bytes
+from sos.catalog.schema.replicas.erasure import parse_scheme
 from sos.catalog.schema.replicas.placement import AWAY_MAX_S
 from sos.cli.credentials import data_option, request_as_root
 from sos.cli.options import admin_option, confirm, fail
 from sos.cli.quantities import DURATION_S, format_duration
+
+_UNCHANGED: Final = "The cluster already had this setting, so nothing was changed."
+_SURVIVAL_LABELS: Final = {
+    "survives": "Lost nodes that all data survives",
+    "survives_when_settled": "  large blobs (1 MiB or more)",
+    "survives_when_replicated": "  small, young and opted-out blobs",
+    "survives_at_once": "  a write that was just acknowledged",
+    "survives_voters": "  the catalog (voters)",
+}
 
 _json_option: Final = click.option("--json", "as_json", is_flag=True, help="Print one JSON object.")
 
@@ -29,7 +41,10 @@ def show(admin: AdminEndpoint, data: str | None, as_json: bool) -> None:
     """Show the settings and the losses that they survive."""
     settings = request_as_root(admin, data, "GET", "/cluster/settings", {})
     delay = format_duration(settings["repair_after_s"])
-    _print(settings, as_json, *_guarantee(settings), f"repair-after: {delay}")
+    lines = [*_guarantee(settings), f"repair-after: {delay}"]
+    if "erasure" in settings:  # A node of an older release reports none.
+        lines += [f"erasure: {settings['erasure']}", _erasure_age(settings)]
+    _print(settings, as_json, *lines)
 
 
 @click.group("set")
@@ -63,13 +78,78 @@ def set_replicas(
         return
     must_ask = not yes and (plan := request(dry_run=True))["lowers"]
     if must_ask:
-        _ask(plan, as_json)
+        change = f"replicas from {plan['previous']} to {plan['replicas']}"
+        question = f"Lower {change}, and delete the surplus?"
+        _ask(_guarantee(plan), f"lowering {change} deletes replicas", question, as_json)
     settings = request(confirm=yes or must_ask)
     _print(settings, as_json, *([] if must_ask else _guarantee(settings)), _outcome(settings))
 
 
+@set_setting.command("erasure", short_help="Store large blobs as erasure-coded fragments.")
+@click.argument("scheme", metavar="K+M|off", nargs=-1, required=True)
+@admin_option
+@data_option
+@click.option("--yes", is_flag=True, help="Do not ask, even if fewer failures are survived.")
+@click.option("--dry-run", is_flag=True, help="Check and describe the change, but do not make it.")
+@_json_option
+def set_erasure(
+    scheme: tuple[str, ...],
+    admin: AdminEndpoint,
+    data: str | None,
+    yes: bool,
+    dry_run: bool,
+    as_json: bool,
+) -> None:
+    """Store each blob of 1 MiB or more as K data and M parity fragments, such as 4+2.
+
+    That needs K+M nodes, and survives the loss of any M. Writes are still acknowledged from
+    replicas. Blobs are encoded or converted in the background, and `sos status` shows the progress.
+    The default, off, turns fragments back into replicas.
+    """
+    try:
+        erasure = str(parse_scheme(trim(" ".join(scheme)).lower()) or "off")
+    except ValueError as error:
+        raise click.BadParameter(str(error), param_hint="K+M|off") from error
+
+    def request(**flags: bool) -> JsonObject:
+        body = {"erasure": erasure, **flags}
+        return request_as_root(admin, data, "POST", "/cluster/erasure", body)
+
+    if dry_run:
+        plan = request(dry_run=True)
+        _print(plan, as_json, *_comparison(plan), "This was a dry run, so nothing was changed.")
+        return
+    must_ask = not yes and (plan := request(dry_run=True))["lowers"]
+    if must_ask:
+        risk = f"large blobs survive fewer failures with erasure {erasure}"
+        _ask(_comparison(plan), risk, f"{risk.capitalize()}. Continue?", as_json)
+    change = request(confirm=yes or must_ask)
+    _print(change, as_json, *([] if must_ask else _comparison(change)), _erasure_outcome(change))
+
+
+def _up_to_a_year(context: click.Context, parameter: click.Parameter, duration_s: int) -> int:
+    if duration_s > AWAY_MAX_S:
+        raise click.BadParameter("expected a duration from 1s to 1y", param_hint="DURATION")
+    return duration_s
+
+
+@set_setting.command("erasure-after", short_help="Set the age at which a blob is encoded.")
+@click.argument("age_s", metavar="DURATION", type=DURATION_S, callback=_up_to_a_year)
+@admin_option
+@data_option
+@_json_option
+def set_erasure_after(age_s: int, admin: AdminEndpoint, data: str | None, as_json: bool) -> None:
+    """Erasure-code a blob once it is DURATION old, or sooner when space is short.
+
+    DURATION is from 1s to 1y, such as 90s or 1h30m. The default is 10m.
+    """
+    body = {"erasure_after_s": age_s}
+    settings = request_as_root(admin, data, "POST", "/cluster/erasure-after", body)
+    _print(settings, as_json, _erasure_age(settings))
+
+
 @set_setting.command("repair-after", short_help="Set how long a node may be away.")
-@click.argument("delay_s", metavar="DURATION", type=DURATION_S)
+@click.argument("delay_s", metavar="DURATION", type=DURATION_S, callback=_up_to_a_year)
 @admin_option
 @data_option
 @_json_option
@@ -77,13 +157,12 @@ def set_repair_after(delay_s: int, admin: AdminEndpoint, data: str | None, as_js
     """Restore a node's replicas on other nodes once it has been away for DURATION.
 
     DURATION is from 1s to 1y, such as 90s or 1h30m. The default is 10m. Choose more than a reboot
-    takes. The setting has no effect under `replicas all`.
+    takes. Under `replicas all`, the setting applies only to erasure-coded blobs.
     """
-    if delay_s > AWAY_MAX_S:
-        raise click.BadParameter("expected a duration from 1s to 1y", param_hint="DURATION")
     body = {"repair_after_s": delay_s}
     settings = request_as_root(admin, data, "POST", "/cluster/repair-after", body)
-    note = " (no effect while replicas is all)" if settings["replicas"] == "all" else ""
+    is_unused = settings["replicas"] == "all" and settings.get("erasure", "off") == "off"
+    note = " (no effect while replicas is all)" if is_unused else ""
     _print(settings, as_json, f"repair-after: {format_duration(delay_s)}{note}")
 
 
@@ -96,12 +175,11 @@ def _parse_replicas(text: str) -> int | str:
     return int(text)
 
 
-def _ask(plan: JsonObject, as_json: bool) -> None:
-    click.echo("\n".join(_guarantee(plan)), err=True)
-    change = f"from {plan['previous']} to {plan['replicas']}"
+def _ask(statement: list[str], risk: str, question: str, as_json: bool) -> None:
+    click.echo("\n".join(statement), err=True)
     if as_json or sys.stdin is None or not sys.stdin.isatty():
-        fail(f"lowering replicas {change} deletes replicas, so nothing was changed: add --yes", 2)
-    confirm(f"Lower replicas {change}, and delete the surplus?")
+        fail(f"{risk}, so nothing was changed: add --yes", 2)
+    confirm(question)
 
 
 def _guarantee(settings: JsonObject) -> list[str]:
@@ -116,6 +194,9 @@ def _guarantee(settings: JsonObject) -> list[str]:
         f"  The catalog has {_count(settings['voters'], 'voter')}, and survives "
         f"{_losses(settings['survives_voters'], 'voter')}.",
     ]
+    if (erasure := settings.get("erasure", "off")) != "off":
+        losses = _losses(settings["survives_when_settled"], "node")
+        lines.insert(-1, f"  Once it is encoded as {erasure}, a large blob survives {losses}.")
     if zones := for_terminal(", ".join(settings["zones"])):
         lines.append(
             f"  After rebalancing, the cluster survives the loss of any one zone ({zones})."
@@ -125,9 +206,64 @@ def _guarantee(settings: JsonObject) -> list[str]:
     return lines
 
 
+def _comparison(change: JsonObject) -> list[str]:
+    """Return the lines that state the space and the losses survived, before and after."""
+    after = change["after"]
+    sides = change["before"], after
+
+    def row(label: str, cells: Iterable[object]) -> str:
+        return f"{label:38}" + "".join(f"{cell:>12}" for cell in cells)
+
+    raw_bytes = change["raw_before_bytes"], change["raw_after_bytes"]
+    lines = [
+        row(
+            f"{_count(after['members'], 'node')}, replicas {after['replicas']}", ("before", "after")
+        ),
+        row("Erasure coding", (side["erasure"] for side in sides)),
+        row("Disk space for 1 TB of large blobs", (f"{side['overhead']:.2f} TB" for side in sides)),
+        *(row(label, (side[key] for side in sides)) for key, label in _SURVIVAL_LABELS.items()),
+    ]
+    if after["zones"]:
+        answers = ("yes" if side["survives_zone"] else "no" for side in sides)
+        lines.append(row("All data survives a lost zone", answers))
+    if change["size_bytes"]:
+        bound, saved_bytes = (
+            "up to " if change["is_upper_bound"] else "",
+            raw_bytes[0] - raw_bytes[1],
+        )
+        effect = "saves" if saved_bytes >= 0 else "takes another"
+        lines.append(
+            f"Converting {bound}{format_bytes(change['size_bytes'])} of existing blobs {effect} "
+            f"{format_bytes(abs(saved_bytes))} of disk space."
+        )
+    if (scheme := parse_scheme(after["erasure"])) and scheme.total == after["members"]:
+        lines.append("No node is spare: while one is down, nothing is encoded or rebuilt.")
+    if change["raises_level"]:
+        lines.append("This raises the feature level, which rules out a downgrade.")
+    return lines
+
+
+def _erasure_outcome(change: JsonObject) -> str:
+    before, after = change["before"], change["after"]
+    if before["erasure"] == after["erasure"]:
+        return _UNCHANGED
+    age = format_duration(after["erasure_after_s"])
+    lines = [f"Changed from {before['erasure']}. `sos status` shows the progress."]
+    if after["erasure"] != "off":
+        lines.append(f"Blobs of 1 MiB or more are encoded once they are {age} old.")
+    if after["survives_when_settled"] > before["survives_when_settled"]:
+        lines.append("Existing blobs keep the old guarantee until they are converted.")
+    return "\n".join(lines)
+
+
+def _erasure_age(settings: JsonObject) -> str:
+    note = " (no effect while erasure is off)" if settings["erasure"] == "off" else ""
+    return f"erasure-after: {format_duration(settings['erasure_after_s'])}{note}"
+
+
 def _outcome(settings: JsonObject) -> str:
     if settings["previous"] == settings["replicas"]:
-        return "The cluster already had this setting, so nothing was changed."
+        return _UNCHANGED
     if settings["raises"]:
         return (
             f"Changed from {settings['previous']}. Existing blobs keep the old guarantee until "

@@ -54,8 +54,8 @@ def status(admin: Address, data: str | None, as_json: bool, watch: bool, every: 
     """Show the cluster as one node sees it.
 
     The first word is healthy, degraded (`sos doctor` says why) or unavailable. Usable space is how
-    much more fits, given the number of replicas and the zones. Balance compares a member's replicas
-    with its share by capacity.
+    much more fits, given the replicas, the erasure scheme and the zones. Balance compares a
+    member's replicas with its share by capacity.
     """
     if watch and as_json:
         raise click.UsageError("--watch and --json exclude each other: call --json in a loop")
@@ -285,6 +285,8 @@ def capacity_parts(state: ClusterStatus) -> Iterator[RenderableType]:
     if replication is None:
         return
     yield Text(_replication_line(state, replication))
+    if replication.uses_erasure:
+        yield Text(_erasure_line(replication))
     if replication.progress is not None:
         yield Text(replication.progress.describe())
     if state.tolerance is not None and state.leader is not None:
@@ -292,7 +294,7 @@ def capacity_parts(state: ClusterStatus) -> Iterator[RenderableType]:
     if risk := describe_disk_loss(state):
         yield Text(risk)
     rows = state.members
-    if replication.number is not None or any(row.zone or row.role == "storage" for row in rows):
+    if replication.is_placed or any(row.zone or row.role == "storage" for row in rows):
         yield _balance_table(rows)
     if any(_has_notable_disks(row) for row in rows):
         yield _disk_table(rows)
@@ -319,6 +321,22 @@ def _replication_line(state: ClusterStatus, replication: ReplicationStatus) -> s
         facts.append(f"{replication.blobs_short_of_zones:,} in too few zones")
     if replication.surplus_blobs:
         facts.append(f"{replication.surplus_blobs:,} with surplus replicas")
+    return ", ".join(facts)
+
+
+def _erasure_line(replication: ReplicationStatus) -> str:
+    facts = [f"erasure {replication.erasure}"]
+    if (blobs := replication.encoded_blobs) is None:
+        facts.append("encoded blobs not counted yet")
+    else:
+        facts.append(f"{blobs:,} encoded blob{'' if blobs == 1 else 's'}")
+    if size_bytes := replication.encoded_bytes:
+        raw = format_bytes(replication.fragment_bytes or 0)
+        facts.append(f"{format_bytes(size_bytes)} in {raw} of fragments")
+    if replication.blobs_to_encode:
+        facts.append(f"{replication.blobs_to_encode:,} to encode")
+    if replication.blobs_to_convert:
+        facts.append(f"{replication.blobs_to_convert:,} to convert")
     return ", ".join(facts)
 
 

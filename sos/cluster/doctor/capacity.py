@@ -1,4 +1,4 @@
-"""Findings about the number of replicas, repair, balance and zones."""
+"""Findings about the number of replicas, erasure coding, repair, balance and zones."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from sos.cluster.doctor.findings import Finding, Severity
+from sos.cluster.doctor.members import writable_members
 from sos.cluster.doctor.runbooks import Runbook
 from sos.cluster.health.capacity import fill_levels
 from sos.cluster.health.capacity_types import ReplicationStatus, describe_duration
@@ -22,16 +23,19 @@ def check_capacity(status: ClusterStatus) -> Iterator[Finding]:
         return
     yield from _check_repair(status, replication)
     yield from _check_progress(replication)
+    yield from _check_erasure(status, replication)
     yield from _check_zones(status, replication)
     if replication.number is not None:
-        yield from _check_number(status, replication.number)
+        yield from _check_number(status, replication)
         if replication.progress is None:
             yield from _check_balance(status)
 
 
 def _check_repair(status: ClusterStatus, replication: ReplicationStatus) -> Iterator[Finding]:
     blobs, progress = replication.under_replicated_blobs, replication.progress
-    if replication.number is None:
+    if replication.uses_erasure:
+        wanted, do = "all replicas or fragments reachable", _repair_advice(status, replication)
+    elif replication.number is None:
         # Each member that lacks replicas has a finding, except right after a return to `all`.
         if not (replication.needs_repair and all(row.in_sync for row in status.members)):
             return
@@ -58,10 +62,10 @@ def _check_repair(status: ClusterStatus, replication: ReplicationStatus) -> Iter
 
 def _repair_advice(status: ClusterStatus, replication: ReplicationStatus) -> str:
     staying = [row for row in status.members if row.is_listed and not row.leaving]
-    able = [row for row in staying if row.reachable and not row.is_short_of_space]
-    if len(able) < (replication.number or 0):
+    able, scheme = writable_members(status), replication.scheme
+    if able < max(replication.number or 0, 0 if scheme is None else scheme.total):
         return (
-            f"only {len(able)} members are reachable and have room: start the others, make room, "
+            f"only {able} members are reachable and have room: start the others, make room, "
             "or add a node"
         )
     if awaited := [row.name for row in staying if not row.reachable and not row.out]:
@@ -74,9 +78,10 @@ def _check_progress(replication: ReplicationStatus) -> Iterator[Finding]:
     progress = replication.progress
     if progress is None or progress.stalled_s < _STALLED_S:
         return
+    is_encoding = progress.phase in ("encode", "convert")
     yield Finding(
         severity=Severity.AT_RISK if progress.phase == "repair" else Severity.NOTE,
-        runbook=Runbook.REPAIR_STALLED,
+        runbook=Runbook.ENCODING_STALLED if is_encoding else Runbook.REPAIR_STALLED,
         what=f"{progress.activity} has made no progress for "
         f"{describe_duration(round(progress.stalled_s))}"
         + (f": {progress.last_error}" if progress.last_error else ""),
@@ -85,14 +90,28 @@ def _check_progress(replication: ReplicationStatus) -> Iterator[Finding]:
     )
 
 
-def _check_number(status: ClusterStatus, replicas: int) -> Iterator[Finding]:
+def _check_erasure(status: ClusterStatus, replication: ReplicationStatus) -> Iterator[Finding]:
+    able, scheme = writable_members(status), replication.scheme
+    if scheme is not None and able < scheme.total:
+        yield Finding(
+            severity=Severity.NOTE,
+            runbook=Runbook.ENCODING_STALLED,
+            what=f"new blobs stay replicated: erasure {scheme} needs {scheme.total} reachable "
+            f"members with room, and the cluster has {able}",
+            do="start the others, make room or add a node, or change the scheme with "
+            "`sos cluster set erasure`",
+        )
+
+
+def _check_number(status: ClusterStatus, replication: ReplicationStatus) -> Iterator[Finding]:
     members = sum(row.is_listed and not row.leaving for row in status.members)
-    if replicas == 1 < members:
+    if replication.number == 1 < members:
+        blob = "small or new blob" if replication.uses_erasure else "blob"
         yield Finding(
             severity=Severity.AT_RISK,
             runbook=Runbook.TOO_FEW_REPLICAS,
-            what="each blob has one replica: while any node is down, some objects cannot be read, "
-            "and a lost disk loses them",
+            what=f"each {blob} has one replica: while any node is down, some objects cannot be "
+            "read, and a lost disk loses them",
             do=f"raise the number before you stop a node: `sos cluster set replicas "
             f"{min(members, 3)}`",
         )
@@ -113,8 +132,9 @@ def _check_zones(status: ClusterStatus, replication: ReplicationStatus) -> Itera
     if status.tolerance is None or status.tolerance.zones != 0 or not is_settled:
         return
     if replication.under_replicated_blobs == 0 and len({row.failure_zone for row in rows}) > 1:
+        fragments = ", or too many fragments," if replication.uses_erasure else ""
         cause = (
-            "some blobs have all their replicas in one zone"
+            f"some blobs have all their replicas{fragments} in one zone"
             if replication.fewest_zones == 1
             else "no majority of the voters is left without the zone that has the most"
         )

@@ -211,6 +211,7 @@ def _check_replicas(status: ClusterStatus) -> Iterator[Finding]:
     are_all_reachable = all(row.reachable for row in status.members)
     lost = unreachable if are_all_reachable else min(unreachable, status.damaged_blobs or 0)
     at_risk -= lost
+    has_fragments = status.replication is not None and status.replication.uses_erasure
     if lost and not status.damaged_blobs:  # The leader has counted them before this node's scrub.
         yield Finding(
             severity=Severity.AT_RISK,
@@ -219,21 +220,24 @@ def _check_replicas(status: ClusterStatus) -> Iterator[Finding]:
             do="ask again in a few seconds; `sos scrub` lists them",
         )
     if on_absent_members := unreachable - lost:
+        fragments = ", or too few fragments" if has_fragments else ""
         yield Finding(
             severity=Severity.BROKEN,
             runbook=Runbook.UNREACHABLE_BLOBS,
-            what=f"{on_absent_members} blobs have no reachable copy: their objects answer 503",
+            what=f"{on_absent_members} blobs have no reachable copy{fragments}: their objects "
+            "answer 503",
             do="start the nodes that hold them",
         )
     if at_risk > 0:
         behind = [row for row in status.members if not row.in_sync and not row.has_no_blob_disk]
         full = [row.name for row in behind if row.is_short_of_space]
         first = f"make room on {', '.join(full)}, then wait" if full else "wait"
-        is_partial = status.replica_number is not None
+        is_partial = status.replica_number is not None or has_fragments
+        fragments = ", or no spare fragment" if has_fragments else ""
         yield Finding(
             severity=Severity.AT_RISK,
             runbook=Runbook.UNDER_REPLICATED if is_partial else Runbook.NOT_IN_SYNC,
-            what=f"{at_risk} blobs have fewer copies than a write quorum",
+            what=f"{at_risk} blobs have fewer copies than a write quorum{fragments}",
             do=f"{first} for the {'repair' if is_partial else 'resync'}; stop no node meanwhile",
         )
 

@@ -36,7 +36,7 @@ def check_members(status: ClusterStatus) -> Iterator[Finding]:
                 what=f"{row.name} at {row.address} {state} ({_margin(status)})",
                 do=_unreachable_advice(row, status),
             )
-        elif row.leaving and status.ready and _writable_members(status) < _write_quorum(status):
+        elif row.leaving and status.ready and writable_members(status) < _write_quorum(status):
             yield Finding(
                 severity=Severity.BROKEN,
                 runbook=Runbook.LEAVING,
@@ -70,8 +70,8 @@ def _margin(status: ClusterStatus) -> str:
     spare = (len(voters) - 1) // 2 - sum(not r.reachable or r.is_short_of_space for r in voters)
     blobs = None if status.tolerance is None else status.tolerance.blobs
     if blobs is not None:
-        spare = min(spare, blobs, _writable_members(status) - _write_quorum(status))
-    elif status.replica_number is not None:
+        spare = min(spare, blobs, writable_members(status) - _write_quorum(status))
+    elif status.replication is not None and status.replication.is_placed:
         spare = 0  # The other members may hold the last replicas of some blobs.
     return "no further node may fail" if spare <= 0 else f"{spare} more may fail"
 
@@ -110,7 +110,7 @@ def check_cluster_size(status: ClusterStatus) -> Iterator[Finding]:
         )
 
 
-def _writable_members(status: ClusterStatus) -> int:
+def writable_members(status: ClusterStatus) -> int:
     """Return how many members accept new blobs. A leaving member does not."""
     staying = [row for row in status.members if row.is_listed and not row.leaving]
     return sum(row.reachable and not row.is_short_of_space for row in staying)
@@ -237,7 +237,7 @@ def _check_disk_health(row: MemberStatus) -> Iterator[Finding]:
 
 def _do_others_take_writes(status: ClusterStatus) -> bool:
     replicas = status.replica_number
-    return replicas is not None and _writable_members(status) >= replicas
+    return replicas is not None and writable_members(status) >= replicas
 
 
 def _check_disk_space(row: MemberStatus, status: ClusterStatus) -> Iterator[Finding]:

@@ -31,6 +31,7 @@ class Runbook(Enum):
     IMBALANCE = "members-are-out-of-balance"
     UNDER_REPLICATED = "blobs-are-under-replicated"
     REPAIR_STALLED = "repair-is-stalled"
+    ENCODING_STALLED = "encoding-is-stalled"
     TOO_FEW_REPLICAS = "blobs-have-one-replica"
     NO_REDUNDANCY = "disk-loss-would-lose-data"
     ZONES = "zone-failure-is-not-survived"

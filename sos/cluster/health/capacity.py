@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
 
+from sos.catalog.schema.model import Scheme
 from sos.cluster.health.capacity_types import BlobDisk
 from sos.cluster.health.status_types import MemberStatus
 
@@ -26,16 +27,21 @@ def raw_space(members: Sequence[MemberStatus]) -> tuple[int, int] | tuple[None, 
 
 
 def usable_bytes(
-    members: Sequence[MemberStatus], *, reserve_bytes: int, replicas: int | None = None
+    members: Sequence[MemberStatus],
+    *,
+    reserve_bytes: int,
+    replicas: int | None = None,
+    scheme: Scheme | None = None,
 ) -> int | None:
     """Return how many more bytes of blobs fit, or None if no member has reported its free space.
 
     ``replicas`` is None under full replication, where the fullest member decides.
-    ``reserve_bytes`` applies to the members that do not report their own reserve.
+    ``reserve_bytes`` applies to the members that do not report their own reserve. With a
+    ``scheme`` and enough members for it, the result is for blobs that will be encoded.
     """
     zones: defaultdict[str, list[int]] = defaultdict(list)
     for row in members:
-        if replicas is not None and (row.leaving or not row.is_listed):
+        if (replicas or scheme) and (row.leaving or not row.is_listed):
             continue
         if row.storage is not None:
             zones[row.failure_zone].append(row.storage.room_bytes)
@@ -43,6 +49,8 @@ def usable_bytes(
             zones[row.failure_zone].append(max(row.free_bytes - reserve_bytes, 0))
     if not zones:
         return None
+    if scheme is not None and sum(map(len, zones.values())) >= scheme.total:
+        return scheme.data * fitting_bytes(list(zones.values()), scheme.total)
     if replicas is None:
         return min(min(rooms) for rooms in zones.values())
     return fitting_bytes(list(zones.values()), replicas)

@@ -10,6 +10,9 @@ from typing import Final
 
 from msgspec import Struct
 
+from sos.catalog.schema.model import Scheme
+from sos.catalog.schema.replicas.erasure import parse_scheme
+
 _MIB: Final = 1 << 20
 FREE_SHARE_MIN: Final = 0.1  # The threshold of the alert SosDiskNearlyFull.
 
@@ -70,7 +73,7 @@ class StorageReport(Struct, frozen=True, kw_only=True):
 class MoveProgress(Struct, frozen=True, kw_only=True):
     """The progress of the leader's repair or rebalancing. The totals are estimates."""
 
-    phase: str  # "repair", "trim" (dropping surplus replicas) or "rebalance".
+    phase: str  # "repair", "trim" (dropping surplus replicas), "rebalance", "encode" or "convert".
     blobs_done: int = 0
     blobs_total: int = 0
     bytes_done: int = 0
@@ -82,7 +85,12 @@ class MoveProgress(Struct, frozen=True, kw_only=True):
 
     @property
     def activity(self) -> str:
-        names = {"trim": "dropping surplus replicas", "rebalance": "rebalancing"}
+        names = {
+            "trim": "dropping surplus replicas",
+            "rebalance": "rebalancing",
+            "encode": "encoding",
+            "convert": "converting",
+        }
         return names.get(self.phase, self.phase)
 
     def describe(self) -> str:
@@ -105,7 +113,7 @@ class ReplicationStatus(Struct, frozen=True, kw_only=True):
 
     replicas: int | str = "all"
     write_quorum: int = 1
-    repair_after_s: int | None = None  # None under full replication.
+    repair_after_s: int | None = None  # None if every blob belongs on every member.
     is_indexing: bool = False  # The index of blobs by holder set is being built.
     under_replicated_blobs: int | None = None
     # False if only the writes of the last seconds lack replicas, which is normal under load.
@@ -117,6 +125,32 @@ class ReplicationStatus(Struct, frozen=True, kw_only=True):
     progress: MoveProgress | None = None
     # Blobs with all their replicas, but in fewer zones than the members with room allow.
     blobs_short_of_zones: int | None = None
+    erasure: str = "off"  # Or a scheme, such as "4+2".
+    may_have_fragments: bool = False  # A scheme has been set at some time.
+    encoded_blobs: int | None = None
+    encoded_bytes: int | None = None
+    fragment_bytes: int | None = None  # The disk space of the encoded blobs.
+    blobs_to_encode: int | None = None  # Including those that are still too young.
+    blobs_to_convert: int | None = None  # Encoded, but not as ``erasure`` says.
+
+    @property
+    def scheme(self) -> Scheme | None:
+        return parse_scheme(self.erasure)
+
+    @property
+    def uses_erasure(self) -> bool:
+        """Whether erasure coding is on, or blobs are still encoded."""
+        return self.erasure != "off" or bool(self.encoded_blobs)
+
+    @property
+    def is_placed(self) -> bool:
+        """Whether some blobs may belong on only some members."""
+        return self.number is not None or self.may_have_fragments
+
+    def describe_no_spare(self) -> str:
+        """Return the reason why the blobs survive no further failure."""
+        fragment = ", or no spare fragment" if self.uses_erasure else ""
+        return f"some blobs have no second reachable replica{fragment}"
 
     @property
     def number(self) -> int | None:
@@ -127,7 +161,7 @@ class ReplicationStatus(Struct, frozen=True, kw_only=True):
 class FailureTolerance(Struct, frozen=True, kw_only=True):
     """How many more failures the cluster survives, whichever nodes they hit. None is unknown."""
 
-    blobs: int | None = None  # Nodes that can fail while every blob keeps a replica.
+    blobs: int | None = None  # Nodes that can fail while every blob stays readable.
     catalog: int | None = None  # Voters that can fail while a majority remains.
     zones: int | None = None  # Whole zones that can fail with both intact. None without zones.
 

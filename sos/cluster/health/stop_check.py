@@ -32,7 +32,7 @@ def reasons_not_to_stop(status: ClusterStatus | UnformedStatus, name: str) -> li
     if tolerance.blobs is None:
         reasons.append("the leader has not finished counting the replicas")
     elif tolerance.blobs < 1:
-        reasons.append("some blobs have no second reachable replica")
+        reasons.append(replication.describe_no_spare())
     return reasons
 
 

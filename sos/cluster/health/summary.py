@@ -35,7 +35,7 @@ def _may_lack_replicas(status: ClusterStatus) -> bool:
     replication = status.replication
     if replication is None:
         return False
-    if replication.number is not None:
+    if replication.is_placed:
         is_unknown = replication.under_replicated_blobs is None
     else:  # A single node does not wait for its comparison.
         is_unknown = status.blobs_at_risk is None and len(status.members) > 1

@@ -57,5 +57,6 @@ def describe_disk_loss(status: ClusterStatus) -> str:
     if replication is None or survives_disk_loss(members, replication) is not False:
         return ""
     if _is_unreplicated(members, replication):
-        return "the loss of one disk would lose data: each blob is stored on one disk only"
-    return "the loss of one disk can lose data: some blobs have no second reachable replica"
+        blob = "small or new blob" if replication.uses_erasure else "blob"
+        return f"the loss of one disk would lose data: each {blob} is stored on one disk only"
+    return f"the loss of one disk can lose data: {replication.describe_no_spare()}"

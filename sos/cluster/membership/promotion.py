@@ -23,7 +23,7 @@ from sos.base.roles import Role
 from sos.base.snapshot_progress import SnapshotProgress
 from sos.base.values import value
 from sos.catalog.census import Census
-from sos.catalog.schema.model import Member, NodeId, Removal
+from sos.catalog.schema.model import Member, NodeId, Removal, Scheme
 from sos.catalog.schema.replicas.placement import write_quorum
 from sos.cluster.health.capacity_types import MoveProgress
 from sos.cluster.join_candidates import JoinCandidate
@@ -121,6 +121,8 @@ class LeaderView:
     clocks_ms: Mapping[NodeId, int] = field(default_factory=dict)
     look: RemovalCheckState = field(default_factory=RemovalCheckState)
     replicas: int | None = None  # None under full replication.
+    erasure: Scheme | None = None
+    may_have_fragments: bool = False
     is_rebalancing: bool = False  # The pass for the current members has not ended.
     progress: MoveProgress | None = None
 
@@ -137,6 +139,11 @@ class LeaderView:
         staying = {member.node for member in members.members if not member.leaving}
         able = self.connected - self.disk_low - self.disk_full
         return len(staying & able) >= write_quorum(members.members, self.replicas)
+
+    @property
+    def is_placed(self) -> bool:
+        """Whether some blobs may belong on only some members."""
+        return self.replicas is not None or self.may_have_fragments
 
     def describe_voters(self, members: MemberList) -> str:
         """Describe why the voters of ``members`` cannot commit."""

@@ -172,6 +172,8 @@ class MembershipReconciler:
             clocks_ms=self._peers.clocks_ms(raft.members),
             look=self._removal_check.state(self._changes.member_to_remove, raft.members),
             replicas=policy.replicas,
+            erasure=policy.erasure,
+            may_have_fragments=policy.may_have_fragments,
             is_rebalancing=is_rebalancing,
             progress=self._progress(),
         )

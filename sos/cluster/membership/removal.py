@@ -90,16 +90,21 @@ def evaluate_removal(change: Change, situation: LeaderView) -> Verdict:
 
 
 def _capacity_verdict(member: Member, rest: MemberList, situation: LeaderView) -> Verdict | None:
-    """Return a verdict unless ``rest`` can hold the configured number of replicas."""
+    """Return a verdict unless ``rest`` can hold all replicas and fragments."""
     replicas, name = situation.replicas, member.name
-    if replicas is None:
+    if not situation.is_placed:
         return None
     instead = "add a node first, or lower the count with `sos cluster set replicas`"
-    if len(rest.members) < replicas:
+    if replicas is None:
+        instead = "or add a node first"
+    elif len(rest.members) < replicas:
         return refused(
             f"without {name} there would be {count_members(len(rest.members))}, and each blob "
             f"needs {replicas} replicas: {instead}"
         )
+    if obstacle := _too_few_for_fragments(len(rest.members), situation):
+        left = count_members(len(rest.members))
+        return refused(f"without {name} there would be {left}, and {obstacle}")
     if (room := situation.census.room.get(NodeId(member.node))) is None:
         text = f"the replicas and the free space are counted before {name} leaves"
         return working(text, Wait(reason=text))
@@ -110,6 +115,21 @@ def _capacity_verdict(member: Member, rest: MemberList, situation: LeaderView) -
         f"without {name} there would be too little room: {needed / MIB:,.1f} MiB must be copied, "
         f"and {lacking / MIB:,.1f} MiB of that fit on no member; free disk space, {instead}"
     )
+
+
+def _too_few_for_fragments(members: int, situation: LeaderView) -> str | None:
+    scheme, encoded = situation.erasure, situation.census.encoded
+    if scheme is not None and members < scheme.total:
+        return (
+            f"erasure {scheme} needs {scheme.total}: add a node first, or choose a smaller scheme "
+            "or `off` with `sos cluster set erasure`"
+        )
+    if encoded is not None and members < encoded.fragments_max:
+        return (
+            f"some blobs still have {encoded.fragments_max} fragments: repeat this when "
+            "`sos status` shows no blobs to convert"
+        )
+    return None
 
 
 def _mark(member: Member, rest: MemberList, lost: int, situation: LeaderView) -> Verdict:
@@ -205,7 +225,7 @@ def _on_broken_disk(node: NodeId, situation: LeaderView) -> int:
     An unreachable member may have reported the disk only to an earlier leader. Under full
     replication, one member's disk does not explain a lost blob.
     """
-    is_unknown = situation.replicas is not None and node not in situation.connected
+    is_unknown = situation.is_placed and node not in situation.connected
     return (situation.census.lost or 0) if is_unknown or node in situation.disk_broken else 0
 
 
@@ -234,10 +254,10 @@ def _sole_holder_verdict(member: Member, lost: int, situation: LeaderView) -> Ve
             f"add it again with `sos member add {name}={member.address}`, because it may have "
             "kept them"
         )
+    depend = "depend on" if situation.may_have_fragments else "are only on"
     text = (
-        f"{count} blobs are only on {names_of([node, *others])}, which cannot be reached: {do}; if "
-        f"the disk of {name} is "
-        f"lost for good, repeat this with `--lost {count}`"
+        f"{count} blobs {depend} {names_of([node, *others])}, which cannot be reached: {do}; if "
+        f"the disk of {name} is lost for good, repeat this with `--lost {count}`"
     )
     if away_s < (MEMBER_GONE_S if member.leaving else situation.away_s_min):
         return working(text, Wait(reason=text))
@@ -299,6 +319,14 @@ def _finish_removal(member: Member, rest: MemberList, lost: int, situation: Lead
         loss = f", and with it {given_up} blobs that only it had" if given_up else ""
         text = f"{name} is to be removed{loss}"
         return working(text, ProposeList(members=rest, why=text))
+    if stranded and not short and node in situation.connected:
+        text = (
+            f"{name} holds fragments of {stranded} blobs that have too few others to be read: "
+            "bring back the members and disks that are missing, and the removal goes on; if they "
+            f"are lost for good, repeat this with `--lost {given_up}`"
+        )
+        verdict = refused(text) if situation.census.lost else working(text)
+        return replace(verdict, step=Wait(reason=text))
     moving = situation.progress
     but = obstacle_suffix(rest, situation)
     if moving is not None and moving.phase != "repair":
@@ -306,7 +334,7 @@ def _finish_removal(member: Member, rest: MemberList, lost: int, situation: Lead
     if moving is not None and moving.last_error:
         but = but or f", but {moving.last_error}"
     eta_s = max(situation.eta_s.values(), default=None) if moving is None else moving.eta_s
-    label = "blobs owed" if situation.replicas is None else "blobs left"
+    label = "blobs left" if situation.is_placed else "blobs owed"
     return working(text + but, wait, {label: short + stranded}, eta_s)
 
 

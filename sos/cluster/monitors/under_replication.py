@@ -97,14 +97,15 @@ class UnderReplicationMonitor:
                 leaving=view.node in leaving,
                 is_out=policy.node(name_of(view.node)).is_out,
                 # Under full replication, room changes no count.
-                is_full=view.is_disk_low and policy.replicas is not None,
+                is_full=view.is_disk_low and policy.is_placed,
                 is_reachable=view.is_connected,
                 is_compared=self._is_compared(view),
             )
             for view in views
             if view.is_listed
         )
-        if (scope := Scope(policy.replicas, members)) != self._scope:
+        scope = Scope(policy.replicas, members, policy.erasure, policy.may_have_fragments)
+        if scope != self._scope:
             self._begin(scope)
         missing = {view.node: view.blobs_missing for view in views}
         if index == self._counted_index:
@@ -120,7 +121,7 @@ class UnderReplicationMonitor:
         self._index_samples.append((now, index))
         job = TakeCensus(scope)
         staying = {name_of(one.node): one.node for one in scope.members if not one.leaving}
-        if scope.replicas is not None and to_remove in staying:
+        if scope.is_placed and to_remove in staying:
             room_bytes = {
                 one.node: 0 if one.is_full else report.room_bytes
                 for one in scope.members

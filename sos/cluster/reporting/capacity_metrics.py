@@ -40,7 +40,7 @@ _CLUSTER: Final[tuple[_Gauge[CapacitySummary], ...]] = (
     ),
     _Gauge(
         "sos_under_replicated_blobs",
-        "Blobs with fewer reachable replicas than they should have",
+        "Blobs with fewer reachable replicas or fragments than they should have",
         (),
         lambda s: s.replication.under_replicated_blobs,
     ),
@@ -61,6 +61,23 @@ _CLUSTER: Final[tuple[_Gauge[CapacitySummary], ...]] = (
         "Blobs with more replicas than they should have",
         (),
         lambda s: s.replication.surplus_blobs,
+    ),
+    _Gauge("sos_encoded_blobs", "Erasure-coded blobs", (), lambda s: s.replication.encoded_blobs),
+    _Gauge("sos_encoded_bytes", "Size of those blobs", (), lambda s: s.replication.encoded_bytes),
+    _Gauge(
+        "sos_fragment_bytes", "Size of their fragments", (), lambda s: s.replication.fragment_bytes
+    ),
+    _Gauge(
+        "sos_blobs_to_encode",
+        "Replicated blobs that will be encoded, including those that are too young",
+        (),
+        lambda s: s.replication.blobs_to_encode,
+    ),
+    _Gauge(
+        "sos_blobs_to_convert",
+        "Encoded blobs that are not in the cluster's scheme",
+        (),
+        lambda s: s.replication.blobs_to_convert,
     ),
     _Gauge(
         "sos_survives_disk_loss",

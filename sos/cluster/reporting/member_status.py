@@ -91,7 +91,7 @@ def member_rows(member: LocalMember, views: list[MemberView]) -> list[MemberStat
     with member.store.view() as catalog:
         policy = placement_policy(catalog)
         # Under full replication, a member holds all blobs except its missing replicas.
-        totals = catalog.counters() if policy.replicas is None else None
+        totals = None if policy.is_placed else catalog.counters()
     rows = [
         _with_replicas(_member_row(member, view, by_node[view.node], policy), member, totals)
         for view in views

@@ -20,11 +20,18 @@ def configured_replication(member: LocalMember) -> ReplicationStatus:
     with member.store.view() as view:
         policy = placement_policy(view)
         is_indexing = view.holder_index() is not None and not view.has_holder_index()
+        encodable = view.encodable()
+    to_encode = (
+        None if encodable is None or encodable.position is not None else encodable.blob_count
+    )
     return ReplicationStatus(
         replicas=policy.replicas or "all",
         write_quorum=write_quorum(member.raft.members.members, policy.replicas),
-        repair_after_s=None if policy.replicas is None else policy.away_s,
+        repair_after_s=policy.away_s if policy.is_placed else None,
         is_indexing=is_indexing,
+        erasure=str(policy.erasure or "off"),
+        may_have_fragments=policy.may_have_fragments,
+        blobs_to_encode=0 if policy.erasure is None else to_encode,
     )
 
 
@@ -33,7 +40,7 @@ def counted_replication(leader: LocalMember, rows: Sequence[MemberStatus]) -> Re
     monitor = leader.replication.under_replication
     status = _with_counts(configured_replication(leader), monitor.census)
     is_short = monitor.has_overdue_replicas
-    if status.number is None:  # Each member's state says whether its replicas are merely late.
+    if not status.is_placed:  # Each member's state says whether its replicas are merely late.
         is_behind = any(row.is_listed and not (row.in_sync or row.leaving) for row in rows)
         is_short = is_behind and bool(status.under_replicated_blobs)
     return replace(
@@ -63,6 +70,14 @@ def replication_from_rows(member: LocalMember, rows: Sequence[MemberStatus]) -> 
 
 
 def _with_counts(status: ReplicationStatus, census: Census) -> ReplicationStatus:
+    if (encoded := census.encoded) is not None:
+        status = replace(
+            status,
+            encoded_blobs=encoded.blob_count,
+            encoded_bytes=encoded.size_bytes,
+            fragment_bytes=encoded.raw_bytes,
+            blobs_to_convert=encoded.to_convert,
+        )
     return replace(
         status,
         under_replicated_blobs=census.under_replicated,

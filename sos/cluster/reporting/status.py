@@ -201,7 +201,12 @@ def capacity_summary(member: LocalMember, rows: list[MemberStatus]) -> CapacityS
     return CapacitySummary(
         raw_bytes=raw_bytes,
         raw_used_bytes=raw_used_bytes,
-        usable_bytes=usable_bytes(rows, reserve_bytes=reserve_bytes, replicas=replication.number),
+        usable_bytes=usable_bytes(
+            rows,
+            reserve_bytes=reserve_bytes,
+            replicas=replication.number,
+            scheme=replication.scheme,
+        ),
         replication=replication,
         tolerance=failure_tolerance(rows, replication) if has_leader else FailureTolerance(),
         survives_disk_loss=survives_disk_loss(rows, replication),
@@ -209,11 +214,11 @@ def capacity_summary(member: LocalMember, rows: list[MemberStatus]) -> CapacityS
 
 
 def _are_counts_outdated(member: LocalMember) -> bool:
-    """Return whether the leader's last counts are for another number of replicas."""
+    """Return whether the leader's last counts are for another number of replicas or scheme."""
     with member.store.view() as view:
-        replicas = placement_policy(view).replicas
-    counted = _table(member).replication
-    return (None if counted is None else counted.number) != replicas
+        policy = placement_policy(view)
+    counted = _table(member).replication or ReplicationStatus()
+    return (counted.number, counted.scheme) != (policy.replicas, policy.erasure)
 
 
 def all_warnings(member: LocalMember, process_warnings: list[StatusWarning]) -> list[StatusWarning]:

@@ -126,6 +126,8 @@ def test_every_admin_command_works_over_https(plain, tmp_path):
         ("master-key rotate", "", "no new master key"),
         ("cluster show", "", ""),
         ("cluster raise-level", "--yes", ""),
+        ("cluster set erasure", "2+1", "needs 3 members"),
+        ("cluster set erasure-after", "5m", ""),
         ("cluster set repair-after", "5m", ""),
         ("cluster set replicas", "2", "need 2 members"),
         ("cluster rotate-key", f"--new-key-file {tmp_path}/cluster-key", ""),
