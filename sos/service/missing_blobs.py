@@ -54,38 +54,56 @@ class MissingBlobs:
         self._reader = reader
 
     async def survey(self, after: bytes) -> AsyncIterator[SurveyPage]:
-        """Check the blobs with ids above ``after``, in order. Raises: Unavailable."""
+        """Check the blobs with ids above ``after``, in order. Raises: Unavailable.
+
+        An encoded blob is checked at each fragment without a file, so several pages can name it.
+        """
         end = await self._catalog.read(View.last_blob)
         inventories = {one.node: self._inventory(one) for one in self._reachable()}
         while after < end:
             page = self._catalog.peek(partial(View.blobs, after=after, limit=_PAGE_ROWS))
             if not page:
                 return
-            unseen = [record for record in page if not await _has_file(record, inventories)]
+            unseen = {
+                record.parent or record.blob
+                for record in page
+                if record.scheme is None and not await _has_file(record, inventories)
+            }
             # A blob that was written or moved after the inventories began is in none of them.
-            missing = [record for record in unseen if await self.is_missing(record.blob)]
+            missing = [record for blob in sorted(unseen) if (record := await self.find(blob))]
             after = page[-1].blob
-            yield SurveyPage(missing, len(page), page[-1].blob)
+            yield SurveyPage(missing, sum(one.parent is None for one in page), page[-1].blob)
 
-    async def is_missing(self, blob: BlobId) -> bool:
-        """Return whether a blob is referenced, but cannot be opened. Raises: Unavailable.
+    async def find(self, blob: BlobId) -> BlobRecord | None:
+        """Return a blob's record if it is referenced, but cannot be opened. Raises: Unavailable.
 
         A holder that lacks the file reports the loss, as it does for a client's read.
         """
         record = self._catalog.peek(lambda view: view.blob_file(blob))
         if record is None:
-            return False
+            return None
+        needed = 1 if record.scheme is None else record.scheme.data
+        for file in record.fragment_records() or [record]:
+            needed -= await self._can_open(file)
+            if not needed:
+                return None
+        return record
+
+    async def _can_open(self, record: BlobRecord) -> bool:
         holders = [one for one in self._reachable() if one.node in record.holders]
         if not holders:
-            return True
+            return False
         try:
             stream = await self._reader.open(
-                blob_id=blob, size_bytes=record.size_bytes, crc64=record.crc64, holders=holders
+                blob_id=record.blob,
+                size_bytes=record.size_bytes,
+                crc64=record.crc64,
+                holders=holders,
             )
         except (Corruption, ReplicasUnreachable):
-            return True
+            return False
         await stream.aclose()
-        return False
+        return True
 
     def _reachable(self) -> list[PeerAddress]:
         down = {one.node for one in self._catalog.link.state.members if not one.is_reachable}

@@ -130,5 +130,9 @@ class MemberAddresses:
         """Whether any of a blob's ``holders`` is a member or a learner."""
         return not self.redundancy(self._link.state.policy).is_lost(frozenset(holders))
 
+    def is_lost(self, record: BlobRecord) -> bool:
+        """Whether the members and learners hold no replica of a blob, or too few fragments."""
+        return self.redundancy(self._link.state.policy).of(record.scheme).is_lost(record.nodes)
+
     def _serving(self, nodes: frozenset[NodeId]) -> tuple[PeerAddress, ...]:
         return tuple(address for address in (*self.all(), *self._others) if address.node in nodes)

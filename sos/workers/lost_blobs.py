@@ -1,4 +1,4 @@
-"""Tracks the blobs that have no valid replica on any member, and the objects that use them."""
+"""Tracks the blobs with no valid replica or too few fragments, and the objects that use them."""
 
 from __future__ import annotations
 
@@ -55,8 +55,11 @@ class LostBlobs:
         return [blob.hex() for blob in self.blobs[:_NAMED_MAX]], self._objects[:_NAMED_MAX]
 
     def note(self, blob: BlobId, record: BlobRecord | None) -> None:
-        """Update the list from the blob's current record. None means that it is unreferenced."""
-        if record is None or self._members.has_any(record.holders):
+        """Update the list from the blob's current record. None means that it is unreferenced.
+
+        A fragment is never listed, because its loss alone damages no object.
+        """
+        if record is None or record.parent is not None or not self._members.is_lost(record):
             self._blobs.pop(blob, None)
         elif blob not in self._blobs and len(self._blobs) < LOST_BLOBS_LISTED_MAX:
             self._blobs[blob] = None

@@ -129,7 +129,7 @@ class ScrubProgress:
         """Return the size of all replicas that the catalog lists on this node."""
 
         def query(view: View) -> int:
-            if placement_policy(view).replicas is not None:
+            if placement_policy(view).is_placed:
                 return self._indexed_bytes(view)
             copies = view.member_replicas(self._self_id)
             missing = 0 if copies is None else copies.bytes_missing
@@ -142,7 +142,7 @@ class ScrubProgress:
         now = self._clock.monotonic()
         if self._indexed is None or now - self._indexed[0] >= _RECOUNT_S:
             held = (one for one in view.holder_sets() if self._self_id in one.holders)
-            self._indexed = now, sum(one.size_bytes for one in held)
+            self._indexed = now, sum(one.node_bytes for one in held)
         return self._indexed[1]
 
     def _phase(self, position: Position) -> str:

@@ -25,6 +25,7 @@ if TYPE_CHECKING:
     from sos.blob.store.files import BlobFiles
     from sos.blob.store.verify import Checker
     from sos.catalog.schema.model import NodeId
+    from sos.catalog.schema.replicas.holder_sets import HolderSet
     from sos.catalog.store.views import View
     from sos.service.catalog_client import CatalogClient
     from sos.service.peers import MemberAddresses
@@ -41,8 +42,15 @@ _REBUILD_BYTES_S: Final = 10 * MIB
 class _ScanPosition(NamedTuple):
     """Where the scan for lost blobs continues. The default is the start."""
 
-    holders: tuple[NodeId, ...] | None = None  # The last holder set, under partial replication.
+    last: HolderSet | None = None  # The last holder set, if the catalog has the holder index.
     after: bytes = b""  # The last blob of a list or holder set that has more.
+
+
+class _BadFile(NamedTuple):
+    """A local replica or fragment of the blob ``whole`` that is not replaced yet."""
+
+    expected: Expected
+    whole: BlobId
 
 
 class ScrubRepairer:
@@ -73,9 +81,7 @@ class ScrubRepairer:
         self._self_id = self_id
         self._clock = clock
         self._repair_s_max = repair_s_max
-        self.unrepaired: dict[
-            BlobId, Expected
-        ] = {}  # Bad local replicas that are not replaced yet.
+        self.unrepaired: dict[BlobId, _BadFile] = {}
         self.lost_blobs = LostBlobs(access, members, version_id)
         self._scanned = _ScanPosition()
 
@@ -98,12 +104,12 @@ class ScrubRepairer:
         log.error("scrub.replica.lost", blob=blob.hex(), state=checked.state.value, why=checked.why)
         hit("scrub.put_away")
         self._progress.found += 1
-        self.unrepaired[blob] = expected
+        self.unrepaired[blob] = _BadFile(expected, record.parent or blob)
         self._on_lost(blob)
         return True
 
     async def pull_unheld(self, page: Sequence[BlobRecord]) -> None:
-        """Try to pull the blobs in ``page`` that have no listed holder.
+        """Try to pull the blobs in ``page`` that seem to be lost.
 
         A new member lists older blobs as missing only after its inventory comparison, and may have
         unreported replicas of them.
@@ -111,7 +117,9 @@ class ScrubRepairer:
         unheld = [
             record.blob
             for record in page
-            if record.blob not in self.lost_blobs and not self._members.has_any(record.holders)
+            if record.parent is None
+            and record.blob not in self.lost_blobs
+            and self._members.is_lost(record)
         ]
         await self._pull_blobs(unheld)
         for blob in unheld:
@@ -139,7 +147,7 @@ class ScrubRepairer:
                 recovered |= newly_recovered
                 open_min = min(open_min, len(self.unrepaired))
                 repairable_at, end = now, now + self._repair_s_max
-            if all(blob in self.lost_blobs for blob in self.unrepaired):
+            if all(one.whole in self.lost_blobs for one in self.unrepaired.values()):
                 if now >= min(repairable_at + self._rebuild_s(known), end):
                     await self.lost_blobs.find_names(anew=True)
                     return
@@ -156,17 +164,22 @@ class ScrubRepairer:
         for number, blob in enumerate({*self.unrepaired, *self.lost_blobs.blobs}, start=1):
             if number % PAGE_ROWS == 0:
                 await asyncio.sleep(0)  # Yield to client requests.
-            record = self._record(blob)
-            self.lost_blobs.note(blob, record)
-            expected = self.unrepaired.get(blob)
-            if expected is None:
+            bad = self.unrepaired.get(blob)
+            whole_id = blob if bad is None else bad.whole
+            record, whole = self._record(blob), self._record(whole_id)
+            self.lost_blobs.note(whole_id, whole)
+            if bad is None:
                 continue
-            if record is None:
+            if whole is None:
                 del self.unrepaired[blob]
+            elif record is None:
+                self._count_repaired(blob)  # A rebuilt fragment has a new id.
             elif self._self_id in record.holders:
-                (checked,) = await self._checker.check([expected])
+                (checked,) = await self._checker.check([bad.expected])
                 await self._recheck_listed(checked)
-            elif not self._members.redundancy(policy).missing_replicas(record.holders):
+            elif (
+                not self._members.redundancy(policy).of(whole.scheme).missing_replicas(whole.nodes)
+            ):
                 self._count_repaired(blob)  # The replacement went to another member.
 
     async def scan_missing(self) -> None:
@@ -191,29 +204,29 @@ class ScrubRepairer:
 
     def _seems_newly_lost(self, blob: BlobId) -> bool:
         record = None if blob in self.lost_blobs else self._record(blob)
-        return record is not None and not self._members.has_any(record.holders)
+        return record is not None and self._members.is_lost(record)
 
     def _next_candidates(self, view: View) -> tuple[list[BlobId], _ScanPosition]:
         """Return the next blobs that may be lost, and the position after them.
 
         Under full replication they are this node's missing replicas. Otherwise they are the blobs
-        of the holder sets without a member.
+        of the holder sets with too few members.
         """
-        holders, after = self._scanned
+        last, after = self._scanned
         if view.lists_missing_replicas():
-            holders, page = (
-                None,
-                [one.blob for one in view.missing_replica_rows(self._self_id, after, PAGE_ROWS)],
-            )
+            last = None
+            page = [one.blob for one in view.missing_replica_rows(self._self_id, after, PAGE_ROWS)]
         else:
-            if holders is None or not after:
-                sets = [one.holders for one in islice(view.holder_sets(holders), PAGE_ROWS)]
-                holders = next((one for one in sets if not self._members.has_any(one)), None)
-                after = b""
-                if holders is None:
+            if last is None or not after:
+                rest = view.holder_sets(last.holders, last.scheme) if last else view.holder_sets()
+                sets = list(islice(rest, PAGE_ROWS))
+                redundancy = self._members.redundancy(placement_policy(view))
+                lost = (one for one in sets if redundancy.of(one.scheme).is_lost(one.holders))
+                last, after = next(lost, None), b""
+                if last is None:
                     return [], _ScanPosition(sets[-1] if len(sets) == PAGE_ROWS else None)
-            page = [one.blob for one in view.blobs_held_by(holders, after, PAGE_ROWS)]
-        return page, _ScanPosition(holders, page[-1] if len(page) == PAGE_ROWS else b"")
+            page = view.ids_held_by(last.holders, after, PAGE_ROWS, last.scheme)
+        return page, _ScanPosition(last, page[-1] if len(page) == PAGE_ROWS else b"")
 
     async def _quarantine(self, checked: Checked) -> bool:
         """Quarantine a corrupt replica, and return whether the blob's file is now absent."""
@@ -234,7 +247,7 @@ class ScrubRepairer:
         with suppress(Unavailable, TimeoutError):
             async with asyncio.timeout(self._repair_s_max) as timeout:
                 for start in range(0, len(blobs), RESYNC_BATCH_BLOBS):
-                    batch = blobs[start : start + RESYNC_BATCH_BLOBS]
+                    batch = await self._files_to_pull(blobs[start : start + RESYNC_BATCH_BLOBS])
                     async with aclosing(self._pull(batch)) as outcomes:
                         async for page in outcomes:
                             if page.pulled or page.begun_bytes != begun_bytes:
@@ -243,12 +256,22 @@ class ScrubRepairer:
                     # A report is acknowledged before it is visible.
                     await self._access.read(lambda _: None)
 
+    async def _files_to_pull(self, blobs: Sequence[BlobId]) -> list[BlobId]:
+        """Replace each encoded blob with its unlisted fragments that have a file on this node."""
+        files = []
+        for record in filter(None, map(self._record, blobs)):
+            if record.scheme is None:
+                files.append(record.blob)
+            unlisted = filter(self._members.is_lost, record.fragment_records())
+            files += [one.blob for one in unlisted if await self._files.exists(one.blob)]
+        return files
+
     def _rebuild_s(self, tried: Set[BlobId]) -> float:
         """Return the time allowed for rebuilding unrepaired blobs from quarantined replicas.
 
         Blobs in ``tried`` are excluded, because resync does not retry them now.
         """
-        sizes = [one.size_bytes for blob, one in self.unrepaired.items() if blob not in tried]
+        sizes = [one.size_bytes for one, whole in self.unrepaired.values() if whole not in tried]
         return _REBUILD_START_S + sum(sizes) / _REBUILD_BYTES_S if sizes else 0.0
 
     async def _recheck_listed(self, checked: Checked) -> None:

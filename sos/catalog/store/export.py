@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
+from dataclasses import replace
 from pathlib import Path
 from typing import NamedTuple
 
@@ -54,6 +55,9 @@ class SnapshotFile:
         place of corrupt inline bodies, or None for a body that is lost. Of a lost body, only the
         reference count and the size are taken, unverified.
 
+        A backup stores whole blobs. An encoded blob therefore appears as a replicated one without
+        holders, and the rows of fragments are left out.
+
         Raises: Corruption. A CorruptRow after the first row ends the batch instead.
         """
         rows: list[ExportedRow] = []
@@ -67,7 +71,8 @@ class SnapshotFile:
                 if value is stored and row_key in originals:
                     readable = records.seal(row_key, stored[records.CHECKSUM_BYTES :])
                 try:
-                    rows.append(_export_row(row_key, readable))
+                    if row := _export_row(row_key, readable):
+                        rows.append(row)
                 except CorruptRow:
                     if not rows:
                         raise
@@ -76,7 +81,7 @@ class SnapshotFile:
                     record_sum += records.record_hash(value)
                 after = row_key
                 size_bytes -= len(row_key) + len(value)
-                if size_bytes <= 0:
+                if rows and size_bytes <= 0:
                     break
         return RowBatch(rows, after, record_sum % records.SUM_MODULUS)
 
@@ -110,13 +115,19 @@ def open_snapshot_file(file: Path) -> Iterator[SnapshotFile]:
         yield SnapshotFile(environment)
 
 
-def _export_row(row_key: bytes, value: bytes) -> ExportedRow:
+def _export_row(row_key: bytes, value: bytes) -> ExportedRow | None:
     if row_key.startswith(keys.INLINE):
         reference_count, data = records.decode_inline(row_key, value)
         short_key = row_key[: keys.INLINE_KEY_BYTES]
         empty = records.seal(short_key, records.encode_inline(reference_count, b""))
         return short_key, empty, len(data)
     if row_key.startswith(keys.BLOB):
-        return row_key, value, records.decode_blob(row_key, value).size_bytes
+        record = records.decode_blob(row_key, value)
+        if record.parent is not None:
+            return None
+        if record.scheme is not None:
+            whole = replace(record, scheme=None, fragments=())
+            value = records.seal(row_key, records.encode_blob(whole))
+        return row_key, value, record.size_bytes
     records.unseal(row_key, value)
     return row_key, value, None

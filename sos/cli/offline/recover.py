@@ -212,7 +212,7 @@ def describe_plan(survey: Survey, plan: RecoveryPlan) -> list[str]:
         losses.append(
             f"MAY BE LOST: the bytes of {plan.blobs_left_out} objects or parts up to entry "
             f"{last}, and of objects copied from them: this directory knows no survivor with "
-            "a replica. Keep the disks of the members that are left out"
+            "a replica, or too few with a fragment. Keep the disks of the members that are left out"
         )
     if plan.may_lose or survey.lacks_after is not None:
         losses.append(

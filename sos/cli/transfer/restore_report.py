@@ -143,6 +143,13 @@ def _describe_replicas(node: RestoredNode) -> Iterator[str]:
         )
     if (delay_s := node.backup_repair_after_s) != FULL_REPLICATION.away_s:
         yield f"To keep its repair delay too, run `sos cluster set repair-after {delay_s}s`."
+    if (scheme := node.backup_erasure) != "off":
+        yield (
+            f"The backup's cluster had `erasure {scheme}`, but this one stores whole blobs. Once "
+            f"it has enough nodes, run `sos cluster set erasure {scheme}`."
+        )
+        if (age_s := node.backup_erasure_after_s) != FULL_REPLICATION.erasure_after_s:
+            yield f"To encode at the same age, run `sos cluster set erasure-after {age_s}s`."
 
 
 def _describe_blobs(blobs: RestoredBlobs) -> Iterator[str]:

@@ -1,4 +1,4 @@
-"""Counts the blobs that are held only by members that `sos recover` excludes.
+"""Counts the blobs that cannot be read without the members that `sos recover` excludes.
 
 A member votes before it holds every blob, so survivors with the whole log can still lack blobs.
 """
@@ -7,19 +7,28 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator, Set
 from contextlib import suppress
+from typing import NamedTuple
 
 from sos.base.packing import PackingError
 from sos.catalog.redundancy import Redundancy
 from sos.catalog.rules.placement import placement_policy
 from sos.catalog.schema.codec import decode_command, decode_entry
 from sos.catalog.schema.commands import Command, CopyObject, PutObject, ReportHolders, UploadPart
-from sos.catalog.schema.model import BlobBody, BlobId, Body, NodeId
+from sos.catalog.schema.model import BlobBody, BlobId, BlobRecord, Body, NodeId, Scheme
 from sos.catalog.schema.replicas.drops import DropReplicas
+from sos.catalog.schema.replicas.erasure import DecodeBlob, EncodeBlob, ReplaceFragments
 from sos.catalog.store.views import View
 
 
+class _Form(NamedTuple):
+    """One way in which a blob may be stored: as its own file, or as these fragments."""
+
+    scheme: Scheme | None
+    files: list[BlobId]
+
+
 def count_excluded_blobs(view: View, unapplied: Iterable[bytes], kept: Set[str]) -> int:
-    """Return the number of blobs that have holders, but none among ``kept``.
+    """Return the number of blobs that have enough holders, but too few among ``kept``.
 
     ``unapplied`` holds the payloads of the log entries after ``view``. Blobs that those entries
     delete, and blobs of commands that will be rejected, are still counted, so the result is an
@@ -27,19 +36,25 @@ def count_excluded_blobs(view: View, unapplied: Iterable[bytes], kept: Set[str])
     """
     # The catalog may not list a survivor yet.
     survivors = Redundancy(placement_policy(view), (), learners=map(NodeId, kept))
-    newer = _holders_after(view, unapplied)
-    count = sum(_is_excluded(holders, survivors) for holders in newer.values())
+    newer = _Unapplied(view)
+    for command in _commands(unapplied):
+        newer.add(command)
+    count = sum(
+        any(_is_excluded(newer.nodes(form), survivors.of(form.scheme)) for form in forms)
+        for forms in newer.forms.values()
+    )
     if any(_has_all(view, NodeId(node)) for node in kept):
         return count
     after = b""
     while page := view.blobs(after):
-        count += sum(one.blob not in newer and _is_excluded(one.holders, survivors) for one in page)
+        older = (one for one in page if one.parent is None and one.blob not in newer.forms)
+        count += sum(_is_excluded(one.nodes, survivors.of(one.scheme)) for one in older)
         after = page[-1].blob
     return count
 
 
 def _is_excluded(holders: Collection[NodeId], survivors: Redundancy) -> bool:
-    return bool(holders) and survivors.is_lost(holders)
+    return len(holders) >= survivors.needed and survivors.is_lost(holders)
 
 
 def _has_all(view: View, node: NodeId) -> bool:
@@ -54,25 +69,62 @@ def _has_all(view: View, node: NodeId) -> bool:
     return copies is not None and copies.since_index <= 1 and not copies.blobs_missing
 
 
-def _holders_after(view: View, payloads: Iterable[bytes]) -> dict[BlobId, set[NodeId]]:
-    """Return the holders of each blob that the entries in ``payloads`` create or report on."""
-    holders: dict[BlobId, set[NodeId]] = {}
-    for command in _commands(payloads):
+class _Unapplied:
+    """The blobs that unapplied commands create or change.
+
+    Apply may refuse a change of form, so ``forms`` keeps a blob's earlier forms too.
+    """
+
+    def __init__(self, view: View) -> None:
+        self._view = view
+        self._holders: dict[BlobId, set[NodeId]] = {}  # By file.
+        self.forms: dict[BlobId, list[_Form]] = {}
+
+    def nodes(self, form: _Form) -> set[NodeId]:
+        return {node for file in form.files for node in self._holders[file]}
+
+    def add(self, command: Command) -> None:
         if isinstance(body := _body_of(command), BlobBody):
-            holders.setdefault(body.blob, set(body.holders))
+            self._holders.setdefault(body.blob, set(body.holders))
+            self.forms.setdefault(body.blob, [_Form(None, [body.blob])])
         elif isinstance(command, ReportHolders):
-            has_copy = dict.fromkeys(command.gained, True) | dict.fromkeys(command.lost, False)
-            for blob, is_there in has_copy.items():
-                if blob not in holders and (record := view.blob_file(blob)) is not None:
-                    holders[blob] = set(record.holders)
-                if blob in holders:
-                    (holders[blob].add if is_there else holders[blob].discard)(command.node)
+            for blob in filter(self._load, command.gained):
+                self._holders[blob].add(command.node)
+            for blob in filter(self._load, command.lost):
+                self._holders[blob].discard(command.node)
         elif isinstance(command, DropReplicas):  # Assume the worst: that apply accepts each drop.
             for surplus in command.replicas:
-                if (record := view.blob_file(surplus.blob)) is not None:
-                    holders.setdefault(surplus.blob, set(record.holders))
-                holders.get(surplus.blob, set()).discard(surplus.node)
-    return holders
+                if self._load(surplus.blob):
+                    self._holders[surplus.blob].discard(surplus.node)
+        elif isinstance(command, EncodeBlob | ReplaceFragments | DecodeBlob):
+            self._load(command.blob)
+            if forms := self.forms.get(command.blob):
+                forms.append(self._next_form(forms[-1], command))
+
+    def _next_form(self, form: _Form, command: EncodeBlob | ReplaceFragments | DecodeBlob) -> _Form:
+        blob = command.blob
+        if isinstance(command, DecodeBlob):
+            self._holders[blob] = set(command.holders)
+            return _Form(None, [blob])
+        if isinstance(command, EncodeBlob):
+            return _Form(command.scheme, [self._add(one.record(blob)) for one in command.fragments])
+        swapped = {one.old: self._add(one.new.record(blob)) for one in command.swaps}
+        return _Form(form.scheme, [swapped.get(file, file) for file in form.files])
+
+    def _load(self, file: BlobId) -> bool:
+        """Start from the catalog's state of a file's blob. Return False if the id is unknown."""
+        if file not in self._holders and (record := self._view.blob_file(file)) is not None:
+            if record.parent is not None:
+                self._load(record.parent)
+            else:
+                self._add(record)
+                fragments = [self._add(one) for one in record.fragment_records()]
+                self.forms[file] = [_Form(record.scheme, fragments or [file])]
+        return file in self._holders
+
+    def _add(self, record: BlobRecord) -> BlobId:
+        self._holders.setdefault(record.blob, set(record.holders))
+        return record.blob
 
 
 def _commands(payloads: Iterable[bytes]) -> Iterator[Command]:

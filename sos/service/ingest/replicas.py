@@ -1,6 +1,7 @@
 """Stores replicas of missing blobs from a backup, under the ids that the catalog has for them.
 
-Each member reports its new replica as it does a late one, so no object's row changes. See
+Each member reports its new replica as it does a late one, so no object's row changes. An encoded
+blob becomes a replicated one, which is encoded again later. See
 docs/internals/recovery.md, "Restoring missing blobs".
 """
 
@@ -8,11 +9,15 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Callable, Mapping
-from typing import TYPE_CHECKING, Final
+from contextlib import suppress
+from functools import partial
+from typing import TYPE_CHECKING, Final, NamedTuple
 
-from sos.base.errors import StorageFull, Unavailable
+from sos.base.errors import OutcomeUnknown, StorageFull, Unavailable
 from sos.blob.store.format import BlockChecksums
 from sos.catalog.rules.placement import placement_policy
+from sos.catalog.schema.replicas.drop_tables import DROPPED
+from sos.catalog.schema.replicas.erasure import DecodeBlob
 from sos.catalog.schema.replicas.placement import write_quorum
 from sos.service.ingest.messages import Outcome, Status
 from sos.service.ingest.outcomes import UNCHANGED, ChangeRefused
@@ -30,6 +35,13 @@ _POLL_S: Final = 0.1
 _POLLS_PER_NOTICE: Final = 20
 # A member that was told to drop its replica of a blob reports a new one only after up to 20 s.
 _POLLS_MAX: Final = 300
+
+
+class _Drops(NamedTuple):
+    """The members that, as of ``checked_index``, may still unlink a file with the blob's id."""
+
+    nodes: set[NodeId]
+    checked_index: int
 
 
 class ReplicaRestore:
@@ -60,10 +72,11 @@ class ReplicaRestore:
         ``chunks`` may stay partly unread. Raises: Unavailable.
         """
         record = self._catalog.peek(lambda view: view.blob_file(blob))
-        if record is None:
+        if record is None or record.parent is not None:
             return _DELETED
-        if not await self._missing.is_missing(blob):
+        if (record := await self._missing.find(blob)) is None:
             return UNCHANGED
+        drops = None if record.scheme is None else await self._wait_for_drops(blob)
         placement = self._members.placement(self._catalog.link.state.policy)
         # The id decides the targets, so a repetition would meet the same full member again.
         full = {node for node, room in self._room_bytes.items() if room < record.size_bytes}
@@ -75,6 +88,12 @@ class ReplicaRestore:
             return refusal.outcome
         except StorageFull as error:
             return Outcome(status=Status.NO_SPACE, reason=str(error))
+        if drops is not None:
+            holders = tuple(sorted(set(written.holders) - drops.nodes))
+            with suppress(OutcomeUnknown):  # ``wait_until_listed`` sees the outcome.
+                await self._catalog.propose(
+                    DecodeBlob(blob=blob, holders=holders, checked_index=drops.checked_index)
+                )
         # Garbage collection may have handled a deletion before these files arrived. During a hold,
         # a backup may need them, and the sweep deletes them later.
         if await self._catalog.read(lambda view: _is_garbage(view, blob)):
@@ -97,6 +116,15 @@ class ReplicaRestore:
             await asyncio.sleep(_POLL_S)
         raise Unavailable(f"the members have not reported {len(self._unlisted)} restored blobs")
 
+    async def _wait_for_drops(self, blob: BlobId) -> _Drops:
+        """Give the members time to unlink the replicas that the blob had before it was encoded."""
+        for _ in range(_POLLS_MAX):
+            drops = self._catalog.peek(partial(_pending_drops, blob))
+            if drops.nodes <= self._members.down_or_full():
+                break
+            await asyncio.sleep(_POLL_S)
+        return drops
+
     def _announce(self, blob: BlobId) -> None:
         for node in self._unlisted[blob]:
             self._notify(blob, node)
@@ -110,6 +138,11 @@ class ReplicaRestore:
             for blob in self._unlisted
             if not view.has_blob_file(blob) or len(nodes.intersection(view.holders(blob))) >= quorum
         ]
+
+
+def _pending_drops(blob: BlobId, view: View) -> _Drops:
+    nodes = {one.node for one in view.members() if view.get(DROPPED, (one.node, blob)) is not None}
+    return _Drops(nodes, view.applied_index)
 
 
 def _is_garbage(view: View, blob: BlobId) -> bool:

@@ -214,7 +214,8 @@ class MissingList:
     def add(self, body: BodyRef, state: State) -> None:
         if self._database.execute("SELECT 1 FROM damaged WHERE blob = ?", (body.blob,)).fetchone():
             state = State.DAMAGED
-        self._database.execute("INSERT INTO missing VALUES (?, ?, ?)", (*body, state))
+        # A survey can name an encoded blob once for each of its missing fragments.
+        self._database.execute("INSERT OR IGNORE INTO missing VALUES (?, ?, ?)", (*body, state))
 
     def mark_damaged(self, blob: BlobId) -> None:
         self._database.execute("INSERT OR IGNORE INTO damaged VALUES (?)", (blob,))

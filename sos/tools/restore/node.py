@@ -92,6 +92,8 @@ class RestoredNode:
     blob_dirs: tuple[str, ...]
     backup_replicas: int | str  # A number, or "all". The restored node starts with "all".
     backup_repair_after_s: int
+    backup_erasure: str  # K+M, or "off". The restored node starts with "off".
+    backup_erasure_after_s: int
     missing_count: int  # The blobs that are left for `--missing`.
     missing_bytes: int
 
@@ -176,6 +178,8 @@ async def restore_node(
         blob_dirs=disks.flags,
         backup_replicas=cluster.old_policy.replicas or "all",
         backup_repair_after_s=cluster.old_policy.away_s,
+        backup_erasure=str(cluster.old_policy.erasure or "off"),
+        backup_erasure_after_s=cluster.old_policy.erasure_after_s,
         missing_count=bodies.deferred_count,
         missing_bytes=bodies.deferred_bytes,
     )

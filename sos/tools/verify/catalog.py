@@ -25,6 +25,8 @@ from sos.blob.store.reader import OpenedFile, Unreadable
 from sos.blob.store.verify import Checked, Expected, ReplicaState, check_replica
 from sos.catalog.integrity.audit import audit
 from sos.catalog.integrity.free_pages import check_pages
+from sos.catalog.redundancy import Redundancy
+from sos.catalog.rules.placement import placement_policy
 from sos.catalog.schema.model import BlobId, BlobRecord, NodeId
 from sos.catalog.store.catalog_store import check_format, read_boundary
 from sos.catalog.store.environment import (
@@ -41,6 +43,7 @@ from sos.tools.verify.readonly import ReadOnlyDisk
 
 _PAGE: Final = 1000
 _LOST: Final = "no member is known to have an intact replica: `sos scrub` lists the objects"
+_TOO_FEW: Final = "the members have too few intact fragments: `sos scrub` lists the objects"
 _FOUND_AGAIN: Final = (
     "intact, and possibly the only replica: keep it; it counts once this node runs"
 )
@@ -162,26 +165,30 @@ def _verify_blobs(directory: Path, node: NodeId, view: View, reporter: Reporter)
     roots = blob_directories(directory, partial(reporter.finding, "blobs"))
     total, done, count = view.counters().blob_bytes, 0, 0
     if view.has_holder_index():
-        total = sum(one.size_bytes for one in view.holder_sets() if node in one.holders)
-    members = {member.node for member in view.members()}
+        total = sum(one.node_bytes for one in view.holder_sets() if node in one.holders)
+    redundancy = Redundancy(placement_policy(view), view.members())
 
     def is_read(record: BlobRecord | None) -> bool:
-        """Whether this node should have a replica of the blob, or no member has one."""
-        return record is not None and (node in record.holders or members.isdisjoint(record.holders))
+        """Whether this node should have the file, or the members cannot supply its bytes."""
+        if record is None:
+            return False
+        return node in record.holders or redundancy.of(record.scheme).is_lost(record.nodes)
 
     for record in filter(is_read, _blob_records(view)):
-        is_lost = members.isdisjoint(record.holders)
+        is_lost = redundancy.of(record.scheme).is_lost(record.nodes)
         expected = Expected(blob_id=record.blob, size_bytes=record.size_bytes, crc64=record.crc64)
         root, checked = _check_on_any_disk(roots, expected)
         if checked.state is ReplicaState.UNREADABLE:
             raise Unreadable(checked.why)
         where = _place(directory, blob_path(str(root), record.blob))
-        if checked.state is not ReplicaState.SOUND:
-            reporter.finding("blobs", where, _LOST if is_lost else checked.why)
-        elif is_lost:
-            reporter.finding("blobs", where, _FOUND_AGAIN, is_damage=False)
         if is_lost:
+            if checked.state is ReplicaState.SOUND:
+                reporter.finding("blobs", where, _FOUND_AGAIN, is_damage=False)
+            elif record.parent is None:  # A lost fragment is rebuilt, unless its parent is lost.
+                reporter.finding("blobs", where, _LOST if record.scheme is None else _TOO_FEW)
             continue
+        if checked.state is not ReplicaState.SOUND:
+            reporter.finding("blobs", where, checked.why)
         done += file_bytes(record.size_bytes)
         count += 1
         reporter.progress("blobs", min(done, total), total, "bytes")
