@@ -13,6 +13,7 @@ from pathlib import Path
 from sos.base.clock import Clock
 from sos.base.errors import FatalStop
 from sos.blob.fanout import WrittenBlob
+from sos.blob.location import Location
 from sos.blob.quorum_writer import BlobWriter
 from sos.blob.reader import BlobReader
 from sos.blob.replica_pull import ReplicaPuller
@@ -83,12 +84,16 @@ class Node:
         self.peers = PeerClient(self.identity)
         self.writer = self.new_writer()
         self.members: list[PeerAddress] = []
+        self.location = Location()  # What a reader finds when it looks a blob up again.
+        self.decoded: list[int] = []
         self.reader = BlobReader(
             self.files,
             self.peers,
             self_id=self.id,
             members=lambda: self.members,
             on_lost=self.lost.append,
+            locate=self._locate,
+            on_decoded=self.decoded.append,
         )
         self.puller = ReplicaPuller(self.files, self.reader.blocks, self_id=self.id)
         self._listener = listener()
@@ -99,6 +104,9 @@ class Node:
     def set_tls(self, **changes: object) -> None:
         """Change fields of this node's ``TlsState``."""
         self.credentials.update(replace(self.credentials.state, **changes))
+
+    async def _locate(self, _: BlobId) -> Location:
+        return self.location
 
     def _admit(self, sender: NodeId) -> str | None:
         self.connected.append(sender)
