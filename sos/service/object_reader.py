@@ -116,9 +116,15 @@ class ObjectReader:
         return FoundObject(record, None, blob.crc64, holders, stripe=stripe)
 
     def record_if_no_replicas(self, view: View, blob: BlobId | None) -> BlobRecord | None:
-        """Return the record of a blob file if the catalog lists no member with a replica of it."""
+        """Return the record of a blob file if the catalog lists too few holders to read it."""
         record = None if blob is None else view.blob_file(blob)
-        return None if record is None or self._members.has_any(record.holders) else record
+        if record is None:
+            return None
+        holders, stripe = self._members.locate(record)
+        if stripe is None:
+            return None if holders else record
+        held = sum(bool(one.holders) for one in stripe.fragments)
+        return None if held >= stripe.data_count else record
 
     async def is_lost(self, record: BlobRecord) -> bool:
         """Whether a blob that has no listed replica is also missing from the local disk.
