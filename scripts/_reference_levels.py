@@ -41,12 +41,13 @@ _ACTIONS = {
     "`sos minio server` with a changed root password, or a former root user": [(42, 2)],
     "A snapshot, a history window": [(101, 1), (102, 1), (103, 1), (104, 1), (37, 4)],
     "A rollback, a fork, a snapshot schedule": [(105, 1), (106, 1), (107, 1), (108, 1), (109, 1)],
-    "`sos cluster raise-level`": [(12, 8)],
+    "Any setting of erasure coding": [(tag, 1) for tag in range(111, 118)],
+    "`sos cluster raise-level`": [(12, 9)],
 }
 # These raise the level through the member list, which is not a command.
 _MEMBER_CHANGES = {"Adding a storage node, `sos member demote`": LEVEL_TRANSACTIONS}
 # The versions of RaiseLevel that no upgraded cluster proposes.
-_NOT_AFTER_UPGRADES = [(12, 3), (12, 5), (12, 6), (12, 7)]
+_NOT_AFTER_UPGRADES = [(12, 3), (12, 5), (12, 6), (12, 7), (12, 8)]
 
 
 def actions_by_level() -> list[tuple[int, str]]:

@@ -192,10 +192,10 @@ def decide_report_holders(
     lists_lost_as_missing = command.lists_lost_as_missing or command.checked_index > 0
     holds = dict.fromkeys(command.gained, True)
     for blob in refused_gains(view, command):
-        if (record := view.blob_file(blob)) is not None and node not in record.holders:
-            holds[blob] = False
-        else:
+        if (record := view.blob_file(blob)) is None or node in record.holders:
             del holds[blob]
+        elif record.parent is None:  # A fragment is never dropped, so its gain is never outdated.
+            holds[blob] = False
     holds.update(dict.fromkeys(command.lost, False))
     fragment_writes, holds = decide_fragment_reports(view, node, holds, position.index)
     writes += fragment_writes

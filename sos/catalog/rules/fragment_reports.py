@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+from sos.catalog.redundancy import Redundancy
 from sos.catalog.rules.placement import placement_policy
 from sos.catalog.rules.view import CatalogView, PutRow, ReplaceBlob, Write
 from sos.catalog.schema.model import BlobId, BlobRecord, Fragment, NodeId
@@ -14,10 +15,8 @@ def decide_fragment_reports(
     view: CatalogView, node: NodeId, holds: dict[BlobId, bool], index: int
 ) -> tuple[list[Write], dict[BlobId, bool]]:
     """Return the writes, and the entries of ``holds`` that concern replicated blobs."""
-    policy = placement_policy(view)
-    if not policy.may_have_fragments:
+    if not placement_policy(view).may_have_fragments:
         return [], holds
-    is_member = any(member.node == node for member in view.members())
     writes: list[Write] = []
     replicated: dict[BlobId, bool] = {}
     parents: dict[BlobId, BlobRecord] = {}  # A report may name several fragments of one blob.
@@ -34,10 +33,20 @@ def decide_fragment_reports(
                 fragments = tuple(new if one is old else one for one in parent.fragments)
                 parents[parent.blob] = replace(parent, fragments=fragments)
                 writes.append(ReplaceBlob(new.record(parent.blob)))
-        elif has_file and is_member and policy.erasure is not None:
-            # A replica arrived after the encoding. With erasure coding off, decoding needs it.
+        elif has_file and _is_surplus(view, node, record):
             writes.append(PutRow(DROPPED, (node, blob), Dropped(index)))
     return [*writes, *map(ReplaceBlob, parents.values())], replicated
+
+
+def _is_surplus(view: CatalogView, node: NodeId, encoded: BlobRecord) -> bool:
+    """Return whether to drop a whole replica that has turned up after the encoding.
+
+    With erasure coding off, decoding needs it. For a lost blob, it may be the last copy.
+    """
+    policy = placement_policy(view)
+    redundancy = Redundancy(policy, view.members(), scheme=encoded.scheme)
+    is_needed = policy.erasure is None or redundancy.is_lost(encoded.nodes)
+    return node in redundancy.members and not is_needed
 
 
 def _can_gain(view: CatalogView, node: NodeId, parent: BlobRecord, fragment: Fragment) -> bool:

@@ -184,11 +184,12 @@ class LeaderTasks:
                     self._propose(RaiseLevel(level=features.LEVEL_QUOTAS))
 
     def _follow_holder_index(self) -> None:
-        """Drive the backfill of the holder index, and the deletion of discarded lists."""
+        """Drive the backfills of the indexes of blobs, and the deletion of discarded lists."""
         with self._member.store.view() as view:
             if (state := view.holder_index()) is None:
                 return
-            if state.position is not None or view.discarded_lists():
+            indexes = filter(None, (state, view.encodable()))
+            if any(one.position is not None for one in indexes) or view.discarded_lists():
                 no_op = RaiseGcWatermark(watermark_index=view.gc_watermark())
                 self._propose(no_op, then=self._follow_holder_index)
 

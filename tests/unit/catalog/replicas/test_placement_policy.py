@@ -83,10 +83,10 @@ def test_leader_records_only_real_changes(zone, total_bytes, other_disk, recorde
     assert [(node.zone, node.capacity_bytes) for node in changed] == recorded
 
 
-def test_blob_record_with_fragments_is_never_taken_for_whole_replicas():
+def test_blob_record_of_a_newer_version_is_never_taken_for_whole_replicas():
     row_key = keys.blob_key(blob_id(1))
     fragments = [4, 2, [0, 1, 2]]
-    stored = records.seal(row_key, pack((35, 2, 100, b"crc64crc", 1, NODES[:3], fragments)))
+    stored = records.seal(row_key, pack((35, 3, 100, b"crc64crc", 1, NODES[:3], fragments)))
     with pytest.raises(NewerFormat):
         records.decode_blob(row_key, stored)
     with pytest.raises(NewerFormat):

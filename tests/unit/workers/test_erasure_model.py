@@ -1,0 +1,75 @@
+"""Model checking of the rules of erasure coding. The model is ``tests/support/models/erasure``."""
+
+from dataclasses import replace
+
+import pytest
+
+from sos.catalog.schema.model import Scheme
+from sos.catalog.schema.replicas.drop_tables import DropProgress
+from tests.support.models import erasure as model
+from tests.support.models.erasure import Instance, search
+
+INSTANCES = {
+    "a delete": Instance("encode encode repair delete"),
+    "a sweep": Instance("encode repair sweep"),
+    "a wipe": Instance("encode repair wipe read"),
+    "repairs": Instance("repair repair lose read", starts_encoded=True),
+    "a wrong repair": Instance("repair miscompute", starts_encoded=True),
+    "a rejoin": Instance("rejoin repair compare", starts_encoded=True),
+    "a new scheme": Instance("encode encode repair read", schemes=(Scheme(2, 2),)),
+    "off": Instance("encode decode pull", schemes=(None,)),
+    "off and a wipe": Instance("decode wipe read", schemes=(None,), starts_encoded=True),
+}
+LARGE = (
+    Instance("encode encode repair wipe read delete", schemes=(Scheme(2, 2),)),
+    Instance("encode encode decode pull read", schemes=(None, Scheme(3, 1))),
+    Instance("encode repair repair rejoin compare sweep"),
+)
+COMMANDS = {"encode": "EncodeBlob", "repair": "ReplaceFragments", "decode": "DecodeBlob"}
+
+
+@pytest.mark.parametrize(
+    "instance",
+    [*INSTANCES.values(), *(pytest.param(one, marks=pytest.mark.long) for one in LARGE)],
+    ids=lambda instance: instance.events,
+)
+def test_no_schedule_of_encoding_loses_a_blob(instance):
+    """The search is exhaustive within the bounds of each instance."""
+    found = search(instance)
+    assert (found.wrong, found.path) == ("", ())
+    for event in COMMANDS.keys() & instance.events.split():
+        assert f"{COMMANDS[event]} is applied" in found.effective, "apply refuses everything"
+
+
+@pytest.mark.parametrize(
+    ("check", "answer", "instance", "wrong"),
+    [
+        ("erasure._are_fresh", True, "a sweep", model.PHANTOM),
+        ("erasure._are_staying", True, "a wipe", model.TOO_FEW),
+        ("erasure._are_apart", True, "repairs", model.TOGETHER),
+        ("erasure._has_same_bytes", True, "a wrong repair", model.WRONG_BYTES),
+        ("erasure._is_due", True, "a new scheme", model.OLD_SCHEME),
+        ("erasure._is_quorum", True, "off and a wipe", model.TOO_FEW),
+        ("erasure.fenced", (), "off", model.PHANTOM),
+        ("erasure.drop_progress", DropProgress(), "off", model.PHANTOM),
+        ("fragment_reports._can_gain", True, "a rejoin", model.TOGETHER),
+    ],
+)
+def test_search_finds_a_violation_without_each_check_of_apply(
+    monkeypatch, check, answer, instance, wrong
+):
+    monkeypatch.setattr(f"sos.catalog.rules.{check}", lambda *_: answer)
+    found = search(INSTANCES[instance])
+    assert found.wrong == wrong, found
+
+
+@pytest.mark.parametrize(
+    ("rule", "instance", "wrong"),
+    [
+        ("checks_fences", "off", model.PHANTOM),
+        ("looks_up_again", "a new scheme", model.READ_FAILED),
+    ],
+)
+def test_search_finds_a_violation_without_each_rule_of_a_gateway(rule, instance, wrong):
+    found = search(replace(INSTANCES[instance], **{rule: False}))
+    assert found.wrong == wrong, found
