@@ -39,7 +39,9 @@ async def _walk_range(files: BlobFiles, reader: CatalogReader) -> int:
             return query(view)
 
     node = peek(lambda view: view.members()[0].node)
-    member = MemberFiles(node=node, absent=files.absent, pull=None, verify=None, drop=None)
+    member = MemberFiles(
+        node=node, absent=files.absent, pull=None, verify=None, drop=None, recode=None
+    )
     order, counts = Order(task=Task.COMPARE, conditions=Conditions(), through=b"\xff"), Counts()
     await RangeWalk(order, member, SimpleNamespace(peek=peek), counts).run()
     return counts.examined

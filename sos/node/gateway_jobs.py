@@ -32,7 +32,6 @@ from sos.workers.gc import GarbageCollector
 from sos.workers.inline_repair import restore_inline_bodies
 from sos.workers.leader_job import JobServices
 from sos.workers.repair.messages import ResyncMember, WatchReplicas
-from sos.workers.repair.rebalance import Rebalancer
 from sos.workers.repair.resync import Resync
 from sos.workers.repair.survey import Surveyor
 from sos.workers.scrub import Scrub, ScrubForever, ScrubNow
@@ -66,7 +65,6 @@ def open_jobs(gateway: Gateway, stack: AsyncExitStack, metrics: Metrics) -> None
     )
 
     scrub = _open_scrub(gateway, stack)
-    rebalancer = Rebalancer(gateway.access, gateway.orders, gateway.clock)
     rate = TokenBucket(gateway.clock, gateway.config.node.resync_bytes_s)
     mover = DiskMover(
         gateway.files,
@@ -79,7 +77,7 @@ def open_jobs(gateway: Gateway, stack: AsyncExitStack, metrics: Metrics) -> None
     handlers.register(ScrubForever, lambda _, report: scrub.run_rate_limited(report))
     handlers.register(ScrubNow, lambda _, report: scrub.run_now(report))
     handlers.register(TakeCensus, lambda job, _: job.run(gateway.access))
-    handlers.register(WatchReplicas, Surveyor(gateway.access, rebalancer, gateway.clock).run)
+    handlers.register(WatchReplicas, Surveyor(gateway.access, gateway.orders, gateway.clock).run)
     handlers.register(ResyncMember, Resync(gateway.access, gateway.orders, metrics).run)
     handlers.register(MoveBlobs, mover.step)
     handlers.register(FetchSnapshot, lambda job, report: fetcher.fetch(job.peer, report))

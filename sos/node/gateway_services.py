@@ -21,6 +21,7 @@ from sos.base.key_wrapping import KeyWrapper
 from sos.base.limits import BLOB_DURABLE_S_MAX
 from sos.base.metrics import Metrics
 from sos.blob.disks.attached import AttachedDisks
+from sos.blob.ids import BlobIds
 from sos.blob.location import Location
 from sos.blob.quorum_writer import BlobWriter
 from sos.blob.rate_limit import TokenBucket, resync_throttle
@@ -63,6 +64,8 @@ from sos.service.quorum_read.rounds import QuorumReads
 from sos.service.read_repair import PeerRows, serve_rows
 from sos.service.server_side_copy import Copier
 from sos.service.services import Services
+from sos.workers.erasure.file_writer import FileWriter
+from sos.workers.erasure.recoder import Recoder
 from sos.workers.repair.orders import Orders
 from sos.workers.replica_drop import ReplicaDropper
 from sos.workers.replica_reports import ReplicaReporter
@@ -240,6 +243,16 @@ async def open_gateway(
     dropper = ReplicaDropper(
         access=access, members=members, peers=peers, puller=puller, self_id=state.node
     )
+    recoder = Recoder(
+        access=access,
+        members=members,
+        reader=blob_reader,
+        writer=FileWriter(
+            members=members, files=files, peers=peers, throttle=throttle, self_id=state.node
+        ),
+        ids=BlobIds(platform.ids),
+        metrics=metrics,
+    )
     orders = Orders(
         access=access,
         members=members,
@@ -247,6 +260,7 @@ async def open_gateway(
         peers=peers,
         puller=puller,
         dropper=dropper,
+        recoder=recoder,
         ids=platform.ids,
         self_id=state.node,
     )

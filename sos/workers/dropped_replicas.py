@@ -104,18 +104,27 @@ class DroppedReplicaCollector:
         held_index = view.hold_index()
         # After `sos recover`, the catalog lists the lost members for longer than the core does.
         reachable = [one.node for one in self._access.link.state.members if one.is_reachable]
-        redundancy = Redundancy(placement_policy(view), view.members(), reachable=reachable)
+        policy = placement_policy(view)
+        redundancy = Redundancy(policy, view.members(), reachable=reachable)
         for blob in blobs:
             row, record = view.get(DROPPED, (self._self_id, blob)), view.blob_file(blob)
             if row is None or row.index > index:
                 continue
-            if record is not None:
+            is_held = held_index is not None and row.index >= held_index
+            if record is not None and record.scheme is not None:
+                coded = redundancy.of(record.scheme)
+                if is_held or coded.is_under_replicated(record.nodes):
+                    # The row would block the blob's return to replicas, which may need this file.
+                    if policy.erasure is None or coded.is_lost(record.nodes):
+                        plan.keep.append(blob)
+                    continue
+            elif record is not None:
                 if not redundancy.allows_drop(redundancy.counted.intersection(record.holders)):
                     plan.keep.append(blob)
                     continue
                 if redundancy.is_under_replicated(record.holders):
                     continue  # A holder may have failed since it verified its replica.
-            if held_index is None or row.index < held_index:
+            if not is_held:
                 plan.unlink.append(blob)
         return plan
 
@@ -129,11 +138,12 @@ class DroppedReplicaCollector:
         if gone or plan.keep:
             await self._clear(plan.round, gone + plan.keep)
         if plan.keep:
-            await self._access.read(lambda _: None)  # The report must see that the rows are gone.
+            # The report must see that the rows are gone. An encoded blob has no replicas to list.
+            records = await self._access.read(lambda view: [*map(view.blob_file, plan.keep)])
             absent = set(await self._files.absent(plan.keep))
-            for blob in plan.keep:
-                if blob not in absent:
-                    self._on_kept(blob)
+            for record in filter(None, records):
+                if record.is_replicated and record.blob not in absent:
+                    self._on_kept(record.blob)
 
     async def _clear(self, round_number: int, blobs: list[BlobId]) -> None:
         self._is_unsure = True

@@ -178,7 +178,8 @@ class GarbageCollector:
 
     def _unheld(self, blobs: list[BlobId], view: View) -> set[BlobId]:
         records = filter(None, map(view.blob_file, blobs))
-        return {record.blob for record in records if not self._members.has_any(record.holders)}
+        redundancy = self._members.redundancy(placement_policy(view))
+        return {one.blob for one in records if redundancy.of(one.scheme).is_lost(one.nodes)}
 
     async def _remove_expired_pins(self) -> None:
         now = self._clock.monotonic()
@@ -212,7 +213,7 @@ class GarbageCollector:
         if self._access.peek(placement_policy).replicas is not None:
             return set()
         records = self._access.peek(lambda view: [view.blob_file(blob) for blob in absent])
-        sizes = {record.blob: record.size_bytes for record in records if record is not None}
+        sizes = {one.blob: one.size_bytes for one in filter(None, records) if one.is_replicated}
         return set(await self._files.repairable(sizes))
 
     def _needless(
@@ -226,6 +227,10 @@ class GarbageCollector:
             record = view.blob_file(copy.blob)
             if record is None:
                 is_needed = is_held or copy.blob[:_INDEX_BYTES] >= limit
+            elif record.scheme is not None:
+                is_needed = not redundancy.of(record.scheme).is_restored(record.nodes)
+            elif record.parent is not None:  # A rebuilt fragment has another id.
+                is_needed = copy.blob in absent
             else:
                 holders = set(record.holders)
                 if copy.blob in absent:  # The loss may not have reached the catalog yet.

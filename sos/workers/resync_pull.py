@@ -161,6 +161,8 @@ class Puller:
         for start in range(ROWS, len(blobs), ROWS):
             await asyncio.sleep(0)
             wanted += self._access.peek(_referenced_among(blobs[start : start + ROWS]))
+        # A blob that was encoded meanwhile needs no replica, like a deleted one.
+        wanted = [one for one in wanted if not (download and one.record.scheme)]
         named = {record.blob for record, _ in wanted}
         yield Outcomes([Pulled(blob, is_here=True) for blob in blobs if blob not in named])
         nowhere = await self._unrecoverable(wanted) if download else frozenset()

@@ -3,9 +3,14 @@
 from __future__ import annotations
 
 from sos.catalog.rules.placement import placement_policy
-from sos.catalog.schema.replicas.placement import RebalancePass
+from sos.catalog.schema.replicas.placement import PlacementPolicy, RebalancePass
 from sos.catalog.schema.tables import REBALANCE_PASS
 from sos.catalog.store.views import View
+
+
+def has_passes(policy: PlacementPolicy) -> bool:
+    """Return whether replicas or fragments have targets that a pass moves them to."""
+    return policy.replicas is not None or policy.erasure is not None
 
 
 def current_pass(view: View) -> RebalancePass:

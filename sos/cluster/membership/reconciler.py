@@ -20,7 +20,7 @@ from sos.catalog.census import Census
 from sos.catalog.rules.placement import placement_policy
 from sos.catalog.schema.model import NodeId
 from sos.catalog.store.catalog_store import CatalogStore
-from sos.catalog.store.rebalancing import current_pass
+from sos.catalog.store.rebalancing import current_pass, has_passes
 from sos.cluster.health.capacity_types import MoveProgress
 from sos.cluster.join_candidates import JoinCandidate
 from sos.cluster.membership import promotion
@@ -115,9 +115,9 @@ class MembershipReconciler:
         disks = {view.node: self._peers.disk(view.node) for view in views}
         with self._store.view() as catalog:
             removals, policy = catalog.removals(), placement_policy(catalog)
-            is_rebalancing = policy.replicas is not None and current_pass(catalog).after is not None
+            is_rebalancing = has_passes(policy) and current_pass(catalog).after is not None
         present = [view.node for view in views if view.is_listed and view.is_connected]
-        if policy.replicas is not None:  # Recording a new member's capacity starts another pass.
+        if has_passes(policy):  # Recording a new member's capacity starts another pass.
             is_rebalancing |= any(policy.node(name_of(one)) not in policy.nodes for one in present)
         out = {removal.node for removal in removals}
         etas = {view.node: self._resync.eta_s(view.node) for view in views}

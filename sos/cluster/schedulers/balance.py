@@ -5,7 +5,7 @@ The scheduler keeps no state that the next leader would need. See docs/internals
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Final
 
 from msgspec.structs import asdict, replace
@@ -17,7 +17,7 @@ from sos.catalog.rules.placement import placement_policy
 from sos.catalog.schema.model import NodeId
 from sos.catalog.schema.replicas.placement import PlacementPolicy, SetNodeOut
 from sos.catalog.store.views import View
-from sos.cluster.health.capacity_types import MoveProgress
+from sos.cluster.health.capacity_types import FREE_SHARE_MIN, MoveProgress, StorageReport
 from sos.cluster.jobs import Jobs, JobSlot
 from sos.cluster.schedulers.resync import MemberView, Plan, ResyncScheduler
 from sos.cluster.schedulers.transfer_rate import RecentRate
@@ -25,13 +25,14 @@ from sos.link.jobs import JobFailed
 from sos.workers.repair.messages import Backlog, Conditions, Survey, Tally, WatchReplicas
 
 _RETRY_S: Final = 1.0
+_FREE_SHARE_AMPLE: Final = 0.15  # A shortage ends only here, because each change restarts the jobs.
 
 
 def next_mark(
     policy: PlacementPolicy, members: Sequence[MemberView], away_s: Mapping[NodeId, float]
 ) -> SetNodeOut | None:
     """Return the command that marks one member as out or as back, if any is due."""
-    if policy.replicas is None:
+    if not policy.is_placed:
         return None
     for member in members:
         entry = policy.node(name_of(member.node))
@@ -43,6 +44,15 @@ def next_mark(
         if is_gone and not entry.is_out:
             return SetNodeOut(name=entry.name, is_out=True)
     return None
+
+
+def is_space_short(reports: Iterable[StorageReport], *, was_short: bool) -> bool:
+    """Return whether some member has so little room that encoding should not wait for the age."""
+    share = _FREE_SHARE_AMPLE if was_short else FREE_SHARE_MIN
+    return any(
+        report.room_bytes < share * sum(disk.total_bytes for disk in report.file_systems)
+        for report in reports
+    )
 
 
 class _Meter:
@@ -96,17 +106,23 @@ class BalanceScheduler:
         self.plan = Plan()
 
     def update(
-        self, members: Sequence[MemberView], away_s: Mapping[NodeId, float]
+        self,
+        members: Sequence[MemberView],
+        away_s: Mapping[NodeId, float],
+        storage: Iterable[StorageReport],
     ) -> SetNodeOut | None:
         """Start or restart the job, and return a command to propose. Called twice a second."""
         reachable = [one for one in members if one.is_listed and one.is_connected and one.is_fit]
+        with self._open_view() as view:
+            policy, listed = placement_policy(view), view.members()
+        was_short = self.plan.conditions.is_space_short
         conditions = Conditions(
             reachable=tuple(one.node for one in reachable),
             full=tuple(one.node for one in reachable if one.is_disk_low),
             learners=tuple(one.node for one in members if not one.is_listed),
+            is_space_short=bool(policy.erasure) and is_space_short(storage, was_short=was_short),
         )
-        with self._open_view() as view:
-            before, self.plan = self.plan, Plan(conditions, placement_policy(view), view.members())
+        before, self.plan = self.plan, Plan(conditions, policy, listed)
         if self._job.is_running and self.plan != before:
             self._cancel()
         elif not self._job.is_running and self._clock.monotonic() >= self._retry_at:
@@ -149,7 +165,7 @@ class BalanceScheduler:
             return None
         now = self._clock.monotonic()
         progress = self._meter.progress(now)
-        if progress.phase == "rebalance":
+        if progress.phase not in ("repair", "trim"):
             return progress
         # The survey sees neither a failed pull nor the progress within a large blob.
         return replace(

@@ -101,7 +101,7 @@ class MemberView:
     @property
     def misses_only_lost(self) -> bool:
         """Whether no missing blob has a good replica anywhere, so there is nothing to wait for."""
-        return 0 < self.blobs_missing == self.backlog.lost.blobs
+        return 0 < self.blobs_missing == self.backlog.lost.blobs - self.backlog.lost.encoded
 
 
 class Plan(NamedTuple):
@@ -239,8 +239,8 @@ class ResyncScheduler:
         now = self._clock.monotonic()
         connected = {member.node: member for member in members if member.is_connected}
         is_one_away = len(connected) < len(members)
-        # Under full replication, a member's share does not depend on the other members.
-        is_shared = plan.policy.replicas is not None
+        # If every member holds every blob, its share does not depend on the other members.
+        is_shared = plan.policy.is_placed
         stuck = [n for n, one in connected.items() if is_shared and self._is_stuck(one, now)]
         has_new_shares = is_shared and (plan, stuck) != (self._plan, self._stuck)
         if has_new_shares or connected.keys() != self._states.keys():
@@ -291,11 +291,11 @@ class ResyncScheduler:
         # The job's peer process may have died silently, and the job would wait until its deadline.
         has_restarted = member.inventory_generation != attempt.member.inventory_generation
         # A second loss must take priority at once.
-        has_new_share = plan.policy.replicas and plan != attempt.plan and not attempt.compares
+        has_new_share = plan.policy.is_placed and plan != attempt.plan and not attempt.compares
         # A comparison can take hours, and copies nothing while the replica count is a number. It
         # must start over, so it yields only to a new policy, such as a member that is marked out.
         is_long = attempt.compares and attempt.reported_at - attempt.started_at >= _LONG_JOB_S
-        has_new_policy = plan.policy.replicas is not None and plan.policy != attempt.plan.policy
+        has_new_policy = plan.policy.is_placed and plan.policy != attempt.plan.policy
         attempt.yields_to_repair = is_long and has_new_policy and member.backlog.is_due
         is_outdated = has_restarted or has_new_share or attempt.yields_to_repair
         if is_outdated and not attempt.is_cancelled:
@@ -372,7 +372,7 @@ class ResyncScheduler:
         figures = {name: getattr(outcome, name) for name in _SHOWN}
         log.info("core.resync.done", member=job.node, full=job.compares, failed=0, **figures)
         state.failures, state.error = 0, ""
-        if outcome.blobs_total or job.compares or attempt.plan.policy.replicas is None:
+        if outcome.blobs_total or job.compares or not attempt.plan.policy.is_placed:
             state.retry.reset()
         else:  # The remaining work is the share of other members.
             state.retry.fail(now)

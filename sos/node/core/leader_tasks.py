@@ -158,10 +158,10 @@ class LeaderTasks:
             log.warning("backup.hold.expired", hold=expired[0].hold.hex(), index=expired[0].index)
 
     def _record_capacities(self) -> None:
-        """Under partial replication, commit the zones and capacities that have changed."""
+        """If placement uses them, commit the zones and capacities that have changed."""
         with self._member.store.view() as view:
             policy = placement_policy(view)
-            if policy.replicas is None:
+            if not policy.is_placed:
                 return
             nodes = changed_capacities(policy, view.members(), self._member.peers.storage)
         if nodes:
@@ -237,7 +237,9 @@ class LeaderTasks:
     def _balance(self, views: list[MemberView]) -> None:
         """Keep repair and rebalancing running, and mark members as out or back."""
         member = self._member
-        mark = member.replication.balance.update(views, member.membership.discovery.away_s())
+        storage = filter(None, (member.peers.storage(view.node) for view in views))
+        away_s = member.membership.discovery.away_s()
+        mark = member.replication.balance.update(views, away_s, storage)
         if mark is not None and self._propose(mark):
             log.warning("core.member.out" if mark.is_out else "core.member.back", member=mark.name)
 

@@ -9,7 +9,7 @@ from enum import StrEnum
 
 from msgspec import Struct
 
-from sos.catalog.schema.model import NodeId
+from sos.catalog.schema.model import BlobId, NodeId, Scheme
 from sos.link.jobs import Job
 
 
@@ -19,12 +19,14 @@ class Conditions(Struct, frozen=True):
     reachable: tuple[NodeId, ...] = ()
     full: tuple[NodeId, ...] = ()  # The next member in a blob's ranking stands in for these.
     learners: tuple[NodeId, ...] = ()
+    is_space_short: bool = False  # Blobs are then encoded whatever their age.
 
 
 class Task(StrEnum):
     COMPARE = "compare"  # Correct the holder lists from the member's files.
     REPAIR = "repair"  # Pull missing replicas, and drop surplus ones.
     REBALANCE = "rebalance"  # Pull the blobs of which the member is a target.
+    CONVERT = "convert"  # Give the listed blobs the cluster's scheme, or replicas if it is off.
 
 
 class Order(Struct, frozen=True, kw_only=True):
@@ -34,10 +36,12 @@ class Order(Struct, frozen=True, kw_only=True):
     conditions: Conditions
     after: bytes = b""
     through: bytes
-    # Either of these narrows the range: to some holder sets, or to the member's missing-replica
-    # rows.
+    # One of these may narrow the range: to some blobs, to some holder sets, or to the member's
+    # missing-replica rows.
+    blobs: tuple[BlobId, ...] = ()
     sets: tuple[tuple[NodeId, ...], ...] = ()
     reads_rows: bool = False
+    scheme: Scheme | None = None  # That of the ``sets``.
     retries_lost: bool = False  # Also try the blobs without a holder.
 
 
@@ -79,6 +83,9 @@ class Lost(Struct, frozen=True):
     blobs: int = 0
     size_bytes: int = 0
     first: bytes = b""
+    encoded: int = (
+        0  # So many of the blobs have too few fragments, and are nobody's missing replica.
+    )
 
 
 class Backlog(Struct, frozen=True):
@@ -90,7 +97,7 @@ class Backlog(Struct, frozen=True):
 
 
 class Tally(Struct, frozen=True, kw_only=True):
-    """The cluster's figures for one phase: repair, trim or rebalance."""
+    """The cluster's figures for one phase: repair, trim, rebalance, encode or convert."""
 
     phase: str
     blobs_done: int = 0

@@ -26,6 +26,7 @@ from sos.blob.rpc.messages import Status
 from sos.blob.rpc.server import INVENTORY_LIMIT_MAX, receive_ids
 from sos.blob.store.inventory import InventoryCursor
 from sos.catalog.rules.drops import may_have_drops
+from sos.catalog.rules.placement import placement_policy
 from sos.workers.pull_protocol import request_outcomes
 from sos.workers.repair.messages import Counts, Order, Task
 from sos.workers.repair.ranges import MemberFiles, RangeWalk
@@ -41,6 +42,7 @@ if TYPE_CHECKING:
     from sos.link.jobs import Report
     from sos.service.catalog_client import CatalogClient
     from sos.service.peers import MemberAddresses
+    from sos.workers.erasure.recoder import Recoder
     from sos.workers.replica_drop import ReplicaDropper
     from sos.workers.resync_pull import Puller
 
@@ -64,6 +66,7 @@ class Orders:
     peers: PeerClient
     puller: Puller
     dropper: ReplicaDropper
+    recoder: Recoder
     ids: IdSource
     self_id: NodeId
 
@@ -100,6 +103,8 @@ class Orders:
                         yield msgpack.decode(piece, type=_Reply)
                 return
             except PeerRefused:
+                if self.access.peek(placement_policy).may_have_fragments:
+                    raise  # No member of an older release is left.
                 member = self._older_files(found[0])
         async with aclosing(self._carry_out(order, member)) as replies:
             async for reply in replies:
@@ -145,6 +150,7 @@ class Orders:
             pull=self.puller.pull,
             verify=partial(self.puller.pull, download=False),
             drop=self.dropper.drop,
+            recode=self.recoder.run,
         )
 
     def _older_files(self, member: PeerAddress) -> MemberFiles:
@@ -159,4 +165,5 @@ class Orders:
             # A release without placement policies cannot verify. A pull corrects the list too.
             verify=partial(pull, download=not self.access.peek(may_have_drops)),
             drop=self.dropper.drop,
+            recode=self.recoder.run,
         )

@@ -1,4 +1,4 @@
-"""Decides which members gain a replica of a blob, and which lose one. Pure.
+"""Decides which members gain a replica or a fragment of a blob, and which lose one. Pure.
 
 Members with the same catalog and conditions reach the same decisions, so each can find its own
 share of a range. A disagreement costs at most a surplus replica, because apply checks every drop.
@@ -9,11 +9,12 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import NamedTuple
 
+from sos.base.checksum import crc32
 from sos.catalog.placement import Placement
 from sos.catalog.redundancy import Holders, Redundancy
 from sos.catalog.rules.placement import placement_policy
 from sos.catalog.rules.view import CatalogView
-from sos.catalog.schema.model import BlobId, Member, NodeId
+from sos.catalog.schema.model import BlobId, BlobRecord, Member, NodeId, Scheme
 from sos.catalog.schema.replicas.placement import PlacementPolicy
 from sos.workers.repair.messages import Conditions
 
@@ -25,23 +26,65 @@ class Trim(NamedTuple):
     dropped: tuple[NodeId, ...]
 
 
+class Encode(NamedTuple):
+    """Write one fragment of ``scheme`` to each target."""
+
+    targets: Sequence[NodeId]
+    scheme: Scheme
+
+
+class Replace(NamedTuple):
+    """Write the fragments with these ``numbers`` anew, one to each target."""
+
+    targets: Sequence[NodeId]
+    numbers: Sequence[int]
+    copied: Sequence[int]  # Those of the numbers whose holders can be read.
+
+
+class Replicate(NamedTuple):
+    """Write the whole blob to each target, in place of its fragments."""
+
+    targets: Sequence[NodeId]
+
+
+Change = Encode | Replace | Replicate
+
+
 class Planner:
-    """The decisions for one policy and one state of the members."""
+    """The decisions for one policy and one state of the members.
+
+    Ask ``for_scheme`` about the holders of fragments. Methods that take a record do so themselves.
+    """
 
     def __init__(
-        self, policy: PlacementPolicy, members: Sequence[Member], conditions: Conditions
+        self,
+        policy: PlacementPolicy,
+        members: Sequence[Member],
+        conditions: Conditions,
+        scheme: Scheme | None = None,
     ) -> None:
+        self._policy, self._members, self._conditions = policy, members, conditions
+        self._scheme = scheme
+        self._by_scheme: dict[Scheme | None, Planner] = {}
         self.redundancy = redundancy = Redundancy(
-            policy, members, reachable=conditions.reachable, full=conditions.full
+            policy, members, reachable=conditions.reachable, full=conditions.full, scheme=scheme
         )
-        self._placement = Placement(policy, members)
+        placement = Placement(policy, members)
+        self.rank = placement.rank if scheme is None else placement.rank_fragments
         self._learners = frozenset(conditions.learners)
         self._refusing = redundancy.members - redundancy.accepting
-        self.awaited = redundancy.counted - redundancy.reachable  # Unreachable, but not out yet.
+        # Unreachable, but not out yet.
+        self.awaited = redundancy.of(policy.erasure).counted - redundancy.reachable
 
     @classmethod
     def of(cls, conditions: Conditions, view: CatalogView) -> Planner:
         return cls(placement_policy(view), view.members(), conditions)
+
+    def for_scheme(self, scheme: Scheme | None) -> Planner:
+        """Return the planner for the blobs with this scheme, or with None for replicated ones."""
+        if scheme != self._scheme and scheme not in self._by_scheme:
+            self._by_scheme[scheme] = Planner(self._policy, self._members, self._conditions, scheme)
+        return self._by_scheme.get(scheme, self)
 
     def is_lost(self, holders: Holders) -> bool:
         """Return whether only a rebuild from quarantined files can bring the blob back."""
@@ -55,12 +98,15 @@ class Planner:
     def obstacle(self, holders: Holders) -> str | None:
         """Return why no replica can be added for these holders, or None if it can be tried."""
         redundancy = self.redundancy
+        if self._scheme and self.is_lost(holders):
+            return None  # It is restored as whole replicas, which need no further member.
+        files, few = ("fragments", "too few holders") if self._scheme else ("replicas", "no holder")
         if not redundancy.is_readable(holders) and not redundancy.is_lost(holders):
-            return "no holder of some blobs can be reached"
+            return f"{few} of some blobs can be reached"
         if redundancy.usable.issubset(holders):
-            return f"fewer than {redundancy.wanted} members can take replicas"
+            return f"fewer than {redundancy.wanted} members can take {files}"
         if redundancy.accepting.issubset(holders):
-            return "no member has room for the missing replicas"
+            return f"no member has room for the missing {files}"
         return None
 
     def candidates(self, holders: Holders) -> frozenset[NodeId]:
@@ -69,6 +115,8 @@ class Planner:
         if redundancy.is_full_replication:
             # Nobody can stand in, so even a full member tries. It may have an unlisted file.
             return (redundancy.staying | self._learners).difference(holders)
+        if self._scheme and self.is_lost(holders):
+            return redundancy.accepting
         if self.shortfall(holders) and not self.obstacle(holders):
             return redundancy.accepting.difference(holders)
         return redundancy.usable.intersection(holders if redundancy.has_surplus(holders) else ())
@@ -80,16 +128,28 @@ class Planner:
         # Every member would rebuild a lost blob from the same files, so one try is enough.
         count = 1 if self.is_lost(holders) else self.shortfall(holders)
         counted = self.redundancy.counted.intersection(holders)
-        ranked = self._placement.rank(blob, avoid=self._refusing, holders=counted)
+        ranked = self.rank(blob, avoid=self._refusing, holders=counted)
         return [node for node in ranked[:count] if node not in self._refusing]
 
-    def move_targets(self, blob: BlobId, holders: Holders) -> Holders:
+    def move_targets(self, blob: BlobId, holders: Holders) -> list[NodeId]:
         """Return the targets of ``blob`` that lack it. The next member replaces a full one."""
-        if not self.redundancy.is_readable(holders):
+        if self.redundancy.is_full_replication or not self.redundancy.is_readable(holders):
             return []
-        ranked = self._placement.rank(blob, avoid=self._refusing.difference(holders))
-        targets = ranked[: self.redundancy.wanted]
-        return [node for node in targets if node not in self._refusing and node not in holders]
+        return [node for node in self.targets(blob, holders) if node not in holders]
+
+    def targets(self, blob: BlobId, holders: Holders = ()) -> list[NodeId]:
+        """Return the best members for ``blob`` among its holders and those that can take it."""
+        avoid = self._refusing.difference(holders)
+        ranked = self.rank(blob, avoid=avoid)[: self.redundancy.wanted]
+        return [node for node in ranked if node not in avoid]
+
+    def is_misplaced(self, record: BlobRecord) -> bool:
+        """Return whether a blob lacks nothing, but is not on all of its targets."""
+        if self.redundancy.of(record.scheme).missing_replicas(record.nodes):
+            return False
+        if record.scheme:
+            return self.fragment_move(record) is not None
+        return bool(self.move_targets(record.blob, record.holders))
 
     def trim(self, blob: BlobId, holders: Holders) -> Trim:
         """Keep the best-ranked usable replicas, so that the full count stays reachable."""
@@ -97,5 +157,76 @@ class Planner:
         usable = redundancy.usable.intersection(holders)
         if not redundancy.has_surplus(holders):
             return Trim(tuple(sorted(usable)), ())
-        ranked = self._placement.rank(blob, avoid=redundancy.members - usable)[: len(usable)]
+        ranked = self.rank(blob, avoid=redundancy.members - usable)[: len(usable)]
         return Trim(tuple(ranked[: redundancy.wanted]), tuple(ranked[redundancy.wanted :]))
+
+    # --- erasure coding ---------------------------------------------------------------------------
+    def fragment_repair(self, record: BlobRecord) -> Change | None:
+        """Return the change that makes up the shortfall of an encoded blob."""
+        coded, blob, nodes = self.for_scheme(record.scheme), record.blob, record.nodes
+        if coded.is_lost(nodes):
+            targets = self.for_scheme(None).targets(blob)
+            return Replicate(targets) if targets else None
+        # The end of this ranking is in the most crowded zone.
+        counted = coded.redundancy.counted.intersection(nodes)
+        kept = coded.rank(blob, avoid=coded.redundancy.members - counted)[: len(counted)]
+        return self._replacement(record, [*coded.repair_targets(blob, nodes)], kept)
+
+    def fragment_move(self, record: BlobRecord) -> Change | None:
+        """Return the change that brings fragments of the cluster's scheme to their targets."""
+        if record.scheme != self._policy.erasure:
+            return None
+        coded, blob, nodes = self.for_scheme(record.scheme), record.blob, record.nodes
+        return self._replacement(
+            record, coded.move_targets(blob, nodes), coded.targets(blob, nodes)
+        )
+
+    def _replacement(
+        self, record: BlobRecord, targets: list[NodeId], kept: list[NodeId]
+    ) -> Replace | None:
+        """Replace the fragments that are not on ``kept``, unreadable ones first, then its last."""
+        holders, reachable = [one.holder for one in record.fragments], self.redundancy.reachable
+
+        def worth(number: int) -> tuple[int, bool, bool]:
+            node = holders[number]
+            rank = kept.index(node) if node in kept else len(kept)
+            return -rank, node in reachable, node in self.redundancy.members
+
+        numbers = sorted(range(len(holders)), key=worth)[: len(targets)]
+        copied = [number for number in numbers if holders[number] in reachable]
+        return Replace(targets, numbers, copied) if targets else None
+
+    def conversion_obstacle(self) -> str | None:
+        """Return why no blob can be given the cluster's scheme now, or None."""
+        scheme, blob = self._policy.erasure, BlobId(b"")  # Every blob gives the same answer.
+        planner = self.for_scheme(scheme)
+        redundancy, targets = planner.redundancy, planner.targets(blob)
+        if scheme is None:
+            needed = max(min(redundancy.wanted, len(redundancy.usable)), redundancy.write_quorum)
+        else:
+            needed = scheme.total
+        if len(targets) < needed:
+            return f"fewer than {needed} members are reachable and have room"
+        survived = Redundancy(self._policy, self._members, scheme=scheme).zone_failures_survived
+        if scheme and survived(targets) < survived(planner.rank(blob)[:needed]):
+            return "the members that are reachable and have room are in too few zones"
+        return None
+
+    def conversion(self, record: BlobRecord) -> Change | None:
+        """Return the change that gives a blob the cluster's scheme, if needed and possible."""
+        scheme = self._policy.erasure
+        is_due = record.scheme != scheme and (record.scheme is not None or not record.is_exempt)
+        if not is_due or self.conversion_obstacle():
+            return None
+        targets = self.for_scheme(scheme).targets(record.blob)
+        # Healthy reads use only data fragments, so each target gets an equal part of those.
+        first = crc32(record.blob) % len(targets)
+        targets = targets[first:] + targets[:first]
+        return Replicate(targets) if scheme is None else Encode(targets, scheme)
+
+    def converter(self, record: BlobRecord, *, attempt: int) -> NodeId | None:
+        """Return the holder that converts a blob, if it is readable. Each attempt has another."""
+        if not self.redundancy.of(record.scheme).is_readable(record.nodes):
+            return None
+        holders = sorted(self.redundancy.reachable.intersection(record.nodes))
+        return holders[(crc32(record.blob) + attempt) % len(holders)]

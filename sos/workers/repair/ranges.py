@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterable, Sequence
 from contextlib import aclosing
 from dataclasses import dataclass
 from functools import partial
@@ -22,11 +22,12 @@ from sos.catalog.store.views import View
 from sos.workers import unindexed
 from sos.workers.pull_protocol import Outcomes
 from sos.workers.repair.messages import Counts, Order, Task
-from sos.workers.repair.plan import Planner
+from sos.workers.repair.plan import Change, Encode, Planner, Replace
 from sos.workers.resync_pull import ROWS
 
 if TYPE_CHECKING:
     from sos.service.catalog_client import CatalogClient
+    from sos.workers.erasure.file_writer import Progress
 
 PAGE_PAUSE_S: Final = 0.001  # Leaves half of the gateway's time to clients.
 # Batches in flight. The second keeps the member busy while the first waits for its last blobs.
@@ -44,6 +45,25 @@ class MemberFiles:
     pull: _Pull
     verify: _Pull
     drop: Callable[[Sequence[Surplus]], Awaitable[list[Surplus]]]
+    recode: Callable[[BlobRecord, Change, Progress], Awaitable[bool]]
+
+
+def records_of(blobs: Iterable[BlobId], view: View) -> list[BlobRecord]:
+    """Return the records of those of ``blobs`` that still exist."""
+    return [record for record in map(view.blob_file, blobs) if record is not None]
+
+
+def placed_blobs(page: Sequence[BlobRecord], view: View) -> list[BlobRecord]:
+    """Return the blobs whose placement a page of rows stands for.
+
+    An encoded blob takes the place of its newest fragment, whose id tells when it was last placed.
+    """
+    found = [record for record in page if record.is_replicated]
+    for record in page:
+        parent = None if record.parent is None else view.blob_file(record.parent)
+        if parent and parent.fragments and max(one.blob for one in parent.fragments) == record.blob:
+            found.append(parent)
+    return found
 
 
 class RangeWalk:
@@ -75,7 +95,7 @@ class RangeWalk:
     async def _batches(self) -> AsyncGenerator[list[BlobRecord], None]:
         batch: list[BlobRecord] = []
         batch_bytes = 0
-        async for page in self._share_of_sets() if self._order.sets else self._share_of_range():
+        async for page in self._share():
             if self._access.peek(placement_policy).replicas != self._replicas:
                 raise Unavailable("the number of replicas has changed")
             for record in page:
@@ -88,18 +108,30 @@ class RangeWalk:
         if batch:
             yield batch
 
+    def _share(self) -> AsyncIterator[list[BlobRecord]]:
+        if self._order.blobs:
+            return self._share_of_list()
+        return self._share_of_sets() if self._order.sets else self._share_of_range()
+
+    async def _share_of_list(self) -> AsyncIterator[list[BlobRecord]]:
+        blobs = self._order.blobs
+        for start in range(0, len(blobs), ROWS):
+            yield self._access.peek(partial(records_of, blobs[start : start + ROWS]))
+
     async def _share_of_sets(self) -> AsyncIterator[list[BlobRecord]]:
         """The sets take turns, so that every batch reads from many holders."""
         turns = deque((holders, self._order.after) for holders in self._order.sets)
 
         def next_page(view: View) -> list[BlobRecord]:
             holders, after = turns.popleft()
-            blobs = [b for b in view.ids_held_by(holders, after, ROWS) if b <= self._order.through]
+            blobs = view.ids_held_by(holders, after, ROWS, self._order.scheme)
+            blobs = [blob for blob in blobs if blob <= self._order.through]
             self._counts.examined += len(blobs)
             if len(blobs) == ROWS:
                 turns.append((holders, blobs[-1]))
-            records = (view.blob_file(blob) for blob in blobs if self._is_own(blob, holders))
-            return [record for record in records if record is not None]
+            if self._order.scheme:
+                return [*filter(self._is_own_record, records_of(blobs, view))]
+            return records_of((blob for blob in blobs if self._is_own(blob, holders)), view)
 
         while turns:
             yield self._access.peek(next_page)
@@ -116,10 +148,24 @@ class RangeWalk:
             if order.task is Task.COMPARE:
                 yield await self._disputed(page)
             else:
-                yield [record for record in page if self._is_own(record.blob, record.holders)]
+                yield [*filter(self._is_own_record, self._access.peek(partial(placed_blobs, page)))]
             if len(page) < ROWS:
                 return
             after = page[-1].blob
+
+    def _is_own_record(self, record: BlobRecord) -> bool:
+        """The first target writes all new fragments of a blob, so that the others are read once."""
+        if record.scheme is None:
+            return self._is_own(record.blob, record.holders)
+        change = self._change(record)
+        return change is not None and change.targets[0] == self._member.node
+
+    def _change(self, record: BlobRecord) -> Change | None:
+        if self._order.task is Task.CONVERT:
+            return self._planner.conversion(record)
+        if self._order.task is Task.REBALANCE:
+            return self._planner.fragment_move(record)
+        return self._planner.fragment_repair(record)
 
     def _is_own(self, blob: BlobId, holders: Sequence[NodeId]) -> bool:
         node, planner = self._member.node, self._planner
@@ -135,10 +181,12 @@ class RangeWalk:
         node = self._member.node
         if self._planner.redundancy.is_full_replication:
             # Repair looks at each unlisted blob next, and verifies any file that it finds.
-            sizes = [record.size_bytes for record in page if node not in record.holders]
+            sizes = [
+                one.size_bytes for one in page if one.is_replicated and node not in one.holders
+            ]
             self._counts.blobs_total += len(sizes)
             self._counts.bytes_total += sum(sizes)
-            page = [record for record in page if node in record.holders]
+            page = [one for one in page if node in one.holders or not one.is_replicated]
         absent = set(await self._member.absent([record.blob for record in page]) if page else ())
         return [record for record in page if (record.blob in absent) == (node in record.holders)]
 
@@ -149,10 +197,43 @@ class RangeWalk:
         if self._order.task is Task.COMPARE:
             await self._request(member.verify, batch)
             return
+        is_conversion = self._order.task is Task.CONVERT
+        if coded := [record for record in batch if record.scheme or is_conversion]:
+            batch = [record for record in batch if not record.scheme and not is_conversion]
+            async with asyncio.TaskGroup() as group:
+                for record in coded:
+                    group.create_task(self._recode(record))
         if gains := [record for record in batch if member.node not in record.holders]:
             await self._request(member.pull, gains)
         if losses := [record for record in batch if member.node in record.holders]:
             await self._drop(losses)
+
+    async def _recode(self, record: BlobRecord) -> None:
+        """A replacement counts the bytes of its fragments, and a conversion those of the blob."""
+        counts, begun_bytes = self._counts, 0
+        if (change := self._change(record)) is None:
+            counts.blobs_total -= 1
+            return
+        size_bytes, overhead = record.size_bytes, float(len(change.targets))
+        if isinstance(change, Replace):
+            size_bytes, overhead = sum(record.fragments[n].size_bytes for n in change.numbers), 1
+        elif isinstance(change, Encode):
+            overhead /= change.scheme.data
+
+        def progress(written_bytes: int) -> None:
+            nonlocal begun_bytes
+            step = min(int(written_bytes / overhead), size_bytes - begun_bytes)
+            begun_bytes += step
+            counts.bytes_done += step
+
+        counts.bytes_total += size_bytes
+        if await self._member.recode(record, change, progress):
+            counts.blobs_done += 1
+            counts.bytes_done += size_bytes - begun_bytes
+        else:
+            counts.bytes_done -= begun_bytes
+            counts.failed += 1
+            counts.failed_blob = record.blob
 
     async def _request(self, pull: _Pull, batch: list[BlobRecord]) -> None:
         counts, begun_bytes = self._counts, 0

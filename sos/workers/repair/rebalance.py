@@ -19,12 +19,14 @@ from sos.base.errors import Unavailable
 from sos.base.limits import GIB
 from sos.base.node_id import name_of
 from sos.base.telemetry import log
+from sos.catalog.rules.placement import placement_policy
 from sos.catalog.schema.replicas.placement import RebalancePass, RecordRebalance
-from sos.catalog.store.rebalancing import current_pass
+from sos.catalog.store.rebalancing import current_pass, has_passes
 from sos.catalog.store.views import View
+from sos.workers import unindexed
 from sos.workers.repair.messages import Conditions, Counts, Order, Tally, Task, describe_failure
 from sos.workers.repair.plan import Planner
-from sos.workers.repair.ranges import PAGE_PAUSE_S
+from sos.workers.repair.ranges import PAGE_PAUSE_S, placed_blobs
 from sos.workers.resync_pull import ROWS
 
 if TYPE_CHECKING:
@@ -52,6 +54,7 @@ class Rebalancer:
         self._orders = orders
         self._clock = clock
         self._error = ""
+        self._fragment_count = 0  # A pass counts the row of a fragment as a blob.
         # The log indexes of the last two searches. The next one begins at the older index, because
         # a blob's id dates from the start of its upload.
         self._searched = deque([0], maxlen=2)
@@ -61,7 +64,7 @@ class Rebalancer:
         """Work for the current placement until cancelled. Raises: Unavailable, OutcomeUnknown."""
         access, clock = self._access, self._clock
         self.tally, self._error = None, ""
-        while access.peek(partial(Planner.of, conditions)).redundancy.is_full_replication:  # noqa: ASYNC110
+        while not has_passes(access.peek(placement_policy)):  # noqa: ASYNC110
             await asyncio.sleep(_ROUND_S)
         range_retry = Backoff(_ROUND_S, _RANGE_RETRY_S_MAX)
         pass_retry = Backoff(_PASS_RETRY_S, _PASS_RETRY_S_MAX)
@@ -100,8 +103,7 @@ class Rebalancer:
         while after < last and (
             page := self._access.peek(partial(View.blobs, after=after, limit=ROWS))
         ):
-            complete = (one for one in page if not planner.redundancy.missing_replicas(one.holders))
-            if any(planner.move_targets(one.blob, one.holders) for one in complete):
+            if any(map(planner.is_misplaced, self._access.peek(partial(placed_blobs, page)))):
                 await self._restart(state, after=after)
                 break
             after = page[-1].blob
@@ -117,13 +119,14 @@ class Rebalancer:
     ) -> bool:
         """Move the blobs of the next range. Return False if that has to be tried again."""
         after = state.after or b""
+        await self._count_fragments()
         through, count, is_last = self._access.peek(partial(_next_range, after))
         if planner.awaited and count:
             # Without that member's replicas, the pass would move blobs to the wrong members.
             names = ", ".join(sorted(map(name_of, planner.awaited)))
             self._show(state, f"waiting for {names}, which cannot be reached")
             return False
-        await _yield_to(repair, "repair")
+        await yield_to(repair, "repair")
         order = Order(task=Task.REBALANCE, conditions=conditions, after=after, through=through)
         nodes = sorted(planner.redundancy.accepting) if count else []
         if (moved := await self._hand_out(order, nodes, state, count)) is None:
@@ -142,7 +145,7 @@ class Rebalancer:
         tally = self._show(state)
         if is_last and state.bytes_moved:  # `sos member add` returns when the pass has ended.
             await asyncio.sleep(_ROUND_S)
-            await _yield_to(repair, "trim")
+            await yield_to(repair, "trim")
         await self._record(state)
         if is_last:
             log.info("balance.rebalance.ended", has_skipped=state.has_skipped, **asdict(tally))
@@ -176,7 +179,7 @@ class Rebalancer:
     ) -> Tally:
         """Set ``tally``, extrapolating from the pass so far and a range of ``count`` blobs."""
         running, seen = running or Counts(), state.blobs_done + count
-        total = max(self._access.peek(View.counters).blob_count, seen)
+        total = max(self._access.peek(View.counters).blob_count + self._fragment_count, seen)
         self.tally = Tally(
             phase="rebalance",
             blobs_done=state.blobs_done + min(running.blobs_done, count),
@@ -190,7 +193,8 @@ class Rebalancer:
     async def _restart(self, state: RebalancePass, *, after: bytes) -> None:
         """Begin the pass again above ``after``. The blobs up to there count as done."""
         position = after
-        done = self._access.peek(View.counters).blob_count if after else 0
+        await self._count_fragments()
+        done = self._access.peek(View.counters).blob_count + self._fragment_count if after else 0
         while done > 0:
             page = self._access.peek(partial(View.blob_ids, after=position, limit=ROWS))
             done -= len(page)
@@ -202,12 +206,17 @@ class Rebalancer:
             replace(state, after=after, blobs_done=max(done, 0), bytes_moved=0, has_skipped=False)
         )
 
+    async def _count_fragments(self) -> None:
+        if self._access.peek(placement_policy).may_have_fragments:
+            sets = await unindexed.holder_sets(self._access)
+            self._fragment_count = sum(s.blob_count * s.scheme.total for s in sets if s.scheme)
+
     async def _record(self, state: RebalancePass) -> None:
         await self._access.propose(RecordRebalance(state=state))
         await self._access.read(lambda _: None)  # The next range must see this position.
 
 
-async def _yield_to(repair: Callable[[], Tally | None], phase: str) -> None:
+async def yield_to(repair: Callable[[], Tally | None], phase: str) -> None:
     """Wait for a while if the members are busy with ``phase``."""
     for _ in range(_YIELD_ROUNDS):
         if (tally := repair()) is None or tally.phase != phase or tally.last_error:

@@ -20,7 +20,7 @@ from sos.workers.repair.plan import Planner
 
 if TYPE_CHECKING:
     from sos.base.metrics import Metrics
-    from sos.catalog.schema.model import NodeId
+    from sos.catalog.schema.model import NodeId, Scheme
     from sos.catalog.schema.replicas.holder_sets import HolderSet
     from sos.link.jobs import Report
     from sos.service.catalog_client import CatalogClient
@@ -100,31 +100,42 @@ class Resync:
                 yield [replace(order, reads_rows=True)], rows.blobs_missing, rows.bytes_missing
             return
         # The other members' work moves blobs into new sets, so the sets are read repeatedly.
-        visited: set[tuple[NodeId, ...]] = set()
+        visited: set[tuple[Scheme | None, tuple[NodeId, ...]]] = set()
         while self._access.peek(View.has_holder_index):
             sets = [
                 one
                 async for one in unindexed.indexed_sets(self._access)
-                if one.holders not in visited
-                and job.node in planner.candidates(one.holders)
-                and (job.retries_lost or not planner.is_lost(one.holders))
+                if (one.scheme, one.holders) not in visited and _concerns(job, one, planner)
             ]
             if not sets:
                 return
-            visited.update(one.holders for one in sets)
+            visited.update((one.scheme, one.holders) for one in sets)
             yield _by_urgency(sets, order, planner), *_expected_share(sets, planner)
 
 
-def _by_urgency(sets: list[HolderSet], order: Order, planner: Planner) -> list[Order]:
-    """Put the blobs with the fewest readable replicas first, and those without any last."""
+def _concerns(job: ResyncMember, one: HolderSet, planner: Planner) -> bool:
+    planner = planner.for_scheme(one.scheme)
+    if job.node not in planner.candidates(one.holders):
+        return False
+    if planner.is_lost(one.holders):
+        return job.retries_lost
+    # A member's share of the fragments changes with the plan, which a comparison does not follow.
+    return not (job.compares and one.scheme)
 
-    def urgency(holders: tuple[NodeId, ...]) -> tuple[bool, int]:
-        return not planner.redundancy.is_readable(holders), planner.redundancy.source_count(holders)
+
+def _by_urgency(sets: list[HolderSet], order: Order, planner: Planner) -> list[Order]:
+    """Put the blobs that survive the fewest failures first, and the unreadable ones last."""
+
+    def urgency(one: HolderSet) -> tuple[bool, int, tuple[int, ...]]:
+        redundancy = planner.redundancy.of(one.scheme)
+        spare = redundancy.source_count(one.holders) - redundancy.needed
+        return spare < 0, spare, one.scheme or ()
 
     orders = []
-    for _, equals in groupby(sorted((one.holders for one in sets), key=urgency), urgency):
+    for _, equals in groupby(sorted(sets, key=urgency), urgency):
         while some := tuple(islice(equals, _ORDER_SETS)):
-            orders.append(replace(order, sets=some))
+            holders = tuple(one.holders for one in some)
+            orders.append(replace(order, sets=holders, scheme=some[0].scheme))
     return orders
 
 
@@ -132,8 +143,9 @@ def _expected_share(sets: list[HolderSet], planner: Planner) -> tuple[int, int]:
     """Return the blobs and bytes that one member pulls if the candidates get equal parts."""
     blobs = size_bytes = 0.0
     for one in sets:
-        share = min(planner.shortfall(one.holders) / len(planner.candidates(one.holders)), 1)
-        share = 1 if planner.redundancy.is_full_replication else share
+        plan = planner.for_scheme(one.scheme)
+        share = min(plan.shortfall(one.holders) / len(plan.candidates(one.holders)), 1)
+        share = 1 if plan.redundancy.is_full_replication else share
         blobs += share * one.blob_count
-        size_bytes += share * one.size_bytes
+        size_bytes += share * one.node_bytes
     return round(blobs), round(size_bytes)

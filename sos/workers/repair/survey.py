@@ -12,9 +12,12 @@ from msgspec.structs import asdict, replace
 
 from sos.base.errors import first_error
 from sos.base.telemetry import log
+from sos.catalog.rules.placement import placement_policy
 from sos.catalog.schema.keys import first_index_of
 from sos.catalog.store.views import View
 from sos.workers import unindexed
+from sos.workers.repair.blob_ages import BlobAges
+from sos.workers.repair.convert import Converter
 from sos.workers.repair.messages import (
     Backlog,
     Conditions,
@@ -25,6 +28,7 @@ from sos.workers.repair.messages import (
     describe_failure,
 )
 from sos.workers.repair.plan import Planner
+from sos.workers.repair.rebalance import Rebalancer
 
 if TYPE_CHECKING:
     from sos.base.clock import Clock
@@ -32,7 +36,7 @@ if TYPE_CHECKING:
     from sos.catalog.schema.replicas.holder_sets import HolderSet
     from sos.link.jobs import Report
     from sos.service.catalog_client import CatalogClient
-    from sos.workers.repair.rebalance import Rebalancer
+    from sos.workers.repair.orders import Orders
 
 _ROUND_S: Final = 0.5
 _SETTLE_ROUNDS: Final = 2  # The last replica of a write usually arrives within this many rounds.
@@ -42,23 +46,31 @@ _PAUSE_FACTOR: Final = 10  # With very many holder sets, reading them takes a te
 class Surveyor:
     """Runs the ``WatchReplicas`` job."""
 
-    def __init__(self, access: CatalogClient, rebalancer: Rebalancer, clock: Clock) -> None:
+    def __init__(self, access: CatalogClient, orders: Orders, clock: Clock) -> None:
         self._access = access
-        self._rebalancer = rebalancer
+        self._orders = orders
+        self._rebalancer = Rebalancer(access, orders, clock)
+        self._ages = BlobAges(access, clock)
         self._clock = clock
         self._tally: Tally | None = None  # The running repair or trim.
 
     async def run(self, job: WatchReplicas, report: Report[Survey]) -> None:
         """Work until the core cancels the job. Raises: Unavailable, OutcomeUnknown."""
         self._tally = None
+        converter = Converter(self._access, self._orders, job.conditions, lambda: self._tally)
         try:
             async with asyncio.TaskGroup() as group:
-                group.create_task(self._survey_forever(job.conditions, report))
+                group.create_task(self._survey_forever(job.conditions, converter, report))
                 group.create_task(self._rebalancer.run(job.conditions, lambda: self._tally))
+                if self._access.peek(placement_policy).may_have_fragments:
+                    group.create_task(converter.encode(self._ages))
+                    group.create_task(converter.convert())
         except ExceptionGroup as group_error:
             raise first_error(group_error) from group_error
 
-    async def _survey_forever(self, conditions: Conditions, report: Report[Survey]) -> None:
+    async def _survey_forever(
+        self, conditions: Conditions, converter: Converter, report: Report[Survey]
+    ) -> None:
         # A new job does not wait for uploads, because a loss may have started it.
         indexes: deque[int] = deque(maxlen=_SETTLE_ROUNDS + 1)
         surveyed, reported = None, None
@@ -72,6 +84,9 @@ class Surveyor:
             tally = self._tally
             if tally is None or tally.phase == "trim":
                 tally = self._rebalancer.tally or tally
+            converting = converter.tally
+            if converting and (tally is None or (tally.last_error and not converting.last_error)):
+                tally = converting
             if (survey := Survey(found.backlogs, tally)) != reported:
                 report(reported := survey)
             await asyncio.sleep(max(_ROUND_S, _PAUSE_FACTOR * (self._clock.monotonic() - began_s)))
@@ -86,8 +101,11 @@ class Surveyor:
                     found.add(one, oldest, (node,))
         elif access.peek(View.has_holder_index):
             async for one in unindexed.indexed_sets(access):
-                if (nodes := planner.candidates(one.holders)) or planner.shortfall(one.holders):
-                    first = partial(View.ids_held_by, holders=one.holders, limit=1)
+                plan = planner.for_scheme(one.scheme)
+                if (nodes := plan.candidates(one.holders)) or plan.shortfall(one.holders):
+                    first = partial(
+                        View.ids_held_by, holders=one.holders, limit=1, scheme=one.scheme
+                    )
                     for oldest in access.peek(first):
                         found.add(one, oldest, nodes)
         return found
@@ -125,27 +143,34 @@ class _Findings:
 
     def add(self, one: HolderSet, oldest: BlobId, nodes: Iterable[NodeId]) -> None:
         """Count a set that needs work, which may fall to ``nodes``."""
-        is_lost, index = self._planner.is_lost(one.holders), first_index_of(oldest)
+        planner = self._planner.for_scheme(one.scheme)
+        is_lost, index = planner.is_lost(one.holders), first_index_of(oldest)
         for node in self.backlogs.keys() & nodes:
             backlog = self.backlogs[node]
             if is_lost:
                 lost = backlog.lost
-                lost = Lost(lost.blobs + one.blob_count, lost.size_bytes + one.size_bytes, oldest)
+                lost = Lost(
+                    lost.blobs + one.blob_count,
+                    lost.size_bytes + one.size_bytes,
+                    oldest,
+                    lost.encoded + (one.blob_count if one.scheme else 0),
+                )
                 self.backlogs[node] = replace(backlog, lost=lost)
             elif index < backlog.from_index:
                 self.backlogs[node] = Backlog(index < self._settled_index, index, backlog.lost)
-        if index < self._settled_index and not self._planner.redundancy.is_full_replication:
+        if index < self._settled_index and not planner.redundancy.is_full_replication:
             self._add_remaining(one, describe_failure(oldest) if is_lost else "")
 
     def _add_remaining(self, one: HolderSet, error: str) -> None:
-        shortfall = self._planner.shortfall(one.holders)
+        planner = self._planner.for_scheme(one.scheme)
+        shortfall = planner.shortfall(one.holders)
         phase = "repair" if shortfall else "trim"
         if shortfall:
-            error = self._planner.obstacle(one.holders) or error
+            error = planner.obstacle(one.holders) or error
         before = self.remaining.get(phase, Tally(phase=phase, last_error=error))
         self.remaining[phase] = Tally(
             phase=phase,
             blobs_total=before.blobs_total + one.blob_count,
-            bytes_total=before.bytes_total + one.size_bytes * shortfall,
+            bytes_total=before.bytes_total + one.node_bytes * shortfall,
             last_error=error and before.last_error,  # Only while no set can advance.
         )

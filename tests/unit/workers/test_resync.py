@@ -199,6 +199,7 @@ class Bed:
             peers=self.peers,
             puller=self.puller,
             dropper=SimpleNamespace(drop=None),
+            recoder=SimpleNamespace(run=None),
             ids=SystemIds(),
             self_id=self.leader,
         )

@@ -1,0 +1,71 @@
+"""Computes the fragments of a blob one block at a time, and verifies that they decode."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncGenerator, Callable, Sequence
+from contextlib import AsyncExitStack, aclosing
+
+from sos.base.checksum import crc64nvme
+from sos.base.errors import Corruption
+from sos.base.limits import BLOCK_BYTES
+from sos.blob.block_fetch import Blocks
+from sos.blob.erasure.codec import Coder
+from sos.blob.store.buffers import block_buffer
+from sos.catalog.schema.model import Scheme
+
+# Each item has the next block of each of several files. The block of a shorter file may be empty.
+Rows = AsyncGenerator[Sequence[memoryview], None]
+
+
+async def encode(read: Callable[[int, int], Blocks], size_bytes: int, scheme: Scheme) -> Rows:
+    """Yield the blocks of all fragments. ``read`` returns a verified range of the blob.
+
+    Raises: the errors of ``read``, CodecMissing, Corruption if the parity does not decode.
+    """
+    slice_bytes = -(-size_bytes // scheme.data)
+    coder = Coder(range(scheme.data), range(scheme.data, scheme.total))
+    async with AsyncExitStack() as stack:
+        slices = []
+        for start in range(0, scheme.data * slice_bytes, slice_bytes):
+            stop = min(start + slice_bytes, size_bytes)
+            blocks = whole_blocks(read(start, stop), stop - start)
+            slices.append(await stack.enter_async_context(aclosing(blocks)))
+        for _ in range(0, slice_bytes, BLOCK_BYTES):
+            data = [await anext(blocks, memoryview(b"")) for blocks in slices]
+            row = [*data, *await coder.run(data, len(data[0]))]
+            await _verify(row, scheme)
+            yield row
+
+
+async def _verify(row: Sequence[memoryview], scheme: Scheme) -> None:
+    """Decode data blocks in such a way that every parity block takes part."""
+    for first in range(scheme.data, scheme.total, scheme.data):
+        parity = range(first, min(first + scheme.data, scheme.total))
+        sources = [*range(len(parity), scheme.data), *parity]
+        coder = Coder(sources, range(len(parity)))
+        decoded = await coder.run([row[number] for number in sources], len(row[0]))
+        for original, block in zip(row, decoded, strict=False):
+            if crc64nvme(block[: len(original)]) != crc64nvme(original):
+                raise Corruption("the new parity does not decode to the blob's data")
+
+
+async def whole_blocks(pieces: Blocks, size_bytes: int) -> Blocks:
+    """Regroup ``size_bytes`` in pieces of any length into blocks. Only the last one is short."""
+    block, filled = memoryview(b""), 0
+    async with aclosing(pieces):
+        async for piece in pieces:
+            rest = piece
+            while rest:
+                wanted = min(size_bytes, BLOCK_BYTES)
+                part, rest = rest[: wanted - filled], rest[wanted - filled :]
+                if len(part) == wanted:
+                    block = part
+                else:
+                    block = block if filled else block_buffer(wanted)
+                    block[filled : filled + len(part)] = part
+                filled += len(part)
+                if filled == wanted:
+                    size_bytes, filled = size_bytes - wanted, 0
+                    if size_bytes:
+                        yield block
+    yield block  # The source has ended by now, so its connection can be used again.

@@ -1,0 +1,100 @@
+"""Writes several files to their members in step, under the resync rate limit."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Sequence
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, aclosing, suppress
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, NamedTuple
+
+from sos.base.checksum import combine_crc64nvme, crc64nvme
+from sos.base.errors import Corruption, DiskFull, Unavailable
+from sos.base.failpoints import hit
+from sos.base.limits import BLOB_DURABLE_S_MAX
+from sos.base.node_id import name_of
+from sos.blob.rpc.connection import deadline
+from sos.catalog.schema.model import BlobId, Fragment, NodeId
+
+if TYPE_CHECKING:
+    from sos.blob.rate_limit import Throttle
+    from sos.blob.replica_stream import Target
+    from sos.blob.rpc.client import PeerClient
+    from sos.blob.rpc.handshake import PeerAddress
+    from sos.blob.store.files import BlobFiles
+    from sos.service.peers import MemberAddresses
+    from sos.workers.erasure.encoding import Rows
+
+Progress = Callable[[int], None]  # Receives the size of each block that was written.
+
+
+class NewFile(NamedTuple):
+    blob: BlobId
+    node: NodeId
+    crc64: bytes | None = None  # If it is known, other bytes are never committed.
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class FileWriter:
+    """Unlike a quorum write, a write here needs every member, and waits for the slowest."""
+
+    members: MemberAddresses
+    files: BlobFiles
+    peers: PeerClient
+    throttle: Throttle
+    self_id: NodeId
+
+    async def write(self, new: Sequence[NewFile], rows: Rows, progress: Progress) -> list[Fragment]:
+        """Return the files once all are durable. Raises: Unavailable, Corruption, DiskFull."""
+        sizes, crcs = [0] * len(new), [0] * len(new)
+        async with AsyncExitStack() as stack, aclosing(rows):
+            targets = [await stack.enter_async_context(self._open(one)) for one in new]
+            async for row in rows:
+                # Before any wait, so that the holders' checks cover the blocks' time in memory.
+                for at, crc in enumerate([crc64nvme(block) for block in row]):
+                    if size_bytes := len(row[at]):
+                        async with deadline(BLOB_DURABLE_S_MAX):
+                            await targets[at].write(row[at], crc)
+                        crcs[at] = combine_crc64nvme(crcs[at], crc, size_bytes)
+                        sizes[at] += size_bytes
+                        progress(size_bytes)
+                        await self.throttle(size_bytes)
+                hit("erasure.fragment.partial")
+                await asyncio.sleep(0)  # Cached blocks and a high rate limit may never wait.
+            commits = map(_commit, targets, new, sizes, crcs)
+            outcomes = await asyncio.gather(*commits, return_exceptions=True)
+        written = []
+        for outcome in outcomes:
+            if isinstance(outcome, BaseException):
+                raise outcome
+            written.append(outcome)
+        return written
+
+    async def discard(self, new: Sequence[NewFile]) -> None:
+        """Try to delete files that no command will list. The sweep finds those that remain."""
+        for one in new:
+            with suppress(Unavailable, DiskFull):
+                if one.node == self.self_id:
+                    await self.files.drop(one.blob)
+                elif not self.peers.is_down(address := self._address(one.node)):
+                    await self.peers.drop(address, one.blob)
+
+    def _open(self, new: NewFile) -> AbstractAsyncContextManager[Target]:
+        if new.node == self.self_id:
+            return self.files.create(new.blob)
+        return self.peers.put(self._address(new.node), new.blob)
+
+    def _address(self, node: NodeId) -> PeerAddress:
+        if not (found := self.members.of(frozenset((node,)))):
+            raise Unavailable(f"{name_of(node)} is not a member")
+        return found[0]
+
+
+async def _commit(target: Target, new: NewFile, size_bytes: int, crc: int) -> Fragment:
+    crc64 = crc.to_bytes(8)
+    if new.crc64 not in (None, crc64):
+        raise Corruption("the restored bytes do not match the checksum in the catalog")
+    stored = await target.commit()
+    if (stored.size_bytes, stored.crc64) != (size_bytes, crc64):
+        raise Corruption(f"{name_of(new.node)} stored other bytes than were sent")
+    return Fragment(new.blob, size_bytes, crc64, new.node)

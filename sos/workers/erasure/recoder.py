@@ -1,0 +1,197 @@
+"""Changes the stored form of one blob: writes new files, then commits one command that lists them.
+
+Apply checks each command against the current catalog, so a stale or competing attempt is harmless.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Sequence
+from contextlib import aclosing, asynccontextmanager
+from functools import partial
+from typing import TYPE_CHECKING, Final, assert_never
+
+from sos.base.checksum import combine_crc64nvme
+from sos.base.errors import BlobLost, Corruption, DiskFull, OutcomeUnknown, Unavailable
+from sos.base.failpoints import hit
+from sos.base.telemetry import log
+from sos.blob.block_fetch import BlobRead, Blocks
+from sos.catalog.rules.drops import fenced
+from sos.catalog.schema.replicas.erasure import DecodeBlob, EncodeBlob, ReplaceFragments, Swap
+from sos.catalog.schema.results import Done
+from sos.workers.erasure.encoding import Rows, encode, whole_blocks
+from sos.workers.erasure.file_writer import FileWriter, NewFile, Progress
+from sos.workers.repair.plan import Change, Encode, Replace, Replicate
+
+if TYPE_CHECKING:
+    from sos.base.metrics import Metrics
+    from sos.blob.ids import BlobIds
+    from sos.blob.reader import BlobReader
+    from sos.catalog.schema.model import BlobRecord, Fragment, NodeId
+    from sos.catalog.store.views import View
+    from sos.service.catalog_client import CatalogClient
+    from sos.service.peers import MemberAddresses
+
+# Blobs in flight. One is computed while others wait for syncs or for the log.
+_PARALLEL: Final = 3
+
+
+class Recoder:
+    """Encodes blobs, replaces their fragments, and turns them back into replicas."""
+
+    def __init__(
+        self,
+        *,
+        access: CatalogClient,
+        members: MemberAddresses,
+        reader: BlobReader,
+        writer: FileWriter,
+        ids: BlobIds,
+        metrics: Metrics,
+    ) -> None:
+        self._access = access
+        self._members = members
+        self._reader = reader
+        self._writer = writer
+        self._ids = ids
+        self._slots = asyncio.Semaphore(_PARALLEL)
+        self._converted = metrics.counter(
+            "sos_erasure_converted_bytes", "Bytes of the blobs that this node encoded or converted"
+        )
+        self._replaced = metrics.counter(
+            "sos_erasure_replaced_fragments", "Fragments that this node rebuilt or moved"
+        )
+
+    async def run(self, record: BlobRecord, change: Change, progress: Progress) -> bool:
+        """Return whether the change was made, or is no longer needed.
+
+        Raises: Unavailable, OutcomeUnknown.
+        """
+        async with self._slots:
+            if self._access.peek(partial(_is_outdated, record)):
+                return True
+            try:
+                match change:
+                    case Encode():
+                        await self._encode(record, change, progress)
+                    case Replace():
+                        await self._replace(record, change, progress)
+                    case Replicate():
+                        await self._replicate(record, change, progress)
+                    case _:
+                        assert_never(change)
+            except (Unavailable, Corruption, DiskFull) as error:
+                if not await self._access.read(partial(_is_outdated, record)):
+                    log.warning("erasure.blob.failed", blob=record.blob.hex(), why=str(error))
+                    return False
+            return True
+
+    async def _encode(self, record: BlobRecord, change: Encode, progress: Progress) -> None:
+        async with self._new_fragments(change.targets) as new:
+            rows = encode(partial(self._read, record), record.size_bytes, change.scheme)
+            written = tuple(await self._writer.write(new, rows, progress))
+            if _joined_crc(written[: change.scheme.data]) != record.crc64:
+                raise Corruption("the data fragments do not match the checksum of the blob")
+            await self._commit(
+                EncodeBlob(blob=record.blob, scheme=change.scheme, fragments=written)
+            )
+        hit("erasure.after_commit")
+        self._converted.add(record.size_bytes)
+
+    async def _replace(self, record: BlobRecord, change: Replace, progress: Progress) -> None:
+        """Copy the fragments that can be read, and decode all others in one pass."""
+        old = record.fragments
+        written: dict[int, Fragment] = {}
+        async with self._new_fragments(change.targets) as files:
+            new = {
+                number: one._replace(crc64=old[number].crc64)
+                for number, one in zip(change.numbers, files, strict=True)
+            }
+            for number in change.copied:
+                rows = self._copies(self._source(old[number].record(record.blob)), 1)
+                try:
+                    (written[number],) = await self._writer.write([new[number]], rows, progress)
+                except (Unavailable, Corruption) as error:
+                    log.info("erasure.copy.failed", blob=old[number].blob.hex(), why=str(error))
+            if rest := [number for number in new if number not in written]:
+                stripe = self._source(record).stripe
+                assert stripe is not None
+                rows = self._reader.fragments.decode(stripe, rest, is_resync=True)
+                rebuilt = await self._writer.write([new[number] for number in rest], rows, progress)
+                written.update(zip(rest, rebuilt, strict=True))
+            swaps = tuple(Swap(old=old[number].blob, new=written[number]) for number in new)
+            await self._commit(ReplaceFragments(blob=record.blob, swaps=swaps))
+        hit("erasure.after_commit")
+        self._replaced.add(len(swaps))
+
+    async def _replicate(self, record: BlobRecord, change: Replicate, progress: Progress) -> None:
+        """The replicas have the blob's own id, so a failed attempt must not delete them."""
+        blob, nodes = record.blob, change.targets
+        index, is_fenced = await self._access.read(
+            lambda view: (view.applied_index, any(fenced(view, node, [blob]) for node in nodes))
+        )
+        if is_fenced:
+            raise Unavailable("a member has not yet unlinked its replica from before the encoding")
+        new = [NewFile(blob, node, record.crc64) for node in nodes]
+        try:
+            await self._writer.write(new, self._copies(self._source(record), len(new)), progress)
+        except BlobLost:  # Some member may have kept its replica from before the encoding.
+            unlisted = BlobRead(blob, record.size_bytes, record.crc64, (), is_resync=True)
+            unlisted.may_move = False
+            await self._writer.write(new, self._copies(unlisted, len(new)), progress)
+        await self._commit(DecodeBlob(blob=blob, holders=tuple(sorted(nodes)), checked_index=index))
+        hit("erasure.after_commit")
+        self._converted.add(record.size_bytes)
+
+    @asynccontextmanager
+    async def _new_fragments(self, nodes: Sequence[NodeId]) -> AsyncIterator[list[NewFile]]:
+        """Draw fresh ids. Their files are deleted after an error that rules out a commit."""
+        index = self._access.peek(lambda view: view.applied_index)
+        new = [NewFile(self._ids.of_file(index), node) for node in nodes]
+        try:
+            yield new
+        except (Unavailable, Corruption, DiskFull):
+            await self._writer.discard(new)
+            raise
+
+    async def _commit(self, command: EncodeBlob | ReplaceFragments | DecodeBlob) -> None:
+        hit("erasure.before_commit")
+        # Not ``access.propose``, whose failpoint could raise a definite error after the commit.
+        result = await self._access.link.propose(command)
+        if not isinstance(result, Done):
+            raise OutcomeUnknown(f"the catalog answered {result}")
+        if not result.existed:
+            raise Unavailable("the blob, the members or the policy changed meanwhile")
+
+    async def _copies(self, source: BlobRead, count: int) -> Rows:
+        blocks = whole_blocks(self._reader.read(source, 0, source.size_bytes), source.size_bytes)
+        async with aclosing(blocks):
+            async for block in blocks:
+                yield [block] * count
+
+    def _read(self, record: BlobRecord, start: int, stop: int) -> Blocks:
+        return self._reader.read(self._source(record), start, stop)
+
+    def _source(self, record: BlobRecord) -> BlobRead:
+        found = self._members.locate(record)
+        return BlobRead(
+            record.blob,
+            record.size_bytes,
+            record.crc64,
+            found.holders,
+            stripe=found.stripe,
+            is_resync=True,
+        )
+
+
+def _joined_crc(slices: Sequence[Fragment]) -> bytes:
+    crc = 0
+    for one in slices:
+        crc = combine_crc64nvme(crc, int.from_bytes(one.crc64), one.size_bytes)
+    return crc.to_bytes(8)
+
+
+def _is_outdated(record: BlobRecord, view: View) -> bool:
+    """Return whether the blob was deleted, encoded or converted since ``record`` was read."""
+    current = view.blob_file(record.blob)
+    return current is None or current.scheme != record.scheme

@@ -1,0 +1,202 @@
+"""The leader's passes that encode settled blobs, and convert those of an earlier scheme.
+
+Both read an index that lists only the remaining blobs, so a new leader needs no position.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import defaultdict, deque
+from collections.abc import AsyncIterator, Callable, Sequence
+from functools import partial
+from typing import TYPE_CHECKING, Final
+
+from msgspec.structs import asdict, replace
+
+from sos.base.backoff import Backoff
+from sos.base.errors import Unavailable
+from sos.base.limits import GIB, RESYNC_BATCH_BLOBS
+from sos.base.node_id import name_of
+from sos.base.telemetry import log
+from sos.catalog.rules.placement import placement_policy
+from sos.catalog.schema.model import BlobId, BlobRecord, NodeId
+from sos.catalog.store.views import View
+from sos.workers import unindexed
+from sos.workers.repair.messages import Conditions, Counts, Order, Tally, Task, describe_failure
+from sos.workers.repair.plan import Planner
+from sos.workers.repair.ranges import PAGE_PAUSE_S, records_of
+from sos.workers.repair.rebalance import yield_to
+from sos.workers.resync_pull import ROWS
+
+if TYPE_CHECKING:
+    from sos.catalog.schema.replicas.holder_sets import HolderSet
+    from sos.service.catalog_client import CatalogClient
+    from sos.workers.repair.blob_ages import BlobAges
+    from sos.workers.repair.orders import Orders
+
+_ROUND_S: Final = 0.5
+_RETRY_S_MAX: Final = 30.0
+_SILENT_S_MAX: Final = 120.0  # A member that makes no progress must not block the others for ever.
+_MEMBER_BYTES: Final = (
+    GIB // 2
+)  # The average share of one batch. Repair goes first between batches.
+_TURN_BLOBS: Final = 16  # The sets take turns, so that a batch involves many members.
+
+_Index = Callable[[View, bytes, int], list[BlobId]]  # Returns some ids above the given one.
+
+
+class Converter:
+    """Runs the passes for one policy and one state of the members."""
+
+    def __init__(
+        self,
+        access: CatalogClient,
+        orders: Orders,
+        conditions: Conditions,
+        repair: Callable[[], Tally | None],
+    ) -> None:
+        self._access = access
+        self._orders = orders
+        self._conditions = conditions
+        self._repair = repair
+        self._tallies: dict[str, Tally] = {}  # By phase.
+
+    @property
+    def tally(self) -> Tally | None:
+        return self._tallies.get("convert") or self._tallies.get("encode")
+
+    async def encode(self, ages: BlobAges) -> None:
+        """Encode blobs as they reach the age. Raises: Unavailable, OutcomeUnknown."""
+        retry = Backoff(_ROUND_S, _RETRY_S_MAX)
+        while (await self._access.read(placement_policy)).erasure is not None:
+            while not (due := await self._due(ages))[1].blobs_total:
+                self._end("encode")
+                retry.reset()
+                await asyncio.sleep(_ROUND_S)
+            await self._pass([due[0]], due[1], retry)
+
+    async def _due(self, ages: BlobAges) -> tuple[_Index, Tally]:
+        """Return the blobs that are old enough, and their totals."""
+        settled_index = await ages.settled_index()
+        if self._conditions.is_space_short:
+            settled_index = self._access.peek(lambda view: view.applied_index)
+        bound = settled_index.to_bytes(8)
+
+        def index(view: View, after: bytes, limit: int) -> list[BlobId]:
+            return [blob for blob in view.encodable_ids(after, limit) if blob < bound]
+
+        count = sum([len(page) async for page in self._pages([index], ROWS)])
+        totals = self._access.peek(View.encodable)
+        size_bytes = totals.size_bytes * count // max(totals.blob_count, 1) if totals else 0
+        return index, Tally(phase="encode", blobs_total=count, bytes_total=size_bytes)
+
+    async def convert(self) -> None:
+        """Return once no blob has another scheme. Only a new policy can change that."""
+        retry = Backoff(_ROUND_S, _RETRY_S_MAX)
+        while True:
+            final = (None, (await self._access.read(placement_policy)).erasure)
+            sets = [
+                one for one in await unindexed.holder_sets(self._access) if one.scheme not in final
+            ]
+            if not sets:
+                self._end("convert")
+                return
+            remaining = Tally(
+                phase="convert",
+                blobs_total=sum(one.blob_count for one in sets),
+                bytes_total=sum(one.size_bytes for one in sets),
+            )
+            await self._pass([partial(_ids_of, one) for one in sets], remaining, retry)
+
+    def _end(self, phase: str) -> None:
+        if (tally := self._tallies.pop(phase, None)) is not None:
+            log.info(f"balance.{phase}.ended", **asdict(tally))
+
+    async def _pass(self, indexes: Sequence[_Index], remaining: Tally, retry: Backoff) -> None:
+        """Try each blob once, and pause afterwards if any is left."""
+        planner = self._access.peek(partial(Planner.of, self._conditions))
+        phase, error = remaining.phase, planner.conversion_obstacle() or ""
+        before = self._tallies.get(phase, remaining)
+        self._tallies[phase] = replace(
+            before,
+            blobs_total=before.blobs_done + remaining.blobs_total,
+            bytes_total=before.bytes_done + remaining.bytes_total,
+        )
+        batch_bytes = _MEMBER_BYTES * len(planner.redundancy.usable)
+        async for batch in self._batches([] if error else indexes, batch_bytes):
+            await yield_to(self._repair, "repair")
+            shares: dict[NodeId, list[BlobId]] = defaultdict(list)
+            for record in batch:
+                if (node := planner.converter(record, attempt=retry.failures)) is None:
+                    error = f"too few holders of blob {record.blob.hex()} can be reached"
+                else:
+                    shares[node].append(record.blob)
+            errors = await asyncio.gather(*(self._send(phase, *one) for one in shares.items()))
+            error = next(filter(None, errors), error)
+        self._tallies[phase] = replace(self._tallies[phase], last_error=error)
+        if error or self._tallies[phase].blobs_done == before.blobs_done:
+            await asyncio.sleep(retry.next_pause_s())
+        else:
+            retry.reset()
+
+    async def _pages(self, indexes: Sequence[_Index], limit: int) -> AsyncIterator[list[BlobId]]:
+        turns = deque((index, b"") for index in indexes)
+
+        def next_page(view: View) -> list[BlobId]:
+            index, after = turns.popleft()
+            if len(page := index(view, after, limit)) == limit:
+                turns.append((index, page[-1]))
+            return page
+
+        while turns:
+            if page := self._access.peek(next_page):
+                yield page
+                await asyncio.sleep(PAGE_PAUSE_S)
+
+    async def _batches(
+        self, indexes: Sequence[_Index], bytes_max: int
+    ) -> AsyncIterator[list[BlobRecord]]:
+        batch: list[BlobRecord] = []
+        async for page in self._pages(indexes, _TURN_BLOBS):
+            batch += self._access.peek(partial(records_of, page))
+            if (
+                len(batch) >= RESYNC_BATCH_BLOBS
+                or sum(one.size_bytes for one in batch) >= bytes_max
+            ):
+                yield batch
+                batch = []
+        if batch:
+            yield batch
+
+    async def _send(self, phase: str, node: NodeId, blobs: list[BlobId]) -> str:
+        """Have ``node`` convert ``blobs``. Return why some are left, or ""."""
+        order = Order(
+            task=Task.CONVERT, conditions=self._conditions, through=max(blobs), blobs=tuple(blobs)
+        )
+        seen = Counts()
+
+        def note(counts: Counts) -> None:
+            nonlocal seen
+            tally = self._tallies[phase]
+            self._tallies[phase] = replace(
+                tally,
+                blobs_done=tally.blobs_done + counts.blobs_done - seen.blobs_done,
+                bytes_done=(bytes_done := tally.bytes_done + counts.bytes_done - seen.bytes_done),
+                bytes_total=max(tally.bytes_total, bytes_done),
+                last_error="" if counts.blobs_done else tally.last_error,
+            )
+            seen = counts
+            silence.reschedule(asyncio.get_running_loop().time() + _SILENT_S_MAX)
+
+        try:
+            async with asyncio.timeout(_SILENT_S_MAX) as silence:
+                await self._orders.send(node, order, note)
+        except Unavailable as error:
+            return str(error)
+        except TimeoutError:
+            return f"{name_of(node)} has made no progress for {_SILENT_S_MAX:.0f} s"
+        return describe_failure(seen.failed_blob) if seen.failed else ""
+
+
+def _ids_of(one: HolderSet, view: View, after: bytes, limit: int) -> list[BlobId]:
+    return view.ids_held_by(one.holders, after, limit, one.scheme)
