@@ -28,7 +28,7 @@ class Lookups:
         self._position = (0, 0)
         self._keys: dict[AccessKeyId, AccessKeyRecord | None] = {}
         self._buckets: dict[str, BucketRecord | None] = {}
-        # The view, bucket id and key of the object that an authorization has just read.
+        # The view, bucket and key of the object that an authorization has just read.
         self.handed_over: tuple[tuple[View, BucketRecord, str], ObjectRecord] | None = None
 
     def is_valid_key(self, view: View, access_key: AccessKeyId) -> bool:
