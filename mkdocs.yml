@@ -64,6 +64,7 @@ nav:
       - Helm chart: operating/helm.md
       - Sizing: operating/sizing.md
       - Capacity and replicas: operating/capacity.md
+      - Erasure coding: operating/erasure-coding.md
       - Several disks: operating/disks.md
       - TLS and reverse proxies: operating/tls-and-proxies.md
       - Security: operating/security.md

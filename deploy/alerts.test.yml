@@ -222,6 +222,17 @@ tests:
           - {labels: '{alertname="SosUnderReplicated"}', value: 1}
           - {labels: '{alertname="SosRepairStalled"}', value: 1}
 
+  - name: the conversion to another erasure scheme is stalled
+    interval: 1m
+    input_series:
+      - *leader
+      - {series: 'sos_move_stalled_seconds{phase="convert"}', values: 0+60x40}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 35m
+        exp_samples:
+          - {labels: '{alertname="SosEncodingStalled"}', value: 1}
+
   - name: the newest writes always lack a replica, and usable capacity runs out
     interval: 1m
     input_series:

@@ -125,6 +125,14 @@ groups:
           summary: "The repair of under-replicated blobs has made no progress for {{ $value | humanizeDuration }}"
           action: "Start the members that are down, and make room on those that are full. Run sos doctor."
           runbook: docs/operating/runbooks.md#repair-is-stalled
+      - alert: SosEncodingStalled
+        expr: max by (cluster) (sos_move_stalled_seconds{phase=~"encode|convert"}) >= 1800
+        for: 1m
+        labels: {severity: ticket}
+        annotations:
+          summary: "Erasure coding has made no progress for {{ $value | humanizeDuration }}"
+          action: "Start the members that are down, and make room on those that are full. Run sos doctor."
+          runbook: docs/operating/runbooks.md#encoding-is-stalled
       - alert: SosBucketQuotaNearlyFull
         expr: max by (cluster, bucket) (sos_bucket_quota_used_ratio) >= 0.9
         for: 5m

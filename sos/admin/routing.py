@@ -19,6 +19,7 @@ if TYPE_CHECKING:
     from sos.admin.stores.backups import GcHolds, LifecyclePauses
     from sos.admin.stores.buckets import Buckets
     from sos.admin.stores.compactions import Compactions
+    from sos.admin.stores.exemptions import Exemptions
     from sos.admin.stores.identities import Identities
     from sos.admin.stores.keys import AccessKeys
     from sos.admin.stores.logins import ConsoleLogins
@@ -48,6 +49,7 @@ class Stores:
     logins: Callable[[], Awaitable[ConsoleLogins]]  # loads the evaluator on first use
     buckets: Buckets
     compactions: Compactions
+    exemptions: Exemptions
     holds: GcHolds
     pauses: LifecyclePauses
     replication: ReplicationSettings

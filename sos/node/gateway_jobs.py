@@ -25,6 +25,7 @@ from sos.node.disk_errors import SCRUB_NAME
 from sos.node.gateway_services import Gateway
 from sos.s3.documents.webhook_bodies import webhook_body
 from sos.s3.protocol.version_ids import version_id
+from sos.service.erasure_exemption import MarkBlobs, mark_blobs
 from sos.workers.census import TakeCensus
 from sos.workers.disk_moves import DiskMover, MoveBlobs
 from sos.workers.dropped_replicas import DroppedReplicaCollector
@@ -76,6 +77,7 @@ def open_jobs(gateway: Gateway, stack: AsyncExitStack, metrics: Metrics) -> None
     handlers.register(ProbeBlobPort, lambda job, _: job.run(gateway.peers, gateway.members))
     handlers.register(ScrubForever, lambda _, report: scrub.run_rate_limited(report))
     handlers.register(ScrubNow, lambda _, report: scrub.run_now(report))
+    handlers.register(MarkBlobs, lambda job, _: mark_blobs(gateway.access, job))
     handlers.register(TakeCensus, lambda job, _: job.run(gateway.access))
     handlers.register(WatchReplicas, Surveyor(gateway.access, gateway.orders, gateway.clock).run)
     handlers.register(ResyncMember, Resync(gateway.access, gateway.orders, metrics).run)

@@ -1,4 +1,4 @@
-"""Opts a bucket out of erasure coding, or back in.
+"""Marks the existing blobs of a bucket that has opted out of erasure coding, or back in.
 
 The mark is on the blob. A blob that several buckets share therefore follows the bucket that it was
 uploaded to, until this is called for another of them. An encoded blob stays encoded.
@@ -11,22 +11,25 @@ from collections.abc import AsyncIterator
 from functools import partial
 
 from sos.catalog.schema.model import BlobId, ObjectRecord, PartRecord, UploadId
-from sos.catalog.schema.replicas.erasure import MARKS_MAX, MarkExempt, SetBucketErasure
-from sos.catalog.schema.results import Rejection, Result
+from sos.catalog.schema.replicas.erasure import MARKS_MAX, MarkExempt
 from sos.catalog.store.bucket_records import RECORD_TABLES, records_after
 from sos.catalog.store.views import View
+from sos.link.jobs import Job
 from sos.service.catalog_client import CatalogClient
 
 
-async def set_bucket_exempt(catalog: CatalogClient, name: str, *, is_exempt: bool) -> Result:
-    """Change the setting, and then mark the existing blobs. A second call finishes a failed one.
+class MarkBlobs(Job[None, None], frozen=True):
+    """Mark a bucket's blobs after ``SetBucketErasure``. A second job finishes a failed one."""
 
-    Returns ``Done`` or ``NO_SUCH_BUCKET``. Raises: Unavailable, OutcomeUnknown.
-    """
-    result = await catalog.propose(SetBucketErasure(bucket=name, is_exempt=is_exempt))
-    bucket = await catalog.read(lambda view: view.bucket(name))
-    if isinstance(result, Rejection) or bucket is None:
-        return result
+    bucket: str
+    is_exempt: bool
+
+
+async def mark_blobs(catalog: CatalogClient, job: MarkBlobs) -> None:
+    """Raises: Unavailable, OutcomeUnknown."""
+    name, is_exempt = job.bucket, job.is_exempt
+    if (bucket := await catalog.read(lambda view: view.bucket(name))) is None:
+        return
     blobs: list[BlobId] = []
     async for body in _bodies(catalog, bucket.bucket_id):
         if body.blob is None or body.inline:
@@ -39,7 +42,6 @@ async def set_bucket_exempt(catalog: CatalogClient, name: str, *, is_exempt: boo
             blobs.clear()
     if blobs:
         await catalog.propose(MarkExempt(bucket=name, blobs=tuple(blobs)))
-    return result
 
 
 async def _bodies(

@@ -94,6 +94,8 @@ def test_repair_and_a_failed_disk_show_as_text(page):
         status = overview["status"]
         progress = {"phase": "repair", "blobs_done": 1, "blobs_total": 4, "bytes_s": 1024}
         status["replication"]["progress"] = progress | {"eta_s": 180, "last_error": MARKUP}
+        status["replication"] |= {"erasure": "2+1", "encoded_blobs": 1, "blobs_to_encode": 2}
+        status["replication"] |= {"encoded_bytes": 2048, "fragment_bytes": 3072}
         space = {"total_bytes": 100, "used_bytes": 95, "free_bytes": 5}
         status["members"][0]["storage"]["disks"] += [
             {"path": MARKUP, "state": "failed", "error": f"cause {MARKUP}"},
@@ -105,6 +107,9 @@ def test_repair_and_a_failed_disk_show_as_text(page):
     visit(page, "/cluster")
     expect(card(page, "Capacity and replication")).to_contain_text(
         f"Repair: 1 of 4 blobs1 KiB/s, 3 min left{MARKUP}"
+    )
+    expect(card(page, "Capacity and replication")).to_contain_text(
+        "2 KiB in 3 KiB of fragments, 2 blobs to encode"
     )
     expect(card(page, "Node n1")).to_contain_text(f"{MARKUP}failedcause {MARKUP}")
     expect(card(page, "Node n1")).to_contain_text("/mnt/a: nearly full")

@@ -55,6 +55,12 @@ class NewQuota(Struct, frozen=True, forbid_unknown_fields=True):
     ] = UNSET
 
 
+class BucketErasure(Struct, frozen=True, forbid_unknown_fields=True):
+    name: _Name
+    enabled: Annotated[bool, Meta(description="False opts the bucket out of erasure coding.")]
+    resume: Annotated[bool, Meta(description="Continue to wait for the previous request.")] = False
+
+
 class NewFeed(Struct, frozen=True, forbid_unknown_fields=True):
     name: _Name
     keep_s: Annotated[
@@ -151,6 +157,24 @@ async def set_quota(call: Call, quota: NewQuota) -> Response:
         change["objects"] = quota.objects
     await call.stores.buckets.set_quota(quota.name, change)
     return await _described(call, quota.name)
+
+
+@ROUTES.route(
+    "POST",
+    "/buckets/erasure",
+    body=BucketErasure,
+    audit=Audit("bucket.erasure", arguments=BucketErasure.__struct_fields__, result=("state",)),
+)
+async def set_bucket_erasure(call: Call, new: BucketErasure) -> Response:
+    """Opt a bucket out of erasure coding, or back in. New blobs follow the setting at once.
+
+    While the `state` of the response is `marking`, repeat the request on the same node with
+    `resume`. In the state `done`, the existing blobs follow it too, unless they are encoded.
+    """
+    is_done = await call.stores.exemptions.advance(
+        new.name, is_exempt=not new.enabled, resumes=new.resume
+    )
+    return json_response({"name": new.name, "state": "done" if is_done else "marking"})
 
 
 async def _feed(call: Call, name: str) -> Response:

@@ -27,6 +27,7 @@ from sos.catalog.schema.commands import (
 from sos.catalog.schema.encryption_default import DEFAULT_WAIT_S
 from sos.catalog.schema.feed.changes import KEEP_DEFAULT_S, SetFeed, is_recording
 from sos.catalog.schema.model import BucketRecord, BucketSetting, Quota, UploadId, account_number
+from sos.catalog.schema.replicas.erasure_tables import EXEMPT_BUCKETS
 from sos.catalog.schema.results import Rejection
 from sos.catalog.schema.tables import LIFECYCLE_PAUSES, MASTER_KEYS, WHOLE_CLUSTER
 from sos.catalog.store.changes import event_times_ms
@@ -110,6 +111,7 @@ class BucketRow:
     snapshots: int = 0
     retained_bytes: int = 0
     history_keep_s: int | None = None
+    allows_erasure: bool = True
 
 
 class Buckets:
@@ -321,6 +323,7 @@ def _row(view: View, bucket: BucketRecord) -> BucketRow:
         snapshots=usage.snapshot_count,
         retained_bytes=usage.retained_bytes,
         history_keep_s=bucket.window.keep_s if bucket.window else None,
+        allows_erasure=view.get(EXEMPT_BUCKETS, bucket.name) is None,
     )
 
 

@@ -103,6 +103,7 @@ def info(admin: Address, data: str | None, as_json: bool, name: str) -> None:
         "versioning": "off" if row["versioning"] == "never" else row["versioning"],
         "object lock": "on" if row["has_object_lock"] else "off",
         "encryption": _ENCRYPTION[row.get("default_encryption")],
+        "erasure": _erasure(row),
         "access": _access(row),
         "change feed": _feed(row.get("changes", {})),
         "snapshots": _snapshots(row),
@@ -229,6 +230,34 @@ def quota(
     route = ("POST", "/buckets/quota") if clear or given else ("GET", "/buckets/info")
     row = request_as_root(admin, data, *route, {"name": name, **(limits if clear else given)})
     _print(row, as_json, f"quota of {name}: {_quota(row)}")
+
+
+@bucket.command()
+@_common_options
+@_name_argument
+@click.argument("setting", type=click.Choice(["on", "off"], case_sensitive=False), required=False)
+def erasure(
+    admin: Address, data: str | None, as_json: bool, name: str, setting: str | None
+) -> None:
+    """Set or show whether the blobs of NAME may be erasure-coded.
+
+    With on, the default, the bucket follows `sos cluster set erasure`. With off, its blobs stay
+    replicated. Blobs that are already encoded stay encoded.
+    """
+    if setting is not None:
+        body = {"name": name, "enabled": setting == "on"}
+        with LiveLine(Console(stderr=True)) as line:
+            while request_as_root(admin, data, "POST", "/buckets/erasure", body)["state"] != "done":
+                body["resume"] = True
+                line.show("applying the setting to the existing blobs")
+    row = request_as_root(admin, data, "GET", "/buckets/info", {"name": name})
+    _print(row, as_json, f"erasure coding of {name}: {_erasure(row)}")
+
+
+def _erasure(row: JsonObject) -> str:
+    if row.get("allows_erasure", True):
+        return "follows the cluster's setting (`sos cluster show`)"
+    return "off, except for blobs that were already encoded"
 
 
 @bucket.group()

@@ -12,6 +12,7 @@ from sos.admin.routing import Stores
 from sos.admin.stores.backups import GcHolds, LifecyclePauses
 from sos.admin.stores.buckets import Buckets
 from sos.admin.stores.compactions import Compactions
+from sos.admin.stores.exemptions import Exemptions
 from sos.admin.stores.keys import AccessKeys
 from sos.admin.stores.replication import ReplicationSettings
 from sos.admin.stores.webhooks import Webhooks
@@ -92,6 +93,7 @@ class CoreAdminBackend:
             logins=partial(_open_logins, member, self._config.s3.region, clock, ids),
             buckets=Buckets(member, keys, clock=clock, opens_new_buckets=is_open),
             compactions=Compactions(member),
+            exemptions=Exemptions(member),
             holds=GcHolds(member, clock),
             pauses=LifecyclePauses(member, clock),
             replication=ReplicationSettings(member),

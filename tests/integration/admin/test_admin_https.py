@@ -90,6 +90,7 @@ def test_every_admin_command_works_over_https(plain, tmp_path):
         ("bucket info", "site", ""),
         ("bucket public", "site", ""),
         ("bucket private", "site", ""),
+        ("bucket erasure", "site off", ""),
         ("bucket quota", "site --objects 5", ""),
         ("bucket changes enable", "site --keep 1h", ""),
         ("bucket changes status", "site", ""),

@@ -4,10 +4,12 @@ import pytest
 from msgspec.structs import replace
 from rich.console import Console
 
+from sos.catalog.schema.model import Scheme
 from sos.cli.operations.status import render
 from sos.cluster.doctor.diagnosis import diagnose
 from sos.cluster.doctor.findings import Severity
 from sos.cluster.doctor.runbooks import Runbook
+from sos.cluster.health.capacity import usable_bytes
 from sos.cluster.health.capacity_types import (
     BlobDisk,
     MoveProgress,
@@ -15,6 +17,7 @@ from sos.cluster.health.capacity_types import (
     StorageReport,
 )
 from sos.cluster.health.status_types import ClusterStatus, MemberStatus, to_document
+from sos.cluster.health.stop_check import reasons_not_to_stop
 from sos.cluster.health.summary import health_of
 from sos.cluster.health.tolerance import failure_tolerance, survives_disk_loss
 
@@ -156,3 +159,25 @@ def test_full_replication_is_not_healthy_without_a_census():
     counted = status(replicas="all")
     assert health_of(counted) == "healthy"
     assert health_of(replace(counted, blobs_at_risk=None)) == "degraded"
+
+
+ENCODED = {"replicas": "all", "erasure": "3+2", "may_have_fragments": True, "encoded_blobs": 9}
+
+
+def test_missing_fragments_are_reported_although_all_members_are_in_sync():
+    state = status(**ENCODED, **SHORT | {"fewest_replicas": 1})
+    assert health_of(state) == "degraded"
+    assert "7 blobs do not have all replicas or fragments" in findings(state)[0].what
+    assert "no spare fragment" in reasons_not_to_stop(state, "n1")[0]
+
+
+def test_doctor_says_why_nothing_is_encoded():
+    assert findings(status(**ENCODED)) == []
+    note = findings(status({"reachable": False}, **ENCODED))[-1]
+    assert note.runbook is Runbook.ENCODING_STALLED
+    assert "needs 5 reachable members with room, and the cluster has 4" in note.what
+
+
+@pytest.mark.parametrize(("scheme", "usable"), [((3, 2), 2700), ((2, 1), 3000), ((4, 2), 900)])
+def test_usable_space_follows_a_scheme_that_has_enough_members(scheme, usable):
+    assert usable_bytes(status().members, reserve_bytes=0, scheme=Scheme(*scheme)) == usable

@@ -3,8 +3,10 @@
 from itertools import product
 
 import pytest
+from msgspec.structs import replace
 
 from sos.catalog.census import CensusMember, Scope, Tally, census_from_counters
+from sos.catalog.schema.model import Scheme
 from sos.catalog.schema.replicas.holder_sets import HolderSet
 
 
@@ -23,9 +25,9 @@ def scope(replicas=3, *, zones="vwxyz", down="", leaving="", uncompared="", full
     return Scope(replicas, members)
 
 
-def census(within, **blobs):
+def census(within, scheme=None, **blobs):
     sets = [
-        HolderSet(holders=tuple(holders), blob_count=count, size_bytes=10 * count)
+        HolderSet(holders=tuple(holders), blob_count=count, size_bytes=10 * count, scheme=scheme)
         for holders, count in blobs.items()
     ]
     return Tally(within).add(sets).census()
@@ -78,3 +80,30 @@ def test_counters_give_the_same_census_as_the_holder_sets_or_none():
             assert quick == exact
             answered += 1
     assert answered > 20
+
+
+@pytest.mark.parametrize("replicas", [None, 3])
+@pytest.mark.parametrize(
+    ("down", "figures"),
+    [("e", (0, 0, 0, 3)), ("a", (1, 0, 0, 2)), ("ab", (1, 1, 0, 1)), ("abcd", (1, 1, 1, 0))],
+)
+def test_encoded_blob_is_judged_by_its_spare_fragments(replicas, down, figures):
+    found = census(scope(replicas, down=down), Scheme(2, 2), abcd=1)
+    assert (
+        found.under_replicated,
+        found.at_risk,
+        found.unreachable,
+        found.fewest_replicas,
+    ) == figures
+    assert (found.stored["a"], found.encoded.raw_bytes, found.surplus) == ((1, 5), 20, 0)
+
+
+@pytest.mark.parametrize(("zones", "fewest"), [("xxyyz", 2), ("xxxyz", 1)])
+def test_zone_may_fail_only_with_at_most_the_parity_fragments(zones, fewest):
+    assert census(scope(zones=zones), Scheme(3, 2), abcde=1).fewest_zones == fewest
+
+
+def test_scheme_limits_the_tolerance_before_any_blob_is_encoded():
+    within = replace(scope(None), erasure=Scheme(4, 1), may_have_fragments=True)
+    assert census(within, abcde=1).fewest_replicas == 2
+    assert census_from_counters(within, 1, dict.fromkeys("abcde", 0)) is None

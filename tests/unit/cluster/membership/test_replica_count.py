@@ -6,7 +6,7 @@ import pytest
 
 from sos.base.limits import MIB
 from sos.catalog.census import Census, CensusMember, Scope, Tally, estimate_room
-from sos.catalog.schema.model import Member
+from sos.catalog.schema.model import Member, Scheme
 from sos.catalog.schema.replicas.holder_sets import HolderSet
 from sos.cluster.health.capacity_types import MoveProgress
 from sos.cluster.membership.change_types import Action, Change, ChangeState
@@ -169,3 +169,40 @@ def test_addition_shows_the_rebalancing_until_it_ends_or_is_blocked():
     stalled = MoveProgress(**moving, stalled_s=60.0, last_error="waiting for n2")
     assert "continues later: waiting for n2" in answer(is_rebalancing=True, progress=stalled).reason
     assert answer().state is ChangeState.DONE
+
+
+def removal_with_fragments(scheme, holders, lost=0, **state):
+    encoded = replace(held_by(*holders), scheme=scheme)
+    view = situation(encoded, replicas=None, may_have_fragments=True, **state)
+    return evaluate_change(replace(REMOVE, lost=lost), view)
+
+
+@pytest.mark.parametrize(
+    ("scheme", "holders", "state", "words"),
+    [
+        (Scheme(2, 1), (3, 4, 5), {"erasure": Scheme(3, 2)}, "erasure 3+2 needs 5"),
+        (Scheme(3, 2), (1, 2, 3, 4, 5), {}, "still have 5 fragments"),
+        (Scheme(2, 1), (3, 4, 5), {"room_mib": 2}, "5.0 MiB must be copied, and 1.0 MiB"),
+    ],
+)
+def test_removal_needs_members_and_room_for_the_fragments(scheme, holders, state, words):
+    answer = removal_with_fragments(scheme, holders, **state).answer
+    assert answer.state is ChangeState.REFUSED
+    assert words in answer.reason
+
+
+@pytest.mark.parametrize(("holders", "is_removed"), [((2, 3, 4, 5), False), ((1, 2, 3, 4), True)])
+def test_leaving_member_stays_until_its_fragments_have_moved(holders, is_removed):
+    verdict = removal_with_fragments(Scheme(2, 2), holders, is_leaving=True)
+    assert isinstance(verdict.step, ProposeList) == is_removed
+
+
+@pytest.mark.parametrize(
+    ("holders", "down"), [((4, 5), (5,)), ((4, 5), (4,)), ((5,), ()), ((5,), (5,))]
+)
+def test_fragments_of_unreadable_blobs_are_given_up_only_with_consent(holders, down):
+    kept = removal_with_fragments(Scheme(2, 1), holders, is_leaving=True, down=down)
+    assert not isinstance(kept.step, ProposeList)
+    assert "`--lost 7`" in kept.step.reason
+    given_up = removal_with_fragments(Scheme(2, 1), holders, lost=7, is_leaving=True, down=down)
+    assert isinstance(given_up.step, ProposeList)

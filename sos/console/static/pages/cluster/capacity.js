@@ -6,7 +6,13 @@ import { card, notice } from "../../lib/ui.js";
 import { meter, stat, timeLeft } from "../shared/widgets.js";
 import { refill } from "./poll.js";
 
-const PHASES = { repair: "Repair", trim: "Dropping surplus replicas", rebalance: "Rebalancing" };
+const PHASES = {
+  repair: "Repair",
+  trim: "Dropping surplus replicas",
+  rebalance: "Rebalancing",
+  encode: "Encoding",
+  convert: "Converting",
+};
 
 export function capacityCard() {
   const [figures, activity] = [h("div", { class: "stats" }), h("div", { class: "slot stack" })];
@@ -19,6 +25,7 @@ export function capacityCard() {
     refill(
       figures,
       stat("Replicas", replicas(replication), `A write waits for ${replication.write_quorum}`),
+      erasure(replication),
       stat("Raw capacity", bytes(status.raw_bytes), `${bytes(status.raw_used_bytes)} in use`),
       stat("Usable", bytes(status.usable_bytes), "Room for more objects"),
       underReplicated(replication),
@@ -35,12 +42,23 @@ export function capacityCard() {
 }
 
 function diskLossNotice() {
-  const cause = "A node holds one replica of a blob, however many disks it has.";
+  const cause = "A node holds one replica or fragment of a blob, however many disks it has.";
   return notice("warning", h("b", {}, "The loss of one disk can lose data. "), cause);
 }
 
 function replicas(replication) {
   return replication.replicas === "all" ? "All nodes" : formatCount(replication.replicas);
+}
+
+function erasure({ erasure: scheme, encoded_blobs: blobs, ...rest }) {
+  if (scheme === "off" && !blobs) return null;
+  const stored = `${bytes(rest.encoded_bytes)} in ${bytes(rest.fragment_bytes)} of fragments`;
+  const facts = [
+    blobs === null ? "Not counted yet" : stored,
+    rest.blobs_to_encode > 0 && `${plural(rest.blobs_to_encode, "blob")} to encode`,
+    rest.blobs_to_convert > 0 && `${plural(rest.blobs_to_convert, "blob")} to convert`,
+  ];
+  return stat("Erasure coding", scheme === "off" ? "Off" : scheme, facts.filter(Boolean).join(", "));
 }
 
 function bytes(count) {
