@@ -112,12 +112,14 @@ from sos.catalog.schema.model import (
     CopySourceCondition,
     Encryption,
     EncryptionMode,
+    Fragment,
     InlineBody,
     LockMode,
     NodeId,
     ObjectLock,
     Quota,
     RequestId,
+    Scheme,
     StoredHeaders,
     UploadId,
     Versioning,
@@ -127,6 +129,16 @@ from sos.catalog.schema.model import (
 from sos.catalog.schema.node_tls import NodeTlsRecord, RotationPhase
 from sos.catalog.schema.object_lock import DefaultRetention, pack_retention
 from sos.catalog.schema.replicas.drops import ClearDropped, DropReplicas, Surplus
+from sos.catalog.schema.replicas.erasure import (
+    DecodeBlob,
+    EncodeBlob,
+    MarkExempt,
+    ReplaceFragments,
+    SetBucketErasure,
+    SetErasure,
+    SetErasureAge,
+    Swap,
+)
 from sos.catalog.schema.replicas.placement import (
     NodeCapacity,
     RebalancePass,
@@ -712,9 +724,23 @@ drop_commands = st.one_of(
     ),
 )
 
+schemes = st.just(Scheme(2, 1)) | st.builds(Scheme, numbers, numbers)
+fragments = st.builds(Fragment, blobs, numbers, st.just(bytes(8)), nodes)
+swaps = st.builds(Swap, old=blobs, new=fragments)
+erasure_commands = st.one_of(
+    st.builds(SetErasure, scheme=st.none() | schemes, min_bytes=numbers),
+    st.builds(SetErasureAge, after_s=numbers),
+    st.builds(SetBucketErasure, bucket=buckets, is_exempt=st.booleans()),
+    st.builds(MarkExempt, bucket=buckets, blobs=many_blobs),
+    st.builds(EncodeBlob, blob=blobs, scheme=schemes, fragments=st.tuples(*[fragments] * 3)),
+    st.builds(ReplaceFragments, blob=blobs, swaps=st.lists(swaps, max_size=2).map(tuple)),
+    st.builds(DecodeBlob, blob=blobs, holders=holders, checked_index=numbers),
+)
+
 commands: st.SearchStrategy[Command] = (
     second_level
     | drop_commands
+    | erasure_commands
     | feed_commands
     | history_commands
     | transactions
