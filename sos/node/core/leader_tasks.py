@@ -188,8 +188,8 @@ class LeaderTasks:
         with self._member.store.view() as view:
             if (state := view.holder_index()) is None:
                 return
-            indexes = filter(None, (state, view.encodable()))
-            if any(one.position is not None for one in indexes) or view.discarded_lists():
+            positions = [one.position for one in (state, view.encodable()) if one is not None]
+            if any(position is not None for position in positions) or view.discarded_lists():
                 no_op = RaiseGcWatermark(watermark_index=view.gc_watermark())
                 self._propose(no_op, then=self._follow_holder_index)
 
