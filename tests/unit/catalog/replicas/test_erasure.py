@@ -24,7 +24,7 @@ from sos.catalog.store.drops import list_dropped
 from sos.catalog.store.environment import begin, open_writer
 from sos.catalog.store.views import View
 from sos.catalog.store.writer import RowWriter
-from sos.service.erasure_exemption import set_bucket_exempt
+from sos.service.erasure_exemption import MarkBlobs, mark_blobs
 from tests.support.samples.catalog import (
     NODES,
     ROOT,
@@ -256,7 +256,7 @@ def test_backfill_finds_older_blobs_however_entries_are_batched(tmp_path):
 
 
 class LocalClient:
-    """The part of ``CatalogClient`` that ``set_bucket_exempt`` uses."""
+    """The part of ``CatalogClient`` that ``mark_blobs`` uses."""
 
     def __init__(self, catalog):
         self._catalog = catalog
@@ -269,6 +269,11 @@ class LocalClient:
 
     async def propose(self, command):
         return self._catalog.do(command)
+
+
+def opt_out(catalog, *, is_exempt):
+    catalog.do(SetBucketErasure(bucket="bucket", is_exempt=is_exempt))
+    asyncio.run(mark_blobs(LocalClient(catalog), MarkBlobs("bucket", is_exempt)))
 
 
 def test_opt_out_covers_old_and_new_blobs_of_only_that_bucket(catalog, monkeypatch):
@@ -284,12 +289,12 @@ def test_opt_out_covers_old_and_new_blobs_of_only_that_bucket(catalog, monkeypat
     catalog.do(create_bucket("other"))
     catalog.do(put("key", large(7), bucket="other"))
 
-    asyncio.run(set_bucket_exempt(LocalClient(catalog), "bucket", is_exempt=True))
+    opt_out(catalog, is_exempt=True)
     catalog.do(put("new", large(8)))
     assert read(catalog, View.encodable_ids) == [blob_id(7)]
     assert not catalog.do(encoding()).existed
 
-    asyncio.run(set_bucket_exempt(LocalClient(catalog), "bucket", is_exempt=False))
+    opt_out(catalog, is_exempt=False)
     catalog.do(MarkExempt(bucket="bucket", blobs=(BLOB,)))  # A late command of the first call.
     assert read(catalog, View.encodable_ids) == [blob_id(n) for n in range(1, 9)]
 
