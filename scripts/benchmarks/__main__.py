@@ -46,6 +46,8 @@ SCENARIOS = {
     "growth": "speed, start-up and memory as objects and connections grow",
     "capacity": "balance, a join and a repair with three replicas on six nodes",
     "storage": "PUT latency and the leader's CPU, without and with four storage nodes",
+    # Last, because it leaves this process without a network.
+    "erasure": "ingest, space, and healthy and degraded GETs with erasure coding, beside MinIO",
 }
 _STORES_HELP = "the loads of `sos bench` on each store (the default)"
 _PEERS = ("minio", "garage", "seaweedfs")
@@ -130,16 +132,22 @@ def run(arguments: argparse.Namespace) -> int:
     """Run the chosen scenarios, print and write their results, and return the exit code."""
     sys.path.insert(0, str(ROOT))
     signal.signal(signal.SIGTERM, signal.default_int_handler)  # Keep the partial results.
-    from benchmarks import chart, stores, tables
+    from benchmarks import chart, launchers, stores, tables
 
     figures, exit_code = Figures(), 0
     comparisons: list[dict[str, Any]] = []
     try:
+        if arguments.install_peers:
+            launchers.install_peers(arguments.peers_dir)
         for name in (name for name in SCENARIOS if name in arguments.only):
             say(f"{name}: {SCENARIOS[name]}")
             with tempfile.TemporaryDirectory(prefix="sos-bench-", dir=arguments.dir) as directory:
                 options = Options(
-                    Path(directory), arguments.rounds, arguments.scale, arguments.filled_dir
+                    Path(directory),
+                    arguments.rounds,
+                    arguments.scale,
+                    arguments.filled_dir,
+                    arguments.peers_dir,
                 )
                 import_module(f"benchmarks.{name}").measure(figures, options)
         if arguments.redraw:

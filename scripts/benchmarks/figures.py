@@ -12,6 +12,7 @@ class Options:
     runs: int
     scale: float  # The share of the scenario's full counts.
     filled_directory: Path | None = None  # Keeps filled data directories for later runs.
+    peers_directory: Path = Path()  # The conda environment of the other stores.
 
 
 @dataclass(slots=True)

@@ -53,7 +53,8 @@ async def start_sos(store: LocalStore, revision: str | None) -> None:
         "SOS_ROOT_ACCESS_KEY": store.keys.access_key,
         "SOS_ROOT_SECRET_KEY": store.keys.secret_key,
     }
-    for n, (s3, admin) in enumerate(zip(store.s3_ports, store.take_ports(), strict=True)):
+    store.admin_ports = store.take_ports()
+    for n, (s3, admin) in enumerate(zip(store.s3_ports, store.admin_ports, strict=True)):
         store.start_node(
             *(sys.executable, "-m", "sos", "serve", "--data", store.directory / f"n{n}"),
             *("--name", f"n{n}", "--seeds", seeds),
@@ -62,7 +63,9 @@ async def start_sos(store: LocalStore, revision: str | None) -> None:
         )
 
 
-async def start_minio(store: LocalStore, prefix: Path, host: str) -> None:
+async def start_minio(
+    store: LocalStore, prefix: Path, host: str, *, node_drives: int = 2, parity: int = 2
+) -> None:
     program = _program(store, prefix, "minio", package="minio-server")
     store.host = host
     variables = {
@@ -77,12 +80,13 @@ async def start_minio(store: LocalStore, prefix: Path, host: str) -> None:
         store.durability = "1 copy, synced"
         drives = [f"{store.directory}/drive"]
     else:
-        store.durability = "erasure code 4+2 (1.5 copies), synced"
-        variables["MINIO_STORAGE_CLASS_STANDARD"] = "EC:2"
+        data = store.nodes * node_drives - parity
+        store.durability = f"erasure code {data}+{parity} ({1 + parity / data:g} copies), synced"
+        variables["MINIO_STORAGE_CLASS_STANDARD"] = f"EC:{parity}"
         drives = [
             f"http://{host}:{port}{store.directory}/n{n}/drive{drive}"
             for n, port in enumerate(store.s3_ports)
-            for drive in range(2)
+            for drive in range(node_drives)
         ]
     for port in store.s3_ports:
         address = f"{host}:{port}"

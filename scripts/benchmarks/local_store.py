@@ -46,6 +46,7 @@ class LocalStore:
         )
         self._ports = ports
         self.s3_ports = self.take_ports()
+        self.admin_ports: list[int] = []
         self._processes: list[subprocess.Popen[bytes]] = []
         self._commands: list[tuple[list[str], dict[str, str]]] = []
         self._restarts = 0
@@ -117,12 +118,17 @@ class LocalStore:
                 raise StartFailed(f"node {number + 1} exited with code {process.returncode}: {log}")
             self._processes[number] = self._spawn(number)
 
+    def kill_last_node(self) -> None:
+        """Kill a node, and leave it out of ``as_store``."""
+        process = self._processes.pop()
+        del self.s3_ports[len(self._processes) :]
+        with suppress(ProcessLookupError):
+            os.killpg(process.pid, signal.SIGKILL)
+        process.wait()
+
     def stop(self) -> None:
         while self._processes:
-            process = self._processes.pop()
-            with suppress(ProcessLookupError):
-                os.killpg(process.pid, signal.SIGKILL)
-            process.wait()
+            self.kill_last_node()
         for path in self.outside_files:
             path.unlink(missing_ok=True)
 

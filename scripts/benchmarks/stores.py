@@ -79,8 +79,6 @@ class _Monitor:
 def compare(arguments: argparse.Namespace) -> dict[str, Any]:
     """Return the JSON report of `sos bench`, with each store's version and idle memory added."""
     loads = _loads(arguments)
-    if arguments.install_peers:
-        launchers.install_peers(arguments.peers_dir)
     second_address = enter_private_network()
     if second_address is None:
         say("cannot create a network namespace, so the stores run on this machine's loopback")

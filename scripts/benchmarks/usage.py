@@ -24,6 +24,12 @@ def cpu_s(pids: Iterable[int]) -> float:
     return total_s
 
 
+def written_bytes(pids: Iterable[int]) -> int:
+    """Return the bytes that the processes have sent to storage, or left in the page cache."""
+    lines = (line for pid in pids for line in _proc_lines(pid, "io"))
+    return sum(int(line.split()[1]) for line in lines if line.startswith("write_bytes:"))
+
+
 def memory_mib(pids: Iterable[int]) -> float:
     """Return the proportional set size, without mappings of ``data.mdb``, which are page cache."""
     total_kib = 0

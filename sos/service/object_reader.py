@@ -118,13 +118,7 @@ class ObjectReader:
     def record_if_no_replicas(self, view: View, blob: BlobId | None) -> BlobRecord | None:
         """Return the record of a blob file if the catalog lists too few holders to read it."""
         record = None if blob is None else view.blob_file(blob)
-        if record is None:
-            return None
-        holders, stripe = self._members.locate(record)
-        if stripe is None:
-            return None if holders else record
-        held = sum(bool(one.holders) for one in stripe.fragments)
-        return None if held >= stripe.data_count else record
+        return record if record is not None and self._members.is_lost(record) else None
 
     async def is_lost(self, record: BlobRecord) -> bool:
         """Whether a blob that has no listed replica is also missing from the local disk.
