@@ -105,6 +105,7 @@ nav:
       - internals/raft.md
       - internals/blob-lifecycle.md
       - internals/rebalancing.md
+      - internals/erasure-reads.md
       - internals/formation.md
       - internals/membership.md
       - internals/recovery.md

@@ -110,7 +110,10 @@ class _Comparison:
         address = Address(host=self._sos.host, port=self._sos.admin_ports[0])
         secret = self._sos.keys.secret_key
         response = send_request(address, method, path, body=body, root_secret_key=secret)
-        return response.body if response.status == 200 else None
+        if response.status != 200:
+            say(f"  {path} is retried: {response.body}")
+            return None
+        return response.body
 
     def _is_encoded(self) -> bool:
         status = self._admin("GET", "/status")
@@ -182,7 +185,7 @@ async def _get_with_retries(client: Client, key: str, body: Body) -> None:
 
 async def _until(condition: Callable[[], bool], what: str) -> None:
     deadline_s = time.monotonic() + _WAIT_S
-    while not condition():
+    while not await asyncio.to_thread(condition):
         if time.monotonic() > deadline_s:
             raise RequestFailed(f"timed out while waiting until {what}")
         await asyncio.sleep(POLL_S)
