@@ -108,7 +108,7 @@ class _Comparison:
         self, method: str, path: str, body: dict[str, object] | None = None
     ) -> dict[str, Any] | None:
         address = Address(host=self._sos.host, port=self._sos.admin_ports[0])
-        secret = self._sos.keys.secret_key
+        secret = self._sos.keys.secret_key if method == "POST" else None  # The status is public.
         response = send_request(address, method, path, body=body, root_secret_key=secret)
         if response.status != 200:
             say(f"  {path} is retried: {response.body}")
