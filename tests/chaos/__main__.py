@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Final
 
 from tests.chaos.driver import ChaosReport, ChaosRun
+from tests.chaos.erasure import SCHEMES
 from tests.chaos.formation import form_clusters
 from tests.chaos.nemeses import NEMESES
 from tests.chaos.soak import Soak
@@ -28,11 +29,14 @@ def _parser() -> argparse.ArgumentParser:
     parser.add_argument(
         "--minutes", type=float, default=1.0, help="duration of the faults (default 1)"
     )
-    parser.add_argument("--nodes", type=int, choices=(3, 5), default=3)
+    parser.add_argument("--nodes", type=int, choices=(3, 4, 5), default=3)
     parser.add_argument(
         "--replicas", type=int, choices=(3, 4), metavar="R",
         help="store each blob on 3 or 4 of 5 nodes (default: on all)",
     )  # fmt: skip
+    parser.add_argument(
+        "--erasure", choices=SCHEMES, help="add objects of over 1 MiB, and erasure-code them"
+    )
     parser.add_argument(
         "--zones", type=int, choices=(2, 3), default=0, help="spread the nodes over this many zones"
     )
@@ -85,10 +89,14 @@ def main() -> int:
         parser.error("--encrypt does not apply to --births")
     if arguments.replicas and (arguments.nodes != 5 or arguments.births or arguments.soak):
         parser.error("--replicas needs --nodes 5, and does not apply to --births or --soak")
-    if (arguments.zones or arguments.disks or arguments.light) and (
+    if arguments.erasure and SCHEMES[arguments.erasure].total > arguments.nodes:
+        parser.error(f"--erasure {arguments.erasure} needs a node for each fragment")
+    if (arguments.zones or arguments.disks or arguments.light or arguments.erasure) and (
         arguments.births or arguments.soak or arguments.control
     ):
-        parser.error("--zones, --disks and --light do not apply to --births, --soak or --control")
+        parser.error(
+            "--zones, --disks, --light and --erasure do not apply to --births, --soak or --control"
+        )
     if _JAILED not in os.environ and missing("jail") is None:
         os.environ[_JAILED] = "1"
         os.execvp(JAIL[0], [*JAIL, sys.executable, "-m", "tests.chaos", *sys.argv[1:]])
@@ -135,7 +143,7 @@ def _run(directory: Path, arguments: argparse.Namespace, kinds: list[str]) -> Ch
         clients=arguments.clients, in_pairs=arguments.pairs, syncs_ignored=arguments.control,
         swaps=arguments.swaps, every_s=arguments.every, brief=arguments.brief or arguments.control,
         encrypts=arguments.encrypt, replicas=arguments.replicas, zones=arguments.zones,
-        disks=arguments.disks, is_light=arguments.light,
+        disks=arguments.disks, is_light=arguments.light, erasure=SCHEMES.get(arguments.erasure),
     )  # fmt: skip
 
 

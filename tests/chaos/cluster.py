@@ -20,6 +20,8 @@ from pathlib import Path
 from typing import Any, Final
 
 from sos.admin.client import AdminRefused, AdminUnreachable, request_json
+from sos.base.failpoints import NAMES
+from sos.catalog.schema.model import Scheme
 from sos.net.address import Address
 from tests.support.cluster.encryption import encrypt_by_default
 from tests.support.cluster.nodes import (
@@ -77,6 +79,7 @@ CRASH_POINTS: Final[dict[str, tuple[int, ...]]] = {
     "delete.after_commit": (14,),
     "gc.before_unlink": (14,),
 }
+ERASURE_POINTS: Final = sorted(name for name in NAMES if name.startswith("erasure."))
 
 
 class NotFired(Exception):
@@ -126,15 +129,17 @@ class ChaosCluster:
         replicas: int | None = None,
         zones: int = 0,
         disks: int = 0,
+        erasure: Scheme | None = None,
     ) -> None:
+        self.erasure = erasure
         self.replicas = replicas  # None means that every member stores every blob.
         self.directory = directory
         self.streams = Streams(seed)
         self.fallbacks: list[str] = []
         self.problems: list[str] = []
         master_key = {"SOS_MASTER_KEY": MASTER_KEY} if encrypts else {}
-        # With a number of replicas, only a comparison finds a file whose report was interrupted.
-        comparisons = {} if replicas is None else {"SOS_TEST_COMPARE_PERIOD_S": "15"}
+        # Without full replication, only a comparison finds a file whose report was interrupted.
+        comparisons = {"SOS_TEST_COMPARE_PERIOD_S": "15"} if replicas or erasure else {}
         environment = _ENVIRONMENT | master_key | comparisons
         self.cluster = Cluster(directory, count=count, environment=environment)
         self._encrypts = encrypts
@@ -163,8 +168,9 @@ class ChaosCluster:
 
     def make(self) -> None:
         """Create the network and the disks. Call ``remove`` even if this fails."""
+        points = [*CRASH_POINTS, *ERASURE_POINTS]
         for node in self.nodes:
-            failpoints = ";".join(f"{p}=kill@{self.failpoint_file(node, p)}" for p in CRASH_POINTS)
+            failpoints = ";".join(f"{p}=kill@{self.failpoint_file(node, p)}" for p in points)
             node.environment["SOS_FAILPOINTS"] = failpoints
             node.environment["SOS_TEST_CLOCK_FILE"] = str(self.clock_file(node))
         if self._has("wires"):

@@ -18,9 +18,11 @@ from pathlib import Path
 from typing import Final
 from urllib.parse import quote
 
+from sos.catalog.schema.model import Scheme
 from tests.chaos import final_checks, replication, verdict
 from tests.chaos.availability import WriteProbe
 from tests.chaos.cluster import CREDENTIALS, ChaosCluster, FaultRecord, NotFired
+from tests.chaos.erasure import LargeObjects, wait_converted
 from tests.chaos.load import MixedLoad, Recorder, position_of
 from tests.chaos.multi_key_clients import MultiKeyClients
 from tests.chaos.nemeses import NEMESES, Nemesis
@@ -64,6 +66,7 @@ class ChaosReport:
     proved: int = 0  # operations of `sos prove`, which also checks multipart uploads
     extensions: dict[str, int] = field(default_factory=dict)  # its checks of each extension
     reductions: dict[str, int] = field(default_factory=dict)  # checked against the write quorum
+    large_objects: Counter[str] = field(default_factory=Counter)  # requests, with erasure coding
     gaps_s: dict[str, list[float]] = field(default_factory=dict)
     recoveries_s: dict[str, list[float]] = field(default_factory=dict)
     phases_s: dict[str, float] = field(default_factory=dict)
@@ -92,6 +95,7 @@ class ChaosReport:
             "operations": self.operations_checked + self.proved,
             "extensions": self.extensions,
             "reductions": self.reductions,
+            "large_objects": self.large_objects,
             "leader_kills": self.faults["kill-leader"],
             "write_gap_s": {
                 f"p{p}": round(_percentile(gaps, p / 100), 2) for p in (50, 99, 100) if gaps
@@ -113,6 +117,8 @@ class ChaosReport:
         ]
         if self.reductions:
             found.append(f"replicas given up, checked against the write quorum: {self.reductions}")
+        if self.large_objects:
+            found.append(f"objects for erasure coding: {dict(self.large_objects)}")
         for what, measured in (
             ("write gap", self.gaps_s),
             ("writes resumed after", self.recoveries_s),
@@ -173,6 +179,7 @@ class ChaosRun:
         zones: int = 0,
         disks: int = 0,
         is_light: bool = False,
+        erasure: Scheme | None = None,
     ) -> None:
         self._is_light = is_light
         self._directory = directory
@@ -188,11 +195,12 @@ class ChaosRun:
         self._seed = seed
         self._bed = ChaosCluster(
             directory, count=nodes, seed=seed, syncs_ignored=syncs_ignored, encrypts=encrypts,
-            replicas=replicas, zones=zones, disks=disks,
+            replicas=replicas, zones=zones, disks=disks, erasure=erasure,
         )  # fmt: skip
         self._report = ChaosReport(
             seed=seed, nodes=nodes, seconds=seconds, problems=self._bed.problems
         )
+        self._large = LargeObjects(self._bed, seed, self._report.large_objects)
         self._nemeses = [n for n in map(NEMESES.__getitem__, kinds) if self._is_supported(n, nodes)]
 
     def _is_supported(self, nemesis: Nemesis, nodes: int) -> bool:
@@ -203,6 +211,11 @@ class ChaosRun:
             reasons.append("needs --replicas")
         if nemesis.needs_disks and not self._bed.has_blob_disks:
             reasons.append("needs --disks")
+        scheme = self._bed.erasure
+        if nemesis.needs_erasure and scheme is None:
+            reasons.append("needs --erasure")
+        if nemesis.needs_spare_node and scheme and scheme.total >= nodes:
+            reasons.append("needs more nodes than fragments")
         if reasons:
             self._report.skipped[nemesis.kind.name] = "; ".join(reasons)
         return not reasons
@@ -234,6 +247,8 @@ class ChaosRun:
             if bed.replicas is not None:
                 await replication.prepare(bed, BUCKET)
                 self._report.reductions = quorums.checked
+            if bed.erasure:
+                await self._large.prepare()
             has_proof = not (self._is_control or self._swaps)
             if has_proof:
                 await asyncio.to_thread(make_proof_bucket, bed.nodes[0])
@@ -259,6 +274,8 @@ class ChaosRun:
             watches = [asyncio.create_task(bed.watch())]
             if bed.replicas is not None:
                 watches.append(asyncio.create_task(quorums.run()))
+            if bed.erasure:
+                watches.append(asyncio.create_task(self._large.run()))
             is_whole = False
             try:
                 await asyncio.sleep(_FAULT_FREE_S)
@@ -415,6 +432,8 @@ class ChaosRun:
         problems = self._report.problems
         try:
             await self._bed.wait_in_sync(_IN_SYNC_S)
+            if self._bed.erasure:
+                await wait_converted(self._bed, self._bed.erasure)
             if not self._is_control:  # Its lost blobs would fail every scrub.
                 await self._bed.scrub(_IN_SYNC_S)
                 problems += await final_checks.status_is_true(self._bed)
@@ -445,6 +464,7 @@ class ChaosRun:
         """P1: read every key through every node. The nodes must agree, and the history must stay
         linearizable with these reads appended.
         """
+        await self._large.read_back()
         keys = sorted({key for op in recorder.ops for key in op.touched()})
         reads = await asyncio.gather(
             *(self._read_all(node, keys, recorder) for node in self._bed.nodes)

@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import Final
 
 from sos.blob.store.verify import Expected, ReplicaState, check_replica
+from sos.catalog.schema.model import BlobRecord, Fragment
 from sos.cluster.bootstrap.identity import read_identity
 from sos.host.disk import SystemDisk
 from sos.raft.log.journal import open_journal
@@ -58,7 +59,8 @@ def catalogs_agree(nodes: Sequence[TestNode]) -> Iterator[str]:
 
 def inventories_are_clean(nodes: Sequence[TestNode], replicas: int | None = None) -> Iterator[str]:
     """P12, P14: after garbage collection, each node holds exactly the blobs that its catalog gives
-    it, and each blob has exactly ``replicas`` replicas. None means one on every node.
+    it, and each blob has exactly ``replicas`` replicas. None means one on every node. An
+    encoded blob has each fragment on another member.
     """
     end = time.monotonic() + _CLEAN_S
     while found := [text for node in nodes for text in _inventory_problems(node, replicas)]:
@@ -71,13 +73,18 @@ def inventories_are_clean(nodes: Sequence[TestNode], replicas: int | None = None
 def _inventory_problems(node: TestNode, replicas: int | None) -> Iterator[str]:
     left = {bytes.fromhex(file.name) for file in replica_files(node)}
     records = referenced_blobs(node)
-    named = {record.blob for record in records}
-    if replicas is not None:
-        with catalog_view(node) as view:
-            members = {member.node for member in view.members()}
-        own = {member for member in members if member.startswith(f"{node.name}@")}
-        named = {record.blob for record in records if own.intersection(record.holders)}
-        counts = Counter(len(members.intersection(record.holders)) for record in records)
+    with catalog_view(node) as view:
+        members = {member.node for member in view.members()}
+    own = {member for member in members if member.startswith(f"{node.name}@")}
+    named = {record.blob for record in records if own.intersection(record.holders)}
+    for record in records:
+        if record.scheme and len(members.intersection(record.nodes)) != record.scheme.total:
+            yield f"clean: {node.name} lists a {record.scheme} blob on {record.nodes}"
+    replicated = [record for record in records if record.is_replicated]
+    if replicas is None:
+        named |= {record.blob for record in replicated}
+    else:
+        counts = Counter(len(members.intersection(record.holders)) for record in replicated)
         if set(counts) - {replicas}:
             yield f"clean: {node.name} counts these blobs by number of replicas: {dict(counts)}"
     temporary = temporary_files(node)
@@ -116,16 +123,28 @@ async def status_is_true(bed: ChaosCluster) -> list[str]:
 
 
 def _read_facts(bed: ChaosCluster) -> Facts:
-    files = {}
-    for record in referenced_blobs(bed.nodes[0]):
-        expected = Expected(blob_id=record.blob, size_bytes=record.size_bytes, crc64=record.crc64)
-        files[record.blob.hex()] = {
-            node.name
-            for node in bed.nodes
-            for directory in node.blob_directories
-            if check_replica(SystemDisk(), str(directory), expected).state is ReplicaState.SOUND
-        }
-    return Facts(files=files, zones=bed.zones, voters=set(bed.names), replicas=bed.replicas)
+    bodies = [record for record in referenced_blobs(bed.nodes[0]) if record.parent is None]
+    return Facts(
+        files={
+            record.blob.hex(): {
+                node.name
+                for node in bed.nodes
+                for file in record.fragments or [record]
+                if _is_intact(node, file)
+            }
+            for record in bodies
+        },
+        schemes={record.blob.hex(): record.scheme for record in bodies if record.scheme},
+        zones=bed.zones,
+        voters=set(bed.names),
+        replicas=bed.replicas,
+    )
+
+
+def _is_intact(node: TestNode, file: BlobRecord | Fragment) -> bool:
+    expected = Expected(blob_id=file.blob, size_bytes=file.size_bytes, crc64=file.crc64)
+    checked = (check_replica(SystemDisk(), str(path), expected) for path in node.blob_directories)
+    return any(one.state is ReplicaState.SOUND for one in checked)
 
 
 def directories_are_intact(nodes: Sequence[TestNode]) -> Iterator[str]:

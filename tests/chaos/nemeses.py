@@ -7,7 +7,7 @@ from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass
 from typing import Final
 
-from tests.chaos import disks, networks, processes, replication
+from tests.chaos import disks, erasure, networks, processes, replication
 from tests.chaos.cluster import ChaosCluster, FaultRecord
 from tests.support.faults.plan import Kind
 
@@ -35,6 +35,8 @@ class Nemesis:
     nodes_min: int = 3
     needs_replicas: bool = False
     needs_disks: bool = False
+    needs_erasure: bool = False
+    needs_spare_node: bool = False  # With erasure coding, more nodes than fragments.
     recovery_s: float | None = None
 
 
@@ -48,6 +50,8 @@ def _nemesis(
     nodes_min: int = 3,
     needs_replicas: bool = False,
     needs_disks: bool = False,
+    needs_erasure: bool = False,
+    needs_spare_node: bool = False,
     recovery_s: float | None = None,
 ) -> Nemesis:
     return Nemesis(
@@ -58,6 +62,8 @@ def _nemesis(
         nodes_min=nodes_min,
         needs_replicas=needs_replicas,
         needs_disks=needs_disks,
+        needs_erasure=needs_erasure,
+        needs_spare_node=needs_spare_node,
         recovery_s=recovery_s,
     )
 
@@ -113,7 +119,11 @@ _ALL: Final = (
     # moving data
     _nemesis("set-replicas", replication.replicas_changed, nodes_min=5, needs_replicas=True),
     _nemesis("long-outage", replication.long_outage, nodes_min=5, needs_replicas=True),
-    _nemesis("remove", replication.removed, nodes_min=5),
+    _nemesis("remove", replication.removed, nodes_min=4, needs_spare_node=True),
     _nemesis("compact", replication.compacted, hold_s=(0.0, 0.1)),
+    # erasure coding
+    _nemesis("set-erasure", erasure.scheme_changed, needs_erasure=True),
+    _nemesis("crash-encoder", erasure.encoder_crashed, needs_erasure=True),
+    _nemesis("rebuild", erasure.rebuilt_elsewhere, needs_erasure=True, needs_spare_node=True),
 )
 NEMESES: Final = {nemesis.kind.name: nemesis for nemesis in _ALL}

@@ -8,7 +8,7 @@ import resource
 import shutil
 import signal
 import socket
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Sequence
 from contextlib import ExitStack, asynccontextmanager, suppress
 from email.utils import parsedate_to_datetime
 from pathlib import Path
@@ -237,9 +237,11 @@ async def rolled(bed: ChaosCluster, record: FaultRecord) -> AsyncIterator[None]:
 
 
 @asynccontextmanager
-async def crashed_at_a_point(bed: ChaosCluster, record: FaultRecord) -> AsyncIterator[None]:
+async def crashed_at_a_point(
+    bed: ChaosCluster, record: FaultRecord, points: Sequence[str] = tuple(CRASH_POINTS)
+) -> AsyncIterator[None]:
     """Kill the first process that reaches a random failpoint on the write path."""
-    point = record.random.choice(list(CRASH_POINTS))
+    point = record.random.choice(points)
     async with bed.claimed(record.fault.target) as node:
         before = node.children()
         trigger = bed.failpoint_file(node, point)
@@ -257,7 +259,7 @@ async def crashed_at_a_point(bed: ChaosCluster, record: FaultRecord) -> AsyncIte
             trigger.unlink()
         record.hit(node.name)
         record.notes.append(point)
-        record.scenarios = CRASH_POINTS[point]
+        record.scenarios = CRASH_POINTS.get(point, ())
         if not is_alive(before["core"]):
             await bed.wait_ended(node, 10.0)
         try:

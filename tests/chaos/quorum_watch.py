@@ -37,7 +37,8 @@ class Sample:
 def read_sample(node: TestNode) -> Sample:
     with catalog_view(node) as view:
         members = frozenset(member.node for member in view.members())
-        holders = {row.blob: frozenset(row.holders) for row in view.blobs(limit=1_000_000)}
+        blobs = view.blobs(limit=1_000_000)
+        holders = {row.blob: frozenset(row.holders) for row in blobs if row.is_replicated}
         dropped_at = {
             blob: max(row.index for row in rows)
             for blob, listed in holders.items()

@@ -111,7 +111,8 @@ async def _wait_restored(bed: ChaosCluster, away: TestNode) -> None:
         return {
             record.blob
             for record in records
-            if sum(not holder.startswith(f"{away.name}@") for holder in record.holders) < replicas
+            if record.is_replicated
+            and sum(not holder.startswith(f"{away.name}@") for holder in record.holders) < replicas
         }
 
     affected = await find_short()

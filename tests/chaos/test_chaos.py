@@ -32,6 +32,7 @@ def _kinds() -> list[str]:
         for name, nemesis in NEMESES.items()
         if nemesis.nodes_min <= 3
         and not nemesis.needs_disks
+        and not nemesis.needs_erasure
         and not any(missing(need) for need in nemesis.needs)
     ]
     others = [name for name in able if name not in ALWAYS]
@@ -100,6 +101,20 @@ def test_three_replicas_on_five_nodes_survive_changes(tmp_path: Path) -> None:
     assert found == [], output[-4000:]
     assert figures["kinds"] == 3
     assert all(figures["reductions"].values())
+
+
+@pytest.mark.timeout(SECONDS + 480)
+@pytest.mark.long
+def test_encoded_objects_survive_faults(tmp_path: Path) -> None:
+    """P14, P31, P32: large objects stay readable, and in the end each has exactly its fragments."""
+    flags = ("--nodes", "4", "--erasure", "2+1", "--light", "--brief", "--minutes", "0")
+
+    _, output, figures = _run(tmp_path, *flags, "--faults", "set-erasure", "rebuild", "wipe", "rot")
+
+    found = [text for text in figures["found"] if not text.startswith("alive: no write for")]
+    assert found == [], output[-4000:]
+    assert figures["kinds"] == 4
+    assert figures["large_objects"]["read"]
 
 
 @pytest.mark.timeout(SECONDS + 240)

@@ -35,6 +35,6 @@ def test_snapshots_forks_and_rollbacks_survive_failovers():
 @pytest.mark.timeout(240)
 @pytest.mark.parametrize("seed", range(8))
 def test_snapshots_hold_in_random_configurations(seed):
-    report = run_seed(seed, snapshots=True)
+    report = run_seed(seed, snapshots=True, erasure="off")
 
     assert not report.violations, f"{report.violations[0]}\nreplay: {report.replay}"

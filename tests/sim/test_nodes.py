@@ -38,7 +38,8 @@ def test_no_promise_is_broken_by_whole_nodes() -> None:
     while time.process_time() < stop and seed < FIRST + SEEDS_MAX:
         # Races between clients need more load than most seeds draw.
         load = {} if seed % 4 else {"load": "medium", "seconds": 8.0}
-        report = run_seed(seed, snapshots=False, **load)  # See test_bucket_history.py.
+        # See test_bucket_history.py and test_erasure_faults.py for the pinned choices.
+        report = run_seed(seed, snapshots=False, erasure="off", **load)
         assert not report.violations, f"{report.violations[0]}\nreplay: {report.replay}"
         seed += 1
 
@@ -202,7 +203,7 @@ def test_node_simulation_is_deterministic() -> None:
     """Processes with different hash seeds produce the same trace for the same simulation seed."""
     program = (
         "from tests.support.node_sim.schedule import run_seed\n"
-        "print([run_seed(seed, disks=seed % 2 * 2, snapshots=False).digest "
+        "print([run_seed(seed, disks=seed % 2 * 2, snapshots=False, erasure='off').digest "
         "for seed in (3, 9, 70)])"
     )
     assert_one_trace(program)

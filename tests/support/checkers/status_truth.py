@@ -1,4 +1,4 @@
-"""P27: compares a node's status with the replicas that really exist.
+"""P27: compares a node's status with the replicas and fragments that really exist.
 
 The tolerance is found by trying every combination of failures. This module imports nothing from
 ``sos``, so that it cannot share a mistake with the product.
@@ -16,6 +16,7 @@ class Facts:
     """The state of a cluster whose nodes all run. Nodes are given by name."""
 
     files: Mapping[str, set[str]]  # For each live blob, the nodes that have an intact file.
+    schemes: Mapping[str, tuple[int, int]]  # K and M of each blob whose files are fragments.
     zones: Mapping[str, str]  # The zone of every node, or "" if it has none.
     voters: set[str]
     replicas: int | None  # None means one on every node.
@@ -24,13 +25,14 @@ class Facts:
         return self.zones[node] or f"node {node}"
 
     def shortfalls(self) -> Iterator[str]:
-        """Describe each blob that has too few replicas, or has them in too few zones."""
-        wanted = min(self.replicas or len(self.zones), len(self.zones))
-        wanted_zones = min(wanted, len(set(map(self.zone_of, self.zones))))
+        """Describe each blob that has too few files, or has them in too few zones."""
+        replicas = min(self.replicas or len(self.zones), len(self.zones))
         for blob, nodes in self.files.items():
+            wanted = sum(self.schemes[blob]) if blob in self.schemes else replicas
+            wanted_zones = min(wanted, len(set(map(self.zone_of, self.zones))))
             zones = set(map(self.zone_of, nodes))
             if len(nodes) < wanted:
-                yield f"blob {blob} is only on {sorted(nodes)}, and needs {wanted} replicas"
+                yield f"blob {blob} is only on {sorted(nodes)}, and needs {wanted} files"
             elif len(zones) < wanted_zones:
                 yield f"blob {blob} is only in {sorted(zones)}, and needs {wanted_zones} zones"
 
@@ -46,7 +48,8 @@ class Facts:
         return found
 
     def _keeps_blobs(self, failed: set[str]) -> bool:
-        return all(nodes - failed for nodes in self.files.values())
+        needed = {blob: data for blob, (data, _) in self.schemes.items()}
+        return all(len(nodes - failed) >= needed.get(blob, 1) for blob, nodes in self.files.items())
 
     def _keeps_majority(self, failed: set[str]) -> bool:
         return 2 * len(self.voters - failed) > len(self.voters)
@@ -72,7 +75,7 @@ def overstatements(status: Mapping, facts: Facts) -> Iterator[str]:
         if (stated := status["tolerance"][scope] or 0) > survived:
             yield f"{node} states a tolerance of {stated} for {scope}, but it is {survived}"
     if status["survives_disk_loss"] and not true["blobs"]:
-        yield f"{node} says that any disk may be lost, but a blob has no second replica"
+        yield f"{node} says that any disk may be lost, but a blob has no file to spare"
 
 
 def understatements(status: Mapping, facts: Facts) -> Iterator[str]:

@@ -7,8 +7,10 @@ the replay command and its line in the summary follow from that field.
 from __future__ import annotations
 
 import random
-from dataclasses import dataclass, field, fields
+from dataclasses import dataclass, field, fields, replace
 from typing import Any, Final
+
+from sos.catalog.schema.model import Scheme
 
 VOTERS_MIN: Final = 3
 _DRAWS_MAX: Final = 1000
@@ -55,6 +57,14 @@ class Configuration:
     crashes: bool = _choice("faults of processes, networks and clocks", {True: 6, False: 1})
     changes: bool = _choice("an operator changes members, roles and replicas", _HALF)
     destroys: str = _choice("what faults may destroy", {"replicas": 2, "disks": 4, "nothing": 1})
+    erasure: str = _choice(
+        "the first erasure scheme, which the operator may change during the faults",
+        {"off": 3, "2+1": 2, "2+2": 2, "3+1": 1, "3+2": 2},
+    )
+
+    @property
+    def scheme(self) -> Scheme | None:
+        return scheme_of(self.erasure)
 
     @property
     def replica_count(self) -> int | None:
@@ -68,6 +78,10 @@ class Configuration:
             return "there are more replicas than nodes"
         if self.replicas == 1 and self.destroys != "nothing":
             return "a single replica must not be destroyed"
+        if self.scheme and self.scheme.total > self.nodes:
+            return "there are more fragments than nodes"
+        if self.scheme and self.level == "kept":
+            return "erasure coding needs the newest level"
         return ""
 
 
@@ -77,7 +91,8 @@ CHOICES: Final = {choice.name: choice.metadata for choice in fields(Configuratio
 def draw_configuration(seed: int, **pinned: Any) -> Configuration:
     """Draw the choices that are not ``pinned``. Raises: ValueError if the pinned ones conflict.
 
-    Each choice has its own random stream, so a new choice does not change the others.
+    Each choice has its own random stream, so a new choice does not change the others. For the
+    same reason, the erasure scheme is drawn last, from those that fit.
     """
     streams = {name: random.Random(f"{seed}/choice/{name}") for name in CHOICES}
     conflicts = []
@@ -86,11 +101,23 @@ def draw_configuration(seed: int, **pinned: Any) -> Configuration:
         for name, stream in streams.items():
             weights = CHOICES[name]["weights"]
             (drawn[name],) = stream.choices(list(weights), list(weights.values()))
-        configuration = Configuration(**drawn | pinned)
+        configuration = Configuration(**drawn | {"erasure": "off"} | pinned)
         if not configuration.conflict():
-            return configuration
+            if "erasure" in pinned:
+                return configuration
+            return _with_scheme(configuration, streams["erasure"])
         conflicts.append(configuration.conflict())
     raise ValueError(max(conflicts, key=conflicts.count))
+
+
+def _with_scheme(plain: Configuration, stream: random.Random) -> Configuration:
+    weights = CHOICES["erasure"]["weights"]
+    fitting = [one for text in weights if not (one := replace(plain, erasure=text)).conflict()]
+    return stream.choices(fitting, [weights[one.erasure] for one in fitting])[0]
+
+
+def scheme_of(text: str) -> Scheme | None:
+    return None if text == "off" else Scheme(*map(int, text.split("+")))
 
 
 def flag_of(name: str) -> str:

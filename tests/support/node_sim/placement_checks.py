@@ -1,4 +1,4 @@
-"""Checks replica placement at each committed entry and each unlink.
+"""Checks the placement of replicas and fragments at each committed entry and each unlink.
 
 The checks compare the committed catalog with the simulated disks. They do not depend on which
 command changed a blob's holders.
@@ -33,6 +33,7 @@ class PlacementWatch(Watch):
         self.blobs = {}
         self.members = ()
         self.policy = FULL_REPLICATION
+        self.level = 0
         self._rows = {}
         self._index = 0
         self.deleted = set()  # The blobs that were live once.
@@ -52,12 +53,20 @@ class PlacementWatch(Watch):
     def staying(self):
         return {member.node for member in self.members if not member.leaving}
 
+    def bodies(self):
+        """Return the records of the replicated and the encoded blobs, without the fragments."""
+        return [record for record in self.blobs.values() if record.parent is None]
+
+    def files_of(self, record):
+        """Return the row of the replica or fragment that each listed node has of a blob."""
+        rows = [self.blobs.get(fragment.blob) for fragment in record.fragments] or [record]
+        return {node: row for row in rows if row is not None for node in row.holders}
+
     def good_holders(self, record):
-        """Return the listed members that have a durable replica which no fault has touched."""
-        listed = {member.node for member in self.members}.intersection(record.holders)
-        return {
-            node for node in listed if self._has_file(node, record) and node not in self._wiped_at
-        }
+        """Return the listed members that have a durable file which no fault has touched."""
+        members = {member.node for member in self.members} - self._wiped_at.keys()
+        files = self.files_of(record).items()
+        return {node for node, row in files if node in members and self._has_file(node, row)}
 
     def applied(self, machine, entry, results, chain):
         super().applied(machine, entry, results, chain)
@@ -69,12 +78,16 @@ class PlacementWatch(Watch):
         rows = dict(view.scan_rows(keys.BLOB, keys.BLOB))
         for row_key in self._rows.keys() - rows.keys():
             self.deleted.add(self.blobs.pop(row_key[keys.PREFIX_BYTES :]).blob)
+        self.level, changes = view.level(), []
         for row_key, stored in rows.items():
             if self._rows.get(row_key) != stored:
                 record = records.decode_blob(row_key, stored)
-                self._check_change(self.blobs.get(record.blob), record, entry)
+                changes.append((self.blobs.get(record.blob), record))
                 self.blobs[record.blob] = record
         self._rows = rows
+        for before, record in changes:
+            self._check_change(before, record, entry)
+        self._check_fragment_rows()
         listed = {member.node for member in self.members}
         for member in former:
             if member.leaving and member.node not in listed:
@@ -105,40 +118,80 @@ class PlacementWatch(Watch):
             self._world.count("replica_added", before is not None)
             if not self._has_file(node, record) and self._fault_time(node, record.blob) is None:
                 self._violated(record, f"lists {node}, which has no durable file")
-        if before is None:
+        if record.scheme is not None:
+            self._check_encoded(before, record, entry)
+        elif record.parent is None:
+            self._check_replicated(before, record, entry)
+
+    def _check_replicated(self, before, record, entry):
+        if before is None or before.scheme is not None:
+            self._world.count("blob_decoded", before is not None)
             # A later command of the same entry may have changed the policy.
             if not _changes_policy(entry):
                 self._check_quorum(record, "is committed", since_s=0.0)
             return
         listed = {member.node for member in self.members}
-        dropped = (former - set(record.holders)) & listed - _reported_lost(entry, record.blob)
+        unlisted = set(before.holders) - set(record.holders)
+        dropped = unlisted & listed - _reported_lost(entry, record.blob)
         if dropped:
             self._world.count("replica_dropped", len(dropped))
             if not _changes_policy(entry) and not _reported_lost(entry, record.blob):
                 cause = f"is dropped from {sorted(dropped)}"
                 self._check_quorum(record, cause, since_s=self._world.now - _VERIFIED_S)
 
+    def _check_encoded(self, before, record, entry):
+        """P31: fragments are on distinct members, and only a reported loss lowers their number."""
+        members = {member.node for member in self.members}
+        holders = [one.holder for one in record.fragments if one.holder in members]
+        if len(set(holders)) < len(holders):
+            self._violated(record, "has two fragments on one member")
+        if before.scheme == record.scheme:
+            wanted = sum(one.holder in members for one in before.fragments)
+            for old, new in zip(before.fragments, record.fragments, strict=True):
+                self._world.count("fragment_replaced", old.blob != new.blob)
+                if (old.size_bytes, old.crc64) != (new.size_bytes, new.crc64):
+                    self._violated(record, "gets a fragment with other bytes")
+        else:
+            wanted = record.scheme.total
+            self._world.count("blob_converted" if before.scheme else "blob_encoded")
+        lost = sum(bool(_reported_lost(entry, one.blob)) for one in record.fragments)
+        if len(holders) + lost < wanted:
+            self._violated(record, f"has {len(holders)} fragments on members, not {wanted}")
+
+    def _check_fragment_rows(self):
+        """P31: the fragments that have a row are exactly those that an encoded blob names."""
+        named = {row for record in self.blobs.values() for row in record.fragment_records()}
+        rows = {record for record in self.blobs.values() if record.parent is not None}
+        if differing := sorted(row.blob.hex() for row in named ^ rows):
+            self.fail("P31", f"at {self._index}, {differing[:3]} disagree with their parents")
+
     def _check_removal(self, node):
         self._world.count("member_drained")
-        for record in self.blobs.values():
-            if node in record.holders:
+        for record in self.bodies():
+            if node in record.nodes:
                 self._check_quorum(record, f"loses the member {node}", since_s=0.0)
 
     def _check_quorum(self, record, cause, *, since_s):
-        """P12: a write quorum holds the blob. A replica destroyed after ``since_s`` counts."""
+        """P12: a write quorum holds the blob. A file destroyed after ``since_s`` counts.
+
+        An encoded blob needs one fragment more than a read does.
+        """
         staying = self.staying()
         quorum = min((self.policy.replicas or len(self.members)) // 2 + 1, len(staying))
+        if record.scheme is not None:
+            quorum = record.scheme.data + 1
         counted = self.good_holders(record) & staying
-        for node in record.holders:
-            at = self._fault_time(node, record.blob)
+        for node, row in self.files_of(record).items():
+            at = self._fault_time(node, row.blob)
             if at is not None and at >= since_s:
                 counted.add(node)
         if len(counted) < quorum:
-            self._violated(record, f"{cause}, and has {len(counted)} replicas for quorum {quorum}")
+            self._violated(record, f"{cause}, and has {len(counted)} files for quorum {quorum}")
 
     def _violated(self, record, what):
-        where = f"at {self._index} with holders {record.holders}"
-        self.fail("P12", f"blob {record.blob.hex()} {where} {what}")
+        where = f"at {self._index} with holders {record.nodes}"
+        promise = "P12" if record.is_replicated else "P31"
+        self.fail(promise, f"blob {record.blob.hex()} {where} {what}")
 
     def _fault_time(self, node, blob):
         return self._wiped_at.get(node, self._damaged_at.get((blob, node)))
@@ -150,6 +203,11 @@ class PlacementWatch(Watch):
                 sizes = [len(one.durable) for one in files if id(one) not in self._damaged_files]
                 return file_bytes(record.size_bytes) in sizes
         return False
+
+
+def files_needed(record):
+    """Return how many of a blob's replicas or fragments a read needs."""
+    return record.scheme.data if record.scheme else 1
 
 
 def _commands(entry):

@@ -7,26 +7,32 @@ from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from typing import Final
+from unittest.mock import patch
 
 from sos.base.errors import SosError
+from sos.base.features import LEVEL_ERASURE
 from sos.blob.store.layout import blob_id_of_name
+from sos.catalog.schema.replicas import erasure_tables
+from sos.catalog.schema.replicas.erasure import SetErasure, SetErasureAge
 from sos.catalog.schema.replicas.placement import SetReplicas
 from sos.catalog.store.rebalancing import current_pass
 from sos.config.model import Config
 from tests.support.node_sim.cluster import Cluster
-from tests.support.node_sim.configuration import VOTERS_MIN, Configuration
+from tests.support.node_sim.configuration import CHOICES, VOTERS_MIN, Configuration, scheme_of
 from tests.support.node_sim.faults import Fault, Injector
 from tests.support.node_sim.forced_recovery import recover_without
-from tests.support.node_sim.placement_checks import PlacementWatch
+from tests.support.node_sim.placement_checks import PlacementWatch, files_needed
 from tests.support.node_sim.status import status
 
 ALL: Final = 0  # The amount of a ``set_replicas`` fault that selects full replication.
 # The kinds that are an operator's requests, and no faults.
 OPERATOR_KINDS: Final = frozenset(
-    {"set_replicas", "join_voter", "join_storage", "remove_member", "change_role"}
+    {"set_replicas", "set_erasure", "join_voter", "join_storage", "remove_member", "change_role"}
 )
 _ASK_S: Final = 0.5
 _JOINS_MAX: Final = 2
+_ENCODED_BYTES_MIN: Final = 17_000  # The smallest blob of the workloads.
+_ERASURE_AFTER_S: Final = 1
 _CHANGES: Final = {
     "set_replicas": 3,
     "join_voter": 0.7,
@@ -68,8 +74,27 @@ def draw_changes(seed: int, configuration: Configuration) -> list[Fault]:
     return changes
 
 
+def draw_schemes(seed: int, configuration: Configuration) -> list[Fault]:
+    """Draw the changes of the erasure scheme. ``other`` of each fault names the scheme."""
+    if configuration.scheme is None:
+        return []
+    draw = random.Random(f"{seed}/schemes")
+    texts, changes, last = CHOICES["erasure"]["weights"], [], configuration.erasure
+    fitting = [text for text in texts if not replace(configuration, erasure=text).conflict()]
+    times = [draw.uniform(0.0, configuration.seconds) for _ in range(draw.choice([0, 0, 1, 2, 2]))]
+    for at in sorted(times):
+        last = draw.choice([text for text in fitting if text != last])
+        changes.append(Fault(round(at, 3), "set_erasure", "leader", last))
+    return changes
+
+
+def encoding_small_blobs():
+    """Return a context that lowers the size from which blobs are encoded, to save CPU."""
+    return patch.object(erasure_tables, "ENCODED_BYTES_MIN", _ENCODED_BYTES_MIN)
+
+
 class PlacedCluster(Cluster):
-    """A cluster whose operator changes the number of replicas, and one member at a time."""
+    """A cluster whose operator changes the replicas, the scheme, and one member at a time."""
 
     watch_type = PlacementWatch
 
@@ -83,6 +108,7 @@ class PlacedCluster(Cluster):
         self.machines_made = voters
         self.lost_disk = None  # The blob disk that awaits its replacement.
         self.replicas = None  # What the operator wants.
+        self.erasure = None  # The wanted scheme. It is proposed once ``set_replicas`` was called.
         self.changing = None  # The machine that is being added, removed, promoted or demoted.
         self._is_setting = False
 
@@ -151,10 +177,19 @@ class PlacedCluster(Cluster):
 
     def _keep_setting(self):
         # This never ends, because a proposal of an earlier number can still commit.
-        if self.watch.policy.replicas != self.replicas and self.serving():
-            command = SetReplicas(replicas=self.replicas)
-            self.call(lambda cases: cases.sessions.internal().propose(command))
+        policy = self.watch.policy
+        if policy.replicas != self.replicas:
+            self._propose(SetReplicas(replicas=self.replicas))
+        if self.watch.level >= LEVEL_ERASURE:
+            if self.erasure and policy.erasure_after_s != _ERASURE_AFTER_S:
+                self._propose(SetErasureAge(after_s=_ERASURE_AFTER_S))
+            if policy.erasure != self.erasure:
+                self._propose(SetErasure(scheme=self.erasure))
         self.world.at(_ASK_S, self._keep_setting)
+
+    def _propose(self, command):
+        if self.serving():
+            self.call(lambda cases: cases.sessions.internal().propose(command))
 
     def listed_member(self, machine):
         """Return the committed entry of the machine's name, or None."""
@@ -182,13 +217,14 @@ class PlacedCluster(Cluster):
             self.changing is None
             and self.lost_disk is None
             and self.watch.policy.replicas == self.replicas
+            and self.watch.policy.erasure == self.erasure
             and self.is_serving()
             and self.watch.staying() == {machine.node_id for machine in machines}
             and all(machine.member is not None and not machine.is_leaving for machine in machines)
         )
 
     def is_whole(self):
-        """Return whether every change has ended, and every blob has exactly its replicas."""
+        """Return whether every change has ended, and every blob has exactly its files."""
         if self._unsettled() or not self.is_steady():
             return False
         return all(row["in_sync"] for row in status(self.leader())["members"])
@@ -199,7 +235,7 @@ class PlacedCluster(Cluster):
             return False
         with self.leader().store.view() as view:
             latest = current_pass(view)
-        return self.replicas is None or latest is None or latest.after is None
+        return not (self.replicas or self.erasure) or latest is None or latest.after is None
 
     def describe_state(self):
         return f"{self._unsettled()}; {self.watch.policy}; {super().describe_state()}"
@@ -210,13 +246,21 @@ class PlacedCluster(Cluster):
             return f"the change of {self.changing.name} has not ended"
         if watch.policy.replicas != self.replicas:
             return f"replicas is not {self.replicas}"
-        staying = watch.staying()
+        if watch.policy.erasure != self.erasure:
+            return f"erasure is not {self.erasure}"
         wrong = [
-            f"{record.blob.hex()} on {record.holders}"
-            for record in watch.blobs.values()
-            if len(staying.intersection(record.holders)) != (self.replicas or len(staying))
+            f"{record.blob.hex()} as {record.scheme or 'replicas'} on {record.nodes}"
+            for record in watch.bodies()
+            if not self._is_settled(record)
         ]
-        return f"{len(wrong)} blobs have too few or too many replicas: {wrong[:2]}" if wrong else ""
+        return f"{len(wrong)} blobs have the wrong files: {wrong[:2]}" if wrong else ""
+
+    def _is_settled(self, record):
+        staying = self.watch.staying()
+        is_encoded = record.size_bytes >= _ENCODED_BYTES_MIN and not record.is_exempt
+        scheme = self.erasure if is_encoded else None
+        wanted = scheme.total if scheme else self.replicas or len(staying)
+        return record.scheme == scheme and len(staying.intersection(record.nodes)) == wanted
 
 
 class PlacementInjector(Injector):
@@ -225,7 +269,7 @@ class PlacementInjector(Injector):
     def __init__(self, cluster):
         super().__init__(cluster)
         self._destroys = cluster.configuration.destroys
-        self._damaged = set()  # The blobs with a bad replica. Each gets at most one.
+        self._damaged = set()  # The blobs with a bad replica or fragment. Each gets at most one.
 
     def inject(self, fault):
         if fault.target == "leader" or fault.target in self._cluster.machines:
@@ -235,6 +279,13 @@ class PlacementInjector(Injector):
         replicas = int(fault.amount) or None
         if replicas != 1 or self._destroys == "nothing":
             self._cluster.set_replicas(replicas)
+
+    def _set_erasure(self, machine, fault):
+        scheme = scheme_of(fault.other)
+        cluster = self._cluster
+        staying = [one for one in cluster.machines.values() if one is not cluster.changing]
+        if scheme is None or scheme.total <= len(staying):
+            cluster.erasure = scheme
 
     def _stay_away(self, machine, fault):
         self._isolate(machine, fault)
@@ -254,7 +305,8 @@ class PlacementInjector(Injector):
 
     def _remove_member(self, machine, fault):
         cluster = self._cluster
-        members_min = cluster.configuration.replica_count or 0
+        fragments = cluster.erasure.total if cluster.erasure else 0
+        members_min = max(cluster.configuration.replica_count or 0, fragments)
         if self._may_change(machine) and len(cluster.machines) > members_min:
             machine.is_leaving = True
             cluster.request(
@@ -267,7 +319,7 @@ class PlacementInjector(Injector):
     def _replace_member(self, machine, fault):
         """Replace a voter of a fully replicated cluster, or else only remove the member."""
         chosen = self._cluster.configuration
-        if chosen.changes or chosen.storage_nodes or chosen.replica_count:
+        if chosen.changes or chosen.storage_nodes or chosen.replica_count or chosen.scheme:
             self._remove_member(machine, fault)
         elif self._cluster.is_steady():
             super()._replace_member(machine, fault)
@@ -326,7 +378,9 @@ class PlacementInjector(Injector):
 
     def _hold_every_blob(self, nodes):
         watch = self._cluster.watch
-        return all(watch.good_holders(record) & nodes for record in watch.blobs.values())
+        return all(
+            len(watch.good_holders(one) & nodes) >= files_needed(one) for one in watch.bodies()
+        )
 
     def _lose_data_directory(self, machine, fault):
         if self._may_lose(machine):
@@ -370,24 +424,25 @@ class PlacementInjector(Injector):
             super()._damage_log(machine, fault)
 
     def _rot(self, machine, fault):
-        """Flip a bit in one replica of a blob that has another good one, or delete the replica."""
+        """Flip a bit in a replica or fragment that its blob can spare, or delete the file."""
         watch, dice = self._cluster.watch, self._world.disk
         if self._destroys != "replicas":
             return
-        blobs = [
-            blob
-            for blob, record in watch.blobs.items()
-            if blob.hex() not in self._damaged
+        records = [
+            record
+            for record in watch.bodies()
+            if record.blob not in self._damaged
             and machine.node_id in (good := watch.good_holders(record) & watch.staying())
-            and len(good) > 1
+            and len(good) > files_needed(record)
         ]
-        if not blobs:
+        if not records:
             return
-        blob = dice.choice(blobs)
+        record = dice.choice(records)
+        blob = watch.files_of(record)[machine.node_id].blob
         path = next(iter(machine.durable_files(blob)))
-        self._damaged.add(blob.hex())
+        self._damaged.add(record.blob)
         watch.note_damage(machine, blob)
-        self._world.count("blob_damaged")
+        self._world.count("fragment_damaged" if record.scheme else "blob_damaged")
         if dice.random() < 0.3:
             machine.disk.lose_file(path)
         else:

@@ -26,6 +26,7 @@ from sos.catalog.rules import multipart
 from sos.catalog.schema.commands import RaiseLevel, SetVersioning
 from sos.catalog.schema.feed.changes import KEEP_MAX_S, SetFeed
 from sos.catalog.schema.model import AccessKeyId, Stored, Versioning
+from sos.catalog.schema.replicas.erasure import SetBucketErasure
 from sos.catalog.schema.replicas.placement import SetAwayTime
 from sos.catalog.schema.results import Done, Transacted
 from sos.cluster import ticker
@@ -45,6 +46,8 @@ from tests.support.node_sim.placement_faults import (
     PlacedCluster,
     PlacementInjector,
     draw_changes,
+    draw_schemes,
+    encoding_small_blobs,
 )
 from tests.support.node_sim.status_checks import check_status
 from tests.support.node_sim.workloads.bank import BANK, Bank, Turn
@@ -236,7 +239,8 @@ def _draw_schedule(seed: int, chosen: Configuration) -> list[Fault]:
     crashes = draw_faults(seed, chosen.nodes, chosen.seconds) if chosen.crashes else []
     if chosen.load == "light":  # The full rate would leave its few writes no time to succeed.
         crashes = crashes[::2]
-    return sorted([*draw_changes(seed, chosen), *crashes], key=lambda fault: fault.at)
+    changes = [*draw_changes(seed, chosen), *draw_schemes(seed, chosen)]
+    return sorted([*changes, *crashes], key=lambda fault: fault.at)
 
 
 @contextmanager
@@ -258,6 +262,8 @@ def _adjusting_constants(chosen: Configuration) -> Iterator[None]:
             stack.enter_context(patch.object(*change))
         if chosen.snapshots:
             stack.enter_context(small_batches())
+        if chosen.scheme:
+            stack.enter_context(encoding_small_blobs())
         yield
 
 
@@ -311,13 +317,14 @@ def _start_load(cluster: PlacedCluster, *, is_calm: bool) -> tuple[Clients, list
         buckets += (PAST,)
     for bucket in (*buckets, COLD):
         _create_bucket(cluster, bucket)
-    if chosen.replica_count or chosen.changes:
+    if chosen.replica_count or chosen.changes or chosen.scheme:
         _make(cluster, partial(_propose, SetAwayTime(away_s=chosen.repair_after)))
     if world.load.random() < 0.5:  # Otherwise the cold objects begin with surplus replicas.
         cluster.set_replicas(chosen.replica_count)
-    for number in range(load.cold_objects):
-        _make(cluster, partial(put_cold, number))
+    _put_cold_objects(cluster, load.cold_objects)
     cluster.set_replicas(chosen.replica_count)
+    if chosen.level == "newest":
+        cluster.erasure = chosen.scheme
     bank = Bank(world, is_encrypted=chosen.encryption)
     if chosen.transactions:
         _make(cluster, bank.open)
@@ -337,6 +344,15 @@ def _start_load(cluster: PlacedCluster, *, is_calm: bool) -> tuple[Clients, list
     if chosen.feed:
         checks += [FeedConsumer(clients, world, bucket).check for bucket in buckets]
     return clients, checks
+
+
+def _put_cold_objects(cluster: PlacedCluster, count: int) -> None:
+    """Write the cold objects. The first is exempt from erasure coding, if the level allows it."""
+    chosen = cluster.configuration
+    for number in range(count):
+        if chosen.scheme and chosen.level == "newest" and number <= 1:
+            _make(cluster, partial(_propose, SetBucketErasure(bucket=COLD, is_exempt=number == 0)))
+        _make(cluster, partial(put_cold, number))
 
 
 def _create_bucket(cluster: PlacedCluster, bucket: str) -> None:
@@ -386,6 +402,7 @@ def _inject(cluster: PlacedCluster, clients: Clients, faults: Sequence[Fault]) -
     for fault in faults:
         world.at(fault.at, partial(injector.inject, fault))
     if chosen.level == "raised":
+        cluster.erasure = chosen.scheme
         world.at(world.schedule.uniform(0.0, chosen.seconds), partial(_raise_level, cluster))
     cluster.keep_up(lambda: world.process.uniform(0.1, _RESTART_S))
     world.run_for(chosen.seconds)

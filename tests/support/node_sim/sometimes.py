@@ -53,6 +53,12 @@ EXPECTED: Final[tuple[str, ...]] = (
     "bucket_forked",
     "read_during_task",
     "past_read",
+    "blob_encoded",
+    "blob_converted",
+    "blob_decoded",
+    "fragment_damaged",
+    "fragment_replaced",
+    "read_across_conversion",
     "status_checked",
 )
 

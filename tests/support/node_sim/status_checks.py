@@ -66,12 +66,18 @@ def _compare(cluster) -> tuple[list[str], list[str]]:
 
 
 def _read_facts(cluster) -> Facts:
-    machines = cluster.machines.values()
+    machines, bodies = cluster.machines.values(), cluster.watch.bodies()
     return Facts(
         files={
-            blob.hex(): {machine.name for machine in machines if _is_intact(machine, record)}
-            for blob, record in cluster.watch.blobs.items()
+            record.blob.hex(): {
+                machine.name
+                for machine in machines
+                for file in record.fragments or [record]
+                if _is_intact(machine, file)
+            }
+            for record in bodies
         },
+        schemes={record.blob.hex(): record.scheme for record in bodies if record.scheme},
         zones={machine.name: machine.config.node.zone for machine in machines},
         voters={member.name for member in cluster.watch.members if member.is_voter},
         replicas=cluster.replicas,

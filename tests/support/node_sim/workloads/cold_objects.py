@@ -70,7 +70,7 @@ class ColdReader:
     async def _read(self, gateway, number, pause_s):
         cases, watch = gateway.cases, self._cluster.watch
         found = await cases.reader.find(cases.sessions.internal(), _target(number), with_body=True)
-        holders = watch.blobs[found.record.blob].holders
+        before = watch.blobs[found.record.blob]
         await asyncio.sleep(pause_s)
         try:
             await self._read_body(cases, found, number, pause_s / 2)
@@ -79,8 +79,9 @@ class ColdReader:
             if self._is_calm and self._cluster.listed_member(gateway.machine) is not None:
                 watch.fail("P1", f"cold object {number} is unavailable without a fault: {error}")
             return
-        is_stale = not set(holders) <= set(watch.blobs[found.record.blob].holders)
-        self._cluster.world.count("read_across_drop", is_stale)
+        after, count = watch.blobs[found.record.blob], self._cluster.world.count
+        count("read_across_drop", not set(before.holders) <= set(after.holders))
+        count("read_across_conversion", before.scheme != after.scheme)
 
     async def _read_body(self, cases, found, number, pause_s):
         found, read = cases.reader.unlock(found, None), b""
