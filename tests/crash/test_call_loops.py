@@ -26,6 +26,19 @@ def test_nothing_is_lost_whichever_call_fails(path: str, every: int, kind: str) 
         run_path(path, call, kind)
 
 
+@pytest.mark.long
+@pytest.mark.timeout(480)
+@pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.parametrize("path", ["encode", "rebuild", "decode"])
+def test_erasure_coding_completes_whichever_call_fails(path: str, kind: str) -> None:
+    """P1, P31: only durable files are committed, and the work resumes after the fault."""
+    calls = sample(path, 128)
+
+    assert len(calls) >= 8
+    for call in calls:
+        run_path(path, call, kind)
+
+
 @pytest.mark.parametrize("kind", WRITE_KINDS)
 @pytest.mark.long_except("short")
 def test_incomplete_write_call_loses_nothing(kind: str) -> None:

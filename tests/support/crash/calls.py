@@ -14,8 +14,17 @@ from functools import partial
 from typing import Any, Final
 
 from sos.base.errors import Unavailable
+from sos.base.limits import MIB
 from sos.blob.store.layout import FAN_OUT
-from sos.catalog.schema.model import ALWAYS, AccessKeyId, Stored, StoredHeaders, WriteCondition
+from sos.catalog.schema.model import (
+    ALWAYS,
+    AccessKeyId,
+    Scheme,
+    Stored,
+    StoredHeaders,
+    WriteCondition,
+)
+from sos.catalog.schema.replicas.erasure import SetErasure, SetErasureAge
 from sos.catalog.schema.results import Rejection
 from sos.service.requests import ObjectRef, PutRequest
 from sos.service.services import Services
@@ -23,6 +32,7 @@ from tests.support.crash.uploads import upload
 from tests.support.faults.simdisk import ANY_CHANGE
 from tests.support.node_sim.cluster import ACCESS_KEY, Cluster
 from tests.support.node_sim.machine import Machine
+from tests.support.node_sim.placement_checks import PlacementWatch
 from tests.support.node_sim.schedule import capturing_logs
 from tests.support.node_sim.workloads.clients import BUCKET, Body, body_of, etag_of
 
@@ -43,6 +53,11 @@ class Path:
     act: Callable[[Run], None]
     prepare: Callable[[Run], None] = lambda _: None  # Runs before the fault is armed.
     is_first_start: bool = False
+    cluster_type: type[Cluster] = Cluster
+
+
+class _FragmentCluster(Cluster):
+    watch_type = PlacementWatch  # Checks that each fragment is durable when it is committed.
 
 
 class Run:
@@ -223,6 +238,45 @@ def _segments(run: Run) -> None:
         run.put(f"inline-{number % 3}", 5_000)
 
 
+def _put_large(run: Run) -> None:
+    run.ask(lambda cases: cases.sessions.internal().propose(SetErasureAge(after_s=1)))
+    run.put("large", MIB + 1)
+    run.until(run.cluster.is_whole)
+
+
+def _convert(run: Run, scheme: Scheme | None) -> None:
+    """Set the scheme, and wait until every node has a file in it and the old files are gone."""
+    watch = run.cluster.watch
+    while watch.policy.erasure != scheme:
+        run.ask(lambda cases: cases.sessions.internal().propose(SetErasure(scheme=scheme)))
+
+    def is_converted() -> bool:
+        (record,) = watch.bodies()
+        return record.scheme == scheme and len(watch.good_holders(record)) == len(watch.machines)
+
+    run.until(is_converted)
+    run.cluster.world.run_for(6.0)
+
+
+_encode = partial(_convert, scheme=Scheme(2, 1))
+
+
+def _put_encoded(run: Run) -> None:
+    _put_large(run)
+    _encode(run)
+
+
+def _lose_fragment(run: Run) -> None:
+    _put_encoded(run)
+    machine, watch = run.machine, run.cluster.watch
+    (record,) = watch.bodies()
+    (path,) = machine.durable_files(watch.files_of(record)[machine.node_id].blob)
+    machine.disk.lose_file(path)
+    machine.member.replication.inventory_generation.advance()
+
+
+_erasure_path = partial(Path, nodes=3, node="n1", cluster_type=_FragmentCluster)
+
 PATHS: Final = {
     "first_start": Path(nodes=1, node="n1", act=lambda run: None, is_first_start=True),
     "first_start_of_three": Path(nodes=3, node="n2", act=lambda run: None, is_first_start=True),
@@ -236,6 +290,9 @@ PATHS: Final = {
     "segments": Path(nodes=3, node="n2", act=_segments),
     "install": Path(nodes=3, node="n3", act=lambda run: None, prepare=_fall_behind),
     "member": Path(nodes=3, node="n3", act=lambda run: None, prepare=_lose_disk),
+    "encode": _erasure_path(act=_encode, prepare=_put_large),
+    "rebuild": _erasure_path(act=_encode, prepare=_lose_fragment),
+    "decode": _erasure_path(act=partial(_convert, scheme=None), prepare=_put_encoded),
 }
 
 
@@ -246,7 +303,7 @@ def run_path(name: str, call: int, kind: str) -> list[tuple[str, str]]:
     if a promise is violated or the cluster does not recover.
     """
     path = PATHS[name]
-    run = Run(path)
+    run = Run(path, cluster_type=path.cluster_type)
     with capturing_logs(run.cluster):
         try:
             if not path.is_first_start:

@@ -17,8 +17,18 @@ from contextlib import AbstractContextManager, nullcontext
 from pathlib import Path
 from typing import Any, cast
 
+from sos.catalog.schema import keys, records
 from sos.catalog.schema.commands import ReportHolders
-from sos.catalog.schema.model import AccessKeyId, BlobBody, Stored, StoredHeaders, WriteCondition
+from sos.catalog.schema.model import (
+    AccessKeyId,
+    BlobBody,
+    BlobRecord,
+    Scheme,
+    Stored,
+    StoredHeaders,
+    WriteCondition,
+)
+from sos.catalog.schema.replicas.erasure import SetErasure, SetErasureAge
 from sos.catalog.store.apply import Entry
 from sos.host.disk import SystemDisk
 from sos.raft import messages as m
@@ -30,6 +40,7 @@ from tests.support.node_sim.checks import Watch
 from tests.support.node_sim.cluster import ACCESS_KEY, Cluster
 from tests.support.node_sim.machine import Machine
 from tests.support.node_sim.workloads.clients import Body, body_of
+from tests.support.raft_sim.world import World
 
 BUCKET = "bucket"
 _HEADERS = StoredHeaders()
@@ -38,6 +49,11 @@ _HEADERS = StoredHeaders()
 def mark(*words: object) -> None:
     """Print a marker line, which appears among the recorded calls."""
     os.write(1, (" ".join(map(str, words)) + "\n").encode())
+
+
+def _mark_named(file: BlobBody | BlobRecord) -> None:
+    holders = [node.partition("@")[0] for node in file.holders]
+    mark("named", file.blob.hex(), file.size_bytes, *holders)
 
 
 class HardDisk(SystemDisk):
@@ -74,6 +90,11 @@ class RealMachine(Machine):
 class MarkerWatch(Watch):
     """Prints a marker for each promise at the moment when a node sends it."""
 
+    def __init__(self, world: World) -> None:
+        super().__init__(world)
+        self.encoded: set[bytes] = set()  # The ids of the encoded blobs.
+        self._index = 0
+
     def opened(self, machine: Machine) -> None:
         mark("formed", machine.name, machine.node_id)
 
@@ -82,13 +103,24 @@ class MarkerWatch(Watch):
     ) -> None:
         mark("applied", machine.name, entry.index, chain.hex())
         super().applied(machine, entry, results, chain)
+        if entry.index > self._index:
+            self._index = entry.index
+            self._mark_conversions(machine)
+
+    def _mark_conversions(self, machine: Machine) -> None:
+        """Name the files of each blob that the entry has encoded or decoded."""
+        for row in machine.store.open_rows().scan_rows(keys.BLOB, keys.BLOB):
+            record = records.decode_blob(*row)
+            if (record.scheme is not None) != (record.blob in self.encoded):
+                self.encoded ^= {record.blob}
+                for file in record.fragment_records() or [record]:
+                    _mark_named(file)
 
     def _check_durable(self, entry: Entry, majority: int) -> None:
         """Do nothing, because recovery from the crash states checks durability."""
 
     def _check_blob(self, body: BlobBody, majority: int, index: int) -> None:
-        holders = [node.partition("@")[0] for node in body.holders]
-        mark("named", body.blob.hex(), body.size_bytes, *holders)
+        _mark_named(body)
 
     def _check_report(self, report: ReportHolders) -> None:
         for blob in report.gained:
@@ -166,12 +198,29 @@ class WritePaths:
         mark("path", "install", "n3", "n1")
         cluster.machines["n3"].start()
         self._until(cluster.is_whole)
+        self._encode_and_decode()
         mark("path", "members", "n1")
         cluster.machines["n3"].wipe()
         mark("wiped", "n3")
         cluster.machines["n3"].start()
         self._until(cluster.is_whole)
         mark("path", "end")
+
+    def _encode_and_decode(self) -> None:
+        cluster = self.cluster
+        mark("path", "put")
+        self._put("n1", "large", 1_170_000)
+        self._propose(SetErasureAge(after_s=1))
+        mark("path", "erasure", "n1", "n2", "n3")
+        self._propose(SetErasure(scheme=Scheme(2, 1)))
+        self._until(lambda: bool(cluster.watch.encoded))
+        cluster.world.run_for(6.0)  # The replicas are unlinked.
+        self._propose(SetErasure(scheme=None))
+        self._until(lambda: not cluster.watch.encoded and cluster.is_whole())
+        self._delete("n1", "large")
+
+    def _propose(self, command: Any) -> None:
+        self._ask("n1", lambda cases: cases.sessions.internal().propose(command))
 
     def _until(self, condition: Callable[[], bool]) -> None:
         assert self.cluster.world.wait_for(condition, 120.0), self.cluster.describe_state()

@@ -1,0 +1,74 @@
+"""Erasure coding in the node simulation, with its checks of placement, reads and the status."""
+
+import pytest
+
+from tests.support.node_sim.faults import Fault
+from tests.support.node_sim.schedule import run_plain, run_seed
+from tests.support.raft_sim.traces import assert_one_trace
+
+_QUICK = {"erasure": "2+1", "seconds": 3.0, "load": "light", "timers": "short"}
+# Each case has its choices, its faults, and the events that they must cause.
+_CASES = {
+    "rot": (
+        {},
+        [Fault(0.1 * number, "rot", f"n{number % 3 + 1}") for number in range(1, 6)],
+        ("fragment_damaged", "fragment_replaced"),
+    ),
+    "wipe": (
+        {"destroys": "disks", "replicas": 2},
+        [Fault(0.5, "lose_disk", "leader")],
+        ("disk_lost", "fragment_replaced"),
+    ),
+    "off": (
+        {"encryption": True},
+        [Fault(1.0, "set_erasure", "leader", "off"), Fault(2.5, "power_cut", "n2")],
+        ("blob_decoded",),
+    ),
+    "convert": (
+        {"nodes": 4, "zones": 2},
+        [Fault(1.0, "set_erasure", "leader", "2+2"), Fault(2.0, "blackout", "n1")],
+        ("blob_converted",),
+    ),
+    "remove": (
+        {"nodes": 4, "changes": True},
+        [Fault(0.5, "remove_member", "n2")],
+        ("member_drained", "fragment_replaced"),
+    ),
+    "recover": (
+        {"destroys": "disks"},
+        [Fault(0.5, "recover", "n1")],
+        ("recovered", "fragment_replaced"),
+    ),
+    "upgrade": ({"level": "raised"}, [], ("level_raised", "blob_encoded")),
+}
+
+
+@pytest.mark.timeout(240)
+@pytest.mark.parametrize("case", _CASES)
+@pytest.mark.long_except("rot", "wipe", "off", "remove")
+def test_encoded_blobs_survive_a_fault_and_settle(case):
+    """P14 P27 P31 P32: objects stay readable, and in the end each has exactly its files."""
+    choices, faults, events = _CASES[case]
+
+    report = run_plain(1, faults=faults, **_QUICK, **choices)
+
+    assert not report.violations, str(report.violations[0])
+    assert [event for event in events if not report.counts[event]] == []
+
+
+@pytest.mark.long
+@pytest.mark.timeout(240)
+@pytest.mark.parametrize(("seed", "scheme"), list(enumerate(["2+1", "2+1", "2+2", "3+1", "3+2"])))
+def test_erasure_coding_holds_in_random_configurations(seed, scheme):
+    report = run_seed(seed, erasure=scheme)
+
+    assert not report.violations, f"{report.violations[0]}\nreplay: {report.replay}"
+
+
+@pytest.mark.long
+@pytest.mark.timeout(240)
+def test_simulation_of_erasure_coding_is_deterministic():
+    assert_one_trace(
+        "from tests.support.node_sim.schedule import run_seed\n"
+        "print([run_seed(1, erasure='2+1', nodes=4).digest])"
+    )
