@@ -14,7 +14,6 @@ from functools import partial
 from typing import Any, Final
 
 from sos.base.errors import Unavailable
-from sos.base.limits import MIB
 from sos.blob.store.layout import FAN_OUT
 from sos.catalog.schema.model import (
     ALWAYS,
@@ -40,6 +39,7 @@ KINDS: Final = ("kill", "power", "eio", "enospc")
 WRITE_KINDS: Final = ("short", "eagain")  # Faults that apply only to write calls.
 _NEVER: Final = 1 << 40
 _WAIT_S: Final = 90.0
+_LARGE_BYTES: Final = 30_001  # Also the size from which blobs are encoded.
 _HEADERS: Final = StoredHeaders()
 _KEY: Final = AccessKeyId(ACCESS_KEY)
 
@@ -240,15 +240,16 @@ def _segments(run: Run) -> None:
 
 def _put_large(run: Run) -> None:
     run.ask(lambda cases: cases.sessions.internal().propose(SetErasureAge(after_s=1)))
-    run.put("large", MIB + 1)
+    run.put("large", _LARGE_BYTES)
     run.until(run.cluster.is_whole)
 
 
 def _convert(run: Run, scheme: Scheme | None) -> None:
     """Set the scheme, and wait until every node has a file in it and the old files are gone."""
     watch = run.cluster.watch
+    command = SetErasure(scheme=scheme, min_bytes=_LARGE_BYTES)
     while watch.policy.erasure != scheme:
-        run.ask(lambda cases: cases.sessions.internal().propose(SetErasure(scheme=scheme)))
+        run.ask(lambda cases: cases.sessions.internal().propose(command))
 
     def is_converted() -> bool:
         (record,) = watch.bodies()

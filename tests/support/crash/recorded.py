@@ -208,11 +208,10 @@ class WritePaths:
 
     def _encode_and_decode(self) -> None:
         cluster = self.cluster
-        mark("path", "put")
-        self._put("n1", "large", 1_170_000)
+        self._put("n1", "large", 40_000)
         self._propose(SetErasureAge(after_s=1))
         mark("path", "erasure", "n1", "n2", "n3")
-        self._propose(SetErasure(scheme=Scheme(2, 1)))
+        self._propose(SetErasure(scheme=Scheme(2, 1), min_bytes=30_000))
         self._until(lambda: bool(cluster.watch.encoded))
         cluster.world.run_for(6.0)  # The replicas are unlinked.
         self._propose(SetErasure(scheme=None))

@@ -7,12 +7,10 @@ from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from typing import Final
-from unittest.mock import patch
 
 from sos.base.errors import SosError
 from sos.base.features import LEVEL_ERASURE
 from sos.blob.store.layout import blob_id_of_name
-from sos.catalog.schema.replicas import erasure_tables
 from sos.catalog.schema.replicas.erasure import SetErasure, SetErasureAge
 from sos.catalog.schema.replicas.placement import SetReplicas
 from sos.catalog.store.rebalancing import current_pass
@@ -31,7 +29,7 @@ OPERATOR_KINDS: Final = frozenset(
 )
 _ASK_S: Final = 0.5
 _JOINS_MAX: Final = 2
-_ENCODED_BYTES_MIN: Final = 17_000  # The smallest blob of the workloads.
+_ENCODED_BYTES_MIN: Final = 17_000  # The smallest blob of the workloads. 1 MiB would cost more CPU.
 _ERASURE_AFTER_S: Final = 1
 _CHANGES: Final = {
     "set_replicas": 3,
@@ -86,11 +84,6 @@ def draw_schemes(seed: int, configuration: Configuration) -> list[Fault]:
         last = draw.choice([text for text in fitting if text != last])
         changes.append(Fault(round(at, 3), "set_erasure", "leader", last))
     return changes
-
-
-def encoding_small_blobs():
-    """Return a context that lowers the size from which blobs are encoded, to save CPU."""
-    return patch.object(erasure_tables, "ENCODED_BYTES_MIN", _ENCODED_BYTES_MIN)
 
 
 class PlacedCluster(Cluster):
@@ -184,7 +177,7 @@ class PlacedCluster(Cluster):
             if self.erasure and policy.erasure_after_s != _ERASURE_AFTER_S:
                 self._propose(SetErasureAge(after_s=_ERASURE_AFTER_S))
             if policy.erasure != self.erasure:
-                self._propose(SetErasure(scheme=self.erasure))
+                self._propose(SetErasure(scheme=self.erasure, min_bytes=_ENCODED_BYTES_MIN))
         self.world.at(_ASK_S, self._keep_setting)
 
     def _propose(self, command):

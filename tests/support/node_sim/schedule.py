@@ -47,7 +47,6 @@ from tests.support.node_sim.placement_faults import (
     PlacementInjector,
     draw_changes,
     draw_schemes,
-    encoding_small_blobs,
 )
 from tests.support.node_sim.status_checks import check_status
 from tests.support.node_sim.workloads.bank import BANK, Bank, Turn
@@ -262,8 +261,6 @@ def _adjusting_constants(chosen: Configuration) -> Iterator[None]:
             stack.enter_context(patch.object(*change))
         if chosen.snapshots:
             stack.enter_context(small_batches())
-        if chosen.scheme:
-            stack.enter_context(encoding_small_blobs())
         yield
 
 
