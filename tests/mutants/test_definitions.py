@@ -36,14 +36,15 @@ _REQUIRED_LAYERS = {
     range(81, 83): [_CRASH],
     range(83, 85): [_CLUSTER],
     range(85, 90): [_SIM],
-    range(90, 102): [_UNIT],
+    range(90, 108): [_UNIT],
+    range(108, 114): [_SIM],
 }
 
 each_mutant = pytest.mark.parametrize("mutant", MUTANTS, ids=lambda mutant: mutant.name)
 
 
 def test_mutants_are_numbered_without_gaps():
-    assert [mutant.name for mutant in MUTANTS] == [f"M{number}" for number in range(1, 102)]
+    assert [mutant.name for mutant in MUTANTS] == [f"M{number}" for number in range(1, 114)]
 
 
 @each_mutant

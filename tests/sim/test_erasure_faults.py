@@ -2,6 +2,8 @@
 
 import pytest
 
+from sos.base.errors import OutcomeUnknown
+from sos.workers.erasure.recoder import Recoder
 from tests.support.node_sim.faults import Fault
 from tests.support.node_sim.schedule import run_plain, run_seed
 from tests.support.raft_sim.traces import assert_one_trace
@@ -14,6 +16,7 @@ _CASES = {
         [Fault(0.1 * number, "rot", f"n{number % 3 + 1}") for number in range(1, 6)],
         ("fragment_damaged", "fragment_replaced"),
     ),
+    "down": ({}, [Fault(0.1, "stay_away", "n1", "", 3.0)], ("blob_encoded",)),
     "wipe": (
         {"destroys": "disks", "replicas": 2},
         [Fault(0.5, "lose_disk", "leader")],
@@ -45,7 +48,7 @@ _CASES = {
 
 @pytest.mark.timeout(240)
 @pytest.mark.parametrize("case", _CASES)
-@pytest.mark.long_except("rot", "wipe", "off", "remove")
+@pytest.mark.long_except("rot", "wipe", "off")
 def test_encoded_blobs_survive_a_fault_and_settle(case):
     """P14 P27 P31 P32: objects stay readable, and in the end each has exactly its files."""
     choices, faults, events = _CASES[case]
@@ -54,6 +57,34 @@ def test_encoded_blobs_survive_a_fault_and_settle(case):
 
     assert not report.violations, str(report.violations[0])
     assert [event for event in events if not report.counts[event]] == []
+
+
+@pytest.mark.timeout(240)
+def test_fragments_stay_when_the_answer_to_their_commit_is_lost(monkeypatch):
+    """P13: an encoder that does not know the outcome must leave its files to the sweep."""
+    commit = Recoder._commit
+
+    async def lose_answer(self, command):
+        await commit(self, command)
+        raise OutcomeUnknown("the leader changed")
+
+    monkeypatch.setattr(Recoder, "_commit", lose_answer)
+
+    report = run_plain(1, faults=[], **_QUICK)
+
+    assert not report.violations, str(report.violations[0])
+    assert report.counts["blob_encoded"]
+
+
+@pytest.mark.long
+@pytest.mark.timeout(240)
+def test_status_admits_that_a_zone_holds_too_many_fragments():
+    """P27: the catalog survives the loss of any of three zones, but four fragments do not."""
+    layout = {"nodes": 4, "storage_nodes": 1, "zones": 3, "erasure": "3+1"}
+
+    report = run_plain(1, faults=[], **_QUICK | layout)
+
+    assert not report.violations, str(report.violations[0])
 
 
 @pytest.mark.long

@@ -46,6 +46,8 @@ _FREQUENT_READS: Final = "test_frequent_reads_are_never_stale_under_random_fault
 _DEPOSED_LEADER: Final = "test_deposed_leader_does_not_serve_its_old_catalog"
 _BANK_SIMULATION: Final = "test_total_and_replay_survive_failovers_and_restarts"
 _REVOCATIONS: Final = "test_revocations_hold_for_users_sessions_and_uploads_in_progress"
+_ERASURE_MODEL: Final = "test_no_schedule_of_encoding_loses_a_blob"
+_ERASURE_FAULTS: Final = "test_encoded_blobs_survive_a_fault_and_settle"
 
 MUTANTS: Final = (
     # Quorums and durability
@@ -1305,5 +1307,103 @@ MUTANTS: Final = (
         promises=("P30",),
         edits=[Edit("_visible_end", "bucket.switch is None", "True")],
         tests={"property": [_HISTORY_MODEL]},
+    ),
+    # Erasure coding
+    Mutant(
+        name="M102",
+        bug="Apply lists fragments that a sweep may have deleted.",
+        promises=("P31",),
+        edits=[Edit("_can_list", "_are_fresh(...)", "True")],
+        tests={"unit": [f"{_ERASURE_MODEL}[encode repair sweep]"]},
+    ),
+    Mutant(
+        name="M103",
+        bug="Apply lists fragments on nodes that are no longer members.",
+        promises=("P31",),
+        edits=[Edit("_can_list", "_are_staying(...)", "True")],
+        tests={"unit": [f"{_ERASURE_MODEL}[encode repair wipe read]"]},
+    ),
+    Mutant(
+        name="M104",
+        bug="Competing repairs put two fragments of a blob on one member.",
+        promises=("P31",),
+        edits=[Edit("_can_list", "_are_apart(...)", "True")],
+        tests={"unit": [f"{_ERASURE_MODEL}[repair repair lose read]"]},
+    ),
+    Mutant(
+        name="M105",
+        bug="A rebuilt fragment may have other bytes than the lost one.",
+        promises=("P31",),
+        edits=[Edit("decide_replace_fragments", "_has_same_bytes(...)", "True")],
+        tests={"unit": [f"{_ERASURE_MODEL}[repair miscompute]"]},
+    ),
+    Mutant(
+        name="M106",
+        bug="Decoding lists replicas that their holders are about to unlink.",
+        promises=("P31",),
+        edits=[Edit("decide_decode_blob", "_may_unlink(...)", "False")],
+        tests={"unit": [f"{_ERASURE_MODEL}[encode decode pull]"]},
+    ),
+    Mutant(
+        name="M107",
+        bug="Decoding forgets the fragments without a write quorum of replicas.",
+        promises=("P31",),
+        edits=[Edit("decide_decode_blob", "_is_quorum(...)", "True")],
+        tests={"unit": [f"{_ERASURE_MODEL}[decode wipe read]"]},
+    ),
+    Mutant(
+        name="M108",
+        bug="Fragments are listed although their files were never committed.",
+        promises=("P31",),
+        edits=[
+            insert_before(
+                "_commit",
+                "stored = await target.commit()",
+                "return Fragment(new.blob, size_bytes, crc64, new.node)",
+                uses="Fragment",
+            )
+        ],
+        tests={"sim": [f"{_ERASURE_FAULTS}[rot]"]},
+    ),
+    Mutant(
+        name="M109",
+        bug="The rows of replaced fragments are never forgotten.",
+        promises=("P31",),
+        edits=[Edit("_change_form", "one not in new", "False")],
+        tests={"sim": [f"{_ERASURE_FAULTS}[off]"]},
+    ),
+    Mutant(
+        name="M110",
+        bug="The status counts each fragment as a whole replica.",
+        promises=("P27",),
+        edits=[
+            Edit(
+                "Redundancy.zone_failures_survived",
+                "self.failures_survived(holders)",
+                "ORIGINAL + self.needed - 1",
+            )
+        ],
+        tests={"sim": ["test_status_admits_that_a_zone_holds_too_many_fragments"]},
+    ),
+    Mutant(
+        name="M111",
+        bug="The encoder deletes its fragments when the outcome of its command is unknown.",
+        promises=("P13",),
+        edits=[Edit("Recoder._new_fragments", "(Unavailable, Corruption, DiskFull)", "Exception")],
+        tests={"sim": ["test_fragments_stay_when_the_answer_to_their_commit_is_lost"]},
+    ),
+    Mutant(
+        name="M112",
+        bug="A degraded read decodes from fragments in the wrong order.",
+        promises=("P7", "P32"),
+        edits=[Edit("RowReader.read", "Coder(known, missing)", "Coder(known[::-1], missing)")],
+        tests={"sim": [f"{_ERASURE_FAULTS}[down]"]},
+    ),
+    Mutant(
+        name="M113",
+        bug="The encoder stores wrong parity, and does not verify it.",
+        promises=("P7", "P32"),
+        edits=[Edit("encode", "await _verify(row, scheme)", "row[-1] = row[0]", uses="Coder")],
+        tests={"sim": [f"{_ERASURE_FAULTS}[down]"]},
     ),
 )

@@ -34,7 +34,7 @@ COMMANDS = {"encode": "EncodeBlob", "repair": "ReplaceFragments", "decode": "Dec
     ids=lambda instance: instance.events,
 )
 def test_no_schedule_of_encoding_loses_a_blob(instance):
-    """The search is exhaustive within the bounds of each instance."""
+    """P31, P32: the search is exhaustive within the bounds of each instance."""
     found = search(instance)
     assert (found.wrong, found.path) == ("", ())
     for event in COMMANDS.keys() & instance.events.split():
