@@ -78,7 +78,7 @@ class HttpServer:
         self._open_console = open_console
         self._bulk_socket = bulk_socket
         self._certificate = certificate
-        self._accepting: asyncio.Server | TlsAcceptor
+        self._accepting: list[asyncio.Server | TlsAcceptor] = []
         self._console: ConsoleApp | None = None
         self._console_lock = asyncio.Lock()  # the console takes its turns like one host
         self._stall_s_max = stall_s_max
@@ -90,24 +90,31 @@ class HttpServer:
         self._connections = ConnectionTable()
 
     async def start(self) -> None:
+        await self.listen(self._listener)
+
+    async def listen(self, listener: socket.socket) -> None:
+        """Serve one more listening socket."""
         server = web.Server(self._handle)
         connection = partial(Connection, server, self._connections, self._transfer_s_max)
+        accepting: asyncio.Server | TlsAcceptor
         if self._certificate is None:
-            self._accepting = await asyncio.get_running_loop().create_server(
-                connection, sock=self._listener, backlog=LISTEN_BACKLOG
+            accepting = await asyncio.get_running_loop().create_server(
+                connection, sock=listener, backlog=LISTEN_BACKLOG
             )
         else:
-            self._accepting = TlsAcceptor(
-                self._listener, self._certificate, connection, handshake_s_max=self._transfer_s_max
+            accepting = TlsAcceptor(
+                listener, self._certificate, connection, handshake_s_max=self._transfer_s_max
             )
-            self._accepting.start()
+            accepting.start()
+        self._accepting.append(accepting)
 
     async def close(self, drain_s: float = 0.0) -> None:
         """Stop listening, wait up to ``drain_s`` for responses, and abort every connection."""
-        if isinstance(self._accepting, TlsAcceptor):
-            await self._accepting.close()
-        else:
-            self._accepting.close()
+        for accepting in self._accepting:
+            if isinstance(accepting, TlsAcceptor):
+                await accepting.close()
+            else:
+                accepting.close()
         if answering := self._connections.start_draining():
             await asyncio.wait(answering, timeout=drain_s)
         tasks = [*self._connections.tasks(), *self._shared_tasks]

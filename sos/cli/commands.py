@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sys
+from functools import partial
 from importlib import import_module
 from typing import Final, NamedTuple
 
@@ -13,6 +14,8 @@ from click.shell_completion import CompletionItem
 from sos import __version__
 from sos.base.errors import ConfigProblems, SosError, StartRefused
 from sos.cli.options import given_flags, node_options, require_linux
+from sos.config.drive_paths import expand_paths
+from sos.config.model import Config
 from sos.config.rendering import describe
 from sos.host.imports import preload
 
@@ -206,12 +209,19 @@ def serve(config_file: str | None, **flags: tuple[str, ...]) -> None:
     first start writes the root keys to DIR/root-keys, and generates them unless
     SOS_ROOT_ACCESS_KEY and SOS_ROOT_SECRET_KEY are set.
 
+    With a DIR on each of three or more drives, the store survives the loss of any drive. See
+    docs/operating/drives.md.
+
     Each flag can also be set as an SOS_* variable or in the TOML file. See
     docs/reference/configuration.md.
     """
-    from sos.config.loader import load
+    load = partial(_load, config_file, flags)
+    if len(paths := expand_paths(flags["directories"])) > 1:
+        preload(["sos.node.drives.supervisor"])
+        from sos.node.drives.supervisor import serve_drives
 
-    config = load(given_flags(flags), file=config_file)
+        raise SystemExit(serve_drives(paths, load))
+    config = load(*paths)
     preload(["sos.node.supervisor"])
     from sos.node.supervisor import serve as serve_node
 
@@ -227,9 +237,22 @@ def config() -> None:
 @node_options
 def config_check(config_file: str | None, **flags: tuple[str, ...]) -> None:
     """Check the settings and print them as TOML, without secrets."""
+    load = partial(_load, config_file, flags)
+    if len(paths := expand_paths(flags["directories"])) > 1:
+        require_linux("sos config check DIR DIR...")
+        from sos.node.drives.files import Inspector
+        from sos.node.drives.supervisor import check_drives
+
+        checked, _, _ = check_drives(paths, load, Inspector())
+    else:
+        checked = load(*paths)
+    click.echo(describe(checked))
+
+
+def _load(file: str | None, flags: dict[str, tuple[str, ...]], *directory: str) -> Config:
     from sos.config.loader import load
 
-    click.echo(describe(load(given_flags(flags), file=config_file)))
+    return load(given_flags(flags | {"directories": directory}), file=file)
 
 
 def run() -> None:

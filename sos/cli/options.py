@@ -27,7 +27,6 @@ from sos.config import root_keys_file
 from sos.config.addresses_file import NodeAddresses, read_addresses
 from sos.config.admin_token import read_token
 from sos.config.cluster_key import plain_key
-from sos.config.data_path import ONE_DIRECTORY
 from sos.config.model import ADMIN_DEFAULT, SETTINGS
 from sos.config.parsers import parse_root_secret, parse_token
 from sos.config.rendering import flag_help
@@ -77,7 +76,7 @@ def node_options(function: Function) -> Function:
                 shell_complete=_FILE.shell_complete if option.format.is_path else None,
             )(function)
     function = click.argument(
-        "directories", metavar="[DIR]", nargs=-1, shell_complete=DIRECTORY.shell_complete
+        "directories", metavar="[DIR]...", nargs=-1, shell_complete=DIRECTORY.shell_complete
     )(function)
     config_help = "A TOML file of settings. SOS_* variables and flags override it."
     return click.option(
@@ -92,13 +91,7 @@ def node_options(function: Function) -> Function:
 def given_flags(flags: Mapping[str, Any]) -> dict[str, tuple[str, ...]]:
     """Every value of each flag that was given, by flag name. DIR counts as ``--data``."""
     given = {name.replace("_", "-"): texts for name, texts in flags.items() if texts}
-    directories = given.pop("directories", ())
-    if len(directories) > 1:
-        raise click.UsageError(
-            f"{len(directories)} directories are given ({', '.join(map(repr, directories))}), but "
-            f"{ONE_DIRECTORY}"
-        )
-    for directory in directories:
+    for directory in given.pop("directories", ()):
         for data in given.get("data", ()):
             if _real_path(data) != _real_path(directory):
                 raise click.UsageError(

@@ -8,7 +8,8 @@ from collections.abc import Sequence
 from typing import Final
 
 ONE_DIRECTORY: Final = (
-    "a node has one data directory; to use several disks, give a --blob-dir for each"
+    "a node has one data directory; for several drives, run `sos serve DIR1 DIR2 DIR3`, or in a "
+    "cluster give a --blob-dir for each"
 )
 _MISTAKES: Final = (
     (re.compile(r",|\s[/~]|\{\w+\.\.\.?\w+\}"), f"looks like a list, but {ONE_DIRECTORY}"),

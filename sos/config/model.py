@@ -654,6 +654,16 @@ class Provisioning:
 
 
 @value()
+class DriveConfig:
+    """A node's place among the drives of one machine, which share the S3 and admin addresses."""
+
+    index: int
+    count: int
+    admin: Address  # An additional admin address that always leads to this node.
+    has_banner: bool
+
+
+@value()
 class Config:
     """The effective configuration of one node. Each section is a table of the TOML file."""
 
@@ -667,6 +677,7 @@ class Config:
     warnings: tuple[str, ...] = ()  # The supervisor logs these when the node starts.
     demo_directory: str = ""  # Set only by `sos demo`, whose control socket is in it.
     provisioning: Provisioning | None = None  # Set only by `sos minio server`.
+    drive: DriveConfig | None = None  # Set only with several drives.
 
 
 SETTINGS: Final = tuple(declared_settings(Config))

@@ -23,7 +23,7 @@ class Authority:
         """
         self._now = now
         if not os.path.lexists(path):
-            _write(path, new_authority(now, hosts).secret_pem())
+            write_pem(path, new_authority(now, hosts).secret_pem())
         self._pair = CertifiedKey.parse(Path(path).read_bytes(), path)
         if not self._pair.is_valid(now, now):
             raise ValueError(f"{path} is not valid on {now:%F}, the date of this machine's clock")
@@ -35,7 +35,7 @@ class Authority:
         """Write the authority's certificate without its key."""
         pem = self._pair.public_pem()
         if not os.path.exists(path) or Path(path).read_bytes() != pem:
-            _write(path, pem)
+            write_pem(path, pem)
             os.chmod(path, 0o644)  # A copy in a system's trust store must be readable by all.
 
     def ensure_issued(self, path: str, hosts: Sequence[str]) -> bool:
@@ -44,11 +44,11 @@ class Authority:
             old = CertifiedKey.parse(Path(path).read_bytes(), path)
             if old.is_current(self._pair, hosts, self._now):
                 return False
-        _write(path, self._pair.issue(hosts, self._now).secret_pem())
+        write_pem(path, self._pair.issue(hosts, self._now).secret_pem())
         return True
 
 
-def _write(path: str, content: bytes) -> None:
+def write_pem(path: str, content: bytes) -> None:
     disk, (directory, name) = OwnerPreservingDisk(), os.path.split(path)
     if not disk.exists(directory):
         disk.mkdir(directory)

@@ -24,7 +24,7 @@ class Listener:
     """Accepts connections on a listening socket that the caller owns.
 
     ``adopt(socket)`` must hand each accepted socket to the loop or close it. ``name`` is the prefix
-    of this port's log events.
+    of this port's log events. While ``may_accept`` is false, clients are left to other processes.
     """
 
     def __init__(
@@ -34,10 +34,12 @@ class Listener:
         *,
         name: str,
         accepts_per_turn: int = _ACCEPTS_PER_TURN,
+        may_accept: Callable[[], bool] | None = None,
     ) -> None:
         self._socket = sock
         self._adopt = adopt
         self._name = name
+        self._may_accept = may_accept
         self._accepts_per_turn = accepts_per_turn
         self._loop: asyncio.AbstractEventLoop | None = None
         self._tasks: dict[asyncio.Task[None], socket.socket] = {}
@@ -64,6 +66,9 @@ class Listener:
     def _accept(self) -> None:
         if self._loop is None:
             return
+        if self._may_accept is not None and not self._may_accept():
+            self._pause_briefly()
+            return
         for _ in range(self._accepts_per_turn):
             try:
                 sock, _ = self._socket.accept()
@@ -87,10 +92,13 @@ class Listener:
 
     def _wait_for_descriptors(self, error: OSError) -> None:
         """Pause until descriptors may be free again. New clients wait in the listen backlog."""
-        assert self._loop is not None
         if not self._is_exhausted:
             self._is_exhausted = True
             log.error(f"{self._name}.accept.paused", why=str(error))
+        self._pause_briefly()
+
+    def _pause_briefly(self) -> None:
+        assert self._loop is not None
         self._loop.remove_reader(self._socket)
         self._pause = self._loop.call_later(_PAUSE_S, self._resume)
 

@@ -23,6 +23,7 @@ from sos.base.telemetry import log
 from sos.host.imports import preload
 from sos.net.private_socket import descriptor_path
 from sos.net.tls import Certificate
+from sos.node.drives.health import TICK_S
 from sos.node.inheritance import Inheritance, receive
 
 if TYPE_CHECKING:
@@ -43,7 +44,9 @@ def main() -> int:
     # Loading aiohttp waits for the first client, so it does not compete with the start of S3.
     clients = select.poll()
     clients.register(inheritance.sockets["admin"], select.POLLIN)
-    clients.poll()
+    while not clients.poll(TICK_S * 1000 if config.drive else None):
+        if _serves_shared_address(inheritance):
+            break
     try:
         preload(["sos.admin.http_server"])
         uvloop.run(_run(inheritance, certificate))
@@ -53,6 +56,11 @@ def main() -> int:
         log.error("admin.short", reason=str(error) or repr(error))
         return EXIT_SHORT
     return 0
+
+
+def _serves_shared_address(inheritance: Inheritance) -> bool:
+    drive, drives = inheritance.config.drive, inheritance.drives
+    return drive is not None and drives is not None and drives.serves_admin(drive.index)
 
 
 async def _run(inheritance: Inheritance, certificate: Certificate | None) -> None:
@@ -95,7 +103,16 @@ async def _run(inheritance: Inheritance, certificate: Certificate | None) -> Non
         bulk_socket=descriptor_path(inheritance.addresses["private-bulk"]),
     )
     await server.start()
-    await stop.wait()
+    if inheritance.config.drive:
+        while not stop.is_set() and not _serves_shared_address(inheritance):  # noqa: ASYNC110
+            await asyncio.sleep(TICK_S)
+        if not stop.is_set():
+            await server.listen(inheritance.sockets["shared-admin"])
+        # Exiting moves the clients to the next drive, and the supervisor restarts this process.
+        while not stop.is_set() and _serves_shared_address(inheritance):  # noqa: ASYNC110
+            await asyncio.sleep(TICK_S)
+    else:
+        await stop.wait()
     await server.close(_DRAIN_S)
 
 

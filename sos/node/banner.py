@@ -23,6 +23,8 @@ _OWN_KEYS_LINE: Final = "  # Also export your AWS_ACCESS_KEY_ID and AWS_SECRET_A
 
 def print_banner(config: Config, root: RootPair) -> None:
     """Print the banner on the terminal, if there is one and the log is not meant for a program."""
+    if config.drive and not config.drive.has_banner:
+        return
     terminal = next((stream for stream in (sys.stdout, sys.stderr) if stream.isatty()), None)
     if terminal is not None and config.log.format != "json":
         with suppress(OSError):  # A closed terminal must not stop the node.
@@ -36,9 +38,10 @@ def render_banner(config: Config, root: RootPair) -> str:
     path = os.path.join(config.node.data, root_keys_file.FILE_NAME)
     keys = _shell_path(path)
     endpoint = s3_url(config)
+    what = f"a store on {config.drive.count} drives" if config.drive else f"node {config.node.name}"
     lines = [
         "",
-        f"SOS {__version__}: node {config.node.name} is ready. Ctrl-C stops it.",
+        f"SOS {__version__}: {what} is ready. Ctrl-C stops it.",
         "",
         f"  S3         {endpoint}{_wildcard_note(s3.listen)}",
         f"  Console    {console_url(config)}{_wildcard_note(admin)}",

@@ -14,6 +14,7 @@ import signal
 import sys
 from collections.abc import Awaitable
 from contextlib import AsyncExitStack
+from functools import partial
 from typing import Final, TypeVar
 
 import uvloop
@@ -43,6 +44,7 @@ from sos.host.thread_pool import ThreadPool
 from sos.link import CoreLink
 from sos.link.address import LinkAddress
 from sos.net.tls import Certificate
+from sos.node.drives.health import GatewayHealth
 from sos.node.gateway_bulk import open_bulk
 from sos.node.gateway_jobs import open_jobs, run_in_background
 from sos.node.gateway_services import GatewayPlatform, memory_sizes, open_app, open_gateway
@@ -171,7 +173,11 @@ async def _run(inheritance: Inheritance) -> None:
             "Long polls and listeners that wait for change feed events",
             lambda: server.waiting.count,
         )
-        await server.listen(inheritance.sockets["s3"], tls)
+        health = None
+        if config.drive and inheritance.drives:
+            health = GatewayHealth(inheritance.drives, config.drive.index)
+            run_in_background(partial(health.shed_clients_forever, server), stack)
+        await server.listen(inheritance.sockets["s3"], tls, health.may_accept if health else None)
         server.listen_privately(inheritance.sockets["private-s3"])
         stack.push_async_callback(server.close, _DRAIN_S)
         link.on_state(lambda state: stop.set() if state.is_removed else None)
@@ -204,6 +210,8 @@ async def _run(inheritance: Inheritance) -> None:
         services = open_app(app, gateway, settings, stack)
         open_bulk(gateway, services, inheritance.sockets["private-bulk"], stack)
         link.set_serving()
+        if health:
+            run_in_background(partial(health.check_forever, link, gateway.files.is_behind), stack)
         # The last callback runs first, so requests drain before the components close.
         stack.push_async_callback(server.close, _DRAIN_S)
         log.info("gateway.ready", node_id=gateway.self_id)

@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Final
 from urllib.parse import urlsplit
 
-from sos.base.certificate_authority import fingerprint
+from sos.base.certificate_authority import CertifiedKey, fingerprint, new_authority
 from sos.base.clock import SystemClock
 from sos.base.errors import FatalStop, StartRefused
 from sos.base.telemetry import log
@@ -24,7 +24,7 @@ from sos.config.https_files import HttpsFiles
 from sos.config.model import Config
 from sos.config.parsers import parse_certificate_host
 from sos.net.address import ANY_HOSTS
-from sos.net.generated_certificate import Authority
+from sos.net.generated_certificate import Authority, write_pem
 
 _CHECK_INTERVAL_S: Final = 60.0  # An address from DHCP may arrive after the node has started.
 _ADDRESSES_MAX: Final = 64  # A host of containers can have thousands.
@@ -52,6 +52,25 @@ def prepare_certificate(config: Config) -> None:
         if not os.access(files.server, os.R_OK):
             raise StartRefused(f"--https: cannot create {files.server}: {error}") from error
         log.warning("https.renewal.failed", reason=str(error))  # A full disk still serves reads.
+
+
+def common_authority(config: Config, found: list[bytes]) -> bytes:
+    """Return the valid authority that most drives have, or a new one. Raises: StartRefused."""
+    for pem in sorted(filter(None, found), key=found.count, reverse=True):
+        with suppress(ValueError):
+            CertifiedKey.parse(pem, "ca.key")
+            return pem
+    if any(found):
+        raise StartRefused("--https: tls/ca.key is damaged on every drive; delete it on each")
+    now = datetime.fromtimestamp(SystemClock().wall_ms() / 1000, UTC)
+    return new_authority(now, list(dict.fromkeys(_hosts(config)))).secret_pem()
+
+
+def install_authority(config: Config, pem: bytes) -> None:
+    """Give this node the authority of all drives. Raises: OSError, FatalStop."""
+    path = HttpsFiles.of(config.node.data).ca_key
+    if not os.path.exists(path) or Path(path).read_bytes() != pem:
+        write_pem(path, pem)
 
 
 def keep_renewed(config: Config, later: Callable[[float, Callable[[], None]], None]) -> None:

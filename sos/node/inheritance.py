@@ -21,6 +21,7 @@ from sos.config.model import Config
 from sos.host.memory_file import new_memory_file
 from sos.host.process.child import die_with_parent
 from sos.link.position import PAGE_BYTES, Page, new_page
+from sos.node.drives.health import DriveHealth
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -35,6 +36,7 @@ class Inheritance:
       second supervisor that was started on the same directory.
     - ``siblings`` is the descriptor for ``sos.host.gateway_locks`` if there are several gateways.
     - ``position_page`` is the memory that the core shares with its gateways.
+    - ``drives`` is set with several drives. The admin process then also gets "shared-admin".
     """
 
     config: Config
@@ -44,6 +46,7 @@ class Inheritance:
     siblings: int | None = None
     addresses: dict[str, int] = field(default_factory=dict)
     position_page: Page = field(default_factory=new_page)
+    drives: DriveHealth | None = None
 
 
 def to_plain(config: Config) -> dict[str, Any]:
@@ -66,6 +69,7 @@ def prepare(
     siblings: int | None = None,
     addresses: Mapping[str, int] | None = None,
     position_file: int | None = None,
+    health_file: int | None = None,
 ) -> tuple[int, list[int]]:
     """Return the descriptor to put on the child's command line, and all descriptors to pass.
 
@@ -82,12 +86,14 @@ def prepare(
         "siblings": siblings,
         "addresses": addresses,
         "position_file": position_file,
+        "health_file": health_file,
         "parent": os.getpid(),
     }
     memory = new_memory_file("sos-inheritance")
     os.write(memory, json.dumps(document).encode())
     passed = [memory, *descriptors.values(), *addresses.values()]
-    return memory, passed + [file for file in (siblings, position_file) if file is not None]
+    files = (siblings, position_file, health_file)
+    return memory, passed + [file for file in files if file is not None]
 
 
 def receive(arguments: list[str]) -> Inheritance:
@@ -110,6 +116,7 @@ def receive(arguments: list[str]) -> Inheritance:
         siblings=document.get("siblings"),
         addresses=document["addresses"],
         position_page=_map_page(document["position_file"]),
+        drives=DriveHealth(document["health_file"]) if config.drive else None,
     )
 
 

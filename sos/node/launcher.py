@@ -13,12 +13,13 @@ import socket
 import subprocess
 from collections.abc import Mapping, Sequence
 from contextlib import ExitStack, suppress
-from typing import Final, Protocol
+from typing import Final, NamedTuple, Protocol
 
 from sos.base.errors import StartRefused
 from sos.base.telemetry import log
 from sos.cluster.bootstrap.identity import PARTS
 from sos.cluster.disks.enrolment import check_new_flags
+from sos.config.drive_paths import is_drive
 from sos.config.model import SETTINGS, Config
 from sos.host.imports import preload
 from sos.host.io_errors import start_refusal
@@ -45,6 +46,14 @@ _PROCESS_NAMES: Final = {
     _ADMIN_MODULE: "sos.admin",
 }
 _SECRET_ENV: Final = tuple(setting.variable for setting in SETTINGS if setting.option.is_secret)
+
+
+class SharedPorts(NamedTuple):
+    """The listeners that the nodes of all drives share, and the memory of their ``DriveHealth``."""
+
+    s3: socket.socket
+    admin: socket.socket
+    health_file: int
 
 
 class Launcher(Protocol):
@@ -81,11 +90,13 @@ class SystemLauncher:
         *,
         log_path: str | None = None,
         flags: Mapping[str, str] = PORT_FLAGS,
+        shared: SharedPorts | None = None,
     ) -> None:
         """``flags`` maps each port's role to the flag that error messages suggest for it."""
         self._config = config
         self._log_path = log_path
         self._flags = flags
+        self._shared = shared
         self._sockets: dict[str, socket.socket] = {}
         self._addresses: dict[str, int] = {}  # The addresses of the private sockets.
         self._link_token = ""
@@ -98,6 +109,11 @@ class SystemLauncher:
             return
         config = self._config
         node = config.node
+        if is_drive(node.data) != bool(config.drive):
+            alone = "is one of several drives: give all their paths, also that of a lost drive"
+            raise StartRefused(f"{node.data} {'is gone' if config.drive else alone}")
+        if self._shared is not None:
+            self._sockets = {"s3": self._shared.s3.dup(), "shared-admin": self._shared.admin.dup()}
         for warning in config.warnings:
             log.warning("config.warning", text=warning)
         for address in (node.listen, node.blob_listen, config.s3.listen, config.admin.listen):
@@ -109,11 +125,15 @@ class SystemLauncher:
         try:
             for role, address, purpose in (
                 ("s3", config.s3.listen, "S3"),
-                ("admin", config.admin.listen, "administration"),
+                (
+                    "admin",
+                    config.drive.admin if config.drive else config.admin.listen,
+                    "administration",
+                ),
                 ("node", reachable_wildcard(node.listen, node.address), "other nodes"),
                 ("blob", reachable_wildcard(node.blob_listen, node.address), "blobs"),
             ):
-                self._sockets[role] = open_listener(
+                self._sockets[role] = self._sockets.get(role) or open_listener(
                     address, purpose=purpose, flag=self._flags[role], patience_s=patience_s
                 )
             _check_reachable(config, self._sockets["node"])
@@ -138,7 +158,8 @@ class SystemLauncher:
         return self._start(_GATEWAY_MODULE, number, _GATEWAY_PORTS, self._siblings)
 
     def start_admin(self) -> Process:
-        return self._start(_ADMIN_MODULE, 0, ("admin",), addresses=self._addresses)
+        roles = ("admin", "shared-admin") if self._shared else ("admin",)
+        return self._start(_ADMIN_MODULE, 0, roles, addresses=self._addresses)
 
     def refuse_clients(self) -> None:
         for role in _GATEWAY_PORTS:
@@ -179,6 +200,7 @@ class SystemLauncher:
             siblings=siblings,
             addresses=addresses,
             position_file=None if module == _ADMIN_MODULE else self._position_file,
+            health_file=self._shared.health_file if self._shared else None,
         )
         with ExitStack() as stack:
             stack.callback(os.close, memory)
@@ -274,17 +296,17 @@ def _owner_advice(path: str) -> str:
 def _is_mount_point(path: str) -> bool:
     """Also detects a bind mount from the same file system, by its mount id."""
     try:
-        return os.path.ismount(path) or _mount_id(path) != _mount_id(os.path.dirname(path))
+        return os.path.ismount(path) or mount_id(path) != mount_id(os.path.dirname(path))
     except OSError:  # The path does not exist yet, or /proc is not mounted.
         return False
 
 
-def _mount_id(path: str) -> list[str]:
+def mount_id(path: str) -> str:
     """The mount id of ``path``, from proc_pid_fdinfo(5). Raises: OSError."""
     descriptor = os.open(path, os.O_PATH)
     try:
         with open(f"/proc/self/fdinfo/{descriptor}", encoding="ascii") as lines:
-            return [line for line in lines if line.startswith("mnt_id:")]
+            return next((line.split()[1] for line in lines if line.startswith("mnt_id:")), "")
     finally:
         os.close(descriptor)
 
@@ -293,9 +315,13 @@ def _secret_variables() -> tuple[str, ...]:
     return (*_SECRET_ENV, *(name for name in os.environ if name.startswith("MINIO_")))
 
 
-def _fork(module: str, memory: int, descriptors: Sequence[int], output: int | None) -> Process:
-    # Importing between two forks would write to pages that the first child shares.
+def preload_processes() -> None:
+    """Import what children run. An import between two forks would write to shared pages."""
     preload(_PROCESS_NAMES)
+
+
+def _fork(module: str, memory: int, descriptors: Sequence[int], output: int | None) -> Process:
+    preload_processes()
     return fork_main(
         module,
         str(memory),

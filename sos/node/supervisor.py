@@ -12,6 +12,7 @@ import sys
 import time
 from collections.abc import Callable, Mapping
 from contextlib import ExitStack, suppress
+from functools import cache
 from math import inf
 from typing import Final
 
@@ -27,19 +28,21 @@ from sos.base.errors import (
 )
 from sos.base.telemetry import log, make_lossy
 from sos.catalog.store.address_space import limit_malloc_arenas
+from sos.config.drive_paths import is_drive
 from sos.config.model import Config
 from sos.host.disk import DirectoryMark
 from sos.host.imports import preload
 from sos.net.binding import open_listener
 from sos.node.disk_errors import check_disk_errors, has_space_again, record_disk_error
 from sos.node.inheritance import from_plain, to_plain
-from sos.node.launcher import PORT_FLAGS, SystemLauncher
+from sos.node.launcher import PORT_FLAGS, SharedPorts, SystemLauncher
 from sos.node.processes import NodeProcesses
 from sos.node.supervisor_loop import SupervisorLoop
 
 # A second failure within this time of a restart is persistent: repeated damage points to the disk,
 # and a repeated shortage to the machine.
 _RESTART_WINDOW_S: Final = 60.0
+_DRIVE_POLL_S: Final = 0.1
 _SPACE_POLL_S: Final = 1.0
 # The delay if the disk filled again right after a restart. Each restart may cost an election.
 _FULL_AGAIN_DELAY_S: Final = 10.0
@@ -158,7 +161,8 @@ class RestartPolicy:
             self._supervision.finish(EXIT_SHORT)
 
 
-def _preload_node_tls() -> None:
+@cache
+def preload_node_tls() -> None:
     """Make one TLS handshake in memory, with certificates that no node uses.
 
     The libraries load modules and build their tables of algorithms on first use. The core and the
@@ -172,7 +176,17 @@ def _preload_node_tls() -> None:
     check_certificates(Certificates(*derive_certificates(os.urandom(32))))
 
 
-def serve(config: Config, port_flags: Mapping[str, str] = PORT_FLAGS) -> int:
+def _watch_drive(path: str, supervision: SupervisorLoop) -> None:
+    """Stop the node once its drive is detached or emptied. Its open files would hide that."""
+    if is_drive(path):
+        supervision.later(_DRIVE_POLL_S, lambda: _watch_drive(path, supervision))
+    else:
+        supervision.finish(EXIT_DISK)
+
+
+def serve(
+    config: Config, port_flags: Mapping[str, str] = PORT_FLAGS, shared: SharedPorts | None = None
+) -> int:
     """Run one node until it stops, and return its exit code. Raises: StartRefused."""
     make_lossy()
     log.set_format(config.log.format)
@@ -180,11 +194,11 @@ def serve(config: Config, port_flags: Mapping[str, str] = PORT_FLAGS) -> int:
     check_disk_errors(config, clock.wall_ms())
     raise_descriptor_limit()
     limit_malloc_arenas()
-    node = NodeProcesses(config, SystemLauncher(config, flags=port_flags), clock)
+    node = NodeProcesses(config, SystemLauncher(config, flags=port_flags, shared=shared), clock)
     node.launcher.open()
     if config.node.tls == "on" and (config.node.join or len(config.node.seeds) > 1):
         with suppress(ValueError):  # The core reports a problem with the real certificates.
-            _preload_node_tls()
+            preload_node_tls()
     from_plain(to_plain(config))  # This builds the decoder once, for all children.
     directory = DirectoryMark(config.node.data)
     supervision = SupervisorLoop([node])
@@ -196,6 +210,8 @@ def serve(config: Config, port_flags: Mapping[str, str] = PORT_FLAGS) -> int:
         https.keep_renewed(config, supervision.later)
     supervision.listen()
     node.start()
+    if config.drive:
+        _watch_drive(config.node.data, supervision)
     code = supervision.run()
     # Do not blame a disk that was mounted over the directory after the start.
     if code == EXIT_DISK and not directory.is_replaced():

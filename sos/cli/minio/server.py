@@ -5,12 +5,14 @@ from __future__ import annotations
 import os
 import re
 import shlex
+from dataclasses import replace
 from typing import Any, Final
 
 import click
 
-from sos.cli.minio.translation import ServerFlags, translate
+from sos.cli.minio.translation import ServerFlags, data_directories, translate
 from sos.cli.minio.variables import Variables
+from sos.config.model import Config
 
 _PORT_FLAGS: Final = {
     "s3": "--address",
@@ -36,7 +38,7 @@ def minio() -> None:
 
 
 @minio.command()
-@click.argument("directories", metavar="DIR", nargs=-1)
+@click.argument("directories", metavar="DIR...", nargs=-1)
 @click.option("--address", metavar="[HOST]:PORT", help="The S3 address. [default: :9000]")
 @click.option(
     "--console-address",
@@ -53,7 +55,7 @@ def minio() -> None:
 @click.option("--quiet", is_flag=True, help="Log only warnings and errors.")
 @click.option("--json", is_flag=True, help="Log JSON lines, also on a terminal.")
 def server(**given: Any) -> None:  # noqa: ANN401
-    """Run one node in MinIO mode that keeps its data in DIR.
+    """Run one node in MinIO mode that keeps its data in DIR, or one for each of several drives.
 
     MINIO_ROOT_USER and MINIO_ROOT_PASSWORD are required. See docs/reference/minio-server.md for
     the other variables.
@@ -64,7 +66,14 @@ def server(**given: Any) -> None:  # noqa: ANN401
     except (ValueError, click.UsageError) as error:
         raise click.UsageError(f"MINIO_OPTS: {error}") from error
     flags = ServerFlags(**{name: given[name] or options[name] for name in given})
-    config = translate(flags, variables)
+    if len(paths := data_directories(flags, variables)) > 1:
+        from sos.node.drives.supervisor import serve_drives
+
+        def load(path: str) -> Config:
+            return translate(replace(flags, directories=(path,)), variables)
+
+        raise SystemExit(serve_drives(paths, load, _PORT_FLAGS))
+    config = translate(replace(flags, directories=tuple(paths)), variables)
     from sos.node.supervisor import serve
 
     raise SystemExit(serve(config, _PORT_FLAGS))

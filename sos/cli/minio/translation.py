@@ -12,6 +12,7 @@ from sos.base.errors import ConfigProblems
 from sos.base.values import value
 from sos.cli.minio import resources
 from sos.cli.minio.variables import Variables
+from sos.config.drive_paths import expand_paths
 from sos.config.loader import load
 from sos.config.model import Config, Provisioning
 
@@ -50,7 +51,7 @@ def translate(flags: ServerFlags, variables: Variables) -> Config:
     address = variables.take("ADDRESS")
     console = _console_settings(flags, variables)
     settings = {
-        "SOS_DATA": _directory(flags, variables),
+        "SOS_DATA": data_directories(flags, variables)[0],
         "SOS_S3": (flags.address or address).strip("\"'"),
         "SOS_REGION": variables.take("SITE_REGION", "REGION", "REGION_NAME"),
         "SOS_S3_DOMAIN": _domain(variables),
@@ -104,7 +105,8 @@ def _load(settings: dict[str, str], variables: Variables) -> Config:
     return config
 
 
-def _directory(flags: ServerFlags, variables: Variables) -> str:
+def data_directories(flags: ServerFlags, variables: Variables) -> list[str]:
+    """Return the directory on each drive. Raises: ConfigProblems."""
     volumes = variables.take("VOLUMES").split()
     directories = flags.directories or volumes
     if not directories:
@@ -114,14 +116,8 @@ def _directory(flags: ServerFlags, variables: Variables) -> str:
             "MinIO's distributed mode is not translated: form a cluster with `sos serve --seeds` "
             "(docs/operating/deploying.md)"
         )
-    elif len(directories) > 1 or re.search(r"\{\w+\.\.\.?\w+\}", directories[0]):
-        problem = (
-            "several drives are given, but SOS has no erasure coding: combine them with RAID or "
-            "ZFS and give one directory, or run three nodes (docs/guides/minio.md#drives)"
-        )
-    else:
-        return directories[0]
-    raise ConfigProblems([problem])
+        raise ConfigProblems([problem])
+    return expand_paths(directories)
 
 
 def _root_settings(variables: Variables) -> dict[str, str]:

@@ -16,7 +16,7 @@ import signal
 import sys
 import threading
 import traceback
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from typing import Any, Final, Protocol
 
@@ -97,14 +97,34 @@ def fork_main(
     ``output`` if that is given. It loses the environment variables in ``without``, appears as
     ``name`` in the process table, and dies with its parent.
     """
-    assert can_fork(), "other threads may hold locks"
     main = importlib.import_module(module).main
+    share_heap()
+    return fork_call(
+        main, argument, name=name, descriptors=descriptors, output=output, without=without
+    )
+
+
+def share_heap() -> None:
+    """Prepare this process's memory so that children copy few of its pages."""
     gc.collect()  # Leave no garbage for the child to finalize.
     gc.freeze()  # Keep the child's collections from writing to shared pages.
     fill_heap_gaps()
     if sys.version_info < (3, 12):
         # Evicting an entry writes to the reference count of its name, which copies a shared page.
         sys._clear_type_cache()  # noqa: SLF001 - documented
+
+
+def fork_call(
+    main: Callable[[], int | None],
+    argument: str = "",
+    *,
+    name: str,
+    descriptors: Iterable[int],
+    output: int | None = None,
+    without: Iterable[str] = (),
+) -> Forked:
+    """Like ``fork_main``, for a function that returns the exit code."""
+    assert can_fork(), "other threads may hold locks"
     sys.stdout.flush()
     sys.stderr.flush()
     parent = os.getpid()

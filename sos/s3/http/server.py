@@ -171,29 +171,39 @@ class HttpServer:
         self._is_draining = False
         self._sweep_handle: asyncio.TimerHandle | None = None
 
-    async def listen(self, listener: socket.socket, tls: ssl.SSLContext | None = None) -> None:
-        """Serve a listening socket that the caller has already bound."""
+    async def listen(
+        self,
+        listener: socket.socket,
+        tls: ssl.SSLContext | None = None,
+        may_accept: Callable[[], bool] | None = None,
+    ) -> None:
+        """Serve a listening socket that the caller has already bound, while ``may_accept``."""
         loop = asyncio.get_running_loop()
-        if tls is None:
+        if tls is None and may_accept is not None:
+            self._accept_from(listener, partial(self._accept_plain, is_private=False), may_accept)
+        elif tls is None:
             server = await loop.create_server(
                 self._make_connection, sock=listener, backlog=LISTEN_BACKLOG
             )
             self._servers.append(server)
         else:  # the loop's own server hides a connection until its handshake is complete
             self._has_tls = True
-            self._accept_from(listener, partial(self._accept_tls, tls))
+            self._accept_from(listener, partial(self._accept_tls, tls), may_accept)
         if self._sweep_handle is None:
             self._sweep_handle = loop.call_later(_SWEEP_S, self._sweep)
 
     def listen_privately(self, listener: socket.socket) -> None:
         """Also serve the node's private Unix socket, without TLS. Call ``listen`` first."""
-        self._accept_from(listener, self._accept_private)
+        self._accept_from(listener, partial(self._accept_plain, is_private=True))
 
     def _accept_from(
-        self, listener: socket.socket, accept: Callable[[socket.socket], Coroutine[Any, Any, None]]
+        self,
+        listener: socket.socket,
+        accept: Callable[[socket.socket], Coroutine[Any, Any, None]],
+        may_accept: Callable[[], bool] | None = None,
     ) -> None:
         # Accept one at a time, so that a burst spreads over the gateways sharing the socket.
-        accepting = Listener(listener, accept, name="s3", accepts_per_turn=1)
+        accepting = Listener(listener, accept, name="s3", accepts_per_turn=1, may_accept=may_accept)
         accepting.start(asyncio.get_running_loop())
         self._listeners.append((accepting, listener))
 
@@ -224,10 +234,10 @@ class HttpServer:
         """The connections that are open now."""
         return list(self._connections)
 
-    async def _accept_private(self, sock: socket.socket) -> None:
+    async def _accept_plain(self, sock: socket.socket, *, is_private: bool) -> None:
         protocol = self._make_connection()
         if isinstance(protocol, _Client):
-            protocol.is_private = True
+            protocol.is_private = is_private
         try:
             await adopt(sock, protocol)
         except OSError:

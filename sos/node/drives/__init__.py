@@ -1,0 +1,5 @@
+"""One machine with several drives: a node for each drive, behind one S3 and one admin address.
+
+``layout`` decides which drive a path is, ``files`` reads and writes the drives, and ``supervisor``
+runs their nodes. ``health`` decides which nodes accept clients. See docs/operating/drives.md.
+"""

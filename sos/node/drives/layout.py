@@ -1,0 +1,176 @@
+"""The list of a machine's drives, and the rules for which path may run as which drive."""
+
+from __future__ import annotations
+
+import shlex
+from collections import Counter
+from collections.abc import Mapping
+from dataclasses import field, replace
+from typing import Final
+
+from sos.base.errors import ConfigProblems
+from sos.base.values import value
+from sos.cluster.bootstrap.formation_rules import Phase
+from sos.config.drive_paths import DRIVES_MAX
+
+CONFIRMATION_NAME: Final = "use-this-drive"
+
+
+class UnusableDrive(Exception):
+    """No node may start on a path now. The message continues a sentence about the path."""
+
+
+@value()
+class Mount:
+    point: str = ""
+    # The directory of the file system that is mounted there. In a container, only this changes when
+    # the host has not mounted the drive.
+    root: str = ""
+
+
+@value()
+class Drive:
+    path: str
+    mount: Mount
+
+
+@value()
+class Layout:
+    """Every drive has a copy. The copy with the highest ``revision`` counts."""
+
+    store_id: str
+    cluster_key: str = field(repr=False)  # Empty if the operator supplies the key.
+    listen: str  # The node address of the first drive.
+    founders: int  # This many drives, from the first, form the cluster.
+    drives: tuple[Drive, ...]  # A drive keeps its index for ever.
+    is_formed: bool = False
+    revision: int = 0
+
+    def index_of(self, path: str) -> int | None:
+        return next((i for i, drive in enumerate(self.drives) if drive.path == path), None)
+
+    def with_drive(self, index: int, drive: Drive) -> Layout:
+        """Add or move a drive. If another drive had its path, the two exchange places."""
+        drives = list(self.drives)
+        if (other := self.index_of(drive.path)) is not None:
+            drives[other] = drives[index]
+        drives[index : index + 1] = [drive]
+        return replace(self, drives=tuple(drives))
+
+
+@value()
+class Record:
+    """The content of a drive's record file."""
+
+    index: int
+    layout: Layout
+
+
+@value()
+class Finding:
+    """What is at a path. With a ``problem``, the fields after ``is_absent`` are unknown."""
+
+    problem: str = ""
+    is_absent: bool = False
+    real_path: str = ""
+    mount: Mount = Mount()
+    device: str = ""
+    record: Record | None = None
+    content: str = ""  # The name of one entry that holds data, if there is any.
+    node_name: str = ""
+    phase: Phase = Phase.EMPTY
+    is_confirmed: bool = False
+    authority: bytes = field(default=b"", repr=False)  # The certificate and key behind --https.
+
+
+def node_name(index: int) -> str:
+    return f"d{index + 1}"
+
+
+def founder_count(drive_count: int) -> int:
+    return 5 if drive_count >= 5 else min(drive_count, 3)
+
+
+def recorded_layout(findings: Mapping[str, Finding]) -> Layout | None:
+    """Return the newest layout of the store with the most drives here. Raises: ConfigProblems."""
+    layouts = {path: found.record.layout for path, found in findings.items() if found.record}
+    if not layouts:
+        return None
+    ((store_id, count),) = Counter(one.store_id for one in layouts.values()).most_common(1)
+    if count * 2 <= len(layouts):
+        raise ConfigProblems([f"{', '.join(layouts)} are drives of different stores"])
+    own = (layout for layout in layouts.values() if layout.store_id == store_id)
+    return max(own, key=lambda layout: layout.revision)
+
+
+def check_new_store(findings: Mapping[str, Finding]) -> None:
+    """Raise ConfigProblems unless all paths are known to be empty, or all are absent."""
+    if all(found.is_absent for found in findings.values()):
+        return
+    problems = [
+        f"a new store needs all its drives mounted and empty, but {path} "
+        + (found.problem or _describe_content(found))
+        for path, found in findings.items()
+        if found.problem or found.content
+    ]
+    if problems:
+        raise ConfigProblems(problems)
+
+
+def _describe_content(found: Finding) -> str:
+    if found.node_name or found.content == ".minio.sys":
+        return (
+            f"holds the data of {f'node {found.node_name}' if found.node_name else 'MinIO'}: give "
+            "an empty directory, and copy that store's objects with `sos import`"
+        )
+    return f"holds other data ({found.content!r}): move that away, or give an empty subdirectory"
+
+
+def identify(layout: Layout, path: str, found: Finding, *, may_grow: bool) -> int:
+    """Return the index of the drive that may run at ``path``. Raises: UnusableDrive."""
+    if found.problem:
+        raise UnusableDrive(found.problem)
+    if found.record is not None:
+        if found.record.layout.store_id != layout.store_id:
+            raise UnusableDrive("is a drive of another store: mount the right drive, or empty it")
+        return found.record.index
+    index = layout.index_of(path)
+    if index is not None and found.node_name == node_name(index):
+        return index  # Only the record is damaged. The node checks its own cluster id.
+    if found.content:
+        raise UnusableDrive(_describe_content(found))
+    if index is None:
+        if len(layout.drives) >= DRIVES_MAX:
+            raise UnusableDrive(f"exceeds {DRIVES_MAX} drives: reuse the path of a retired drive")
+        if not may_grow:  # A missing drive may have a newer layout that uses the next index.
+            raise UnusableDrive("is new, and is added once the other drives serve requests")
+        index = len(layout.drives)
+        is_mounted = found.mount.point != "/" or any(d.mount.point == "/" for d in layout.drives)
+    else:
+        is_mounted = bool(found.mount.point) and found.mount == layout.drives[index].mount
+    if not (is_mounted or found.is_confirmed):
+        raise UnusableDrive(
+            "is empty and is not mounted as expected: mount the drive, or confirm this directory "
+            f"with `touch {shlex.quote(f'{path}/{CONFIRMATION_NAME}')}`"
+        )
+    return index
+
+
+def redundancy_warnings(findings: Mapping[str, Finding]) -> list[str]:
+    """Explain which losses these paths cannot survive."""
+    by_device: dict[str, list[str]] = {}
+    for path, found in findings.items():
+        by_device.setdefault(found.device or path, []).append(path)
+    warnings = [
+        f"{', '.join(paths)} share a file system, so one failure loses all of them, and their "
+        "space is counted more than once: check that every drive is mounted"
+        for paths in by_device.values()
+        if len(paths) > 1
+    ]
+    if len(findings) == 2:
+        warnings.append(
+            "two drives each hold all data, but one of two is no majority: if either fails, reads "
+            "and writes stop until it returns or you run `sos recover` "
+            "(docs/operating/drives.md#two-drives). Three drives keep serving"
+        )
+    return warnings

@@ -1,0 +1,130 @@
+"""Checks the settings of a machine with several drives, and derives those of each drive's node."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from itertools import combinations
+from typing import Final
+
+from sos.base.errors import ConfigProblems
+from sos.base.limits import EPHEMERAL_PORTS
+from sos.base.text_input import trim
+from sos.cluster.bootstrap.formation_rules import Phase
+from sos.config.data_path import check_data_path
+from sos.config.https_files import HttpsFiles
+from sos.config.model import SETTINGS, Config, DriveConfig
+from sos.config.parsers import Seed
+from sos.net.address import Address, is_loopback
+from sos.node.drives.layout import Finding, Layout, node_name
+
+_PORTS_PER_DRIVE: Final = 3  # node, blob and admin
+
+
+def absolute_paths(arguments: Sequence[str]) -> list[str]:
+    """Normalize the paths without touching a drive. Raises: ConfigProblems."""
+    for text in map(trim, arguments):
+        if not text or not text.isprintable() or "://" in text:
+            raise ConfigProblems([f"{text!r} is not the path of a local drive"])
+    paths = [os.path.abspath(os.path.expanduser(trim(text))) for text in arguments]
+    _check_distinct(paths)
+    return paths
+
+
+def _check_distinct(paths: Sequence[str]) -> None:
+    for pair in combinations(paths, 2):
+        if os.path.commonpath(pair) in pair:
+            raise ConfigProblems([f"{' and '.join(pair)} overlap: give each drive once"])
+
+
+def check_settings(config: Config, findings: Mapping[str, Finding], layout: Layout | None) -> None:
+    """Raise ConfigProblems for settings that cannot apply to several drives."""
+    _check_distinct([found.real_path or path for path, found in findings.items()])
+    node = config.node
+    is_given = {
+        "--seeds": len(node.seeds) > 1,
+        "--join": node.join,
+        "--zone": node.zone,
+        "--name": node.name not in ("n1", findings[node.data].node_name),
+        "--blob-dir": node.blob_dirs,
+        "--blob-listen": node.blob_listen != _address(config, 0, 1),
+        "--listen beyond loopback": not is_loopback(str(node.listen)),
+    }
+    problems = [
+        f"{flag} cannot be combined with several drives, which form a cluster of their own. In a "
+        "cluster of machines, give one directory, and a --blob-dir for each drive"
+        for flag, given in is_given.items()
+        if given
+    ]
+    count = len({*findings, *(drive.path for drive in (layout.drives if layout else ()))})
+    ports = range(node.listen.port, node.listen.port + count * _PORTS_PER_DRIVE)
+    taken = (config.s3.listen.port, config.admin.listen.port, min(EPHEMERAL_PORTS), 65536)
+    if any(port in ports for port in taken):
+        problems.append(
+            f"the drives need the ports {ports[0]} to {ports[-1]}, which must exclude the S3 port, "
+            "the admin port and 32768-60999: change those ports or --listen"
+        )
+    if layout is None:
+        problems += (problem for path in findings for problem in check_data_path(path, ())[0])
+    elif layout.listen != str(node.listen):
+        problems.append(f"these drives were set up with --listen {layout.listen}: give it again")
+    elif not (layout.cluster_key or config.secrets.cluster_key):
+        problems.append("these drives need their SOS_CLUSTER_KEY or --cluster-key-file")
+    if problems := problems + _files_on_drives(config, list(findings)):
+        raise ConfigProblems(problems)
+
+
+def _files_on_drives(config: Config, paths: Sequence[str]) -> list[str]:
+    own = (config.node.data, HttpsFiles.of(config.node.data).server)
+    files = {one.option.flag: one.value_in(config) for one in SETTINGS if one.option.format.is_path}
+    return [
+        f"{flag} {file} would be lost with the drive {path}: keep the file elsewhere"
+        for flag, file in files.items()
+        for path in paths
+        if file and file not in own and os.path.abspath(str(file)).startswith(f"{path}/")
+    ]
+
+
+def _address(config: Config, index: int, offset: int = 0) -> Address:
+    first = config.node.listen
+    return Address(host=first.host, port=first.port + index * _PORTS_PER_DRIVE + offset)
+
+
+def drive_config(
+    config: Config, layout: Layout, index: int, phase: Phase, *, count: int, has_banner: bool
+) -> Config:
+    """Return the configuration of one of ``count`` drives."""
+    path, address = layout.drives[index].path, _address(config, index)
+    peers = [
+        Seed(name=node_name(i), address=_address(config, i)) for i in range(len(layout.drives))
+    ]
+    # A node without seeds never forms a cluster, even if all founders have been emptied.
+    is_founding = index < layout.founders and (phase is Phase.PREPARED or not layout.is_formed)
+    node = replace(
+        config.node,
+        data=path,
+        name=node_name(index),
+        seeds=tuple(peers[: layout.founders]) if is_founding else (),
+        join=() if is_founding else tuple(one.address for one in peers if one.address != address),
+        role="voter" if index < max(layout.founders, 3) else "storage",
+        listen=address,
+        address=address,
+        blob_listen=_address(config, index, 1),
+        gateways=-(-config.node.gateways // count),
+        memory_bytes=config.node.memory_bytes // count,
+    )
+    s3, admin = config.s3, config.admin
+    generated, own = HttpsFiles.of(config.node.data).server, HttpsFiles.of(path).server
+    key = config.secrets.cluster_key or layout.cluster_key
+    return replace(
+        config,
+        node=node,
+        s3=replace(s3, tls_cert=own, tls_key=own) if s3.tls_cert == generated else s3,
+        admin=replace(admin, tls_cert=own, tls_key=own) if admin.tls_cert == generated else admin,
+        secrets=replace(config.secrets, cluster_key=key),
+        warnings=(),
+        drive=DriveConfig(
+            index=index, count=count, admin=_address(config, index, 2), has_banner=has_banner
+        ),
+    )

@@ -1,0 +1,263 @@
+"""The first process of `sos serve` with several drives. It runs a node's supervisor for each."""
+
+from __future__ import annotations
+
+import mmap
+import os
+import secrets
+import signal
+import socket
+import sys
+import time
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, replace
+from functools import partial
+from typing import Final
+
+from sos.base.errors import EXIT_DISK, FatalStop, StartRefused
+from sos.base.limits import DRAIN_S_MAX
+from sos.base.telemetry import log, make_lossy
+from sos.cluster.bootstrap.formation_rules import Phase
+from sos.config.model import Config
+from sos.host.memory_file import new_memory_file
+from sos.host.process.fork import Process, fork_call, share_heap
+from sos.net.binding import open_listener
+from sos.node.drives import layout as rules
+from sos.node.drives.files import Inspector, update_record, write_record
+from sos.node.drives.health import TICK_S, DriveHealth
+from sos.node.drives.layout import Drive, Finding, Layout, Record, UnusableDrive, node_name
+from sos.node.drives.settings import absolute_paths, check_settings, drive_config
+from sos.node.launcher import PORT_FLAGS, SharedPorts, preload_processes, prepare_directory
+from sos.node.supervisor import preload_node_tls, serve
+
+_INSPECT_S: Final = 2.0
+_RESTART_S_MAX: Final = 60.0
+_SILENT_S_MAX: Final = 20.0  # A node whose gateways are blocked for longer is killed.
+
+
+def serve_drives(
+    arguments: Sequence[str], load: Callable[[str], Config], flags: Mapping[str, str] = PORT_FLAGS
+) -> int:
+    """Serve until a signal arrives, and return the exit code.
+
+    ``load`` returns the settings of a single node in a directory. Raises: StartRefused.
+    """
+    inspector = Inspector()
+    config, findings, layout = check_drives(arguments, load, inspector)
+    make_lossy()
+    log.set_format(config.log.format)
+    log.configure(level=config.log.level, node="drives", process="supervisor")
+    listen = partial(open_listener, patience_s=_INSPECT_S)
+    ports = SharedPorts(
+        s3=listen(config.s3.listen, purpose="S3", flag=flags["s3"]),
+        admin=listen(config.admin.listen, purpose="administration", flag=flags["admin"]),
+        health_file=new_memory_file("sos-drives"),
+    )
+    os.ftruncate(ports.health_file, mmap.PAGESIZE)
+    if layout is None:
+        findings = inspector.inspect(findings, prepare_directory)
+        rules.check_new_store(findings)
+        layout = Layout(
+            store_id=secrets.token_hex(16),
+            cluster_key="" if config.secrets.cluster_key else secrets.token_hex(32),
+            listen=str(config.node.listen),
+            founders=rules.founder_count(len(findings)),
+            drives=tuple(Drive(path=path, mount=found.mount) for path, found in findings.items()),
+        )
+    for warning in (*config.warnings, *rules.redundancy_warnings(findings)):
+        log.warning("config.warning", text=warning)
+    authority = b""
+    if config.node.https:
+        from sos.node import https  # Imported late: other nodes do not need it in memory.
+
+        authority = https.common_authority(config, [one.authority for one in findings.values()])
+    preload_processes()
+    preload_node_tls()
+    share_heap()
+    return _Supervisor(config, layout, ports, inspector, authority).run(findings)
+
+
+def check_drives(
+    arguments: Sequence[str], load: Callable[[str], Config], inspector: Inspector
+) -> tuple[Config, dict[str, Finding], Layout | None]:
+    """Read the drives and the settings, and write nothing. Raises: ConfigProblems."""
+    findings = inspector.inspect(absolute_paths(arguments))
+    if (layout := rules.recorded_layout(findings)) is None:
+        rules.check_new_store(findings)
+
+    def intactness(path: str) -> tuple[bool, bool]:
+        record = findings[path].record
+        is_own = record and layout and record.layout.store_id == layout.store_id
+        return bool(is_own), bool(findings[path].node_name)
+
+    config = load(max(findings, key=intactness))
+    check_settings(config, findings, layout)
+    return config, findings, layout
+
+
+@dataclass(slots=True)
+class _Slot:
+    """The state of one path."""
+
+    process: Process | None = None
+    index: int | None = None  # The drive that last ran here.
+    started_at: float = 0.0
+    due_at: float = 0.0  # When to inspect the path again, while no node runs.
+    delay_s: float = _INSPECT_S
+    exit_code: int = 0
+    problem: str = ""  # The last one that was logged.
+    silent_ticks: int = 0
+
+    def is_hung(self, alive_at: float, now: float) -> bool:
+        """Count ticks instead of time, because the whole machine may have been paused."""
+        self.silent_ticks = self.silent_ticks + 1 if now - alive_at > _INSPECT_S else 0
+        return self.silent_ticks * TICK_S > _SILENT_S_MAX
+
+
+class _Supervisor:
+    """Starts a node on each usable path, and inspects the other paths until they are usable."""
+
+    def __init__(
+        self,
+        config: Config,
+        layout: Layout,
+        ports: SharedPorts,
+        inspector: Inspector,
+        authority: bytes,
+    ) -> None:
+        self._config = config
+        self._layout = layout
+        self._ports = ports
+        self._inspector = inspector
+        self._authority = authority
+        self._health = DriveHealth(ports.health_file)
+        self._slots: dict[str, _Slot] = {}
+        self._has_served = False
+
+    def run(self, findings: Mapping[str, Finding]) -> int:
+        signals: list[int] = []
+        for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
+            if number != signal.SIGHUP or signal.getsignal(number) is not signal.SIG_IGN:  # nohup
+                signal.signal(number, lambda received, _: signals.append(received))
+        self._slots = {path: _Slot() for path in findings}
+        self._start_usable(findings)
+        for index, drive in enumerate(self._layout.drives):
+            if drive.path not in findings:
+                log.warning("drive.omitted", drive=node_name(index), path=drive.path)
+        while not signals and not self._start_failure():
+            try:
+                self._tick()
+            except OSError as error:  # A shortage of processes must not stop the running drives.
+                log.error("drive.supervision.failed", why=str(error))
+                time.sleep(_INSPECT_S)
+            time.sleep(TICK_S)
+        self._stop()
+        return self._start_failure()
+
+    def _start_failure(self) -> int:
+        """Return an exit code if every node failed before any served, as with a wrong key."""
+        codes = [slot.exit_code for slot in self._slots.values() if slot.index is not None]
+        return 0 if self._has_served else min(codes, default=EXIT_DISK)
+
+    def _running(self) -> list[int]:
+        return [one.index for one in self._slots.values() if one.process and one.index is not None]
+
+    def _tick(self) -> None:
+        self._has_served |= any(self._health.healthy_at)
+        now = time.monotonic()
+        for path, slot in self._slots.items():
+            self._watch(path, slot, now)
+        self._health.choose_admin(self._running())
+        due = [path for path, one in self._slots.items() if not one.process and one.due_at <= now]
+        self._start_usable(self._inspector.inspect(due))
+
+    def _watch(self, path: str, slot: _Slot, now: float) -> None:
+        if slot.process is None or slot.index is None:
+            return
+        health, name = self._health, node_name(slot.index)
+        if (code := slot.process.poll()) is not None:
+            slot.process, slot.exit_code = None, code if code >= 0 else 128 - code
+            log.error("drive.stopped", drive=name, path=path, exit_code=slot.exit_code)
+            was_stable = now - slot.started_at > _RESTART_S_MAX
+            slot.delay_s = _INSPECT_S if was_stable else min(2 * slot.delay_s, _RESTART_S_MAX)
+            slot.due_at = now + slot.delay_s
+        elif health.healthy_at[slot.index] and slot.is_hung(health.alive_at[slot.index], now):
+            log.error("drive.hung", drive=name, path=path)
+            slot.process.kill()  # Otherwise its clients would wait on their open connections.
+        else:
+            return
+        health.alive_at[slot.index] = health.healthy_at[slot.index] = 0
+
+    def _start_usable(self, findings: Mapping[str, Finding]) -> None:
+        layout, usable = self._layout, dict[int, str]()
+        for record in (found.record for found in findings.values() if found.record):
+            if record.layout.store_id == layout.store_id:
+                layout = max(layout, record.layout, key=lambda one: one.revision)
+        # Drives with data come first, and of two copies the one at the recorded path.
+        for path in sorted(
+            findings, key=lambda one: (not findings[one].record, layout.index_of(one) is None)
+        ):
+            slot, found = self._slots[path], findings[path]
+            slot.due_at = time.monotonic() + _INSPECT_S
+            try:
+                index = rules.identify(layout, path, found, may_grow=self._has_majority())
+                if index in (*usable, *self._running()):
+                    raise UnusableDrive(f"is a copy of {layout.drives[index].path}: empty it")
+            except UnusableDrive as error:
+                if slot.problem != str(error):
+                    log.error("drive.unusable", why=f"{path} {error}")
+                slot.problem = str(error)
+            else:
+                usable[index] = path
+                layout = layout.with_drive(index, Drive(path=path, mount=found.mount))
+        if self._has_served or any(found.phase is Phase.FORMED for found in findings.values()):
+            layout = replace(layout, is_formed=True)
+        if layout != self._layout:
+            self._layout = replace(layout, revision=layout.revision + 1)
+            self._inspector.inspect(self._slots, partial(update_record, self._layout))
+        for index, path in usable.items():
+            self._start(index, path, findings[path])
+
+    def _has_majority(self) -> bool:
+        """Full drives never count as healthy, and that is when a new drive is needed most."""
+        return self._has_served or 2 * len(self._running()) > len(self._layout.drives)
+
+    def _start(self, index: int, path: str, found: Finding) -> None:
+        log.info("drive.starting", drive=node_name(index), path=path, is_empty=not found.content)
+        is_first = not (self._has_served or self._running())
+        count, layout, ports = len(self._slots), self._layout, self._ports
+        config = drive_config(
+            self._config, layout, index, found.phase, count=count, has_banner=is_first
+        )
+        slot = self._slots[path]
+        slot.process = fork_call(
+            partial(_run_node, config, Record(index=index, layout=layout), ports, self._authority),
+            name=f"sos.{node_name(index)}",
+            descriptors=(ports.s3.fileno(), ports.admin.fileno(), ports.health_file),
+        )
+        slot.index, slot.started_at, slot.problem = index, time.monotonic(), ""
+
+    def _stop(self) -> None:
+        processes = [slot.process for slot in self._slots.values() if slot.process]
+        for process in processes:
+            process.terminate()
+        deadline = time.monotonic() + DRAIN_S_MAX
+        while any(one.poll() is None for one in processes) and time.monotonic() < deadline:
+            time.sleep(TICK_S)
+        # This frees the ports even if a process on a hung drive cannot exit.
+        for listener in (self._ports.s3, self._ports.admin):
+            listener.shutdown(socket.SHUT_RDWR)
+
+
+def _run_node(config: Config, record: Record, ports: SharedPorts, authority: bytes) -> int:
+    path = config.node.data
+    try:
+        write_record(record, path)
+        if authority:
+            from sos.node import https
+
+            https.install_authority(config, authority)
+        return serve(config, dict.fromkeys(PORT_FLAGS, "--listen (SOS_LISTEN)"), ports)
+    except (StartRefused, FatalStop, OSError) as error:
+        sys.stderr.write(f"sos: {path}: {error}\n")
+        return EXIT_DISK if isinstance(error, OSError) else error.exit_code
