@@ -80,7 +80,10 @@ def main() -> None:
     reuse_large_buffers(buffer_bytes_max=2 * MIB, kept_bytes=8 * MIB)
     try:
         failpoints.arm(config.test.failpoints, test_mode=config.test.enabled)
-        uvloop.run(_run(inheritance))
+        health = None
+        if config.drive and inheritance.drives:
+            health = GatewayHealth(inheritance.drives, config.drive.index)
+        uvloop.run(_run(inheritance, health))
     except StartRefused as error:
         sys.stderr.write(f"sos: {error}\n")
         raise SystemExit(error.exit_code) from error
@@ -104,7 +107,7 @@ def main() -> None:
         raise SystemExit(error.exit_code) from error
 
 
-async def _run(inheritance: Inheritance) -> None:
+async def _run(inheritance: Inheritance, health: GatewayHealth | None) -> None:
     config = inheritance.config
     stop = asyncio.Event()
     loop = asyncio.get_running_loop()
@@ -166,6 +169,7 @@ async def _run(inheritance: Inheritance) -> None:
             app,
             is_memory_short=memory.is_short,
             on_refused=app.count_refused,
+            track=health.guard.track if health else None,
             tls_bytes_max=sizes.uploads,
         )
         metrics.gauge(
@@ -173,9 +177,7 @@ async def _run(inheritance: Inheritance) -> None:
             "Long polls and listeners that wait for change feed events",
             lambda: server.waiting.count,
         )
-        health = None
-        if config.drive and inheritance.drives:
-            health = GatewayHealth(inheritance.drives, config.drive.index)
+        if health:
             run_in_background(partial(health.shed_clients_forever, server), stack)
         await server.listen(inheritance.sockets["s3"], tls, health.may_accept if health else None)
         server.listen_privately(inheritance.sockets["private-s3"])

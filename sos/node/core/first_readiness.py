@@ -14,6 +14,7 @@ from sos.cluster.local_member import LocalMember
 from sos.config.model import Config
 from sos.config.root_keys_file import RootPair
 from sos.node.banner import console_url, print_banner, s3_url
+from sos.node.core.drive_defaults import apply_drive_defaults
 from sos.node.core.gateway_state import GatewayState
 from sos.node.core.provisioner import Provisioner
 
@@ -67,6 +68,8 @@ class FirstReadiness:
             delay_s = min(delay_s * 1.1, _POLL_S_MAX)
         log.info("core.ready", s3=s3_url(self._config), console=console_url(self._config))
         print_banner(self._config, root)
+        if self._config.drive:
+            await apply_drive_defaults(self._member, self._config.drive.count)
 
     async def _attempt(self) -> RootPair | None:
         """Return the root keys if the node serves and has its buckets, or None to try again."""
@@ -75,7 +78,7 @@ class FirstReadiness:
             return None
         try:
             if self._unapplied is not None:
-                await self._provisioner.apply(self._unapplied, self._config.secrets)
+                await self._provisioner.apply(self._unapplied, self._config)
                 self._unapplied = None
                 self._gateway_state.announce_provisioned()
             if not await member.is_ready():

@@ -23,7 +23,7 @@ from sos.catalog.schema.tables import WEBHOOKS
 from sos.cluster.bootstrap.formation_record import rotated_access_key
 from sos.cluster.local_member import LocalMember
 from sos.cluster.root_key_sync import RootKeySync
-from sos.config.model import DeclaredWebhook, Provisioning, Secrets
+from sos.config.model import Config, DeclaredWebhook, Provisioning
 
 
 class Provisioner:
@@ -38,9 +38,9 @@ class Provisioner:
         self._clock = clock
         self._catalog = OperatorCatalog(member)
 
-    async def apply(self, wanted: Provisioning, secrets: Secrets) -> None:
+    async def apply(self, wanted: Provisioning, config: Config) -> None:
         """Raises: StartRefused; Unavailable, OutcomeUnknown or Conflict, which need a retry."""
-        await self._set_root(AccessKeyId(secrets.root_access_key), secrets.root_secret_key)
+        await self._set_root(config)
         encrypts = wanted.encrypts_by_default
         if encrypts is not None and encrypts != await self._buckets.has_default_encryption():
             await self._buckets.set_default_encryption(is_enabled=encrypts)
@@ -53,7 +53,9 @@ class Provisioner:
                 text = f"the existing bucket {name} stays {access}: `mc anonymous set` changes that"
                 log.warning("config.warning", text=text)
 
-    async def _set_root(self, access_key: AccessKeyId, secret: str) -> None:
+    async def _set_root(self, config: Config) -> None:
+        access_key = AccessKeyId(config.secrets.root_access_key)
+        secret = config.secrets.root_secret_key
         with await self._catalog.view() as view:
             root, existing = view.root_key(), view.access_key(access_key)
         if existing is not None and not existing.root:
@@ -66,8 +68,9 @@ class Provisioner:
                 raise StartRefused(
                     "`sos key` has revoked or rotated this root pair: set a new MINIO_ROOT_PASSWORD"
                 )
-        # The running gateways of other members would keep the old secret in their caches.
-        if len(self._member.raft.members.members) > 1:
+        # The running gateways of other members would keep the old secret in their caches. The
+        # nodes of one machine's drives all restart with the new pair.
+        if len(self._member.raft.members.members) > 1 and not config.drive:
             raise StartRefused(
                 "MINIO_ROOT_USER and MINIO_ROOT_PASSWORD can change only on a single node: set "
                 "them to the cluster's pair, which `sos key rotate-root` replaces"

@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Final
 
 from sos.base.errors import Unavailable
 from sos.config.drive_paths import DRIVES_MAX
+from sos.node.drives.guard import ConnectionGuard
 
 if TYPE_CHECKING:
     from sos.link import CoreLink
@@ -24,8 +25,10 @@ if TYPE_CHECKING:
 TICK_S: Final = 0.1
 _CHECK_S: Final = 0.5
 _LAG_S_MAX: Final = 1.5  # Below the read barrier's deadline, so that a retry reaches another drive.
+_ADMIN_PATIENCE_S: Final = 4.0
+_SILENT_S_MAX: Final = 5.0
 _DISK_WAIT_S_MAX: Final = 5.0
-_ABORT_AFTER_S: Final = 10.0
+_GRACE_S: Final = 0.7  # After an election, the other drives pass their check this much later.
 
 
 class DriveHealth:
@@ -36,21 +39,25 @@ class DriveHealth:
         self.alive_at = numbers[:DRIVES_MAX]  # When a gateway's event loop last ran.
         self.healthy_at = numbers[DRIVES_MAX : 2 * DRIVES_MAX]
         self._admin = numbers[2 * DRIVES_MAX :]
+        self._admin_kept_up_at = 0.0  # Only the supervisor uses this.
 
-    def lag_s(self, healthy_at: float) -> float:
-        """How much later than ``healthy_at`` any running drive was healthy."""
-        recent = time.monotonic() - _LAG_S_MAX
+    def is_behind(self, healthy_at: float) -> bool:
+        """Whether a running drive was healthy clearly later than ``healthy_at``."""
+        recent = time.monotonic() - _SILENT_S_MAX
         pairs = zip(self.alive_at, self.healthy_at, strict=True)
-        return max((healthy for alive, healthy in pairs if alive > recent), default=0) - healthy_at
+        return any(alive > recent and healthy - healthy_at > _LAG_S_MAX for alive, healthy in pairs)
 
     def serves_admin(self, index: int) -> bool:
         return self._admin[0] == index
 
     def choose_admin(self, running: list[int]) -> None:
         """Move the admin address only from a failed drive, because that ends console sessions."""
-        current = int(self._admin[0])
-        has_failed = current not in running or self.lag_s(self.healthy_at[current]) > 2 * _LAG_S_MAX
-        if running and has_failed:
+        current, now = int(self._admin[0]), time.monotonic()
+        healthy_at = self.healthy_at[current]
+        if not self.is_behind(healthy_at):
+            self._admin_kept_up_at = now
+        patience_s = _ADMIN_PATIENCE_S if healthy_at else _GRACE_S
+        if running and (current not in running or now - self._admin_kept_up_at > patience_s):
             self._admin[0] = max(running, key=lambda index: self.healthy_at[index])
 
 
@@ -61,9 +68,10 @@ class GatewayHealth:
         self._shared = shared
         self._index = index
         self._healthy_at = 0.0
+        self.guard = ConnectionGuard(shared.is_behind)
 
     def may_accept(self) -> bool:
-        return self._shared.lag_s(self._healthy_at) <= _LAG_S_MAX
+        return not self._shared.is_behind(self._healthy_at)
 
     async def check_forever(self, link: CoreLink, is_disk_behind: Callable[[float], bool]) -> None:
         while True:
@@ -73,6 +81,7 @@ class GatewayHealth:
                 is_member = any(member.node == state.node for member in state.members)
                 if is_member and not state.is_disk_low and not is_disk_behind(_DISK_WAIT_S_MAX):
                     self._healthy_at = self._shared.healthy_at[self._index] = time.monotonic()
+                    self.guard.note_healthy()
             await asyncio.sleep(_CHECK_S)
 
     async def shed_clients_forever(self, server: HttpServer) -> None:
@@ -82,9 +91,9 @@ class GatewayHealth:
             now = self._shared.alive_at[self._index] = time.monotonic()
             if self.may_accept():
                 accepted_at = now
-            else:
-                for connection in (one for one in server.connections() if not one.is_private):
-                    connection.start_draining()
-                    if now - accepted_at > _ABORT_AFTER_S:
-                        connection.abort()
+            elif now - accepted_at > _GRACE_S or not self._healthy_at:
+                for connection in server.connections():
+                    has_request = connection.unread_bytes() and not connection.is_reading_body
+                    if not (connection.is_private or has_request):
+                        connection.start_draining()
             await asyncio.sleep(TICK_S)

@@ -32,7 +32,6 @@ from sos.node.supervisor import preload_node_tls, serve
 
 _INSPECT_S: Final = 2.0
 _RESTART_S_MAX: Final = 60.0
-_SILENT_S_MAX: Final = 20.0  # A node whose gateways are blocked for longer is killed.
 
 
 def serve_drives(
@@ -106,12 +105,6 @@ class _Slot:
     delay_s: float = _INSPECT_S
     exit_code: int = 0
     problem: str = ""  # The last one that was logged.
-    silent_ticks: int = 0
-
-    def is_hung(self, alive_at: float, now: float) -> bool:
-        """Count ticks instead of time, because the whole machine may have been paused."""
-        self.silent_ticks = self.silent_ticks + 1 if now - alive_at > _INSPECT_S else 0
-        return self.silent_ticks * TICK_S > _SILENT_S_MAX
 
 
 class _Supervisor:
@@ -166,27 +159,20 @@ class _Supervisor:
         self._has_served |= any(self._health.healthy_at)
         now = time.monotonic()
         for path, slot in self._slots.items():
-            self._watch(path, slot, now)
+            self._reap(path, slot, now)
         self._health.choose_admin(self._running())
         due = [path for path, one in self._slots.items() if not one.process and one.due_at <= now]
         self._start_usable(self._inspector.inspect(due))
 
-    def _watch(self, path: str, slot: _Slot, now: float) -> None:
-        if slot.process is None or slot.index is None:
+    def _reap(self, path: str, slot: _Slot, now: float) -> None:
+        if slot.process is None or slot.index is None or (code := slot.process.poll()) is None:
             return
-        health, name = self._health, node_name(slot.index)
-        if (code := slot.process.poll()) is not None:
-            slot.process, slot.exit_code = None, code if code >= 0 else 128 - code
-            log.error("drive.stopped", drive=name, path=path, exit_code=slot.exit_code)
-            was_stable = now - slot.started_at > _RESTART_S_MAX
-            slot.delay_s = _INSPECT_S if was_stable else min(2 * slot.delay_s, _RESTART_S_MAX)
-            slot.due_at = now + slot.delay_s
-        elif health.healthy_at[slot.index] and slot.is_hung(health.alive_at[slot.index], now):
-            log.error("drive.hung", drive=name, path=path)
-            slot.process.kill()  # Otherwise its clients would wait on their open connections.
-        else:
-            return
-        health.alive_at[slot.index] = health.healthy_at[slot.index] = 0
+        slot.process, slot.exit_code = None, code if code >= 0 else 128 - code
+        log.error("drive.stopped", drive=node_name(slot.index), path=path, exit_code=slot.exit_code)
+        was_stable = now - slot.started_at > _RESTART_S_MAX
+        slot.delay_s = _INSPECT_S if was_stable else min(2 * slot.delay_s, _RESTART_S_MAX)
+        slot.due_at = now + slot.delay_s
+        self._health.healthy_at[slot.index] = 0
 
     def _start_usable(self, findings: Mapping[str, Finding]) -> None:
         layout, usable = self._layout, dict[int, str]()

@@ -57,7 +57,7 @@ class _Client(Connection):
         loop: asyncio.AbstractEventLoop,
         unauthenticated: UnauthenticatedConnections[_Client],
         waiting: WaitingRequests,
-        on_open: Callable[[_Client], _Refusal | None],
+        on_open: Callable[[_Client, asyncio.BaseTransport], _Refusal | None],
         on_close: Callable[[Connection], None],
     ) -> None:
         super().__init__(handler, loop, on_close)
@@ -91,7 +91,7 @@ class _Client(Connection):
         super().abort()
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        refusal = self._on_open(self)
+        refusal = self._on_open(self, transport)
         if refusal is None:
             super().connection_made(transport)
         else:
@@ -145,12 +145,15 @@ class HttpServer:
         is_memory_short: Callable[[], bool] = lambda: False,
         on_refused: Callable[[], None] = lambda: None,
         tls_bytes_max: int = GIB,
+        track: Callable[[int, int | None], None] | None = None,
     ) -> None:
         """Create a server that does not listen yet.
 
         ``tls_bytes_max`` is the memory budget of the TLS connections if all of them start a request
-        at once. Unauthenticated connections have a budget of the same size.
+        at once. Unauthenticated connections have a budget of the same size. ``track`` receives a
+        key and the descriptor when a TCP connection opens, and the key and None when it closes.
         """
+        self._track = track
         self._tls_clients_max = tls_bytes_max // _TLS_CLIENT_BYTES
         self._on_refused = on_refused
         self._handler = handler
@@ -354,7 +357,7 @@ class HttpServer:
         self._connections.discard(connection)
         connection.abort()
 
-    def _register(self, client: _Client) -> _Refusal | None:
+    def _register(self, client: _Client, transport: asyncio.BaseTransport) -> _Refusal | None:
         # Check again, because other connections may have opened during the handshake.
         if not self._has_tls_slot():
             self._on_refused()
@@ -362,6 +365,8 @@ class HttpServer:
         if self._is_tls_full():
             self._unauthenticated.evict_oldest_connection()
         self._connections.add(client)
+        if self._track and not client.is_private and (raw := transport.get_extra_info("socket")):
+            self._track(id(client), raw.fileno())
         self._unauthenticated.add_connection(client, client.loop.time())
         self._idle.clear()
         if self._is_draining:
@@ -369,6 +374,8 @@ class HttpServer:
         return None
 
     def _unregister(self, connection: Connection) -> None:
+        if self._track:
+            self._track(id(connection), None)
         self._connections.discard(connection)
         if not self._connections:
             self._idle.set()

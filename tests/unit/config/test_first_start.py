@@ -48,7 +48,7 @@ def test_name_of_a_damaged_directory_is_not_guessed(tmp_path):
 def test_directory_argument_must_agree_with_the_flag(tmp_path):
     assert f'data = "{tmp_path}"' in check(tmp_path, "--data", f"{tmp_path}/").output
     assert "differs from --data" in check(tmp_path, "--data", tmp_path / "other").output
-    assert "a node has one data directory" in check(tmp_path, tmp_path / "other").output
+    assert "overlap" in str(check(tmp_path, tmp_path / "other").exception)
 
 
 def test_minio_directory_is_refused(tmp_path):

@@ -1,0 +1,148 @@
+"""`sos serve` with several drives keeps one address working while drives fail and return."""
+
+import http.client
+import os
+import shutil
+import signal
+import socket
+from contextlib import closing
+
+import pytest
+from botocore.exceptions import ClientError
+
+from tests.support.cluster.drives import WAIT_S, Machine
+from tests.support.cluster.objects import until
+
+BODIES = {"small": b"in the catalog", "large": os.urandom(1_500_000)}
+
+
+def write(machine, **options):
+    client = machine.client(attempts=10, **options)
+    client.create_bucket(Bucket="photos")
+    for key, body in BODIES.items():
+        client.put_object(Bucket="photos", Key=key, Body=body)
+
+
+def check(machine, **options):
+    client = machine.client(attempts=10, **options)
+    for key, body in BODIES.items():
+        assert client.get_object(Bucket="photos", Key=key)["Body"].read() == body
+    client.put_object(Bucket="photos", Key="new", Body=bytes(20_000))
+
+
+def wait_for_replication(machine, **wanted):
+    def matches():
+        return wanted.items() <= (machine.status().get("replication") or {}).items()
+
+    until(matches, str(wanted), WAIT_S)
+
+
+def wait_in_sync(machine, count):
+    def in_sync():
+        return [one["in_sync"] for one in machine.status().get("members", ())] == [True] * count
+
+    until(in_sync, f"{count} drives in sync", WAIT_S)
+
+
+def test_store_starts_without_its_first_drive_and_rebuilds_it(tmp_path):
+    machine = Machine(tmp_path, 3)
+    first = machine.drives[0]
+    with machine.running():
+        machine.wait_ready(3)
+        machine.wait_for("share a file system")
+        write(machine)
+        wait_for_replication(machine, replicas=3, erasure="2+1")
+    keys = (first / "root-keys").read_text()
+    shutil.rmtree(first)
+    with machine.running():
+        machine.wait_ready(2)
+        check(machine)
+        until(lambda: "photos" in machine.sos("bucket", "list").stdout, "a command", WAIT_S)
+        assert not first.exists()
+        first.mkdir()
+        machine.wait_ready(3)
+        until(lambda: (first / "root-keys").read_text() == keys, "the root keys", WAIT_S)
+    assert (first / "drives.json").stat().st_mode & 0o077 == 0
+
+
+@pytest.mark.long
+def test_encoded_objects_survive_the_loss_of_each_drive_in_turn(tmp_path):
+    machine = Machine(tmp_path, 4)
+    with machine.running("serve", *machine.drives[:3]):
+        machine.wait_ready(3)
+        write(machine)
+        assert machine.sos("cluster", "set", "erasure-after", "1s").returncode == 0
+        wait_for_replication(machine, encoded_blobs=1)
+    machine.drives[3].mkdir()
+    with machine.running("serve", *reversed(machine.drives)):
+        for rebuilt, drive in enumerate(machine.drives):
+            machine.wait_ready(4 + rebuilt)
+            wait_in_sync(machine, 4)
+            until(lambda: machine.sos("status").stdout.startswith("healthy"), "repair", WAIT_S)
+            drive.rename(drive.with_suffix(".lost"))
+            machine.wait_for(f"{drive} does not exist")
+            check(machine)
+            drive.mkdir()
+
+
+@pytest.mark.long
+def test_clients_of_a_blocked_drive_are_reset_and_reach_another(tmp_path):
+    machine = Machine(tmp_path, 3)
+    with machine.running():
+        machine.wait_ready(3)
+        write(machine)
+        blocked, *others = (machine.processes(drive.name) for drive in machine.drives)
+        with closing(http.client.HTTPConnection("127.0.0.1", machine.s3_port, WAIT_S)) as client:
+            for node in others:  # Only the first drive can accept this connection.
+                os.kill(node["sos.gateway"], signal.SIGSTOP)
+            client.request("GET", "/_sos/healthz")
+            client.getresponse().read()
+            for node in others:
+                os.kill(node["sos.gateway"], signal.SIGCONT)
+            for pid in blocked.values():
+                os.kill(pid, signal.SIGSTOP)
+            with pytest.raises(ConnectionResetError):
+                client.sock.recv(1, socket.MSG_PEEK)
+        check(machine)
+        assert "photos" in machine.sos("bucket", "list").stdout
+        for pid in blocked.values():
+            os.kill(pid, signal.SIGCONT)
+        wait_in_sync(machine, 3)
+
+
+@pytest.mark.long
+def test_minio_server_keeps_its_authority_and_changes_its_password_without_a_drive(tmp_path):
+    machine, ca = Machine(tmp_path, 3), tmp_path / "ca.crt"
+    machine.variables |= {"MINIO_ROOT_USER": "admin", "MINIO_ROOT_PASSWORD": "first password"}
+    machine.variables |= {"SOS_HTTPS": "true"}
+    command = ("minio", "server", f"{tmp_path}/d{{1...3}}", "--certs-dir", tmp_path)
+    with machine.running(*command):
+        machine.wait_ready(3)
+        shutil.copy(machine.drives[0] / "tls/ca.crt", ca)
+        write(machine, ca=ca)
+        old = machine.client(attempts=10, ca=ca)
+    shutil.rmtree(machine.drives[0])
+    machine.variables["MINIO_ROOT_PASSWORD"] = "second password"
+    with machine.running(*command):
+        machine.wait_ready(2)
+        until(lambda: "second" in (machine.drives[1] / "root-keys").read_text(), "keys", WAIT_S)
+        check(machine, ca=ca)
+        with pytest.raises(ClientError, match="SignatureDoesNotMatch"):
+            old.list_buckets()
+        assert "photos" in machine.sos("bucket", "list").stdout
+
+
+@pytest.mark.long
+def test_one_of_two_drives_serves_after_a_recovery(tmp_path):
+    machine = Machine(tmp_path, 2)
+    with machine.running():
+        machine.wait_for("one of two is no majority")
+        machine.wait_ready(2)
+        write(machine)
+    shutil.rmtree(machine.drives[0])
+    assert machine.sos("recover", machine.drives[1], "--only", "d2", "--yes").returncode == 0
+    with machine.running():
+        machine.wait_ready(1)
+        check(machine)
+        machine.drives[0].mkdir()
+        wait_in_sync(machine, 2)

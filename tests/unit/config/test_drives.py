@@ -1,0 +1,101 @@
+"""Which path may run as which drive, and which drives accept clients."""
+
+import mmap
+import time
+from dataclasses import replace
+
+import pytest
+
+from sos.base.errors import ConfigProblems
+from sos.cluster.bootstrap.formation_rules import Phase
+from sos.config.drive_paths import expand_paths
+from sos.config.loader import load
+from sos.node.drives import layout as rules
+from sos.node.drives.health import DriveHealth
+from sos.node.drives.layout import Drive, Finding, Layout, Mount, Record, UnusableDrive
+from sos.node.drives.settings import absolute_paths, check_settings, drive_config
+
+DRIVES = tuple(Drive(path=path, mount=Mount(point=path, root="/")) for path in ("/a", "/b", "/c"))
+LAYOUT = Layout(store_id="1", cluster_key="k", listen="127.0.0.1:9300", founders=3, drives=DRIVES)
+UNMOUNTED = Finding(mount=Mount(point="/", root="/"))
+ABSENT = Finding(problem="does not exist", is_absent=True)
+FOREIGN = Finding(record=Record(index=0, layout=replace(LAYOUT, store_id="2")))
+
+
+def test_ranges_keep_their_padding():
+    assert expand_paths(["/d{09...10}/s", "/e"]) == ["/d09/s", "/d10/s", "/e"]
+
+
+@pytest.mark.parametrize(
+    "paths",
+    [["/d{1...999999999}"], ["/{1...9}{1...9}"], ["/a", "/a/"], ["/a", "/a/b"], ["/a", ""]],
+)
+def test_bad_lists_of_paths_are_refused(paths):
+    with pytest.raises(ConfigProblems):
+        absolute_paths(expand_paths(paths))
+
+
+@pytest.mark.parametrize(
+    ("path", "found", "index"),
+    [
+        ("/b", Finding(mount=DRIVES[1].mount), 1),
+        ("/b", replace(UNMOUNTED, is_confirmed=True), 1),
+        ("/b", Finding(content="blobs", node_name="d2"), 1),
+        ("/b", Finding(record=Record(index=2, layout=LAYOUT)), 2),
+        ("/new", Finding(mount=Mount(point="/new", root="/")), 3),
+    ],
+)
+def test_usable_path_is_identified(path, found, index):
+    assert rules.identify(LAYOUT, path, found, may_grow=True) == index
+
+
+@pytest.mark.parametrize(
+    ("path", "found", "why"),
+    [
+        ("/b", ABSENT, "does not exist"),
+        ("/b", UNMOUNTED, "touch /b/use-this-drive"),
+        ("/b", Finding(mount=Mount(point="/b", root="/mnt/b")), "not mounted"),
+        ("/new", UNMOUNTED, "not mounted"),
+        ("/b", FOREIGN, "another store"),
+        ("/b", Finding(content="photos", is_confirmed=True), "other data"),
+    ],
+)
+def test_unusable_path_is_left_alone(path, found, why):
+    with pytest.raises(UnusableDrive, match=why):
+        rules.identify(LAYOUT, path, found, may_grow=True)
+
+
+def test_replacement_can_take_the_path_of_a_drive_that_moved():
+    assert LAYOUT.with_drive(2, DRIVES[1]).index_of("/c") == 1
+
+
+@pytest.mark.parametrize("found", [ABSENT, Finding(content="blobs"), Finding(problem="hangs")])
+def test_no_store_forms_beside_a_path_that_may_hold_data(found):
+    with pytest.raises(ConfigProblems, match="/b"):
+        rules.check_new_store({"/a": Finding(), "/b": found})
+
+
+def test_emptied_founders_cannot_form_a_second_cluster():
+    config, layout = load({"data": "/a"}, environment={}), replace(LAYOUT, is_formed=True)
+    node = drive_config(config, layout, 0, Phase.EMPTY, count=3, has_banner=False).node
+    assert not node.seeds
+    assert [address.port for address in node.join] == [9303, 9306]
+
+
+def test_key_file_on_a_drive_is_refused(tmp_path):
+    (tmp_path / "key").write_text("ab" * 32)
+    config = load({"data": "/a", "master-key-file": str(tmp_path / "key")}, environment={})
+    with pytest.raises(ConfigProblems, match="would be lost with the drive"):
+        check_settings(config, {"/a": Finding(), str(tmp_path): Finding()}, LAYOUT)
+
+
+def test_drive_leaves_clients_only_to_a_healthier_drive_that_runs(tmp_path):
+    with (tmp_path / "page").open("w+b") as file:
+        file.truncate(mmap.PAGESIZE)
+        health = DriveHealth(file.fileno())
+    assert not health.is_behind(0)
+    health.healthy_at[1], health.alive_at[1] = 100, time.monotonic() + 3600
+    assert health.is_behind(90)
+    assert not health.is_behind(99.5)
+    health.alive_at[1] = 0
+    assert not health.is_behind(90)
