@@ -66,6 +66,7 @@ nav:
       - Capacity and replicas: operating/capacity.md
       - Erasure coding: operating/erasure-coding.md
       - Several disks: operating/disks.md
+      - One machine with several drives: operating/drives.md
       - TLS and reverse proxies: operating/tls-and-proxies.md
       - Security: operating/security.md
       - The master key: operating/encryption.md
