@@ -107,6 +107,7 @@ nav:
       - internals/blob-lifecycle.md
       - internals/rebalancing.md
       - internals/erasure-reads.md
+      - internals/erasure-coding.md
       - internals/formation.md
       - internals/membership.md
       - internals/recovery.md

@@ -30,10 +30,11 @@ from sos.catalog.schema.replicas.erasure import (
     DecodeBlob,
     EncodeBlob,
     MarkExempt,
+    RecordAgeMarks,
     ReplaceFragments,
     SetBucketErasure,
 )
-from sos.catalog.schema.replicas.erasure_tables import EXEMPT_BUCKETS, Exemption
+from sos.catalog.schema.replicas.erasure_tables import AGE_MARKS, EXEMPT_BUCKETS, Exemption
 from sos.catalog.schema.replicas.holder_sets import HOLDER_INDEX
 from sos.catalog.schema.results import Done, Rejection
 
@@ -150,6 +151,14 @@ def _change_form(before: BlobRecord, after: BlobRecord) -> list[Write]:
         *(AddBlob(one) for one in new if one not in old),
         *(ForgetBlob(one) for one in old if one not in new),
     ]
+
+
+@rule_for(RecordAgeMarks)
+def decide_record_age_marks(
+    view: CatalogView, command: RecordAgeMarks, position: Position
+) -> Decision:
+    """Store the marks. Apply never reads them."""
+    return Decision(Done(), [PutRow(AGE_MARKS, None, command.state)])
 
 
 @rule_for(SetBucketErasure)

@@ -130,6 +130,7 @@ from sos.catalog.schema.replicas.erasure import (
     EncodeBlob,
     ErasureCommand,
     MarkExempt,
+    RecordAgeMarks,
     ReplaceFragments,
     SetBucketErasure,
     SetErasure,
@@ -1060,6 +1061,7 @@ command(114, Version(1, LEVEL_ERASURE))(MarkExempt)
 command(115, Version(1, LEVEL_ERASURE))(EncodeBlob)
 command(116, Version(1, LEVEL_ERASURE))(ReplaceFragments)
 command(117, Version(1, LEVEL_ERASURE))(DecodeBlob)
+command(118, Version(1, LEVEL_ERASURE))(RecordAgeMarks)
 
 # --- bucket snapshots -----------------------------------------------------------------------------
 command(101, Version(1, LEVEL_SNAPSHOTS))(CreateSnapshot)

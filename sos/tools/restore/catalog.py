@@ -41,7 +41,7 @@ from sos.catalog.schema.model import (
 )
 from sos.catalog.schema.records import CatalogState
 from sos.catalog.schema.replicas.drop_tables import DROP_PROGRESS, DROPPED
-from sos.catalog.schema.replicas.erasure_tables import ENCODABLE, ENCODABLE_BLOBS
+from sos.catalog.schema.replicas.erasure_tables import AGE_MARKS, ENCODABLE, ENCODABLE_BLOBS
 from sos.catalog.schema.replicas.holder_sets import BLOBS_BY_HOLDERS, HOLDER_INDEX, HOLDER_SETS
 from sos.catalog.schema.replicas.placement import FULL_REPLICATION, PlacementPolicy
 from sos.catalog.schema.tables import (
@@ -83,7 +83,7 @@ _DROPPED_PREFIXES: Final = (
     *(DROPPED.prefix, DROP_PROGRESS.prefix),
     # One member holds every blob, so the new cluster starts with full replication.
     *(PLACEMENT.prefix, HOLDER_INDEX.prefix, HOLDER_SETS.prefix, BLOBS_BY_HOLDERS),
-    *(REBALANCE_PASS.prefix, ENCODABLE.prefix, ENCODABLE_BLOBS),
+    *(REBALANCE_PASS.prefix, AGE_MARKS.prefix, ENCODABLE.prefix, ENCODABLE_BLOBS),
     BACKUPS.prefix,
     NODE_TLS.prefix,
     # A restored copy must not call the webhooks of a cluster that may still run.

@@ -26,7 +26,8 @@ async def encode(read: Callable[[int, int], Blocks], size_bytes: int, scheme: Sc
     coder = Coder(range(scheme.data), range(scheme.data, scheme.total))
     async with AsyncExitStack() as stack:
         slices = []
-        for start in range(0, scheme.data * slice_bytes, slice_bytes):
+        for number in range(scheme.data):
+            start = min(number * slice_bytes, size_bytes)
             stop = min(start + slice_bytes, size_bytes)
             blocks = whole_blocks(read(start, stop), stop - start)
             slices.append(await stack.enter_async_context(aclosing(blocks)))

@@ -22,6 +22,7 @@ from sos.catalog.rules.placement import placement_policy
 from sos.catalog.schema.model import BlobId, BlobRecord, NodeId
 from sos.catalog.store.views import View
 from sos.workers import unindexed
+from sos.workers.repair.blob_ages import settled_index
 from sos.workers.repair.messages import Conditions, Counts, Order, Tally, Task, describe_failure
 from sos.workers.repair.plan import Planner
 from sos.workers.repair.ranges import PAGE_PAUSE_S, records_of
@@ -29,17 +30,15 @@ from sos.workers.repair.rebalance import yield_to
 from sos.workers.resync_pull import ROWS
 
 if TYPE_CHECKING:
+    from sos.base.clock import Clock
     from sos.catalog.schema.replicas.holder_sets import HolderSet
     from sos.service.catalog_client import CatalogClient
-    from sos.workers.repair.blob_ages import BlobAges
     from sos.workers.repair.orders import Orders
 
 _ROUND_S: Final = 0.5
 _RETRY_S_MAX: Final = 30.0
 _SILENT_S_MAX: Final = 120.0  # A member that makes no progress must not block the others for ever.
-_MEMBER_BYTES: Final = (
-    GIB // 2
-)  # The average share of one batch. Repair goes first between batches.
+_MEMBER_BYTES: Final = GIB // 2  # A member's share of a batch. Repair goes first between batches.
 _TURN_BLOBS: Final = 16  # The sets take turns, so that a batch involves many members.
 
 _Index = Callable[[View, bytes, int], list[BlobId]]  # Returns some ids above the given one.
@@ -65,22 +64,24 @@ class Converter:
     def tally(self) -> Tally | None:
         return self._tallies.get("convert") or self._tallies.get("encode")
 
-    async def encode(self, ages: BlobAges) -> None:
+    async def encode(self, clock: Clock) -> None:
         """Encode blobs as they reach the age. Raises: Unavailable, OutcomeUnknown."""
         retry = Backoff(_ROUND_S, _RETRY_S_MAX)
         while (await self._access.read(placement_policy)).erasure is not None:
-            while not (due := await self._due(ages))[1].blobs_total:
+            index, remaining = await self._due(clock)
+            while not remaining.blobs_total:
                 self._end("encode")
                 retry.reset()
                 await asyncio.sleep(_ROUND_S)
-            await self._pass([due[0]], due[1], retry)
+                index, remaining = await self._due(clock)
+            await self._pass([index], remaining, retry)
 
-    async def _due(self, ages: BlobAges) -> tuple[_Index, Tally]:
+    async def _due(self, clock: Clock) -> tuple[_Index, Tally]:
         """Return the blobs that are old enough, and their totals."""
-        settled_index = await ages.settled_index()
         if self._conditions.is_space_short:
-            settled_index = self._access.peek(lambda view: view.applied_index)
-        bound = settled_index.to_bytes(8)
+            bound = self._access.peek(lambda view: view.applied_index).to_bytes(8)
+        else:
+            bound = (await settled_index(self._access, clock)).to_bytes(8)
 
         def index(view: View, after: bytes, limit: int) -> list[BlobId]:
             return [blob for blob in view.encodable_ids(after, limit) if blob < bound]

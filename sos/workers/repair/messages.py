@@ -83,9 +83,7 @@ class Lost(Struct, frozen=True):
     blobs: int = 0
     size_bytes: int = 0
     first: bytes = b""
-    encoded: int = (
-        0  # So many of the blobs have too few fragments, and are nobody's missing replica.
-    )
+    encoded: int = 0  # These have too few fragments, and count as nobody's missing replicas.
 
 
 class Backlog(Struct, frozen=True):

@@ -16,7 +16,6 @@ from sos.catalog.rules.placement import placement_policy
 from sos.catalog.schema.keys import first_index_of
 from sos.catalog.store.views import View
 from sos.workers import unindexed
-from sos.workers.repair.blob_ages import BlobAges
 from sos.workers.repair.convert import Converter
 from sos.workers.repair.messages import (
     Backlog,
@@ -50,7 +49,6 @@ class Surveyor:
         self._access = access
         self._orders = orders
         self._rebalancer = Rebalancer(access, orders, clock)
-        self._ages = BlobAges(access, clock)
         self._clock = clock
         self._tally: Tally | None = None  # The running repair or trim.
 
@@ -63,7 +61,7 @@ class Surveyor:
                 group.create_task(self._survey_forever(job.conditions, converter, report))
                 group.create_task(self._rebalancer.run(job.conditions, lambda: self._tally))
                 if self._access.peek(placement_policy).may_have_fragments:
-                    group.create_task(converter.encode(self._ages))
+                    group.create_task(converter.encode(self._clock))
                     group.create_task(converter.convert())
         except ExceptionGroup as group_error:
             raise first_error(group_error) from group_error

@@ -3,9 +3,12 @@
 from sos.catalog.schema.commands import RaiseLevel
 from sos.catalog.schema.model import Fragment, Scheme
 from sos.catalog.schema.replicas.erasure import (
+    AgeMark,
+    AgeMarks,
     DecodeBlob,
     EncodeBlob,
     MarkExempt,
+    RecordAgeMarks,
     ReplaceFragments,
     SetBucketErasure,
     SetErasure,
@@ -37,6 +40,7 @@ THIRTEENTH_COMMANDS = {
     "set_erasure": SetErasure(scheme=SCHEME),
     "set_erasure_off": SetErasure(scheme=None),
     "set_erasure_age": SetErasureAge(after_s=60),
+    "record_age_marks": RecordAgeMarks(state=AgeMarks(marks=(AgeMark(time_ms=5, index=7),))),
     "set_bucket_erasure": SetBucketErasure(bucket="bucket", is_exempt=True),
     "mark_exempt": MarkExempt(bucket="bucket", blobs=(blob_id(1),)),
     "encode_blob": encoding(),

@@ -6,10 +6,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from sos.catalog.placement import Placement
-from sos.catalog.schema.model import Member
+from sos.catalog.schema.model import BlobRecord, Fragment, Member, Scheme
 from sos.catalog.schema.replicas.placement import NodePlacement, PlacementPolicy
 from sos.workers.repair.messages import Conditions
-from sos.workers.repair.plan import Planner
+from sos.workers.repair.plan import Planner, Replace
 
 NODES = [f"n{number}@{number:016x}" for number in range(6)]
 BLOBS = [random.Random(seed).randbytes(16) for seed in range(200)]
@@ -17,7 +17,7 @@ subsets = st.frozensets(st.sampled_from(NODES))
 blobs = st.sampled_from(BLOBS)
 
 
-def cluster_of(*, out=(), leaving=(), zones=6, replicas=3):
+def cluster_of(*, out=(), leaving=(), zones=6, replicas=3, erasure=None):
     entries = tuple(
         NodePlacement(name=f"n{number}", zone=f"z{number % zones}", is_out=node in out)
         for number, node in enumerate(NODES)
@@ -26,7 +26,7 @@ def cluster_of(*, out=(), leaving=(), zones=6, replicas=3):
         Member(node=node, address="", blob_address="", s3_address="", leaving=node in leaving)
         for node in NODES
     ]
-    return PlacementPolicy(replicas=replicas, nodes=entries), members
+    return PlacementPolicy(replicas=replicas, nodes=entries, erasure=erasure), members
 
 
 def planner_of(*, down=(), full=(), **placement):
@@ -105,3 +105,43 @@ def test_all_means_every_staying_member_and_no_drop(blob, holders, down, leaving
     planner = planner_of(replicas=None, down=down, leaving=leaving)
     assert planner.repair_targets(blob, holders) == set(NODES) - leaving - holders
     assert not planner.trim(blob, holders).dropped
+
+
+def encoded(blob, holders, scheme):
+    fragments = tuple(Fragment(bytes([at]) * 16, 1, b"", node) for at, node in enumerate(holders))
+    return BlobRecord(
+        blob=blob,
+        size_bytes=2,
+        crc64=b"",
+        reference_count=1,
+        inline=False,
+        scheme=scheme,
+        fragments=fragments,
+    )
+
+
+def test_only_free_member_gets_the_lost_fragment_before_that_of_a_leaving_member():
+    record = encoded(BLOBS[0], [NODES[0], NODES[1], None, NODES[3]], Scheme(2, 2))
+    planner = planner_of(leaving=NODES[:1], full=NODES[4:])
+    assert planner.fragment_repair(record) == Replace([NODES[2]], numbers=[2], copied=[])
+
+
+@given(blobs)
+def test_missing_zone_gets_a_fragment_from_the_crowded_zone(blob):
+    record = encoded(blob, [NODES[0], NODES[1], NODES[3]], Scheme(2, 1))
+    change = planner_of(zones=3).fragment_repair(record)
+    assert change.targets in ([NODES[2]], [NODES[5]])
+    assert change.numbers == change.copied in ([0], [2])
+
+
+def test_encoding_waits_for_a_zone_but_not_for_one_of_its_members():
+    def obstacle(*down):
+        return planner_of(zones=3, erasure=Scheme(2, 1), down=down).conversion_obstacle()
+
+    assert obstacle(NODES[0]) is None
+    assert "too few zones" in obstacle(NODES[0], NODES[3])
+
+
+def test_return_to_replicas_waits_until_all_of_them_fit():
+    assert planner_of(full=NODES[3:]).conversion_obstacle() is None
+    assert "fewer than 3 members" in planner_of(full=NODES[2:]).conversion_obstacle()

@@ -48,6 +48,28 @@ class SetErasureAge:
 
 
 @value()
+class AgeMark:
+    """The leader had applied log ``index`` at this time of its wall clock."""
+
+    time_ms: int
+    index: int
+
+
+@value()
+class AgeMarks:
+    """The marks that tell the age of the blobs that await encoding, oldest first."""
+
+    marks: tuple[AgeMark, ...] = ()
+
+
+@value()
+class RecordAgeMarks:
+    """Store the marks. Those of a deposed leader can only delay the encoding."""
+
+    state: AgeMarks
+
+
+@value()
 class SetBucketErasure:
     """Set whether the blobs that are written to a bucket are exempt from encoding."""
 
@@ -107,6 +129,7 @@ class DecodeBlob:
 ErasureCommand = (
     SetErasure
     | SetErasureAge
+    | RecordAgeMarks
     | SetBucketErasure
     | MarkExempt
     | EncodeBlob

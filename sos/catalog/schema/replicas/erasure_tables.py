@@ -7,7 +7,7 @@ from typing import Final
 from sos.base.values import value
 from sos.catalog.schema import keys
 from sos.catalog.schema.model import BlobRecord
-from sos.catalog.schema.replicas.erasure import ENCODED_BYTES_MIN
+from sos.catalog.schema.replicas.erasure import ENCODED_BYTES_MIN, AgeMarks
 from sos.catalog.schema.tables import Table, declare_table
 
 
@@ -39,6 +39,9 @@ ENCODABLE: Final[Table[None, Encodable]] = declare_table(
 )
 # The key is the blob id. The rows have no body.
 ENCODABLE_BLOBS: Final = keys.table_prefix(0x8E, "encodable_blobs")
+AGE_MARKS: Final[Table[None, AgeMarks]] = declare_table(
+    0x8B, "age_marks", AgeMarks, tag=203, key=lambda _: b"state"
+)
 # The key is the name of a bucket.
 EXEMPT_BUCKETS: Final[Table[str, Exemption]] = declare_table(
     0x8F, "exempt_buckets", Exemption, tag=202, key=str.encode

@@ -1,0 +1,211 @@
+"""Encoding, conversion, and the repair and moves of fragments, on simulated nodes."""
+
+from contextlib import contextmanager
+
+import pytest
+
+from sos.blob.block_fetch import BlockFetcher
+from sos.blob.erasure.codec import Coder
+from sos.blob.store.layout import blob_path
+from sos.catalog.placement import Placement
+from sos.catalog.schema.model import Scheme
+from sos.catalog.schema.replicas.erasure import SetErasure, SetErasureAge
+from sos.catalog.schema.replicas.placement import SetAwayTime
+from tests.sim.replication.test_repair_and_rebalancing import KEY, Scenario
+from tests.support.node_sim.placement_faults import _blobs_on
+from tests.support.node_sim.schedule import capturing_logs
+from tests.support.node_sim.workloads.clients import BUCKET
+
+BLOBS = 6
+
+
+class Coded(Scenario):
+    def rows(self):
+        self.wait(lambda: self.leader() is not None)
+        with self.leader().store.view() as view:
+            return view.blobs()
+
+    def parents(self):
+        return [record for record in self.rows() if record.parent is None]
+
+    def schemes(self):
+        return {record.scheme for record in self.parents()}
+
+    def set_scheme(self, scheme):
+        self.propose(SetErasure(scheme=scheme, min_bytes=10_000))
+
+    def convert(self, scheme):
+        self.set_scheme(scheme)
+        self.wait(lambda: self.schemes() == {scheme} and self.is_settled())
+
+    def is_settled(self):
+        """Whether no work is left, and the disks have exactly the files that the catalog lists."""
+        listed = {(node, record.blob) for record in self.rows() for node in record.holders}
+        return self.progress() is None and listed == {
+            (one.node_id, blob) for one in self.machines.values() for blob in _blobs_on(one)
+        }
+
+    def layout(self):
+        return [set(record.nodes) for record in self.parents()]
+
+    def targets(self):
+        rank = Placement(self.watch.policy, self.watch.members).rank_fragments
+        return [set(rank(one.blob)[: one.scheme.total]) for one in self.parents()]
+
+    def last_error(self):
+        return progress.last_error if (progress := self.progress()) else ""
+
+    def lose(self, fragments):
+        machines = {one.node_id: one for one in self.machines.values()}
+        for fragment in fragments:
+            machine = machines[fragment.holder]
+            self.watch.note_damage(machine, fragment.blob)
+            machine.disk.lose_file(blob_path(machine.blobs, fragment.blob))
+            machine.kill_gateway(0)  # A new gateway triggers an inventory comparison.
+
+
+@contextmanager
+def started(nodes, *, replicas=None, age_s=0):
+    cluster = Coded(1, nodes=nodes)
+    try:
+        with capturing_logs(cluster):
+            cluster.start()
+            cluster.wait(cluster.is_whole)
+            if replicas:
+                cluster.set_replicas(replicas)
+            cluster.ask(lambda cases, session: cases.buckets.create(session, KEY, BUCKET))
+            for number in range(BLOBS):
+                cluster.put(number)
+            cluster.propose(SetErasureAge(after_s=age_s))
+            yield cluster
+            cluster.watch.check()
+    finally:
+        cluster.close()
+
+
+@pytest.mark.parametrize("replicas", [None, pytest.param(2, marks=pytest.mark.long)])
+def test_each_conversion_leaves_only_the_new_files(replicas):
+    with started(4, replicas=replicas) as cluster:
+        for scheme in (Scheme(2, 1), Scheme(3, 1), None):
+            cluster.convert(scheme)
+            wanted = scheme.total if scheme else replicas or 4
+            assert [len(record.nodes) for record in cluster.parents()] == [wanted] * BLOBS
+        assert cluster.entries_within(3.0) < 5
+
+
+def test_blobs_wait_for_their_age_which_a_new_leader_does_not_restart():
+    with started(3, age_s=12) as cluster:
+        cluster.set_scheme(Scheme(2, 1))
+        cluster.world.run_for(8.0)
+        assert (cluster.schemes(), cluster.progress()) == ({None}, None)
+        old = cluster.leader()
+        old.member.raft.transfer_leadership()
+        cluster.wait(lambda: cluster.leader() not in (None, old))
+        cluster.put(BLOBS)
+        cluster.world.run_for(7.0)
+        assert [one.scheme for one in cluster.parents()] == [Scheme(2, 1)] * BLOBS + [None]
+
+
+def test_short_space_overrides_the_age(monkeypatch):
+    with started(3, age_s=3600) as cluster:
+        for name in ("FREE_SHARE_MIN", "_FREE_SHARE_AMPLE"):
+            monkeypatch.setattr(f"sos.cluster.schedulers.balance.{name}", 1.0)
+        cluster.convert(Scheme(2, 1))
+
+
+def test_blobs_stay_replicated_while_too_few_members_are_up():
+    with started(3) as cluster:
+        cluster.convert(Scheme(2, 1))
+        (away := cluster.follower()).kill()
+        cluster.put(BLOBS)
+        cluster.wait(lambda: "fewer than 3 members are reachable" in cluster.last_error())
+        assert (cluster.progress().phase, cluster.progress().blobs_total) == ("encode", 1)
+        assert cluster.parents()[-1].scheme is None
+        away.start()
+        cluster.wait(lambda: cluster.schemes() == {Scheme(2, 1)} and cluster.is_settled())
+
+
+def test_parity_that_does_not_decode_is_never_listed(monkeypatch):
+    compute = Coder.compute
+
+    def with_wrong_byte(coder, pieces, count):
+        blocks = compute(coder, pieces, count)
+        blocks[0][0] ^= 1
+        return blocks
+
+    with started(3) as cluster:
+        with monkeypatch.context() as patch:
+            patch.setattr(Coder, "compute", with_wrong_byte)
+            cluster.set_scheme(Scheme(2, 1))
+            cluster.wait(lambda: "could not be copied or verified" in cluster.last_error())
+            assert cluster.schemes() == {None}
+        cluster.wait(lambda: cluster.schemes() == {Scheme(2, 1)} and cluster.is_settled())
+
+
+def test_rebuild_reads_k_fragments_of_the_affected_blobs_only(monkeypatch):
+    read, fetch = [], BlockFetcher.fetch
+
+    def noting(fetcher, wanted, *args, **options):
+        read.append(wanted.blob_id)
+        return fetch(fetcher, wanted, *args, **options)
+
+    with started(4) as cluster:
+        cluster.convert(Scheme(2, 2))
+        before, *others = cluster.parents()
+        monkeypatch.setattr(BlockFetcher, "fetch", noting)
+        cluster.lose(before.fragments[1:3])
+        cluster.wait(lambda: len(cluster.parents()[0].nodes) == 2)
+        cluster.wait(lambda: len(cluster.parents()[0].nodes) == 4 and cluster.is_settled())
+        assert sorted(read) == sorted(before.fragments[number].blob for number in (0, 3))
+        assert cluster.parents()[1:] == others
+
+
+def test_fragments_leave_a_member_that_is_out_and_return_with_it():
+    with started(4) as cluster:
+        cluster.convert(Scheme(2, 1))
+        away, before = cluster.follower(), cluster.layout()
+        node = away.node_id
+        assert any(node in nodes for nodes in before)
+        cluster.propose(SetAwayTime(away_s=1))
+        away.kill()
+        cluster.wait(lambda: all(len(nodes - {node}) == 3 for nodes in cluster.layout()))
+        away.start()
+        cluster.wait(lambda: cluster.layout() == before and cluster.is_settled())
+
+
+@pytest.mark.long
+def test_fragments_on_substitutes_move_to_the_member_that_returns():
+    with started(4, age_s=3600) as cluster:
+        cluster.set_scheme(Scheme(2, 1))
+        cluster.wait(lambda: cluster.rebalance_pass().after is None)
+        (away := cluster.follower()).kill()
+        cluster.propose(SetErasureAge(after_s=0))
+        cluster.wait(lambda: cluster.schemes() == {Scheme(2, 1)})
+        targets = cluster.targets()
+        assert cluster.layout() != targets
+        away.start()
+        cluster.wait(lambda: cluster.layout() == targets and cluster.is_settled())
+
+
+def test_join_and_removal_move_fragments_without_decoding(monkeypatch):
+    with started(3) as cluster:
+        cluster.convert(Scheme(2, 1))
+        monkeypatch.delattr(Coder, "compute")
+        old, before, new = cluster.follower(), cluster.layout(), cluster.add("n4", "10.0.0.4")
+        new.start()
+        request = {"action": "add", "name": "n4", "address": str(new.config.node.address)}
+        assert cluster.change(request)["state"] == "done"
+        assert cluster.layout() == cluster.targets() != before
+        node = old.node_id
+        assert cluster.change({"action": "remove", "name": old.name})["state"] == "done"
+        assert all(len(nodes - {node}) == 3 for nodes in cluster.layout())
+
+
+def test_blob_that_loses_its_fragments_at_once_returns_from_its_dropped_replicas(monkeypatch):
+    monkeypatch.setattr("sos.cluster.schedulers.resync._LOST_RETRY_S", 2.0)
+    with started(3) as cluster:
+        cluster.set_scheme(Scheme(2, 1))
+        cluster.wait(lambda: cluster.schemes() == {Scheme(2, 1)})
+        cluster.lose(cluster.parents()[0].fragments[:2])
+        cluster.wait(lambda: len(cluster.parents()[0].nodes) == 1)
+        cluster.wait(lambda: len(cluster.parents()[0].nodes) == 3 and cluster.is_settled())
