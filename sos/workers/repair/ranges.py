@@ -66,6 +66,10 @@ def placed_blobs(page: Sequence[BlobRecord], view: View) -> list[BlobRecord]:
     return found
 
 
+def _is_encoded(blob: BlobId, view: View) -> bool:
+    return any(record.scheme for record in records_of([blob], view))
+
+
 class RangeWalk:
     """One run of an order, which keeps ``counts`` current. Create it after a read barrier."""
 
@@ -254,7 +258,7 @@ class RangeWalk:
         for blob, is_here in page.pulled:
             if (size_bytes := sizes.pop(blob, None)) is None:
                 continue
-            if not view.has_blob_file(blob):
+            if not view.has_blob_file(blob) or (not is_here and _is_encoded(blob, view)):
                 # If a deleted blob counted as done, a stuck member would appear to make progress.
                 counts.blobs_total -= 1
                 counts.bytes_total -= size_bytes

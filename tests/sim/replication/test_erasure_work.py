@@ -113,6 +113,7 @@ def test_short_space_overrides_the_age(monkeypatch):
         cluster.convert(Scheme(2, 1))
 
 
+@pytest.mark.long
 def test_blobs_stay_replicated_while_too_few_members_are_up():
     with started(3) as cluster:
         cluster.convert(Scheme(2, 1))
@@ -187,6 +188,7 @@ def test_fragments_on_substitutes_move_to_the_member_that_returns():
         cluster.wait(lambda: cluster.layout() == targets and cluster.is_settled())
 
 
+@pytest.mark.long
 def test_join_and_removal_move_fragments_without_decoding(monkeypatch):
     with started(3) as cluster:
         cluster.convert(Scheme(2, 1))
@@ -201,6 +203,7 @@ def test_join_and_removal_move_fragments_without_decoding(monkeypatch):
         assert all(len(nodes - {node}) == 3 for nodes in cluster.layout())
 
 
+@pytest.mark.long
 def test_blob_that_loses_its_fragments_at_once_returns_from_its_dropped_replicas(monkeypatch):
     monkeypatch.setattr("sos.cluster.schedulers.resync._LOST_RETRY_S", 2.0)
     with started(3) as cluster:
