@@ -130,9 +130,12 @@ from sos.catalog.schema.node_tls import NodeTlsRecord, RotationPhase
 from sos.catalog.schema.object_lock import DefaultRetention, pack_retention
 from sos.catalog.schema.replicas.drops import ClearDropped, DropReplicas, Surplus
 from sos.catalog.schema.replicas.erasure import (
+    AgeMark,
+    AgeMarks,
     DecodeBlob,
     EncodeBlob,
     MarkExempt,
+    RecordAgeMarks,
     ReplaceFragments,
     SetBucketErasure,
     SetErasure,
@@ -730,6 +733,12 @@ swaps = st.builds(Swap, old=blobs, new=fragments)
 erasure_commands = st.one_of(
     st.builds(SetErasure, scheme=st.none() | schemes, min_bytes=numbers),
     st.builds(SetErasureAge, after_s=numbers),
+    st.builds(
+        RecordAgeMarks,
+        state=st.builds(
+            AgeMarks, marks=st.tuples(st.builds(AgeMark, time_ms=numbers, index=numbers))
+        ),
+    ),
     st.builds(SetBucketErasure, bucket=buckets, is_exempt=st.booleans()),
     st.builds(MarkExempt, bucket=buckets, blobs=many_blobs),
     st.builds(EncodeBlob, blob=blobs, scheme=schemes, fragments=st.tuples(*[fragments] * 3)),

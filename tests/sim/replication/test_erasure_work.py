@@ -10,7 +10,7 @@ from sos.blob.store.layout import blob_path
 from sos.catalog.placement import Placement
 from sos.catalog.schema.model import Scheme
 from sos.catalog.schema.replicas.erasure import SetErasure, SetErasureAge
-from sos.catalog.schema.replicas.placement import SetAwayTime
+from sos.catalog.schema.replicas.placement import SetAwayTime, SetReplicas
 from tests.sim.replication.test_repair_and_rebalancing import KEY, Scenario
 from tests.support.node_sim.placement_faults import _blobs_on
 from tests.support.node_sim.schedule import capturing_logs
@@ -72,7 +72,7 @@ def started(nodes, *, replicas=None, age_s=0):
             cluster.start()
             cluster.wait(cluster.is_whole)
             if replicas:
-                cluster.set_replicas(replicas)
+                cluster.propose(SetReplicas(replicas=replicas))
             cluster.ask(lambda cases, session: cases.buckets.create(session, KEY, BUCKET))
             for number in range(BLOBS):
                 cluster.put(number)
