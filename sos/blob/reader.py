@@ -21,7 +21,10 @@ from sos.blob.rpc.client import PeerClient
 from sos.blob.rpc.handshake import PeerAddress
 from sos.blob.rpc.pin_keeper import PinKeeper
 from sos.blob.store.files import BlobFiles
+from sos.blob.store.format import piece_stop
 from sos.catalog.schema.model import BlobId, NodeId
+
+_RESUME_BLOCKS: Final = 16  # More than a stream usually sends between two restarts.
 
 
 def _unverified(blob_id: BlobId) -> Unavailable:
@@ -145,7 +148,7 @@ class BlobReader:
             first,
             rest,
             wanted.pins,
-            read_from=lambda position: self.read(wanted, start + position, stop),
+            read_from=lambda position: self._resume(wanted, start + position, stop),
         )
 
     async def read(self, wanted: BlobRead, start: int, stop: int) -> Blocks:
@@ -166,6 +169,23 @@ class BlobReader:
                     raise
             finally:
                 await pieces.aclose()
+
+    async def _resume(self, wanted: BlobRead, start: int, stop: int) -> Blocks:
+        """Continue after a restart, at first with one request for each block of a fragment.
+
+        A busy gateway restarts a stream often, and each abandoned response costs a connection.
+        """
+        single_blocks = _RESUME_BLOCKS
+        while start < stop:
+            end = stop
+            if wanted.stripe is not None and single_blocks:
+                _, offset, slice_stop = wanted.stripe.slices(start, stop)[0]
+                end = start + piece_stop(offset, slice_stop) - offset
+                single_blocks -= 1
+            async with aclosing(self.read(wanted, start, end)) as pieces:
+                async for piece in pieces:
+                    yield piece
+            start = end
 
     def seems_readable(self, location: Location) -> bool:
         """Return False if a read is expected to fail."""

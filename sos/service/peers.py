@@ -35,6 +35,7 @@ class MemberAddresses:
         self._addresses: tuple[PeerAddress, ...] = ()
         self._staying: tuple[PeerAddress, ...] = ()
         self._others: tuple[PeerAddress, ...] = ()
+        self._by_node: dict[NodeId | None, tuple[PeerAddress, ...]] = {}
         self._placement: Placement | None = None
         self._redundancy: tuple[PlacementPolicy, Redundancy] | None = None
         self._turn = 0.0
@@ -47,6 +48,7 @@ class MemberAddresses:
             self._addresses = self._of_states(state.members)
             self._staying = self._of_states(one for one in state.members if not one.leaving)
             self._others = self._of_states(state.others)
+            self._by_node = {one.node: (one,) for one in (*self._addresses, *self._others)}
         return self._addresses
 
     def staying(self) -> tuple[PeerAddress, ...]:
@@ -117,11 +119,9 @@ class MemberAddresses:
         """Return the addresses of a blob's replicas, or of its fragments."""
         if record.scheme is None:
             return Location(self.of(frozenset(record.holders)))
-        serving: dict[NodeId | None, tuple[PeerAddress, ...]] = {
-            one.node: (one,) for one in (*self.all(), *self._others)
-        }
+        self.all()
         fragments = tuple(
-            Fragment(one.blob, one.size_bytes, one.crc64, serving.get(one.holder, ()))
+            Fragment(one.blob, one.size_bytes, one.crc64, self._by_node.get(one.holder, ()))
             for one in record.fragments
         )
         return Location(stripe=Stripe(record.scheme.data, fragments))

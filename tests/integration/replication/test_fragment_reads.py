@@ -203,6 +203,20 @@ def test_a_stream_follows_its_blob_through_every_form(tmp_path, monkeypatch):
     run(tmp_path, 4, test)
 
 
+def test_a_stream_that_is_restarted_often_keeps_its_connections(tmp_path):
+    async def test(nodes):
+        stream = await _open(nodes[2], _lose(await _encode(nodes, 2), 0))
+        received = bytearray()
+        async with stream:
+            while len(received) < len(DATA):
+                await stream.restart(len(received))
+                received += (await anext(stream))[:400_000]
+        assert received == DATA
+        assert len(nodes[1].connected) <= 2
+
+    run(tmp_path, 3, test)
+
+
 def test_abandoned_reads_return_their_read_ahead(tmp_path):
     async def test(nodes):
         stripe = _lose(await _encode(nodes[:3], 2), 0)
