@@ -32,7 +32,9 @@ class SnapshotStore(TransactionStore):
     def get_snapshots(self, bucket, query):
         aliases = [name for name in self.buckets if name.startswith(f"{bucket}--")]
         names = [alias.partition("--")[2].removesuffix("-s3alias") for alias in aliases]
-        return json_response(snapshots=[{"name": name} for name in names])
+        return json_response(
+            snapshots=[{"name": name, "alias": _alias(bucket, name)} for name in names]
+        )
 
     def put_snapshots(self, bucket, query):
         self.buckets[_alias(bucket, query["name"])] = self.capture(self.buckets[bucket])

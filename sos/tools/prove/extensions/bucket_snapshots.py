@@ -13,7 +13,6 @@ from itertools import count
 from urllib.parse import urlencode
 from uuid import uuid4
 
-from sos.base.snapshot_names import alias_of
 from sos.tools.prove.extensions.bank import Bank, RoundAbandoned, put_operation, transaction
 from sos.tools.prove.extensions.evidence import Evidence, Extension
 from sos.tools.prove.extensions.session import Session, json_field, json_rows, status_of
@@ -48,7 +47,7 @@ class SnapshotRound:
         async with asyncio.TaskGroup() as group:
             writing = group.create_task(self._write(("first", "second")))
             await self._call("PUT", "sos-snapshots", {"name": self._name})
-        after, alias = before | writing.result(), alias_of(self._bucket, self._name)
+        after, alias = before | writing.result(), await self._alias(self._name)
         saved = self._saved = await self._expect("a new snapshot", alias, before, after)
 
         delete = {"op": "delete", "key": f"{self._prefix}large"}
@@ -57,11 +56,18 @@ class SnapshotRound:
         await self._check_diff(_CHANGES + ([] if saved == after else [("second", "changed")]))
         await self._run_task("fork", {"target": fork}, fork, None)
         done = await self._run_task("rollback", {"prefix": self._prefix}, self._bucket, live)
-        undo = alias_of(self._bucket, str(json_field(done, "undo_snapshot")))
+        undo = await self._alias(str(json_field(done, "undo_snapshot")))
         await self._expect("the snapshot that undoes a rollback", undo, live)
         await self._write(("first",), delete)
         await self._expect_bytes("a fork after writes to its source", fork, saved)
         self._evidence.answers[Extension.SNAPSHOT] += self._answers
+
+    async def _alias(self, name: str) -> str:
+        """Ask the store for the bucket name under which it serves a snapshot."""
+        rows = json_rows(await self._call("GET", "sos-snapshots", {}), "snapshots") or ()
+        aliases = [str(row.get("alias")) for row in rows if row.get("name") == name]
+        self._require(len(aliases) == 1, f"the snapshot {name} was listed {len(aliases)} times")
+        return aliases[0]
 
     async def _write(self, keys: tuple[str, ...], *others: dict[str, str]) -> State:
         """Give ``keys`` new bodies, in one transaction with the ``others`` operations."""
