@@ -34,14 +34,14 @@ def check_capacity(status: ClusterStatus) -> Iterator[Finding]:
 def _check_repair(status: ClusterStatus, replication: ReplicationStatus) -> Iterator[Finding]:
     blobs, progress = replication.under_replicated_blobs, replication.progress
     if replication.uses_erasure:
-        wanted, do = "all replicas or fragments reachable", _repair_advice(status, replication)
+        wanted, do = "all replicas or fragments reachable", repair_advice(status, replication)
     elif replication.number is None:
         # Each member that lacks replicas has a finding, except right after a return to `all`.
         if not (replication.needs_repair and all(row.in_sync for row in status.members)):
             return
         wanted, do = "a replica on every member", "wait for the resync"
     else:
-        wanted, do = f"{replication.number} reachable replicas", _repair_advice(status, replication)
+        wanted, do = f"{replication.number} reachable replicas", repair_advice(status, replication)
     if replication.needs_repair and blobs:
         running = "" if progress is None else f"; {progress.describe()}"
         yield Finding(
@@ -60,7 +60,7 @@ def _check_repair(status: ClusterStatus, replication: ReplicationStatus) -> Iter
         )
 
 
-def _repair_advice(status: ClusterStatus, replication: ReplicationStatus) -> str:
+def repair_advice(status: ClusterStatus, replication: ReplicationStatus) -> str:
     staying = [row for row in status.members if row.is_listed and not row.leaving]
     able, scheme = writable_members(status), replication.scheme
     if able < max(replication.number or 0, 0 if scheme is None else scheme.total):

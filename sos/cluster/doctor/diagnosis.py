@@ -8,7 +8,7 @@ from typing import Any, Final
 
 from sos import __version__
 from sos.base.status_warnings import WarningCode
-from sos.cluster.doctor.capacity import check_capacity
+from sos.cluster.doctor.capacity import check_capacity, repair_advice
 from sos.cluster.doctor.disks import check_disks
 from sos.cluster.doctor.encryption import check_master_keys, check_node_tls
 from sos.cluster.doctor.findings import Finding, Severity
@@ -234,11 +234,14 @@ def _check_replicas(status: ClusterStatus) -> Iterator[Finding]:
         first = f"make room on {', '.join(full)}, then wait" if full else "wait"
         is_partial = status.replica_number is not None or has_fragments
         fragments = ", or no spare fragment" if has_fragments else ""
+        do = f"{first} for the {'repair' if is_partial else 'resync'}"
+        if status.replication is not None and has_fragments:  # A repair needs a spare member.
+            do = repair_advice(status, status.replication)
         yield Finding(
             severity=Severity.AT_RISK,
             runbook=Runbook.UNDER_REPLICATED if is_partial else Runbook.NOT_IN_SYNC,
             what=f"{at_risk} blobs have fewer copies than a write quorum{fragments}",
-            do=f"{first} for the {'repair' if is_partial else 'resync'}; stop no node meanwhile",
+            do=f"{do}; stop no node meanwhile",
         )
 
 

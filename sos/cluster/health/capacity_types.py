@@ -12,6 +12,7 @@ from msgspec import Struct
 
 from sos.catalog.schema.model import Scheme
 from sos.catalog.schema.replicas.erasure import parse_scheme
+from sos.catalog.schema.replicas.placement import ERASURE_AFTER_DEFAULT_S
 
 _MIB: Final = 1 << 20
 FREE_SHARE_MIN: Final = 0.1  # The threshold of the alert SosDiskNearlyFull.
@@ -126,6 +127,7 @@ class ReplicationStatus(Struct, frozen=True, kw_only=True):
     # Blobs with all their replicas, but in fewer zones than the members with room allow.
     blobs_short_of_zones: int | None = None
     erasure: str = "off"  # Or a scheme, such as "4+2".
+    erasure_after_s: int = ERASURE_AFTER_DEFAULT_S
     may_have_fragments: bool = False  # A scheme has been set at some time.
     encoded_blobs: int | None = None
     encoded_bytes: int | None = None

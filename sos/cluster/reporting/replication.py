@@ -30,6 +30,7 @@ def configured_replication(member: LocalMember) -> ReplicationStatus:
         repair_after_s=policy.away_s if policy.is_placed else None,
         is_indexing=is_indexing,
         erasure=str(policy.erasure or "off"),
+        erasure_after_s=policy.erasure_after_s,
         may_have_fragments=policy.may_have_fragments,
         blobs_to_encode=0 if policy.erasure is None else to_encode,
     )

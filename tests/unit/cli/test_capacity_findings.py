@@ -171,6 +171,12 @@ def test_missing_fragments_are_reported_although_all_members_are_in_sync():
     assert "no spare fragment" in reasons_not_to_stop(state, "n1")[0]
 
 
+def test_doctor_promises_no_repair_without_a_spare_member():
+    state = replace(status({"reachable": False}, **ENCODED), blobs_at_risk=9)
+    (finding,) = [one for one in findings(state) if one.runbook is Runbook.UNDER_REPLICATED]
+    assert "start the others" in finding.do
+
+
 def test_doctor_says_why_nothing_is_encoded():
     assert findings(status(**ENCODED)) == []
     note = findings(status({"reachable": False}, **ENCODED))[-1]
