@@ -1,5 +1,7 @@
 """The operator's commands and figures for erasure coding, on three nodes."""
 
+import json
+
 import pytest
 
 from tests.support.cluster.nodes import Cluster
@@ -63,7 +65,27 @@ def test_figures_follow_an_opt_out_the_encoding_and_the_return_to_replicas(clust
     cluster.wait(lambda: metric(node, "sos_encoded_bytes") == 2 * MIB, "the metric", deadline_s=60)
     assert "erasure 2+1 needs 3" in refusal(node, "member", "remove", "n3")
 
-    change = run_json(node, *SET, "off")
+    # The request is refused until the leader has reported the free space.
+    printed = cluster.wait(lambda: run(node, *SET, "off", "--json").stdout, "off", deadline_s=60)
+    change = json.loads(printed)
     assert (change["raw_before_bytes"], change["raw_after_bytes"]) == (3 * MIB, 6 * MIB)
     wait_for(cluster, erasure="off", encoded_blobs=0, blobs_to_convert=0, fewest_replicas=3)
     check_all(cluster, OBJECTS)
+
+
+@pytest.mark.long
+def test_return_to_replicas_is_refused_if_a_member_lacks_room(cluster):
+    node, _, full = cluster.nodes
+    run_json(node, "cluster", "set", "erasure-after", "1s")
+    run_json(node, *SET, "2+1", "--yes")
+    wait_for(cluster, encoded_blobs=1)
+    cluster.stop_node(full)
+    full.environment["SOS_TEST_DISK_RESERVE_BYTES"] = str(1 << 50)
+    cluster.start_node(full)
+    cluster.wait(
+        lambda: "the members lack 1 MiB" in str(run(node, *SET, "off", "--dry-run").exception),
+        "the full member has reported its space",
+        deadline_s=120,
+    )
+    refusal(node, *SET, "off", "--yes")
+    assert run_json(node, "cluster", "show")["erasure"] == "2+1"
