@@ -2,6 +2,7 @@
 
 Each store has one node for each fragment. Ingest lasts until every object is encoded. The stores
 then take turns at GETs, first with all nodes, and then with one more killed until M are dead.
+MinIO's nodes use no TLS, so SOS runs both with its default node TLS and without.
 """
 
 from __future__ import annotations
@@ -13,7 +14,7 @@ import time
 from collections.abc import Awaitable, Callable
 from contextlib import ExitStack, closing, suppress
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
 import uvloop
 from _environment import fail, say
@@ -32,8 +33,9 @@ from sos.tools.bench.client import Body, Client, RequestFailed, make_bodies
 from sos.tools.prove.processes import free_ports
 
 _SCHEMES: Final = (Scheme(2, 1), Scheme(4, 2))
+_SOS_FLAGS: Final = {"SOS": (), "SOS without node TLS": ("--node-tls", "off")}
 _OBJECT_BYTES: Final = 16 * MIB
-_OBJECTS: Final = 48
+_OBJECTS: Final = 24
 _CONNECTIONS: Final = (1, 8)
 _BUCKET: Final = "ready"  # ``LocalStore.wait_ready`` creates it.
 _WAIT_S: Final = 300.0
@@ -44,11 +46,11 @@ def measure(figures: Figures, options: Options) -> None:
     minio_host = enter_private_network() or "127.0.0.1"
     reuse_large_buffers()
     for scheme in _SCHEMES:
-        ports = iter(free_ports(4 * scheme.total, in_a_row=2, first=12_500, last=14_900))
+        ports = iter(free_ports(7 * scheme.total, in_a_row=2, first=12_500, last=14_900))
         with ExitStack() as stack:
             stores = [
-                LocalStore(name, options.directory.resolve() / name, ports, scheme.total)
-                for name in ("SOS", "MinIO")
+                LocalStore(name, options.directory.resolve() / str(number), ports, scheme.total)
+                for number, name in enumerate((*_SOS_FLAGS, "MinIO"))
             ]
             for store in stores:
                 stack.callback(shutil.rmtree, store.directory, ignore_errors=True)
@@ -69,7 +71,7 @@ class _Comparison:
         self._options = options
         self._scheme = scheme
         self._stores = stores
-        self._sos, self._minio = stores
+        *self._sos, self._minio = stores
         self._count = max(max(_CONNECTIONS), int(_OBJECTS * options.scale))
         self._bodies = make_bodies(_OBJECT_BYTES)
 
@@ -78,7 +80,7 @@ class _Comparison:
         empty = {store: _disk_bytes(store) for store in self._stores}
         for store in self._stores:
             await self._ingest(store)
-        await _until(lambda: not _has_replicas(self._sos), "the whole replicas are unlinked")
+        await _until(lambda: not any(map(_has_replicas, self._sos)), "the replicas are unlinked")
         for store in self._stores:
             self._add_per_byte("disk space", store, _disk_bytes(store) - empty[store])
         await self._compare_gets("healthy")
@@ -91,41 +93,23 @@ class _Comparison:
         say(f"  {self._scheme}: starting {self._scheme.total} nodes of each store")
         peers, parity = self._options.peers_directory, self._scheme.parity
         await launchers.start_minio(self._minio, peers, minio_host, node_drives=1, parity=parity)
-        await launchers.start_sos(self._sos, None)
+        for store in self._sos:
+            await launchers.start_sos(store, None, *_SOS_FLAGS[store.name])
         async with asyncio.timeout(_WAIT_S):
             for store in self._stores:
                 await store.wait_ready()
-        await self._set("replicas", replicas=3, confirm=True)
-        await self._set("erasure", erasure=str(self._scheme), confirm=True)
-        await self._set("erasure-after", erasure_after_s=1)
-
-    async def _set(self, name: str, **body: object) -> None:
-        await _until(
-            lambda: self._admin("POST", f"/cluster/{name}", body) is not None, f"{name} is set"
-        )
-
-    def _admin(
-        self, method: str, path: str, body: dict[str, object] | None = None
-    ) -> dict[str, Any] | None:
-        address = Address(host=self._sos.host, port=self._sos.admin_ports[0])
-        secret = self._sos.keys.secret_key if method == "POST" else None  # The status is public.
-        response = send_request(address, method, path, body=body, root_secret_key=secret)
-        if response.status != 200:
-            say(f"  {path} is retried: {response.body}")
-            return None
-        return response.body
-
-    def _is_encoded(self) -> bool:
-        status = self._admin("GET", "/status")
-        return status is not None and status["replication"]["encoded_blobs"] == self._count
+        for store in self._sos:
+            await _set(store, "replicas", replicas=3, confirm=True)
+            await _set(store, "erasure", erasure=str(self._scheme), confirm=True)
+            await _set(store, "erasure-after", erasure_after_s=1)
 
     async def _ingest(self, store: LocalStore) -> None:
         say(f"  {self._scheme}: writing {self._count} objects to {store.name}")
         pids = store.pids()
         written, used_s, start_s = usage.written_bytes(pids), usage.cpu_s(pids), time.monotonic()
         self._add("PUT, acknowledged", store, await self._load(store, Client.put, _CONNECTIONS[-1]))
-        if store is self._sos:
-            await _until(self._is_encoded, "all objects are encoded")
+        if store in self._sos:
+            await _until(lambda: _encoded_blobs(store) == self._count, "all objects are encoded")
         seconds, used_s = time.monotonic() - start_s, usage.cpu_s(pids) - used_s
         self._add("PUT, encoded", store, Cost(seconds / self._count, used_s / self._count))
         self._add_per_byte("bytes written", store, usage.written_bytes(pids) - written)
@@ -140,8 +124,9 @@ class _Comparison:
                 for store in reversed(self._stores) if run % 2 else self._stores:
                     costs[store] = await self._load(store, Client.get, connections)
                     self._add(label, store, costs[store])
-                ratio = costs[self._minio].seconds / costs[self._sos].seconds
-                self._figures.add(f"{self._scheme} {label}: rate over MinIO", ratio, "x")
+                for store in self._sos:
+                    name = f"{self._scheme} {label}: {store.name}, rate over MinIO"
+                    self._figures.add(name, costs[self._minio].seconds / costs[store].seconds, "x")
 
     async def _load(self, store: LocalStore, request: _Request, connections: int) -> Cost:
         """Send ``request`` once for each object, to each living node in turn."""
@@ -172,6 +157,33 @@ class _Comparison:
     def _add_per_byte(self, label: str, store: LocalStore, size_bytes: int) -> None:
         name = f"{self._scheme} {label} per byte stored: {store.name}"
         self._figures.add(name, size_bytes / (self._count * _OBJECT_BYTES), "x")
+
+
+async def _set(store: LocalStore, name: str, **body: object) -> None:
+    """Change a cluster setting. A new cluster refuses until it has raised its feature level."""
+
+    def attempt() -> bool:
+        response = send_request(
+            _admin(store),
+            "POST",
+            f"/cluster/{name}",
+            body=body,
+            root_secret_key=store.keys.secret_key,
+        )
+        if response.status != 200:
+            say(f"  cannot set {name} yet: {response.body}")
+        return response.status == 200
+
+    await _until(attempt, f"{name} is set")
+
+
+def _encoded_blobs(store: LocalStore) -> object:
+    status = send_request(_admin(store), "GET", "/status").body
+    return (status.get("replication") or {}).get("encoded_blobs")
+
+
+def _admin(store: LocalStore) -> Address:
+    return Address(host=store.host, port=store.admin_ports[0])
 
 
 async def _get_with_retries(client: Client, key: str, body: Body) -> None:

@@ -30,8 +30,8 @@ def install_peers(prefix: Path) -> None:
         fail("cannot install the peers; is conda-forge reachable?")
 
 
-async def start_sos(store: LocalStore, revision: str | None) -> None:
-    """Start this checkout, or a commit, with the default settings and compiled to bytecode."""
+async def start_sos(store: LocalStore, revision: str | None, *flags: str) -> None:
+    """Start this checkout, or a commit, compiled to bytecode. ``flags`` go to each node."""
     git = ("git", "-c", f"safe.directory={ROOT}", "-C", ROOT)
     if revision is None:
         tree = ROOT
@@ -59,6 +59,7 @@ async def start_sos(store: LocalStore, revision: str | None) -> None:
             *(sys.executable, "-m", "sos", "serve", "--data", store.directory / f"n{n}"),
             *("--name", f"n{n}", "--seeds", seeds),
             *("--s3", f"127.0.0.1:{s3}", "--admin", f"127.0.0.1:{admin}"),
+            *flags,
             variables=variables,
         )
 
