@@ -58,6 +58,9 @@ class Inspector:
                     findings[path] = msgspec.json.decode(content, type=Finding)
         return findings
 
+    def running_ids(self) -> set[int]:
+        return {child.pid for child in self._children.values() if child.poll() is None}
+
     def _is_idle(self, path: str) -> bool:
         return path not in self._children or self._children[path].poll() is not None
 

@@ -28,19 +28,20 @@ def absolute_paths(arguments: Sequence[str]) -> list[str]:
         if not text or not text.isprintable() or "://" in text:
             raise ConfigProblems([f"{text!r} is not the path of a local drive"])
     paths = [os.path.abspath(os.path.expanduser(trim(text))) for text in arguments]
-    _check_distinct(paths)
+    _check_distinct([(path, path) for path in paths])
     return paths
 
 
-def _check_distinct(paths: Sequence[str]) -> None:
-    for pair in combinations(paths, 2):
-        if os.path.commonpath(pair) in pair:
-            raise ConfigProblems([f"{' and '.join(pair)} overlap: give each drive once"])
+def _check_distinct(paths: Sequence[tuple[str, str]]) -> None:
+    """Each pair is a path as it was given, and the directory that it leads to."""
+    for (first, one), (second, other) in combinations(paths, 2):
+        if os.path.commonpath((one, other)) in (one, other):
+            raise ConfigProblems([f"{first} and {second} overlap: give each drive once"])
 
 
 def check_settings(config: Config, findings: Mapping[str, Finding], layout: Layout | None) -> None:
     """Raise ConfigProblems for settings that cannot apply to several drives."""
-    _check_distinct([found.real_path or path for path, found in findings.items()])
+    _check_distinct([(path, found.real_path or path) for path, found in findings.items()])
     node = config.node
     is_given = {
         "--seeds": len(node.seeds) > 1,

@@ -10,6 +10,7 @@ import socket
 import sys
 import time
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
 from typing import Final
@@ -160,6 +161,7 @@ class _Supervisor:
         now = time.monotonic()
         for path, slot in self._slots.items():
             self._reap(path, slot, now)
+        self._reap_orphan()
         self._health.choose_admin(self._running())
         due = [path for path, one in self._slots.items() if not one.process and one.due_at <= now]
         self._start_usable(self._inspector.inspect(due))
@@ -173,6 +175,15 @@ class _Supervisor:
         slot.delay_s = _INSPECT_S if was_stable else min(2 * slot.delay_s, _RESTART_S_MAX)
         slot.due_at = now + slot.delay_s
         self._health.healthy_at[slot.index] = 0
+
+    def _reap_orphan(self) -> None:
+        """The first process of a container inherits the guards of stopped gateways."""
+        own = {slot.process.pid for slot in self._slots.values() if slot.process}
+        own |= self._inspector.running_ids()
+        with suppress(ChildProcessError):
+            ended = os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT)
+            if ended is not None and ended.si_pid not in own:
+                os.waitpid(ended.si_pid, 0)
 
     def _start_usable(self, findings: Mapping[str, Finding]) -> None:
         layout, usable = self._layout, dict[int, str]()
