@@ -341,7 +341,8 @@ class BlockFetcher:
         """Like ``_from_peer``, but request no more than the current read-ahead window at once."""
         now, window = asyncio.get_running_loop().time, 1
         while start < stop:
-            end, began, own_s = min(start + window * BLOCK_BYTES, stop), now(), 0.0
+            end = piece_stop(start + (window - 1) * BLOCK_BYTES, stop)
+            began, own_s = now(), 0.0
             blocks = self._from_peer(peer, wanted, start, end, allow_quarantined=allow_quarantined)
             async with aclosing(blocks):
                 async for block in blocks:

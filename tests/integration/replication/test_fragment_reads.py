@@ -11,6 +11,7 @@ import pytest
 from sos.base.checksum import crc64nvme
 from sos.base.errors import BlobLost, ReplicasUnreachable
 from sos.base.limits import MIB
+from sos.blob.block_fetch import BlobRead
 from sos.blob.erasure.codec import Coder
 from sos.blob.location import Fragment, Location, Stripe
 from sos.blob.rpc import pin_keeper
@@ -121,6 +122,18 @@ def test_degraded_reads_and_rebuilds_transfer_k_fragments(tmp_path):
             assert crc64nvme(b"".join(pieces)).to_bytes(8) == stripe.fragments[number].crc64
 
     run(tmp_path, 7, test)
+
+
+def test_a_conversion_that_starts_within_a_block_transfers_each_byte_once(tmp_path):
+    async def test(nodes):
+        stripe, requests = await _encode(nodes, 2), _record_requests(nodes[2])
+        crc64 = crc64nvme(DATA).to_bytes(8)
+        wanted = BlobRead(PARENT, len(DATA), crc64, (), stripe=stripe, is_resync=True)
+        pieces = [piece async for piece in nodes[2].reader.read(wanted, 1000, len(DATA))]
+        assert crc64nvme(b"".join(pieces)) == crc64nvme(DATA[1000:])
+        assert sum(stop - start for _, start, stop in requests) == len(DATA) - 1000
+
+    run(tmp_path, 3, test)
 
 
 def test_a_holder_may_die_during_a_read(tmp_path):
