@@ -14,6 +14,7 @@ from sos.cluster.bootstrap.formation_rules import Phase
 from sos.config.drive_paths import DRIVES_MAX
 
 CONFIRMATION_NAME: Final = "use-this-drive"
+OTHER_STORE: Final = "is a drive of another store than the running one: check the mounts"
 
 
 class UnusableDrive(Exception):
@@ -96,9 +97,12 @@ def recorded_layout(findings: Mapping[str, Finding]) -> Layout | None:
     layouts = {path: found.record.layout for path, found in findings.items() if found.record}
     if not layouts:
         return None
-    ((store_id, count),) = Counter(one.store_id for one in layouts.values()).most_common(1)
-    if count * 2 <= len(layouts):
-        raise ConfigProblems([f"{', '.join(layouts)} are drives of different stores"])
+    # A file system counts once, so that a store on bare mount points cannot outvote a real drive.
+    votes = {(one.store_id, findings[path].device or path) for path, one in layouts.items()}
+    ((store_id, count),) = Counter(store_id for store_id, _ in votes).most_common(1)
+    if count * 2 <= len(votes):
+        paths = ", ".join(layouts)
+        raise ConfigProblems([f"{paths} are drives of different stores: check the mounts"])
     own = (layout for layout in layouts.values() if layout.store_id == store_id)
     return max(own, key=lambda layout: layout.revision)
 
@@ -132,7 +136,7 @@ def identify(layout: Layout, path: str, found: Finding, *, may_grow: bool) -> in
         raise UnusableDrive(found.problem)
     if found.record is not None:
         if found.record.layout.store_id != layout.store_id:
-            raise UnusableDrive("is a drive of another store: mount the right drive, or empty it")
+            raise UnusableDrive(OTHER_STORE)
         return found.record.index
     index = layout.index_of(path)
     if index is not None and found.node_name == node_name(index):

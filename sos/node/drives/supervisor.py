@@ -149,7 +149,13 @@ class _Supervisor:
         return self._start_failure()
 
     def _start_failure(self) -> int:
-        """Return an exit code if every node failed before any served, as with a wrong key."""
+        """Return an exit code if every node failed before any served, as with a wrong key.
+
+        A start has also failed if it preceded the mounts, which then bring the real store.
+        """
+        foreign = sum(slot.problem == rules.OTHER_STORE for slot in self._slots.values())
+        if not self._running() and 2 * foreign > len(self._slots):
+            return EXIT_DISK
         codes = [slot.exit_code for slot in self._slots.values() if slot.index is not None]
         return 0 if self._has_served else min(codes, default=EXIT_DISK)
 
@@ -199,7 +205,8 @@ class _Supervisor:
             try:
                 index = rules.identify(layout, path, found, may_grow=self._has_majority())
                 if index in (*usable, *self._running()):
-                    raise UnusableDrive(f"is a copy of {layout.drives[index].path}: empty it")
+                    other = layout.drives[index].path
+                    raise UnusableDrive(f"is a copy or a second mount of {other}: check the mounts")
             except UnusableDrive as error:
                 if slot.problem != str(error):
                     log.error("drive.unusable", why=f"{path} {error}")

@@ -10,6 +10,9 @@ from contextlib import closing
 import pytest
 from botocore.exceptions import ClientError
 
+from sos.base.errors import EXIT_DISK
+from sos.node.drives.files import write_record
+from sos.node.drives.layout import Drive, Layout, Mount, Record
 from tests.support.cluster.drives import WAIT_S, Machine
 from tests.support.cluster.objects import until
 
@@ -146,3 +149,34 @@ def test_one_of_two_drives_serves_after_a_recovery(tmp_path):
         check(machine)
         machine.drives[0].mkdir()
         wait_in_sync(machine, 2)
+
+
+@pytest.mark.long
+def test_drive_that_is_emptied_while_it_runs_is_rebuilt(tmp_path):
+    machine = Machine(tmp_path, 3)
+    with machine.running():
+        machine.wait_ready(3)
+        write(machine)
+        for entry in sorted(machine.drives[1].iterdir()):
+            entry.rename(tmp_path / f"lost-{entry.name}")
+        machine.wait_ready(4)
+        check(machine)
+
+
+@pytest.mark.long
+def test_store_on_bare_mount_points_stops_when_the_drives_are_mounted(tmp_path):
+    machine = Machine(tmp_path, 2)
+    drives = tuple(Drive(path=str(path), mount=Mount()) for path in machine.drives)
+    real = Layout(store_id="real", cluster_key="", listen="", founders=2, drives=drives)
+    with machine.running(exit_code=EXIT_DISK):
+        machine.wait_ready(2)
+        write(machine)
+        for index, drive in enumerate(machine.drives):
+            (mounted := drive.with_suffix(".real")).mkdir()
+            write_record(Record(index=index, layout=real), str(mounted))
+            drive.rename(drive.with_suffix(".hidden"))
+            mounted.rename(drive)
+        until(lambda: "another store" in machine.log.read_text(), "the inspection", WAIT_S)
+        assert "empty it" not in machine.log.read_text()
+        machine.process.wait(WAIT_S)
+    assert [os.listdir(drive) for drive in machine.drives] == [["drives.json"]] * 2

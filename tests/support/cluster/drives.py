@@ -36,7 +36,7 @@ class Machine:
         }
 
     @contextmanager
-    def running(self, *words):
+    def running(self, *words, exit_code=0):
         command = [sys.executable, "-m", "sos", *(words or ("serve", *self.drives))]
         with (
             self.log.open("w") as log,
@@ -46,7 +46,7 @@ class Machine:
                 yield
             finally:
                 self.process.terminate()
-        assert self.process.returncode == 0
+        assert self.process.returncode == exit_code
         assert "Traceback" not in self.log.read_text()
 
     def wait_for(self, text, count=1):

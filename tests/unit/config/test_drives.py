@@ -99,3 +99,12 @@ def test_drive_leaves_clients_only_to_a_healthier_drive_that_runs(tmp_path):
     assert not health.is_behind(99.5)
     health.alive_at[1] = 0
     assert not health.is_behind(90)
+
+
+def test_store_on_bare_mount_points_does_not_outvote_a_mounted_drive():
+    findings = dict.fromkeys(("/b", "/c", "/d"), replace(FOREIGN, device="system"))
+    findings["/a"] = Finding(record=Record(index=0, layout=LAYOUT), device="a")
+    with pytest.raises(ConfigProblems, match="different stores"):
+        rules.recorded_layout(findings)
+    findings["/b"] = Finding(record=Record(index=1, layout=LAYOUT), device="b")
+    assert rules.recorded_layout(findings) == LAYOUT
