@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
+import math
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator, Sequence
 from contextlib import aclosing
 from functools import partial
 from typing import Final
@@ -28,6 +29,7 @@ _BATCH_BLOBS: Final = 256
 _BATCH_BYTES: Final = 64 * MIB
 _SPACE_ATTEMPTS: Final = 4
 _SPACE_REPORT_S: Final = 1.5  # The status shows a member's free space within this time.
+_ENCODING_POLLS: Final = 80  # Two minutes in which encoding frees no space end the wait for it.
 
 
 class BlobSender:
@@ -52,9 +54,39 @@ class BlobSender:
         self.restored_count = self.restored_bytes = 0
 
     async def send(self, blobs: Iterable[BodyRef]) -> None:
-        """Raises: TooLittleSpace, SosError, OSError."""
-        pending = batches(blobs, lambda body: body.size_bytes, _BATCH_BLOBS, _BATCH_BYTES)
-        await for_each(pending, self._store, _WORKERS)
+        """Send the blobs, in rounds if they are encoded. Raises: TooLittleSpace, SosError, OSError.
+
+        The blobs may fit only as fragments, and the encoder cannot work on full disks.
+        """
+        rest = iter(blobs)
+        following, largest_bytes = next(rest, None), 0
+
+        def take(budget_bytes: float) -> Iterator[BodyRef]:
+            nonlocal following, largest_bytes
+            while following is not None and following.size_bytes <= budget_bytes:
+                budget_bytes -= following.size_bytes
+                largest_bytes = max(largest_bytes, following.size_bytes)
+                yield following
+                following = next(rest, None)
+
+        while following is not None:
+            some = take(await self._wait_for_budget(max(largest_bytes, following.size_bytes)))
+            pending = batches(some, lambda body: body.size_bytes, _BATCH_BLOBS, _BATCH_BYTES)
+            await for_each(pending, self._store, _WORKERS)
+            if following is not None:
+                await asyncio.sleep(_SPACE_REPORT_S)
+
+    async def _wait_for_budget(self, needed_bytes: int) -> float:
+        """Return the bytes for the next round. There is no limit if encoding frees no space."""
+        polls_left, best_bytes = _ENCODING_POLLS, 0.0
+        while polls_left:
+            budget_bytes = _round_bytes(await self._read_status())
+            if budget_bytes >= needed_bytes:
+                return budget_bytes
+            polls_left = _ENCODING_POLLS if budget_bytes > best_bytes else polls_left - 1
+            best_bytes = max(best_bytes, budget_bytes)
+            await asyncio.sleep(_SPACE_REPORT_S)
+        return math.inf
 
     async def _store(self, batch: Sequence[BodyRef]) -> None:
         """Store a batch. A blob whose targets are full is sent again, to members with room."""
@@ -98,6 +130,15 @@ class BlobSender:
                 self._on_damaged(body.blob)
         self._meter.advance(count=len(batch) - len(without_space))
         return without_space
+
+
+def _round_bytes(status: ClusterStatus) -> float:
+    """Return how many bytes of replicas leave enough members with room for the fragments."""
+    scheme = None if status.replication is None else status.replication.scheme
+    rooms = sorted(row.storage.room_bytes for row in status.members if row.storage)
+    if scheme is None or len(rooms) < scheme.total:
+        return math.inf
+    return rooms[-scheme.total] / 2
 
 
 async def _send_blob(

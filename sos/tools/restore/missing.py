@@ -186,9 +186,11 @@ async def read_status(bulk: BulkClient) -> ClusterStatus:
 def _check_room(status: ClusterStatus, needed_bytes: int) -> None:
     assert status.usable_bytes is not None
     if needed_bytes > status.usable_bytes:
+        scheme = status.replication and status.replication.scheme
+        setting = f"erasure {scheme}" if scheme else f"replicas {status.replica_number or 'all'}"
         raise TooLittleSpace(
-            f"the missing blobs need {format_bytes(needed_bytes)}, but with `replicas "
-            f"{status.replica_number or 'all'}` the reachable members have room for "
+            f"the missing blobs need {format_bytes(needed_bytes)}, but with `{setting}` the "
+            "reachable members have room for "
             f"{format_bytes(status.usable_bytes)}: add nodes or disks, or store fewer replicas "
             "with `sos cluster set replicas N`"
         )

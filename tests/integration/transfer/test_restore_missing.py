@@ -186,6 +186,28 @@ def test_blobs_avoid_a_member_that_has_no_room_for_them(released, tmp_path):
 
 
 @needs("tmpfs")
+@pytest.mark.long
+@pytest.mark.timeout(900)
+def test_backup_that_fits_only_as_fragments_is_encoded_as_it_returns(released, tmp_path):
+    """The disks have too little space even for two replicas of each blob."""
+    with ExitStack() as stack, backups.unstarted_node(tmp_path) as cluster:
+        cluster.variables |= ENCRYPTING | {"SOS_TEST_UNLINK_DELAY_S": "3"}
+        (first,) = cluster.nodes
+        first.flags += small_disk(stack, tmp_path / "disk-n1", 32 * MIB)
+        sos_json("restore", released.backup, "--data", first.data, *first.flags, "--metadata-only")
+        cluster.start()
+        for name in ("n2", "n3"):
+            add_node(cluster, name, small_disk(stack, tmp_path / f"disk-{name}", 32 * MIB))
+        run_json(first, "cluster", "set", "erasure-after", "1s")
+        run_json(first, "cluster", "set", "erasure", "2+1", "--yes")
+
+        result = sos_json("restore", released.backup, "--missing", *admin_of(first))
+
+        assert result["missing_count"] == 0
+        check_objects(first, released)
+
+
+@needs("tmpfs")
 def test_one_node_is_restored_to_several_disks(released, tmp_path):
     with ExitStack() as stack, backups.unstarted_node(tmp_path) as cluster:
         cluster.variables |= ENCRYPTING
