@@ -11,9 +11,9 @@ from tests.console.objects_page import click, confirm, contents, names, open_obj
 from tests.support.browser import visit
 from tests.support.console_client import ConsoleClient
 
-MARKUP = "docs/<img src=x> +&.txt"
-BEFORE = {key: key for key in (MARKUP, "docs/plan.txt", "top.txt")}
-AFTER = {"docs/new.txt": "docs/new.txt", "docs/plan.txt": "spoiled"}
+MARKUP = "desk/<img src=x> +&.txt"
+BEFORE = {key: key for key in (MARKUP, "desk/plan.txt", "top.txt")}
+AFTER = {"desk/new.txt": "desk/new.txt", "desk/plan.txt": "spoiled"}
 
 
 @pytest.fixture
@@ -37,15 +37,15 @@ def test_the_past_can_be_read_and_restored_but_not_changed(page, s3, spoiled):
     visit(page, f"/buckets/{spoiled}/snapshots")
     expect(page.get_by_role("group", name="Retained")).to_contain_text(f"{len(''.join(BEFORE))} B")
     click(page, "good", "link")
-    expect(names(page)).to_have_text(["docs/", "top.txt"])
+    expect(names(page)).to_have_text(["desk/", "top.txt"])
     with page.expect_download() as download:
         click(page, "Download folder")
     with zipfile.ZipFile(download.value.path()) as archive:
-        assert archive.read("docs/plan.txt") == b"docs/plan.txt"
+        assert archive.read("desk/plan.txt") == b"desk/plan.txt"
 
-    click(page, "docs/", "link")
+    click(page, "desk/", "link")
     panel = open_object(page, "plan.txt")
-    expect(panel.get_by_role("tabpanel")).to_contain_text("docs/plan.txt")
+    expect(panel.get_by_role("tabpanel")).to_contain_text("desk/plan.txt")
     click(panel, "Metadata", "tab")
     shows(panel, "This object has no tags.")
     for write in ("Upload", "Delete", "Rename", "Move", "Edit"):
@@ -54,7 +54,7 @@ def test_the_past_can_be_read_and_restored_but_not_changed(page, s3, spoiled):
     page.get_by_label("Replace the existing objects for good").check()
     confirm(page, "Restore")
     expect(panel).to_have_count(0)
-    assert contents(s3, spoiled) == AFTER | {"docs/plan.txt": "docs/plan.txt"}
+    assert contents(s3, spoiled) == AFTER | {"desk/plan.txt": "desk/plan.txt"}
 
     click(page, "Restore folder")
     confirm(page, "Restore")
@@ -63,7 +63,7 @@ def test_the_past_can_be_read_and_restored_but_not_changed(page, s3, spoiled):
 
 
 def test_rollback_of_a_folder_shows_its_changes_first_and_can_be_undone(page, s3, spoiled):
-    visit(page, f"/buckets/{spoiled}/objects?snapshot=good&prefix=docs/")
+    visit(page, f"/buckets/{spoiled}/objects?snapshot=good&prefix=desk/")
     click(page, "Roll back folder")
     shows(page, "1 added, 1 changed, 1 deleted")
     shows(page, MARKUP)
@@ -71,7 +71,7 @@ def test_rollback_of_a_folder_shows_its_changes_first_and_can_be_undone(page, s3
     assert contents(s3, spoiled) == AFTER
     confirm(page, "Roll back")
     shows(page, "restored 2 objects and deleted 1 object")
-    assert contents(s3, spoiled) == {key: key for key in (MARKUP, "docs/plan.txt")}
+    assert contents(s3, spoiled) == {key: key for key in (MARKUP, "desk/plan.txt")}
 
     click(page, "Undo")
     confirm(page, "Roll back")
