@@ -251,6 +251,7 @@ async def open_gateway(
             members=members, files=files, peers=peers, throttle=throttle, self_id=state.node
         ),
         ids=BlobIds(platform.ids),
+        notify=notices.late,
         metrics=metrics,
     )
     orders = Orders(

@@ -6,7 +6,7 @@ Apply checks each command against the current catalog, so a stale or competing a
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import aclosing, asynccontextmanager
 from functools import partial
 from typing import TYPE_CHECKING, Final, assert_never
@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from sos.base.metrics import Metrics
     from sos.blob.ids import BlobIds
     from sos.blob.reader import BlobReader
-    from sos.catalog.schema.model import BlobRecord, Fragment, NodeId
+    from sos.catalog.schema.model import BlobId, BlobRecord, Fragment, NodeId
     from sos.catalog.store.views import View
     from sos.service.catalog_client import CatalogClient
     from sos.service.peers import MemberAddresses
@@ -47,13 +47,16 @@ class Recoder:
         reader: BlobReader,
         writer: FileWriter,
         ids: BlobIds,
+        notify: Callable[[BlobId, NodeId], None],
         metrics: Metrics,
     ) -> None:
+        """``notify`` asks a member to report a replica."""
         self._access = access
         self._members = members
         self._reader = reader
         self._writer = writer
         self._ids = ids
+        self._notify = notify
         self._slots = asyncio.Semaphore(_PARALLEL)
         self._converted = metrics.counter(
             "sos_erasure_converted_bytes", "Bytes of the blobs that this node encoded or converted"
@@ -125,23 +128,39 @@ class Recoder:
         self._replaced.add(len(swaps))
 
     async def _replicate(self, record: BlobRecord, change: Replicate, progress: Progress) -> None:
-        """The replicas have the blob's own id, so a failed attempt must not delete them."""
+        """The replicas have the blob's own id, so a failed attempt must not delete them.
+
+        Their members report them instead, and apply lists or drops each one.
+        """
         blob, nodes = record.blob, change.targets
         index, is_fenced = await self._access.read(
             lambda view: (view.applied_index, any(fenced(view, node, [blob]) for node in nodes))
         )
         if is_fenced:
             raise Unavailable("a member has not yet unlinked its replica from before the encoding")
-        new = [NewFile(blob, node, record.crc64) for node in nodes]
+        holders = tuple(sorted(nodes))
+        try:
+            await self._write_replicas(record, nodes, progress)
+            await self._commit(DecodeBlob(blob=blob, holders=holders, checked_index=index))
+        except BlobLost:  # No file was written.
+            raise
+        except BaseException:  # A new policy cancels the attempt.
+            for node in nodes:
+                self._notify(blob, node)
+            raise
+        hit("erasure.after_commit")
+        self._converted.add(record.size_bytes)
+
+    async def _write_replicas(
+        self, record: BlobRecord, nodes: Sequence[NodeId], progress: Progress
+    ) -> None:
+        new = [NewFile(record.blob, node, record.crc64) for node in nodes]
         try:
             await self._writer.write(new, self._copies(self._source(record), len(new)), progress)
         except BlobLost:  # Some member may have kept its replica from before the encoding.
-            unlisted = BlobRead(blob, record.size_bytes, record.crc64, (), is_resync=True)
+            unlisted = BlobRead(record.blob, record.size_bytes, record.crc64, (), is_resync=True)
             unlisted.may_move = False
             await self._writer.write(new, self._copies(unlisted, len(new)), progress)
-        await self._commit(DecodeBlob(blob=blob, holders=tuple(sorted(nodes)), checked_index=index))
-        hit("erasure.after_commit")
-        self._converted.add(record.size_bytes)
 
     @asynccontextmanager
     async def _new_fragments(self, nodes: Sequence[NodeId]) -> AsyncIterator[list[NewFile]]:

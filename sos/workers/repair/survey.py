@@ -83,7 +83,7 @@ class Surveyor:
             if tally is None or tally.phase == "trim":
                 tally = self._rebalancer.tally or tally
             converting = converter.tally
-            if converting and (tally is None or (tally.last_error and not converting.last_error)):
+            if converting and (tally is None or _gives_way(tally, converting)):
                 tally = converting
             if (survey := Survey(found.backlogs, tally)) != reported:
                 report(reported := survey)
@@ -125,6 +125,11 @@ class Surveyor:
             ended = replace(last, blobs_done=last.blobs_total, bytes_done=last.bytes_total)
             log.info(f"balance.{last.phase}.ended", unfinished=0, **asdict(ended))
         self._tally = remaining
+
+
+def _gives_way(moving: Tally, converting: Tally) -> bool:
+    """Return whether to report ``converting``. If both are blocked, only a repair goes first."""
+    return bool(moving.last_error) and not (converting.last_error and moving.phase == "repair")
 
 
 class _Findings:

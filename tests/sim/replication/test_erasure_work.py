@@ -1,9 +1,11 @@
 """Encoding, conversion, and the repair and moves of fragments, on simulated nodes."""
 
+import asyncio
 from contextlib import contextmanager
 
 import pytest
 
+from sos.base.errors import Unavailable
 from sos.blob.block_fetch import BlockFetcher
 from sos.blob.erasure.codec import Coder
 from sos.blob.store.layout import blob_path
@@ -11,6 +13,7 @@ from sos.catalog.placement import Placement
 from sos.catalog.schema.model import Scheme
 from sos.catalog.schema.replicas.erasure import SetErasure, SetErasureAge
 from sos.catalog.schema.replicas.placement import SetAwayTime, SetReplicas
+from sos.workers.erasure.recoder import Recoder
 from tests.sim.replication.test_repair_and_rebalancing import KEY, Scenario
 from tests.support.node_sim.placement_faults import _blobs_on
 from tests.support.node_sim.schedule import capturing_logs
@@ -124,6 +127,33 @@ def test_blobs_stay_replicated_while_too_few_members_are_up():
         assert cluster.parents()[-1].scheme is None
         away.start()
         cluster.wait(lambda: cluster.schemes() == {Scheme(2, 1)} and cluster.is_settled())
+
+
+def test_waiting_rebalancing_does_not_hide_why_nothing_is_encoded():
+    with started(3) as cluster:
+        cluster.set_scheme(Scheme(2, 1))
+        cluster.follower().kill()
+        cluster.put(BLOBS)
+        cluster.world.run_for(10.0)
+        assert "fewer than 3 members are reachable" in cluster.last_error()
+        assert cluster.progress().phase == "encode"
+        assert cluster.progress().stalled_s > 3
+
+
+def test_replicas_of_an_overtaken_decoding_are_unlinked(monkeypatch):
+    written = []
+
+    async def refuse_late(recoder, command):
+        written.append(command.blob)
+        await asyncio.sleep(2.0)
+        raise Unavailable("refused")
+
+    with started(3) as cluster:
+        cluster.convert(Scheme(2, 1))
+        monkeypatch.setattr(Recoder, "_commit", refuse_late)
+        cluster.set_scheme(None)
+        cluster.wait(lambda: bool(written))
+        cluster.convert(Scheme(2, 1))
 
 
 def test_parity_that_does_not_decode_is_never_listed(monkeypatch):
