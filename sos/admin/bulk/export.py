@@ -69,15 +69,17 @@ class ExportRoutes:
         await self._catalog.read(lambda _: None)  # The snapshot has every acknowledged write.
         await self._snapshots.create(token)
         node = self._catalog.link.state
-        with self._reading(token) as file, file.view() as view:
-            state = view.state()
+        with self._reading(token) as file:
+            row_count = await await_uncancelled(asyncio.to_thread(file.row_count))
+            with file.view() as view:
+                state, level = view.state(), view.level()
             info = {
                 "index": state.index,
                 "term": state.term,
-                "level": view.level(),
+                "level": level,
                 "cluster_id": node.cluster_id,
                 "node": node.node,
-                "row_count": file.row_count(),
+                "row_count": row_count,
                 "object_count": state.object_count,
                 "size_bytes": state.size_bytes,
             }

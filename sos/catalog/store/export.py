@@ -39,8 +39,11 @@ class SnapshotFile:
         return open_view(self._environment, 0)
 
     def row_count(self) -> int:
+        """Return how many rows ``rows`` yields in all, which excludes those of fragments."""
         count: int = self._environment.stat()["entries"]
-        return count
+        with self.view() as view:
+            sets = view.holder_sets()
+            return count - sum(one.blob_count * one.scheme.total for one in sets if one.scheme)
 
     def rows(
         self,

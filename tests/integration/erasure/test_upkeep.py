@@ -159,6 +159,15 @@ def test_backup_stores_each_blob_once_and_restores_it_whole(backup, tmp_path):
         until(can_encode_again, "the large blobs are candidates", WAIT_S)
 
 
+def test_export_announces_as_many_rows_as_it_sends(cluster):
+    async def counts():
+        async with client_of(cluster.nodes[0].admin_port) as client, open_export(client) as export:
+            return export.info.row_count, sum([len(batch) async for batch in export.rows()])
+
+    announced, sent = asyncio.run(counts())
+    assert announced == sent
+
+
 @pytest.mark.long
 def test_restore_missing_brings_back_only_the_blob_with_too_few_fragments(tmp_path):
     with encoded_cluster(tmp_path) as cluster:
