@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable
 from datetime import datetime
+from functools import partial
 from typing import Final, cast
 
 import click
@@ -42,12 +43,12 @@ def _parse_count(text: str) -> int:
     return int(text)
 
 
-def _parse_duration_s(text: str) -> int:
+def _parse_duration_s(text: str, years_max: int = 100) -> int:
     if not text or _DURATION_PART.sub("", text):
         raise ValueError("expected a duration such as 90s, 15m, 1h30m, 30d, 2w or 1y")
     seconds = sum(int(count) * _UNIT_S[unit] for count, unit in _DURATION_PART.findall(text))
-    if not 0 < seconds <= 100 * _UNIT_S["y"]:
-        raise ValueError("expected a duration from 1s to 100y")
+    if not 0 < seconds <= years_max * _UNIT_S["y"]:
+        raise ValueError(f"expected a duration from 1s to {years_max}y")
     return seconds
 
 
@@ -77,4 +78,5 @@ def format_duration(seconds: int) -> str:
 SIZE_LIMIT: Final = _Quantity("size", _parse_size)
 COUNT_LIMIT: Final = _Quantity("n", _parse_count)
 DURATION_S: Final = _Quantity("duration", _parse_duration_s)
+UP_TO_A_YEAR_S: Final = _Quantity("duration", partial(_parse_duration_s, years_max=1))
 PAST_TIME_S: Final = _Quantity("time", _parse_past_time_s)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from typing import Final, Literal
@@ -57,6 +57,7 @@ class Replication:
     erasure_after_s: int
     overhead: float  # the bytes on disk for each byte of a large blob, once it has settled
     survives_when_settled: int  # lost nodes, for such a blob
+    survives_until_converted: int | None  # lost nodes, if blobs in an earlier scheme survive fewer
     survives: int  # lost nodes, for all blobs and the catalog
 
 
@@ -83,8 +84,9 @@ class ReplicationSettings:
 
     async def show(self) -> Replication:
         """Return the current settings."""
+        encoded = await self._encoded_space(None)
         with await self._catalog.view() as view:
-            return self._describe(placement_policy(view), view.members())
+            return self._describe(placement_policy(view), view.members(), encoded.schemes)
 
     async def set_replicas(
         self, replicas: int | None, *, may_lower: bool, is_dry_run: bool
@@ -110,7 +112,7 @@ class ReplicationSettings:
         if replicas != policy.replicas and not is_dry_run:
             nodes = changed_capacities(policy, members, self._storage().get)
             await self._commit("the replicas", SetReplicas(replicas=replicas, nodes=nodes))
-        described = self._describe(replace(policy, replicas=replicas), members)
+        described = self._describe(replace(policy, replicas=replicas), members, encoded.schemes)
         return replace(
             described, previous=policy.replicas or "all", lowers=is_lower, raises=after > before
         )
@@ -125,7 +127,7 @@ class ReplicationSettings:
             encodable, blob_bytes = view.encodable(), view.counters().blob_bytes
         if encodable is not None and encodable.position is not None:
             encodable = None
-        before = self._describe(policy, members)
+        before = self._describe(policy, members, encoded.schemes)
         after = self._describe(replace(policy, erasure=scheme), members)
         storage, staying = self._storage(), {one.node for one in members if not one.leaving}
         conversion = encoded.conversion(
@@ -234,7 +236,10 @@ class ReplicationSettings:
             )
         )
 
-    def _describe(self, policy: PlacementPolicy, members: Sequence[Member]) -> Replication:
+    def _describe(
+        self, policy: PlacementPolicy, members: Sequence[Member], stored: Iterable[Scheme] = ()
+    ) -> Replication:
+        """``stored`` has the schemes of the existing blobs. Without it, all count as converted."""
         staying = [member for member in members if not member.leaving]
         copies = min(policy.replicas or len(staying), len(staying))
         quorum = write_quorum(members, policy.replicas)
@@ -248,6 +253,7 @@ class ReplicationSettings:
         if (scheme := policy.erasure) is not None:
             overhead, settled_losses = scheme.total / scheme.data, scheme.parity
             spans_zones &= sum(min(size, scheme.parity) for size in zone_sizes) >= scheme.total
+        losses = min([settled_losses, *(one.parity for one in stored)])
         return Replication(
             replicas=policy.replicas or "all",
             previous=policy.replicas or "all",
@@ -264,7 +270,8 @@ class ReplicationSettings:
             erasure_after_s=policy.erasure_after_s,
             overhead=overhead,
             survives_when_settled=settled_losses,
-            survives=min(quorum - 1, settled_losses, voter_losses),
+            survives_until_converted=losses if losses < settled_losses else None,
+            survives=min(quorum - 1, losses, voter_losses),
         )
 
     def _storage(self) -> dict[NodeId, StorageReport]:

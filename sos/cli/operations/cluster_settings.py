@@ -16,10 +16,9 @@ from sos.admin.messages import JsonObject
 from sos.base.text_input import trim
 from sos.base.units import format_bytes
 from sos.catalog.schema.replicas.erasure import parse_scheme
-from sos.catalog.schema.replicas.placement import AWAY_MAX_S
 from sos.cli.credentials import data_option, request_as_root
 from sos.cli.options import admin_option, confirm, fail
-from sos.cli.quantities import DURATION_S, format_duration
+from sos.cli.quantities import UP_TO_A_YEAR_S, format_duration
 
 _UNCHANGED: Final = "The cluster already had this setting, so nothing was changed."
 _SURVIVAL_LABELS: Final = {
@@ -127,14 +126,8 @@ def set_erasure(
     _print(change, as_json, *([] if must_ask else _comparison(change)), _erasure_outcome(change))
 
 
-def _up_to_a_year(context: click.Context, parameter: click.Parameter, duration_s: int) -> int:
-    if duration_s > AWAY_MAX_S:
-        raise click.BadParameter("expected a duration from 1s to 1y", param_hint="DURATION")
-    return duration_s
-
-
 @set_setting.command("erasure-after", short_help="Set the age at which a blob is encoded.")
-@click.argument("age_s", metavar="DURATION", type=DURATION_S, callback=_up_to_a_year)
+@click.argument("age_s", metavar="DURATION", type=UP_TO_A_YEAR_S)
 @admin_option
 @data_option
 @_json_option
@@ -149,7 +142,7 @@ def set_erasure_after(age_s: int, admin: AdminEndpoint, data: str | None, as_jso
 
 
 @set_setting.command("repair-after", short_help="Set how long a node may be away.")
-@click.argument("delay_s", metavar="DURATION", type=DURATION_S, callback=_up_to_a_year)
+@click.argument("delay_s", metavar="DURATION", type=UP_TO_A_YEAR_S)
 @admin_option
 @data_option
 @_json_option
@@ -197,6 +190,9 @@ def _guarantee(settings: JsonObject) -> list[str]:
     if (erasure := settings.get("erasure", "off")) != "off":
         losses = _losses(settings["survives_when_settled"], "node")
         lines.insert(-1, f"  Once it is encoded as {erasure}, a large blob survives {losses}.")
+    if fewer := settings.get("survives_until_converted"):
+        losses = _losses(fewer, "node")
+        lines.insert(-1, f"  Until they are converted, some blobs survive only {losses}.")
     if zones := for_terminal(", ".join(settings["zones"])):
         lines.append(
             f"  After rebalancing, the cluster survives the loss of any one zone ({zones})."

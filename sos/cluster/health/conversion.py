@@ -24,11 +24,14 @@ class EncodedSpace:
 
     def __init__(self, target: Scheme | None) -> None:
         self._target = target
+        self.schemes: set[Scheme] = set()  # Of all encoded blobs, including ``target``.
         self.size_bytes = 0
         self.held_bytes: Counter[NodeId] = Counter()
 
     def add(self, sets: Iterable[HolderSet]) -> None:
         for one in sets:
+            if one.scheme is not None:
+                self.schemes.add(one.scheme)
             if one.scheme not in (None, self._target):
                 self.size_bytes += one.size_bytes
                 self.held_bytes.update(dict.fromkeys(one.holders, one.node_bytes))

@@ -43,6 +43,12 @@ def test_scheme_that_lacks_members_names_one_that_fits(cluster):
     assert "or choose 2+1" in refusal(cluster.nodes[0], *SET, "4+2", "--yes")
 
 
+@pytest.mark.parametrize("setting", ["erasure-after", "repair-after"])
+@pytest.mark.parametrize("duration", ["0s", "366d", "101y"])
+def test_duration_out_of_range_names_the_real_limit(cluster, setting, duration):
+    assert "from 1s to 1y" in refusal(cluster.nodes[0], "cluster", "set", setting, duration)
+
+
 def test_lower_tolerance_needs_consent(cluster):
     node = cluster.nodes[0]
     assert post(node, "/cluster/erasure", erasure="2+1").status == 409
