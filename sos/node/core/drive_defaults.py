@@ -24,16 +24,18 @@ def default_scheme(drive_count: int) -> Scheme:
 
 
 async def apply_drive_defaults(member: LocalMember, drive_count: int) -> None:
-    """Set both on the leader once enough drives have joined, unless either was ever set."""
+    """Set both on the leader once enough drives have joined, unless the operator chose others.
+
+    They take two commits, so every node waits for the second, and a new leader completes them.
+    """
     settings, scheme = ReplicationSettings(member), default_scheme(drive_count)
-    has_begun = False
     while drive_count >= _REPLICAS:
         with suppress(Unavailable, OutcomeUnknown):
             with await OperatorCatalog(member).view() as view:
-                if placement_policy(view).revision and not has_begun:
-                    return
-                has_begun |= member.raft.is_leader and len(view.members()) >= scheme.total
-            if has_begun:
+                policy, joined = placement_policy(view), len(view.members())
+            if policy.may_have_fragments or (policy.revision and policy.replicas != _REPLICAS):
+                return
+            if member.raft.is_leader and joined >= scheme.total:
                 try:
                     await settings.set_replicas(_REPLICAS, may_lower=True, is_dry_run=False)
                     await settings.set_erasure(scheme, may_lower=True, is_dry_run=False)

@@ -2,7 +2,10 @@
 
 Each gateway publishes when it last passed a health check, and accepts clients unless another drive
 passed one clearly later. Some drive therefore always accepts: without a majority, clients get the
-usual 503. One drive serves the admin address, because logins and challenges are local to a node.
+usual 503. A drive that refuses uploads for lack of space is healthy, but leaves new requests to one
+that takes them.
+
+One drive serves the admin address, because logins and challenges are local to a node.
 """
 
 from __future__ import annotations
@@ -38,7 +41,8 @@ class DriveHealth:
         numbers = memoryview(mmap.mmap(descriptor, mmap.PAGESIZE)).cast("d")
         self.alive_at = numbers[:DRIVES_MAX]  # When a gateway's event loop last ran.
         self.healthy_at = numbers[DRIVES_MAX : 2 * DRIVES_MAX]
-        self._admin = numbers[2 * DRIVES_MAX :]
+        self.writable_at = numbers[2 * DRIVES_MAX : 3 * DRIVES_MAX]  # 0 while space is short.
+        self._admin = numbers[3 * DRIVES_MAX :]
         self._admin_kept_up_at = 0.0  # Only the supervisor uses this.
 
     def is_behind(self, healthy_at: float) -> bool:
@@ -46,6 +50,9 @@ class DriveHealth:
         recent = time.monotonic() - _SILENT_S_MAX
         pairs = zip(self.alive_at, self.healthy_at, strict=True)
         return any(alive > recent and healthy - healthy_at > _LAG_S_MAX for alive, healthy in pairs)
+
+    def is_any_writable(self) -> bool:
+        return time.monotonic() - max(self.writable_at) < _LAG_S_MAX
 
     def serves_admin(self, index: int) -> bool:
         return self._admin[0] == index
@@ -71,6 +78,8 @@ class GatewayHealth:
         self.guard = ConnectionGuard(shared.is_behind)
 
     def may_accept(self) -> bool:
+        if not self._shared.writable_at[self._index] and self._shared.is_any_writable():
+            return False
         return not self._shared.is_behind(self._healthy_at)
 
     async def check_forever(self, link: CoreLink, is_disk_behind: Callable[[float], bool]) -> None:
@@ -79,8 +88,9 @@ class GatewayHealth:
                 await link.barrier()
                 state = link.state
                 is_member = any(member.node == state.node for member in state.members)
-                if is_member and not state.is_disk_low and not is_disk_behind(_DISK_WAIT_S_MAX):
-                    self._healthy_at = self._shared.healthy_at[self._index] = time.monotonic()
+                if is_member and not is_disk_behind(_DISK_WAIT_S_MAX):
+                    now = self._healthy_at = self._shared.healthy_at[self._index] = time.monotonic()
+                    self._shared.writable_at[self._index] = 0 if state.is_disk_low else now
                     self.guard.note_healthy()
             await asyncio.sleep(_CHECK_S)
 

@@ -149,7 +149,7 @@ def identify(layout: Layout, path: str, found: Finding, *, may_grow: bool) -> in
         if not may_grow:  # A missing drive may have a newer layout that uses the next index.
             raise UnusableDrive("is new, and is added once the other drives serve requests")
         index = len(layout.drives)
-        is_mounted = found.mount.point != "/" or any(d.mount.point == "/" for d in layout.drives)
+        is_mounted = _is_mounted_like(layout.drives, found.real_path or path, found.mount)
     else:
         is_mounted = bool(found.mount.point) and found.mount == layout.drives[index].mount
     if not (is_mounted or found.is_confirmed):
@@ -158,6 +158,16 @@ def identify(layout: Layout, path: str, found: Finding, *, may_grow: bool) -> in
             f"with `touch {shlex.quote(f'{path}/{CONFIRMATION_NAME}')}`"
         )
     return index
+
+
+def _is_mounted_like(drives: tuple[Drive, ...], path: str, mount: Mount) -> bool:
+    """Whether a new path is a mount point, or lies below one in the way that ``drives`` do."""
+    if all(drive.mount == mount for drive in drives):
+        return True
+    if mount.root != "/" and all(drive.mount.root == "/" for drive in drives):
+        return False  # A container sees a bare mount point of its host like this.
+    subdirectories = {drive.path.removeprefix(drive.mount.point) for drive in drives}
+    return path.removeprefix(mount.point) in {"", *subdirectories}
 
 
 def redundancy_warnings(findings: Mapping[str, Finding]) -> list[str]:

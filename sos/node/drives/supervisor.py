@@ -223,7 +223,7 @@ class _Supervisor:
             self._start(index, path, findings[path])
 
     def _has_majority(self) -> bool:
-        """Full drives never count as healthy, and that is when a new drive is needed most."""
+        """Completely full drives may never serve, and that is when a new drive is needed most."""
         return self._has_served or 2 * len(self._running()) > len(self._layout.drives)
 
     def _start(self, index: int, path: str, found: Finding) -> None:

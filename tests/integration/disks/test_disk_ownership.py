@@ -149,7 +149,7 @@ def test_single_node_survives_an_unmounted_then_moved_directory_and_swapped_disk
         make_bucket(node)
         objects = store_objects(node, "a", 16)
         until(lambda: run(node, "doctor").exit_code == 0, "the node is healthy", WAIT_S)
-        assert "RAID" in run(node, "doctor").stdout
+        assert "several drives" in run(node, "doctor").stdout
         for command in ("doctor", "status"):
             assert "the loss of one disk would lose data" in run(node, command).stdout
         cluster.stop_node(node)

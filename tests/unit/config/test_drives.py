@@ -1,17 +1,22 @@
 """Which path may run as which drive, and which drives accept clients."""
 
+import asyncio
 import mmap
 import time
 from dataclasses import replace
+from unittest.mock import AsyncMock, MagicMock, Mock
 
 import pytest
 
 from sos.base.errors import ConfigProblems
+from sos.catalog.schema.model import Scheme
+from sos.catalog.schema.replicas.placement import PlacementPolicy
 from sos.cluster.bootstrap.formation_rules import Phase
 from sos.config.drive_paths import expand_paths
 from sos.config.loader import load
+from sos.node.core import drive_defaults
 from sos.node.drives import layout as rules
-from sos.node.drives.health import DriveHealth
+from sos.node.drives.health import DriveHealth, GatewayHealth
 from sos.node.drives.layout import Drive, Finding, Layout, Mount, Record, UnusableDrive
 from sos.node.drives.settings import absolute_paths, check_settings, drive_config
 
@@ -56,6 +61,8 @@ def test_usable_path_is_identified(path, found, index):
         ("/b", UNMOUNTED, "touch /b/use-this-drive"),
         ("/b", Finding(mount=Mount(point="/b", root="/mnt/b")), "not mounted"),
         ("/new", UNMOUNTED, "not mounted"),
+        ("/mnt/new", Finding(mount=Mount(point="/mnt", root="/")), "not mounted"),
+        ("/new", Finding(mount=Mount(point="/new", root="/mnt/new")), "not mounted"),
         ("/b", FOREIGN, "another store"),
         ("/b", Finding(content="photos", is_confirmed=True), "other data"),
     ],
@@ -89,10 +96,14 @@ def test_key_file_on_a_drive_is_refused(tmp_path):
         check_settings(config, {"/a": Finding(), str(tmp_path): Finding()}, LAYOUT)
 
 
-def test_drive_leaves_clients_only_to_a_healthier_drive_that_runs(tmp_path):
+@pytest.fixture
+def health(tmp_path):
     with (tmp_path / "page").open("w+b") as file:
         file.truncate(mmap.PAGESIZE)
-        health = DriveHealth(file.fileno())
+        return DriveHealth(file.fileno())
+
+
+def test_drive_leaves_clients_only_to_a_healthier_drive_that_runs(health):
     assert not health.is_behind(0)
     health.healthy_at[1], health.alive_at[1] = 100, time.monotonic() + 3600
     assert health.is_behind(90)
@@ -108,3 +119,51 @@ def test_store_on_bare_mount_points_does_not_outvote_a_mounted_drive():
         rules.recorded_layout(findings)
     findings["/b"] = Finding(record=Record(index=1, layout=LAYOUT), device="b")
     assert rules.recorded_layout(findings) == LAYOUT
+
+
+@pytest.mark.parametrize("point", ["/mnt/d{}", "/mnt"])
+def test_new_path_that_is_mounted_like_the_others_is_added(point):
+    *old, new = (
+        Drive(path=f"/mnt/d{n}/sos", mount=Mount(point=point.format(n), root="/")) for n in range(4)
+    )
+    layout = replace(LAYOUT, drives=tuple(old))
+    assert rules.identify(layout, new.path, Finding(mount=new.mount), may_grow=True) == 3
+
+
+def test_low_drive_keeps_its_downloads_and_accepts_once_all_are_low(health, monkeypatch):
+    monkeypatch.setattr("sos.node.drives.health.ConnectionGuard", lambda _: Mock())
+    monkeypatch.setattr("sos.node.drives.health.time", Mock(monotonic=lambda: 100))
+    first, second = GatewayHealth(health, 0), GatewayHealth(health, 1)
+    health.alive_at[0] = health.alive_at[1] = 100
+
+    async def check(gateway, *, is_low):
+        link = AsyncMock(state=Mock(node="d", members=[Mock(node="d")], is_disk_low=is_low))
+        task = asyncio.create_task(gateway.check_forever(link, lambda _: False))
+        await asyncio.sleep(0)
+        task.cancel()
+
+    asyncio.run(check(first, is_low=True))
+    asyncio.run(check(second, is_low=False))
+    first.guard.note_healthy.assert_called()
+    assert (first.may_accept(), second.may_accept()) == (False, True)
+    asyncio.run(check(second, is_low=True))
+    assert (first.may_accept(), second.may_accept()) == (True, True)
+
+
+@pytest.mark.parametrize(
+    ("policy", "schemes"),
+    [
+        (PlacementPolicy(replicas=3, revision=2), [Scheme(4, 2)]),
+        (PlacementPolicy(replicas=3, revision=3, may_have_fragments=True), []),
+        (PlacementPolicy(replicas=2, revision=1), []),
+    ],
+    ids=["interrupted", "turned off", "other replicas"],
+)
+def test_new_leader_completes_the_defaults_but_keeps_a_choice(monkeypatch, policy, schemes):
+    view, settings = MagicMock(), AsyncMock()
+    view.__enter__.return_value = Mock(get=lambda *_: policy, members=lambda: range(6))
+    catalog = Mock(view=AsyncMock(return_value=view))
+    monkeypatch.setattr(drive_defaults, "OperatorCatalog", lambda _: catalog)
+    monkeypatch.setattr(drive_defaults, "ReplicationSettings", lambda _: settings)
+    asyncio.run(drive_defaults.apply_drive_defaults(Mock(raft=Mock(is_leader=True)), 6))
+    assert [call.args[0] for call in settings.set_erasure.await_args_list] == schemes

@@ -13,7 +13,9 @@ const SEVERITIES = {
   "at risk": ["At risk", "warning"],
   note: ["Note", "info"],
 };
-const NO_REDUNDANCY = "But a failed disk can lose data. Use RAID or more nodes, and keep backups.";
+const NO_REDUNDANCY =
+  "But a failed disk can lose data. Use a store on several drives, RAID or more nodes, " +
+  "and keep backups.";
 const CAUTION =
   "While anything is wrong, do not stop another node or empty a data directory, unless these " +
   "steps say so. `DIR` is a node's data directory.";
