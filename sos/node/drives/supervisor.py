@@ -15,7 +15,7 @@ from dataclasses import dataclass, replace
 from functools import partial
 from typing import Final
 
-from sos.base.errors import EXIT_DISK, FatalStop, StartRefused
+from sos.base.errors import EXIT_DISK, EXIT_REMOVED, FatalStop, StartRefused
 from sos.base.limits import DRAIN_S_MAX
 from sos.base.telemetry import log, make_lossy
 from sos.cluster.bootstrap.formation_rules import Phase
@@ -204,6 +204,8 @@ class _Supervisor:
             slot.due_at = time.monotonic() + _INSPECT_S
             try:
                 index = rules.identify(layout, path, found, may_grow=self._has_majority())
+                if slot.exit_code == EXIT_REMOVED and found.content:
+                    raise UnusableDrive("is no longer a member: leave it out at the next start")
                 if index in (*usable, *self._running()):
                     other = layout.drives[index].path
                     raise UnusableDrive(f"is a copy or a second mount of {other}: check the mounts")

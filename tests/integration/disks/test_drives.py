@@ -180,3 +180,15 @@ def test_store_on_bare_mount_points_stops_when_the_drives_are_mounted(tmp_path):
         assert "empty it" not in machine.log.read_text()
         machine.process.wait(WAIT_S)
     assert [os.listdir(drive) for drive in machine.drives] == [["drives.json"]] * 2
+
+
+@pytest.mark.long
+def test_retired_drive_is_not_started_again(tmp_path):
+    machine = Machine(tmp_path, 4)
+    with machine.running():
+        machine.wait_ready(4)
+        write(machine)
+        assert machine.sos("member", "remove", "d4").returncode == 0
+        machine.wait_for("leave it out at the next start")
+        check(machine)
+        assert machine.log.read_text().count('"drive.starting"') == 4
