@@ -265,7 +265,7 @@ class View(RowReader):
     def holder_sets(
         self, after: Sequence[NodeId] | None = None, scheme: Scheme | None = None
     ) -> Iterator[HolderSet]:
-        """Yield the sets that follow that of ``after`` and ``scheme``, in a fixed but arbitrary order.
+        """Yield the sets after that of ``after`` and ``scheme``, in a fixed but arbitrary order.
 
         The sets cover every blob only if ``has_holder_index``. There can be one for each
         combination of nodes, so a caller on the event loop reads them in slices.

@@ -634,7 +634,7 @@ MUTANTS: Final = (
         edits=[
             Edit(
                 "_check_all_signed",
-                'ANY_names = [name for name in ANY_all if name.startswith("x-amz-")]',
+                "ANY_names = [name for name in ANY_all if name.startswith(ANY_prefixes)]",
                 "ANY_names: list[str] = [name for name in ANY_all if not name]",
             )
         ],
