@@ -311,6 +311,8 @@ class PlacementInjector(Injector):
 
     def _replace_member(self, machine, fault):
         """Replace a voter of a fully replicated cluster, or else only remove the member."""
+        if self._cluster.watch.is_static:  # Its checks count a majority of all machines.
+            return
         chosen = self._cluster.configuration
         if chosen.changes or chosen.storage_nodes or chosen.replica_count or chosen.scheme:
             self._remove_member(machine, fault)
