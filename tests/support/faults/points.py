@@ -15,6 +15,11 @@ from typing import Final
 
 # A failpoint that involves more than one of a node's files is tested on real nodes.
 REACHED_BY: Final = {
+    "crash/test_erasure_failpoints.py": {
+        "erasure.after_commit",
+        "erasure.before_commit",
+        "erasure.fragment.partial",
+    },
     "crash/test_put_failpoints.py": {
         "ack.before_send",
         "apply.after_commit",
