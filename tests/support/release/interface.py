@@ -104,9 +104,10 @@ def pinned():
 def with_implied(facts):
     """Add the weaker facts: a key with a type is present, and an integer is a number.
 
-    A command also still works without an optional last argument.
+    A command also still works without an optional last argument, and with a repeatable one once.
     """
-    commands = {re.sub(r" \[[A-Z_]+\]$", "", fact) for fact in facts if fact.startswith("command ")}
+    commands = {fact.removesuffix("...") for fact in facts if fact.startswith("command ")}
+    commands |= {re.sub(r" \[[A-Z_]+\]$", "", fact) for fact in commands}
     typed = [fact.rpartition(": ") for fact in facts if fact.startswith("json ")]
     numbers = {f"{path}: number" for path, _, kind in typed if kind == "integer"}
     return facts | commands | numbers | {path for path, _, _ in typed if path}
