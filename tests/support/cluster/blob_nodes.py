@@ -133,13 +133,14 @@ class Node:
 
     async def stop_serving(self) -> None:
         """Stop the server, so that the node looks dead to its peers."""
+        await _stop_accepting(self._listener)
         await self.server.close()
 
     async def close(self) -> None:
         await self.writer.close()
         await self.reader.close()
         await self.peers.close()
-        await self.server.close()
+        await self.stop_serving()
         self._listener.close()
         self.files.close()
 
@@ -200,6 +201,15 @@ class Node:
         )
         async with stream:
             return b"".join([bytes(view) async for view in stream])
+
+
+async def _stop_accepting(*listeners) -> None:
+    """Let accepted connections reach their handlers. asyncio leaks them if the server closes."""
+    for sock in listeners:
+        if sock.fileno() >= 0:
+            asyncio.get_running_loop().remove_reader(sock.fileno())
+    for _ in range(5):  # The transport, the protocol and the handler each start in a later turn.
+        await asyncio.sleep(0)
 
 
 async def chunked(data: bytes, step: int) -> AsyncIterator[bytes]:
@@ -276,6 +286,7 @@ class DeafPeer:
         self.address = PeerAddress(node=self._real.id, address=f"127.0.0.1:{port_of_proxy}")
 
     async def stop(self) -> None:
+        await _stop_accepting(*self._proxy.sockets)
         self._proxy.close()
         for task in self._tasks:
             task.cancel()
