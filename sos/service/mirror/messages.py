@@ -1,0 +1,63 @@
+"""What a mirror's source sends to its target. See docs/reference/mirror-api.md. Pure.
+
+``encode`` and ``decode`` of ``sos.service.ingest.messages`` convert these messages.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from sos.base.cipher import derive
+from sos.base.key_wrapping import MasterKey
+from sos.base.limits import MIB
+from sos.base.values import value
+from sos.catalog.schema.model import Versioning
+from sos.service.ingest.messages import NewVersion, Setting
+
+CONTENT_TYPE: Final = "application/vnd.sos.mirror.v1"  # Other stores ignore an unknown query.
+MESSAGE_BYTES_MAX: Final = 16 * MIB
+WAIT_S_MAX: Final = 20
+
+
+@value()
+class Entry:
+    """The state of a key. Versions with the same ``origin`` have the same stored bytes."""
+
+    key: str
+    version: NewVersion | None  # None if the key was deleted.
+    data: bytes | None = None  # The stored bytes, if they travel in the page.
+
+
+@value()
+class Page:
+    """Some entries, or none. ``cursor`` is None in the last page."""
+
+    entries: tuple[Entry, ...]
+    cursor: str | None
+
+
+@value()
+class Round:
+    """A snapshot that holds every write that the source acknowledged before ``time_ms``."""
+
+    lineage: str  # Changes with a reinstall, a recovery, a restore, or a new bucket of this name.
+    snapshot: int  # Equals the request's base if no object has changed.
+    time_ms: int
+    changes: Page | None  # The first page of differences, or None if the source lacks the base.
+    object_count: int
+    size_bytes: int  # Includes noncurrent versions.
+    versioning: Versioning
+    settings: tuple[Setting, ...]
+
+
+@value()
+class Buckets:
+    """The buckets that the caller may mirror."""
+
+    cluster: str  # Lets a cluster recognize itself.
+    names: tuple[str, ...]
+
+
+def sealing_key(secret_key: str) -> MasterKey:
+    """Return the key that wraps SSE-S3 data keys for the holder of an access key's secret."""
+    return MasterKey(derive(secret_key.encode(), b"sos mirror data keys"))
