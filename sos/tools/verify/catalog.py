@@ -12,7 +12,7 @@ import json
 import os
 import sys
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from pathlib import Path
 from typing import Any, Final
@@ -28,6 +28,7 @@ from sos.catalog.integrity.free_pages import check_pages
 from sos.catalog.redundancy import Redundancy
 from sos.catalog.rules.placement import placement_policy
 from sos.catalog.schema.model import BlobId, BlobRecord, NodeId
+from sos.catalog.schema.replicas.placement import ListedMember
 from sos.catalog.store.catalog_store import check_format, read_boundary
 from sos.catalog.store.environment import (
     DATA_FILE,
@@ -37,7 +38,9 @@ from sos.catalog.store.environment import (
     read_pointer,
 )
 from sos.catalog.store.views import View
+from sos.cluster.bootstrap.identity import read_identity
 from sos.cluster.schedulers.snapshot_install import is_as_installed
+from sos.raft.messages import decode_members
 from sos.tools.verify.findings import FINDINGS_MAX, Finding, shortage_message
 from sos.tools.verify.readonly import ReadOnlyDisk
 
@@ -166,7 +169,7 @@ def _verify_blobs(directory: Path, node: NodeId, view: View, reporter: Reporter)
     total, done, count = view.counters().blob_bytes, 0, 0
     if view.has_holder_index():
         total = sum(one.node_bytes for one in view.holder_sets() if node in one.holders)
-    redundancy = Redundancy(placement_policy(view), view.members())
+    redundancy = Redundancy(placement_policy(view), _members(directory, view))
 
     def is_read(record: BlobRecord | None) -> bool:
         """Whether this node should have the file, or the members cannot supply its bytes."""
@@ -207,6 +210,16 @@ def _verify_blobs(directory: Path, node: NodeId, view: View, reporter: Reporter)
         more = len(unreferenced) - _UNREFERENCED_MAX
         what = f"and {more} more files that the catalog does not list"
         reporter.finding("blobs", "blobs", what, is_damage=False)
+
+
+def _members(directory: Path, view: View) -> Sequence[ListedMember]:
+    """Return the members. After `sos recover`, the catalog may still list the excluded ones."""
+    found = read_identity(ReadOnlyDisk(), str(directory))
+    if found is not None and found.identity.recovered:
+        survivors = decode_members(found.identity.recovered)
+        if survivors.epoch > view.member_list().epoch:
+            return survivors.members
+    return view.members()
 
 
 def _check_on_any_disk(roots: list[Path], expected: Expected) -> tuple[Path, Checked]:

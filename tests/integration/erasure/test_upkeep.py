@@ -326,20 +326,11 @@ def test_only_survivor_reports_the_encoded_blobs_as_lost_and_restores_them(clust
     done = run("recover", node.data, "--only", node.name, "--yes")
 
     assert "the bytes of 2 objects" in done.stdout + done.stderr
+    assert run("verify", node.data).stdout.count("too few intact fragments") == 2
     cluster.start_node(node)
     cluster.wait_ready([node], deadline_s=WAIT_S)
     until(lambda: node.status()["damaged_blobs"] == 2, "the losses are listed", WAIT_S)
     assert get_settled(node, "odd").status == 500
-
-    def is_only_member():  # `sos verify` uses the catalog's list, which changes after the core's.
-        with catalog_view(node) as view:
-            return len(view.members()) == 1
-
-    until(is_only_member, "the catalog lists one member", WAIT_S)
-    cluster.stop_node(node, deadline_s=WAIT_S)
-    assert run("verify", node.data).stdout.count("too few intact fragments") == 2
-    cluster.start_node(node)
-    cluster.wait_ready([node], deadline_s=WAIT_S)
     assert succeed("restore", backup, "--missing", *admin(node))["restored_count"] == 2
     read_everything(node)
     until(lambda: node.status()["damaged_blobs"] == 0, "nothing is damaged", WAIT_S)
