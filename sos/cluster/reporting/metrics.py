@@ -303,7 +303,7 @@ _Column = Callable[[MemberStatus], float | None]
 # disk flags are False for a member that has not reported, so they depend on ``free_bytes``.
 _MEMBER_GAUGES: Final[tuple[tuple[str, str, _Column], ...]] = (
     ("sos_member_reachable", "1 if the leader is connected to the member", lambda r: r.reachable),
-    ("sos_member_in_sync", "1 if the member holds every acknowledged write", lambda r: r.in_sync),
+    ("sos_member_in_sync", "1 if the member has the log and its own replicas", lambda r: r.in_sync),
     ("sos_member_applied_index", "Log index that the member applied", lambda r: r.applied_index),
     ("sos_member_blobs_owed", "Replicas that the member is missing", lambda r: r.blobs_missing),
     ("sos_member_bytes_owed", "Bytes of the member's missing replicas", lambda r: r.bytes_missing),
