@@ -1,0 +1,40 @@
+"""The tables of the cluster that holds a mirror. Pure."""
+
+from __future__ import annotations
+
+from typing import Final, NamedTuple
+
+from sos.catalog.schema.history_tables import key_digest, packed
+from sos.catalog.schema.mirrors import MirrorRecord
+from sos.catalog.schema.tables import Table, declare_table
+
+
+class HeldBody(NamedTuple):
+    """The current version of ``key`` has the body that the source calls ``identity``."""
+
+    owner_id: int  # The id of a mirror, or of a round for its staging bucket.
+    identity: bytes
+    key: str
+
+
+class Leftover(NamedTuple):
+    """An ended mirror or round whose rows are still to be deleted."""
+
+    owner_id: int
+    staging: str = ""
+
+
+# The key is the name of a bucket, or ``ALL_BUCKETS``.
+MIRRORS: Final[Table[str, MirrorRecord]] = declare_table(
+    0xC0, "mirrors", MirrorRecord, tag=240, key=str.encode
+)
+HELD_BODIES: Final[Table[HeldBody, HeldBody]] = declare_table(
+    0xC1,
+    "mirror_bodies",
+    HeldBody,
+    tag=241,
+    key=lambda held: packed(held.owner_id) + held.identity + key_digest(held.key.encode()),
+)
+LEFTOVERS: Final[Table[int, Leftover]] = declare_table(
+    0xC2, "mirror_leftovers", Leftover, tag=242, key=packed
+)

@@ -1,0 +1,195 @@
+"""The records and commands of the cluster that holds a mirror (docs/internals/mirror.md). Pure."""
+
+from __future__ import annotations
+
+from dataclasses import field
+from typing import Annotated, Final
+
+from sos.base.key_wrapping import WrappedKey
+from sos.base.values import value
+from sos.catalog.schema.fields import ORIGIN_BYTES, BucketName, ObjectKey, Tags, fixed_bytes
+from sos.catalog.schema.model import BucketSetting, Checksum, ObjectLock, StoredHeaders, Versioning
+from sos.catalog.schema.results import Rejection
+
+MIRRORS_MAX: Final = 1000
+STAGED_MAX: Final = 256  # The keys in one ``StageChanges``.
+HISTORY_DEFAULT_S: Final = 86_400
+ALL_BUCKETS: Final = "*"  # Names the record that adds a mirror for each bucket of its source.
+STAGING_PREFIX: Final = "~/"
+
+
+def staging_name(bucket: str, round_id: int) -> str:
+    """Return the name of the hidden bucket that collects a round."""
+    return f"{STAGING_PREFIX}{round_id:x}/{bucket}"
+
+
+def is_staging(name: str) -> bool:
+    return name.startswith(STAGING_PREFIX)
+
+
+def destination_of(name: str) -> str:
+    """Return the bucket for which the objects of the bucket ``name`` are meant."""
+    return name.split("/", 2)[-1] if is_staging(name) else name
+
+
+@value()
+class MirrorSource:
+    """How to reach the source. ``secret`` has the key id "" while there is no master key."""
+
+    url: str
+    access_key: str
+    secret: WrappedKey = field(repr=False)
+    region: str = ""
+    ca: bytes = b""  # PEM certificates that replace the system's.
+    bandwidth_bytes_per_s: int = 0  # 0 means no limit.
+
+
+@value()
+class SourceState:
+    """A snapshot of the source's bucket, and the bucket's settings at that time."""
+
+    lineage: bytes
+    snapshot: str
+    position: int
+    time_ms: int  # By the source's clock.
+    versioning: Versioning = Versioning.NEVER
+    settings: tuple[tuple[BucketSetting, bytes], ...] = ()
+
+
+@value()
+class MirrorRound:
+    """The unfinished transfer of ``state``."""
+
+    round_id: int  # ``Position.number`` of its start, which is also its staging bucket's id.
+    state: SourceState
+    is_full: bool  # Whether it compares all keys instead of reading a diff.
+    cursor: bytes = b""  # Everything before it is staged.
+    refusal: Rejection | None = None  # Why the last ``CommitRound`` failed.
+
+
+@value()
+class MirrorRecord:
+    """A mirror, or the record ``ALL_BUCKETS``."""
+
+    bucket: str
+    mirror_id: int  # ``Position.number`` of its creation.
+    source: MirrorSource
+    created_ms: int
+    is_paused: bool = False
+    is_from_all: bool = False
+    adopted_snapshot: str = ""  # Holds what the bucket had before it became a mirror.
+    base: SourceState | None = None  # What readers see. None until the first round has ended.
+    round: MirrorRound | None = None
+    reached_ms: int = 0  # The latest time at which the source is known to have been at ``base``.
+    finding: str = ""  # The code of what keeps the mirror from advancing.
+    detail: str = ""
+    excluded: tuple[str, ...] = ()  # In ``ALL_BUCKETS``, the promoted and removed mirrors.
+
+    @property
+    def staging(self) -> str:
+        """The name of the open round's staging bucket, or ""."""
+        return "" if self.round is None else staging_name(self.bucket, self.round.round_id)
+
+
+@value()
+class AddMirror:
+    """Create a mirror and its bucket. Without ``source``, it takes that of ``ALL_BUCKETS``."""
+
+    bucket: BucketName
+    source: MirrorSource | None
+    now_ms: int
+    adopts: bool = False  # Whether the bucket may exist.
+
+
+@value()
+class ChangeMirror:
+    """Pause or resume a mirror, or change how it reaches its source. None keeps a value."""
+
+    bucket: BucketName
+    source: MirrorSource | None = None
+    is_paused: bool | None = None
+
+
+@value()
+class EndMirror:
+    """Make the bucket writable. ``promotes`` also gives it the source's settings."""
+
+    bucket: BucketName
+    promotes: bool = False
+
+
+@value()
+class ReportMirror:
+    """Set or clear the finding, and advance the reached time if the base is at ``position``."""
+
+    bucket: BucketName
+    mirror_id: int
+    position: int = 0
+    reached_ms: int = 0
+    finding: str = ""
+    detail: str = ""
+
+
+@value()
+class BeginRound:
+    """Open a round in place of any other. ``follows`` is the position of the base, if any."""
+
+    bucket: BucketName
+    mirror_id: int
+    follows: int | None
+    state: SourceState
+    is_full: bool = False
+
+
+@value()
+class SharedObject:
+    """An object whose body the target has: under ``identity``, or in the key's current version."""
+
+    key: ObjectKey
+    identity: Annotated[bytes, fixed_bytes(ORIGIN_BYTES)]
+    modified_ms: int
+    etag: str
+    headers: StoredHeaders
+    tags: Tags = ()
+    lock: ObjectLock | None = None
+    checksum: Checksum | None = None  # A copy can have another algorithm. None keeps the body's.
+    keeps_body: bool = False
+
+
+@value()
+class StageChanges:
+    """Stage the changes that need no bytes, and store the round's cursor unless it is None."""
+
+    bucket: BucketName
+    round_id: int
+    deleted: tuple[ObjectKey, ...] = ()
+    shared: tuple[SharedObject, ...] = ()
+    cursor: bytes | None = None
+
+
+@value()
+class CommitRound:
+    """Apply a completely staged round: at once if it is small, or else by a task."""
+
+    bucket: BucketName
+    round_id: int
+    now_ms: int
+
+
+@value()
+class SweepMirror:
+    """Take one bounded step in deleting what ended rounds and mirrors have left."""
+
+    now_ms: int
+
+
+MirrorCommand = (
+    AddMirror
+    | ChangeMirror
+    | EndMirror
+    | ReportMirror
+    | BeginRound
+    | StageChanges
+    | CommitRound
+    | SweepMirror
+)
