@@ -1,4 +1,4 @@
-"""The HTTP client with which a node calls other programs: webhooks and OpenID Connect issuers.
+"""The HTTP client with which a node calls other programs: webhooks, issuers and mirror sources.
 
 This module imports aiohttp, so load it on first use.
 """
@@ -20,10 +20,17 @@ from sos.net.resolver import Resolver, reason_of
 _WRONG_HOST_CODES: Final = (62, 64)  # X509_V_ERR_HOSTNAME_MISMATCH and IP_ADDRESS_MISMATCH
 
 
-def open_session(tls: ssl.SSLContext, headers: Mapping[str, str]) -> aiohttp.ClientSession:
-    """Return a session without proxies, cookies or compression. The caller sets time limits."""
+def open_session(
+    tls: ssl.SSLContext, headers: Mapping[str, str], *, connections_max: int = 100
+) -> aiohttp.ClientSession:
+    """Return a session without proxies, cookies or compression. The caller sets time limits.
+
+    A ``connections_max`` of 0 means no limit.
+    """
     return aiohttp.ClientSession(
-        connector=aiohttp.TCPConnector(resolver=_OwnThreadResolver(), ssl=tls),
+        connector=aiohttp.TCPConnector(
+            resolver=_OwnThreadResolver(), ssl=tls, limit=connections_max
+        ),
         cookie_jar=aiohttp.DummyCookieJar(),
         trust_env=False,
         timeout=aiohttp.ClientTimeout(),

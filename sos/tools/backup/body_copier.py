@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterator, Set
 from contextlib import aclosing
 from typing import Final, NamedTuple
 
+from sos.base.concurrency import for_each
 from sos.base.limits import MIB
 from sos.blob.rate_limit import Throttle
 from sos.catalog.schema.model import BlobId
@@ -18,7 +19,6 @@ from sos.tools.backup.errors import BackupError
 from sos.tools.backup.packs import PIECE_BYTES, PackWriter, Piece, piece_bytes
 from sos.tools.backup.repository import Repository
 from sos.tools.backup.uploads import Uploads
-from sos.tools.transfer.concurrency import for_each
 from sos.tools.transfer.export_client import BodyPiece, Export, MissingBody
 from sos.tools.transfer.locks import Lock
 from sos.tools.transfer.meter import Meter

@@ -8,13 +8,13 @@ from itertools import groupby
 from operator import attrgetter
 from typing import Final, NamedTuple
 
+from sos.base.concurrency import batches, for_each
 from sos.base.limits import MIB
 from sos.catalog.schema.model import BlobId
 from sos.tools.backup.body_index import BodyIndex, Location
 from sos.tools.backup.errors import DamagedFile
 from sos.tools.backup.packs import Piece, piece_count
 from sos.tools.backup.repository import Repository
-from sos.tools.transfer.concurrency import batches, for_each
 
 __all__ = ["Piece", "Unreadable", "next_body", "read_bodies", "read_pieces", "whole_body"]
 

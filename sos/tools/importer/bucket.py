@@ -11,6 +11,7 @@ from typing import Final
 
 from sos.admin.messages import JsonObject
 from sos.base import failpoints
+from sos.base.concurrency import for_each
 from sos.base.errors import SosError
 from sos.base.values import value
 from sos.catalog.schema.model import BucketSetting, Versioning
@@ -23,7 +24,6 @@ from sos.tools.importer.report import BucketReport, Kind, Report
 from sos.tools.importer.scan import Scan
 from sos.tools.importer.settings import SourceSettings, read_settings, store_settings
 from sos.tools.importer.source import SourceBucket
-from sos.tools.transfer.concurrency import for_each
 from sos.tools.transfer.ingest_client import IngestClient
 from sos.tools.transfer.meter import Meter
 from sos.tools.transfer.s3_client import S3Client

@@ -6,6 +6,7 @@ import asyncio
 import hashlib
 from typing import Final
 
+from sos.base.concurrency import for_each
 from sos.catalog.schema.model import ObjectLock
 from sos.service.ingest.messages import ListedVersion
 from sos.tools.importer.inventory import Inventory
@@ -14,7 +15,6 @@ from sos.tools.importer.pairs import Pair
 from sos.tools.importer.report import BucketReport, ComparisonCounts, Kind, Sample
 from sos.tools.importer.scan import Scan
 from sos.tools.importer.source import SourceBucket
-from sos.tools.transfer.concurrency import for_each
 from sos.tools.transfer.ingest_client import IngestClient, UnreadableVersion
 from sos.tools.transfer.meter import Meter
 from sos.tools.transfer.s3_replies import S3ClientError

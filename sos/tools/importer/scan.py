@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from sos.base.concurrency import for_each
 from sos.catalog.schema.model import Versioning
 from sos.s3.protocol.version_ids import NULL_ID
 from sos.tools.importer.digests import etag_of
@@ -23,7 +24,6 @@ from sos.tools.importer.listing import (
 )
 from sos.tools.importer.report import BucketReport, Kind, Sample
 from sos.tools.importer.source import VERSION_HEADER, SourceBucket
-from sos.tools.transfer.concurrency import for_each
 from sos.tools.transfer.meter import Meter
 from sos.tools.transfer.s3_replies import S3ClientError
 

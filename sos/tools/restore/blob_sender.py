@@ -9,6 +9,7 @@ from contextlib import aclosing
 from functools import partial
 from typing import Final
 
+from sos.base.concurrency import batches, for_each
 from sos.base.failpoints import hit
 from sos.base.limits import MIB
 from sos.catalog.schema.model import BlobId
@@ -19,7 +20,6 @@ from sos.tools.backup.body_reader import Piece, Unreadable, read_bodies
 from sos.tools.backup.repository import Repository
 from sos.tools.restore.staging import TooLittleSpace
 from sos.tools.transfer.bulk_client import ClientCall
-from sos.tools.transfer.concurrency import batches, for_each
 from sos.tools.transfer.export_client import BodyRef
 from sos.tools.transfer.meter import Meter
 from sos.tools.transfer.missing_client import MissingClient

@@ -14,6 +14,7 @@ from functools import partial
 from itertools import islice
 from typing import Final
 
+from sos.base.concurrency import Batcher, batches
 from sos.base.errors import SosError
 from sos.base.failpoints import hit
 from sos.base.limits import KIB
@@ -45,7 +46,6 @@ from sos.tools.restore.staging import (
     omitted_version,
     parts_of,
 )
-from sos.tools.transfer.concurrency import Batcher, batches
 from sos.tools.transfer.ingest_client import Body, IngestClient
 from sos.tools.transfer.meter import Meter
 from sos.tools.transfer.version_copier import Result, VersionChain, VersionCopier

@@ -11,8 +11,8 @@ from dataclasses import dataclass
 from enum import Enum, auto
 from typing import Final, TypeVar
 
+from sos.base.concurrency import Batcher, task_group
 from sos.service.ingest.messages import NewVersion, Outcome
-from sos.tools.transfer.concurrency import Batcher, task_group
 from sos.tools.transfer.ingest_client import Body, IngestClient
 
 _Key = TypeVar("_Key")

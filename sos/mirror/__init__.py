@@ -1,0 +1,1 @@
+"""Pulls mirrored buckets from their sources. See docs/internals/mirror.md."""

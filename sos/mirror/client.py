@@ -1,0 +1,193 @@
+"""The client of a mirror's source. See docs/reference/mirror-api.md.
+
+This module imports aiohttp, so load it on first use.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncGenerator, Awaitable, Mapping
+from contextlib import suppress
+from typing import Final, Self, TypeVar
+
+import aiohttp
+from yarl import URL
+
+from sos.base.backoff import Backoff
+from sos.base.clock import Clock
+from sos.base.errors import SosError
+from sos.base.limits import KIB, MIB
+from sos.base.log_text import printable
+from sos.base.packing import PackingError
+from sos.blob.rate_limit import Throttle, unthrottled
+from sos.net.http_client import cause_of, open_session
+from sos.net.trust import context_trusting
+from sos.s3.auth.signer import Credentials, Signer, encode_query, object_path
+from sos.s3.auth.sigv4 import EMPTY_SHA256
+from sos.s3.errors import S3Error
+from sos.s3.protocol.xml import child_texts, parse_document
+from sos.service.ingest.messages import decode
+from sos.service.mirror.messages import CONTENT_TYPE, MESSAGE_BYTES_MAX, WAIT_S_MAX, Buckets
+
+_T = TypeVar("_T")
+Arguments = Mapping[str, str | int | None]  # Of a query. Those that are None are not sent.
+
+_SILENCE_S_MAX: Final = WAIT_S_MAX + 10
+_BODY_ATTEMPTS_MAX: Final = 5  # In a row, without a new byte.
+_QUOTED_CHARS_MAX: Final = 300
+_NOT_SOS: Final = "the source is not the S3 port of an SOS cluster that supports mirrors"
+_CAUSES: Final = {
+    "InvalidAccessKeyId": "the source does not accept the access key",
+    "SignatureDoesNotMatch": "the source rejects the secret key",
+    "AccessDenied": "the key may not mirror the bucket: give it the source's policy `mirror`",
+    "NoSuchBucket": "the bucket does not exist at the source",
+}
+
+
+class MirrorError(SosError):
+    """Says to the operator why a mirror cannot advance. ``code`` is the source's S3 error code."""
+
+    def __init__(self, message: str, code: str = "") -> None:
+        super().__init__(message)
+        self.code = code
+
+
+class SourceClient:
+    """The connections to one source. Use it as a context manager. Calls raise MirrorError."""
+
+    def __init__(
+        self,
+        *,
+        url: str,
+        access_key: str,
+        secret_key: str,
+        ca_pem: str = "",
+        clock: Clock,
+        throttle: Throttle = unthrottled,
+    ) -> None:
+        self._url = URL(url).origin()
+        self._credentials = Credentials(access_key, secret_key)
+        self._ca_pem = ca_pem
+        self._clock = clock
+        self._throttle = throttle
+        self._signer = Signer("us-east-1")  # A source in another region names it in its error.
+
+    async def __aenter__(self) -> Self:
+        tls = await asyncio.to_thread(context_trusting, self._ca_pem)
+        self._session = open_session(tls, {}, connections_max=0)  # Each idle mirror holds one.
+        return self
+
+    async def __aexit__(self, *error: object) -> None:
+        await self._session.close()
+
+    async def buckets(self) -> Buckets:
+        return await self.call(Buckets, "GET", "", {})
+
+    async def release(self, bucket: str, mirror: str) -> None:
+        """Delete the source's snapshots of one mirror."""
+        await self.buckets()  # Another store would take the next request for a DeleteBucket.
+        (await self._send("DELETE", bucket, {"sos-mirror": "", "mirror": mirror})).release()
+
+    async def call(
+        self,
+        kind: type[_T],
+        method: str,
+        bucket: str,
+        arguments: Arguments,
+        operation: str = "sos-mirror",
+    ) -> _T:
+        """Send one request, and return the message of its response."""
+        async with await self._send(method, bucket, {operation: "", **arguments}) as response:
+            if response.content_type != CONTENT_TYPE:
+                raise MirrorError(_NOT_SOS)
+            data = await _read_whole(response)
+        await self._throttle(len(data))
+        try:
+            return decode(kind, data)
+        except PackingError as error:
+            raise MirrorError("the source sent an invalid message") from error
+
+    async def body(
+        self, bucket: str, arguments: Arguments, size_bytes: int
+    ) -> AsyncGenerator[bytes, None]:
+        """Yield an object's stored bytes. After a failure, continue at the same offset."""
+        start, backoff = 0, Backoff(0.25, 4.0)
+        chunk_bytes = MIB if self._throttle is unthrottled else 16 * KIB
+        while start < size_bytes:
+            query = {"sos-mirror-body": "", **arguments, "start": start}
+            try:
+                async with await self._send("GET", bucket, query) as response:
+                    while chunk := await _receive(response.content.read(chunk_bytes)):
+                        start += len(chunk)
+                        backoff.reset()
+                        await self._throttle(len(chunk))
+                        yield chunk
+                return
+            except MirrorError as error:
+                is_transient = error.code in ("", "SlowDown", "ServiceUnavailable")
+                if not is_transient or backoff.failures == _BODY_ATTEMPTS_MAX:
+                    raise
+                await asyncio.sleep(backoff.next_pause_s())
+
+    async def _send(
+        self, method: str, bucket: str, arguments: Arguments, *, is_retry: bool = False
+    ) -> aiohttp.ClientResponse:
+        """Return a successful response, whose body is unread."""
+        path = object_path(bucket)
+        query = [(name, str(value)) for name, value in arguments.items() if value is not None]
+        headers = self._signer.sign(
+            self._credentials,
+            method=method,
+            host=self._url.host_port_subcomponent or "",
+            path=path,
+            query=query,
+            headers={},
+            payload_hash=EMPTY_SHA256,
+            now_ms=self._clock.wall_ms(),
+        )
+        url = URL(f"{self._url}{path}?{encode_query(query)}", encoded=True)
+        response = await _receive(
+            self._session.request(method, url, headers=headers, allow_redirects=False)
+        )
+        if response.status < 300:
+            return response
+        fields: dict[str, str] = {}
+        async with response:
+            with suppress(S3Error):
+                fields = child_texts(parse_document(await _read_whole(response), "Error"))
+        if "Region" in fields and not is_retry:
+            self._signer = Signer(_quoted(fields["Region"]))
+            return await self._send(method, bucket, arguments, is_retry=True)
+        raise _refusal(response.status, fields)
+
+
+async def _receive(step: Awaitable[_T]) -> _T:
+    try:
+        async with asyncio.timeout(_SILENCE_S_MAX):
+            return await step
+    except aiohttp.ClientPayloadError as error:
+        raise MirrorError("the source's response was cut off") from error
+    except (OSError, ValueError, aiohttp.ClientError) as error:
+        raise MirrorError(f"cannot reach the source: {cause_of(error, _SILENCE_S_MAX)}") from error
+
+
+async def _read_whole(response: aiohttp.ClientResponse) -> bytes:
+    data = bytearray()
+    while chunk := await _receive(response.content.readany()):
+        data += chunk
+        if len(data) > MESSAGE_BYTES_MAX:
+            raise MirrorError("the source sent a message that is too long")
+    return bytes(data)
+
+
+def _refusal(status: int, fields: Mapping[str, str]) -> MirrorError:
+    code = _quoted(fields.get("Code", ""))
+    if not code:
+        cause = _NOT_SOS if status < 500 else "the source is unavailable"
+        return MirrorError(f"{cause} (HTTP {status})")
+    cause = _CAUSES.get(code) or f"the source reports: {_quoted(fields.get('Message', ''))}"
+    return MirrorError(f"{cause} ({code})", code)
+
+
+def _quoted(text: str) -> str:
+    return printable(text[:_QUOTED_CHARS_MAX])
