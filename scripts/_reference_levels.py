@@ -42,12 +42,12 @@ _ACTIONS = {
     "A snapshot, a history window": [(101, 1), (102, 1), (103, 1), (104, 1), (37, 4)],
     "A rollback, a fork, a snapshot schedule": [(105, 1), (106, 1), (107, 1), (108, 1), (109, 1)],
     "Any setting of erasure coding": [(tag, 1) for tag in range(111, 119)],
-    "`sos cluster raise-level`": [(12, 9)],
+    "`sos cluster raise-level`": [(12, 10)],
 }
 # These raise the level through the member list, which is not a command.
 _MEMBER_CHANGES = {"Adding a storage node, `sos member demote`": LEVEL_TRANSACTIONS}
 # The versions of RaiseLevel that no upgraded cluster proposes.
-_NOT_AFTER_UPGRADES = [(12, 3), (12, 5), (12, 6), (12, 7), (12, 8)]
+_NOT_AFTER_UPGRADES = [(12, 3), (12, 5), (12, 6), (12, 7), (12, 8), (12, 9)]
 
 
 def actions_by_level() -> list[tuple[int, str]]:

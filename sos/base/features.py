@@ -37,7 +37,8 @@ LEVEL_HOLDER_INDEX: Final = 10
 LEVEL_IDENTITIES: Final = 11
 LEVEL_SNAPSHOTS: Final = 12  # Bucket snapshots, history windows, rollbacks and forks.
 LEVEL_ERASURE: Final = 13  # Erasure coding.
-LEVEL: Final = LEVEL_ERASURE  # The highest level that this build can apply.
+LEVEL_MIRRORS: Final = 14  # Mirrors, on their source and on their target.
+LEVEL: Final = LEVEL_MIRRORS  # The highest level that this build can apply.
 LEVEL_UNKNOWN: Final = 1 << 16  # The level of anything that this build does not recognize.
 
 

@@ -10,6 +10,7 @@ from sos.base.features import (
     LEVEL_HOLDER_INDEX,
     LEVEL_IDEMPOTENT_WRITES,
     LEVEL_IDENTITIES,
+    LEVEL_MIRRORS,
     LEVEL_PAGED_INLINE,
     LEVEL_QUOTAS,
     LEVEL_SNAPSHOTS,
@@ -23,6 +24,7 @@ from sos.raft.node import RaftNode
 
 # The levels that a new cluster can adopt, highest first.
 _ADOPTED_LEVELS: Final = (
+    LEVEL_MIRRORS,
     LEVEL_ERASURE,
     LEVEL_SNAPSHOTS,
     LEVEL_IDENTITIES,

@@ -29,6 +29,7 @@ from sos.base.features import (
     LEVEL_HOLDER_INDEX,
     LEVEL_IDEMPOTENT_WRITES,
     LEVEL_IDENTITIES,
+    LEVEL_MIRRORS,
     LEVEL_MULTIPART,
     LEVEL_PAGED_INLINE,
     LEVEL_QUOTAS,
@@ -823,6 +824,7 @@ class RaiseGcWatermark:
     Version(7, LEVEL_IDENTITIES, implies=("level", LEVEL_IDENTITIES)),
     Version(8, LEVEL_SNAPSHOTS, implies=("level", LEVEL_SNAPSHOTS)),
     Version(9, LEVEL_ERASURE, implies=("level", LEVEL_ERASURE)),
+    Version(10, LEVEL_MIRRORS, implies=("level", LEVEL_MIRRORS)),
     layout="",
 )
 @value()

@@ -49,9 +49,9 @@ class SourceState:
     """A snapshot of the source's bucket, and the bucket's settings at that time."""
 
     lineage: bytes
-    snapshot: str
-    position: int
+    position: int  # The snapshot's number.
     time_ms: int  # By the source's clock.
+    seen_ms: int = 0  # By the target's clock, a time at which this state was current.
     versioning: Versioning = Versioning.NEVER
     settings: tuple[tuple[BucketSetting, bytes], ...] = ()
 
@@ -80,10 +80,16 @@ class MirrorRecord:
     adopted_snapshot: str = ""  # Holds what the bucket had before it became a mirror.
     base: SourceState | None = None  # What readers see. None until the first round has ended.
     round: MirrorRound | None = None
-    reached_ms: int = 0  # The latest time at which the source is known to have been at ``base``.
+    revision: int = 0  # Counts the ``ChangeMirror`` commands.
     finding: str = ""  # The code of what keeps the mirror from advancing.
     detail: str = ""
+    is_stopped: bool = False  # Whether the finding needs an operator.
     excluded: tuple[str, ...] = ()  # In ``ALL_BUCKETS``, the promoted and removed mirrors.
+
+    @property
+    def reached_ms(self) -> int:
+        """The latest time at which the source is known to have been at ``base``, or 0."""
+        return 0 if self.base is None else self.base.time_ms
 
     @property
     def staging(self) -> str:
@@ -120,14 +126,14 @@ class EndMirror:
 
 @value()
 class ReportMirror:
-    """Set or clear the finding, and advance the reached time if the base is at ``position``."""
+    """Set or clear the finding, and refresh the times and settings of an unchanged base."""
 
     bucket: BucketName
     mirror_id: int
-    position: int = 0
-    reached_ms: int = 0
+    base: SourceState | None = None
     finding: str = ""
     detail: str = ""
+    is_stopped: bool = False
 
 
 @value()
