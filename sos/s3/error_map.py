@@ -163,7 +163,11 @@ def s3_error_for(rejection: Rejection, subject: Subject) -> S3Error:
                 " `sos bucket delete --force`.",
             )
         case Rejection.BUCKET_SWITCHING:
-            return _try_again("A rollback of the bucket is running")
+            return _try_again("A rollback or a mirror is changing the bucket")
+        case Rejection.BUCKET_IS_MIRROR:
+            return AccessDenied(message="The bucket is a read-only mirror until it is promoted.")
+        case Rejection.MIRROR_INCOMPLETE:
+            return InvalidBucketState(message="The mirror has not finished its first copy.")
         case Rejection.TASKS_TOO_MANY:
             return _try_again("Too many rollbacks and forks are running")
         case Rejection.FORK_IN_PROGRESS:
@@ -326,6 +330,11 @@ def s3_error_for(rejection: Rejection, subject: Subject) -> S3Error:
             | Rejection.ALREADY_IMPORTED  # no S3 operation imports a version
             | Rejection.IMPORT_OUT_OF_ORDER
             | Rejection.WRITTEN_BY_CLIENT
+            | Rejection.NO_SUCH_MIRROR
+            | Rejection.MIRROR_EXISTS
+            | Rejection.MIRRORS_TOO_MANY
+            | Rejection.ROUND_OUTDATED
+            | Rejection.SOURCE_DIVERGED
             | Rejection.UNKNOWN_COMMAND
         ):
             return InternalError()

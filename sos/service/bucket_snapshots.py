@@ -13,7 +13,13 @@ from sos.base.snapshot_names import alias_of
 from sos.catalog.rules.history import reads
 from sos.catalog.rules.task_state import find_task, running_tasks
 from sos.catalog.schema import bucket_tasks, history
-from sos.catalog.schema.bucket_tasks import AdvanceTask, BucketTask, SnapshotSchedule, TaskPhase
+from sos.catalog.schema.bucket_tasks import (
+    AdvanceTask,
+    BucketTask,
+    SnapshotSchedule,
+    TaskKind,
+    TaskPhase,
+)
 from sos.catalog.schema.results import Done, Rejection, TaskStarted
 from sos.catalog.schema.tables import SCHEDULES
 from sos.service import invocations
@@ -88,6 +94,7 @@ class SnapshotService:
             if holding:
                 found = [one for one in found if view.object_at(bucket_id, holding, one.number)]
             tasks = [task for task in running_tasks(view) if task.bucket_id == bucket_id]
+            tasks = [task for task in tasks if task.kind is not TaskKind.MIRROR]
             schedule = view.get(SCHEDULES, bucket.name)
             return SnapshotPage(found, last, bucket, schedule, tasks, self._clock.wall_ms())
 

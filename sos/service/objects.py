@@ -13,7 +13,7 @@ from sos.base.errors import NotAllowed
 from sos.base.failpoints import hit
 from sos.base.limits import INLINE_BYTES_MAX
 from sos.catalog.rules.conditions import write_refusal
-from sos.catalog.rules.task_state import is_switching
+from sos.catalog.rules.task_state import key_refusal
 from sos.catalog.rules.versions import put_quota_refusal
 from sos.catalog.schema.commands import (
     DeleteObject,
@@ -308,9 +308,8 @@ def _predict_rejection(
     bucket = lookups.bucket(view, target.bucket)
     if bucket is None:
         return Rejection.NO_SUCH_BUCKET
-    if is_switching(bucket, target.key):
-        return Rejection.BUCKET_SWITCHING
-    refusal = None
+    if refusal := key_refusal(bucket, target.key):
+        return refusal
     if condition is not ALWAYS:
         current = view.object(bucket.bucket_id, target.key)
         if isinstance(condition, UnlessETag):

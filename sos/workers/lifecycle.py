@@ -156,9 +156,9 @@ class LifecycleScan:
 
 
 def _must_wait(view: View, name: str) -> bool:
-    """Return whether the bucket's rules are paused, by the operator or by a running switch."""
+    """Return whether the bucket's rules are paused, by the operator, a switch or a mirror."""
     bucket = view.bucket(name)
-    return is_paused(view, name) or (bucket is not None and bucket.switch is not None)
+    return is_paused(view, name) or (bucket is not None and bool(bucket.switch or bucket.is_mirror))
 
 
 def _buckets_with_rules(view: View) -> list[tuple[BucketRecord, Rules]]:

@@ -76,6 +76,8 @@ class BucketDeletion:
                 if position.bucket_id != str(bucket.bucket_id):
                     raise Conflict(f"{name} was deleted and created again: the new bucket is kept")
                 left = bucket.object_count + bucket.version_count
+                if bucket.is_mirror:
+                    raise Conflict(f"{name} is a mirror: run `sos mirror remove {name}` first")
                 if pinned_snapshots(view, bucket):
                     raise Conflict(
                         f"a rollback or fork of {name} is running: try again when "

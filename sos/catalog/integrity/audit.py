@@ -22,6 +22,7 @@ from sos.catalog.schema import keys, records, upload_records
 from sos.catalog.schema.feed.change_tables import EVENTS, FEEDS
 from sos.catalog.schema.feed.changes import is_recording
 from sos.catalog.schema.history_tables import IMAGES
+from sos.catalog.schema.mirrors import is_staging
 from sos.catalog.schema.model import BlobId, BlobRecord, NodeId, ObjectRecord, UploadId
 from sos.catalog.schema.object_rows import OBJECT_TABLES, is_pointer
 from sos.catalog.schema.records import SUM_MODULUS, CatalogState, record_hash
@@ -132,11 +133,15 @@ def _take(transaction: Transaction, totals: _Totals, row_key: bytes, value: byte
         return _take_object(transaction, totals, row_key, value)
     if table == keys.BUCKET:
         bucket = records.decode_bucket(row_key, value)
-        totals.buckets += 1
-        totals.objects_of_buckets += bucket.object_count
-        totals.bytes_of_buckets += bucket.size_bytes
+        if is_staging(bucket.name):  # The catalog's totals omit its rows.
+            totals.objects -= bucket.object_count
+            totals.object_bytes -= bucket.size_bytes
+        else:
+            totals.buckets += 1
+            totals.objects_of_buckets += bucket.object_count
+            totals.bytes_of_buckets += bucket.size_bytes
         totals.uploads_of_buckets += bucket.upload_count
-        totals.settings_of_buckets += bucket.configured.bit_count()
+        totals.settings_of_buckets += bucket.configured.bit_count() - bucket.is_mirror
         totals.versions_of_buckets += bucket.version_count
         if is_recording(bucket) and transaction.get(FEEDS.row_key(bucket.bucket_id)) is None:
             return "records its changes, but has no feed state"

@@ -1,4 +1,4 @@
-"""Audits the before-images and snapshots against their indexes and the buckets' counters."""
+"""Audits before-images, snapshots and mirrors against their indexes and the buckets' counters."""
 
 from __future__ import annotations
 
@@ -15,12 +15,21 @@ from sos.catalog.schema.history_tables import (
     SNAPSHOT_ORDER,
     SNAPSHOTS,
 )
+from sos.catalog.schema.mirror_tables import LEFTOVERS, MIRRORS
+from sos.catalog.schema.mirrors import ALL_BUCKETS, destination_of, is_staging
 from sos.catalog.schema.model import BucketRecord, History, ObjectRecord
 from sos.catalog.schema.object_rows import is_pointer
 from sos.catalog.schema.tables import RUNNING_TASKS
 from sos.catalog.store.row_reader import RowReader
 
-HISTORY_INDEXES: Final = (IMAGE_LOG.prefix, *IMAGE_KEYS, SNAPSHOTS.prefix, SNAPSHOT_ORDER.prefix)
+_MIRROR_TABLES: Final = (MIRRORS.prefix, LEFTOVERS.prefix)
+HISTORY_INDEXES: Final = (
+    *_MIRROR_TABLES,
+    IMAGE_LOG.prefix,
+    *IMAGE_KEYS,
+    SNAPSHOTS.prefix,
+    SNAPSHOT_ORDER.prefix,
+)
 
 
 class HistoryAudit:
@@ -37,10 +46,28 @@ class HistoryAudit:
         task = self._rows.get(RUNNING_TASKS, bucket.name.removeprefix(HIDDEN_PREFIX))
         if is_busy != (task is not None):
             return "disagrees with the list of running rollbacks and forks"
+        if not self._agrees_with_mirrors(bucket):
+            return "disagrees with the list of mirrors"
         has_row = self._rows.get(HISTORIES, bucket.bucket_id) is not None
         if bucket.history is not None:
             self._kept[bucket.bucket_id] = bucket.history
         return "" if has_row == (bucket.history is not None) else "disagrees with its history's row"
+
+    def _agrees_with_mirrors(self, bucket: BucketRecord) -> bool:
+        mirror = self._rows.get(MIRRORS, destination_of(bucket.name))
+        if not is_staging(bucket.name):
+            return bucket.is_mirror == (mirror is not None)
+        is_open = mirror is not None and mirror.staging == bucket.name
+        return is_open == (self._rows.get(LEFTOVERS, bucket.bucket_id) is None)
+
+    def _take_mirror(self, row_key: bytes, value: bytes) -> str:
+        if row_key.startswith(LEFTOVERS.prefix):
+            names = {LEFTOVERS.decode(row_key, value).staging}
+        else:
+            mirror = MIRRORS.decode(row_key, value)
+            names = {mirror.bucket, mirror.staging}
+        has_all = all(map(self._rows.bucket, names - {"", ALL_BUCKETS}))
+        return "" if has_all else "names a bucket that does not exist"
 
     def take_image(self, row_key: bytes, record: ObjectRecord) -> str:
         bucket_id, _, until = image = history_tables.image_id(row_key)
@@ -58,6 +85,8 @@ class HistoryAudit:
     def take_index_row(self, row_key: bytes, value: bytes) -> str:
         if row_key.startswith(SNAPSHOTS.prefix):
             return self._take_snapshot(row_key, value)
+        if row_key.startswith(_MIRROR_TABLES):
+            return self._take_mirror(row_key, value)
         if is_pointer(row_key, IMAGE_KEYS):
             records.decode_pointer(row_key, value)
         else:  # The row is decoded when its before-image or snapshot is taken.

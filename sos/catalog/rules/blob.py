@@ -30,6 +30,7 @@ from sos.catalog.rules.view import (
 from sos.catalog.schema.commands import Position, RaiseGcWatermark, ReportHolders
 from sos.catalog.schema.encryption import plain_size
 from sos.catalog.schema.keys import first_index_of
+from sos.catalog.schema.mirrors import destination_of
 from sos.catalog.schema.model import (
     BlobBody,
     BlobId,
@@ -74,7 +75,7 @@ def decide_new_blob(view: CatalogView, body: BlobBody, bucket: str) -> Rejection
         reference_count=1,
         inline=False,
         holders=tuple(sorted(held)),
-        is_exempt=view.get(EXEMPT_BUCKETS, bucket) is not None,
+        is_exempt=view.get(EXEMPT_BUCKETS, destination_of(bucket)) is not None,
     )
     writes: list[Write] = [AddBlob(record)]
     writes.extend(AddMissingReplica(node, body.blob, body.size_bytes) for node in missing)

@@ -9,7 +9,7 @@ from sos.catalog.rules.feed.feed_state import expire_events, setting_writes
 from sos.catalog.rules.feed.webhooks import delivery_writes
 from sos.catalog.rules.fencing import account_of, has_other_rights, is_outdated_identity
 from sos.catalog.rules.registry import rule_for
-from sos.catalog.rules.task_state import conflicts_with_switch
+from sos.catalog.rules.task_state import conflicts_with_mirror, conflicts_with_switch
 from sos.catalog.rules.view import (
     AbandonUploads,
     CatalogView,
@@ -22,13 +22,17 @@ from sos.catalog.rules.view import (
     Write,
 )
 from sos.catalog.schema.commands import (
+    AbortUpload,
     CreateBucket,
+    CreateUpload,
     DeleteBucket,
     Position,
     PutBucketSetting,
     SetVersioning,
+    UploadPart,
 )
 from sos.catalog.schema.feed.changes import RECORDING_BITS, is_recording
+from sos.catalog.schema.mirrors import is_staging
 from sos.catalog.schema.model import (
     NOBODY,
     AccessKeyId,
@@ -40,6 +44,7 @@ from sos.catalog.schema.model import (
 )
 from sos.catalog.schema.replicas.erasure_tables import EXEMPT_BUCKETS
 from sos.catalog.schema.results import Done, Rejection
+from sos.catalog.schema.signers import operator_account
 from sos.catalog.schema.tables import LIFECYCLE_PAUSES, RUNNING_TASKS, SCHEDULES
 
 # Authorization depends on these settings. A request that was authorized before one of them changed
@@ -77,15 +82,22 @@ def authorized_bucket(view: CatalogView, command: AuthorizedCommand) -> BucketRe
     bucket = view.bucket(command.bucket)
     if account is None or (account == NOBODY and (bucket is None or not bucket.access_epoch)):
         return Rejection.INVALID_ACCESS_KEY
-    if bucket is None:
+    if bucket is None or (is_staging(bucket.name) and not _is_staged_upload(command)):
         return Rejection.NO_SUCH_BUCKET
     if not is_still_authorized(bucket, account, command.access_epoch):
         return Rejection.ACCESS_CHANGED
     if has_other_rights(view, command.access_key):
         return Rejection.ACCESS_CHANGED
+    if bucket.is_mirror and conflicts_with_mirror(command):
+        return Rejection.BUCKET_IS_MIRROR
     if bucket.switch is not None and conflicts_with_switch(bucket, command):
         return Rejection.BUCKET_SWITCHING
     return bucket
+
+
+def _is_staged_upload(command: AuthorizedCommand) -> bool:
+    is_operator = operator_account(command.access_key) is not None
+    return is_operator and isinstance(command, CreateUpload | UploadPart | AbortUpload)
 
 
 def is_still_authorized(bucket: BucketRecord, account: AccountId, access_epoch: int) -> bool:

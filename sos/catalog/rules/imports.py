@@ -13,9 +13,10 @@ from typing import NamedTuple
 from sos.catalog.rules.blob import decide_body, size_of
 from sos.catalog.rules.encryption_default import encryption_refusal
 from sos.catalog.rules.master_keys import master_key_refusal
+from sos.catalog.rules.mirror.staging import growth_refusal, reindex, staged_import_refusal
 from sos.catalog.rules.multipart import Assembled, assemble
 from sos.catalog.rules.registry import rule_for
-from sos.catalog.rules.task_state import is_switching
+from sos.catalog.rules.task_state import key_refusal
 from sos.catalog.rules.versions import BucketChange, has_lock, new_marker
 from sos.catalog.rules.view import CatalogView, Decision, FinishUpload, PutRow, Write
 from sos.catalog.schema.commands import (
@@ -28,6 +29,7 @@ from sos.catalog.schema.commands import (
     WholeContent,
 )
 from sos.catalog.schema.feed.changes import Cause
+from sos.catalog.schema.mirrors import is_staging
 from sos.catalog.schema.model import (
     ANONYMOUS,
     NULL_VERSION,
@@ -81,7 +83,12 @@ def decide_import_version(
     if refusal is not None and not content.record.is_marker:
         return Decision(refusal)
     change = BucketChange(view, bucket, position, command.now_ms)
+    replaced = change.current(command.key)
     change.place(command.key, content.record, Cause.IMPORT)
+    if is_staging(bucket.name):
+        if refusal := growth_refusal(view, bucket, change.added_bytes):
+            return Decision(refusal)
+        content.naming.extend(reindex(bucket.bucket_id, command.key, replaced, content.record))
     has_upload = command.in_parts is not None
     charged_bytes = content.record.size_bytes if has_upload else 0
     if (refusal := change.quota_refusal(charged_bytes=charged_bytes)) is not None:
@@ -93,8 +100,10 @@ def import_refusal(
     view: CatalogView, bucket: BucketRecord, command: ImportVersion
 ) -> Rejection | None:
     """Return why the version cannot become current, whatever its content is."""
-    if is_switching(bucket, command.key):
-        return Rejection.BUCKET_SWITCHING
+    if is_staging(bucket.name):
+        return staged_import_refusal(view, bucket, command)
+    if refusal := key_refusal(bucket, command.key):
+        return refusal
     if bucket.versioning is Versioning.NEVER and not command.is_null:
         return Rejection.BUCKET_NEVER_VERSIONED
     if command.lock is not None and not has_lock(bucket):
@@ -253,10 +262,10 @@ def _find(
     view: CatalogView, command: ReviseImported | DeleteImported
 ) -> tuple[BucketRecord, ObjectRecord, Origin] | Rejection:
     bucket = view.bucket(command.bucket)
-    if bucket is None:
+    if bucket is None or is_staging(bucket.name):
         return Rejection.NO_SUCH_BUCKET
-    if is_switching(bucket, command.key):
-        return Rejection.BUCKET_SWITCHING
+    if refusal := key_refusal(bucket, command.key):
+        return refusal
     record = view.version(bucket.bucket_id, command.key, command.version)
     if record is None or record.version != command.version:
         return Rejection.NO_SUCH_VERSION

@@ -20,6 +20,8 @@ TRANSIENT_REJECTIONS: Final = frozenset(
         Rejection.BLOB_ALREADY_NAMED,
         Rejection.BLOB_BELOW_FLOOR,
         Rejection.BUCKET_SWITCHING,
+        Rejection.BUCKET_IS_MIRROR,
+        Rejection.MIRROR_INCOMPLETE,
         Rejection.FORK_IN_PROGRESS,
         Rejection.TASKS_TOO_MANY,
         Rejection.DELETE_NEEDS_TIME,

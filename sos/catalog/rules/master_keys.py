@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+from sos.base.key_wrapping import WrappedKey
 from sos.catalog.rules.registry import rule_for
 from sos.catalog.rules.view import CatalogView, Decision, RewrapRows, SetMasterKeys
 from sos.catalog.schema.commands import AdoptMasterKey, Position, RewrapKeys
@@ -61,3 +62,10 @@ def master_key_refusal(view: CatalogView, encryption: Encryption | None) -> Reje
     if state is None or encryption.key_id not in state.key_ids:
         return Rejection.MASTER_KEY_NOT_IN_USE
     return None
+
+
+def secret_refusal(view: CatalogView, secret: WrappedKey) -> Rejection | None:
+    """Accept only the current master key, so that a rewrapping pass cannot miss the secret."""
+    state = view.get(MASTER_KEYS, None)
+    is_current = secret.key_id == ("" if state is None else state.current)
+    return None if is_current else Rejection.MASTER_KEY_NOT_IN_USE

@@ -1,4 +1,4 @@
-"""Reads the rows of rollbacks and forks, and says what a running one forbids. Pure."""
+"""Reads the rows of tasks, and says what a running task or a mirror forbids. Pure."""
 
 from __future__ import annotations
 
@@ -7,14 +7,18 @@ from typing import Final
 
 from sos.catalog.rules.view import CatalogView
 from sos.catalog.schema import commands
-from sos.catalog.schema.bucket_tasks import BucketTask
+from sos.catalog.schema.bucket_tasks import BucketTask, StartRollback
 from sos.catalog.schema.model import BucketRecord, BucketSetting
+from sos.catalog.schema.results import Rejection
 from sos.catalog.schema.tables import FINISHED_TASKS, RUNNING_TASKS
 from sos.catalog.schema.transaction import CopyKey, Transact
 
 # All steps of a switch must be checked, stored and reported under the same settings.
 _FROZEN_SETTINGS: Final = frozenset(
     {BucketSetting.ENCRYPTION, BucketSetting.OBJECT_LOCK, BucketSetting.NOTIFICATION}
+)
+_SOURCE_SETTINGS: Final = frozenset(
+    {BucketSetting.ENCRYPTION, BucketSetting.OBJECT_LOCK, BucketSetting.LIFECYCLE}
 )
 
 
@@ -43,6 +47,26 @@ def pinned_snapshots(view: CatalogView, bucket: BucketRecord) -> set[str]:
 def is_switching(bucket: BucketRecord, key: str) -> bool:
     """Return whether ``key`` is in the range of a running switch, which alone may write it."""
     return bucket.switch is not None and key.startswith(bucket.switch.prefix)
+
+
+def key_refusal(bucket: BucketRecord, key: str) -> Rejection | None:
+    """Return why no client or import may write ``key`` now, or None."""
+    if bucket.is_mirror:
+        return Rejection.BUCKET_IS_MIRROR
+    return Rejection.BUCKET_SWITCHING if is_switching(bucket, key) else None
+
+
+def conflicts_with_mirror(command: object) -> bool:
+    """Return whether a client's command changes what only a mirror's source may change."""
+    match command:
+        case commands.SetVersioning() | commands.DeleteBucket() | commands.DeleteObjects():
+            return True
+        case commands.PutBucketSetting():
+            return command.setting in _SOURCE_SETTINGS
+        case commands.AbortUpload():  # An adopted bucket can have uploads.
+            return False
+        case _:
+            return isinstance(command, Transact | StartRollback) or hasattr(command, "key")
 
 
 def conflicts_with_switch(bucket: BucketRecord, command: object) -> bool:

@@ -56,8 +56,8 @@ _HAS_LIFECYCLE: Final = 1 << BucketSetting.LIFECYCLE.value
 
 
 def lifecycle(view: CatalogView, bucket: BucketRecord) -> Rules:
-    """Return the bucket's lifecycle rules."""
-    if not bucket.configured & _HAS_LIFECYCLE:
+    """Return the bucket's lifecycle rules. Those of a mirror have no effect."""
+    if not bucket.configured & _HAS_LIFECYCLE or bucket.is_mirror:
         return NO_RULES
     document = view.setting(bucket.bucket_id, BucketSetting.LIFECYCLE)
     return NO_RULES if document is None else unpack_rules(document)

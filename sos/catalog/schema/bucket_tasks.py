@@ -1,6 +1,6 @@
 """Rollbacks, forks and snapshot schedules: their records and commands. Pure.
 
-A *task* is a rollback or a fork. See docs/internals/rollback.md.
+A *task* is a rollback, a fork or a mirror's round. See docs/internals/rollback.md.
 """
 
 from __future__ import annotations
@@ -28,6 +28,7 @@ class TaskKind(Enum):
 
     ROLLBACK = 1
     FORK = 2
+    MIRROR = 3
 
 
 class TaskPhase(Enum):
@@ -50,12 +51,12 @@ class BucketTask:
     bucket_id: int
     target: str  # The bucket that is written. For a rollback, this is ``bucket``.
     snapshot: str  # "" for a fork of the current state.
-    number: int  # The position of the state that is restored.
+    number: int  # The position of the state that is restored, or the id of a round.
     signer: AccessKeyId
     started_ms: int
     updated_ms: int
     undo_snapshot: str = ""
-    temporary_snapshot: str = ""  # Holds the state for a fork that names no snapshot.
+    temporary_snapshot: str = ""  # Holds the state for a round, or for a fork without a snapshot.
     prefix: str = ""
     cursor: bytes = b""  # Where the current phase continues.
     total: int = 0  # The keys to change. It grows during CHECKING, and is an estimate for a fork.

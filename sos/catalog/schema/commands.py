@@ -2,8 +2,7 @@
 
 A command carries everything that varies between nodes, such as times and random ids. The codec and
 the validation are derived from the declaration (see ``layout``). Tags and field positions are never
-reused. Tags 1-10 are the base commands, 11-19 versioning, 20-29 multipart uploads, 30-39 settings
-and wrappers, 40-49 keys and access control, and 50-59 backup, restore and import.
+reused. Related commands mostly have adjacent tags.
 
 These fields mean the same in every command:
 
@@ -39,6 +38,7 @@ from sos.base.features import (
 )
 from sos.base.key_wrapping import WrappedKey
 from sos.base.values import value
+from sos.catalog.schema import mirrors
 from sos.catalog.schema.backups import CompletedBackup, HoldId, LifecyclePause, PauseReason
 from sos.catalog.schema.bucket_tasks import (
     AdvanceTask,
@@ -1076,6 +1076,16 @@ command(107, Version(1, LEVEL_SNAPSHOTS))(AdvanceTask)
 command(108, Version(1, LEVEL_SNAPSHOTS))(SetSnapshotSchedule)
 command(109, Version(1, LEVEL_SNAPSHOTS))(RunSchedule)
 
+# --- mirrors --------------------------------------------------------------------------------------
+command(13, Version(1, LEVEL_MIRRORS))(mirrors.AddMirror)
+command(14, Version(1, LEVEL_MIRRORS))(mirrors.ChangeMirror)
+command(15, Version(1, LEVEL_MIRRORS))(mirrors.EndMirror)
+command(16, Version(1, LEVEL_MIRRORS))(mirrors.ReportMirror)
+command(17, Version(1, LEVEL_MIRRORS))(mirrors.BeginRound)
+command(18, Version(1, LEVEL_MIRRORS))(mirrors.StageChanges)
+command(19, Version(1, LEVEL_MIRRORS))(mirrors.CommitRound)
+command(24, Version(1, LEVEL_MIRRORS))(mirrors.SweepMirror)
+
 
 # --- wrappers -------------------------------------------------------------------------------------
 # A wrapper adds a field to several released commands and leaves their own bytes unchanged.
@@ -1288,6 +1298,7 @@ Command = (
     | FeedCommand
     | HistoryCommand
     | TaskCommand
+    | mirrors.MirrorCommand
     | RecordDelivery
     | PutObjectTags
     | PutObjectAcl

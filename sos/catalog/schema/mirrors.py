@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import field
+from dataclasses import field, replace
 from typing import Annotated, Final
 
 from sos.base.key_wrapping import WrappedKey
@@ -12,9 +12,10 @@ from sos.catalog.schema.model import BucketSetting, Checksum, ObjectLock, Stored
 from sos.catalog.schema.results import Rejection
 
 MIRRORS_MAX: Final = 1000
-STAGED_MAX: Final = 256  # The keys in one ``StageChanges``.
+STAGED_MAX: Final = 256  # The keys that one command stages or sweeps.
 HISTORY_DEFAULT_S: Final = 86_400
 ALL_BUCKETS: Final = "*"  # Names the record that adds a mirror for each bucket of its source.
+ROUND_OWNER: Final = "round"  # Owns the snapshot that readers see while a task applies a round.
 STAGING_PREFIX: Final = "~/"
 
 
@@ -64,7 +65,7 @@ class MirrorRound:
     state: SourceState
     is_full: bool  # Whether it compares all keys instead of reading a diff.
     cursor: bytes = b""  # Everything before it is staged.
-    refusal: Rejection | None = None  # Why the last ``CommitRound`` failed.
+    refusal: Rejection | None = None  # Why the last task did not apply it.
 
 
 @value()
@@ -85,6 +86,9 @@ class MirrorRecord:
     detail: str = ""
     is_stopped: bool = False  # Whether the finding needs an operator.
     excluded: tuple[str, ...] = ()  # In ``ALL_BUCKETS``, the promoted and removed mirrors.
+
+    def without_finding(self) -> MirrorRecord:
+        return replace(self, finding="", detail="", is_stopped=False)
 
     @property
     def reached_ms(self) -> int:

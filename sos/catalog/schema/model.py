@@ -215,6 +215,9 @@ class BucketSetting(Enum):
     NOTIFICATION = 11
 
 
+MIRROR_BIT: Final = 1  # In ``BucketRecord.configured``, where no setting has this bit.
+
+
 @value()
 class Quota:
     """The limits of a bucket. None means no limit.
@@ -279,6 +282,10 @@ class BucketRecord:
     quota: Quota | None = None  # If present, it has at least one limit.
     history: History | None = None
     switch: Switch | None = None
+
+    @property
+    def is_mirror(self) -> bool:
+        return bool(self.configured & MIRROR_BIT)
 
     @property
     def window(self) -> Window | None:

@@ -101,6 +101,13 @@ class Rejection(Enum):
     SNAPSHOT_IN_USE = 186  # A running rollback or fork needs the snapshot.
     TASKS_TOO_MANY = 187
     FORK_IN_PROGRESS = 188  # An unfinished fork has reserved the bucket's name.
+    BUCKET_IS_MIRROR = 200
+    MIRROR_INCOMPLETE = 201  # The mirror's first round has not ended.
+    NO_SUCH_MIRROR = 202
+    MIRROR_EXISTS = 203
+    MIRRORS_TOO_MANY = 204
+    ROUND_OUTDATED = 205  # The mirror is paused, or has gone on since the command was made.
+    SOURCE_DIVERGED = 206  # The source's state does not descend from the mirror's base.
 
 
 @value()

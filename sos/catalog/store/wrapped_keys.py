@@ -17,6 +17,8 @@ from sos.catalog.schema.feed.webhooks import WebhookRecord
 from sos.catalog.schema.identities import ProviderRecord, TokenSeal, secret_of
 from sos.catalog.schema.identity_tables import ACCESS_KEYS, PROVIDERS, TOKEN_SEALS
 from sos.catalog.schema.master_keys import MasterKeyState, RewrappedRow, plain_secret
+from sos.catalog.schema.mirror_tables import MIRRORS
+from sos.catalog.schema.mirrors import MirrorRecord
 from sos.catalog.schema.model import AccessKeyRecord, ObjectRecord, UploadRecord
 from sos.catalog.schema.object_rows import OBJECT_TABLES, is_pointer
 from sos.catalog.schema.tables import MASTER_KEYS, WEBHOOKS
@@ -27,11 +29,12 @@ from sos.catalog.store.writer import Handlers, RowWriter
 _SCANNED_ROWS_MAX: Final = 1000
 _REWRAPPED_ROWS_MAX: Final = 200
 # These tables hold secrets, which are unencrypted if they predate the master key.
-SECRET_TABLES: Final = (ACCESS_KEYS, WEBHOOKS, PROVIDERS, TOKEN_SEALS)
+SECRET_TABLES: Final = (ACCESS_KEYS, WEBHOOKS, PROVIDERS, TOKEN_SEALS, MIRRORS)
 
-_Record = AccessKeyRecord | ObjectRecord | UploadRecord | WebhookRecord | ProviderRecord | TokenSeal
-# Apply accepts the new secret of a webhook or an identity only under the current key, so those
-# writes are not listed.
+_Secret = AccessKeyRecord | WebhookRecord | ProviderRecord | TokenSeal | MirrorRecord
+_Record = _Secret | ObjectRecord | UploadRecord
+# Apply accepts the new secret of a webhook, a mirror or an identity only under the current key, so
+# those writes are not listed.
 _RECORD_WRITES: Final = (
     writes.PutObjectRow,
     writes.AddVersionRow,
@@ -141,6 +144,8 @@ def _wrapped_key(record: _Record) -> WrappedKey | None:
     """Return the part of ``record`` that belongs under a master key, if it has one."""
     if isinstance(record, WebhookRecord):
         return record.target
+    if isinstance(record, MirrorRecord):
+        return record.source.secret
     if not isinstance(record, (ObjectRecord, UploadRecord)):
         return secret_of(record)
     encryption = record.encryption
@@ -154,6 +159,8 @@ def _with_wrapped_key(record: _Record, wrapped: WrappedKey) -> _Record:
         return replace(record, secret_key="", sealed_secret=wrapped)
     if isinstance(record, WebhookRecord):
         return replace(record, target=wrapped)
+    if isinstance(record, MirrorRecord):
+        return replace(record, source=replace(record.source, secret=wrapped))
     if isinstance(record, TokenSeal):
         return replace(record, secret=wrapped)
     if isinstance(record, ProviderRecord):

@@ -20,6 +20,7 @@ from sos.catalog.schema.commands import FINGERPRINT_BYTES
 from sos.catalog.schema.feed.change_tables import EVENTS, FEEDS
 from sos.catalog.schema.identity_tables import ACCESS_KEYS
 from sos.catalog.schema.keys import PIECE
+from sos.catalog.schema.mirrors import is_staging
 from sos.catalog.schema.model import (
     AccessKeyId,
     AccessKeyRecord,
@@ -218,15 +219,16 @@ class RowWriter(RowReader):
 
     def _write_bucket(self, write: writes.PutBucket) -> None:
         record = write.record
-        before = self.bucket(record.name)
-        state = self.state
-        if before is None:
-            state.bucket_count += 1
-        else:
-            state.object_count -= before.object_count
-            state.size_bytes -= before.size_bytes
-        state.object_count += record.object_count
-        state.size_bytes += record.size_bytes
+        if not is_staging(record.name):  # The totals count an object once its round is applied.
+            before = self.bucket(record.name)
+            state = self.state
+            if before is None:
+                state.bucket_count += 1
+            else:
+                state.object_count -= before.object_count
+                state.size_bytes -= before.size_bytes
+            state.object_count += record.object_count
+            state.size_bytes += record.size_bytes
         self._buckets[record.name] = record
         self._changed_buckets[record.name] = None
         counts = _COUNTS.pack(record.bucket_id, record.object_count, record.size_bytes)
@@ -241,9 +243,10 @@ class RowWriter(RowReader):
     def _remove_bucket(self, write: writes.RemoveBucket) -> None:
         removed = self.bucket(write.name)  # It has objects if a fork is getting its real name.
         assert removed is not None, "a bucket that is removed has no row"
-        self.state.object_count -= removed.object_count
-        self.state.size_bytes -= removed.size_bytes
-        self.state.bucket_count -= 1
+        if not is_staging(write.name):
+            self.state.object_count -= removed.object_count
+            self.state.size_bytes -= removed.size_bytes
+            self.state.bucket_count -= 1
         self._buckets[write.name] = None
         self._changed_buckets[write.name] = None
 

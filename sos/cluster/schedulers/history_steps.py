@@ -1,4 +1,4 @@
-"""Proposes the steps of rollbacks, forks, snapshot schedules and trimming. Runs on the leader."""
+"""Proposes the steps of tasks, snapshot schedules, trimming and sweeping. Runs on the leader."""
 
 from __future__ import annotations
 
@@ -16,13 +16,15 @@ from sos.catalog.rules.history.trimming import needs_trim
 from sos.catalog.rules.task_state import running_tasks
 from sos.catalog.schema.bucket_tasks import AdvanceTask, RunSchedule
 from sos.catalog.schema.history import TrimHistory
+from sos.catalog.schema.mirror_tables import LEFTOVERS
+from sos.catalog.schema.mirrors import SweepMirror
 from sos.catalog.schema.results import Done, Rejection, Result
 from sos.catalog.schema.tables import SCHEDULES
 from sos.catalog.store.views import View
 
 BUCKETS_EXAMINED_MAX: Final = 100  # For each table and update, which runs on Raft's event loop.
 
-_Step = AdvanceTask | RunSchedule | TrimHistory
+_Step = AdvanceTask | RunSchedule | TrimHistory | SweepMirror
 
 
 class HistorySteps:
@@ -77,6 +79,7 @@ class HistorySteps:
             *(AdvanceTask(target=task.target, now_ms=0) for task in running_tasks(view)),
             *(RunSchedule(bucket=bucket, now_ms=0) for bucket in due),
             *(TrimHistory(bucket_id=bucket_id, now_ms=0) for bucket_id in untrimmed),
+            *([SweepMirror(now_ms=0)] if view.has_rows(LEFTOVERS.prefix) else []),
         ]
 
     async def _run(self) -> None:

@@ -46,6 +46,7 @@ from sos.catalog.schema.feed.changes import EndFeedLease, RenewFeedLease, SetFee
 from sos.catalog.schema.feed.webhooks import PutWebhook, RecordDelivery, RemoveWebhook
 from sos.catalog.schema.history import TrimHistory
 from sos.catalog.schema.identities import ChangeIdentities
+from sos.catalog.schema.mirrors import MirrorCommand
 from sos.catalog.schema.replicas.drops import ClearDropped, DropReplicas
 from sos.catalog.schema.replicas.erasure import ErasureCommand
 from sos.catalog.schema.replicas.placement import (
@@ -84,7 +85,7 @@ def with_signer(command: Command, signer: AccessKeyId) -> Command:
 def with_token(command: Command, token: FencingToken) -> Command:
     """Return ``command`` with the fields of ``token`` that apply to it."""
     epoch, own_objects_only = token.access_epoch, token.own_objects_only
-    if isinstance(command, ErasureCommand):
+    if isinstance(command, ErasureCommand | MirrorCommand):
         return command
     match command:
         case CreateBucket() | CreateAccount() | CreateAccessKey() | RevokeAccessKey():

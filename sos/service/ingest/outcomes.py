@@ -27,6 +27,7 @@ _REFUSALS: Final = {
     Rejection.NO_SUCH_VERSION: (Status.NOT_FOUND, "the version does not exist"),
     Rejection.BUCKET_NEVER_VERSIONED: (Status.INVALID, "the bucket has no versioning"),
     Rejection.BUCKET_WITHOUT_LOCK: (Status.INVALID, "the bucket has no object lock"),
+    Rejection.BUCKET_IS_MIRROR: (Status.INVALID, "the bucket is a read-only mirror"),
     Rejection.BUCKET_STATE: (Status.INVALID, "object lock requires versioning to be enabled"),
     Rejection.VERSION_IS_MARKER: (Status.INVALID, "a delete marker has no tags and no lock"),
     Rejection.CUSTOMER_KEYS_BLOCKED: (Status.INVALID, "the bucket blocks SSE-C objects"),

@@ -18,6 +18,7 @@ from sos.catalog.schema.bucket_tasks import HIDDEN_PREFIX
 from sos.catalog.schema.codec import decode_formation
 from sos.catalog.schema.history import ImageSpan
 from sos.catalog.schema.history_tables import IMAGE_LOG, IMAGES, SNAPSHOT_ORDER, image_id
+from sos.catalog.schema.mirrors import destination_of
 from sos.catalog.schema.model import BlobId, ObjectRecord
 from sos.s3.protocol.version_ids import version_id
 from sos.tools.backup.inventory import blob_of, body_rows
@@ -113,7 +114,9 @@ class _Scan:
             self._secret = decode_formation(records.unseal(*row)).token_secret
         async for row in self._rows(keys.BUCKET):
             bucket = records.decode_bucket(*row)
-            self._buckets[bucket.bucket_id] = bucket.name.removeprefix(HIDDEN_PREFIX)
+            self._buckets[bucket.bucket_id] = destination_of(bucket.name).removeprefix(
+                HIDDEN_PREFIX
+            )
         await self._find_parts()
         async for bucket_id, key, record in self._current_versions():
             self._check_version(bucket_id, key, record)

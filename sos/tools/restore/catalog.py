@@ -18,6 +18,7 @@ from sos.base.features import LEVEL_BASE, check_level, check_version
 from sos.base.values import value
 from sos.catalog.integrity.audit import audit
 from sos.catalog.integrity.repair import BodyRepair
+from sos.catalog.rules.mirror.reads import mirrors
 from sos.catalog.rules.view import AddMissingReplica
 from sos.catalog.schema import keys, records
 from sos.catalog.schema.backups import LifecyclePause, PauseReason
@@ -31,6 +32,8 @@ from sos.catalog.schema.codec import (
 from sos.catalog.schema.commands import Position
 from sos.catalog.schema.feed.notifications import unpack_notifications, webhooks_of
 from sos.catalog.schema.identity_tables import IDENTITY_INDEX, SEAL_NUMBERS, TOKEN_SEALS
+from sos.catalog.schema.mirror_tables import MIRRORS
+from sos.catalog.schema.mirrors import destination_of
 from sos.catalog.schema.model import (
     BlobId,
     BucketSetting,
@@ -203,6 +206,9 @@ def complete_catalog(
         rows.set_copies(member.node, (index, 0, 0, 0))
         pause = LifecyclePause(reason=PauseReason.RESTORE, since_ms=now_ms)
         rows.replace(LIFECYCLE_PAUSES.row_key(WHOLE_CLUSTER), LIFECYCLE_PAUSES.encode(pause))
+        for mirror in mirrors(rows):  # The next round would replace what was just restored.
+            paused = replace(mirror, is_paused=True)
+            rows.replace(MIRRORS.row_key(mirror.bucket), MIRRORS.encode(paused))
         if has_absent_bodies:
             _record_absent_bodies(rows, member)
         rows.finish()
@@ -234,7 +240,7 @@ def damaged_objects(rows: RowReader, lost: Set[BlobId]) -> Iterator[Omission]:
     secret = rows.formation().token_secret
     for row in rows.scan_rows(keys.BUCKET, keys.BUCKET):
         bucket = records.decode_bucket(*row)
-        bucket = replace(bucket, name=bucket.name.removeprefix(HIDDEN_PREFIX))
+        bucket = replace(bucket, name=destination_of(bucket.name).removeprefix(HIDDEN_PREFIX))
         for key, current in current_versions(rows, bucket.bucket_id):
             for record in history(rows, bucket.bucket_id, key, current):
                 if is_lost(record):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+from sos.catalog.rules.master_keys import secret_refusal
 from sos.catalog.rules.registry import rule_for
 from sos.catalog.rules.view import CatalogView, Decision, DeleteRow, PutRow, Write
 from sos.catalog.schema.commands import Position
@@ -18,8 +19,8 @@ from sos.catalog.schema.feed.webhooks import (
     RemoveWebhook,
     WebhookNames,
 )
-from sos.catalog.schema.results import Done, Rejection
-from sos.catalog.schema.tables import DELIVERIES, MASTER_KEYS, WEBHOOK_NAMES, WEBHOOKS
+from sos.catalog.schema.results import Done
+from sos.catalog.schema.tables import DELIVERIES, WEBHOOK_NAMES, WEBHOOKS
 
 
 def webhook_names(view: CatalogView) -> tuple[str, ...]:
@@ -30,14 +31,10 @@ def webhook_names(view: CatalogView) -> tuple[str, ...]:
 
 @rule_for(PutWebhook)
 def decide_put_webhook(view: CatalogView, command: PutWebhook, position: Position) -> Decision:
-    """Register a webhook, unless its name is in use or there are too many.
-
-    Only the current master key is accepted, so a rewrapping pass cannot miss the row.
-    """
+    """Register a webhook, unless its name is in use or there are too many."""
     record = command.record
-    master_keys = view.get(MASTER_KEYS, None)
-    if record.target.key_id != ("" if master_keys is None else master_keys.current):
-        return Decision(Rejection.MASTER_KEY_NOT_IN_USE)
+    if refusal := secret_refusal(view, record.target):
+        return Decision(refusal)
     names = webhook_names(view)
     if not (command.replaces if record.name in names else len(names) < WEBHOOKS_MAX):
         return Decision(Done(existed=False))

@@ -20,6 +20,8 @@ from sos.catalog.schema.history import (
     SetHistoryWindow,
 )
 from sos.catalog.schema.history_tables import HISTORIES, SNAPSHOT_ORDER, SNAPSHOTS, packed
+from sos.catalog.schema.mirror_tables import MIRRORS
+from sos.catalog.schema.mirrors import ROUND_OWNER
 from sos.catalog.schema.model import BucketRecord, History, Window
 from sos.catalog.schema.results import Done, Rejection
 from sos.catalog.schema.signers import shown_key
@@ -61,9 +63,12 @@ def add_snapshot(
 
     The same command must not change an object of the bucket.
     """
-    history, writes = _begin_history(bucket)
+    history, writes = begin_history(bucket)
     if bucket.switch is not None:
         return Rejection.BUCKET_SWITCHING
+    mirror = view.get(MIRRORS, bucket.name) if bucket.is_mirror else None
+    if mirror is not None and mirror.base is None and snapshot.owner != ROUND_OWNER:
+        return Rejection.MIRROR_INCOMPLETE
     if view.get(SNAPSHOTS, snapshot.alias) is not None:
         return Rejection.SNAPSHOT_EXISTS
     if history.snapshot_count >= SNAPSHOTS_MAX:
@@ -133,7 +138,7 @@ def decide_set_history_window(
         return Decision(bucket)
     if bucket.switch is not None:
         return Decision(Rejection.BUCKET_SWITCHING)
-    history, writes = _begin_history(bucket)
+    history, writes = begin_history(bucket)
     window, number = history.window, position.number
     if window is None:
         if not command.keep_s:
@@ -148,7 +153,8 @@ def decide_set_history_window(
     return Decision(Done(existed=history.window is not None), writes)
 
 
-def _begin_history(bucket: BucketRecord) -> tuple[History, list[Write]]:
+def begin_history(bucket: BucketRecord) -> tuple[History, list[Write]]:
+    """Return the bucket's history, and the writes that create it if it is new."""
     if bucket.history is not None:
         return bucket.history, []
     owner = HistoryOwner(bucket.bucket_id, bucket.name)

@@ -1,6 +1,6 @@
-"""The rules that start, advance and end rollbacks and forks. Pure.
+"""The rules that start rollbacks and forks, and advance and end all tasks. Pure.
 
-Both make the keys of a target equal to a snapshot, while readers cannot see the target's new rows.
+A task makes the keys of a target equal to a snapshot, while readers cannot see the new rows.
 See docs/internals/rollback.md.
 """
 
@@ -23,6 +23,7 @@ from sos.catalog.rules.fencing import account_of
 from sos.catalog.rules.history.reads import find_snapshot
 from sos.catalog.rules.history.snapshots import add_snapshot, remove_snapshot
 from sos.catalog.rules.history.task_steps import apply_batch, check_batch, next_batch
+from sos.catalog.rules.mirror.applying import end_round
 from sos.catalog.rules.quota import quota_refusal
 from sos.catalog.rules.registry import rule_for
 from sos.catalog.rules.task_state import running_tasks
@@ -67,12 +68,20 @@ def decide_start_rollback(
     if isinstance(found, Rejection):
         return Decision(found)
     bucket, task = found
-    added = add_snapshot(view, bucket, _snapshot_at_start(task, command.undo_snapshot))
+    task = replace(task, undo_snapshot=command.undo_snapshot, prefix=command.prefix)
+    return start_switch(view, bucket, task)
+
+
+def start_switch(
+    view: CatalogView, bucket: BucketRecord, task: BucketTask, owner: str = ""
+) -> Decision:
+    """Start a task during which readers see a snapshot of the bucket's present state."""
+    name = task.undo_snapshot or task.temporary_snapshot
+    added = add_snapshot(view, bucket, _snapshot_at_start(task, name, owner))
     if isinstance(added, Rejection):
         return Decision(added)
     bucket, writes = added
-    writes.append(PutBucket(replace(bucket, switch=Switch(command.prefix, task.task_id))))
-    task = replace(task, undo_snapshot=command.undo_snapshot, prefix=command.prefix)
+    writes.append(PutBucket(replace(bucket, switch=Switch(task.prefix, task.task_id))))
     return Decision(TaskStarted(task_id=task.task_id), [*writes, _save(task)])
 
 
@@ -172,9 +181,7 @@ def decide_advance_task(view: CatalogView, command: AdvanceTask, position: Posit
     if task.phase is TaskPhase.CHECKING:
         task = check_batch(view, task, target, batch)
         if not cursor and task.refusal is None:
-            task = replace(
-                task, phase=TaskPhase.APPLYING, refusal=_size_refusal(view, task, target)
-            )
+            task = replace(task, phase=TaskPhase.APPLYING, refusal=size_refusal(view, task, target))
         if task.refusal is None:
             return Decision(Done(), [_save(task)])
         task = replace(task, phase=TaskPhase.REFUSED)
@@ -183,7 +190,7 @@ def decide_advance_task(view: CatalogView, command: AdvanceTask, position: Posit
         if cursor:
             return Decision(Done(), [*writes, PutBucket(target), _save(task)])
         task = replace(task, phase=TaskPhase.DONE, total=task.restored + task.deleted)
-    writes += (_end_fork if is_fork else _end_rollback)(view, task, target, position)
+    writes += (_end_fork if is_fork else _end_switch)(view, task, target, position)
     return Decision(Done(existed=False), writes + _record_outcome(view, task))
 
 
@@ -191,7 +198,8 @@ def _save(task: BucketTask) -> Write:
     return PutRow(RUNNING_TASKS, task.target, task)
 
 
-def _size_refusal(view: CatalogView, task: BucketTask, target: BucketRecord) -> Rejection | None:
+def size_refusal(view: CatalogView, task: BucketTask, target: BucketRecord) -> Rejection | None:
+    """Return why the cluster or the target cannot grow by the task's amounts, or None."""
     if not _fits_cluster(view, task.adds_bytes):
         return Rejection.TOTAL_SIZE_EXCEEDED
     return quota_refusal(view, target, added_bytes=task.net_bytes, added_objects=task.net_objects)
@@ -203,14 +211,19 @@ def _fits_cluster(view: CatalogView, size_bytes: int) -> bool:
     return size_bytes <= max(TOTAL_BYTES_MAX - view.total_bytes() - reserved_bytes, 0)
 
 
-def _end_rollback(
+def _end_switch(
     view: CatalogView, task: BucketTask, bucket: BucketRecord, position: Position
 ) -> list[Write]:
     """Show readers the current rows again, and release the events that were held back."""
     bucket = replace(bucket, switch=None)
-    writes: list[Write] = [PutBucket(bucket)]
-    if task.phase is TaskPhase.REFUSED:
-        writes = _drop_snapshot(view, bucket, task.undo_snapshot, position)
+    writes: list[Write] = []
+    if task.kind is TaskKind.MIRROR:
+        bucket, writes = _drop_snapshot(view, bucket, task.temporary_snapshot, position)
+        writes += end_round(view, task, bucket, position)
+    else:
+        if task.phase is TaskPhase.REFUSED:
+            bucket, writes = _drop_snapshot(view, bucket, task.undo_snapshot, position)
+        writes.append(PutBucket(bucket))
     if (feed := view.get(FEEDS, bucket.bucket_id)) is None:
         return writes
     if feed.floor.number > task.task_id:  # Recording began too late to have all of its events.
@@ -229,20 +242,22 @@ def _end_fork(
     if task.temporary_snapshot:
         source = view.bucket(task.bucket)
         assert source is not None, "a bucket with a snapshot was deleted"
-        writes += _drop_snapshot(view, source, task.temporary_snapshot, position)
+        source, removal = _drop_snapshot(view, source, task.temporary_snapshot, position)
+        writes += [*removal, PutBucket(source)]
     return writes
 
 
 def _drop_snapshot(
     view: CatalogView, bucket: BucketRecord, name: str, position: Position
-) -> list[Write]:
+) -> tuple[BucketRecord, list[Write]]:
     snapshot = find_snapshot(view, bucket, name)
     assert snapshot is not None, "the snapshot of a running task was deleted"
-    bucket, writes = remove_snapshot(view, bucket, snapshot, position)
-    return [*writes, PutBucket(bucket)]
+    return remove_snapshot(view, bucket, snapshot, position)
 
 
 def _record_outcome(view: CatalogView, task: BucketTask) -> list[Write]:
+    if task.kind is TaskKind.MIRROR:  # The mirror's record has the outcome.
+        return [DeleteRow(RUNNING_TASKS, task.target)]
     if task.phase is TaskPhase.REFUSED:
         task = replace(task, undo_snapshot="")
     writes: list[Write] = [

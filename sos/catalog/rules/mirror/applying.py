@@ -1,0 +1,69 @@
+"""Writes a staged round into the mirror's bucket, for the steps of a task. Pure."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from sos.catalog.rules.history.reads import Difference
+from sos.catalog.rules.history.trimming import queue_trim
+from sos.catalog.rules.mirror.staging import discard_round, reindex
+from sos.catalog.rules.versions import BucketChange, as_new_version
+from sos.catalog.rules.view import CatalogView, PutBucket, PutRow, Write
+from sos.catalog.schema.bucket_tasks import BucketTask
+from sos.catalog.schema.commands import Position
+from sos.catalog.schema.feed.changes import Cause
+from sos.catalog.schema.mirror_tables import MIRRORS
+from sos.catalog.schema.model import BucketRecord, ObjectRecord, Origin, Versioning, Window
+
+
+def is_unchanged(old: ObjectRecord | None, new: ObjectRecord | None) -> bool:
+    """Return whether a staged object only gives the current one an identity, as in an adoption."""
+    if old is None or new is None or old.lock != new.lock:
+        return False
+    return as_new_version(old, old.modified_ms, 0) == as_new_version(new, new.modified_ms, 0)
+
+
+def place_staged(
+    change: BucketChange, bucket: BucketRecord, staged: Difference, position: Position
+) -> None:
+    """Make a staged object current, with its time and its lock."""
+    key, old, new = staged
+    assert new is not None
+    assert new.origin is not None, "a staged object has no identity"
+    # After a promotion, these flags keep `sos import` from treating the object as its own.
+    origin = Origin(new.origin.digest, has_client_tags=True, has_client_lock=True)
+    if old is not None and is_unchanged(old, new):
+        change.revise(key, replace(old, origin=origin))
+        return
+    record = as_new_version(new, new.modified_ms, position.index)
+    is_null = bucket.versioning is Versioning.NEVER
+    change.references.share(new)
+    change.place(key, replace(record, is_null=is_null, lock=new.lock, origin=origin), Cause.COPY)
+
+
+def index_batch(view: CatalogView, task: BucketTask, batch: list[Difference]) -> list[Write]:
+    """Return the writes that let later rounds find the bodies of an applied batch."""
+    mirror = view.get(MIRRORS, task.target)
+    assert mirror is not None, "a mirror ended during its task"
+    return [write for one in batch for write in reindex(mirror.mirror_id, *one)]
+
+
+def end_round(
+    view: CatalogView, task: BucketTask, bucket: BucketRecord, position: Position
+) -> list[Write]:
+    """Store ``bucket``, and make the round's state the base. A refused round stays staged."""
+    mirror = view.get(MIRRORS, task.target)
+    assert mirror is not None, "a mirror ended during its task"
+    assert mirror.round is not None
+    if task.refusal is not None:
+        mirror = replace(mirror, round=replace(mirror.round, refusal=task.refusal))
+        return [PutBucket(bucket), PutRow(MIRRORS, mirror.bucket, mirror)]
+    writes = discard_round(mirror)
+    history, window, number = bucket.history, bucket.window, position.number
+    if mirror.base is None and history and window and window.opened >= mirror.mirror_id:
+        # The window starts again, because the source did not have the states before this one.
+        writes.append(queue_trim(view, bucket.bucket_id, window.floor, number))
+        window = Window(window.keep_s, opened=number, floor=number, since_ms=task.updated_ms)
+        bucket = replace(bucket, history=history._replace(window=window))
+    mirror = replace(mirror, base=mirror.round.state, round=None).without_finding()
+    return [*writes, PutBucket(bucket), PutRow(MIRRORS, mirror.bucket, mirror)]

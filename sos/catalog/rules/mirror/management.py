@@ -1,0 +1,168 @@
+"""The rules that add, change, promote and remove mirrors. Pure."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import Final
+
+from sos.catalog.rules.bucket import name_refusal
+from sos.catalog.rules.history.snapshots import add_snapshot, begin_history
+from sos.catalog.rules.master_keys import secret_refusal
+from sos.catalog.rules.mirror.reads import existing_bucket, is_applying
+from sos.catalog.rules.mirror.staging import discard_round
+from sos.catalog.rules.registry import rule_for
+from sos.catalog.rules.versions import has_lock
+from sos.catalog.rules.view import (
+    CatalogView,
+    Decision,
+    DeleteRow,
+    PutBucket,
+    PutRow,
+    PutSetting,
+    Write,
+)
+from sos.catalog.schema.commands import Position
+from sos.catalog.schema.feed.changes import RECORDING_BITS
+from sos.catalog.schema.history import BucketSnapshot
+from sos.catalog.schema.mirror_tables import LEFTOVERS, MIRRORS, Leftover
+from sos.catalog.schema.mirrors import (
+    ALL_BUCKETS,
+    HISTORY_DEFAULT_S,
+    MIRRORS_MAX,
+    AddMirror,
+    ChangeMirror,
+    EndMirror,
+    MirrorRecord,
+    SourceState,
+    is_staging,
+)
+from sos.catalog.schema.model import (
+    BOUND_POLICY_START,
+    MIRROR_BIT,
+    AccountId,
+    BucketRecord,
+    BucketSetting,
+    Versioning,
+    Window,
+)
+from sos.catalog.schema.results import Done, Rejection
+
+# Only an adopted bucket can have these settings, and the source may have removed them since.
+_DORMANT_SETTINGS: Final = (BucketSetting.LIFECYCLE, BucketSetting.ENCRYPTION)
+
+
+@rule_for(AddMirror)
+def decide_add_mirror(view: CatalogView, command: AddMirror, position: Position) -> Decision:
+    """Add the record, and create or adopt its bucket."""
+    name, source = command.bucket, command.source
+    if view.get(MIRRORS, name) is not None or is_staging(name):
+        return Decision(Rejection.MIRROR_EXISTS)
+    if source is None:
+        parent = view.get(MIRRORS, ALL_BUCKETS)
+        if parent is None or parent.is_paused or (name in parent.excluded and not command.adopts):
+            return Decision(Rejection.NO_SUCH_MIRROR)
+        source = parent.source
+    if refusal := secret_refusal(view, source.secret):
+        return Decision(refusal)
+    if sum(1 for _ in view.scan_rows(MIRRORS.prefix, MIRRORS.prefix)) >= MIRRORS_MAX:
+        return Decision(Rejection.MIRRORS_TOO_MANY)
+    is_adopted = command.adopts and view.bucket(name) is not None
+    mirror = MirrorRecord(
+        bucket=name,
+        mirror_id=position.number,
+        source=source,
+        created_ms=command.now_ms,
+        is_from_all=command.source is None,
+        adopted_snapshot=f"before-mirror-{position.number:x}" if is_adopted else "",
+    )
+    writes = [] if name == ALL_BUCKETS else _take_bucket(view, mirror)
+    if isinstance(writes, Rejection):
+        return Decision(writes)
+    return Decision(Done(), [*writes, PutRow(MIRRORS, name, mirror)])
+
+
+def _take_bucket(view: CatalogView, mirror: MirrorRecord) -> list[Write] | Rejection:
+    """Return the writes that give the mirror a read-only bucket with a history window."""
+    name, number, now_ms = mirror.bucket, mirror.mirror_id, mirror.created_ms
+    bucket = BucketRecord(
+        name=name, created_ms=now_ms, object_count=0, size_bytes=0, bucket_id=number
+    )
+    writes: list[Write] = []
+    if kept := mirror.adopted_snapshot:
+        snapshot = BucketSnapshot(
+            bucket=name, name=kept, number=number, time_ms=now_ms, created_ms=now_ms
+        )
+        added = add_snapshot(view, existing_bucket(view, name), snapshot)
+        if isinstance(added, Rejection):
+            return added
+        bucket, writes = added
+    elif refusal := name_refusal(view, name, AccountId("")):
+        return refusal
+    history, begun = begin_history(bucket)
+    default = Window(HISTORY_DEFAULT_S, opened=number, floor=number, since_ms=now_ms)
+    history = history._replace(window=history.window or default)
+    bucket = replace(bucket, history=history, configured=bucket.configured | MIRROR_BIT)
+    return [*writes, *begun, PutBucket(bucket)]
+
+
+@rule_for(ChangeMirror)
+def decide_change_mirror(view: CatalogView, command: ChangeMirror, position: Position) -> Decision:
+    """Keep the base and the open round. Resuming, or a new source, clears the finding."""
+    mirror = view.get(MIRRORS, command.bucket)
+    if mirror is None:
+        return Decision(Rejection.NO_SUCH_MIRROR)
+    if command.source is not None and (refusal := secret_refusal(view, command.source.secret)):
+        return Decision(refusal)
+    if command.source is not None or command.is_paused is False:
+        mirror = mirror.without_finding()
+    mirror = replace(
+        mirror,
+        source=command.source or mirror.source,
+        is_paused=mirror.is_paused if command.is_paused is None else command.is_paused,
+        revision=mirror.revision + 1,
+    )
+    return Decision(Done(), [PutRow(MIRRORS, mirror.bucket, mirror)])
+
+
+@rule_for(EndMirror)
+def decide_end_mirror(view: CatalogView, command: EndMirror, position: Position) -> Decision:
+    """Discard a staged round, and leave the bucket at its base, with its history."""
+    mirror = view.get(MIRRORS, command.bucket)
+    if mirror is None:
+        return Decision(Rejection.NO_SUCH_MIRROR)
+    writes: list[Write] = [DeleteRow(MIRRORS, mirror.bucket), *discard_round(mirror)]
+    if mirror.bucket == ALL_BUCKETS:
+        return Decision(Done(), writes)
+    if is_applying(view, mirror):
+        return Decision(Rejection.BUCKET_SWITCHING)
+    bucket = existing_bucket(view, mirror.bucket)
+    bucket = replace(bucket, configured=bucket.configured & ~MIRROR_BIT)
+    if not command.promotes:
+        writes.append(PutBucket(bucket))
+    elif mirror.base is None:
+        return Decision(Rejection.MIRROR_INCOMPLETE)
+    else:
+        writes += _take_settings(bucket, mirror.base, position)
+    if (parent := view.get(MIRRORS, ALL_BUCKETS)) is not None:
+        excluded = tuple(sorted({*parent.excluded, mirror.bucket}))
+        writes.append(PutRow(MIRRORS, ALL_BUCKETS, replace(parent, excluded=excluded)))
+    writes.append(PutRow(LEFTOVERS, mirror.mirror_id, Leftover(mirror.mirror_id)))
+    return Decision(Done(), writes)
+
+
+def _take_settings(bucket: BucketRecord, base: SourceState, position: Position) -> list[Write]:
+    """Store the source's settings, except those that name its webhooks or its identities."""
+    documents: dict[BucketSetting, bytes | None] = dict.fromkeys(_DORMANT_SETTINGS)
+    documents.update(base.settings)
+    writes: list[Write] = []
+    configured = bucket.configured
+    for setting, document in documents.items():
+        bit = 1 << setting.value
+        if not bit & RECORDING_BITS and not (document or b"").startswith(BOUND_POLICY_START):
+            configured = configured & ~bit if document is None else configured | bit
+            writes.append(PutSetting(bucket.bucket_id, setting, document))
+    bucket = replace(bucket, configured=configured, access_epoch=position.number)
+    versioning = Versioning.ENABLED if has_lock(bucket) else base.versioning
+    if versioning is not Versioning.NEVER:
+        bucket = replace(bucket, versioning=versioning)
+    return [*writes, PutBucket(bucket)]

@@ -1,0 +1,105 @@
+"""The rules that open and commit a mirror's rounds, and record what the source reported. Pure."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from sos.catalog.rules.history.task_steps import apply_batch, check_batch, next_batch
+from sos.catalog.rules.history.tasks import size_refusal, start_switch
+from sos.catalog.rules.mirror.applying import end_round
+from sos.catalog.rules.mirror.reads import existing_bucket, is_applying, staging_mirror
+from sos.catalog.rules.mirror.staging import discard_round
+from sos.catalog.rules.registry import rule_for
+from sos.catalog.rules.task_state import running_tasks
+from sos.catalog.rules.view import CatalogView, Decision, PutBucket, PutRow
+from sos.catalog.schema.bucket_tasks import TASKS_MAX, BucketTask, TaskKind, TaskPhase
+from sos.catalog.schema.commands import Position
+from sos.catalog.schema.mirror_tables import MIRRORS
+from sos.catalog.schema.mirrors import (
+    ALL_BUCKETS,
+    ROUND_OWNER,
+    BeginRound,
+    CommitRound,
+    MirrorRound,
+    ReportMirror,
+)
+from sos.catalog.schema.model import ANONYMOUS, BucketRecord, Versioning
+from sos.catalog.schema.results import Done, Rejection, TaskStarted
+
+
+@rule_for(ReportMirror)
+def decide_report_mirror(view: CatalogView, command: ReportMirror, position: Position) -> Decision:
+    """Store the report, unless it is about another state than the base."""
+    mirror = view.get(MIRRORS, command.bucket)
+    if mirror is None or mirror.mirror_id != command.mirror_id:
+        return Decision(Rejection.NO_SUCH_MIRROR)
+    old, new = mirror.base, command.base
+    if new and (old is None or (old.lineage, old.position) != (new.lineage, new.position)):
+        return Decision(Rejection.ROUND_OUTDATED)
+    mirror = replace(mirror, base=new or old, is_stopped=command.is_stopped)
+    mirror = replace(mirror, finding=command.finding, detail=command.detail)
+    return Decision(Done(), [PutRow(MIRRORS, mirror.bucket, mirror)])
+
+
+@rule_for(BeginRound)
+def decide_begin_round(view: CatalogView, command: BeginRound, position: Position) -> Decision:
+    """Create an empty staging bucket. The result holds the round's id."""
+    mirror = view.get(MIRRORS, command.bucket)
+    if mirror is None or mirror.mirror_id != command.mirror_id or mirror.bucket == ALL_BUCKETS:
+        return Decision(Rejection.NO_SUCH_MIRROR)
+    base, state = mirror.base, command.state
+    is_next = command.follows == (None if base is None else base.position)
+    if not is_next or mirror.is_paused or is_applying(view, mirror):
+        return Decision(Rejection.ROUND_OUTDATED)
+    if base is not None and (state.lineage != base.lineage or state.position < base.position):
+        return Decision(Rejection.SOURCE_DIVERGED)
+    writes = discard_round(mirror)
+    opened = MirrorRound(round_id=position.number, state=state, is_full=command.is_full)
+    mirror = replace(mirror, round=opened)
+    staging = BucketRecord(
+        name=mirror.staging,
+        created_ms=mirror.created_ms,
+        object_count=0,
+        size_bytes=0,
+        bucket_id=opened.round_id,
+        versioning=Versioning.SUSPENDED,  # Each key has one version, which can be a delete marker.
+    )
+    writes += [PutBucket(staging), PutRow(MIRRORS, mirror.bucket, mirror)]
+    return Decision(TaskStarted(task_id=opened.round_id), writes)
+
+
+@rule_for(CommitRound)
+def decide_commit_round(view: CatalogView, command: CommitRound, position: Position) -> Decision:
+    """Apply a round of one batch, which needs no switch, or start the task for a larger one."""
+    mirror = staging_mirror(view, command.bucket, command.round_id)
+    if mirror is None:
+        return Decision(Rejection.ROUND_OUTDATED)
+    bucket, staging = existing_bucket(view, mirror.bucket), existing_bucket(view, mirror.staging)
+    task = BucketTask(
+        task_id=position.number,
+        kind=TaskKind.MIRROR,
+        phase=TaskPhase.CHECKING,
+        bucket=bucket.name,
+        bucket_id=bucket.bucket_id,
+        target=bucket.name,
+        snapshot="",
+        number=command.round_id,
+        signer=ANONYMOUS,
+        started_ms=command.now_ms,
+        updated_ms=command.now_ms,
+        temporary_snapshot=f"round-{position.number:x}",
+    )
+    batch, cursor = next_batch(view, task)
+    if not cursor:
+        task = check_batch(view, task, bucket, batch)
+        if refusal := size_refusal(view, task, bucket):
+            return Decision(refusal)
+        task, bucket, writes = apply_batch(view, task, bucket, batch, position)
+        return Decision(Done(), writes + end_round(view, task, bucket, position))
+    if len(running_tasks(view)) >= TASKS_MAX:
+        return Decision(Rejection.TASKS_TOO_MANY)
+    largest = replace(task, adds_bytes=staging.size_bytes, adds_objects=staging.object_count)
+    if size_refusal(view, largest, bucket) is None:  # No check can fail.
+        total = staging.object_count + staging.version_count
+        task = replace(largest, phase=TaskPhase.APPLYING, total=total)
+    return start_switch(view, bucket, task, ROUND_OWNER)
