@@ -63,7 +63,8 @@ _COMMANDS: Final = (
     ("pools|rebalance", "sos member"),
     ("speedtest", "sos bench"),
     ("import", "sos import"),
-    ("export|replica|remote-target", "sos backup"),
+    ("replica|remote-target", "sos mirror"),
+    ("export", "sos backup"),
     ("service|update", "sos serve"),
     ("", "sos status"),
 )
