@@ -191,6 +191,21 @@ tests:
         exp_samples:
           - {labels: '{cluster="stopped"}', value: 1}
 
+  - name: one mirror lags, one fails in its first copy, and one is idle after a short outage
+    interval: 1m
+    input_series:
+      - {series: 'sos_mirror_lag_seconds{bucket="slow"}', values: 0+60x20}
+      - {series: 'sos_mirror_failing{bucket="new"}', values: 1x20}
+      - {series: 'sos_mirror_lag_seconds{bucket="idle",instance="n1"}', values: 80x20}
+      - {series: 'sos_mirror_lag_seconds{bucket="idle",instance="partitioned"}', values: 0+60x20}
+      - {series: 'sos_mirror_failing{bucket="idle"}', values: 0x12 1x2 0x4}
+    promql_expr_test:
+      - expr: 'group by (alertname, bucket) (ALERTS{alertname=~"SosMirror.*",alertstate="firing"})'
+        eval_time: 15m
+        exp_samples:
+          - {labels: '{alertname="SosMirrorBehind",bucket="slow"}', value: 1}
+          - {labels: '{alertname="SosMirrorFailing",bucket="new"}', value: 1}
+
   - name: one webhook is behind, one missed events today, and one missed some long ago
     interval: 1m
     input_series:

@@ -239,6 +239,22 @@ groups:
           summary: "The last successful backup ended {{ $value | humanizeDuration }} ago"
           action: "Read the log of the backup job, and run sos backup create again."
           runbook: docs/operating/runbooks.md#backup-is-too-old
+      - alert: SosMirrorBehind
+        expr: min by (cluster, bucket) (sos_mirror_lag_seconds) > 300
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          summary: "The mirror of {{ $labels.bucket }} is {{ $value | humanizeDuration }} behind"
+          action: "Run sos mirror list, and check the link to the source."
+          runbook: docs/operating/runbooks.md#mirror-is-behind
+      - alert: SosMirrorFailing
+        expr: max by (cluster, bucket) (sos_mirror_failing) == 1
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          summary: "The mirror of {{ $labels.bucket }} cannot follow its source"
+          action: "Run sos mirror list for the error."
+          runbook: docs/operating/runbooks.md#mirror-has-stopped
       - alert: SosWebhookBehind
         expr: min by (cluster, webhook) (sos_webhook_lag_seconds) > 300
         for: 5m

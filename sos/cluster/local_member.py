@@ -31,6 +31,7 @@ from sos.cluster.membership.requests import ChangeRequests
 from sos.cluster.monitors.blob_probes import BlobProbes
 from sos.cluster.monitors.digests import DigestMonitor
 from sos.cluster.monitors.disk_admission import DiskAdmission
+from sos.cluster.monitors.mirrors import MirrorMonitor
 from sos.cluster.monitors.partitions import PartitionDetector
 from sos.cluster.monitors.under_replication import UnderReplicationMonitor
 from sos.cluster.monitors.webhooks import WebhookMonitor
@@ -166,6 +167,7 @@ class LocalMember:
     jobs: Jobs
     master_keys: LocalMasterKeys
     webhooks: WebhookMonitor
+    mirrors: MirrorMonitor
     traces: TraceRelay
 
     @property

@@ -36,7 +36,7 @@ _SNAPSHOTS: Final = (("sos-snapshots", ""), ("limit", "1"))
 _HISTORY_FIELDS: Final = ("snapshots", "retained_bytes", "history_keep_s")
 _USAGE_FIELDS: Final = (
     *("account", "created", "objects", "bytes", "versions"),
-    *("uploads", "upload_bytes", "is_counting", "quota"),
+    *("uploads", "upload_bytes", "is_counting", "quota", "is_mirror"),
 )
 # For the other fields of a bucket's row, the S3 subresources that a user must be allowed to read.
 _LISTED_SETTINGS: Final[Mapping[str, tuple[str, ...]]] = {

@@ -112,6 +112,7 @@ class BucketRow:
     retained_bytes: int = 0
     history_keep_s: int | None = None
     allows_erasure: bool = True
+    is_mirror: bool = False
 
 
 class Buckets:
@@ -324,6 +325,7 @@ def _row(view: View, bucket: BucketRecord) -> BucketRow:
         retained_bytes=usage.retained_bytes,
         history_keep_s=bucket.window.keep_s if bucket.window else None,
         allows_erasure=view.get(EXEMPT_BUCKETS, bucket.name) is None,
+        is_mirror=bucket.is_mirror,
     )
 
 

@@ -108,6 +108,8 @@ def info(admin: Address, data: str | None, as_json: bool, name: str) -> None:
         "change feed": _feed(row.get("changes", {})),
         "snapshots": _snapshots(row),
     }
+    if row.get("is_mirror"):
+        facts["mirror"] = "read-only; `sos mirror list` shows its source and lag"
     _print(row, as_json, "\n".join(f"{label:12} {fact}" for label, fact in facts.items()))
 
 

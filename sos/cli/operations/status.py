@@ -22,6 +22,7 @@ from sos.cli.local_node import default_directory, is_admin_port
 from sos.cli.options import admin_option
 from sos.cli.progress import keep_cursor
 from sos.cluster.health.capacity_types import BlobDisk, ReplicationStatus, describe_duration
+from sos.cluster.health.mirror_types import MIRRORS_SHOWN_MAX, MirrorStatus
 from sos.cluster.health.status_types import (
     ClusterStatus,
     MemberStatus,
@@ -165,6 +166,7 @@ def render(body: dict[str, Any], *, is_narrow: bool = False) -> RenderableType:
             parts.append(Text(f"started with a former cluster key: {', '.join(tls.outdated_key)}"))
     parts += [Text(line) for line in (_backup_line(state), state.describe_pauses()) if line]
     parts += map(Text, _history_lines(state))
+    parts += map(Text, _mirror_lines(state.mirrors))
     if state.master_key is not None:
         parts.append(Text(state.master_key.describe()))
     parts += [Text(f"warning: {warning}") for warning in state.warnings]
@@ -207,6 +209,13 @@ def _history_lines(state: ClusterStatus) -> Iterator[str]:
         )
     for task in history.tasks:
         yield f"{task.kind} of {task.bucket}: {task.state}, {task.done:,} of {task.total:,} keys"
+
+
+def _mirror_lines(mirrors: list[MirrorStatus]) -> Iterator[str]:
+    shown = sorted(mirrors, key=MirrorStatus.urgency, reverse=True)[:MIRRORS_SHOWN_MAX]
+    yield from sorted(mirror.describe() for mirror in shown)
+    if len(mirrors) > len(shown):
+        yield f"`sos mirror list` shows all {len(mirrors):,} mirrors"
 
 
 def _resync_line(row: MemberStatus, resync: ResyncProgress) -> str:

@@ -45,6 +45,8 @@ class Runbook(Enum):
     CHECKS_PENDING = "checks-are-pending"
     BACKUP_TOO_OLD = "backup-is-too-old"
     LIFECYCLE_PAUSED = "lifecycle-rules-are-paused"
+    MIRROR_BEHIND = "mirror-is-behind"
+    MIRROR_FAILS = "mirror-has-stopped"
     WEBHOOK_BEHIND = "webhook-is-behind"
     WEBHOOK_GAP = "webhook-missed-events"
     NODE_TLS = "node-tls-is-not-required"

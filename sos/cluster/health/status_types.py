@@ -21,6 +21,7 @@ from sos.cluster.health.capacity_types import (
     ReplicationStatus,
     StorageReport,
 )
+from sos.cluster.health.mirror_types import MirrorStatus
 
 _ROW_FIELDS_SINCE_0_5_0: Final = (
     "role",
@@ -336,6 +337,7 @@ class ClusterStatus(Struct, frozen=True, kw_only=True):
     master_key: MasterKeyStatus | None = None
     node_tls: NodeTlsStatus | None = None  # Releases before 0.4.0 have no TLS between nodes.
     webhooks: list[WebhookStatus] = []
+    mirrors: list[MirrorStatus] = []
     raw_bytes: int | None = None  # The size of the reachable members' disks.
     raw_used_bytes: int | None = None
     replication: ReplicationStatus | None = None

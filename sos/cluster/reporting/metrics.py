@@ -15,6 +15,7 @@ from sos.base.metrics import Metrics, render
 from sos.base.status_warnings import StatusWarning
 from sos.cluster.health.status_types import MemberStatus
 from sos.cluster.local_member import LocalMember
+from sos.cluster.monitors.mirrors import MirrorMonitor
 from sos.cluster.monitors.webhooks import WebhookMonitor
 from sos.cluster.reporting.capacity_metrics import CapacityMetrics
 from sos.cluster.reporting.catalog_metrics import (
@@ -45,6 +46,7 @@ class CoreMetrics:
         self._capacity: CapacityMetrics | None = None
         self._feeds: FeedMetrics | None = None
         self._webhooks: WebhookMonitor | None = None
+        self._mirrors: MirrorMonitor | None = None
         self._count = 0
         self._scraping = asyncio.Lock()
         # The last rendered page, and the number of its scrape.
@@ -69,6 +71,8 @@ class CoreMetrics:
         self._buckets = BucketMetrics(self._metrics, member.store.view)
         self._webhooks = member.webhooks
         self._webhooks.observe(self._metrics)
+        self._mirrors = member.mirrors
+        self._mirrors.observe(self._metrics)
         self._capacity = CapacityMetrics(self._metrics, member)
         self._feeds = FeedMetrics(self._metrics, member.store.view)
         self._metrics.gauges(
@@ -255,7 +259,7 @@ class CoreMetrics:
             gateway.send(MetricsRequest(scrape))
         if asked:
             await asyncio.wait(asked.values(), timeout=_GATEWAY_S_MAX)
-        for group in (self._buckets, self._capacity, self._feeds, self._webhooks):
+        for group in (self._buckets, self._capacity, self._feeds, self._webhooks, self._mirrors):
             if group is not None:
                 group.refresh()
         processes = {"core": self._metrics.samples()}

@@ -142,6 +142,7 @@ def formed_status(
         node_tls=member.consensus.node_tls.status(),
         master_key=master_key_status(member),
         webhooks=member.webhooks.refresh(),
+        mirrors=member.mirrors.refresh(),
         raw_bytes=capacity.raw_bytes,
         raw_used_bytes=capacity.raw_used_bytes,
         replication=capacity.replication,

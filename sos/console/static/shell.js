@@ -12,6 +12,7 @@ const SECTIONS = [
   { name: "users", label: "Users", icon: "user", needsRoot: true },
   { name: "keys", label: "Keys", icon: "key", needsRoot: true },
   { name: "webhooks", label: "Webhooks", icon: "link", needsRoot: true },
+  { name: "mirrors", label: "Mirrors", icon: "copy", needsRoot: true },
   { name: "cluster", label: "Cluster", icon: "cluster", isHidden: () => !session.may_see_cluster },
 ];
 

@@ -43,6 +43,7 @@ from sos.cluster.membership.requests import ChangeRequests
 from sos.cluster.monitors.blob_probes import BlobProbes
 from sos.cluster.monitors.digests import DigestMonitor
 from sos.cluster.monitors.disk_admission import DiskAdmission
+from sos.cluster.monitors.mirrors import MirrorMonitor
 from sos.cluster.monitors.partitions import PartitionDetector
 from sos.cluster.monitors.under_replication import UnderReplicationMonitor
 from sos.cluster.monitors.webhooks import WebhookMonitor
@@ -143,6 +144,7 @@ def _build_member(given: CoreResources, events: _Events) -> LocalMember:
             MasterKeys(config.secrets.master_key, config.secrets.master_key_file), given.store
         ),
         webhooks=WebhookMonitor(given.store.view, given.clock),
+        mirrors=MirrorMonitor(given.store.view, given.clock),
         traces=TraceRelay(
             node=consensus.node, raft=consensus.raft, peers=consensus.peers, link=given.link
         ),

@@ -53,6 +53,11 @@ _UNDECLARED_ACTIONS: Final = {
     "RenameObject": (GET, DELETE),
 }
 _OBJECT_SCOPES: Final = (KeyScope.OBJECT, KeyScope.EACH_KEY)
+# A mirror refuses these operations, and every write of an object.
+_REFUSED_BY_MIRRORS: Final = (
+    *("DeleteBucket", "RollbackBucket", "PutBucketVersioning", "PutObjectLockConfiguration"),
+    *("PutBucketLifecycleConfiguration", "PutBucketEncryption"),
+)
 
 
 class _Operation(NamedTuple):
@@ -112,6 +117,9 @@ class Predictor:
                 return f"You may not use {operation} here: {decision.reason}."
             # The precise cause would reveal the bucket's configuration.
             return f"This bucket belongs to another account, and {operation} is not granted to you."
+        writes_object = scope in _OBJECT_SCOPES and declaration.method not in ("GET", "HEAD")
+        if bucket and bucket.is_mirror and (writes_object or operation in _REFUSED_BY_MIRRORS):
+            return "This bucket is a mirror, and is read-only until `sos mirror promote`."
         return ""
 
     def is_public(self, target: Target) -> bool:

@@ -11,6 +11,7 @@ const ROUTES = [
   { pattern: /^\/connect$/, page: "connect", section: "connect" },
   { pattern: /^\/keys$/, page: "keys", section: "keys" },
   { pattern: /^\/webhooks$/, page: "webhooks", section: "webhooks" },
+  { pattern: /^\/mirrors$/, page: "mirrors", section: "mirrors" },
   { pattern: /^\/cluster$/, page: "cluster", section: "cluster" },
 ];
 

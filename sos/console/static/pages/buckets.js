@@ -101,6 +101,7 @@ function nameCell(bucket) {
     "div",
     { class: "row" },
     h("a", { class: "bucket-link", href: bucketHref(bucket.name) }, icon("bucket"), bucket.name),
+    bucket.is_mirror && badge("Read-only mirror", "accent"),
     bucket.is_public && badge("Public", "warning"),
     bucket.versioning === "enabled" && badge("Versioned"),
     bucket.snapshots > 0 && badge(plural(bucket.snapshots, "snapshot")),

@@ -1,0 +1,44 @@
+"""The findings about mirrors."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Final
+
+from sos.catalog.schema.mirrors import ALL_BUCKETS
+from sos.cluster.doctor.findings import Finding, Severity
+from sos.cluster.doctor.runbooks import Runbook
+from sos.cluster.health.mirror_types import MIRRORS_SHOWN_MAX, MirrorStatus
+
+_ADVICE_BY_STATE: Final = {
+    "stopped": "this copy is unchanged: correct the cause and run `sos mirror resume {name}`; if "
+    "the source has lost data, read the runbook first",
+    "retrying": "correct the cause; the mirror then continues by itself",
+    "behind": "if the lag keeps growing, check the link and the mirror's bandwidth limit",
+    "paused": "run `sos mirror resume {name}` when it should follow its source again",
+    "copying": "do not rely on this copy before `sos mirror wait {name}` has returned",
+}
+
+
+def check_mirrors(mirrors: list[MirrorStatus]) -> Iterator[Finding]:
+    """Report the mirrors that do not follow their source, the most urgent first.
+
+    These are only notes, because none of them makes it unsafe to restart a node.
+    """
+    affected = [mirror for mirror in mirrors if mirror.state in _ADVICE_BY_STATE]
+    affected.sort(key=MirrorStatus.urgency, reverse=True)
+    for mirror in affected[:MIRRORS_SHOWN_MAX]:
+        name = "--all" if mirror.bucket == ALL_BUCKETS else mirror.bucket
+        yield Finding(
+            severity=Severity.NOTE,
+            runbook=Runbook.MIRROR_FAILS if mirror.error else Runbook.MIRROR_BEHIND,
+            what=mirror.describe(),
+            do=_ADVICE_BY_STATE[mirror.state].format(name=name),
+        )
+    if len(affected) > MIRRORS_SHOWN_MAX:
+        yield Finding(
+            severity=Severity.NOTE,
+            runbook=Runbook.MIRROR_BEHIND,
+            what=f"in all, {len(affected)} mirrors are not up to date",
+            do="see `sos mirror list`",
+        )
