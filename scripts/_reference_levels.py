@@ -41,6 +41,7 @@ _ACTIONS = {
     "`sos minio server` with a changed root password, or a former root user": [(42, 2)],
     "A snapshot, a history window": [(101, 1), (102, 1), (103, 1), (104, 1), (37, 4)],
     "A rollback, a fork, a snapshot schedule": [(105, 1), (106, 1), (107, 1), (108, 1), (109, 1)],
+    "Being the source of a mirror": [(122, 1), (123, 1)],
     "Any setting of erasure coding": [(tag, 1) for tag in range(111, 119)],
     "`sos mirror add`": [(tag, 1) for tag in (*range(13, 20), 24)],
     "`sos cluster raise-level`": [(12, 10)],

@@ -22,6 +22,7 @@ from sos.s3.handlers.bucket_snapshots import SnapshotHandlers
 from sos.s3.handlers.changes import ChangeHandlers
 from sos.s3.handlers.common import BucketChecker, bind_handlers
 from sos.s3.handlers.listing import ListingHandlers
+from sos.s3.handlers.mirror import MirrorHandlers
 from sos.s3.handlers.multipart import MultipartHandlers
 from sos.s3.handlers.object_lock import LockHandlers
 from sos.s3.handlers.object_read import ObjectReadHandlers
@@ -79,6 +80,7 @@ class Handlers:
             ListingHandlers(buckets, checker, cluster, settings),
             ChangeHandlers(services.changes, checker, cluster),
             SnapshotHandlers(services.snapshots, checker, settings),
+            MirrorHandlers(services, checker, clock),
             ObjectReadHandlers(reader, checker, cluster, clock),
             ObjectWriteHandlers(
                 objects, services.copies, defaults, checker, cluster, clock, admission

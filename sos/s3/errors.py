@@ -507,6 +507,9 @@ class TimeOutsideHistory(
     """The bucket does not keep its state at that time."""
 
 
+class MirrorSourceChanged(S3Error, status=409, message="The source of the mirror has changed."): ...
+
+
 class TooManySnapshots(
     S3Error, status=400, message="A bucket can have at most 10,000 snapshots. Delete some first."
 ):

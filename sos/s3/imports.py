@@ -50,6 +50,7 @@ from sos.service.ingest.messages import (
     Status,
 )
 from sos.service.ingest.outcomes import DONE, UNCHANGED, outcome_of
+from sos.service.ingest.records import settings_of
 
 if TYPE_CHECKING:
     from sos.base.clock import Clock
@@ -255,17 +256,12 @@ class BucketImports:
 
 
 def _info(view: View, bucket: BucketRecord) -> BucketInfo:
-    settings = [
-        Setting(setting=setting, document=document, is_stored=True)
-        for setting in IMPORTED_SETTINGS
-        if (document := view.setting(bucket.bucket_id, setting)) is not None
-    ]
     return BucketInfo(
         owner=bucket.owner,
         versioning=bucket.versioning,
         has_lock=has_lock(bucket),
         is_empty=not (bucket.object_count or bucket.version_count),
-        settings=tuple(settings),
+        settings=settings_of(view, bucket),
     )
 
 

@@ -204,6 +204,12 @@ class ObjectReader:
         )
         if segments is None:
             raise Corruption("the parts of the object are let go")
+        return await self.open_segments(segments, key)
+
+    async def open_segments(
+        self, segments: list[Segment], key: DataKey | None = None
+    ) -> PartsStream:
+        """Without ``key``, the stream has the bytes as they are stored. Raises: as ``open``."""
         locations = {one.blob.blob: self._members.locate(one.blob) for one in segments if one.blob}
         files = [file for blob, location in locations.items() for file in location.files(blob)]
         stream = PartsStream(segments, partial(self._open_segment, key), self._blobs.pin(files))

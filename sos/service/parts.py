@@ -11,7 +11,7 @@ if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 
     from sos.blob.rpc.pin_keeper import PinKeeper
-    from sos.catalog.schema.model import BlobRecord, Checksum, UploadId
+    from sos.catalog.schema.model import BlobRecord, Checksum, ObjectRecord, PartRecord, UploadId
     from sos.catalog.store.views import View
 
 
@@ -78,14 +78,21 @@ def _segment(view: View, manifest: UploadId, number: int, start: int, stop: int)
     part = view.part(manifest, number)
     if part is None or part.blob is None:
         return None
-    cipher = (number, part.salt)
-    if part.inline:
-        data = view.inline_body(part.blob)
+    whole = stored_segment(view, part)
+    return whole._replace(start=start, stop=stop, number=number, salt=part.salt)
+
+
+def stored_segment(view: View, owner: ObjectRecord | PartRecord) -> Segment:
+    """Return all stored bytes of a part, or of an object without parts. Raises: Corruption."""
+    if owner.blob is None:
+        return Segment(0, 0, b"", None, 0)
+    if owner.inline:
+        data = view.inline_body(owner.blob)
         if data is not None:
-            return Segment(start, stop, data, None, len(data), *cipher)
-    elif (blob := view.blob_file(part.blob)) is not None:
-        return Segment(start, stop, None, blob, blob.size_bytes, *cipher)
-    raise Corruption(f"the blob {part.blob.hex()} of a part has no row")
+            return Segment(0, len(data), data, None, len(data))
+    elif (blob := view.blob_file(owner.blob)) is not None:
+        return Segment(0, blob.size_bytes, None, blob, blob.size_bytes)
+    raise Corruption(f"the blob {owner.blob.hex()} has no row")
 
 
 class SourceStream(NamedTuple):

@@ -11,12 +11,14 @@ from sos.admin.stores.catalog import OperatorCatalog, signer_for
 from sos.base.clock import Clock
 from sos.base.errors import Conflict, FeatureNotEnabled, Unavailable
 from sos.base.limits import UPLOADS_AT_ONCE_MAX
+from sos.catalog.rules.history.leased_snapshots import has_own_history, leases_of
 from sos.catalog.rules.history.reads import snapshots_of
 from sos.catalog.rules.task_state import pinned_snapshots
 from sos.catalog.rules.versions import has_lock
 from sos.catalog.schema.bucket_tasks import SetSnapshotSchedule
 from sos.catalog.schema.commands import Command, DeleteBucket, DeleteEntry, DeleteObjects
 from sos.catalog.schema.history import DeleteSnapshot, SetHistoryWindow
+from sos.catalog.schema.mirror_leases import EndMirrorLeases
 from sos.catalog.schema.model import BucketRecord, ObjectLock, VersionNumber
 from sos.catalog.schema.object_lock import is_locked
 from sos.catalog.schema.results import DeletedMany, Rejection, VersionPosition
@@ -83,7 +85,7 @@ class BucketDeletion:
                         f"a rollback or fork of {name} is running: try again when "
                         f"`sos snapshot list {name}` no longer shows it"
                     )
-                if (left or bucket.keeps_history) and not force:
+                if (left or has_own_history(view, bucket)) and not force:
                     raise Conflict(f"{name} holds {_contents(bucket)}: --force also deletes them")
                 if left and has_lock(bucket) and not position.is_checked:
                     position = self._check_locks(view, bucket, position)
@@ -137,6 +139,8 @@ class BucketDeletion:
         """Return the next command that discards the past, which would retain deleted objects."""
         signer, name, epoch = signer_for(view, bucket.owner), bucket.name, bucket.access_epoch
         now_ms = self._clock.wall_ms()
+        if leases_of(view, bucket).leases:  # Otherwise the deletions would empty its mirrors.
+            return EndMirrorLeases(bucket=name, now_ms=now_ms, revokes=True)
         if view.get(SCHEDULES, name) is not None:
             return SetSnapshotSchedule(
                 access_key=signer, bucket=name, every_s=0, keep=0, now_ms=now_ms, access_epoch=epoch

@@ -32,7 +32,13 @@ from sos.catalog.rules import (  # noqa: F401
     transaction,
 )
 from sos.catalog.rules.feed import changes, webhooks  # noqa: F401
-from sos.catalog.rules.history import schedules, snapshots, tasks, trimming  # noqa: F401
+from sos.catalog.rules.history import (  # noqa: F401
+    mirror_leases,
+    schedules,
+    snapshots,
+    tasks,
+    trimming,
+)
 from sos.catalog.rules.mirror import management, rounds, staging  # noqa: F401
 from sos.catalog.rules.registry import RULES, decide, rule_for
 from sos.catalog.rules.view import CatalogView, Decision

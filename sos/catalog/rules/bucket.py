@@ -8,6 +8,8 @@ from typing import Final, Protocol
 from sos.catalog.rules.feed.feed_state import expire_events, setting_writes
 from sos.catalog.rules.feed.webhooks import delivery_writes
 from sos.catalog.rules.fencing import account_of, has_other_rights, is_outdated_identity
+from sos.catalog.rules.history.leased_snapshots import has_own_history, leased
+from sos.catalog.rules.history.trimming import snapshot_removal
 from sos.catalog.rules.registry import rule_for
 from sos.catalog.rules.task_state import conflicts_with_mirror, conflicts_with_switch
 from sos.catalog.rules.view import (
@@ -32,6 +34,7 @@ from sos.catalog.schema.commands import (
     UploadPart,
 )
 from sos.catalog.schema.feed.changes import RECORDING_BITS, is_recording
+from sos.catalog.schema.history_tables import MIRROR_LEASES
 from sos.catalog.schema.mirrors import is_staging
 from sos.catalog.schema.model import (
     NOBODY,
@@ -161,9 +164,13 @@ def decide_delete_bucket(view: CatalogView, command: DeleteBucket, position: Pos
         return Decision(bucket)
     if bucket.object_count or bucket.version_count:
         return Decision(Rejection.BUCKET_NOT_EMPTY)
-    if bucket.keeps_history:
+    if has_own_history(view, bucket):
         return Decision(Rejection.BUCKET_HAS_HISTORY)
     writes = removal_writes(bucket)
+    if (row := view.get(MIRROR_LEASES, bucket.bucket_id)) is not None:
+        writes.append(DeleteRow(MIRROR_LEASES, bucket.bucket_id))
+        for snapshot in leased(view, bucket, row.leases):
+            writes += snapshot_removal(view, bucket.bucket_id, snapshot, position.number)
     if view.get(SCHEDULES, bucket.name) is not None:
         writes.append(DeleteRow(SCHEDULES, bucket.name))
     if view.get(EXEMPT_BUCKETS, bucket.name) is not None:

@@ -98,6 +98,7 @@ from sos.catalog.schema.history import (
 from sos.catalog.schema.identities import ChangeIdentities
 from sos.catalog.schema.layout import Computed, Layout, Registry, Version, codec_of
 from sos.catalog.schema.master_keys import RewrappedRow, wrapped_key_fields, wrapped_key_from
+from sos.catalog.schema.mirror_leases import EndMirrorLeases, LeaseCommand, SetMirrorLease
 from sos.catalog.schema.model import (
     ALWAYS,
     ANONYMOUS,
@@ -1075,6 +1076,8 @@ command(106, Version(1, LEVEL_SNAPSHOTS))(StartFork)
 command(107, Version(1, LEVEL_SNAPSHOTS))(AdvanceTask)
 command(108, Version(1, LEVEL_SNAPSHOTS))(SetSnapshotSchedule)
 command(109, Version(1, LEVEL_SNAPSHOTS))(RunSchedule)
+command(122, Version(1, LEVEL_MIRRORS))(SetMirrorLease)
+command(123, Version(1, LEVEL_MIRRORS))(EndMirrorLeases)
 
 # --- mirrors --------------------------------------------------------------------------------------
 command(13, Version(1, LEVEL_MIRRORS))(mirrors.AddMirror)
@@ -1296,6 +1299,7 @@ Command = (
     | SetBucketQuota
     | SetDefaultEncryption
     | FeedCommand
+    | LeaseCommand
     | HistoryCommand
     | TaskCommand
     | mirrors.MirrorCommand

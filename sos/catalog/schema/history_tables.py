@@ -9,6 +9,7 @@ from typing import Final
 from sos.base.packing import pack
 from sos.catalog.schema import keys, records
 from sos.catalog.schema.history import BucketSnapshot, HistoryOwner, ImageSpan, TimeMark, TrimRange
+from sos.catalog.schema.mirror_leases import MirrorLeases
 from sos.catalog.schema.model import ObjectRecord
 from sos.catalog.schema.tables import Table, declare_table
 
@@ -82,4 +83,8 @@ TRIM_RANGES: Final[Table[tuple[int, int], TrimRange]] = declare_table(
 # The key is the bucket id. The row is the first of a bucket's history, and the last to be deleted.
 HISTORIES: Final[Table[int, HistoryOwner]] = declare_table(
     0xA8, "histories", HistoryOwner, tag=226, key=packed
+)
+# The key is the id of a bucket that is, or has been, the source of a mirror.
+MIRROR_LEASES: Final[Table[int, MirrorLeases]] = declare_table(
+    0xBF, "mirror_leases", MirrorLeases, tag=239, key=packed
 )

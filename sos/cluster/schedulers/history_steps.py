@@ -1,4 +1,4 @@
-"""Proposes the steps of tasks, snapshot schedules, trimming and sweeping. Runs on the leader."""
+"""Proposes the steps of tasks, schedules, leases, trimming and sweeping. Runs on the leader."""
 
 from __future__ import annotations
 
@@ -10,12 +10,14 @@ from typing import Final
 
 from sos.base.errors import OutcomeUnknown, Unavailable
 from sos.base.telemetry import log
+from sos.catalog.rules.history.leased_snapshots import expired_snapshots
 from sos.catalog.rules.history.reads import histories
 from sos.catalog.rules.history.schedules import is_due
 from sos.catalog.rules.history.trimming import needs_trim
 from sos.catalog.rules.task_state import running_tasks
 from sos.catalog.schema.bucket_tasks import AdvanceTask, RunSchedule
 from sos.catalog.schema.history import TrimHistory
+from sos.catalog.schema.mirror_leases import EndMirrorLeases
 from sos.catalog.schema.mirror_tables import LEFTOVERS
 from sos.catalog.schema.mirrors import SweepMirror
 from sos.catalog.schema.results import Done, Rejection, Result
@@ -24,7 +26,7 @@ from sos.catalog.store.views import View
 
 BUCKETS_EXAMINED_MAX: Final = 100  # For each table and update, which runs on Raft's event loop.
 
-_Step = AdvanceTask | RunSchedule | TrimHistory | SweepMirror
+_Step = AdvanceTask | RunSchedule | TrimHistory | SweepMirror | EndMirrorLeases
 
 
 class HistorySteps:
@@ -74,10 +76,12 @@ class HistorySteps:
         self._last_schedule = schedules[-1].bucket if len(schedules) == BUCKETS_EXAMINED_MAX else ""
         self._next_history = owners[-1].bucket_id + 1 if len(owners) == BUCKETS_EXAMINED_MAX else 0
         due = (one.bucket for one in schedules if is_due(view, one, now_ms))
+        expired = (one.bucket for one in owners if expired_snapshots(view, one.bucket, now_ms))
         untrimmed = (one.bucket_id for one in owners if needs_trim(view, one, now_ms))
         return [
             *(AdvanceTask(target=task.target, now_ms=0) for task in running_tasks(view)),
             *(RunSchedule(bucket=bucket, now_ms=0) for bucket in due),
+            *(EndMirrorLeases(bucket=bucket, now_ms=0) for bucket in expired),
             *(TrimHistory(bucket_id=bucket_id, now_ms=0) for bucket_id in untrimmed),
             *([SweepMirror(now_ms=0)] if view.has_rows(LEFTOVERS.prefix) else []),
         ]

@@ -1,12 +1,14 @@
-"""Authorizes ListBuckets and CreateBucket, which only the caller's own policies decide."""
+"""Authorizes the operations that name no existing bucket: CreateBucket and the lists of buckets."""
 
 from __future__ import annotations
 
+from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
 from sos.base.errors import NotAllowed
 from sos.catalog.schema.results import Rejection
 from sos.s3.access.acl import NO_OP_ACLS
+from sos.s3.access.authorize import RequestAuthorization
 from sos.s3.access.decisions import decide
 from sos.s3.access.fencing import with_signer
 from sos.s3.access.limited_keys import check_limits
@@ -41,7 +43,7 @@ class AccountAuthorization:
         self,
         shared: SharedState,
         caller: Caller,
-        operation: ops.ListBuckets | ops.CreateBucket,
+        operation: ops.ListBuckets | ops.ListMirrorBuckets | ops.CreateBucket,
         head: RequestHead,
         client: Client,
         auth_type: str,
@@ -82,6 +84,25 @@ class AccountAuthorization:
                 raise NotAllowed(AccessDenied(message=message))
         self.is_authorized = True
 
+    def mirrorable(self, view: View, lookups: Lookups) -> tuple[str, ...]:
+        """Return the buckets of all accounts that the caller may mirror. Raises: NotAllowed."""
+        caller, names = self._caller, []
+        for bucket in view.buckets():
+            asked = ops.OpenMirrorRound(bucket=bucket.name)
+            with suppress(NotAllowed, AccessDenied):
+                check_limits(caller.key, asked)
+                RequestAuthorization(
+                    self._shared, caller, asked, self._head, self._client, self._auth_type
+                ).authorize(view, lookups)
+                names.append(bucket.name)
+        if (
+            not names
+            and not decide(caller.principal, ops.MIRROR_BUCKET, "*", self._context()).grant
+        ):
+            message = "Access Denied: this key may mirror no bucket. Attach SOSMirrorAccess."
+            raise NotAllowed(AccessDenied(message=message))
+        return tuple(names)
+
     def has_valid_caller(self, view: View) -> bool:
         return self._shared.callers.is_valid(view, self._caller)
 
@@ -108,6 +129,8 @@ class AccountAuthorization:
     def _actions(self) -> Iterator[str]:
         """Each setting of a new bucket needs its own permission (S3 API: CreateBucket)."""
         operation = self._operation
+        if isinstance(operation, ops.ListMirrorBuckets):
+            return
         if isinstance(operation, ops.ListBuckets):
             yield "s3:ListAllMyBuckets"
             return

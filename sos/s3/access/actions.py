@@ -62,11 +62,11 @@ ACTIONS: Final[dict[str, str]] = {
         action: OBJECT if issubclass(each.operation, ops.ObjectOperation) else BUCKET
         for each in DECLARATIONS
         for action in (*each.actions, *each.version_actions)
-        if action not in ops.SNAPSHOT_ACTIONS
+        if action not in ops.SOS_ACTIONS
     },
     BYPASS: OBJECT,
 }
-WITH_SOS_ACTIONS: Final = ACTIONS | dict.fromkeys(ops.SNAPSHOT_ACTIONS, BUCKET)
+WITH_SOS_ACTIONS: Final = ACTIONS | dict.fromkeys(ops.SOS_ACTIONS, BUCKET)
 # AWS's actions for features that SOS lacks, and then MinIO's. No request requires them.
 _FOREIGN: Final = """
     associateaccessgrantsidentitycenter createaccessgrant createaccessgrantsinstance
@@ -114,7 +114,7 @@ def required_permissions(operation: ops.Operation) -> tuple[Permission, ...]:
     A DeleteObjects requires none itself, because each of its keys is authorized separately.
     """
     declaration = declaration_of(operation)
-    if isinstance(operation, ops.ListBuckets):
+    if isinstance(operation, ops.ListBuckets | ops.ListMirrorBuckets):
         return ()
     bucket = operation.bucket
     if not isinstance(operation, ops.ObjectOperation):

@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from sos.service.session import CatalogSession, SessionFactory
 
 # These concern the caller's own account, so no bucket policy or ACL applies to them.
-_ACCOUNT_OPERATIONS: Final = (ops.ListBuckets, ops.CreateBucket)
+_ACCOUNT_OPERATIONS: Final = (ops.ListBuckets, ops.ListMirrorBuckets, ops.CreateBucket)
 # The handlers of these operations apply the key's limits themselves.
 _NEED_CURRENT_KEY: Final = (*_ACCOUNT_OPERATIONS, ops.PutObjectAcl, ops.DeleteObjects)
 
@@ -124,6 +124,8 @@ class Authorizer:
 def _check_anonymous(operation: Operation | ops.PostObject, *, minio_compat: bool) -> None:
     """Reject what no policy or ACL can allow for an anonymous request."""
     if isinstance(operation, (*_ACCOUNT_OPERATIONS, ops.Transaction, ops.RenameObject)):
+        raise AccessDenied
+    if isinstance(operation, ops.MirrorOperation):  # There is no secret to seal data keys with.
         raise AccessDenied
     if isinstance(operation, ops.CreateMultipartUpload) and not minio_compat:
         raise AccessDenied(

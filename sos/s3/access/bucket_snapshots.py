@@ -5,11 +5,11 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final, NoReturn
 
 from sos.base.errors import NotAllowed
-from sos.s3.access.actions import DELETE, GET, PUT, PUT_TAGGING, Permission
+from sos.s3.access.actions import DELETE, GET, LIST, PUT, PUT_TAGGING, Permission
 from sos.s3.access.decisions import decide
-from sos.s3.access.permissions import BucketRules, may, may_list_key
+from sos.s3.access.permissions import BucketRules, is_denied, may, may_list_key
 from sos.s3.access.policy import ARN_PREFIX
-from sos.s3.access.whole_prefix import may_on_prefix
+from sos.s3.access.whole_prefix import decide_on_prefix
 from sos.s3.errors import AccessDenied
 from sos.s3.routing import operations as ops
 
@@ -36,8 +36,10 @@ def check_snapshot_operation(
     """Check that the caller could get the same result by ordinary requests. Raises: NotAllowed."""
     prefix = getattr(operation, "prefix", "")
     for action in _ON_EVERY_KEY.get(type(operation), ()):
-        if not may_on_prefix(principal, rules, action, prefix, context):
+        if not decide_on_prefix(principal, rules, action, prefix, context).is_allowed:
             _deny(f"{action} on every key that it covers")
+    if isinstance(operation, ops.MirrorOperation):
+        _check_no_read_is_denied(principal, rules, context)
     if isinstance(operation, ops.ForkBucket):
         target = ARN_PREFIX + operation.target
         if not decide(principal, "s3:createbucket", target, context).is_allowed:
@@ -51,6 +53,16 @@ def check_snapshot_operation(
     key = operation.holding if isinstance(operation, ops.ListSnapshots) else ""
     if key and not may_list_key(principal, rules, key, context):
         _deny("s3:listbucket for the key")
+
+
+def _check_no_read_is_denied(
+    principal: Principal, rules: BucketRules, context: Mapping[str, str]
+) -> None:
+    """A mirror needs no permission of S3's, but must not be a way around a Deny."""
+    on_keys = (decide_on_prefix(principal, rules, action, "", context) for action in _READ)
+    listing = Permission(LIST, rules.name)
+    if is_denied(principal, rules, listing, context) or any(d.is_explicit_deny for d in on_keys):
+        _deny("a caller whom no policy denies the listing, or any object or its tags")
 
 
 def _deny(needed: str) -> NoReturn:

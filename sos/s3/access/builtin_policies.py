@@ -21,8 +21,8 @@ _MANAGE: Final = (
 )
 
 
-def _allowing(sid: str, *names: str) -> str:
-    actions = sorted({f"s3:{name}" for name in names})
+def _allowing(sid: str, *names: str, service: str = "s3") -> str:
+    actions = sorted({f"{service}:{name}" for name in names})
     statement = {"Sid": sid, "Effect": "Allow", "Action": actions, "Resource": "*"}
     return json.dumps({"Version": "2012-10-17", "Statement": [statement]}, indent=2)
 
@@ -31,6 +31,8 @@ BUILTIN_POLICIES: Final = {
     "read-only": _allowing("ReadOnly", *_READ),
     "write-only": _allowing("WriteOnly", *_WRITE),
     "read-write": _allowing("ReadWrite", *_READ, *_WRITE, *_MANAGE),
+    # A plain name such as "mirror" could be that of a user's policy, or of a single sign-on group.
+    "SOSMirrorAccess": _allowing("Mirror", "MirrorBucket", service="sos"),
     # Configurations that were written for AWS attach these two. They also cover bucket settings.
     "AmazonS3FullAccess": _allowing("FullAccess", "*"),
     "AmazonS3ReadOnlyAccess": _allowing("ReadOnlyAccess", "Get*", "List*"),

@@ -46,6 +46,7 @@ from sos.catalog.schema.feed.changes import EndFeedLease, RenewFeedLease, SetFee
 from sos.catalog.schema.feed.webhooks import PutWebhook, RecordDelivery, RemoveWebhook
 from sos.catalog.schema.history import TrimHistory
 from sos.catalog.schema.identities import ChangeIdentities
+from sos.catalog.schema.mirror_leases import EndMirrorLeases
 from sos.catalog.schema.mirrors import MirrorCommand
 from sos.catalog.schema.replicas.drops import ClearDropped, DropReplicas
 from sos.catalog.schema.replicas.erasure import ErasureCommand
@@ -104,7 +105,7 @@ def with_token(command: Command, token: FencingToken) -> Command:
             return command
         case SetFeed() | RenewFeedLease() | EndFeedLease() | TrimFeed() | RecordDelivery():
             return command
-        case TrimHistory() | AdvanceTask() | RunSchedule():
+        case TrimHistory() | AdvanceTask() | RunSchedule() | EndMirrorLeases():
             return command
         case ImportVersion() | ReviseImported() | DeleteImported():
             raise AssertionError("no S3 request changes an import")

@@ -21,10 +21,11 @@ from sos.s3.access.policy_keys import (
     TAG_KEYS,
 )
 from sos.s3.access.policy_patterns import Pattern, Template
+from sos.s3.routing.operations import MIRROR_BUCKET
 
 S3_SCOPE: Final = "arn:aws:s3::"
 ARN_PREFIX: Final = f"{S3_SCOPE}:"
-SOS_SERVICE: Final = "sos:"  # starts the names of the actions on snapshots
+SOS_SERVICE: Final = "sos:"  # starts the names of the actions on snapshots and mirrors
 _INDEXED_ACTIONS_MAX: Final = 256
 
 
@@ -111,6 +112,8 @@ class Statement:
             return self.effect is Effect.DENY and not matching
         if self.effect is Effect.DENY:
             return bool(matching) or any(each.text == "s3:*" for each in self.actions)
+        if action == MIRROR_BUCKET:  # It reads every object and data key, so no wildcard grants it.
+            return action in matching
         return any(text.startswith(SOS_SERVICE) or not self.is_of_bucket for text in matching)
 
     def applies(self, request: PolicyRequest) -> bool:

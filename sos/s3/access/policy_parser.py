@@ -35,7 +35,7 @@ from sos.s3.access.policy_keys import KeyTypes, basic_key_type, permission_key_t
 from sos.s3.access.policy_patterns import ESCAPE, Pattern, Template, search_cost
 from sos.s3.access.policy_trust import TRUST_ACTIONS, check_trust_statement
 from sos.s3.errors import MalformedPolicy, PolicyTooLarge
-from sos.s3.routing.operations import SNAPSHOT_ACTIONS
+from sos.s3.routing.operations import SOS_ACTIONS
 
 POLICY_BYTES_MAX: Final = 20 * 1024
 # These three limits bound the time that one evaluation takes.
@@ -270,11 +270,7 @@ def _parse_statement(row: object, position: int, grammar: _Grammar) -> Statement
 
 def _check_past_is_private(statement: Statement) -> None:
     is_open = statement.principals is None or statement.is_not_principals
-    if (
-        is_open
-        and statement.effect is Effect.ALLOW
-        and any(map(statement.covers, SNAPSHOT_ACTIONS))
-    ):
+    if is_open and statement.effect is Effect.ALLOW and any(map(statement.covers, SOS_ACTIONS)):
         raise MalformedPolicy(
             message="A statement that allows sos: actions must name its principals."
         )

@@ -11,7 +11,8 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
 from sos.s3.access.actions import Permission
-from sos.s3.access.permissions import BucketRules, may
+from sos.s3.access.decisions import Decision
+from sos.s3.access.permissions import BucketRules, decide_s3
 from sos.s3.access.policy import S3_SCOPE, Effect, Policy, Resource, Statement
 from sos.s3.access.policy_keys import EXISTING_TAG_PREFIX, REQUEST_TAG_PREFIX, TAG_KEYS
 from sos.s3.access.policy_patterns import Pattern
@@ -25,10 +26,10 @@ _OBJECT_KEYS: Final = (EXISTING_TAG_PREFIX, REQUEST_TAG_PREFIX, TAG_KEYS)
 _WILDCARD: Final = re.compile(r"[*?$]")
 
 
-def may_on_prefix(
+def decide_on_prefix(
     principal: Principal, rules: BucketRules, action: str, prefix: str, context: Mapping[str, str]
-) -> bool:
-    """Whether policies allow ``action`` on any key under ``prefix``, with any tags."""
+) -> Decision:
+    """Decide whether policies allow ``action`` on any key under ``prefix``, with any tags."""
     start = f"{rules.name}/{prefix}"
 
     def resolve(policy: Policy) -> Policy:
@@ -41,7 +42,7 @@ def may_on_prefix(
         narrowing=tuple(map(resolve, principal.narrowing)),
     )
     rules = rules._replace(policy=rules.policy and resolve(rules.policy), acl="")
-    return may(worst_case, rules, Permission(action, rules.name, f"{prefix}*"), context)
+    return decide_s3(worst_case, rules, Permission(action, rules.name, f"{prefix}*"), context)
 
 
 def _resolved(statement: Statement, start: str, known: Mapping[str, str]) -> Statement | None:

@@ -29,7 +29,7 @@ from sos.service.encryption.key_requests import (
 
 if TYPE_CHECKING:
     from sos.base.clock import Clock, IdSource
-    from sos.base.key_wrapping import KeyWrapper
+    from sos.base.key_wrapping import KeyWrapper, MasterKey
     from sos.service.catalog_client import CatalogClient
 
 _MD5_BYTES: Final = 16
@@ -121,6 +121,13 @@ class DataKeys:
         if key_id is None or key_id == encryption.key_id:
             return None
         return self._wrap(key_id, self._unwrap(encryption), encryption.salt)
+
+    def seal(self, encryption: Encryption, recipient: MasterKey) -> Encryption:
+        """Wrap an SSE-S3 data key for a mirror. Raises: MasterKeyUnavailable."""
+        if encryption.mode is not EncryptionMode.SSE_S3:
+            return encryption
+        sealed = recipient.wrap(self._unwrap(encryption))
+        return encryption._replace(key_id=sealed.key_id, wrapped_key=sealed.ciphertext)
 
     def _check_level(self) -> None:
         """Refuse before the body is read. Otherwise only the leader would refuse the command."""

@@ -26,6 +26,7 @@ class Entry:
     key: str
     version: NewVersion | None  # None if the key was deleted.
     data: bytes | None = None  # The stored bytes, if they travel in the page.
+    crc64: bytes = b""  # The CRC64NVME of the stored bytes, if they are ciphertext.
 
 
 @value()

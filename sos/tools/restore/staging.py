@@ -21,6 +21,7 @@ from sos.catalog.store.environment import Environment, LmdbError, Transaction, b
 from sos.catalog.store.list_objects import rows_under
 from sos.catalog.store.row_reader import RowReader
 from sos.s3.protocol.version_ids import version_id
+from sos.service.ingest.records import parts_of as stored_parts
 from sos.tools.backup.manifest import Manifest
 
 ROW_BYTES: Final = 256  # An estimate of the space that a row takes without its body.
@@ -193,11 +194,8 @@ def _rows_reversed(transaction: Transaction, table: bytes) -> Iterator[Row]:
 
 def parts_of(rows: RowReader, record: ObjectRecord) -> list[PartRecord]:
     """Return the parts that hold a version's bytes, or nothing if it has a body of its own."""
-    if record.manifest is None:
-        return []
     with decoding_rows():
-        parts = rows.parts(record.manifest)
-        return [parts[number] for number in rows.manifest(record.manifest).numbers]
+        return stored_parts(rows, record)
 
 
 def blobs_of(rows: RowReader, record: ObjectRecord) -> list[BlobId]:

@@ -19,19 +19,17 @@ from sos.base.errors import SosError
 from sos.base.failpoints import hit
 from sos.base.limits import KIB
 from sos.catalog.schema.encryption import body_size
-from sos.catalog.schema.model import BucketRecord, ObjectRecord, PartRecord
+from sos.catalog.schema.model import BucketRecord, ObjectRecord
 from sos.catalog.store.row_reader import RowReader
 from sos.s3.access.acl import OWNER_ONLY_ACLS
 from sos.service.ingest.messages import (
     WHOLE_BYTES_MAX,
-    Ciphertext,
-    EncryptedPart,
     ListedVersion,
     NewVersion,
-    Part,
     Status,
     origin_of,
 )
+from sos.service.ingest.records import version_of
 from sos.tools.backup.body_index import BodyIndex
 from sos.tools.backup.body_reader import Unreadable, read_bodies, whole_body
 from sos.tools.backup.repository import Repository
@@ -196,25 +194,12 @@ class VersionRestore:
 
     def _new_version(self, key: _Key, record: ObjectRecord, follows: bytes | None) -> NewVersion:
         parts = parts_of(self._rows, record)
-        return NewVersion(
-            key=key.name,
-            origin=self._origin(record),
+        return replace(
+            version_of(key.name, record, parts, self._origin(record)),
             follows=follows,
-            modified_ms=record.modified_ms,
             is_null=record.is_null,
-            is_marker=record.is_marker,
-            size_bytes=record.size_bytes,
-            etag=record.etag,
-            is_etag_digest=False,  # An imported ETag may be opaque. The checksum is verified.
-            checksum=None if record.is_marker else record.checksum,
-            is_composite=record.composite,
-            parts=tuple(Part(number=part.number, size_bytes=part.size_bytes) for part in parts),
-            headers=record.headers,
-            tags=record.tags,
             acl=self._acl_of(record),
             owner=record.owner,
-            lock=record.lock,
-            ciphertext=_ciphertext(record, parts),
         )
 
     def _acl_of(self, record: ObjectRecord) -> str:
@@ -266,17 +251,6 @@ class VersionRestore:
             self._read_error = error  # An unreachable backup must not count as a damaged one.
             raise
         raise _BodyDamaged(DAMAGED)
-
-
-def _ciphertext(record: ObjectRecord, parts: Sequence[PartRecord]) -> Ciphertext | None:
-    if record.encryption is None:
-        return None
-    encrypted = []
-    for part in parts:
-        checksum = part.whole or part.sent
-        assert checksum is not None, "every part has a checksum"
-        encrypted.append(EncryptedPart(salt=part.salt, md5=part.md5, checksum=checksum))
-    return Ciphertext(encryption=record.encryption, md5=record.md5, parts=tuple(encrypted))
 
 
 def _is_small(record: ObjectRecord) -> bool:

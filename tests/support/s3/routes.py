@@ -72,7 +72,12 @@ def _snapshots(method: str, query: str, status: int = 404, code: str = "NoSuchSn
     return _bucket(method, status, code, query=tuple(parse_qsl(query, keep_blank_values=True)))
 
 
+_STRANGER, _CHANGED = "mirror=m&lineage=other", (409, "MirrorSourceChanged")
 SNAPSHOT_ROUTES = {
+    "OpenMirrorRound": _snapshots("POST", f"sos-mirror&{_STRANGER}", *_CHANGED),
+    "GetMirrorPage": _snapshots("GET", f"sos-mirror&{_STRANGER}&snapshot=1", *_CHANGED),
+    "GetMirrorBody": _snapshots("GET", f"sos-mirror-body&{_STRANGER}&snapshot=1&key=k", *_CHANGED),
+    "ReleaseMirror": _snapshots("DELETE", "sos-mirror&mirror=m", 204, ""),
     "ListSnapshots": _snapshots("GET", "sos-snapshots", 200, ""),
     "CreateSnapshot": _snapshots("PUT", "sos-snapshots&name=s&at-ms=1", 400, "TimeOutsideHistory"),
     "DeleteSnapshot": _snapshots("DELETE", "sos-snapshots&name=s"),
@@ -85,6 +90,7 @@ SNAPSHOT_ROUTES = {
 }
 ROUTES: dict[str, Route] = {
     **SNAPSHOT_ROUTES,
+    "ListMirrorBuckets": Route(method="GET", path="/", status=200, query=_of("sos-mirror")),
     "ListBuckets": Route(method="GET", path="/", status=200, reads=True),
     "CreateBucket": _bucket("PUT", 200),
     "HeadBucket": _bucket("HEAD", 200, reads=True),

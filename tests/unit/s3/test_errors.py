@@ -38,6 +38,7 @@ STATUS: dict[str, int] = {  # the status of each error code
     "TooManySnapshots": 400,
     "NoSuchTask": 404,
     "SnapshotInUse": 409,
+    "MirrorSourceChanged": 409,
     "EntityTooLarge": 400,
     "EntityTooSmall": 400,
     "IllegalLocationConstraintException": 400,

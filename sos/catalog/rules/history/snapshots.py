@@ -6,10 +6,10 @@ from dataclasses import replace
 
 from sos.catalog.rules.bucket import authorized_bucket
 from sos.catalog.rules.history.reads import find_snapshot, number_at, snapshots_of
-from sos.catalog.rules.history.trimming import queue_trim
+from sos.catalog.rules.history.trimming import queue_trim, snapshot_removal
 from sos.catalog.rules.registry import rule_for
 from sos.catalog.rules.task_state import pinned_snapshots
-from sos.catalog.rules.view import CatalogView, Decision, DeleteRow, PutBucket, PutRow, Write
+from sos.catalog.rules.view import CatalogView, Decision, PutBucket, PutRow, Write
 from sos.catalog.schema.commands import Position
 from sos.catalog.schema.history import (
     SNAPSHOTS_MAX,
@@ -119,11 +119,7 @@ def remove_snapshot(
         newest = 0 if row is None else SNAPSHOT_ORDER.decode(*row).number
     # A later before-image that this snapshot shows is also shown by the following one.
     end = position.number if following is None else following.number
-    writes: list[Write] = [
-        DeleteRow(SNAPSHOTS, snapshot.alias),
-        DeleteRow(SNAPSHOT_ORDER, place),
-        queue_trim(view, bucket_id, snapshot.number, end),
-    ]
+    writes = snapshot_removal(view, bucket_id, snapshot, end)
     history = history._replace(snapshot_count=history.snapshot_count - 1, newest=newest)
     return replace(bucket, history=history), writes
 

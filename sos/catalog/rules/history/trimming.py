@@ -22,6 +22,7 @@ from sos.catalog.rules.view import (
 from sos.catalog.schema.commands import Position
 from sos.catalog.schema.history import (
     TRIM_ROWS_MAX,
+    BucketSnapshot,
     HistoryOwner,
     ImageSpan,
     TimeMark,
@@ -31,6 +32,8 @@ from sos.catalog.schema.history import (
 from sos.catalog.schema.history_tables import (
     HISTORIES,
     IMAGES,
+    SNAPSHOT_ORDER,
+    SNAPSHOTS,
     TIME_MARKS,
     TRIM_RANGES,
     key_digest,
@@ -47,6 +50,17 @@ def queue_trim(view: CatalogView, bucket_id: int, start: int, end: int) -> Write
     if (queued := view.get(TRIM_RANGES, (bucket_id, start))) is not None:
         end = max(end, queued.end)
     return PutRow(TRIM_RANGES, (bucket_id, start), TrimRange(start, end))
+
+
+def snapshot_removal(
+    view: CatalogView, bucket_id: int, snapshot: BucketSnapshot, end: int
+) -> list[Write]:
+    """Return the writes that delete a snapshot's rows, and queue its before-images to ``end``."""
+    return [
+        DeleteRow(SNAPSHOTS, snapshot.alias),
+        DeleteRow(SNAPSHOT_ORDER, (bucket_id, snapshot.number, snapshot.name)),
+        queue_trim(view, bucket_id, snapshot.number, end),
+    ]
 
 
 def needs_trim(view: CatalogView, owner: HistoryOwner, now_ms: int) -> bool:

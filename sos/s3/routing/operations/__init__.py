@@ -14,6 +14,8 @@ from sos.s3.routing.operations.common import *  # noqa: F403
 from sos.s3.routing.operations.common import BucketOperation
 from sos.s3.routing.operations.listing import *  # noqa: F403
 from sos.s3.routing.operations.listing import ListBuckets
+from sos.s3.routing.operations.mirror import *  # noqa: F403
+from sos.s3.routing.operations.mirror import ListMirrorBuckets
 from sos.s3.routing.operations.multipart import *  # noqa: F403
 from sos.s3.routing.operations.object import *  # noqa: F403
 from sos.s3.routing.operations.object_lock import *  # noqa: F403
@@ -21,4 +23,4 @@ from sos.s3.routing.operations.tagging import *  # noqa: F403
 from sos.s3.routing.operations.tigris import *  # noqa: F403
 from sos.s3.routing.operations.transaction import *  # noqa: F403
 
-Operation = ListBuckets | BucketOperation
+Operation = ListBuckets | ListMirrorBuckets | BucketOperation

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import re
-from typing import TYPE_CHECKING, Any, Final
+from collections.abc import Callable
+from functools import partial
+from typing import Any, Final
 
 from sos.base.bucket_names import is_bucket_name
 from sos.base.limits import KEY_BYTES_MAX, LIST_KEYS_MAX
@@ -14,9 +16,6 @@ from sos.s3.errors import InvalidArgument, InvalidBucketName, InvalidRequest
 from sos.s3.protocol.body_plan import BodyPlan, has_body
 from sos.s3.routing.declaration import Declaration, KeyLevel, KeyScope, Request, Resource, declare
 from sos.s3.routing.operations.common import BucketOperation
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
 
 READ_SNAPSHOT: Final = "sos:readsnapshot"
 _CREATE: Final = "sos:createsnapshot"
@@ -102,7 +101,7 @@ def parse_snapshot_name(argument: str, text: str) -> str:
     return text
 
 
-def _key(argument: str, text: str) -> str:
+def parse_key_argument(argument: str, text: str) -> str:
     if len(text.encode()) > KEY_BYTES_MAX:
         raise InvalidArgument(argument, message=f"{argument} exceeds {KEY_BYTES_MAX} bytes.")
     return text
@@ -114,7 +113,7 @@ def _bucket(argument: str, text: str) -> str:
     return text
 
 
-def _number(least: int = 0, most: int = _NUMBER_MAX) -> Callable[[str, str], int]:
+def number_parser(least: int = 0, most: int = _NUMBER_MAX) -> Callable[[str, str], int]:
     def parse(argument: str, text: str) -> int:
         if not _NUMBER.fullmatch(text) or not least <= int(text) <= most:
             message = f"{argument} must be an integer between {least} and {most}."
@@ -125,26 +124,29 @@ def _number(least: int = 0, most: int = _NUMBER_MAX) -> Callable[[str, str], int
 
 
 # For each query parameter: the field of the operation, and its parser.
-_ARGUMENTS: Final[dict[str, tuple[str, Callable[[str, str], Any]]]] = {
-    "after": ("after", _key),
-    "ago-s": ("ago_s", _number()),
-    "at-ms": ("at_ms", _number()),
-    "every-s": ("every_s", _number(most=EVERY_MAX_S)),
+Arguments = dict[str, tuple[str, Callable[[str, str], Any]]]
+_ARGUMENTS: Final[Arguments] = {
+    "after": ("after", parse_key_argument),
+    "ago-s": ("ago_s", number_parser()),
+    "at-ms": ("at_ms", number_parser()),
+    "every-s": ("every_s", number_parser(most=EVERY_MAX_S)),
     "from": ("old", parse_snapshot_name),
-    "id": ("task_id", _number()),
-    "keep": ("keep", _number(most=SCHEDULE_KEEP_MAX)),
-    "keep-s": ("keep_s", _number(most=_KEEP_S_MAX)),
-    "key": ("holding", _key),
-    "limit": ("limit", _number(1, LIST_KEYS_MAX)),
+    "id": ("task_id", number_parser()),
+    "keep": ("keep", number_parser(most=SCHEDULE_KEEP_MAX)),
+    "keep-s": ("keep_s", number_parser(most=_KEEP_S_MAX)),
+    "key": ("holding", parse_key_argument),
+    "limit": ("limit", number_parser(1, LIST_KEYS_MAX)),
     "name": ("name", parse_snapshot_name),
-    "prefix": ("prefix", _key),
+    "prefix": ("prefix", parse_key_argument),
     "snapshot": ("snapshot", parse_snapshot_name),
     "target": ("target", _bucket),
     "to": ("new", parse_snapshot_name),
 }
 
 
-def _declare(operation: type[SnapshotOperation], route: str, *actions: str) -> None:
+def declare_route(
+    arguments: Arguments, operation: type[SnapshotOperation], route: str, *actions: str, task: str
+) -> None:
     """Declare ``METHOD SELECTOR ARGUMENT...``, where the optional arguments are in brackets."""
     method, selector, *words = route.split()
     parameters = tuple(word.strip("[]") for word in words)
@@ -157,7 +159,7 @@ def _declare(operation: type[SnapshotOperation], route: str, *actions: str) -> N
         fields: dict[str, Any] = {"selector": selector}
         for name, text in request.query:
             if name in parameters:
-                field, parser = _ARGUMENTS[name]
+                field, parser = arguments[name]
                 if field in fields:
                     raise InvalidArgument(name, text, message=f"{name} is repeated.")
                 fields[field] = parser(name, text)
@@ -180,13 +182,14 @@ def _declare(operation: type[SnapshotOperation], route: str, *actions: str) -> N
             actions=actions,
             key_level=KeyLevel.ADMIN,
             key_scope=KeyScope.BUCKET,
-            admin_task="use snapshots",
+            admin_task=task,
         )
     )
 
 
 # ``sos.s3.access.bucket_snapshots`` adds the permissions on objects.
 _LIST: Final = "s3:listbucket"
+_declare = partial(declare_route, _ARGUMENTS, task="use snapshots")
 _declare(ListSnapshots, "GET sos-snapshots [key] [after] [limit]", READ_SNAPSHOT)
 _declare(CreateSnapshot, "PUT sos-snapshots name [at-ms] [ago-s]", _CREATE)
 _declare(DeleteSnapshot, "DELETE sos-snapshots name", _DELETE)

@@ -23,6 +23,7 @@ KEY = AccessKeyRecord(
 # confined to keys under a prefix.
 REQUESTS: dict[type, tuple[str, str, dict[str, str], bool, bool]] = {
     ops.ListBuckets: ("GET", "/", {}, True, False),
+    ops.ListMirrorBuckets: ("GET", "/?sos-mirror", {}, False, False),
     ops.CreateBucket: ("PUT", "/buk", {}, False, False),
     ops.HeadBucket: ("HEAD", "/buk", {}, True, False),
     ops.DeleteBucket: ("DELETE", "/buk", {}, False, False),
@@ -97,7 +98,8 @@ REQUESTS |= {
 }
 # The handlers of these operations check each of their keys.
 KEY_BY_KEY = (ops.DeleteObjects, ops.Transaction, ops.RenameObject)
-HARMLESS = (ops.ListBuckets, ops.HeadBucket, ops.GetBucketLocation, ops.GetBucketVersioning)
+LISTS = (ops.ListBuckets, ops.ListMirrorBuckets)  # Their handlers check each bucket.
+HARMLESS = (*LISTS, ops.HeadBucket, ops.GetBucketLocation, ops.GetBucketVersioning)
 
 
 def allows(key, operation):
@@ -129,7 +131,7 @@ def test_each_operation_for_each_kind_of_key(kind: type) -> None:
         reads or changes_objects or kind is ops.CreateBucket
     )
     assert allows(here, operation)
-    assert allows(there, operation) is (kind is ops.ListBuckets)
+    assert allows(there, operation) is (kind in LISTS)
     assert allows(below, operation) is (of_object or kind in HARMLESS)
     assert allows(beside, operation) is (kind in HARMLESS or kind in KEY_BY_KEY)
     assert allows(replace(here, read_only=True, prefixes=("in/",)), operation) is (

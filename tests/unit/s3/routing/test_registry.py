@@ -58,7 +58,7 @@ def test_operation_without_a_handler_is_found_at_start():
 
 def test_only_get_and_head_are_open_to_read_only_keys():
     for each in DECLARATIONS:
-        is_of_past = issubclass(each.operation, ops.SnapshotOperation)
+        is_of_past = issubclass(each.operation, ops.SnapshotOperation | ops.ListMirrorBuckets)
         is_open = each.method in ("GET", "HEAD") and not is_of_past
         assert (each.key_level is KeyLevel.READ) == is_open, each.label
 

@@ -1,0 +1,53 @@
+"""Finds the snapshots that mirrors hold of their source bucket. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from sos.catalog.rules.task_state import pinned_snapshots
+from sos.catalog.rules.view import CatalogView
+from sos.catalog.schema.history import BucketSnapshot
+from sos.catalog.schema.history_tables import MIRROR_LEASES, SNAPSHOT_ORDER
+from sos.catalog.schema.mirror_leases import SNAPSHOT_OWNER, MirrorLease, MirrorLeases
+from sos.catalog.schema.model import BucketRecord
+
+
+def snapshot_name(number: int) -> str:
+    return f"mirror-{number}"
+
+
+def leases_of(view: CatalogView, bucket: BucketRecord) -> MirrorLeases:
+    return view.get(MIRROR_LEASES, bucket.bucket_id) or MirrorLeases()
+
+
+def leased(
+    view: CatalogView, bucket: BucketRecord, leases: Iterable[MirrorLease]
+) -> list[BucketSnapshot]:
+    """Return the snapshots of ``leases``, except those that a user has deleted."""
+    numbers = (number for lease in leases for number in lease.snapshots)
+    found = (view.get(SNAPSHOT_ORDER, (bucket.bucket_id, n, snapshot_name(n))) for n in numbers)
+    return [one for one in found if one is not None and one.owner == SNAPSHOT_OWNER]
+
+
+def removable(
+    view: CatalogView, bucket: BucketRecord, leases: Iterable[MirrorLease]
+) -> list[BucketSnapshot]:
+    """Return the snapshots of ``leases`` that no rollback or fork is reading."""
+    found = leased(view, bucket, leases)
+    return [one for one in found if one.name not in pinned_snapshots(view, bucket)]
+
+
+def expired_snapshots(view: CatalogView, name: str, now_ms: int) -> list[BucketSnapshot]:
+    """Return the snapshots that ``EndMirrorLeases`` would delete from the bucket ``name``."""
+    if (bucket := view.bucket(name)) is None:
+        return []
+    leases = leases_of(view, bucket).leases
+    expired = (one for one in leases if one.renewed_ms + one.lease_s * 1000 <= now_ms)
+    return removable(view, bucket, expired)
+
+
+def has_own_history(view: CatalogView, bucket: BucketRecord) -> bool:
+    """Return whether history prevents the bucket's deletion. The snapshots of mirrors do not."""
+    count = 0 if bucket.history is None else bucket.history.snapshot_count
+    leases = leases_of(view, bucket).leases
+    return bucket.window is not None or count > len(removable(view, bucket, leases))

@@ -1,0 +1,116 @@
+"""The rules that take and delete the snapshots of mirrors on their source. Pure."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import Final
+
+from sos.catalog.rules.bucket import authorized_bucket
+from sos.catalog.rules.history.leased_snapshots import (
+    expired_snapshots,
+    leased,
+    leases_of,
+    removable,
+    snapshot_name,
+)
+from sos.catalog.rules.history.reads import snapshots_of
+from sos.catalog.rules.history.snapshots import add_snapshot, remove_snapshot
+from sos.catalog.rules.registry import rule_for
+from sos.catalog.rules.view import CatalogView, Decision, PutBucket, PutRow, Write
+from sos.catalog.schema.commands import Position
+from sos.catalog.schema.history import BucketSnapshot
+from sos.catalog.schema.history_tables import MIRROR_LEASES
+from sos.catalog.schema.mirror_leases import (
+    LEASES_MAX,
+    SNAPSHOT_OWNER,
+    EndMirrorLeases,
+    MirrorLeases,
+    SetMirrorLease,
+)
+from sos.catalog.schema.model import BucketRecord
+from sos.catalog.schema.results import Done, Rejection
+from sos.catalog.schema.signers import shown_key
+
+# A new snapshot leaves this many others, so that one late request cannot end the running round.
+_KEPT: Final = 2
+
+
+@rule_for(SetMirrorLease)
+def decide_set_lease(view: CatalogView, command: SetMirrorLease, position: Position) -> Decision:
+    """Change the caller's own lease. No other snapshot can be named."""
+    bucket = authorized_bucket(view, command)
+    if isinstance(bucket, Rejection):
+        return Decision(bucket)
+    row = leases_of(view, bucket)
+    if not row.may_continue(command.mirror, command.base):
+        return Decision(Rejection.NO_SUCH_SNAPSHOT)
+    lease = row.find(command.mirror, command.holder)
+    if not lease.snapshots and not command.takes_snapshot:
+        return Decision(Done(existed=False))
+    others = [one for one in row.leases if one != lease]
+    if len(others) >= LEASES_MAX:
+        ended = next((one for one in others if not leased(view, bucket, [one])), None)
+        if ended is None:
+            return Decision(Rejection.SNAPSHOTS_TOO_MANY)
+        others.remove(ended)
+        row = row._replace(forgotten=max(row.forgotten, ended.newest))
+    held = [one.number for one in leased(view, bucket, [lease])]
+    kept = [number for number in held if number >= command.base and command.lease_s]
+    writes: list[Write] = []
+    if command.takes_snapshot:
+        added = add_snapshot(view, bucket, _new_snapshot(command, position.number))
+        if isinstance(added, Rejection):
+            return Decision(added)
+        bucket, writes = added
+        kept = sorted(kept, key=lambda number: number == command.base)[-_KEPT:]
+        lease = lease._replace(newest=position.number, snapshots=(*held, position.number))
+    lease = lease._replace(renewed_ms=command.now_ms, lease_s=command.lease_s)
+    surplus = [one for one in removable(view, bucket, [lease]) if one.number not in kept]
+    row = row._replace(leases=(*others, lease))
+    return Decision(Done(), writes + _store_without(view, bucket, row, surplus, position))
+
+
+def _new_snapshot(command: SetMirrorLease, number: int) -> BucketSnapshot:
+    return BucketSnapshot(
+        bucket=command.bucket,
+        name=snapshot_name(number),
+        number=number,
+        time_ms=command.now_ms,
+        created_ms=command.now_ms,
+        creator=shown_key(command.access_key),
+        owner=SNAPSHOT_OWNER,
+    )
+
+
+@rule_for(EndMirrorLeases)
+def decide_end_leases(view: CatalogView, command: EndMirrorLeases, position: Position) -> Decision:
+    """The result says whether there was anything to do."""
+    bucket = view.bucket(command.bucket)
+    ending = expired_snapshots(view, command.bucket, command.now_ms)
+    if bucket is None or not (ending or command.revokes):
+        return Decision(Done(existed=False))
+    row = leases_of(view, bucket)
+    if command.revokes:
+        ending, row = removable(view, bucket, row.leases), MirrorLeases(revoked=position.number)
+    return Decision(Done(), _store_without(view, bucket, row, ending, position))
+
+
+def _store_without(
+    view: CatalogView,
+    bucket: BucketRecord,
+    row: MirrorLeases,
+    snapshots: list[BucketSnapshot],
+    position: Position,
+) -> list[Write]:
+    """Return the writes that delete ``snapshots``, and store the bucket and its leases."""
+    writes: list[Write] = []
+    for snapshot in snapshots:
+        bucket, removal = remove_snapshot(view, bucket, snapshot, position)
+        writes += removal
+    gone = {one.number for one in snapshots}
+    if bucket.history is not None and bucket.history.newest in gone:  # No removal saw the others.
+        left = (one.number for one in snapshots_of(view, bucket.bucket_id) if one not in snapshots)
+        bucket = replace(bucket, history=bucket.history._replace(newest=max(left, default=0)))
+    leases = (one._replace(snapshots=tuple(sorted({*one.snapshots} - gone))) for one in row.leases)
+    row = row._replace(leases=tuple(leases))
+    return [*writes, PutBucket(bucket), PutRow(MIRROR_LEASES, bucket.bucket_id, row)]

@@ -1,0 +1,119 @@
+"""Serves the mirror API. No other S3 operation returns ciphertext or a data key."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final, TypeVar
+
+from sos.catalog.schema.mirror_leases import LEASES_MAX
+from sos.catalog.schema.results import Rejection
+from sos.s3.documents.bucket_snapshots import parse_diff_cursor
+from sos.s3.errors import InvalidArgument, MirrorSourceChanged, TooManySnapshots
+from sos.s3.exchange import Response
+from sos.s3.handlers.common import handles, rejected
+from sos.s3.routing import operations as ops
+from sos.service.bucket_snapshots import BucketCall
+from sos.service.ingest.messages import encode
+from sos.service.mirror.messages import CONTENT_TYPE, Buckets
+from sos.service.mirror.pages import PageQuery
+from sos.service.mirror.source import MirrorSource, SourceChanged, cluster_name
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable
+
+    from sos.base.clock import Clock
+    from sos.catalog.store.views import View
+    from sos.s3.exchange import Exchange
+    from sos.s3.handlers.common import BucketChecker
+    from sos.service.services import Services
+
+T = TypeVar("T")
+_HEADERS: Final = (("Content-Type", CONTENT_TYPE), ("Cache-Control", "no-store"))
+
+
+class MirrorHandlers:
+    """The operations of docs/reference/mirror-api.md."""
+
+    def __init__(self, services: Services, checker: BucketChecker, clock: Clock) -> None:
+        self._services = services
+        self._checker = checker
+        self._clock = clock
+
+    @handles(ops.ListMirrorBuckets)
+    async def list_buckets(self, exchange: Exchange, operation: ops.ListMirrorBuckets) -> Response:
+        def query(view: View) -> Buckets:
+            names = exchange.account_authorization.mirrorable(view, exchange.session.lookups)
+            return Buckets(cluster=cluster_name(view), names=names)
+
+        return _message(await exchange.session.read(query))
+
+    @handles(ops.OpenMirrorRound)
+    async def open_round(self, exchange: Exchange, operation: ops.OpenMirrorRound) -> Response:
+        source = await self._source(exchange, operation)
+        opened = await _accepted(source.open_round(operation.lease_s), exchange)
+        if operation.wait_s and opened.snapshot == operation.base:
+            await source.wait_for_change(operation.wait_s, exchange.client.start_waiting())
+            exchange.authorization.renew_time()
+            opened = await _accepted(source.open_round(operation.lease_s), exchange)
+        return _message(opened)
+
+    @handles(ops.GetMirrorPage)
+    async def get_page(self, exchange: Exchange, operation: ops.GetMirrorPage) -> Response:
+        snapshot, base = operation.snapshot, operation.base
+        if base > snapshot:
+            raise InvalidArgument("base", message="base must not be later than snapshot.")
+        cursor = parse_diff_cursor(operation.cursor).hex() if base else operation.cursor
+        query = PageQuery(snapshot, base, cursor, operation.limit, bool(operation.bodies))
+        source = await self._source(exchange, operation)
+        return _message(await _accepted(source.page(query), exchange))
+
+    @handles(ops.GetMirrorBody)
+    async def get_body(self, exchange: Exchange, operation: ops.GetMirrorBody) -> Response:
+        source, key = await self._source(exchange, operation), operation.object_key
+        whole = await _accepted(source.body(operation.snapshot, key), exchange, key)
+        segments, skipped = [], operation.start
+        for segment in whole:
+            if skipped < segment.stop:
+                segments.append(segment._replace(start=max(skipped, 0)))
+            skipped -= segment.stop
+        if skipped > 0:
+            raise InvalidArgument("start", message="start exceeds the size of the body.")
+        stream = await self._services.reader.open_segments([one for one in segments if one.stop])
+        return Response(headers=_HEADERS, stream=stream, content_length=-skipped)
+
+    @handles(ops.ReleaseMirror)
+    async def release(self, exchange: Exchange, operation: ops.ReleaseMirror) -> Response:
+        source = await self._source(exchange, operation)
+        await _accepted(source.set_lease(0), exchange)
+        return Response(status=204)
+
+    async def _source(self, exchange: Exchange, operation: ops.MirrorOperation) -> MirrorSource:
+        if operation.base and not operation.lineage:
+            raise InvalidArgument("lineage", message="base needs the argument lineage.")
+        await self._checker.check_access(exchange, operation)
+        return MirrorSource(
+            call=BucketCall(exchange.session, exchange.access_key, operation.bucket, None),
+            mirror=operation.mirror,
+            lineage=operation.lineage,
+            base=operation.base,
+            secret_key=exchange.caller.secret_key,
+            keys=self._services.keys,
+            clock=self._clock,
+        )
+
+
+async def _accepted(running: Awaitable[T | Rejection], exchange: Exchange, key: str = "") -> T:
+    try:
+        result = await running
+    except SourceChanged as error:
+        raise MirrorSourceChanged(message=str(error)) from error
+    if result is Rejection.SNAPSHOTS_TOO_MANY:
+        raise TooManySnapshots(
+            message=f"The source bucket has {LEASES_MAX} mirrors, or no room for another snapshot."
+        )
+    if isinstance(result, Rejection):
+        raise rejected(result, exchange, exchange.target.bucket, key)
+    return result
+
+
+def _message(message: object) -> Response:
+    return Response(headers=_HEADERS, body=encode(message))

@@ -1,0 +1,98 @@
+"""The operations by which a mirror reads its source. See docs/reference/mirror-api.md. Pure."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from sos.base.limits import LIST_KEYS_MAX
+from sos.base.values import value
+from sos.catalog.schema.mirror_leases import LEASE_S_MAX
+from sos.s3.routing.declaration import Declaration, KeyLevel, KeyScope, Resource, declare
+from sos.s3.routing.operations.bucket_snapshots import (
+    SNAPSHOT_ACTIONS,
+    Arguments,
+    SnapshotOperation,
+    declare_route,
+    number_parser,
+    parse_key_argument,
+    parse_snapshot_name,
+)
+from sos.service.mirror.messages import WAIT_S_MAX
+
+MIRROR_BUCKET: Final = "sos:mirrorbucket"
+SOS_ACTIONS: Final = (*SNAPSHOT_ACTIONS, MIRROR_BUCKET)
+
+
+@value()
+class ListMirrorBuckets:
+    """The handler authorizes each bucket."""
+
+
+@value()
+class MirrorOperation(SnapshotOperation):
+    mirror: str = ""
+    lineage: str = ""
+    base: int = 0
+
+
+@value()
+class OpenMirrorRound(MirrorOperation):
+    wait_s: int = 0
+    lease_s: int = LEASE_S_MAX
+
+
+@value()
+class GetMirrorPage(MirrorOperation):
+    snapshot: int
+    cursor: str = ""
+    limit: int = LIST_KEYS_MAX
+    bodies: int = 1
+
+
+@value()
+class GetMirrorBody(MirrorOperation):
+    snapshot: int
+    object_key: str
+    start: int = 0
+
+
+@value()
+class ReleaseMirror(MirrorOperation): ...
+
+
+_ARGUMENTS: Final[Arguments] = {
+    "base": ("base", number_parser()),
+    "bodies": ("bodies", number_parser(most=1)),
+    "cursor": ("cursor", parse_key_argument),
+    "key": ("object_key", parse_key_argument),
+    "lease-s": ("lease_s", number_parser(1, LEASE_S_MAX)),
+    "limit": ("limit", number_parser(1, LIST_KEYS_MAX)),
+    "lineage": ("lineage", parse_key_argument),
+    "mirror": ("mirror", parse_snapshot_name),
+    "snapshot": ("snapshot", number_parser(1)),
+    "start": ("start", number_parser()),
+    "wait-s": ("wait_s", number_parser(most=WAIT_S_MAX)),
+}
+
+
+def _declare(operation: type[MirrorOperation], route: str) -> None:
+    declare_route(_ARGUMENTS, operation, route, MIRROR_BUCKET, task="mirror a bucket")
+
+
+_declare(OpenMirrorRound, "POST sos-mirror mirror [lineage] [base] [wait-s] [lease-s]")
+_declare(GetMirrorPage, "GET sos-mirror mirror lineage snapshot [base] [cursor] [limit] [bodies]")
+_declare(GetMirrorBody, "GET sos-mirror-body mirror lineage snapshot key [start]")
+_declare(ReleaseMirror, "DELETE sos-mirror mirror")
+declare(
+    Declaration(
+        operation=ListMirrorBuckets,
+        method="GET",
+        resource=Resource.SERVICE,
+        when=lambda head: "sos-mirror" in head.params,
+        parse=lambda _: ListMirrorBuckets(),
+        actions=(),
+        key_level=KeyLevel.ADMIN,
+        key_scope=KeyScope.ACCOUNT,
+        admin_task="mirror a bucket",
+    )
+)

@@ -1,0 +1,101 @@
+"""Reads the pages that a source sends to a mirror: a snapshot's objects, or its differences."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import replace
+from typing import Final, NamedTuple
+
+from sos.base.checksum import combine_crc64nvme, crc64nvme
+from sos.base.limits import LIST_KEYS_MAX, MIB
+from sos.catalog.rules.history.reads import spans_after
+from sos.catalog.schema.model import Encryption, ObjectRecord, PartRecord
+from sos.catalog.store.views import View
+from sos.service.ingest.messages import encode, origin_of
+from sos.service.ingest.records import parts_of, version_of
+from sos.service.mirror.messages import Entry, Page
+from sos.service.parts import stored_segment
+
+_PAGE_BYTES: Final = 4 * MIB  # The entry that reaches this size is the last.
+
+
+class PageQuery(NamedTuple):
+    """The differences from ``base`` to ``snapshot``. Without a base, all objects in key order."""
+
+    snapshot: int
+    base: int = 0
+    cursor: str = ""
+    limit: int = LIST_KEYS_MAX  # Counts the rows that are examined.
+    has_bodies: bool = True
+
+
+class PageReader:
+    """Reads one page. ``seal`` wraps a data key for the caller."""
+
+    def __init__(
+        self, view: View, bucket_id: int, query: PageQuery, seal: Callable[[Encryption], Encryption]
+    ) -> None:
+        self._view = view
+        self._bucket_id = bucket_id
+        self._query = query
+        self._seal = seal
+        self._cluster_id = view.formation().cluster_id
+
+    def read(self) -> Page:
+        rows = self._differences() if self._query.base else self._objects()
+        entries, size_bytes = [], 0
+        for count, (cursor, entry) in enumerate(rows, start=1):
+            if entry is not None:
+                entries.append(entry)
+                size_bytes += len(encode(entry))
+            if count >= self._query.limit or size_bytes >= _PAGE_BYTES:
+                return Page(entries=tuple(entries), cursor=cursor)
+        return Page(entries=tuple(entries), cursor=None)
+
+    def _objects(self) -> Iterator[tuple[str, Entry | None]]:
+        number, after = self._query.snapshot, self._query.cursor
+        for key, record in self._view.objects_at(self._bucket_id, number, after=after):
+            yield key, None if record is None else self._entry(key, record)
+
+    def _differences(self) -> Iterator[tuple[str, Entry | None]]:
+        """Unlike in a user's diff, a new time or lock is a difference."""
+        view, bucket_id, query = self._view, self._bucket_id, self._query
+        for cursor, span in spans_after(view, bucket_id, query.base, bytes.fromhex(query.cursor)):
+            if span.until > query.snapshot:
+                return
+            entry = None
+            if span.since <= query.base:
+                if record := view.object_at(bucket_id, span.key, query.snapshot):
+                    entry = self._entry(span.key, record)
+                elif view.object_at(bucket_id, span.key, query.base):
+                    entry = Entry(key=span.key, version=None)
+            yield cursor.hex(), entry
+
+    def _entry(self, key: str, record: ObjectRecord) -> Entry:
+        parts, salt, crc64 = parts_of(self._view, record), b"", b""
+        if record.encryption is not None:
+            salt = record.encryption.salt
+            crc64 = self._crc64(parts or [record])
+            record = replace(record, encryption=self._seal(record.encryption))
+        origin = origin_of(self._cluster_id, record.manifest or record.blob or b"", salt)
+        version = version_of(key, record, parts, origin)
+        return Entry(key=key, version=version, data=self._data(key, record), crc64=crc64)
+
+    def _data(self, key: str, record: ObjectRecord) -> bytes | None:
+        if record.manifest is not None or not self._query.has_bodies:
+            return None
+        if self._query.base and record.blob is not None:
+            old = self._view.object_at(self._bucket_id, key, self._query.base)
+            if old is not None and old.blob == record.blob:
+                return None
+        return stored_segment(self._view, record).data
+
+    def _crc64(self, owners: Sequence[ObjectRecord | PartRecord]) -> bytes:
+        total = 0
+        for owner in owners:
+            body = stored_segment(self._view, owner)
+            if body.blob is None:
+                total = crc64nvme(body.data or b"", total)
+            else:
+                total = combine_crc64nvme(total, int.from_bytes(body.blob.crc64), body.size_bytes)
+        return total.to_bytes(8)

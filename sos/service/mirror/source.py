@@ -1,0 +1,190 @@
+"""Serves one request of a mirror on its source. See docs/reference/mirror-api.md."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import suppress
+from dataclasses import dataclass, field
+from functools import partial
+from typing import TYPE_CHECKING, Final, TypeVar
+
+from sos.base.errors import OutcomeUnknown, SosError, Unavailable
+from sos.catalog.rules.history.leased_snapshots import leased, leases_of
+from sos.catalog.rules.history.reads import spans_after
+from sos.catalog.schema.mirror_leases import MirrorLease, SetMirrorLease
+from sos.catalog.schema.results import Rejection
+from sos.service.ingest.messages import origin_of
+from sos.service.ingest.records import parts_of, settings_of
+from sos.service.mirror.messages import Page, Round, sealing_key
+from sos.service.mirror.pages import PageQuery, PageReader
+from sos.service.parts import Segment, stored_segment
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from sos.base.clock import Clock
+    from sos.catalog.schema.model import BucketRecord
+    from sos.catalog.store.views import View
+    from sos.service.bucket_snapshots import BucketCall
+    from sos.service.encryption.keys import DataKeys
+
+T = TypeVar("T")
+_POLL_S: Final = 0.1
+_RENEWALS: Final = 24  # A lease is renewed at most this often within its duration.
+
+
+class SourceChanged(SosError):
+    """The bucket does not continue the state that the mirror has copied."""
+
+
+def cluster_name(view: View) -> str:
+    """Return a name for the cluster that does not reveal its id."""
+    return origin_of("mirror", view.formation().cluster_id).hex()
+
+
+def lineage_of(view: View, bucket: BucketRecord) -> str:
+    return f"{cluster_name(view)}-{view.member_list().epoch}-{bucket.bucket_id}"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class MirrorSource:
+    """Each read is authorized, and checks the lineage. Raises: SourceChanged, NotAllowed."""
+
+    call: BucketCall
+    mirror: str
+    lineage: str  # Empty before the first round.
+    base: int
+    secret_key: str = field(repr=False)
+    keys: DataKeys
+    clock: Clock
+
+    async def open_round(self, lease_s: int) -> Round | Rejection:
+        """Return the base if it is current, and otherwise a new snapshot."""
+        describe = partial(self._round, self.clock.wall_ms())
+        found = await self._read(
+            lambda view, bucket: None if self._has_changed(view) else describe(view, bucket)
+        )
+        if found is None:
+            refusal = await self.set_lease(lease_s, takes_snapshot=True)
+            return refusal or await self._read(partial(describe, is_new=True))
+        if isinstance(found, Round):
+            await self._renew(lease_s, oldest=self.base)
+        return found
+
+    async def wait_for_change(self, wait_s: int, interrupt: asyncio.Future[None]) -> None:
+        deadline_s = self.clock.monotonic() + wait_s
+        while not interrupt.done() and self.clock.monotonic() < deadline_s:
+            if self.call.session.peek(self._has_changed):
+                return
+            await asyncio.wait([interrupt], timeout=_POLL_S)
+
+    async def page(self, query: PageQuery) -> Page | Rejection:
+        return await self._read_snapshot(query.snapshot, partial(self._page, query))
+
+    async def body(self, snapshot: int, key: str) -> list[Segment] | Rejection:
+        """Locate the stored bytes of an object."""
+
+        def query(view: View, bucket: BucketRecord) -> list[Segment] | Rejection:
+            record = view.object_at(bucket.bucket_id, key, snapshot)
+            if record is None:
+                return Rejection.NO_SUCH_KEY
+            segments = [stored_segment(view, one) for one in parts_of(view, record)]
+            return segments or [stored_segment(view, record)]
+
+        return await self._read_snapshot(snapshot, query)
+
+    async def set_lease(self, lease_s: int, *, takes_snapshot: bool = False) -> Rejection | None:
+        command = SetMirrorLease(
+            access_key=self.call.access_key,
+            bucket=self.call.bucket,
+            mirror=self.mirror,
+            holder=self.call.access_key,
+            now_ms=self.clock.wall_ms(),
+            lease_s=lease_s,
+            base=self.base,
+            takes_snapshot=takes_snapshot,
+        )
+        result = await self.call.session.propose(command)
+        return result if isinstance(result, Rejection) else None
+
+    async def _renew(self, lease_s: int = 0, oldest: int = 0) -> None:
+        """Renew the lease if that is due, or if it holds a snapshot before ``oldest``."""
+        lease = self.call.session.peek(self._lease)
+        if lease is None or not lease.snapshots:
+            return
+        lease_s = lease_s or lease.lease_s
+        is_due = abs(self.clock.wall_ms() - lease.renewed_ms) * _RENEWALS > lease_s * 1000
+        if is_due or lease_s != lease.lease_s or lease.snapshots[0] < oldest:
+            with suppress(Unavailable, OutcomeUnknown):  # The next request tries again.
+                await self.set_lease(lease_s)
+
+    async def _read(self, query: Callable[[View, BucketRecord], T]) -> T | Rejection:
+        def checked(view: View, bucket: BucketRecord) -> T:
+            self._check_lineage(view, bucket)
+            return query(view, bucket)
+
+        return await self.call.read(checked)
+
+    async def _read_snapshot(
+        self, snapshot: int, query: Callable[[View, BucketRecord], T | Rejection]
+    ) -> T | Rejection:
+        def if_held(view: View, bucket: BucketRecord) -> T | Rejection:
+            is_held = {snapshot, self.base or snapshot} <= self._readable(view, bucket)
+            return query(view, bucket) if is_held else Rejection.NO_SUCH_SNAPSHOT
+
+        result = await self._read(if_held)
+        if not isinstance(result, Rejection):
+            await self._renew()
+        return result
+
+    def _check_lineage(self, view: View, bucket: BucketRecord) -> None:
+        if not self.lineage:
+            return
+        actual, leases = lineage_of(view, bucket), leases_of(view, bucket)
+        if self.lineage.rpartition("-")[0] != actual.rpartition("-")[0]:
+            raise SourceChanged("The source cluster was reinstalled, recovered or restored.")
+        if self.lineage != actual:
+            raise SourceChanged("The source bucket was deleted and created again.")
+        if 0 < self.base <= leases.revoked:
+            raise SourceChanged("The source bucket is being deleted.")
+        if not leases.may_continue(self.mirror, self.base):
+            raise SourceChanged("The source has gone back to a state before the mirror's.")
+
+    def _lease(self, view: View) -> MirrorLease | None:
+        bucket = view.bucket(self.call.bucket)
+        return leases_of(view, bucket).find(self.mirror, self.call.access_key) if bucket else None
+
+    def _readable(self, view: View, bucket: BucketRecord) -> set[int]:
+        """Return the mirror's snapshots, including those that it took with an earlier key."""
+        leases = (one for one in leases_of(view, bucket).leases if one.mirror == self.mirror)
+        return {one.number for one in leased(view, bucket, leases)}
+
+    def _has_changed(self, view: View) -> bool:
+        """Return False only if the caller holds the base, and no object was written after it."""
+        bucket, lease = view.bucket(self.call.bucket), self._lease(view)
+        if bucket is None or lease is None:
+            return True
+        is_held = any(one.number == self.base for one in leased(view, bucket, [lease]))
+        return not is_held or any(spans_after(view, bucket.bucket_id, self.base))
+
+    def _round(
+        self, time_ms: int, view: View, bucket: BucketRecord, *, is_new: bool = False
+    ) -> Round | Rejection:
+        lease, readable = self._lease(view), self._readable(view, bucket)
+        query = PageQuery(lease.newest if lease and is_new else self.base, self.base)
+        if query.snapshot not in readable:
+            return Rejection.NO_SUCH_SNAPSHOT
+        return Round(
+            lineage=lineage_of(view, bucket),
+            snapshot=query.snapshot,
+            time_ms=time_ms,
+            changes=self._page(query, view, bucket) if self.base in readable else None,
+            object_count=bucket.object_count,
+            size_bytes=bucket.size_bytes,
+            versioning=bucket.versioning,
+            settings=settings_of(view, bucket),
+        )
+
+    def _page(self, query: PageQuery, view: View, bucket: BucketRecord) -> Page:
+        seal = partial(self.keys.seal, recipient=sealing_key(self.secret_key))
+        return PageReader(view, bucket.bucket_id, query, seal).read()
