@@ -20,6 +20,8 @@ from sos.base.limits import KIB, MIB
 from sos.base.log_text import printable
 from sos.base.packing import PackingError
 from sos.blob.rate_limit import Throttle, unthrottled
+from sos.catalog.schema.mirrors import MirrorRecord
+from sos.catalog.store.views import View
 from sos.net.http_client import cause_of, open_session
 from sos.net.trust import context_trusting
 from sos.s3.auth.signer import Credentials, Signer, encode_query, object_path
@@ -39,7 +41,7 @@ _NOT_SOS: Final = "the source is not the S3 port of an SOS cluster that supports
 _CAUSES: Final = {
     "InvalidAccessKeyId": "the source does not accept the access key",
     "SignatureDoesNotMatch": "the source rejects the secret key",
-    "AccessDenied": "the key may not mirror the bucket: give it the source's policy `mirror`",
+    "AccessDenied": "the key may not mirror the bucket: it needs the policy SOSMirrorAccess",
     "NoSuchBucket": "the bucket does not exist at the source",
 }
 
@@ -50,6 +52,11 @@ class MirrorError(SosError):
     def __init__(self, message: str, code: str = "") -> None:
         super().__init__(message)
         self.code = code
+
+
+def mirror_name(view: View, mirror: MirrorRecord) -> str:
+    """Return the id under which the source keeps the mirror's snapshots."""
+    return f"{view.formation().cluster_id.hex()}-{mirror.mirror_id:x}"
 
 
 class SourceClient:
@@ -70,6 +77,7 @@ class SourceClient:
         self._ca_pem = ca_pem
         self._clock = clock
         self._throttle = throttle
+        self._unpaid_bytes = 0  # A message delays the next request, so that it is fresh itself.
         self._signer = Signer("us-east-1")  # A source in another region names it in its error.
 
     async def __aenter__(self) -> Self:
@@ -101,7 +109,7 @@ class SourceClient:
             if response.content_type != CONTENT_TYPE:
                 raise MirrorError(_NOT_SOS)
             data = await _read_whole(response)
-        await self._throttle(len(data))
+        self._unpaid_bytes += len(data)
         try:
             return decode(kind, data)
         except PackingError as error:
@@ -119,6 +127,8 @@ class SourceClient:
                 async with await self._send("GET", bucket, query) as response:
                     while chunk := await _receive(response.content.read(chunk_bytes)):
                         start += len(chunk)
+                        if start > size_bytes:
+                            raise MirrorError("the source sent a body that is too long", "TooLong")
                         backoff.reset()
                         await self._throttle(len(chunk))
                         yield chunk
@@ -133,6 +143,8 @@ class SourceClient:
         self, method: str, bucket: str, arguments: Arguments, *, is_retry: bool = False
     ) -> aiohttp.ClientResponse:
         """Return a successful response, whose body is unread."""
+        unpaid_bytes, self._unpaid_bytes = self._unpaid_bytes, 0
+        await self._throttle(unpaid_bytes)
         path = object_path(bucket)
         query = [(name, str(value)) for name, value in arguments.items() if value is not None]
         headers = self._signer.sign(
@@ -156,7 +168,7 @@ class SourceClient:
             with suppress(S3Error):
                 fields = child_texts(parse_document(await _read_whole(response), "Error"))
         if "Region" in fields and not is_retry:
-            self._signer = Signer(_quoted(fields["Region"]))
+            self._signer = Signer(quoted(fields["Region"]))
             return await self._send(method, bucket, arguments, is_retry=True)
         raise _refusal(response.status, fields)
 
@@ -181,13 +193,14 @@ async def _read_whole(response: aiohttp.ClientResponse) -> bytes:
 
 
 def _refusal(status: int, fields: Mapping[str, str]) -> MirrorError:
-    code = _quoted(fields.get("Code", ""))
+    code = quoted(fields.get("Code", ""))
     if not code:
         cause = _NOT_SOS if status < 500 else "the source is unavailable"
         return MirrorError(f"{cause} (HTTP {status})")
-    cause = _CAUSES.get(code) or f"the source reports: {_quoted(fields.get('Message', ''))}"
+    cause = _CAUSES.get(code) or f"the source reports: {quoted(fields.get('Message', ''))}"
     return MirrorError(f"{cause} ({code})", code)
 
 
-def _quoted(text: str) -> str:
+def quoted(text: str) -> str:
+    """Make text from the source safe to show."""
     return printable(text[:_QUOTED_CHARS_MAX])

@@ -203,13 +203,15 @@ async def _run(inheritance: Inheritance, health: GatewayHealth | None) -> None:
         gateway = await open_gateway(inheritance, link, state, stack, platform, metrics)
         run_in_background(gateway.files.retry_unlinks_forever, stack)
         run_in_background(gateway.files.follow_disks_forever, stack)
+        serving = asyncio.get_running_loop().create_future()
         if gateway.number == 0:
-            open_jobs(gateway, stack, metrics)
+            open_jobs(gateway, stack, metrics, serving)
         # An earlier request could use a replaced root secret, or store an object unencrypted.
         if config.provisioning and not await _unless_stopped(provisioned.wait(), stop):
             _exit_if_removed(link)
             return
         services = open_app(app, gateway, settings, stack)
+        serving.set_result(services)
         open_bulk(gateway, services, inheritance.sockets["private-bulk"], stack)
         link.set_serving()
         if health:

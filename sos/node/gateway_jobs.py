@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import importlib
 import traceback
 from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack
@@ -22,10 +23,11 @@ from sos.cluster.schedulers.leader_jobs import LEADER_JOBS
 from sos.config.disk_sizes import disk_sizes
 from sos.link.jobs import JobHandlers
 from sos.node.disk_errors import SCRUB_NAME
-from sos.node.gateway_services import Gateway
+from sos.node.gateway_services import Gateway, memory_sizes
 from sos.s3.documents.webhook_bodies import webhook_body
 from sos.s3.protocol.version_ids import version_id
 from sos.service.erasure_exemption import MarkBlobs, mark_blobs
+from sos.service.services import Services
 from sos.workers.census import TakeCensus
 from sos.workers.disk_moves import DiskMover, MoveBlobs
 from sos.workers.dropped_replicas import DroppedReplicaCollector
@@ -42,8 +44,13 @@ from sos.workers.snapshot_transfer import FetchSnapshot, SnapshotFetcher
 _RESTART_DELAY_S: Final = 5.0  # The pause before a failed background task is restarted.
 
 
-def open_jobs(gateway: Gateway, stack: AsyncExitStack, metrics: Metrics) -> None:
-    """Start the work that only one gateway per node does, such as resync, scrub and GC."""
+def open_jobs(
+    gateway: Gateway, stack: AsyncExitStack, metrics: Metrics, serving: asyncio.Future[Services]
+) -> None:
+    """Start the work that only one gateway per node does, such as resync, scrub and GC.
+
+    ``serving`` gets its result once the gateway serves requests.
+    """
     catalog = Path(gateway.config.node.data) / "catalog"
     fetcher = SnapshotFetcher(
         catalog,
@@ -89,6 +96,7 @@ def open_jobs(gateway: Gateway, stack: AsyncExitStack, metrics: Metrics) -> None
         master_keys=gateway.master_keys,
         metrics=metrics,
         render_event=webhook_body,
+        pull_mirrors=lambda: _pull_mirrors(gateway, serving),
     )
     for declared in LEADER_JOBS:
         handlers.register(declared.job, declared.open_handler(services))
@@ -99,6 +107,13 @@ def open_jobs(gateway: Gateway, stack: AsyncExitStack, metrics: Metrics) -> None
     dropped = _open_dropped_collector(gateway)
     run_in_background(lambda: dropped.run(collector.poll_interval_s), stack)
     run_in_background(lambda: restore_inline_bodies(gateway.access, catalog), stack)
+
+
+async def _pull_mirrors(gateway: Gateway, serving: asyncio.Future[Services]) -> None:
+    services, upload_bytes = await asyncio.shield(serving), memory_sizes(gateway.config).uploads
+    # Importing aiohttp would stall the event loop.
+    job = await asyncio.to_thread(importlib.import_module, "sos.mirror.job")
+    await job.pull_mirrors(job.Target(services, gateway.master_keys, gateway.clock, upload_bytes))
 
 
 def _open_dropped_collector(gateway: Gateway) -> DroppedReplicaCollector:

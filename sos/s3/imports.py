@@ -75,7 +75,7 @@ def check_version(version: NewVersion) -> None:
     """Raises: ValueError or S3Error unless SOS can store and serve the version."""
     _check_identity(version.key, version.origin)
     _require(version.follows is None or len(version.follows) == ORIGIN_BYTES, "invalid origin")
-    _check_time(version.modified_ms)
+    check_time(version.modified_ms)
     if version.is_marker:
         has_content = version.size_bytes or version.tags or version.lock or version.parts
         _require(not has_content, "a delete marker has no body, tags or lock")
@@ -115,13 +115,14 @@ def _check_identity(key: str, origin: bytes) -> None:
     _require(len(origin) == ORIGIN_BYTES, "invalid origin")
 
 
-def _check_time(time_ms: int) -> None:
+def check_time(time_ms: int) -> None:
+    """Raises: ValueError."""
     _require(time_ms <= _TIME_MS_MAX, "a date is after the year 9999")
 
 
 def _check_lock(lock: ObjectLock | None) -> None:
     if lock is not None:
-        _check_time(lock.until_ms)
+        check_time(lock.until_ms)
 
 
 def _check_acl(acl: str) -> None:
@@ -194,7 +195,7 @@ class BucketImports:
     async def create(self, session: CatalogSession, new: NewBucket) -> Outcome:
         """Create the bucket, or add the versioning and lock that it lacks. Raises: ValueError."""
         check_bucket_name(new.name)
-        _check_time(new.created_ms or 0)
+        check_time(new.created_ms or 0)
         owner = await session.read(lambda view: find_account(view, new.account))
         if owner is None:
             return Outcome(status=Status.NOT_FOUND, reason=f"there is no account {new.account}")
@@ -230,7 +231,7 @@ class BucketImports:
     ) -> Outcome:
         """Validate a document as a PUT of it does, and store it. Raises: ValueError, S3Error."""
         _require(len(new.document) <= XML_CONFIG_BYTES_MAX, "the document is larger than 1 MiB")
-        document = _to_stored(new, name)
+        document = stored_form(new, name)
         found = (await self.find(session, name)).bucket
         if found is None:
             return outcome_of(Rejection.NO_SUCH_BUCKET)
@@ -265,7 +266,8 @@ def _info(view: View, bucket: BucketRecord) -> BucketInfo:
     )
 
 
-def _to_stored(new: Setting, bucket: str) -> bytes:
+def stored_form(new: Setting, bucket: str) -> bytes:
+    """Validate a setting, and return its stored document. Raises: ValueError, S3Error."""
     _require(new.setting in IMPORTED_SETTINGS, "this setting cannot be imported")
     if new.setting is not BucketSetting.ACL:
         return stored_setting(new.setting, new.document, bucket, is_stored=new.is_stored)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from typing import Any
 
 from sos.base.clock import Clock
@@ -29,6 +29,7 @@ class JobServices:
     master_keys: KeyWrapper
     metrics: Metrics
     render_event: RenderEvent
+    pull_mirrors: Callable[[], Awaitable[None]]
 
 
 @value()

@@ -55,6 +55,7 @@ class SourceState:
     seen_ms: int = 0  # By the target's clock, a time at which this state was current.
     versioning: Versioning = Versioning.NEVER
     settings: tuple[tuple[BucketSetting, bytes], ...] = ()
+    revision: int = 0  # ``MirrorRecord.revision`` before the source was asked for this state.
 
 
 @value()

@@ -9,12 +9,13 @@ from sos.base.telemetry import log
 from sos.catalog.store.views import View
 from sos.cluster.jobs import Jobs, JobSlot
 from sos.link.jobs import JobFailed
-from sos.workers import delivery, lifecycle
+from sos.workers import delivery, lifecycle, mirrors
 from sos.workers.leader_job import LeaderJob
 
 LEADER_JOBS: Final = (
     lifecycle.JOB,
     delivery.JOB,
+    mirrors.JOB,
 )
 
 _RETRY_S: Final = 30.0

@@ -209,9 +209,11 @@ class SimGateway:
             self._die(error)
         except OSError as error:  # The supervisor starts another gateway.
             machine.exits(self.loop, EXIT_GATEWAY, str(error))
+        serving = self.loop.create_future()
         if self.number == 0:
-            open_jobs(gateway, stack, Metrics())
+            open_jobs(gateway, stack, Metrics(), serving)
         self.cases = open_services(gateway, stack, ThreadPoolExecutor(2))
+        serving.set_result(self.cases)
         self.parts = gateway
         link.set_serving()
         machine.world.note(f"{machine.name} gateway {self.number} serves")

@@ -1,0 +1,55 @@
+"""Runs one ``Puller`` for each active mirror. Runs in the leader's gateway 0."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Final
+
+from sos.catalog.rules.mirror.reads import mirrors
+from sos.catalog.schema.mirrors import MirrorRecord, MirrorSource
+from sos.mirror.link import Link, Target
+from sos.mirror.puller import Puller
+
+_SCAN_PERIOD_S: Final = 0.2
+_SCAN_PERIOD_S_PER_MIRROR: Final = 0.002
+
+
+async def pull_mirrors(target: Target) -> None:
+    """Pull until the cluster has no mirror. Raises: Unavailable."""
+    running: dict[int, tuple[MirrorRecord, asyncio.Task[None]]] = {}
+    links: dict[MirrorSource, Link] = {}
+
+    async def stop(mirror_ids: list[int]) -> None:
+        tasks = [running.pop(mirror_id)[1] for mirror_id in mirror_ids]
+        for task in tasks:
+            task.cancel()
+        await asyncio.gather(*tasks, return_exceptions=True)
+
+    try:
+        while listed := target.catalog.peek(mirrors):
+            active = {one.mirror_id: one for one in listed if not (one.is_paused or one.is_stopped)}
+            await stop(
+                [
+                    mirror_id
+                    for mirror_id, (mirror, task) in running.items()
+                    if task.done() or _is_outdated(mirror, active.get(mirror_id))
+                ]
+            )
+            for unused in links.keys() - {mirror.source for mirror in active.values()}:
+                await links.pop(unused).close()
+            for mirror_id in active.keys() - running.keys():
+                mirror = active[mirror_id]
+                link = links.setdefault(mirror.source, Link(target, mirror.source))
+                running[mirror_id] = mirror, asyncio.create_task(Puller(link, mirror).run())
+            await asyncio.sleep(_SCAN_PERIOD_S + len(listed) * _SCAN_PERIOD_S_PER_MIRROR)
+    finally:
+        await stop(list(running))
+        for link in links.values():
+            await link.close()
+
+
+def _is_outdated(started: MirrorRecord, current: MirrorRecord | None) -> bool:
+    """Whether to end a puller. A new revision interrupts a wait, but no healthy transfer."""
+    if current is None or current.source != started.source:
+        return True
+    return current.revision != started.revision and current.round is None

@@ -1,0 +1,257 @@
+"""Advances one mirror, round by round. Each step starts from the mirror's record in the catalog."""
+
+from __future__ import annotations
+
+import asyncio
+import traceback
+from contextlib import nullcontext, suppress
+from dataclasses import replace
+from typing import Final
+
+from sos.base.backoff import Backoff
+from sos.base.bucket_names import is_bucket_name
+from sos.base.errors import OutcomeUnknown, SosError, Unavailable
+from sos.base.telemetry import log
+from sos.catalog.rules.mirror.reads import is_applying, mirrors
+from sos.catalog.schema.mirror_tables import MIRRORS
+from sos.catalog.schema.mirrors import (
+    ALL_BUCKETS,
+    MIRRORS_MAX,
+    AddMirror,
+    BeginRound,
+    CommitRound,
+    MirrorRecord,
+    MirrorRound,
+    ReportMirror,
+    SourceState,
+)
+from sos.catalog.schema.results import TaskStarted
+from sos.catalog.store.views import View
+from sos.mirror.client import MirrorError, mirror_name, quoted
+from sos.mirror.findings import CAUSED_BY_OBJECTS, Finding, finding_of, require_accepted
+from sos.mirror.link import Link
+from sos.mirror.transfer import Transfer
+from sos.s3.errors import S3Error
+from sos.s3.imports import check_time, stored_form
+from sos.service.mirror.messages import WAIT_S_MAX, Page, Round
+
+_ROUND_PERIOD_S: Final = 0.5  # Bounds the snapshots and log entries that a busy bucket causes.
+_DISCOVERY_PERIOD_S: Final = 2.0
+_TASK_POLL_S: Final = 0.05
+_IDLE_REPORT_S: Final = 60.0
+_SILENT_FAILURES: Final = 2  # A single lost connection is no finding.
+_RECOVERED_S: Final = 60.0  # A transfer that has run for this long clears the finding.
+_BLOCKED_FACTOR: Final = (
+    5  # A blocked round is replaced at this multiple of its age at the failure.
+)
+_SETTINGS_BYTES_MAX: Final = 1_500_000  # They must fit into one command.
+
+
+class Puller:
+    """Follows one bucket, or for the record ``ALL_BUCKETS`` the source's list of buckets."""
+
+    def __init__(self, link: Link, mirror: MirrorRecord) -> None:
+        self._link = link
+        self._catalog = link.target.catalog
+        self._clock = link.target.clock
+        self._mirror = mirror
+        self._backoff = Backoff(0.25, 10.0)
+        self._report_at_s = 0.0  # When an idle mirror next records the time that it has reached.
+        self._replace_at_ms: int | None = None  # When the open round is given up.
+
+    async def run(self) -> None:
+        """Run until the mirror is paused, stopped or changed."""
+        while True:
+            try:
+                if not await self._refresh():
+                    return
+                await self._link.open()
+                await (self._discover() if self._mirror.bucket == ALL_BUCKETS else self._advance())
+                self._backoff.reset()
+            except Exception as error:  # noqa: BLE001 - a worker loop: other mirrors must continue
+                if not isinstance(error, SosError):
+                    log.error("gateway.task.failed", traceback=traceback.format_exc())
+                await self._note_failure(error)
+                await asyncio.sleep(self._backoff.next_pause_s())
+
+    async def _refresh(self) -> bool:
+        """Read the record once no task applies a round. Return whether to go on."""
+        old = self._mirror
+
+        def query(view: View) -> tuple[MirrorRecord | None, bool]:
+            mirror = view.get(MIRRORS, old.bucket)
+            return mirror, mirror is not None and is_applying(view, mirror)
+
+        mirror, is_busy = await self._catalog.read(query)
+        while is_busy:
+            await asyncio.sleep(_TASK_POLL_S)
+            mirror, is_busy = self._catalog.peek(query)
+        if mirror is None or (mirror.mirror_id, mirror.source) != (old.mirror_id, old.source):
+            return False
+        self._mirror = mirror
+        return not (mirror.is_paused or mirror.is_stopped)
+
+    async def _advance(self) -> None:
+        """Complete the open round, or else wait for a change and run a new round."""
+        first_page = None
+        is_given_up = (
+            self._replace_at_ms is not None and self._clock.wall_ms() >= self._replace_at_ms
+        )
+        if self._mirror.round is None or is_given_up:
+            first_page = await self._begin_round()
+        next_round_s = self._clock.monotonic() + _ROUND_PERIOD_S
+        if (opened := self._mirror.round) is not None:
+            if opened.refusal is None:
+                await self._transfer(opened, first_page)
+            await self._commit(opened)
+        await asyncio.sleep(next_round_s - self._clock.monotonic())
+
+    async def _begin_round(self) -> Page | None:
+        """Open a round if the source has changed, and return its first page of differences."""
+        mirror, base = self._mirror, self._mirror.base
+        known = base if mirror.round is None else mirror.round.state
+        if mirror.finding or (base is not None and base.revision < mirror.revision):
+            self._report_at_s = 0.0  # `sos mirror wait` asks for a report by a new revision.
+        is_urgent = mirror.round is not None or self._backoff.failures > 0
+        due_s = 0 if is_urgent else self._report_at_s + 1 - self._clock.monotonic()
+        arguments = {
+            "mirror": self._catalog.peek(lambda view: mirror_name(view, mirror)),
+            "lineage": None if known is None else known.lineage.decode(),
+            "base": None if base is None else base.position,
+            "wait-s": int(max(0, min(due_s, WAIT_S_MAX))),
+        }
+        offer = await self._link.client.call(Round, "POST", mirror.bucket, arguments)
+        state = _state_of(offer, mirror, self._clock.wall_ms())
+        if base is not None and mirror.round is None and _same_snapshot(base, state):
+            has_news = base.versioning != state.versioning or base.settings != state.settings
+            if has_news or self._clock.monotonic() >= self._report_at_s:
+                await self._report(base=state)
+                self._report_at_s = self._clock.monotonic() + _IDLE_REPORT_S
+            return None
+        is_full = base is None or offer.changes is None
+        begun = await self._catalog.propose(
+            BeginRound(
+                bucket=mirror.bucket,
+                mirror_id=mirror.mirror_id,
+                follows=None if base is None else base.position,
+                state=state,
+                is_full=is_full,
+            )
+        )
+        require_accepted(begun)
+        assert isinstance(begun, TaskStarted)
+        opened = MirrorRound(round_id=begun.task_id, state=state, is_full=is_full)
+        self._mirror, self._replace_at_ms = replace(mirror, round=opened), None
+        self._report_at_s = self._clock.monotonic() + _IDLE_REPORT_S
+        return None if is_full else offer.changes
+
+    async def _transfer(self, opened: MirrorRound, first_page: Page | None) -> None:
+        async def note_recovery() -> None:
+            await asyncio.sleep(_RECOVERED_S)
+            self._replace_at_ms = None
+            await self._report()
+
+        async with self._link.full_rounds if opened.is_full else nullcontext():
+            transfer = await self._catalog.read(
+                lambda view: Transfer(self._link, self._mirror, view)
+            )
+            timer = asyncio.create_task(note_recovery())
+            try:
+                await transfer.run(first_page)
+            finally:
+                timer.cancel()
+
+    async def _commit(self, opened: MirrorRound) -> None:
+        bucket, now_ms = self._mirror.bucket, self._clock.wall_ms()
+        commit = CommitRound(bucket=bucket, round_id=opened.round_id, now_ms=now_ms)
+        require_accepted(await self._catalog.propose(commit))
+        if await self._refresh():
+            require_accepted(self._mirror.round and self._mirror.round.refusal)
+            await self._report()
+
+    async def _discover(self) -> None:
+        """Add a mirror for each new bucket of the source."""
+        names = set(filter(is_bucket_name, (await self._link.client.buckets()).names))
+
+        def query(view: View) -> tuple[list[str], list[str], int]:
+            known = {mirror.bucket for mirror in mirrors(view)}
+            new = names - known - set(self._mirror.excluded)
+            taken = {name for name in new if view.bucket(name) is not None}
+            return sorted(new - taken), sorted(taken), max(0, MIRRORS_MAX - len(known))
+
+        if not await self._refresh():
+            return
+        free, taken, room = self._catalog.peek(query)
+        for name in free[:room]:
+            now_ms = self._clock.wall_ms()
+            await self._catalog.propose(AddMirror(bucket=name, source=None, now_ms=now_ms))
+        if len(free) > room:
+            await self._report(Finding.TARGET_FULL, f"a cluster has at most {MIRRORS_MAX} mirrors")
+        elif taken:
+            detail = (
+                f"the target has its own bucket {taken[0]}, which is not mirrored:"
+                " delete it, or add it with --adopt"
+            )
+            await self._report(Finding.BUCKET_EXISTS, detail)
+        else:
+            await self._report()
+        await asyncio.sleep(_DISCOVERY_PERIOD_S)
+
+    async def _note_failure(self, error: Exception) -> None:
+        finding, detail = finding_of(error)
+        opened = self._mirror.round
+        if isinstance(error, MirrorError) and error.code == "NoSuchSnapshot":
+            self._replace_at_ms = 0
+        elif finding not in CAUSED_BY_OBJECTS:
+            self._replace_at_ms = None
+        elif opened and self._replace_at_ms is None and self._backoff.failures >= _SILENT_FAILURES:
+            begun_ms = opened.state.seen_ms
+            self._replace_at_ms = begun_ms + _BLOCKED_FACTOR * (self._clock.wall_ms() - begun_ms)
+        if finding is Finding.SOURCE_CHANGED or self._backoff.failures >= _SILENT_FAILURES:
+            await self._report(finding, detail)
+
+    async def _report(
+        self, finding: str = "", detail: str = "", *, base: SourceState | None = None
+    ) -> None:
+        """Record what differs from the mirror's record. After a failure, the next step does."""
+        mirror = self._mirror
+        if base is None and (mirror.finding, mirror.detail) == (finding, detail):
+            return
+        if finding:
+            log.warning("mirror.blocked", bucket=mirror.bucket, finding=str(finding), why=detail)
+        report = ReportMirror(
+            bucket=mirror.bucket,
+            mirror_id=mirror.mirror_id,
+            base=base,
+            finding=str(finding),
+            detail=detail,
+            is_stopped=finding is Finding.SOURCE_CHANGED,
+        )
+        with suppress(Unavailable, OutcomeUnknown):
+            await self._catalog.propose(report)
+            self._mirror = replace(mirror, finding=finding, detail=detail)
+
+
+def _same_snapshot(one: SourceState, other: SourceState) -> bool:
+    return (one.lineage, one.position) == (other.lineage, other.position)
+
+
+def _state_of(offer: Round, mirror: MirrorRecord, now_ms: int) -> SourceState:
+    """Validate the source's reply. Raises: MirrorError."""
+    size_bytes = len(offer.lineage.encode()) + sum(len(one.document) for one in offer.settings)
+    if size_bytes > _SETTINGS_BYTES_MAX:
+        raise MirrorError("the settings of the source's bucket are too large")
+    try:
+        check_time(offer.time_ms)
+        settings = {one.setting: stored_form(one, mirror.bucket) for one in offer.settings}
+    except (ValueError, S3Error) as error:
+        raise MirrorError(f"the source sent an invalid round: {quoted(str(error))}") from error
+    return SourceState(
+        lineage=offer.lineage.encode(),
+        position=offer.snapshot,
+        time_ms=offer.time_ms,
+        seen_ms=now_ms,
+        versioning=offer.versioning,
+        settings=tuple(settings.items()),
+        revision=mirror.revision,
+    )
