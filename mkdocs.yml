@@ -85,6 +85,7 @@ nav:
       - MinIO's admin API: reference/minio-admin.md
       - Admin API: reference/admin-api.md
       - Snapshot API: reference/snapshot-api.md
+      - Mirror API: reference/mirror-api.md
       - IAM API: reference/iam-api.md
       - Python API: reference/python-api.md
       - Metrics: reference/metrics.md

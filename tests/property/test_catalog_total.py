@@ -99,6 +99,7 @@ from sos.catalog.schema.identity_tables import ACCESS_KEYS, IDENTITIES
 from sos.catalog.schema.keys import access_key_key
 from sos.catalog.schema.lifecycle import LifecycleRule, pack_rules
 from sos.catalog.schema.master_keys import RewrappedRow
+from sos.catalog.schema.mirror_leases import EndMirrorLeases, SetMirrorLease
 from sos.catalog.schema.model import (
     ANONYMOUS,
     NULL_VERSION,
@@ -709,6 +710,19 @@ history_commands = st.one_of(
     ),
     st.builds(AdvanceTask, target=st.just("b") | buckets, now_ms=numbers),
     st.builds(SetSnapshotSchedule, **in_bucket, every_s=numbers, keep=numbers, now_ms=numbers),
+    st.builds(
+        SetMirrorLease,
+        **in_bucket,
+        mirror=st.sampled_from("mn"),
+        holder=st.just("h"),
+        now_ms=numbers,
+        lease_s=numbers,
+        base=st.just(0) | numbers,
+        takes_snapshot=st.booleans(),
+    ),
+    st.builds(
+        EndMirrorLeases, bucket=st.just("b") | buckets, now_ms=numbers, revokes=st.booleans()
+    ),
     st.builds(RunSchedule, bucket=st.just("b") | buckets, now_ms=numbers),
     st.builds(TrimHistory, bucket_id=st.just(2 << 16) | numbers, now_ms=numbers),
 )

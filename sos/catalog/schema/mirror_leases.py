@@ -39,6 +39,7 @@ class MirrorLeases(NamedTuple):
     def may_continue(self, mirror: str, base: int) -> bool:
         """Return False if ``base`` was revoked, or was taken in a history that has been lost."""
         taken = [one.newest for one in self.leases if one.mirror == mirror]
+        taken = taken or [one.newest for one in self.leases]  # A restored target has a new id.
         return not base or self.revoked < base <= max([self.forgotten, *taken])
 
 

@@ -60,16 +60,21 @@ class MirrorSource:
 
     async def open_round(self, lease_s: int) -> Round | Rejection:
         """Return the base if it is current, and otherwise a new snapshot."""
-        describe = partial(self._round, self.clock.wall_ms())
-        found = await self._read(
-            lambda view, bucket: None if self._has_changed(view) else describe(view, bucket)
-        )
-        if found is None:
-            refusal = await self.set_lease(lease_s, takes_snapshot=True)
-            return refusal or await self._read(partial(describe, is_new=True))
-        if isinstance(found, Round):
+        time_ms = self.clock.wall_ms()
+
+        def if_idle(view: View, bucket: BucketRecord) -> Round | Rejection | None:
+            return None if self._has_changed(view) else self._round(time_ms, view, bucket)
+
+        idle = await self._read(if_idle)
+        if isinstance(idle, Round):
             await self._renew(lease_s, oldest=self.base)
-        return found
+        if idle is not None:
+            return idle
+        if refusal := await self.set_lease(lease_s, takes_snapshot=True):
+            return refusal
+        return await self._read(
+            lambda view, bucket: self._round(time_ms, view, bucket, is_new=True)
+        )
 
     async def wait_for_change(self, wait_s: int, interrupt: asyncio.Future[None]) -> None:
         deadline_s = self.clock.monotonic() + wait_s

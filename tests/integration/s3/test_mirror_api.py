@@ -6,6 +6,7 @@ import json
 import os
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
+from urllib.parse import quote
 
 import pytest
 
@@ -57,7 +58,7 @@ class Source(Bucket):
         self.last = None
 
     def write(self, key, body=b"x", method="PUT", **more):
-        response = self.owner.request(method, f"/{self.name}/{key}", body=body, **more)
+        response = self.owner.request(method, f"/{self.name}/{quote(key)}", body=body, **more)
         assert response.status < 300, response.body
         return response
 
@@ -207,6 +208,11 @@ def test_lost_base_asks_for_a_full_comparison(source):
     assert source.round().changes is None
 
 
+def test_restored_target_with_a_new_id_compares_in_full(source):
+    assert source.round(mirror="restored").changes is None
+    assert len(source.snapshots()) == 2
+
+
 def test_new_key_continues_from_the_base_and_cannot_delete_it(source, ids):
     (held,) = source.snapshots()
     source.write("", b"", query=[("sos-snapshots", ""), ("name", "mirror-1")])
@@ -237,7 +243,7 @@ def test_bad_arguments_are_refused(source):
         source.ask("POST", lease_s=86_401),
         source.ask("GET", base=base, cursor="zz"),
         source.ask("GET", base=base + 1),
-        source.ask("DELETE", name="daily"),
+        source.ask("POST", name="daily"),
         source.body("k", start=2),
     ):
         assert response.code == "InvalidArgument"

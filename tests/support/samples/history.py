@@ -24,6 +24,12 @@ from sos.catalog.schema.history import (
     TrimHistory,
     TrimRange,
 )
+from sos.catalog.schema.mirror_leases import (
+    EndMirrorLeases,
+    MirrorLease,
+    MirrorLeases,
+    SetMirrorLease,
+)
 from sos.catalog.schema.tables import FINISHED_TASKS, RUNNING_TASKS, SCHEDULES
 from tests.support.samples.catalog import ROOT, object_record
 from tests.support.samples.uploads import NOW
@@ -65,6 +71,12 @@ TWELFTH_COMMANDS = {
     "run_schedule": RunSchedule(bucket="bucket", now_ms=5),
     "trim_history": TrimHistory(bucket_id=2 << 16, now_ms=5),
 }
+LEASE_COMMANDS = {
+    "set_mirror_lease": SetMirrorLease(
+        access_key=ROOT, bucket="bucket", mirror="m", holder="h", now_ms=5, lease_s=60, base=7
+    ),
+    "end_mirror_leases": EndMirrorLeases(bucket="bucket", now_ms=5, revokes=True),
+}
 
 _IMAGE = (2, tables.key_digest(b"key"), 9)
 _SNAPSHOT = BucketSnapshot(
@@ -91,6 +103,11 @@ HISTORY_ROWS = {
         SCHEDULES,
         "bucket",
         SnapshotSchedule(bucket="bucket", every_s=60, keep=2, due_ms=5),
+    ),
+    "mirror_leases": (
+        tables.MIRROR_LEASES,
+        2,
+        MirrorLeases((MirrorLease("m", "h", 5, 60, 9, (7, 9)),), 4, 3),
     ),
     "history_image": (tables.IMAGES, _IMAGE, object_record()),
     "history_log": (tables.IMAGE_LOG, _IMAGE, ImageSpan("key", 3, 9)),

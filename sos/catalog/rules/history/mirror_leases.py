@@ -63,8 +63,11 @@ def decide_set_lease(view: CatalogView, command: SetMirrorLease, position: Posit
             return Decision(added)
         bucket, writes = added
         kept = sorted(kept, key=lambda number: number == command.base)[-_KEPT:]
-        lease = lease._replace(newest=position.number, snapshots=(*held, position.number))
-    lease = lease._replace(renewed_ms=command.now_ms, lease_s=command.lease_s)
+        held.append(position.number)
+        lease = lease._replace(newest=position.number)
+    lease = lease._replace(
+        renewed_ms=command.now_ms, lease_s=command.lease_s, snapshots=tuple(held)
+    )
     surplus = [one for one in removable(view, bucket, [lease]) if one.number not in kept]
     row = row._replace(leases=(*others, lease))
     return Decision(Done(), writes + _store_without(view, bucket, row, surplus, position))
