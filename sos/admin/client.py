@@ -45,6 +45,10 @@ class AdminRefused(SosError):
     """The response was an error, or did not come from a node of this cluster."""
 
 
+class AdminUnavailable(AdminRefused):
+    """The node answered 503, so it changed nothing and the request can be repeated."""
+
+
 class TlsFailed(AdminRefused):
     """The scheme is wrong or the certificate is not accepted, so no request reached a node."""
 
@@ -172,7 +176,8 @@ def request_json(
         address, method, path, body=body, root_secret_key=root_secret_key, timeout_s=timeout_s
     )
     if response.status != 200:
-        raise AdminRefused(f"the node at {address} answered {response.status}: {response.message}")
+        kind = AdminUnavailable if response.status == 503 else AdminRefused
+        raise kind(f"the node at {address} answered {response.status}: {response.message}")
     if not isinstance(response.body, dict) or (has is not None and has not in response.body):
         raise not_a_node(address)
     return response.body

@@ -23,6 +23,7 @@ if TYPE_CHECKING:
     from sos.admin.stores.identities import Identities
     from sos.admin.stores.keys import AccessKeys
     from sos.admin.stores.logins import ConsoleLogins
+    from sos.admin.stores.mirrors import Mirrors
     from sos.admin.stores.replication import ReplicationSettings
     from sos.admin.stores.webhooks import Webhooks
     from sos.base.errors import FatalStop
@@ -47,6 +48,7 @@ class Stores:
     keys: AccessKeys
     identities: Callable[[], Awaitable[Identities]]  # loads the IAM package on first use
     logins: Callable[[], Awaitable[ConsoleLogins]]  # loads the evaluator on first use
+    mirrors: Callable[[], Awaitable[Mirrors]]  # loads the HTTP client on first use
     buckets: Buckets
     compactions: Compactions
     exemptions: Exemptions

@@ -77,6 +77,9 @@ _LAZY: Final = {
         "List, add, remove, replace, move, promote or demote members.",
     ),
     "minio": _Lazy("minio.server", "minio", "Run a node with MinIO's command line and variables."),
+    "mirror": _Lazy(
+        "mirror.commands", "mirror", "Mirror another cluster's buckets, and fail over."
+    ),
     "policy": _Lazy(
         "identity.policy",
         "policy",
@@ -130,7 +133,7 @@ _TASKS: Final = {
     "Control access": ("key", "user", "group", "policy", "role", "session", "issuer", "account"),
     "Encrypt": ("encryption", "master-key"),
     "Change the cluster": ("member", "disk", "cluster", "compact"),
-    "Back up and migrate": ("backup", "restore", "import"),
+    "Back up and migrate": ("backup", "restore", "mirror", "import"),
     "Repair a stopped node": ("verify", "rejoin", "recover"),
     "Test any S3 store": ("prove", "bench"),
     "Get help": ("help", "version", "completion"),

@@ -6,8 +6,8 @@ This module imports aiohttp, so load it on first use.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncGenerator, Awaitable, Mapping
-from contextlib import suppress
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Mapping
+from contextlib import asynccontextmanager, suppress
 from typing import Final, Self, TypeVar
 
 import aiohttp
@@ -15,12 +15,14 @@ from yarl import URL
 
 from sos.base.backoff import Backoff
 from sos.base.clock import Clock
-from sos.base.errors import SosError
+from sos.base.errors import Conflict, SosError
+from sos.base.key_wrapping import KeyWrapper
 from sos.base.limits import KIB, MIB
 from sos.base.log_text import printable
 from sos.base.packing import PackingError
 from sos.blob.rate_limit import Throttle, unthrottled
-from sos.catalog.schema.mirrors import MirrorRecord
+from sos.catalog.schema.master_keys import plain_secret
+from sos.catalog.schema.mirrors import MirrorRecord, MirrorSource
 from sos.catalog.store.views import View
 from sos.net.http_client import cause_of, open_session
 from sos.net.trust import context_trusting
@@ -171,6 +173,24 @@ class SourceClient:
             self._signer = Signer(quoted(fields["Region"]))
             return await self._send(method, bucket, arguments, is_retry=True)
         raise _refusal(response.status, fields)
+
+
+@asynccontextmanager
+async def operator_client(
+    source: MirrorSource, master_keys: KeyWrapper, clock: Clock
+) -> AsyncIterator[SourceClient]:
+    """Provide a client without a bandwidth limit for an admin request. Raises: Conflict."""
+    try:
+        async with SourceClient(
+            url=source.url,
+            access_key=source.access_key,
+            secret_key=plain_secret(source.secret, master_keys).decode(),
+            ca_pem=source.ca.decode(errors="ignore"),
+            clock=clock,
+        ) as client:
+            yield client
+    except MirrorError as error:
+        raise Conflict(str(error)) from error
 
 
 async def _receive(step: Awaitable[_T]) -> _T:

@@ -2,14 +2,22 @@
 
 from __future__ import annotations
 
+import asyncio
 import socket
 from contextlib import AsyncExitStack
+from functools import partial
+from importlib import import_module
 from pathlib import Path
 
+import msgspec
+
 from sos.admin.bulk.export import ExportRoutes
-from sos.admin.bulk.server import BulkServer
+from sos.admin.bulk.server import BulkCall, BulkServer
 from sos.admin.bulk.snapshots import ExportSnapshots
+from sos.base.bucket_names import check_bucket_name
+from sos.base.errors import NotFound
 from sos.catalog.schema.master_keys import with_plain_secret
+from sos.catalog.schema.mirror_tables import MIRRORS
 from sos.catalog.store.views import View
 from sos.config.disk_sizes import disk_sizes
 from sos.node.gateway_jobs import run_in_background
@@ -17,6 +25,7 @@ from sos.node.gateway_services import Gateway
 from sos.node.ingest_routes import IngestRoutes
 from sos.node.missing_routes import MissingRoutes
 from sos.s3.imports import BucketImports
+from sos.service.ingest.messages import encode
 from sos.service.services import Services
 
 
@@ -46,5 +55,21 @@ def open_bulk(
     buckets = BucketImports(services.buckets, gateway.clock, opens_new_buckets=opens_new_buckets)
     IngestRoutes(services, buckets).serve(server)
     MissingRoutes(gateway, services.placed_writer).serve(server)
+    server.add_route("mirror.compare", partial(_compare_mirror, gateway, services))
     server.start()
     stack.push_async_callback(server.close)
+
+
+async def _compare_mirror(gateway: Gateway, services: Services, call: BulkCall) -> None:
+    bucket, scope, is_deep = msgspec.convert(call.arguments, tuple[str, str | list[str], bool])
+    check_bucket_name(bucket)
+    if (mirror := await gateway.access.read(lambda view: view.get(MIRRORS, bucket))) is None:
+        raise NotFound(f"this cluster has no mirror of {bucket}")
+    await asyncio.to_thread(import_module, "sos.mirror.comparison")  # It imports aiohttp.
+    from sos.mirror.client import operator_client
+    from sos.mirror.comparison import Comparer
+
+    async with operator_client(mirror.source, gateway.master_keys, gateway.clock) as client:
+        comparer = Comparer(services, client, bucket, is_deep=is_deep)
+        result = await (comparer.page(scope) if isinstance(scope, str) else comparer.keys(scope))
+    await call.send_message([encode(result)])

@@ -85,7 +85,7 @@ class ObjectReader:
             record = known or find_record(view, bucket, target)
             if isinstance(record, Rejection):
                 return record
-            found = self._locate(view, record) if with_body else _without_location(record)
+            found = self.locate(view, record) if with_body else _without_location(record)
             if bucket.versioning is not _NEVER_VERSIONED:
                 found = found._replace(is_versioned=True)
             if bucket.configured and has_lock(bucket):
@@ -99,7 +99,7 @@ class ObjectReader:
 
         return session.read(query)
 
-    def _locate(self, view: View, record: ObjectRecord) -> FoundObject:
+    def locate(self, view: View, record: ObjectRecord) -> FoundObject:
         if record.manifest is not None:
             return FoundObject(record=record, data=None, crc64=b"", holders=())
         if record.blob is None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from bisect import bisect_right
 from typing import TYPE_CHECKING, NamedTuple, Self
 
+from sos.base.checksum import combine_crc64nvme, crc64nvme
 from sos.base.errors import Corruption
 
 if TYPE_CHECKING:
@@ -93,6 +94,17 @@ def stored_segment(view: View, owner: ObjectRecord | PartRecord) -> Segment:
     elif (blob := view.blob_file(owner.blob)) is not None:
         return Segment(0, blob.size_bytes, None, blob, blob.size_bytes)
     raise Corruption(f"the blob {owner.blob.hex()} has no row")
+
+
+def stored_crc64(segments: Sequence[Segment]) -> bytes:
+    """Return the CRC64NVME of whole stored segments, without reading a file."""
+    total = 0
+    for body in segments:
+        if body.blob is None:
+            total = crc64nvme(body.data or b"", total)
+        else:
+            total = combine_crc64nvme(total, int.from_bytes(body.blob.crc64), body.size_bytes)
+    return total.to_bytes(8)
 
 
 class SourceStream(NamedTuple):

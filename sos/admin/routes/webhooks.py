@@ -55,13 +55,13 @@ class NewWebhook(Struct, frozen=True, forbid_unknown_fields=True):
         _check_name(self.name)
         if self.secret is not None:
             _check_secret(self.secret)
-        _origin_of(self.url)
+        origin_of(self.url)
         if self.auth_token is not None:
             _check_token(self.auth_token, self.url)
 
     @property
     def origin(self) -> str:
-        return _origin_of(self.url)
+        return origin_of(self.url)
 
 
 class WebhookRemoval(Struct, frozen=True, forbid_unknown_fields=True):
@@ -107,7 +107,7 @@ def _check_token(token: str, url: str) -> None:
         raise ValueError("give either a token or a user in the URL: both set Authorization")
 
 
-def _origin_of(url: str) -> str:
+def origin_of(url: str) -> str:
     """Validate a URL, and return its scheme, host and port. Raises: ValueError."""
     if len(url) > _URL_CHARS_MAX:
         raise ValueError(f"the URL is longer than {_URL_CHARS_MAX} characters")

@@ -12,6 +12,7 @@ from sos.catalog.schema.model import BucketSetting, Checksum, ObjectLock, Stored
 from sos.catalog.schema.results import Rejection
 
 MIRRORS_MAX: Final = 1000
+CA_CHARS_MAX: Final = 16_384
 STAGED_MAX: Final = 256  # The keys that one command stages or sweeps.
 HISTORY_DEFAULT_S: Final = 86_400
 ALL_BUCKETS: Final = "*"  # Names the record that adds a mirror for each bucket of its source.

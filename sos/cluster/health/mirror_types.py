@@ -36,8 +36,8 @@ class MirrorStatus(Struct, frozen=True, kw_only=True):
     def describe(self) -> str:
         facts = [self.state]
         if self.reached_ms is not None and self.lag_s is not None:
-            reached = datetime.fromtimestamp(min(self.reached_ms // 1000, _YEAR_9999_S), UTC)
-            facts.append(f"reached {reached:%F %T} UTC, lag {describe_duration(self.lag_s)}")
+            reached = describe_reached(self.reached_ms)
+            facts.append(f"reached {reached}, lag {describe_duration(self.lag_s)}")
         elif self.bucket != ALL_BUCKETS:
             facts.append("no complete copy yet")
         if count := self.staged_objects:
@@ -46,3 +46,7 @@ class MirrorStatus(Struct, frozen=True, kw_only=True):
         name = "new buckets" if self.bucket == ALL_BUCKETS else self.bucket
         text = f"mirror of {name} from {self.source}: {', '.join(facts)}"
         return f"{text}: {self.error}" if self.error else text
+
+
+def describe_reached(time_ms: int) -> str:
+    return f"{datetime.fromtimestamp(min(time_ms // 1000, _YEAR_9999_S), UTC):%F %T} UTC"

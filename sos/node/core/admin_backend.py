@@ -40,6 +40,7 @@ from sos.raft.transport.node_transport import NodeTransport
 if TYPE_CHECKING:
     from sos.admin.stores.identities import Identities
     from sos.admin.stores.logins import ConsoleLogins
+    from sos.admin.stores.mirrors import Mirrors
 
 # A status request waits at most this long for the read barrier that decides readiness.
 _STATUS_BARRIER_S: Final = 1.0
@@ -91,6 +92,7 @@ class CoreAdminBackend:
             keys=keys,
             identities=partial(_open_identities, member, keys, clock, ids),
             logins=partial(_open_logins, member, self._config.s3.region, clock, ids),
+            mirrors=partial(_open_mirrors, member, clock),
             buckets=Buckets(member, keys, clock=clock, opens_new_buckets=is_open),
             compactions=Compactions(member),
             exemptions=Exemptions(member),
@@ -217,6 +219,13 @@ async def _open_logins(
     from sos.admin.stores.logins import ConsoleLogins
 
     return ConsoleLogins(member, region=region, clock=clock, ids=ids)
+
+
+async def _open_mirrors(member: LocalMember, clock: Clock) -> Mirrors:
+    await asyncio.to_thread(import_module, "sos.admin.stores.mirrors")
+    from sos.admin.stores.mirrors import Mirrors
+
+    return Mirrors(member, clock)
 
 
 def _code_of(link: LinkStatus) -> WarningCode:

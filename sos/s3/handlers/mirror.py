@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import TYPE_CHECKING, Final, TypeVar
 
 from sos.catalog.schema.mirror_leases import LEASES_MAX
@@ -13,6 +14,7 @@ from sos.s3.handlers.common import handles, rejected
 from sos.s3.routing import operations as ops
 from sos.service.bucket_snapshots import BucketCall
 from sos.service.ingest.messages import encode
+from sos.service.mirror.inventory import read_inventory
 from sos.service.mirror.messages import CONTENT_TYPE, Buckets
 from sos.service.mirror.pages import PageQuery
 from sos.service.mirror.source import MirrorSource, SourceChanged, cluster_name
@@ -79,6 +81,17 @@ class MirrorHandlers:
             raise InvalidArgument("start", message="start exceeds the size of the body.")
         stream = await self._services.reader.open_segments([one for one in segments if one.stop])
         return Response(headers=_HEADERS, stream=stream, content_length=-skipped)
+
+    @handles(ops.GetMirrorInventory)
+    async def get_inventory(
+        self, exchange: Exchange, operation: ops.GetMirrorInventory
+    ) -> Response:
+        after, key = operation.cursor, operation.object_key
+        if after and key:
+            raise InvalidArgument("key", message="key excludes the argument cursor.")
+        source = await self._source(exchange, operation)
+        query = partial(read_inventory, keys=source.keys, after=after, key=key)
+        return _message(await _accepted(source.call.read(query), exchange))
 
     @handles(ops.ReleaseMirror)
     async def release(self, exchange: Exchange, operation: ops.ReleaseMirror) -> Response:

@@ -59,6 +59,50 @@ class Buckets:
     names: tuple[str, ...]
 
 
+@value()
+class Facts:
+    """What `sos mirror verify` compares of an object. Its report shows the names of the fields."""
+
+    key: str
+    size: int
+    etag: str
+    time: int
+    content: bytes  # The CRC64NVME of the stored bytes. The fields below are digests.
+    checksum: bytes
+    parts: bytes
+    metadata: bytes
+    tags: bytes
+    lock: bytes
+    encryption: bytes  # Empty for an object in clear.
+
+
+@value()
+class Inventory:
+    """The current objects up to the key ``cursor``, which is None in the last page."""
+
+    objects: tuple[Facts, ...]
+    cursor: str | None
+
+
+@value()
+class Mismatch:
+    """``original`` and ``copy`` are digests of each side's ``Facts``, or empty if absent."""
+
+    key: str
+    problem: str
+    original: bytes
+    copy: bytes
+
+
+@value()
+class Comparison:
+    """What the target reports to `sos mirror verify` about some keys."""
+
+    equal: int
+    mismatches: tuple[Mismatch, ...]
+    cursor: str | None = None
+
+
 def sealing_key(secret_key: str) -> MasterKey:
     """Return the key that wraps SSE-S3 data keys for the holder of an access key's secret."""
     return MasterKey(derive(secret_key.encode(), b"sos mirror data keys"))

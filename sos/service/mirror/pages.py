@@ -2,19 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator
 from dataclasses import replace
 from typing import Final, NamedTuple
 
-from sos.base.checksum import combine_crc64nvme, crc64nvme
 from sos.base.limits import LIST_KEYS_MAX, MIB
 from sos.catalog.rules.history.reads import spans_after
-from sos.catalog.schema.model import Encryption, ObjectRecord, PartRecord
+from sos.catalog.schema.model import Encryption, ObjectRecord
 from sos.catalog.store.views import View
 from sos.service.ingest.messages import encode, origin_of
 from sos.service.ingest.records import parts_of, version_of
+from sos.service.mirror.inventory import stored_segments
 from sos.service.mirror.messages import Entry, Page
-from sos.service.parts import stored_segment
+from sos.service.parts import stored_crc64, stored_segment
 
 _PAGE_BYTES: Final = 4 * MIB  # The entry that reaches this size is the last.
 
@@ -75,7 +75,7 @@ class PageReader:
         parts, salt, crc64 = parts_of(self._view, record), b"", b""
         if record.encryption is not None:
             salt = record.encryption.salt
-            crc64 = self._crc64(parts or [record])
+            crc64 = stored_crc64(stored_segments(self._view, record))
             record = replace(record, encryption=self._seal(record.encryption))
         origin = origin_of(self._cluster_id, record.manifest or record.blob or b"", salt)
         version = version_of(key, record, parts, origin)
@@ -89,13 +89,3 @@ class PageReader:
             if old is not None and old.blob == record.blob:
                 return None
         return stored_segment(self._view, record).data
-
-    def _crc64(self, owners: Sequence[ObjectRecord | PartRecord]) -> bytes:
-        total = 0
-        for owner in owners:
-            body = stored_segment(self._view, owner)
-            if body.blob is None:
-                total = crc64nvme(body.data or b"", total)
-            else:
-                total = combine_crc64nvme(total, int.from_bytes(body.blob.crc64), body.size_bytes)
-        return total.to_bytes(8)

@@ -1,0 +1,129 @@
+"""The routes that manage this cluster's mirrors. No error message quotes a URL or a key."""
+
+from __future__ import annotations
+
+from typing import Annotated
+from urllib.parse import urlsplit
+
+from msgspec import Meta, Struct, structs
+
+from sos.admin.audit import Audit
+from sos.admin.messages import Response, json_response
+from sos.admin.routes.table import ROUTES
+from sos.admin.routes.webhooks import origin_of
+from sos.admin.routing import Call
+from sos.admin.signing import unseal_secret
+from sos.base.bucket_names import check_bucket_name
+from sos.catalog.schema.mirrors import ALL_BUCKETS, CA_CHARS_MAX
+
+_AccessKey = Annotated[str, Meta(pattern=r"\A[!-~]{1,128}\Z")]
+_Secret = Annotated[str, Meta(min_length=1, max_length=1024)]
+_Pem = Annotated[str, Meta(max_length=CA_CHARS_MAX)]
+_Rate = Annotated[int, Meta(ge=0, le=2**62)]
+
+
+class Selection(Struct, frozen=True, forbid_unknown_fields=True):
+    bucket: Annotated[str, Meta(description="Required: a bucket, or `*` for all.")] = ""
+
+    def __post_init__(self) -> None:
+        if self.bucket != ALL_BUCKETS:
+            check_bucket_name(self.bucket)
+
+
+class Listing(Selection, frozen=True):
+    bucket: Annotated[str, Meta(description="A bucket, or `*` for all.")] = ALL_BUCKETS
+
+
+class Connection(Selection, frozen=True):
+    url: Annotated[str | None, Meta(description="The source's S3 endpoint.")] = None
+    access_key: Annotated[_AccessKey | None, Meta(description="A key of the source.")] = None
+    secret_key: Annotated[_Secret | None, Meta(description="The secret of that key.")] = None
+    sealed_secret_key: Annotated[_Secret | None, Meta(description="As in `POST /keys`.")] = None
+    ca: Annotated[_Pem | None, Meta(description="Trusted PEM certificates, or empty.")] = None
+    bandwidth_bytes_per_s: Annotated[_Rate | None, Meta(description="0 means no limit.")] = None
+
+    def checked(self, call: Call) -> Connection:
+        """Return the fields with a plain secret and a normalized URL. Raises: ValueError."""
+        secret = self.secret_key
+        if self.sealed_secret_key is not None:
+            secret = unseal_secret(call.stores.keys.root_key().secret_key, self.sealed_secret_key)
+            if secret is None:
+                raise ValueError("sealed_secret_key was not sealed with the root secret key")
+        if (secret is None) != (self.access_key is None):
+            raise ValueError("give an access key together with its secret key")
+        url = None if self.url is None else _endpoint(self.url)
+        return structs.replace(self, url=url, secret_key=secret)
+
+
+class NewMirror(Connection, frozen=True):
+    adopt: Annotated[bool, Meta(description="Turn an existing bucket into the mirror.")] = False
+
+
+def _endpoint(url: str) -> str:
+    origin, parts = origin_of(url), urlsplit(url)
+    if "@" in parts.netloc or parts.path.strip("/") or parts.query:
+        raise ValueError("the source's URL is http[s]://HOST[:PORT], without a bucket or a key")
+    return origin
+
+
+def _audit(action: str, *arguments: str) -> Audit:
+    return Audit(f"mirror.{action}", arguments=("bucket", *arguments))
+
+
+@ROUTES.route("GET", "/mirrors", body=Listing, audit=Audit("mirror.list", is_polled=True))
+async def list_mirrors(call: Call, chosen: Listing) -> Response:
+    """Return `mirrors`. The other routes return the mirrors that they changed in the same form."""
+    mirrors = await call.stores.mirrors()
+    return json_response(await mirrors.describe(chosen.bucket))
+
+
+@ROUTES.route("POST", "/mirrors", body=NewMirror, audit=_audit("add", "url", "access_key", "adopt"))
+async def add_mirror(call: Call, new: NewMirror) -> Response:
+    """Check the required `url` and key at the source, and create the mirror."""
+    if new.url is None or new.access_key is None:
+        raise ValueError("a mirror needs the source's url, an access key and its secret key")
+    mirrors = await call.stores.mirrors()
+    added = await mirrors.add(new.bucket, new.checked(call), adopts=new.adopt)
+    return json_response(added)
+
+
+@ROUTES.route("POST", "/mirrors/set", body=Connection, audit=_audit("set", "url", "access_key"))
+async def set_source(call: Call, new: Connection) -> Response:
+    """Change the fields that are not null. Here, `*` selects only the mirrors that `*` added."""
+    mirrors = await call.stores.mirrors()
+    return json_response(await mirrors.set_source(new.bucket, new.checked(call)))
+
+
+@ROUTES.route("POST", "/mirrors/pause", body=Selection, audit=_audit("pause"))
+async def pause_mirror(call: Call, chosen: Selection) -> Response:
+    """Stop following the source."""
+    mirrors = await call.stores.mirrors()
+    return json_response(await mirrors.revise(chosen.bucket, is_paused=True))
+
+
+@ROUTES.route("POST", "/mirrors/resume", body=Selection, audit=_audit("resume"))
+async def resume_mirror(call: Call, chosen: Selection) -> Response:
+    """Continue a paused mirror, or retry a stopped one."""
+    mirrors = await call.stores.mirrors()
+    return json_response(await mirrors.revise(chosen.bucket, is_paused=False))
+
+
+@ROUTES.route("POST", "/mirrors/sync", body=Selection, audit=_audit("sync"))
+async def sync_mirror(call: Call, chosen: Selection) -> Response:
+    """Raise `revision`. Once `reached_revision` is as high, the mirror has all earlier writes."""
+    mirrors = await call.stores.mirrors()
+    return json_response(await mirrors.revise(chosen.bucket))
+
+
+@ROUTES.route("POST", "/mirrors/promote", body=Selection, audit=_audit("promote"))
+async def promote_mirror(call: Call, chosen: Selection) -> Response:
+    """Make the bucket writable with the source's settings. `*` can leave some `refused`."""
+    mirrors = await call.stores.mirrors()
+    return json_response(await mirrors.end(chosen.bucket, promotes=True))
+
+
+@ROUTES.route("POST", "/mirrors/remove", body=Selection, audit=_audit("remove"))
+async def remove_mirror(call: Call, chosen: Selection) -> Response:
+    """Like a promotion, but without the source's settings, and also during the first copy."""
+    mirrors = await call.stores.mirrors()
+    return json_response(await mirrors.end(chosen.bucket, promotes=False))

@@ -1,0 +1,235 @@
+"""Manages this cluster's mirrors through the Raft log, for `sos mirror`.
+
+This module imports aiohttp, so the core loads it on first use.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import ssl
+from collections.abc import Sequence
+from contextlib import AbstractAsyncContextManager, suppress
+from dataclasses import replace
+from typing import Final
+
+import msgspec
+
+from sos.admin.messages import JsonObject
+from sos.admin.routes.mirrors import Connection
+from sos.admin.stores.catalog import OperatorCatalog
+from sos.base.bucket_names import is_bucket_name
+from sos.base.clock import Clock
+from sos.base.errors import Conflict, NotFound, Unavailable
+from sos.base.key_wrapping import WrappedKey
+from sos.catalog.rules.mirror.reads import mirrors
+from sos.catalog.schema.mirror_tables import MIRRORS
+from sos.catalog.schema.mirrors import (
+    ALL_BUCKETS,
+    MIRRORS_MAX,
+    AddMirror,
+    ChangeMirror,
+    EndMirror,
+    MirrorRecord,
+    MirrorSource,
+)
+from sos.catalog.schema.results import Rejection
+from sos.catalog.store.views import View
+from sos.cluster.local_member import LocalMember
+from sos.cluster.monitors.mirrors import mirror_status
+from sos.mirror.client import SourceClient, mirror_name, operator_client
+from sos.net.trust import context_trusting
+from sos.service.mirror.source import cluster_name
+
+_CHECK_S_MAX: Final = 10.0  # Below the time for which a command waits for its response.
+_RELEASE_S_MAX: Final = 3.0
+_PROPOSALS_MAX: Final = 100  # In flight.
+_NO_SOURCE: Final = MirrorSource(url="", access_key="", secret=WrappedKey("", b""))
+_REASONS: Final = {
+    Rejection.MIRROR_EXISTS: "the mirror exists: `sos mirror set` changes its source",
+    Rejection.MIRRORS_TOO_MANY: f"a cluster has at most {MIRRORS_MAX:,} mirrors",
+    Rejection.NO_SUCH_MIRROR: "another request has ended the mirror",
+    Rejection.MASTER_KEY_NOT_IN_USE: "the master key was rotated meanwhile: try again",
+    Rejection.BUCKET_SWITCHING: "a round or a rollback is being applied: try again",
+    Rejection.MIRROR_INCOMPLETE: (
+        "the first copy is incomplete, so there is nothing to promote: `sos mirror remove` ends it"
+    ),
+}
+
+
+class Mirrors:
+    """Methods take a bucket or ``ALL_BUCKETS``, and return the document of their route.
+
+    One mirror's refusal does not hold up the others, so with ``ALL_BUCKETS`` it is only listed in
+    ``refused``. Raises: Refusal, Unavailable, OutcomeUnknown.
+    """
+
+    def __init__(self, member: LocalMember, clock: Clock) -> None:
+        self._master_keys = member.master_keys
+        self._catalog = OperatorCatalog(member)
+        self._clock = clock
+
+    async def describe(self, name: str) -> JsonObject:
+        with await self._catalog.view() as view:
+            return {"mirrors": [self._row(view, mirror) for mirror in _select(view, name)]}
+
+    async def add(self, name: str, change: Connection, *, adopts: bool) -> JsonObject:
+        source = self._changed(_NO_SOURCE, change)
+        offered = await self._check(name, source)
+        with await self._catalog.view() as view:
+            new = [each for each in offered if view.get(MIRRORS, each) is None]
+            existing = [each for each in new if view.bucket(each) is not None]
+        if existing and not adopts:
+            raise Conflict(
+                f"the bucket {existing[0]} exists in this cluster: --adopt replaces its objects "
+                "with the source's, and keeps the old ones in a snapshot"
+            )
+        first = AddMirror(bucket=name, source=source, now_ms=self._clock.wall_ms(), adopts=adopts)
+        if refused := await self._propose([first]):
+            raise Conflict(f"{name}: {_reason(refused[name])}")
+        rest = [replace(first, bucket=each, source=None) for each in new if each != name]
+        # The leader may have found a bucket first.
+        refused = await self._propose(rest, ignored=Rejection.MIRROR_EXISTS)
+        return await self._outcome(name, {name, *new}, refused)
+
+    async def set_source(self, name: str, change: Connection) -> JsonObject:
+        with await self._catalog.view() as view:
+            old = _find(view, name).source
+            chosen = [one for one in _select(view, name) if one.is_from_all or one.bucket == name]
+        source = self._changed(old, change)
+        if change.url or change.access_key or change.ca is not None:
+            await self._check(name, source)
+        commands = [ChangeMirror(bucket=one.bucket, source=source) for one in chosen]
+        refused = await self._propose(commands)
+        return await self._outcome(name, {one.bucket for one in chosen}, refused)
+
+    async def revise(self, name: str, *, is_paused: bool | None = None) -> JsonObject:
+        """Raise the revision, which makes the leader ask the source again."""
+        with await self._catalog.view() as view:
+            names = [one.bucket for one in _select(view, name)]
+        commands = [ChangeMirror(bucket=each, is_paused=is_paused) for each in names]
+        return await self._outcome(name, set(names), await self._propose(commands))
+
+    async def end(self, name: str, *, promotes: bool) -> JsonObject:
+        """The mirrors that are applying a round are listed in ``busy``, for another attempt."""
+        with await self._catalog.view() as view:
+            rows = {one: self._row(view, one) for one in _select(view, name)}
+            ids = {one: mirror_name(view, one) for one in rows}
+        commands = [EndMirror(bucket=one.bucket, promotes=promotes) for one in rows]
+        refused = await self._propose(commands)
+        ended = [one for one in rows if one.bucket not in refused]
+        await self._release({one: ids[one] for one in ended if one.bucket != ALL_BUCKETS})
+        busy = [each for each, why in refused.items() if why is Rejection.BUCKET_SWITCHING]
+        final = {each: why for each, why in refused.items() if each not in busy}
+        return _document(name, [rows[one] for one in ended], final) | {"busy": busy}
+
+    async def _release(self, ids: dict[MirrorRecord, str]) -> None:
+        """Try to delete the source's snapshots, which otherwise expire."""
+
+        async def release(source: MirrorSource) -> None:
+            with suppress(Conflict, Unavailable, TimeoutError):
+                async with self._client(source) as client, asyncio.timeout(_RELEASE_S_MAX):
+                    for mirror in (one for one in ids if one.source == source):
+                        await client.release(mirror.bucket, ids[mirror])
+
+        await asyncio.gather(*map(release, {one.source for one in ids}))
+
+    def _changed(self, source: MirrorSource, change: Connection) -> MirrorSource:
+        if change.url is not None:
+            source = replace(source, url=change.url)
+        if change.access_key is not None and (secret := change.secret_key) is not None:
+            wrapped = self._master_keys.seal(secret) or WrappedKey("", secret.encode())
+            source = replace(source, access_key=change.access_key, secret=wrapped)
+        if change.ca is not None:
+            if change.ca:
+                _check_ca(change.ca, source.url)
+            source = replace(source, ca=change.ca.encode())
+        if change.bandwidth_bytes_per_s is not None:
+            source = replace(source, bandwidth_bytes_per_s=change.bandwidth_bytes_per_s)
+        return source
+
+    async def _check(self, name: str, source: MirrorSource) -> list[str]:
+        """Return the selected buckets of the source, if the key may mirror them."""
+        try:
+            async with self._client(source) as client, asyncio.timeout(_CHECK_S_MAX):
+                offered = await client.buckets()
+        except TimeoutError:
+            raise Conflict(f"the source did not answer within {_CHECK_S_MAX:.0f} s") from None
+        with await self._catalog.view() as view:
+            if offered.cluster == cluster_name(view):
+                raise Conflict("the source is this cluster: give --admin of the second cluster")
+        if name == ALL_BUCKETS:
+            return [*filter(is_bucket_name, offered.names[: MIRRORS_MAX + 1])]
+        if name not in offered.names:
+            raise Conflict(
+                f"the source has no bucket {name} that this key may mirror: check the name, and "
+                "that the key's user has the policy SOSMirrorAccess in the bucket's account"
+            )
+        return [name]
+
+    def _client(self, source: MirrorSource) -> AbstractAsyncContextManager[SourceClient]:
+        return operator_client(source, self._master_keys.wrapper, self._clock)
+
+    async def _propose(
+        self,
+        commands: Sequence[AddMirror | ChangeMirror | EndMirror],
+        ignored: Rejection | None = None,
+    ) -> dict[str, Rejection]:
+        """Commit the commands, and return their rejections by bucket."""
+        refused = {}
+        for start in range(0, len(commands), _PROPOSALS_MAX):
+            batch = commands[start : start + _PROPOSALS_MAX]
+            proposals = (self._catalog.propose("the mirrors", command) for command in batch)
+            for command, result in zip(batch, await asyncio.gather(*proposals), strict=True):
+                if isinstance(result, Rejection) and result is not ignored:
+                    refused[command.bucket] = result
+        return refused
+
+    async def _outcome(
+        self, name: str, chosen: set[str], refused: dict[str, Rejection]
+    ) -> JsonObject:
+        with await self._catalog.view() as view:
+            found = (view.get(MIRRORS, each) for each in sorted(chosen - refused.keys()))
+            return _document(name, [self._row(view, one) for one in found if one], refused)
+
+    def _row(self, view: View, mirror: MirrorRecord) -> JsonObject:
+        return {
+            **msgspec.structs.asdict(mirror_status(view, mirror, self._clock.wall_ms())),
+            "id": f"{mirror.mirror_id:x}",
+            "access_key": mirror.source.access_key,
+            "bandwidth_bytes_per_s": mirror.source.bandwidth_bytes_per_s,
+            "adopted_snapshot": mirror.adopted_snapshot or None,
+            "revision": mirror.revision,
+            "reached_revision": 0 if mirror.base is None else mirror.base.revision,
+        }
+
+
+def _check_ca(pem: str, url: str) -> None:
+    if not url.startswith("https:"):
+        raise ValueError("a CA file needs a source URL with https://")
+    if "PRIVATE KEY" in pem:
+        raise ValueError("the CA file holds a private key: give only certificates")
+    try:
+        context_trusting(pem)
+    except (ssl.SSLError, ValueError):
+        raise ValueError("the CA file holds no valid PEM certificate") from None
+
+
+def _find(view: View, name: str) -> MirrorRecord:
+    if (mirror := view.get(MIRRORS, name)) is None:
+        subject = "all buckets" if name == ALL_BUCKETS else name
+        raise NotFound(f"this cluster has no mirror of {subject}: see `sos mirror list`")
+    return mirror
+
+
+def _select(view: View, name: str) -> list[MirrorRecord]:
+    return [*mirrors(view)] if name == ALL_BUCKETS else [_find(view, name)]
+
+
+def _document(name: str, rows: list[JsonObject], refused: dict[str, Rejection]) -> JsonObject:
+    if name in refused:
+        raise Conflict(f"{name}: {_reason(refused[name])}")
+    return {"mirrors": rows, "refused": {each: _reason(why) for each, why in refused.items()}}
+
+
+def _reason(rejection: Rejection) -> str:
+    return _REASONS.get(rejection) or rejection.name.lower().replace("_", " ")

@@ -1,0 +1,1 @@
+"""`sos mirror`: the commands of a cluster that mirrors the buckets of another."""

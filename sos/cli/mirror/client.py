@@ -1,0 +1,92 @@
+"""The admin requests of the mirror commands, and the waits that consist of several."""
+
+from __future__ import annotations
+
+import math
+import time
+from collections.abc import Iterator
+from dataclasses import dataclass
+from typing import Final
+
+import msgspec
+from rich.console import Console
+
+from sos.admin.client import AdminUnavailable, AdminUnreachable
+from sos.admin.messages import JsonObject
+from sos.base.backoff import Backoff
+from sos.catalog.schema.mirrors import ALL_BUCKETS
+from sos.cli.credentials import request_as_root
+from sos.cli.options import fail
+from sos.cli.progress import LiveLine
+from sos.cluster.health.mirror_types import MirrorStatus
+from sos.net.address import Address
+
+_OUTAGE_S_MAX: Final = 60.0  # Covers an election, or the restart of the node.
+
+
+@dataclass(frozen=True, slots=True)
+class MirrorClient:
+    """Sends requests about one mirror, or about all. Any failure ends the command."""
+
+    admin: Address
+    data: str | None
+    bucket: str
+
+    def rows(self) -> list[JsonObject]:
+        body = {"bucket": self.bucket}
+        return [*request_as_root(self.admin, self.data, "GET", "/mirrors", body)["mirrors"]]
+
+    def post(self, path: str, **fields: object) -> JsonObject:
+        body = {"bucket": self.bucket, **fields}
+        return request_as_root(self.admin, self.data, "POST", f"/mirrors{path}", body)
+
+    def catch_up(self, timeout_s: float | None) -> list[JsonObject]:
+        """Wait for the source's earlier writes, and return each mirror's row with ``caught_up``.
+
+        A mirror records the revision that it had before it asked the source for a state. A state
+        with the revision of this call was therefore read after the call began, whatever the clocks
+        say. Paused and stopped mirrors are not awaited.
+        """
+        deadline_s = time.monotonic() + (timeout_s or math.inf)
+        synced = self.post("/sync")["mirrors"]
+        goals = {row["id"]: row["revision"] for row in synced if row["bucket"] != ALL_BUCKETS}
+        with LiveLine(Console(stderr=True)) as line:
+            for polled in self._poll(deadline_s):
+                rows = [row for row in polled if row["id"] in goals]
+                if len(rows) < len(goals):
+                    fail("a mirror was promoted or removed during the wait")
+                for row in rows:
+                    row["caught_up"] = row["reached_revision"] >= goals[row["id"]]
+                running = (row for row in rows if row["state"] not in ("paused", "stopped"))
+                awaited = [row for row in running if not row["caught_up"]]
+                if not awaited or time.monotonic() >= deadline_s:
+                    break
+                line.show(describe(awaited[0]))
+        return rows
+
+    def end(self, path: str) -> JsonObject:
+        """Promote or remove. A round that is being applied has to finish first."""
+        ended, backoff = [], Backoff(0.05, 0.5)
+        with LiveLine(Console(stderr=True)) as line:
+            while True:
+                result = self.post(path)
+                ended += result["mirrors"]
+                if not result["busy"]:
+                    return {"mirrors": ended, "refused": result["refused"]}
+                line.show(f"{result['busy'][0]} is applying a round")
+                time.sleep(backoff.next_pause_s())
+
+    def _poll(self, deadline_s: float) -> Iterator[list[JsonObject]]:
+        backoff, answered_s = Backoff(0.05, 0.5), time.monotonic()
+        while True:
+            time.sleep(backoff.next_pause_s())
+            try:
+                yield self.rows()
+                answered_s = time.monotonic()
+            except (AdminUnreachable, AdminUnavailable):
+                if time.monotonic() >= min(deadline_s, answered_s + _OUTAGE_S_MAX):
+                    raise
+
+
+def describe(row: JsonObject) -> str:
+    return msgspec.convert(row, MirrorStatus).describe()

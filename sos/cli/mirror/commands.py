@@ -1,0 +1,276 @@
+"""The subcommands of `sos mirror`. See docs/operating/mirror.md."""
+
+from __future__ import annotations
+
+import functools
+import json
+from collections.abc import Callable, Iterable
+from dataclasses import replace
+
+import click
+
+from sos.admin.client import for_terminal
+from sos.admin.messages import JsonObject
+from sos.base.text_input import trim
+from sos.base.units import format_bytes
+from sos.catalog.schema.mirrors import ALL_BUCKETS, CA_CHARS_MAX
+from sos.cli.buckets.arguments import BUCKET
+from sos.cli.credentials import data_option, from_environment, seal_for_node
+from sos.cli.mirror.client import MirrorClient, describe
+from sos.cli.mirror.verification import verify_mirror
+from sos.cli.options import TRIMMED, Function, admin_option, confirm, fail, warn
+from sos.cli.quantities import DURATION_S, SIZE_LIMIT
+from sos.cli.text import TEXT_FILE, columns, read_text
+from sos.cluster.health.capacity_types import describe_duration
+from sos.cluster.health.mirror_types import describe_reached
+from sos.net.address import Address
+
+_json_option = click.option("--json", "as_json", is_flag=True, help="Print JSON.")
+_yes_option = click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
+
+
+def _on_mirrors(
+    all_help: str = "Every mirror of this cluster.",
+) -> Callable[[Callable[..., None]], Callable[..., None]]:
+    """Add BUCKET, ``--all`` and the shared options, and pass a ``MirrorClient``."""
+
+    def decorate(function: Callable[..., None]) -> Callable[..., None]:
+        @click.argument("bucket", type=BUCKET, required=False)
+        @click.option("--all", "is_all", is_flag=True, help=all_help)
+        @admin_option
+        @data_option
+        @_json_option
+        @functools.wraps(function)
+        def command(
+            bucket: str | None, is_all: bool, admin: Address, data: str | None, **flags: object
+        ) -> None:
+            if is_all == (bucket is not None):
+                raise click.UsageError("give either BUCKET or --all")
+            if flags.pop("as_json") and flags.get("yes") is False:
+                raise click.UsageError("--json needs --yes")
+            client = MirrorClient(admin, data, bucket or ALL_BUCKETS)
+            if is_all and function.__name__ != "add" and not client.rows():
+                fail("this cluster has no mirrors: give --admin or --data of the second cluster")
+            function(client, **flags)
+
+        return command
+
+    return decorate
+
+
+def _link_options(function: Function) -> Function:
+    ca_help = "Trust these PEM certificates for the source, instead of the system's."
+    rate_help = "Receive at most this much per second, such as 50MiB. 0 means no limit."
+    function = click.option("--bandwidth", type=SIZE_LIMIT, help=rate_help)(function)
+    return click.option("--ca-file", metavar="FILE", type=TEXT_FILE, help=ca_help)(function)
+
+
+@click.group()
+def mirror() -> None:
+    """Mirror another cluster's buckets, and fail over.
+
+    Run these commands against the cluster that holds the copies.
+    """
+
+
+@mirror.command()
+@_on_mirrors("Every bucket that the key may mirror, including future ones.")
+@click.option(
+    "--from", "url", metavar="URL", type=TRIMMED, required=True, help="The source's S3 endpoint."
+)
+@click.option(
+    "--adopt",
+    is_flag=True,
+    help="Turn an existing bucket into the mirror. A snapshot keeps its objects.",
+)
+@_link_options
+def add(
+    client: MirrorClient, url: str, adopt: bool, ca_file: str | None, bandwidth: int | None
+) -> None:
+    """Create BUCKET as a read-only mirror of the source's bucket with the same name.
+
+    The source's key comes from AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.
+    """
+    result = client.post("", adopt=adopt, **_link(url, ca_file, bandwidth), **_source_key(client))
+    lines = []
+    for row in result["mirrors"]:
+        lines.append(f"added the {describe(row)}")
+        if snapshot := row["adopted_snapshot"]:
+            lines.append(f"the snapshot {snapshot} keeps the old objects of {row['bucket']}")
+    if [row["bucket"] for row in result["mirrors"]] == [ALL_BUCKETS]:
+        warn("the source has no further bucket yet that this key may mirror")
+    _report(result, lines)
+
+
+@mirror.command("set")
+@_on_mirrors("The mirrors of `sos mirror add --all`, including future ones.")
+@click.option("--from", "url", metavar="URL", type=TRIMMED, help="A new URL of the same source.")
+@click.option("--new-key", is_flag=True, help="Use AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.")
+@_link_options
+def set_source(
+    client: MirrorClient, url: str | None, new_key: bool, ca_file: str | None, bandwidth: int | None
+) -> None:
+    """Change how a mirror reaches its source. The mirror continues where it was."""
+    fields = _link(url, ca_file, bandwidth) | (_source_key(client) if new_key else {})
+    if all(value is None for value in fields.values()):
+        raise click.UsageError("give --from, --new-key, --ca-file or --bandwidth")
+    _report(client.post("/set", **fields))
+
+
+@mirror.command("list")
+@admin_option
+@data_option
+@_json_option
+def list_mirrors(admin: Address, data: str | None, as_json: bool) -> None:
+    """Show every mirror, the source time that it has reached, and its lag."""
+    rows = MirrorClient(admin, data, ALL_BUCKETS).rows()
+    heads = ("bucket", "source", "state", "reached", "lag", "staged", "limit", "error")
+    if as_json:
+        click.echo(json.dumps(rows, indent=2))
+    elif rows:
+        click.echo("\n".join(columns([heads, *map(_cells, rows)])))
+    else:
+        click.echo("There are no mirrors. `sos mirror add BUCKET --from URL` creates one.")
+
+
+@mirror.command()
+@_on_mirrors()
+def pause(client: MirrorClient) -> None:
+    """Stop following the source. The bucket stays read-only."""
+    _report(client.post("/pause"))
+
+
+@mirror.command()
+@_on_mirrors()
+def resume(client: MirrorClient) -> None:
+    """Continue a paused mirror, or retry one that has stopped."""
+    _report(client.post("/resume"))
+
+
+@mirror.command()
+@_on_mirrors()
+@click.option("--timeout", "timeout_s", type=DURATION_S, help="Fail after this long, such as 10m.")
+def wait(client: MirrorClient, timeout_s: int | None) -> None:
+    """Wait until the mirror has every write that the source acknowledged before this command.
+
+    The command fails if the mirror is paused or has stopped.
+    """
+    rows = client.catch_up(timeout_s)
+    _report({"mirrors": rows})
+    if behind := [row["bucket"] for row in rows if not row["caught_up"]]:
+        fail(f"not caught up with the source: {', '.join(behind)}")
+
+
+@mirror.command()
+@_on_mirrors()
+@click.option("--deep", is_flag=True, help="Also read every byte of the copy from its disks.")
+@click.option(
+    "--timeout",
+    "timeout_s",
+    type=DURATION_S,
+    default="5m",
+    help="How long to wait for the mirror before a difference counts. [default: 5m]",
+)
+def verify(client: MirrorClient, deep: bool, timeout_s: int) -> None:
+    """Compare every current object on both sides, and fail if any differs.
+
+    Each cluster lists its own bucket, so the result does not depend on what the mirror believes it
+    has copied. The source may be in use. No object crosses the link.
+    """
+    names = [row["bucket"] for row in client.rows() if row["bucket"] != ALL_BUCKETS]
+    reports = [verify_mirror(replace(client, bucket=name), deep, timeout_s) for name in names]
+    lines = [line for report in reports for line in report.lines()]
+    _report({"mirrors": [vars(report) for report in reports]}, lines)
+    if failed := [report.bucket for report in reports if report.different or report.error]:
+        fail(f"verification failed for {', '.join(failed)}")
+
+
+@mirror.command()
+@_on_mirrors()
+@_yes_option
+@click.option(
+    "--timeout",
+    "timeout_s",
+    type=DURATION_S,
+    default="10s",
+    help="How long to wait for the source's last writes. [default: 10s]",
+)
+def promote(client: MirrorClient, yes: bool, timeout_s: int) -> None:
+    """Make a mirror writable, and put the source's settings, rules and locks into effect.
+
+    The source may be up or gone. It is not made read-only, so stop its writers first.
+    """
+    rows = client.catch_up(timeout_s)
+    if not yes:
+        click.echo("\n".join(f"{row['bucket']} {_possible_loss(row)}" for row in rows))
+        confirm(f"Stop mirroring, and make {len(rows):,} bucket(s) writable?")
+    complete = {row["id"] for row in rows if row["caught_up"]}
+    result = client.end("/promote")
+    promoted = [row for row in result["mirrors"] if row["bucket"] != ALL_BUCKETS]
+    for row in promoted:
+        row["caught_up"] = row["id"] in complete
+    _report(result, (f"promoted {row['bucket']}: it {_possible_loss(row)}" for row in promoted))
+
+
+@mirror.command()
+@_on_mirrors()
+@_yes_option
+def remove(client: MirrorClient, yes: bool) -> None:
+    """End a mirror. Its bucket stays, and becomes writable without the source's settings."""
+    if not yes:
+        click.echo("\n".join(map(describe, client.rows())))
+        confirm("Stop mirroring, and keep the objects without the source's settings and locks?")
+    result = client.end("/remove")
+    _report(result, (f"removed the mirror of {row['bucket']}" for row in result["mirrors"]))
+
+
+def _link(url: str | None, ca_file: str | None, bandwidth: int | None) -> JsonObject:
+    ca = None if ca_file is None else read_text("--ca-file", ca_file)
+    if ca and len(ca) > CA_CHARS_MAX:
+        fail(f"--ca-file exceeds {CA_CHARS_MAX:,} characters: give only the source's authority", 2)
+    return {"url": url, "ca": ca, "bandwidth_bytes_per_s": bandwidth}
+
+
+def _source_key(client: MirrorClient) -> JsonObject:
+    access_key = trim(from_environment("AWS_ACCESS_KEY_ID"))
+    secret = trim(from_environment("AWS_SECRET_ACCESS_KEY"))
+    if not access_key or not secret:
+        fail("set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY to a key of the source", 2)
+    if from_environment("AWS_SESSION_TOKEN"):
+        fail("a mirror needs a permanent key, but AWS_SESSION_TOKEN is set", 2)
+    return {"access_key": access_key, "sealed_secret_key": seal_for_node(client.data, secret)}
+
+
+def _report(result: JsonObject, lines: Iterable[str] | None = None) -> None:
+    """Print the mirrors of a result, and fail if the node refused to change others."""
+    if click.get_current_context().params["as_json"]:
+        click.echo(json.dumps(result["mirrors"], indent=2))
+    else:
+        for line in map(describe, result["mirrors"]) if lines is None else lines:
+            click.echo(for_terminal(line))
+    if refused := result.get("refused"):
+        fail("; ".join(f"{bucket}: {reason}" for bucket, reason in refused.items()))
+
+
+def _possible_loss(row: JsonObject) -> str:
+    if row["reached_ms"] is None:
+        return "has no complete copy"
+    if row["caught_up"]:
+        return "has every write that the source acknowledged before this command"
+    since, lag = describe_reached(row["reached_ms"]), describe_duration(row["lag_s"])
+    cause = row["error"] or ("paused" if row["state"] == "paused" else "not caught up in time")
+    return f"may lack the source's writes of the last {lag}, after {since} ({cause})"
+
+
+def _cells(row: JsonObject) -> tuple[str, ...]:
+    limit = row["bandwidth_bytes_per_s"]
+    return (
+        row["bucket"],
+        row["source"],
+        row["state"],
+        "-" if row["reached_ms"] is None else describe_reached(row["reached_ms"]),
+        "-" if row["lag_s"] is None else describe_duration(row["lag_s"]),
+        format_bytes(row["staged_bytes"]) if row["staged_objects"] else "-",
+        f"{format_bytes(limit)}/s" if limit else "-",
+        row["error"] or "-",
+    )

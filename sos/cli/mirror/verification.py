@@ -1,0 +1,118 @@
+"""`sos mirror verify`: tells real differences from writes that are still on their way."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from typing import Final
+
+from rich.console import Console
+
+from sos.admin.messages import JsonObject
+from sos.cli.credentials import root_secret
+from sos.cli.mirror.client import MirrorClient, describe
+from sos.cli.progress import LiveLine
+from sos.cli.tool_runner import run_tool
+from sos.service.ingest.messages import decode
+from sos.service.mirror.messages import Comparison, Mismatch
+from sos.tools.transfer.bulk_client import BulkClient, BulkRefused
+
+_RECHECKS: Final = 3
+_SUSPECTS_MAX: Final = 500  # In one recheck.
+_LISTED_MAX: Final = 100
+
+
+@dataclass
+class Report:
+    """Counts the keys that either side has. ``differences`` lists only the first ones."""
+
+    bucket: str
+    equal: int = 0
+    different: int = 0
+    changing: int = 0  # Written at the source during every attempt to compare them.
+    differences: list[JsonObject] = field(default_factory=list)
+    behind: str | None = None  # The mirror's state, if it did not catch up.
+    error: str | None = None  # Why the comparison is incomplete.
+
+    def lines(self) -> list[str]:
+        lines = [f"{self.bucket}/{one['key']}: {one['problem']}" for one in self.differences]
+        lines.append(f"{self.bucket}: {self.equal:,} equal, {self.different:,} different")
+        if self.changing:
+            lines[-1] += f", {self.changing:,} not compared because they keep changing"
+        if self.error:
+            lines[-1] += f"; the comparison is incomplete: {self.error}"
+        if self.behind:
+            lines.append(f"not caught up, which may explain differences: {self.behind}")
+        return lines
+
+
+def verify_mirror(client: MirrorClient, is_deep: bool, timeout_s: int) -> Report:
+    verification = _Verification(client, is_deep, timeout_s)
+    try:
+        verification.run()
+    except BulkRefused as error:
+        verification.report.error = str(error)
+    return verification.report
+
+
+class _Verification:
+    """A wait for the mirror decides only when to look again, never that a key is equal."""
+
+    def __init__(self, client: MirrorClient, is_deep: bool, timeout_s: int) -> None:
+        self.report = Report(client.bucket)
+        self._client = client
+        self._is_deep = is_deep
+        self._timeout_s = timeout_s
+
+    def run(self) -> None:
+        after: str | None = ""
+        while after is not None:
+            suspects: list[Mismatch] = []
+            with LiveLine(Console(stderr=True)) as line:
+                while after is not None and len(suspects) < _SUSPECTS_MAX:
+                    page = self._compare(after)
+                    self.report.equal += page.equal
+                    suspects += page.mismatches
+                    after = page.cursor
+                    line.show(f"{self.report.bucket}: {self.report.equal:,} equal")
+            for start in range(0, len(suspects), _SUSPECTS_MAX):
+                self._recheck(suspects[start : start + _SUSPECTS_MAX])
+
+    def _recheck(self, suspects: list[Mismatch]) -> None:
+        report, samples = self.report, {one.key: [one] for one in suspects}
+        for _ in range(_RECHECKS):
+            if not samples or not self._catch_up():
+                break
+            samples = {
+                one.key: [*samples[one.key], one] for one in self._compare([*samples]).mismatches
+            }
+        report.equal += len(suspects) - len(samples)
+        for key, seen in samples.items():
+            if is_changing(seen):
+                report.changing += 1
+                continue
+            report.different += 1
+            if report.different <= _LISTED_MAX:
+                report.differences.append({"key": key, "problem": seen[-1].problem})
+
+    def _catch_up(self) -> bool:
+        if self.report.behind is None:
+            (row,) = self._client.catch_up(self._timeout_s)
+            self.report.behind = None if row["caught_up"] else describe(row)
+        return self.report.behind is None
+
+    def _compare(self, scope: str | list[str]) -> Comparison:
+        async def call() -> Comparison:
+            async with BulkClient(self._client.admin, root_secret(self._client.data)) as bulk:
+                arguments = [self._client.bucket, scope, self._is_deep]
+                return decode(Comparison, *await bulk.request("mirror.compare", arguments))
+
+        return run_tool(call())
+
+
+def is_changing(samples: list[Mismatch]) -> bool:
+    """Whether writes explain a key's mismatches. The mirror caught up between any two samples."""
+    if len({one.copy for one in samples[1:]}) > 1:
+        return True
+    # A copy that stays as it is can be right only if the source keeps deleting the key.
+    is_source_changing = len({one.original for one in samples[1:]}) > 1
+    return is_source_changing and samples[-1].copy in (b"", *(one.original for one in samples[1:]))

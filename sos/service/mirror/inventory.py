@@ -1,0 +1,72 @@
+"""Describes a bucket's current objects for `sos mirror verify`, in the same way on both sides.
+
+It reads what an S3 client would list and get. It uses no snapshot, diff or body identity, and none
+of the code that converts records for a round.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from dataclasses import astuple
+from typing import Final
+
+from sos.base.packing import pack
+from sos.catalog.schema.model import BucketRecord, EncryptionMode, ObjectLock, ObjectRecord
+from sos.catalog.store.views import View
+from sos.service.encryption.keys import DataKeys
+from sos.service.ingest.records import parts_of
+from sos.service.mirror.messages import Facts, Inventory
+from sos.service.parts import Segment, stored_crc64, stored_segment
+
+_ROWS_MAX: Final = 500  # The objects and parts of a page, which is read on the event loop.
+
+
+def read_inventory(
+    view: View, bucket: BucketRecord, keys: DataKeys, *, after: str = "", key: str = ""
+) -> Inventory:
+    """Describe only ``key``, or else the next objects in key order."""
+    names, cursor = [key], None
+    if not key:
+        page = view.list_keys(bucket.bucket_id, after=after, limit=_ROWS_MAX, switch=bucket.switch)
+        names, cursor = [one.key for one in page.objects], page.last if page.truncated else None
+    objects, row_count = [], 0
+    for name in names:
+        record = view.visible_object(bucket, name)
+        if record is not None and not record.is_marker:
+            objects.append(_facts(view, name, record, keys))
+            row_count += 1 + record.part_count
+        if row_count > _ROWS_MAX:
+            return Inventory(objects=tuple(objects), cursor=name)
+    return Inventory(objects=tuple(objects), cursor=cursor)
+
+
+def stored_segments(view: View, record: ObjectRecord) -> list[Segment]:
+    parts = [stored_segment(view, part) for part in parts_of(view, record)]
+    return [one for one in parts or [stored_segment(view, record)] if one.size_bytes]
+
+
+def digest(*values: object) -> bytes:
+    return hashlib.blake2b(pack(values), digest_size=8).digest()
+
+
+def _facts(view: View, key: str, record: ObjectRecord, keys: DataKeys) -> Facts:
+    lock, parts = record.lock or ObjectLock(), parts_of(view, record)
+    encryption = b""
+    if stored := record.encryption:
+        # The clusters wrap an SSE-S3 data key with different master keys.
+        opened = keys.open(stored, None) if stored.mode is EncryptionMode.SSE_S3 else None
+        secret = opened.secret if opened else stored.wrapped_key
+        encryption = digest(secret, stored.salt, [part.salt for part in parts])
+    return Facts(
+        key=key,
+        size=record.size_bytes,
+        content=stored_crc64(stored_segments(view, record)),
+        etag=record.etag,
+        time=record.modified_ms,
+        checksum=digest(record.checksum.algorithm.value, record.checksum.digest, record.composite),
+        parts=digest([(part.number, part.size_bytes) for part in parts]),
+        metadata=digest(astuple(record.headers)),
+        tags=digest(sorted(record.tags)),
+        lock=digest(lock.mode and lock.mode.value, lock.until_ms, lock.legal_hold),
+        encryption=encryption,
+    )
