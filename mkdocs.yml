@@ -104,6 +104,7 @@ nav:
       - internals/change-feed.md
       - internals/history.md
       - internals/rollback.md
+      - internals/mirror.md
       - internals/raft.md
       - internals/blob-lifecycle.md
       - internals/rebalancing.md

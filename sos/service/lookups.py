@@ -9,6 +9,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from sos.catalog.rules.history.reads import snapshot_as_bucket
+from sos.catalog.schema.mirrors import is_staging
 from sos.catalog.schema.model import ANONYMOUS
 
 if TYPE_CHECKING:
@@ -52,6 +53,8 @@ class Lookups:
         """Return the bucket with this name in ``view``, or the snapshot with this alias."""
         if view.position == self._position and name in self._buckets:
             return self._buckets[name]
+        if is_staging(name):
+            return None
         self._make_room(view)
         record = self._buckets[name] = view.bucket(name) or snapshot_as_bucket(view, name)
         return record

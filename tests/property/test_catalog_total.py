@@ -14,6 +14,7 @@ from sos.base.features import LEVEL
 from sos.base.key_wrapping import WrappedKey
 from sos.base.packing import PackingError
 from sos.catalog.integrity.audit import audit
+from sos.catalog.schema import mirrors
 from sos.catalog.schema.backups import CompletedBackup, LifecyclePause, PauseReason
 from sos.catalog.schema.bucket_tasks import (
     AdvanceTask,
@@ -158,6 +159,7 @@ from sos.catalog.schema.transaction import CopyKey, DeleteKey, KeyCondition, Put
 from sos.catalog.store.catalog_store import CatalogStore
 from tests.support.samples.catalog import NODES, ROOT, Entry, Log, blob_body, formation, put, run
 from tests.support.samples.identities import KEY, POLICY, PROVIDER, SEAL, identity
+from tests.support.samples.mirrors import SOURCE, shared
 
 WIDE = "\U0010ffff"  # four bytes of UTF-8
 numbers = st.sampled_from([0, 1, 2, 5, 1 << 32, (1 << 46) - 1, 1 << 46, (1 << 63) - 1])
@@ -760,12 +762,44 @@ erasure_commands = st.one_of(
     st.builds(DecodeBlob, blob=blobs, holders=holders, checked_index=numbers),
 )
 
+positions = st.integers(2, 9).map(lambda index: index << 16)
+of_mirror = {"bucket": buckets | st.just(mirrors.ALL_BUCKETS)}
+sources = st.sampled_from([SOURCE, None])
+source_states = st.builds(
+    mirrors.SourceState,
+    lineage=st.binary(max_size=1),
+    position=numbers,
+    time_ms=numbers,
+    versioning=st.sampled_from(Versioning),
+    settings=st.lists(st.tuples(st.sampled_from(BucketSetting), st.binary(max_size=9))).map(tuple),
+)
+shared_objects = st.builds(shared, keys, st.integers(0, 2), keeps_body=st.booleans())
+mirror_commands = st.one_of(
+    st.builds(mirrors.AddMirror, **of_mirror, source=sources, now_ms=numbers, adopts=st.booleans()),
+    st.builds(mirrors.ChangeMirror, **of_mirror, source=sources, is_paused=st.booleans()),
+    st.builds(mirrors.EndMirror, **of_mirror, promotes=st.booleans()),
+    st.builds(mirrors.ReportMirror, **of_mirror, mirror_id=positions, base=source_states),
+    st.builds(
+        mirrors.BeginRound, **of_mirror, mirror_id=positions, follows=st.none(), state=source_states
+    ),
+    st.builds(
+        mirrors.StageChanges,
+        **of_mirror,
+        round_id=positions,
+        deleted=st.lists(keys, max_size=3).map(tuple),
+        shared=st.lists(shared_objects, max_size=3).map(tuple),
+    ),
+    st.builds(mirrors.CommitRound, **of_mirror, round_id=positions, now_ms=numbers),
+    st.builds(mirrors.SweepMirror, now_ms=numbers),
+)
+
 commands: st.SearchStrategy[Command] = (
     second_level
     | drop_commands
     | erasure_commands
     | feed_commands
     | history_commands
+    | mirror_commands
     | transactions
     | st.builds(Idempotent, fingerprint=st.just(bytes(32)), now_ms=numbers, write=transactions)
     | import_commands

@@ -41,7 +41,6 @@ class MirrorSource:
     url: str
     access_key: str
     secret: WrappedKey = field(repr=False)
-    region: str = ""
     ca: bytes = b""  # PEM certificates that replace the system's.
     bandwidth_bytes_per_s: int = 0  # 0 means no limit.
 

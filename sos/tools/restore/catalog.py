@@ -258,6 +258,12 @@ def damaged_objects(rows: RowReader, lost: Set[BlobId]) -> Iterator[Omission]:
                 )
 
 
+def mirror_warnings(rows: RowReader) -> list[str]:
+    """Return a warning if the restored catalog has mirrors."""
+    warning = "all mirrors are paused: continue with `sos mirror resume` or `sos mirror promote`"
+    return [warning] if mirrors(rows) else []
+
+
 def webhook_warnings(rows: RowReader) -> list[str]:
     """Return a warning for each webhook that a bucket of the restored catalog names."""
     names: set[str] = set()

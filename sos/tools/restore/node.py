@@ -44,6 +44,7 @@ from sos.tools.restore.catalog import (
     complete_catalog,
     copy_rows,
     damaged_objects,
+    mirror_warnings,
     plan_cluster,
     webhook_warnings,
 )
@@ -159,7 +160,8 @@ async def restore_node(
                     )
                 with staging.reading() as rows:
                     root = rows.root_key()
-                    warnings = webhook_warnings(rows) + disks.set_aside(rows.has_blob_file)
+                    warnings = webhook_warnings(rows) + mirror_warnings(rows)
+                    warnings += disks.set_aside(rows.has_blob_file)
             if master_keys.key_ids():
                 root = with_plain_secret(root, master_keys)
             meter.begin("syncing the disk")

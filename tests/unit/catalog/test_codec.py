@@ -47,6 +47,7 @@ from tests.support.samples.catalog import (
 from tests.support.samples.erasure import THIRTEENTH_COMMANDS
 from tests.support.samples.history import LEASE_COMMANDS, TWELFTH_COMMANDS
 from tests.support.samples.identities import ELEVENTH_COMMANDS
+from tests.support.samples.mirrors import MIRROR_COMMANDS
 
 GOLDEN: dict[str, dict[str, Any]] = json.loads(
     (Path(__file__).parents[1] / "golden" / "catalog.json").read_text()
@@ -56,7 +57,7 @@ OPERATION = Operation(request_id=RequestId(b"r" * 16), first_index=4, command=b"
 
 ALL_COMMANDS = COMMANDS | SECOND_COMMANDS | THIRD_COMMANDS | SEVENTH_COMMANDS | EIGHTH_COMMANDS
 ALL_COMMANDS |= NINTH_COMMANDS | TENTH_COMMANDS | ELEVENTH_COMMANDS | TWELFTH_COMMANDS
-ALL_COMMANDS |= THIRTEENTH_COMMANDS | LEASE_COMMANDS
+ALL_COMMANDS |= THIRTEENTH_COMMANDS | MIRROR_COMMANDS | LEASE_COMMANDS
 
 
 @pytest.mark.parametrize("name", sorted(ALL_COMMANDS))

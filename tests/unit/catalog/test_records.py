@@ -61,6 +61,7 @@ from tests.support.samples.catalog import (
 )
 from tests.support.samples.history import HISTORY_ROWS
 from tests.support.samples.identities import ELEVENTH_COMMANDS
+from tests.support.samples.mirrors import MIRROR_ROWS
 
 GOLDEN: dict[str, str] = json.loads(
     (Path(__file__).parents[1] / "golden" / "catalog_records.json").read_text()
@@ -353,7 +354,7 @@ CASES: dict[str, Case] = {
     ),
     **{
         name: (table.row_key(key), table.encode(record), table.decode, record)
-        for name, (table, key, record) in HISTORY_ROWS.items()
+        for name, (table, key, record) in (HISTORY_ROWS | MIRROR_ROWS).items()
     },
     "backfill_position": (
         keys.COUNTING_KEY,

@@ -56,8 +56,8 @@ def end_round(
     assert mirror is not None, "a mirror ended during its task"
     assert mirror.round is not None
     if task.refusal is not None:
-        mirror = replace(mirror, round=replace(mirror.round, refusal=task.refusal))
-        return [PutBucket(bucket), PutRow(MIRRORS, mirror.bucket, mirror)]
+        refused = replace(mirror, round=replace(mirror.round, refusal=task.refusal))
+        return [PutBucket(bucket), PutRow(MIRRORS, mirror.bucket, refused)]
     writes = discard_round(mirror)
     history, window, number = bucket.history, bucket.window, position.number
     if mirror.base is None and history and window and window.opened >= mirror.mirror_id:
@@ -65,5 +65,5 @@ def end_round(
         writes.append(queue_trim(view, bucket.bucket_id, window.floor, number))
         window = Window(window.keep_s, opened=number, floor=number, since_ms=task.updated_ms)
         bucket = replace(bucket, history=history._replace(window=window))
-    mirror = replace(mirror, base=mirror.round.state, round=None).without_finding()
-    return [*writes, PutBucket(bucket), PutRow(MIRRORS, mirror.bucket, mirror)]
+    ended = replace(mirror, base=mirror.round.state, round=None).without_finding()
+    return [*writes, PutBucket(bucket), PutRow(MIRRORS, mirror.bucket, ended)]
