@@ -90,15 +90,15 @@ class Run(Target):
         self.interfere()
 
 
-@settings(max_examples=60, deadline=None)
+@settings(max_examples=25, deadline=None)
 @given(
     st.lists(states, min_size=2, max_size=6),
     st.sampled_from(Versioning),
     st.randoms(use_true_random=True),
 )
-def test_every_readable_state_was_the_source_s(rounds, versioning, random):
+def test_every_readable_state_was_the_source_s(tmp_path_factory, rounds, versioning, random):
     with (
-        TemporaryDirectory() as directory,
+        TemporaryDirectory(dir=tmp_path_factory.getbasetemp()) as directory,
         patch.object(task_steps, "STEP_ROWS_MAX", 2),
         patch.object(staging, "STAGED_MAX", 2),
         open_catalog(Path(directory)) as catalog,

@@ -39,6 +39,7 @@ from sos.catalog.schema.commands import (
     PutObjectTags,
 )
 from sos.catalog.schema.feed.changes import Cause, is_recording
+from sos.catalog.schema.mirrors import is_staging
 from sos.catalog.schema.model import (
     NULL_VERSION,
     BlobId,
@@ -189,7 +190,7 @@ def _copy_source(
 ) -> tuple[BucketRecord, ObjectRecord] | Rejection:
     """Return the version to copy, or a rejection. Source conditions are checked first."""
     bucket = view.bucket(command.source_bucket) or snapshot_as_bucket(view, command.source_bucket)
-    if bucket is None:
+    if bucket is None or is_staging(bucket.name):
         return Rejection.NO_SUCH_SOURCE_BUCKET
     account = account_of(view, command.access_key)
     if account is None or not is_still_authorized(bucket, account, command.source_access_epoch):

@@ -18,6 +18,7 @@ from sos.base.concurrency import Batcher, batches
 from sos.base.errors import SosError
 from sos.base.failpoints import hit
 from sos.base.limits import KIB
+from sos.catalog.rules.versions import has_lock
 from sos.catalog.schema.encryption import body_size
 from sos.catalog.schema.model import BucketRecord, ObjectRecord
 from sos.catalog.store.row_reader import RowReader
@@ -200,6 +201,7 @@ class VersionRestore:
             is_null=record.is_null,
             acl=self._acl_of(record),
             owner=record.owner,
+            lock=record.lock if has_lock(self._source) else None,  # A mirror's are not in effect.
         )
 
     def _acl_of(self, record: ObjectRecord) -> str:

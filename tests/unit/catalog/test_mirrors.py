@@ -88,11 +88,12 @@ def copy_object(source_bucket, bucket):
         key="z",
         modified_ms=NOW,
         headers=None,
+        checksum=None,
     )
 
 
 def expire(catalog, key):
-    due = DueVersion(key=key, version=None, order=record_of(catalog, key).order, rule=0)
+    due = DueVersion(key, 0, None)
     catalog.do(Expire(bucket="bucket", now_ms=EXPIRY_TIME_MS, versions=(due,), uploads=()))
 
 
