@@ -356,6 +356,8 @@ def test_restricted_keys_are_enforced_on_every_route(
             assert (answer.status, code) == (route.status, route.code), (kind, answer)
         elif kind == "CreateBucket" and caller == "another account":
             assert (answer.status, code) == (409, "BucketAlreadyExists")
+        elif kind == "ListMirrorBuckets" and answer.status == 200:
+            assert BUCKET.encode() not in answer.body
         elif kind == "DeleteObjects" and answer.status == 200:
             assert b"<Code>AccessDenied</Code>" in answer.body  # The error is reported per key.
         else:

@@ -123,8 +123,9 @@ def parse_target(head: RequestHead, settings: S3Settings) -> Target:
     if not head.params:
         return _route(head, resource, bucket, key, "")
     selector = _selector(head)
-    if not bucket:  # the service has no selectors, and ignores the known ones
-        target = _route(head, resource, bucket, key, "")
+    if not bucket:  # the service ignores the selectors of buckets and objects
+        own = selector if (head.method, selector) in ROUTES[resource] else ""
+        target = _route(head, resource, bucket, key, own)
     elif (
         key
         and selector not in _OBJECT_SELECTORS

@@ -95,7 +95,7 @@ declare(
         operation=ListMirrorBuckets,
         method="GET",
         resource=Resource.SERVICE,
-        when=lambda head: "sos-mirror" in head.params,
+        selector="sos-mirror",
         parse=lambda _: ListMirrorBuckets(),
         actions=(),
         key_level=KeyLevel.ADMIN,

@@ -152,7 +152,8 @@ def test_every_operation_needs_actions_that_policies_can_name(kind: type) -> Non
     permissions = required_permissions(find_operation(method, target, headers))
     assert {permission.action for permission in permissions} <= WITH_SOS_ACTIONS.keys()
     authorized_per_key = ("DeleteObjects", "Transaction", "RenameObject")
-    assert permissions or kind.__name__ in ("ListBuckets", "CreateBucket", *authorized_per_key)
+    without_bucket = ("ListBuckets", "ListMirrorBuckets", "CreateBucket")
+    assert permissions or kind.__name__ in (*without_bucket, *authorized_per_key)
 
 
 # --- authorization --------------------------------------------------------------------------------
