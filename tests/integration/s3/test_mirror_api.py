@@ -6,6 +6,7 @@ import json
 import os
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
+from dataclasses import replace
 from urllib.parse import quote
 
 import pytest
@@ -95,7 +96,8 @@ class Source(Bucket):
 
     def routes(self):
         body = self.route("GET", "sos-mirror-body", key="k")
-        return [self.route("GET"), body, self.route("POST"), self.route("DELETE")]
+        inventory = replace(body, query=(("sos-mirror-inventory", ""),))
+        return [self.route("GET"), body, inventory, self.route("POST"), self.route("DELETE")]
 
     def is_listed(self, client):
         response = client.request("GET", "/", query=[("sos-mirror", "")])
@@ -105,7 +107,7 @@ class Source(Bucket):
         answers = [FORMS["header"](client, one, client.credentials) for one in self.routes()]
         statuses = [one.status for one in answers]
         is_listed = self.is_listed(client)
-        assert statuses == ([200, 200, 200, 204] if is_listed else [403] * 4)
+        assert statuses == ([200, 200, 200, 200, 204] if is_listed else [403] * 5)
         return is_listed
 
 
