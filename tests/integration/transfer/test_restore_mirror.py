@@ -11,6 +11,7 @@ from tests.support.cluster.restores import admin_of, back_up, sos, sos_json
 BODY = b"held" * 10_000
 
 
+@pytest.mark.long
 def test_mirror_with_a_locked_object_is_restored(tmp_path):
     backup = tmp_path / "backup"
     with two_sites(tmp_path, source_environment={}, target_environment={}) as sites:
@@ -21,7 +22,7 @@ def test_mirror_with_a_locked_object_is_restored(tmp_path):
         )
         sites.add("data")
         sites.wait_equal("data")
-        refused = sos("bucket", "delete", "data", "--force", "--yes", *admin_of(node))
+        refused = sos("bucket", "delete", "data", "--force", *admin_of(node))
         assert "sos mirror remove data" in refused.stderr
         back_up(node, backup)
 
