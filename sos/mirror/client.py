@@ -37,7 +37,6 @@ _T = TypeVar("_T")
 Arguments = Mapping[str, str | int | None]  # Of a query. Those that are None are not sent.
 
 _SILENCE_S_MAX: Final = WAIT_S_MAX + 10
-_BODY_ATTEMPTS_MAX: Final = 5  # In a row, without a new byte.
 _QUOTED_CHARS_MAX: Final = 300
 _NOT_SOS: Final = "the source is not the S3 port of an SOS cluster that supports mirrors"
 _CAUSES: Final = {
@@ -120,8 +119,9 @@ class SourceClient:
     async def body(
         self, bucket: str, arguments: Arguments, size_bytes: int
     ) -> AsyncGenerator[bytes, None]:
-        """Yield an object's stored bytes. After a failure, continue at the same offset."""
+        """Yield an object's stored bytes. After a short outage, continue at the same offset."""
         start, backoff = 0, Backoff(0.25, 4.0)
+        deadline_s = self._clock.monotonic() + _SILENCE_S_MAX
         chunk_bytes = MIB if self._throttle is unthrottled else 16 * KIB
         while start < size_bytes:
             query = {"sos-mirror-body": "", **arguments, "start": start}
@@ -134,10 +134,11 @@ class SourceClient:
                         backoff.reset()
                         await self._throttle(len(chunk))
                         yield chunk
+                        deadline_s = self._clock.monotonic() + _SILENCE_S_MAX
                 return
             except MirrorError as error:
                 is_transient = error.code in ("", "SlowDown", "ServiceUnavailable")
-                if not is_transient or backoff.failures == _BODY_ATTEMPTS_MAX:
+                if not is_transient or self._clock.monotonic() >= deadline_s:
                     raise
                 await asyncio.sleep(backoff.next_pause_s())
 
