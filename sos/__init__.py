@@ -6,13 +6,14 @@ which serve S3. To follow a PUT or a GET, start with docs/internals/request-path
 The packages are listed by layer, highest first. A package imports only from lower layers, and
 packages that share a number do not import each other. ``lint-imports`` enforces both rules.
 
-16  ``cli``      The ``sos`` command line.
-16  ``client``   The public wrapper of a boto3 client, for transactions and the change feed.
-16  ``testing``  The public ``Cluster`` for users' tests, and the pytest plugin.
-15  ``tools``    Backup, restore, import, prove, bench and verify, which run outside a node.
-14  ``node``     The supervisor, core and gateway processes, and their wiring.
-13  ``console``  The web console and its HTTP API.
-12  ``admin``    The admin port and its client.
+17  ``cli``      The ``sos`` command line.
+17  ``client``   The public wrapper of a boto3 client, for transactions and the change feed.
+17  ``testing``  The public ``Cluster`` for users' tests, and the pytest plugin.
+16  ``tools``    Backup, restore, import, prove, bench and verify, which run outside a node.
+15  ``node``     The supervisor, core and gateway processes, and their wiring.
+14  ``console``  The web console and its HTTP API.
+13  ``admin``    The admin port and its client.
+12  ``mirror``   Pulls mirrored buckets from their sources.
 11  ``s3``       The S3 API: HTTP, authentication, authorization, routing and handlers.
 10  ``cluster``  The core's logic: formation, membership, health, recovery and job scheduling.
  9  ``workers``  A gateway's background jobs: resync, scrub, garbage collection and lifecycle.
