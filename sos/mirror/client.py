@@ -6,8 +6,10 @@ This module imports aiohttp, so load it on first use.
 from __future__ import annotations
 
 import asyncio
+import html
+import re
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Mapping
-from contextlib import asynccontextmanager, suppress
+from contextlib import asynccontextmanager
 from typing import Final, Self, TypeVar
 
 import aiohttp
@@ -28,8 +30,6 @@ from sos.net.http_client import cause_of, open_session
 from sos.net.trust import context_trusting
 from sos.s3.auth.signer import Credentials, Signer, encode_query, object_path
 from sos.s3.auth.sigv4 import EMPTY_SHA256
-from sos.s3.errors import S3Error
-from sos.s3.protocol.xml import child_texts, parse_document
 from sos.service.ingest.messages import decode
 from sos.service.mirror.messages import CONTENT_TYPE, MESSAGE_BYTES_MAX, WAIT_S_MAX, Buckets
 
@@ -38,6 +38,7 @@ Arguments = Mapping[str, str | int | None]  # Of a query. Those that are None ar
 
 _SILENCE_S_MAX: Final = WAIT_S_MAX + 10
 _QUOTED_CHARS_MAX: Final = 300
+_ERROR_FIELD: Final = re.compile(r"<(Code|Message|Region)>([^<]{0,1000})")
 _NOT_SOS: Final = "the source is not the S3 port of an SOS cluster that supports mirrors"
 _CAUSES: Final = {
     "InvalidAccessKeyId": "the source does not accept the access key",
@@ -166,10 +167,9 @@ class SourceClient:
         )
         if response.status < 300:
             return response
-        fields: dict[str, str] = {}
         async with response:
-            with suppress(S3Error):
-                fields = child_texts(parse_document(await _read_whole(response), "Error"))
+            document = (await _read_whole(response)).decode(errors="replace")
+        fields = {name: html.unescape(text) for name, text in _ERROR_FIELD.findall(document)}
         if "Region" in fields and not is_retry:
             self._signer = Signer(quoted(fields["Region"]))
             return await self._send(method, bucket, arguments, is_retry=True)
