@@ -43,6 +43,10 @@ def test_console_follows_a_mirror_and_shows_its_bucket_as_read_only(sites, open_
     expect(page.get_by_role("button", name="Download folder")).to_be_enabled()
     visit(page, "/buckets")
     expect(row).to_contain_text("Read-only mirror")
+    expect(page.get_by_role("button", name="Delete photos")).to_be_disabled()
+    visit(page, "/buckets/photos/settings")
+    expect(page.get_by_text("This bucket is a read-only mirror.")).to_be_visible()
+    expect(page.get_by_role("button", name="Delete bucket")).to_be_disabled()
     visit(page, "/cluster")
     expect(page.get_by_text("A mirror is not following its source.")).to_be_visible()
 

@@ -11,8 +11,8 @@ from sos.cluster.doctor.runbooks import Runbook
 from sos.cluster.health.mirror_types import MIRRORS_SHOWN_MAX, MirrorStatus
 
 _ADVICE_BY_STATE: Final = {
-    "stopped": "this copy is unchanged: correct the cause and run `sos mirror resume {name}`; if "
-    "the source has lost data, read the runbook first",
+    "stopped": "this may be the newest copy: `sos mirror promote {name}` makes it writable, and "
+    "the runbook says how to follow the source again",
     "retrying": "correct the cause; the mirror then continues by itself",
     "behind": "if the lag keeps growing, check the link and the mirror's bandwidth limit",
     "paused": "run `sos mirror resume {name}` when it should follow its source again",

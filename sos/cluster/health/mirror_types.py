@@ -25,7 +25,7 @@ class MirrorStatus(Struct, frozen=True, kw_only=True):
     source: str
     state: str  # One of ``_STATES``, or a state of a later release.
     reached_ms: int | None = None  # By the source's clock. None until the first copy is complete.
-    lag_s: int | None = None  # An upper bound, by this cluster's clocks.
+    lag_s: int | None = None  # By this cluster's clocks.
     error: str | None = None
     staged_objects: int = 0  # What the unfinished round has received.
     staged_bytes: int = 0

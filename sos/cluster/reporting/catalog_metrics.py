@@ -38,7 +38,11 @@ class BucketMetrics:
         for name, help_text, read in _GAUGES:
             metrics.gauges(name, help_text, ("bucket",), partial(self._samples, read))
         self._task_count = 0
-        metrics.gauge("sos_tasks_running", "Running rollbacks and forks", lambda: self._task_count)
+        metrics.gauge(
+            "sos_tasks_running",
+            "Running rollbacks, forks and switches of mirrors",
+            lambda: self._task_count,
+        )
 
     def refresh(self) -> None:
         """Select the buckets and read their counters. Call this before each scrape."""

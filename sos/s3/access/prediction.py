@@ -56,7 +56,8 @@ _OBJECT_SCOPES: Final = (KeyScope.OBJECT, KeyScope.EACH_KEY)
 # A mirror refuses these operations, and every write of an object.
 _REFUSED_BY_MIRRORS: Final = (
     *("DeleteBucket", "RollbackBucket", "PutBucketVersioning", "PutObjectLockConfiguration"),
-    *("PutBucketLifecycleConfiguration", "PutBucketEncryption"),
+    *("PutBucketLifecycleConfiguration", "DeleteBucketLifecycle"),
+    *("PutBucketEncryption", "DeleteBucketEncryption"),
 )
 
 
@@ -118,6 +119,7 @@ class Predictor:
             # The precise cause would reveal the bucket's configuration.
             return f"This bucket belongs to another account, and {operation} is not granted to you."
         writes_object = scope in _OBJECT_SCOPES and declaration.method not in ("GET", "HEAD")
+        writes_object &= operation != "AbortMultipartUpload"  # An adopted bucket can have uploads.
         if bucket and bucket.is_mirror and (writes_object or operation in _REFUSED_BY_MIRRORS):
             return "This bucket is a mirror, and is read-only until `sos mirror promote`."
         return ""

@@ -22,7 +22,7 @@ def _run(node, *words):
 
 
 def _findings(node):
-    findings = json.loads(_run(node, "doctor", "--json"))["findings"]
+    findings = json.loads(_run(node, "doctor", "--json"))
     return [each for each in findings if each["code"].startswith("mirror")]
 
 

@@ -2,7 +2,7 @@
 
 import { api, encodeQuery, session } from "../lib/api.js";
 import { fill, h } from "../lib/dom.js";
-import { permissions } from "../lib/permissions.js";
+import { disable, MIRROR_DELETION, permissions } from "../lib/permissions.js";
 import { navigate } from "../lib/router.js";
 import { s3 } from "../lib/s3.js";
 import { bucketHeader, button, card, emptyState, load, notice } from "../lib/ui.js";
@@ -30,6 +30,9 @@ import { versioningCard } from "./settings/versioning.js";
  * @property {() => Promise<any>} describe Fetches the bucket's current row.
  * @property {AbortSignal} signal
  */
+
+const MIRROR_NOTICE =
+  "This bucket is a read-only mirror. The settings of its source take effect when it is promoted.";
 
 const OPERATIONS = [
   ...[POLICY, LIFECYCLE, CORS, EVENTS, TAGS].flatMap((kind) => Object.values(kind.operations)),
@@ -70,6 +73,7 @@ function cards(page, bucket) {
   const feed = changeFeedCard(page, bucket.changes);
   return [
     session.is_root && bucket.account !== "root" && otherAccountNotice(bucket),
+    bucket.is_mirror && notice("info", MIRROR_NOTICE),
     quotaCard(bucket, page.describe),
     pair(versioning.element, objectLockCard(page, versioning.refresh)),
     lifecyclePauseNotice(bucket),
@@ -79,7 +83,7 @@ function cards(page, bucket) {
     rulesCard(page, CORS),
     rulesCard(page, EVENTS, feed.refresh),
     pair(rulesCard(page, TAGS), feed.element),
-    deleteCard(page),
+    deleteCard(page, bucket.is_mirror),
   ];
 }
 
@@ -95,7 +99,7 @@ function isMissing(bucket, signal) {
   );
 }
 
-function deleteCard({ name, may, describe }) {
+function deleteCard({ name, may, describe }, isMirror) {
   const onclick = async () => {
     const bucket = await describe().catch(() => ({ name }));
     if (!(await deleteBucketDialog(bucket))) return;
@@ -103,9 +107,10 @@ function deleteCard({ name, may, describe }) {
     navigate("#/buckets");
   };
   const remove = button("Delete bucket", { icon: "trash", kind: "danger", onclick });
+  const denial = session.is_root ? "" : may.reason("DeleteBucket");
   return card({
     title: "Delete this bucket",
     description: "The bucket and its settings are removed permanently.",
-    actions: session.is_root ? remove : may.guard(remove, "DeleteBucket"),
+    actions: disable(remove, isMirror ? MIRROR_DELETION : denial),
   });
 }

@@ -4,7 +4,7 @@ import { api, session } from "../lib/api.js";
 import { fill, h } from "../lib/dom.js";
 import { formatBytes, formatCount, formatTime, plural } from "../lib/format.js";
 import { icon } from "../lib/icons.js";
-import { denials, disable } from "../lib/permissions.js";
+import { denials, disable, MIRROR_DELETION } from "../lib/permissions.js";
 import { bucketHref } from "../lib/router.js";
 import { badge, button, emptyState, iconButton, load, pageHeader } from "../lib/ui.js";
 import { createBucketDialog, deleteBucketDialog, openBucketDialog } from "./buckets/dialogs.js";
@@ -81,7 +81,7 @@ function columns(buckets, remove) {
     }),
     disable(
       iconButton("trash", `Delete ${bucket.name}`, { onclick: () => remove(bucket) }),
-      bucket.deleteDenial,
+      bucket.is_mirror ? MIRROR_DELETION : bucket.deleteDenial,
     ),
   ];
   const hasAccounts = new Set(buckets.map((bucket) => bucket.account)).size > 1;

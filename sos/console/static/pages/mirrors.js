@@ -20,7 +20,7 @@ const STATES = {
   stopped: ["Stopped", "danger"],
 };
 const FOOTNOTE =
-  "The lag is an upper bound: an idle mirror records its time about once a minute. " +
+  "An idle mirror records its time once a minute, so its lag rises although it lacks nothing. " +
   "If the source is lost, `sos mirror promote BUCKET` makes a mirror writable.";
 
 const COLUMNS = [
@@ -87,8 +87,7 @@ function pauseButton({ bucket, state }, failure) {
   const name = isAll ? "all mirrors" : bucket;
 
   async function change() {
-    const body = isAll ? { all: true } : { bucket };
-    await admin("POST", `/mirrors/${verb.toLowerCase()}`, { body });
+    await admin("POST", `/mirrors/${verb.toLowerCase()}`, { body: { bucket } });
     toast(`${verb}d ${name}.`);
   }
 

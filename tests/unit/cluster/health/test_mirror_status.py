@@ -65,5 +65,5 @@ def test_many_lagging_mirrors_do_not_hide_a_stopped_one():
     findings = list(check_mirrors([*lagging, stopped]))
 
     assert len(findings) == 11
-    assert "sos mirror resume zebra" in findings[0].do
+    assert "sos mirror promote zebra" in findings[0].do
     assert "31 mirrors" in findings[-1].what
