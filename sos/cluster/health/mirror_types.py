@@ -1,4 +1,4 @@
-"""The part of the status that describes this cluster's mirrors."""
+"""The part of the status that describes this cluster's mirrors. Pure."""
 
 from __future__ import annotations
 

@@ -24,7 +24,7 @@ const FOOTNOTE =
   "If the source is lost, `sos mirror promote BUCKET` makes a mirror writable.";
 
 const COLUMNS = [
-  { label: "Bucket", class: "wraps", cell: bucketCell },
+  { label: "Bucket", cell: bucketCell },
   { label: "Source", class: "optional", cell: (mirror) => mirror.source },
   { label: "State", class: "grow wraps", cell: stateCell },
 ];
