@@ -34,13 +34,20 @@ def _wait_for(target, state):
     return target.wait(matching, f"the mirror is {state}", deadline_s=90)
 
 
-def test_reports_follow_a_mirror_through_an_outage_to_its_promotion(tmp_path):
+def test_reports_follow_a_mirror_from_its_first_copy_to_the_loss_of_its_source(tmp_path):
     with two_sites(tmp_path) as sites:
         node = sites.target.nodes[0]
         sites.source_s3.create_bucket(Bucket="photos")
         started_ms = int(time.time() * 1000)
-        sites.add("photos")
+        bodies = {"a-small": b"12345", "b-large": bytes(4 << 20)}
+        for key, body in bodies.items():
+            sites.source_s3.put_object(Bucket="photos", Key=key, Body=body)
+        sites.add("photos", "--bandwidth", "16KiB")
+        sites.target.wait(lambda: _gauges(node)["staged_bytes"] == 5, "one object is staged")
+        assert "no complete copy yet, 1 object (5 B) staged" in _run(node, "status")
+        assert "lag_seconds" not in _gauges(node)
 
+        assert sites.mirror("set", "photos", "--bandwidth", "1GiB").exit_code == 0
         assert _wait_for(sites.target, "following")["reached_ms"] >= started_ms
         assert f"mirror of photos from {sites.link.url}: following, reached" in _run(node, "status")
         assert "read-only" in _run(node, "bucket", "info", "photos")
@@ -56,12 +63,15 @@ def test_reports_follow_a_mirror_through_an_outage_to_its_promotion(tmp_path):
         sites.target.wait(lambda: _gauges(node)["lag_seconds"] > mirror["lag_s"], "the lag grows")
         assert ROOT_SECRET_KEY not in node.admin("/status")[1]
 
-        sites.source_s3.delete_bucket(Bucket="photos")
+        _run(sites.source.nodes[0], "bucket", "delete", "photos", "--force")
         sites.link.heal()
         mirror = _wait_for(sites.target, "stopped")
         (finding,) = _findings(node)
         assert finding["code"] == "mirror-has-stopped"
         assert mirror["error"] in finding["what"]
 
-        assert sites.mirror("promote", "photos", "--yes").exit_code == 0
+        sites.source_s3.create_bucket(Bucket="photos")  # The runbook's steps for a new source.
+        assert sites.mirror("remove", "photos", "--yes").exit_code == 0
         assert (node.status()["mirrors"], _gauges(node), _findings(node)) == ([], {}, [])
+        sites.add("photos", "--adopt")
+        _wait_for(sites.target, "following")
