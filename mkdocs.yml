@@ -74,6 +74,7 @@ nav:
       - Membership: operating/membership.md
       - Upgrades: operating/upgrades.md
       - Backup: operating/backup.md
+      - Mirrors: operating/mirror.md
       - Other S3 stores: operating/other-stores.md
       - Moving in: operating/migration.md
       - Recovery: operating/recovery.md

@@ -9,7 +9,8 @@ import asyncio
 import html
 import re
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Mapping
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
+from datetime import datetime
 from typing import Final, Self, TypeVar
 
 import aiohttp
@@ -37,8 +38,10 @@ _T = TypeVar("_T")
 Arguments = Mapping[str, str | int | None]  # Of a query. Those that are None are not sent.
 
 _SILENCE_S_MAX: Final = WAIT_S_MAX + 10
+_BODY_ATTEMPTS_MAX: Final = 5  # In a row, without a new byte.
+_SKEW_MS_MAX: Final = 86_400_000  # Bounds how far ahead a false source can get requests signed.
 _QUOTED_CHARS_MAX: Final = 300
-_ERROR_FIELD: Final = re.compile(r"<(Code|Message|Region)>([^<]{0,1000})")
+_ERROR_FIELD: Final = re.compile(r"<(Code|Message|Region|ServerTime)>([^<]{0,1000})")
 _NOT_SOS: Final = "the source is not the S3 port of an SOS cluster that supports mirrors"
 _CAUSES: Final = {
     "InvalidAccessKeyId": "the source does not accept the access key",
@@ -79,6 +82,7 @@ class SourceClient:
         self._ca_pem = ca_pem
         self._clock = clock
         self._throttle = throttle
+        self._skew_ms = 0  # The source accepts only signatures that are dated by its own clock.
         self._unpaid_bytes = 0  # A message delays the next request, so that it is fresh itself.
         self._signer = Signer("us-east-1")  # A source in another region names it in its error.
 
@@ -144,7 +148,7 @@ class SourceClient:
                 await asyncio.sleep(backoff.next_pause_s())
 
     async def _send(
-        self, method: str, bucket: str, arguments: Arguments, *, is_retry: bool = False
+        self, method: str, bucket: str, arguments: Arguments, *, corrections: int = 2
     ) -> aiohttp.ClientResponse:
         """Return a successful response, whose body is unread."""
         unpaid_bytes, self._unpaid_bytes = self._unpaid_bytes, 0
@@ -159,7 +163,7 @@ class SourceClient:
             query=query,
             headers={},
             payload_hash=EMPTY_SHA256,
-            now_ms=self._clock.wall_ms(),
+            now_ms=self._clock.wall_ms() + self._skew_ms,
         )
         url = URL(f"{self._url}{path}?{encode_query(query)}", encoded=True)
         response = await _receive(
@@ -170,10 +174,21 @@ class SourceClient:
         async with response:
             document = (await _read_whole(response)).decode(errors="replace")
         fields = {name: html.unescape(text) for name, text in _ERROR_FIELD.findall(document)}
-        if "Region" in fields and not is_retry:
-            self._signer = Signer(quoted(fields["Region"]))
-            return await self._send(method, bucket, arguments, is_retry=True)
+        if corrections and self._correct_signing(fields):
+            return await self._send(method, bucket, arguments, corrections=corrections - 1)
         raise _refusal(response.status, fields)
+
+    def _correct_signing(self, error: Mapping[str, str]) -> bool:
+        """Adopt the region or the time that an error names. Return whether it names either."""
+        if "Region" in error:
+            self._signer = Signer(quoted(error["Region"]))
+            return True
+        with suppress(KeyError, ValueError, OverflowError):
+            source_ms = int(datetime.fromisoformat(error["ServerTime"]).timestamp() * 1000)
+            if abs(skew_ms := source_ms - self._clock.wall_ms()) <= _SKEW_MS_MAX:
+                self._skew_ms = skew_ms
+                return True
+        return False
 
 
 @asynccontextmanager

@@ -106,7 +106,7 @@ class Comparer:
 
         def locate(view: View, bucket: BucketRecord) -> tuple[FoundObject, list[Segment]] | None:
             record = view.visible_object(bucket, key)
-            return record and (reader.locate(view, record), stored_segments(view, record))
+            return (reader.locate(view, record), stored_segments(view, record)) if record else None
 
         if (located := await self._read(locate)) is None:
             return b""

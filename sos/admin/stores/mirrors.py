@@ -32,6 +32,7 @@ from sos.catalog.schema.mirrors import (
     MirrorRecord,
     MirrorSource,
 )
+from sos.catalog.schema.model import BOUND_POLICY_START, BucketSetting
 from sos.catalog.schema.results import Rejection
 from sos.catalog.store.views import View
 from sos.cluster.local_member import LocalMember
@@ -95,10 +96,10 @@ class Mirrors:
         with await self._catalog.view() as view:
             old = _find(view, name).source
             chosen = [one for one in _select(view, name) if one.is_from_all or one.bucket == name]
-        source = self._changed(old, change)
+        sources = {each: self._changed(each, change) for each in {one.source for one in chosen}}
         if change.url or change.access_key or change.ca is not None:
-            await self._check(name, source)
-        commands = [ChangeMirror(bucket=one.bucket, source=source) for one in chosen]
+            await self._check(name, sources[old])
+        commands = [ChangeMirror(bucket=one.bucket, source=sources[one.source]) for one in chosen]
         refused = await self._propose(commands)
         return await self._outcome(name, {one.bucket for one in chosen}, refused)
 
@@ -192,12 +193,14 @@ class Mirrors:
             return _document(name, [self._row(view, one) for one in found if one], refused)
 
     def _row(self, view: View, mirror: MirrorRecord) -> JsonObject:
+        policy = dict(mirror.base.settings if mirror.base else ()).get(BucketSetting.POLICY, b"")
         return {
             **msgspec.structs.asdict(mirror_status(view, mirror, self._clock.wall_ms())),
             "id": f"{mirror.mirror_id:x}",
             "access_key": mirror.source.access_key,
             "bandwidth_bytes_per_s": mirror.source.bandwidth_bytes_per_s,
             "adopted_snapshot": mirror.adopted_snapshot or None,
+            "skips_policy": policy.startswith(BOUND_POLICY_START),
             "revision": mirror.revision,
             "reached_revision": 0 if mirror.base is None else mirror.base.revision,
         }

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import math
 import time
-from collections.abc import Iterator
+from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass
-from typing import Final
+from typing import Final, TypeVar
 
 import msgspec
 from rich.console import Console
@@ -21,6 +22,9 @@ from sos.cli.progress import LiveLine
 from sos.cluster.health.mirror_types import MirrorStatus
 from sos.net.address import Address
 
+_T = TypeVar("_T")
+_POLL_S_MIN: Final = 0.05
+_POLL_S_MAX: Final = 0.5
 _OUTAGE_S_MAX: Final = 60.0  # Covers an election, or the restart of the node.
 
 
@@ -48,10 +52,13 @@ class MirrorClient:
         say. Paused and stopped mirrors are not awaited.
         """
         deadline_s = time.monotonic() + (timeout_s or math.inf)
-        synced = self.post("/sync")["mirrors"]
+        synced = _retrying(lambda: self.post("/sync"), deadline_s, AdminUnavailable)["mirrors"]
+        backoff = Backoff(_POLL_S_MIN, _POLL_S_MAX)
         goals = {row["id"]: row["revision"] for row in synced if row["bucket"] != ALL_BUCKETS}
         with LiveLine(Console(stderr=True)) as line:
-            for polled in self._poll(deadline_s):
+            while True:
+                time.sleep(backoff.next_pause_s())
+                polled = _retrying(self.rows, deadline_s, AdminUnavailable, AdminUnreachable)
                 rows = [row for row in polled if row["id"] in goals]
                 if len(rows) < len(goals):
                     fail("a mirror was promoted or removed during the wait")
@@ -60,13 +67,12 @@ class MirrorClient:
                 running = (row for row in rows if row["state"] not in ("paused", "stopped"))
                 awaited = [row for row in running if not row["caught_up"]]
                 if not awaited or time.monotonic() >= deadline_s:
-                    break
+                    return rows
                 line.show(describe(awaited[0]))
-        return rows
 
     def end(self, path: str) -> JsonObject:
         """Promote or remove. A round that is being applied has to finish first."""
-        ended, backoff = [], Backoff(0.05, 0.5)
+        ended, backoff = [], Backoff(_POLL_S_MIN, _POLL_S_MAX)
         with LiveLine(Console(stderr=True)) as line:
             while True:
                 result = self.post(path)
@@ -76,16 +82,14 @@ class MirrorClient:
                 line.show(f"{result['busy'][0]} is applying a round")
                 time.sleep(backoff.next_pause_s())
 
-    def _poll(self, deadline_s: float) -> Iterator[list[JsonObject]]:
-        backoff, answered_s = Backoff(0.05, 0.5), time.monotonic()
-        while True:
-            time.sleep(backoff.next_pause_s())
-            try:
-                yield self.rows()
-                answered_s = time.monotonic()
-            except (AdminUnreachable, AdminUnavailable):
-                if time.monotonic() >= min(deadline_s, answered_s + _OUTAGE_S_MAX):
-                    raise
+
+def _retrying(request: Callable[[], _T], deadline_s: float, *errors: type[Exception]) -> _T:
+    deadline_s = min(deadline_s, time.monotonic() + _OUTAGE_S_MAX)
+    while time.monotonic() < deadline_s:
+        with suppress(*errors):
+            return request()
+        time.sleep(_POLL_S_MAX)
+    return request()
 
 
 def describe(row: JsonObject) -> str:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import functools
 import json
+import re
 from collections.abc import Callable, Iterable
 from dataclasses import replace
 
@@ -30,7 +31,7 @@ _yes_option = click.option("--yes", is_flag=True, help="Do not ask for confirmat
 
 
 def _on_mirrors(
-    all_help: str = "Every mirror of this cluster.",
+    all_help: str = "Every mirror of this cluster.", *, creates: bool = False
 ) -> Callable[[Callable[..., None]], Callable[..., None]]:
     """Add BUCKET, ``--all`` and the shared options, and pass a ``MirrorClient``."""
 
@@ -49,7 +50,7 @@ def _on_mirrors(
             if flags.pop("as_json") and flags.get("yes") is False:
                 raise click.UsageError("--json needs --yes")
             client = MirrorClient(admin, data, bucket or ALL_BUCKETS)
-            if is_all and function.__name__ != "add" and not client.rows():
+            if is_all and not creates and not client.rows():
                 fail("this cluster has no mirrors: give --admin or --data of the second cluster")
             function(client, **flags)
 
@@ -74,7 +75,7 @@ def mirror() -> None:
 
 
 @mirror.command()
-@_on_mirrors("Every bucket that the key may mirror, including future ones.")
+@_on_mirrors("Every bucket that the key may mirror, including future ones.", creates=True)
 @click.option(
     "--from", "url", metavar="URL", type=TRIMMED, required=True, help="The source's S3 endpoint."
 )
@@ -201,6 +202,10 @@ def promote(client: MirrorClient, yes: bool, timeout_s: int) -> None:
     The source may be up or gone. It is not made read-only, so stop its writers first.
     """
     rows = client.catch_up(timeout_s)
+    for name in (row["bucket"] for row in rows if row["skips_policy"]):
+        warn(f"the policy of {name} names users or roles of the source, so it is not carried")
+    if any(row["caught_up"] for row in rows):
+        warn("the source is up and stays writable, but its later writes will not be mirrored")
     if not yes:
         click.echo("\n".join(f"{row['bucket']} {_possible_loss(row)}" for row in rows))
         confirm(f"Stop mirroring, and make {len(rows):,} bucket(s) writable?")
@@ -236,6 +241,8 @@ def _source_key(client: MirrorClient) -> JsonObject:
     secret = trim(from_environment("AWS_SECRET_ACCESS_KEY"))
     if not access_key or not secret:
         fail("set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY to a key of the source", 2)
+    if not re.fullmatch("[!-~]{1,128}", access_key) or not secret.isprintable():
+        fail("an access key has up to 128 visible ASCII characters, and a secret is one line", 2)
     if from_environment("AWS_SESSION_TOKEN"):
         fail("a mirror needs a permanent key, but AWS_SESSION_TOKEN is set", 2)
     return {"access_key": access_key, "sealed_secret_key": seal_for_node(client.data, secret)}

@@ -14,7 +14,7 @@ from sos.cli.progress import LiveLine
 from sos.cli.tool_runner import run_tool
 from sos.service.ingest.messages import decode
 from sos.service.mirror.messages import Comparison, Mismatch
-from sos.tools.transfer.bulk_client import BulkClient, BulkRefused
+from sos.tools.transfer.bulk_client import BulkClient, BulkInterrupted, BulkRefused
 
 _RECHECKS: Final = 3
 _SUSPECTS_MAX: Final = 500  # In one recheck.
@@ -49,7 +49,7 @@ def verify_mirror(client: MirrorClient, is_deep: bool, timeout_s: int) -> Report
     verification = _Verification(client, is_deep, timeout_s)
     try:
         verification.run()
-    except BulkRefused as error:
+    except (BulkRefused, BulkInterrupted) as error:
         verification.report.error = str(error)
     return verification.report
 
@@ -62,6 +62,7 @@ class _Verification:
         self._client = client
         self._is_deep = is_deep
         self._timeout_s = timeout_s
+        self._has_begun = False
 
     def run(self) -> None:
         after: str | None = ""
@@ -101,18 +102,29 @@ class _Verification:
         return self.report.behind is None
 
     def _compare(self, scope: str | list[str]) -> Comparison:
+        arguments = [self._client.bucket, scope, self._is_deep]
+
+        async def attempt(bulk: BulkClient) -> Comparison:
+            try:
+                return decode(Comparison, *await bulk.request_once("mirror.compare", arguments))
+            except BulkRefused as error:
+                if self._has_begun:  # A short outage of either side must not end a long run.
+                    raise BulkInterrupted(str(error)) from error
+                raise
+
         async def call() -> Comparison:
             async with BulkClient(self._client.admin, root_secret(self._client.data)) as bulk:
-                arguments = [self._client.bucket, scope, self._is_deep]
-                return decode(Comparison, *await bulk.request("mirror.compare", arguments))
+                return await bulk.retrying(lambda: attempt(bulk))
 
-        return run_tool(call())
+        comparison = run_tool(call())
+        self._has_begun = True
+        return comparison
 
 
 def is_changing(samples: list[Mismatch]) -> bool:
     """Whether writes explain a key's mismatches. The mirror caught up between any two samples."""
     if len({one.copy for one in samples[1:]}) > 1:
         return True
-    # A copy that stays as it is can be right only if the source keeps deleting the key.
+    # A copy that stays as it is can be right only if the source keeps returning to it.
     is_source_changing = len({one.original for one in samples[1:]}) > 1
     return is_source_changing and samples[-1].copy in (b"", *(one.original for one in samples[1:]))
