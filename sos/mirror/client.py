@@ -38,7 +38,6 @@ _T = TypeVar("_T")
 Arguments = Mapping[str, str | int | None]  # Of a query. Those that are None are not sent.
 
 _SILENCE_S_MAX: Final = WAIT_S_MAX + 10
-_BODY_ATTEMPTS_MAX: Final = 5  # In a row, without a new byte.
 _SKEW_MS_MAX: Final = 86_400_000  # Bounds how far ahead a false source can get requests signed.
 _QUOTED_CHARS_MAX: Final = 300
 _ERROR_FIELD: Final = re.compile(r"<(Code|Message|Region|ServerTime)>([^<]{0,1000})")

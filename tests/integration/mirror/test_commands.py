@@ -143,7 +143,7 @@ def test_add_explains_each_mistake_and_changes_nothing(sites, bucket, tmp_path):
         (("", ""), "set AWS_ACCESS_KEY_ID"),
         (("unknown", "secret"), "does not accept the access key"),
         (("two words", "secret"), "visible ASCII"),
-        ((sites.key[0], "\udcff"), "visible ASCII"),
+        ((sites.key[0], "two\nlines"), "one line"),
         ((sites.key[0], "wrong"), "rejects the secret key"),
         (new_key(sites, "--policy", "read-write"), "SOSMirrorAccess"),
     ]:
@@ -187,6 +187,7 @@ def test_set_changes_the_key_and_the_url_without_a_new_copy(sites, bucket):
     assert not [secret for _, secret in (old, new) if secret in shown]
 
 
+@pytest.mark.long_except("-7200")
 @pytest.mark.parametrize("offset_s", [-7200, 7200])
 def test_wait_covers_earlier_writes_whatever_the_clocks_say(sites, bucket, clock, offset_s):
     clock.write_text(str(offset_s))
@@ -198,7 +199,29 @@ def test_wait_covers_earlier_writes_whatever_the_clocks_say(sites, bucket, clock
     sites.link.heal()
     rows(sites, "wait", bucket, "--timeout", "2m")
     sites.link.cut()
-    assert run_json(sites.target.nodes[0], "bucket", "info", bucket)["object_count"] == 1
+    assert run_json(sites.target.nodes[0], "bucket", "info", bucket)["objects"] == 1
+
+
+@pytest.mark.long
+def test_wait_outlasts_a_restart_of_its_node(sites, bucket):
+    (target,) = sites.target.nodes
+    follow(sites, bucket)
+    sites.link.cut()
+    put(sites, bucket, "key")
+    syncs = target.log_path.read_text().count("mirror.sync")
+
+    def is_polling():
+        sections = target.log_path.read_text().split("mirror.sync")
+        return len(sections) > syncs + 1 and "mirror.list" in sections[-1]
+
+    with ThreadPoolExecutor(1) as pool:
+        waiting = pool.submit(rows, sites, "wait", bucket, "--timeout", "2m")
+        sites.target.wait(is_polling, "the command polls")
+        target.kill()
+        sites.target.start()
+        sites.link.heal()
+        assert waiting.result()[0]["caught_up"]
+    assert "key" in listing(sites.target_s3, bucket)
 
 
 def test_wait_fails_for_a_paused_mirror_until_it_resumes(sites, bucket):
@@ -276,6 +299,7 @@ def test_deep_verify_reads_every_kind_of_object_and_finds_damage(sites, bucket, 
     assert problems(report) == {"victim": "the mirror's bytes are damaged or missing"}
 
 
+@pytest.mark.long
 def test_wait_and_verify_end_while_the_source_is_written(sites, bucket):
     put(sites, bucket, "cold")
     put(sites, bucket, "hot")
@@ -349,10 +373,11 @@ def test_remove_keeps_the_objects_and_frees_the_source(sites, bucket):
     put(sites, bucket, "key")
     follow(sites, bucket)
     assert "--yes" in failure(sites, "remove", bucket)
+    time.sleep(2)  # The mirror is now in a long poll.
     rows(sites, "remove", bucket, "--yes")
     assert "Status" not in sites.target_s3.get_bucket_versioning(Bucket=bucket)
     assert "key" in listing(sites.target_s3, bucket)
-    time.sleep(1)  # A request that was in flight must not take a new snapshot.
+    time.sleep(1)  # That poll must not take a new snapshot.
     assert source_snapshots(sites, bucket) == []
 
 
