@@ -55,7 +55,9 @@ class MirrorHandlers:
         if operation.wait_s and opened.snapshot == operation.base:
             await source.wait_for_change(operation.wait_s, exchange.client.start_waiting())
             exchange.authorization.renew_time()
-            opened = await _accepted(source.open_round(operation.lease_s), exchange)
+            # A mirror that was removed during the wait must not get another snapshot.
+            if await _accepted(source.has_lease(), exchange):
+                opened = await _accepted(source.open_round(operation.lease_s), exchange)
         return _message(opened)
 
     @handles(ops.GetMirrorPage)

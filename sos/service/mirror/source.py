@@ -83,6 +83,13 @@ class MirrorSource:
                 return
             await asyncio.wait([interrupt], timeout=_POLL_S)
 
+    async def has_lease(self) -> bool | Rejection:
+        def query(view: View, _: BucketRecord) -> bool:
+            lease = self._lease(view)
+            return lease is not None and bool(lease.snapshots)
+
+        return await self._read(query)
+
     async def page(self, query: PageQuery) -> Page | Rejection:
         return await self._read_snapshot(query.snapshot, partial(self._page, query))
 

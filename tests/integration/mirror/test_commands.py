@@ -1,9 +1,9 @@
 """`sos mirror` between two real clusters."""
 
+import asyncio
 import json
 import os
 import threading
-import time
 import uuid
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
@@ -11,11 +11,13 @@ from contextlib import contextmanager
 import pytest
 from click.testing import CliRunner
 
+from sos.base.clock import SystemClock
 from sos.base.errors import SosError
 from sos.cli.commands import sos
 from sos.cli.mirror.client import MirrorClient
 from sos.cli.mirror.verification import is_changing
-from sos.service.mirror.messages import Mismatch
+from sos.mirror.client import SourceClient
+from sos.service.mirror.messages import Mismatch, Round
 from tests.support.cluster.mirrors import TARGET_MASTER_KEY, listing, two_sites
 from tests.support.cluster.nodes import MASTER_KEY
 from tests.support.cluster.objects import blob_file, blobs_on_disk
@@ -203,20 +205,16 @@ def test_wait_covers_earlier_writes_whatever_the_clocks_say(sites, bucket, clock
 
 
 @pytest.mark.long
-def test_wait_outlasts_a_restart_of_its_node(sites, bucket):
+def test_wait_outlasts_a_restart_of_its_node(sites, bucket, monkeypatch):
     (target,) = sites.target.nodes
     follow(sites, bucket)
     sites.link.cut()
     put(sites, bucket, "key")
-    syncs = target.log_path.read_text().count("mirror.sync")
-
-    def is_polling():
-        sections = target.log_path.read_text().split("mirror.sync")
-        return len(sections) > syncs + 1 and "mirror.list" in sections[-1]
-
+    polled, poll = threading.Event(), MirrorClient.rows
+    monkeypatch.setattr(MirrorClient, "rows", lambda client: polled.set() or poll(client))
     with ThreadPoolExecutor(1) as pool:
         waiting = pool.submit(rows, sites, "wait", bucket, "--timeout", "2m")
-        sites.target.wait(is_polling, "the command polls")
+        assert polled.wait(60)
         target.kill()
         sites.target.start()
         sites.link.heal()
@@ -373,11 +371,27 @@ def test_remove_keeps_the_objects_and_frees_the_source(sites, bucket):
     put(sites, bucket, "key")
     follow(sites, bucket)
     assert "--yes" in failure(sites, "remove", bucket)
-    time.sleep(2)  # The mirror is now in a long poll.
     rows(sites, "remove", bucket, "--yes")
     assert "Status" not in sites.target_s3.get_bucket_versioning(Bucket=bucket)
     assert "key" in listing(sites.target_s3, bucket)
-    time.sleep(1)  # That poll must not take a new snapshot.
+    assert source_snapshots(sites, bucket) == []
+
+
+@pytest.mark.long
+def test_a_long_poll_does_not_undo_the_release_of_its_snapshots(sites, bucket):
+    async def release_during_poll():
+        access_key, secret_key = sites.key
+        async with SourceClient(
+            url=sites.link.url, access_key=access_key, secret_key=secret_key, clock=SystemClock()
+        ) as client:
+            first = await client.call(Round, "POST", bucket, {"mirror": "m"})
+            idle = {"mirror": "m", "lineage": first.lineage, "base": first.snapshot, "wait-s": 20}
+            poll = asyncio.create_task(client.call(Round, "POST", bucket, idle))
+            await asyncio.sleep(1)
+            await client.release(bucket, "m")
+            await poll
+
+    asyncio.run(release_during_poll())
     assert source_snapshots(sites, bucket) == []
 
 
