@@ -32,7 +32,13 @@ from sos.net.trust import context_trusting
 from sos.s3.auth.signer import Credentials, Signer, encode_query, object_path
 from sos.s3.auth.sigv4 import EMPTY_SHA256
 from sos.service.ingest.messages import decode
-from sos.service.mirror.messages import CONTENT_TYPE, MESSAGE_BYTES_MAX, WAIT_S_MAX, Buckets
+from sos.service.mirror.messages import (
+    CONTENT_TYPE,
+    MESSAGE_BYTES_MAX,
+    WAIT_S_MAX,
+    Buckets,
+    sealing_key,
+)
 
 _T = TypeVar("_T")
 Arguments = Mapping[str, str | int | None]  # Of a query. Those that are None are not sent.
@@ -68,17 +74,17 @@ class SourceClient:
 
     def __init__(
         self,
-        *,
-        url: str,
-        access_key: str,
-        secret_key: str,
-        ca_pem: str = "",
+        source: MirrorSource,
+        master_keys: KeyWrapper,
         clock: Clock,
         throttle: Throttle = unthrottled,
     ) -> None:
-        self._url = URL(url).origin()
-        self._credentials = Credentials(access_key, secret_key)
-        self._ca_pem = ca_pem
+        """Raises: MasterKeyUnavailable."""
+        secret_key = plain_secret(source.secret, master_keys).decode()
+        self.sealing_key = sealing_key(secret_key)
+        self._url = URL(source.url).origin()
+        self._credentials = Credentials(source.access_key, secret_key)
+        self._ca_pem = source.ca.decode(errors="ignore")
         self._clock = clock
         self._throttle = throttle
         self._skew_ms = 0  # The source accepts only signatures that are dated by its own clock.
@@ -196,13 +202,7 @@ async def operator_client(
 ) -> AsyncIterator[SourceClient]:
     """Provide a client without a bandwidth limit for an admin request. Raises: Conflict."""
     try:
-        async with SourceClient(
-            url=source.url,
-            access_key=source.access_key,
-            secret_key=plain_secret(source.secret, master_keys).decode(),
-            ca_pem=source.ca.decode(errors="ignore"),
-            clock=clock,
-        ) as client:
+        async with SourceClient(source, master_keys, clock) as client:
             yield client
     except MirrorError as error:
         raise Conflict(str(error)) from error

@@ -49,7 +49,7 @@ async def pull_mirrors(target: Target) -> None:
 
 
 def _is_outdated(started: MirrorRecord, current: MirrorRecord | None) -> bool:
-    """Whether to end a puller. A new revision interrupts a wait, but no healthy transfer."""
+    """Whether to end a puller. A new revision interrupts a wait, but no open round."""
     if current is None or current.source != started.source:
         return True
     return current.revision != started.revision and current.round is None

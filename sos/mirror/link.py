@@ -11,11 +11,9 @@ from sos.base.clock import Clock
 from sos.base.key_wrapping import KeyWrapper
 from sos.base.limits import KIB, MIB
 from sos.blob.rate_limit import average_throttle
-from sos.catalog.schema.master_keys import plain_secret
 from sos.catalog.schema.mirrors import MirrorSource
 from sos.mirror.client import SourceClient
 from sos.service.ingest.messages import WHOLE_BYTES_MAX
-from sos.service.mirror.messages import sealing_key
 from sos.service.services import Services
 
 _WRITES_MAX: Final = 512  # Of bodies from pages. Commands that wait together share a log entry.
@@ -41,7 +39,7 @@ class Target:
 
 
 class Link:
-    """Connects the target to one source. ``open`` sets ``client`` and ``sealing_key``."""
+    """Connects the target to one source. ``open`` sets ``client``."""
 
     def __init__(self, target: Target, source: MirrorSource) -> None:
         self.target = target
@@ -59,20 +57,11 @@ class Link:
         """Create the client, unless it exists. Raises: MasterKeyUnavailable."""
         source, clock = self._source, self.target.clock
         async with self._opening:
-            if self._is_open:
-                return
-            secret_key = plain_secret(source.secret, self.target.master_keys).decode()
-            client = SourceClient(
-                url=source.url,
-                access_key=source.access_key,
-                secret_key=secret_key,
-                ca_pem=source.ca.decode(errors="ignore"),
-                clock=clock,
-                throttle=average_throttle(clock, source.bandwidth_bytes_per_s),
-            )
-            self.client = await self._stack.enter_async_context(client)
-            self.sealing_key = sealing_key(secret_key)
-            self._is_open = True
+            if not self._is_open:
+                throttle = average_throttle(clock, source.bandwidth_bytes_per_s)
+                client = SourceClient(source, self.target.master_keys, clock, throttle)
+                self.client = await self._stack.enter_async_context(client)
+                self._is_open = True
 
     async def close(self) -> None:
         await self._stack.aclose()

@@ -213,7 +213,7 @@ class Transfer:
             return version
         key_id = await self._target.services.keys.master_key_id()
         try:
-            data_key = self._link.sealing_key.unwrap(sealed.wrapped_key)
+            data_key = self._link.client.sealing_key.unwrap(sealed.wrapped_key)
         except MasterKeyUnavailable as error:
             raise _failure(version.key, "its data key is not sealed to the mirror's key") from error
         wrapped = self._target.master_keys.wrap(key_id, data_key)

@@ -1,0 +1,391 @@
+"""What a mirror carries, what it sends, and how it meets the faults of its link and its source."""
+
+import shutil
+import time
+import uuid
+from concurrent.futures import ThreadPoolExecutor
+from datetime import UTC, datetime
+
+import pytest
+from click.testing import CliRunner
+
+from sos.base.limits import KIB, MIB
+from sos.cli.commands import sos
+from sos.client import Client
+from tests.support.cluster.encryption import SSE_C, SSE_S3, encrypt_by_default
+from tests.support.cluster.mirrors import TARGET_MASTER_KEY, listing, two_sites
+from tests.support.cluster.nodes import MASTER_KEY
+from tests.support.cluster.objects import content
+from tests.support.cluster.operator import error_code, run, run_json, s3_client
+from tests.support.s3.tls import make_certificate
+
+
+@pytest.fixture(scope="module")
+def sites(tmp_path_factory):
+    superset = {"SOS_S3_SUPERSET": "true"}  # Allows SSE-C over HTTP.
+    with two_sites(
+        tmp_path_factory.mktemp("sites"),
+        source_environment=superset | {"SOS_MASTER_KEY": MASTER_KEY},
+        target_environment=superset | {"SOS_MASTER_KEY": TARGET_MASTER_KEY},
+    ) as started:
+        yield started
+
+
+@pytest.fixture
+def bucket(sites):
+    name = f"b-{uuid.uuid4().hex[:8]}"
+    sites.source_s3.create_bucket(Bucket=name)
+    yield name
+    sites.link.heal()
+    sites.link.alter = bytes
+    sites.mirror("remove", name, "--yes")
+
+
+def command(sites, *words):
+    done = sites.mirror(*words)
+    assert done.exit_code == 0, (done.output, done.exception)
+
+
+def put(sites, bucket, key, size_bytes=10, **options):
+    sites.source_s3.put_object(Bucket=bucket, Key=key, Body=content(key, size_bytes), **options)
+
+
+def put_parts(s3, bucket, key, **options):
+    where = {"Bucket": bucket, "Key": key}
+    where["UploadId"] = s3.create_multipart_upload(**where, **options)["UploadId"]
+    options.pop("ServerSideEncryption", None)
+    parts = []
+    for number, size_bytes in enumerate([5 * MIB + 1, 100], 1):
+        sent = s3.upload_part(**where, PartNumber=number, Body=content(key, size_bytes), **options)
+        names = ("ETag", "ChecksumSHA256")
+        parts.append({"PartNumber": number} | {name: sent[name] for name in names if name in sent})
+    options.pop("ChecksumAlgorithm", None)
+    s3.complete_multipart_upload(**where, MultipartUpload={"Parts": parts}, **options)
+
+
+def describe(s3, bucket, key, **options):
+    found = s3.get_object(Bucket=bucket, Key=key, ChecksumMode="ENABLED", **options)
+    tags = s3.get_object_tagging(Bucket=bucket, Key=key)["TagSet"]
+    return found | {
+        "Body": found["Body"].read(),
+        "Tags": tags,
+        "ResponseMetadata": 0,
+        "VersionId": 0,
+    }
+
+
+def assert_mirrored(sites, bucket, **options):
+    command(sites, "wait", bucket, "--timeout", "90s")
+    keys = listing(sites.source_s3, bucket)
+    assert listing(sites.target_s3, bucket) == keys
+    for key in keys:
+        expected = describe(sites.source_s3, bucket, key, **options)
+        assert describe(sites.target_s3, bucket, key, **options) == expected, key
+
+
+def release_snapshots(sites, bucket):
+    """Delete the mirror's snapshots on the source, as their expiry does."""
+    snapshots = Client(sites.source_s3).snapshots(bucket)
+    held = snapshots.list()
+    assert held
+    for snapshot in held:
+        snapshots.delete(snapshot.name)
+
+
+def applied_index(cluster):
+    return cluster.leader().status()["applied_index"]
+
+
+def wait_for_status(sites, bucket, condition):
+    def find():
+        rows = (sites.target.leader().status() or {}).get("mirrors", [])
+        return next((row for row in rows if row["bucket"] == bucket and condition(row)), None)
+
+    return sites.target.wait(find, f"{bucket} has the expected status", deadline_s=90)
+
+
+def wait_for_error(sites, bucket, text):
+    return wait_for_status(sites, bucket, lambda row: text in (row.get("error") or ""))
+
+
+def test_objects_arrive_with_their_metadata_and_deletions_follow(sites, bucket):
+    for key, size_bytes in {
+        "empty": 0,
+        "a/../ü +%&?#": 9,
+        "medium": 99 * KIB,
+        "large": MIB,
+    }.items():
+        put(sites, bucket, key, size_bytes, Metadata={"a": "b"}, Tagging="c=d", ContentType="x/y")
+    put(sites, bucket, "k" * 1024, ChecksumAlgorithm="SHA1", CacheControl="no-store")
+    put_parts(sites.source_s3, bucket, "parts", ChecksumAlgorithm="SHA256")
+    sites.add(bucket)
+    assert_mirrored(sites, bucket)
+
+    sites.source_s3.delete_object(Bucket=bucket, Key="large")
+    sites.source_s3.copy_object(Bucket=bucket, Key="copy", CopySource=f"{bucket}/parts")
+    put(sites, bucket, "medium", 5)
+    assert_mirrored(sites, bucket)
+
+
+@pytest.mark.parametrize(("written", "read"), [(SSE_S3, {}), (SSE_C, SSE_C)], ids=["s3", "c"])
+def test_encrypted_objects_travel_as_ciphertext(sites, bucket, written, read):
+    seen = bytearray()
+    sites.link.alter = lambda data: seen.extend(data) or data
+    sizes = {"empty": 0, "small": 100, "large": 300 * KIB}
+    for key, size_bytes in sizes.items():
+        put(sites, bucket, key, size_bytes, **written)
+    put_parts(sites.source_s3, bucket, "parts", **written)
+    sites.add(bucket)
+    assert_mirrored(sites, bucket, **read)
+    assert len(seen) > 5 * MIB
+    assert not any(content(key, sizes[key])[:32] in seen for key in ("small", "large"))
+
+
+def test_a_body_is_sent_once_despite_copies_renames_and_new_tags(sites, bucket):
+    s3, before = sites.source_s3, sites.link.received_bytes
+    put(sites, bucket, "a", MIB)
+    s3.copy_object(Bucket=bucket, Key="b", CopySource=f"{bucket}/a")
+    sites.add(bucket)
+    assert_mirrored(sites, bucket)
+    s3.put_object_tagging(Bucket=bucket, Key="a", Tagging={"TagSet": [{"Key": "k", "Value": "v"}]})
+    s3.copy_object(Bucket=bucket, Key="c", CopySource=f"{bucket}/b")
+    s3.delete_object(Bucket=bucket, Key="b")
+    assert_mirrored(sites, bucket)
+    assert MIB < sites.link.received_bytes - before < 1.5 * MIB
+
+
+def test_locks_are_carried_and_hold_after_promotion(sites):
+    s3, where = sites.source_s3, {"Bucket": "locked", "Key": "a"}
+    s3.create_bucket(Bucket="locked", ObjectLockEnabledForBucket=True)
+    until = datetime(2999, 1, 1, tzinfo=UTC)
+    for key in "ab":
+        put(sites, "locked", key, ObjectLockMode="COMPLIANCE", ObjectLockRetainUntilDate=until)
+    sites.add("locked")
+    command(sites, "wait", "locked")
+    s3.put_object_legal_hold(**where, LegalHold={"Status": "ON"})
+    s3.delete_object(Bucket="locked", Key="b")
+    command(sites, "wait", "locked")
+    command(sites, "promote", "locked", "--yes")
+    assert list(listing(sites.target_s3, "locked")) == ["a"]
+    assert describe(sites.target_s3, "locked", "a") == describe(s3, "locked", "a")
+    assert error_code(sites.target_s3.delete_object, **where, VersionId="null") == "AccessDenied"
+
+
+def test_a_cut_transfer_shows_nothing_and_continues_at_its_offset(sites, bucket):
+    put(sites, bucket, "small")
+    put(sites, bucket, "large", 8 * MIB)
+    before = sites.link.received_bytes
+    sites.link.cut_at_bytes = before + 6 * MIB
+    sites.add(bucket)
+    sites.target.wait(lambda: sites.link.is_cut, "the link is cut", deadline_s=90)
+    assert listing(sites.target_s3, bucket) == {}
+    sites.link.heal()
+    assert_mirrored(sites, bucket)
+    assert sites.link.received_bytes - before < 14 * MIB - 256 * KIB
+
+
+def test_an_outage_is_reported_until_it_ends(sites, bucket):
+    sites.add(bucket)
+    sites.link.cut()
+    put(sites, bucket, "written meanwhile")
+    assert wait_for_error(sites, bucket, "cannot reach the source")["state"] == "retrying"
+    sites.link.heal()
+    assert_mirrored(sites, bucket)
+    wait_for_status(sites, bucket, lambda row: not row.get("error"))
+
+
+@pytest.mark.long_except("encrypted")
+@pytest.mark.parametrize("options", [{}, SSE_S3], ids=["clear", "encrypted"])
+def test_bytes_that_the_link_damages_are_not_stored(sites, bucket, options):
+    put(sites, bucket, "a", 300 * KIB, **options)
+    sites.link.alter = lambda data: data[:-8] + bytes(8) if len(data) > 10 * KIB else data
+    sites.add(bucket)
+    wait_for_error(sites, bucket, 'cannot copy "a"')
+    assert listing(sites.target_s3, bucket) == {}
+    sites.link.alter = bytes
+    assert_mirrored(sites, bucket)
+
+
+def test_without_its_snapshot_a_mirror_compares_and_sends_only_differences(sites, bucket):
+    for key in "abcde":
+        put(sites, bucket, key, 100 * KIB if key == "b" else 16 * KIB)
+    sites.add(bucket)
+    assert_mirrored(sites, bucket)
+    command(sites, "pause", bucket)
+    sites.link.cut()
+    release_snapshots(sites, bucket)
+    for key in "ae":
+        sites.source_s3.delete_object(Bucket=bucket, Key=key)
+    put(sites, bucket, "c")
+    before = sites.link.received_bytes
+    sites.link.heal()
+    command(sites, "resume", bucket)
+    assert_mirrored(sites, bucket)
+    assert sites.link.received_bytes - before < 16 * KIB
+
+
+def test_a_deleted_source_bucket_stops_the_mirror_and_keeps_the_copy(sites, bucket):
+    put(sites, bucket, "a")
+    sites.add(bucket)
+    assert_mirrored(sites, bucket)
+    done = run(sites.source.nodes[0], "bucket", "delete", bucket, "--force")
+    assert done.exit_code == 0, done.output
+    wait_for_status(sites, bucket, lambda row: row["state"] == "stopped")
+    sites.source_s3.create_bucket(Bucket=bucket)
+    command(sites, "resume", bucket)
+    assert wait_for_error(sites, bucket, "created again")["state"] == "stopped"
+    assert list(listing(sites.target_s3, bucket)) == ["a"]
+
+
+@pytest.mark.long
+def test_a_round_beyond_the_quota_waits_for_a_larger_quota(sites, bucket):
+    sites.add(bucket)
+    run_json(sites.target.nodes[0], "bucket", "quota", bucket, "--bytes", "1KiB")
+    put(sites, bucket, "a", 2 * KIB)
+    wait_for_error(sites, bucket, "quota")
+    assert listing(sites.target_s3, bucket) == {}
+    run_json(sites.target.nodes[0], "bucket", "quota", bucket, "--bytes", "1MiB")
+    assert_mirrored(sites, bucket)
+
+
+def test_the_bandwidth_limit_slows_the_copy(sites, bucket):
+    for key in "abcd":
+        put(sites, bucket, key, 100 * KIB)
+    started_s = time.monotonic()
+    sites.add(bucket, "--bandwidth", "200KiB")
+    sites.wait_equal(bucket)
+    assert time.monotonic() - started_s > 1.9  # Load can only make the copy slower.
+
+
+@pytest.mark.long
+def test_many_small_objects_share_log_entries_and_are_compared_across_pages(sites, bucket):
+    s3, keys = sites.source_s3, [f"{number:04}" for number in range(3300)]
+    with ThreadPoolExecutor(8) as pool:
+        list(pool.map(lambda key: put(sites, bucket, key), keys))
+    before = applied_index(sites.target)
+    sites.add(bucket)
+    command(sites, "wait", bucket)
+    assert applied_index(sites.target) - before < len(keys) / 10
+    sites.link.cut()
+    release_snapshots(sites, bucket)
+    for gone in (keys[:3], keys[1003:1700], keys[-300:]):
+        s3.delete_objects(Bucket=bucket, Delete={"Objects": [{"Key": key} for key in gone]})
+    sites.link.heal()
+    sites.wait_equal(bucket)
+
+
+@pytest.mark.long
+def test_a_target_without_a_master_key_waits_until_the_encrypted_object_is_gone(tmp_path):
+    with two_sites(tmp_path, target_environment={}) as sites:
+        sites.source_s3.create_bucket(Bucket="data")
+        put(sites, "data", "clear")
+        put(sites, "data", "secret", **SSE_S3)
+        sites.add("data")
+        wait_for_error(sites, "data", "master key")
+        assert listing(sites.target_s3, "data") == {}
+        sites.source_s3.delete_object(Bucket="data", Key="secret")
+        assert_mirrored(sites, "data")
+
+
+@pytest.mark.long
+def test_all_follows_new_buckets_of_another_region_and_reports_a_taken_name(tmp_path):
+    with two_sites(tmp_path, source_environment={"SOS_REGION": "eu-west-1"}) as sites:
+        encrypt_by_default(sites.target.nodes[0])
+        sites.add("--all")
+        sites.target_s3.create_bucket(Bucket="taken")
+        for name in ("new", "taken"):
+            location = {"LocationConstraint": "eu-west-1"}
+            sites.source_s3.create_bucket(Bucket=name, CreateBucketConfiguration=location)
+            put(sites, name, "a")
+        sites.wait_equal("new")
+        assert describe(sites.target_s3, "new", "a")["ServerSideEncryption"] == "AES256"
+        wait_for_error(sites, "*", "its own bucket taken")
+        assert listing(sites.target_s3, "taken") == {}
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("fault", ["gone back", "reinstalled"])
+def test_a_source_that_lost_its_state_stops_the_mirror(tmp_path, fault):
+    with two_sites(tmp_path) as sites:
+        (node,) = sites.source.nodes
+        sites.source_s3.create_bucket(Bucket="data")
+        sites.source.stop_node(node)
+        shutil.copytree(node.data, tmp_path / "past", ignore=shutil.ignore_patterns("*.sock"))
+        sites.source.start()
+        put(sites, "data", "a")
+        sites.add("data")
+        assert_mirrored(sites, "data")
+        sites.link.cut()
+        sites.source.stop_node(node)
+        shutil.rmtree(node.data)
+        if fault == "gone back":
+            (tmp_path / "past").rename(node.data)
+            done = CliRunner().invoke(sos, ["rejoin", str(node.data), "--moved", "--yes"])
+            assert done.exit_code == 0, done.output
+        sites.source.start()
+        sites.source_s3.create_bucket(Bucket="data")
+        for number in range(30):
+            put(sites, "data", str(number))
+        sites.link.heal()
+        assert wait_for_error(sites, "data", fault)["state"] == "stopped"
+        assert list(listing(sites.target_s3, "data")) == ["a"]
+
+
+@pytest.mark.long
+def test_a_new_leader_continues_the_first_copy(tmp_path):
+    with two_sites(tmp_path, target_count=3) as sites:
+        sites.source_s3.create_bucket(Bucket="data")
+        for number in range(30):
+            put(sites, "data", str(number), 100 * KIB)
+        sites.link.cut_at_bytes = 2 * MIB
+        sites.add("data", "--bandwidth", "500KiB")
+        wait_for_status(sites, "data", lambda row: row["staged_objects"] >= 15)
+        leader = sites.target.leader()
+        leader.kill()
+        sites.target_s3 = s3_client(sites.target.leader())
+        sites.link.heal()
+        sites.wait_equal("data")
+        assert sites.link.received_bytes < 36 * 100 * KIB
+
+
+@pytest.mark.long
+def test_an_https_source_needs_its_ca_file(tmp_path):
+    with two_sites(tmp_path) as sites:
+        sites.source_s3.create_bucket(Bucket="data")
+        put(sites, "data", "a", MIB)
+        expected = describe(sites.source_s3, "data", "a")
+        (node,), (certificate, key) = sites.source.nodes, make_certificate(tmp_path)
+        sites.source.stop_node(node)
+        node.flags += ["--s3-tls-cert", str(certificate), "--s3-tls-key", str(key)]
+        sites.source.start()
+        add = "add", "data", "--from", f"https://127.0.0.1:{node.s3_port}"
+        refused = sites.mirror(*add)
+        assert "not trusted" in f"{refused.output}{refused.exception}"
+        command(sites, *add, "--ca-file", str(certificate))
+        command(sites, "wait", "data")
+        assert describe(sites.target_s3, "data", "a") == expected
+
+
+@pytest.mark.long
+def test_a_full_target_is_reported_and_catches_up_once_it_has_space(tmp_path):
+    with two_sites(tmp_path) as sites:
+        (node,) = sites.target.nodes
+        sites.source_s3.create_bucket(Bucket="data")
+        sites.add("data")
+        sites.target.stop_node(node)
+        put(sites, "data", "a", MIB)
+        node.environment["SOS_TEST_DISK_RESERVE_BYTES"] = str(1 << 50)
+        sites.target.start()
+        wait_for_error(sites, "data", "the target is full")
+        sites.target.stop_node(node)
+        node.environment.clear()
+        sites.target.start()
+        assert_mirrored(sites, "data")
+
+
+@pytest.mark.long
+def test_an_idle_mirror_advances_its_time_once_a_minute(sites, bucket):
+    sites.add(bucket)
+    old = wait_for_status(sites, bucket, lambda row: row["reached_ms"])["reached_ms"]
+    new = wait_for_status(sites, bucket, lambda row: row["reached_ms"] > old)["reached_ms"]
+    assert new - old >= 59_000
