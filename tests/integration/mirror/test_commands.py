@@ -13,9 +13,12 @@ from click.testing import CliRunner
 
 from sos.base.clock import SystemClock
 from sos.base.errors import SosError
+from sos.base.key_wrapping import WrappedKey
+from sos.catalog.schema.mirrors import MirrorSource
 from sos.cli.commands import sos
 from sos.cli.mirror.client import MirrorClient
 from sos.cli.mirror.verification import is_changing
+from sos.config.master_key import MasterKeys
 from sos.mirror.client import SourceClient
 from sos.service.mirror.messages import Mismatch, Round
 from tests.support.cluster.mirrors import TARGET_MASTER_KEY, listing, two_sites
@@ -381,9 +384,9 @@ def test_remove_keeps_the_objects_and_frees_the_source(sites, bucket):
 def test_a_long_poll_does_not_undo_the_release_of_its_snapshots(sites, bucket):
     async def release_during_poll():
         access_key, secret_key = sites.key
-        async with SourceClient(
-            url=sites.link.url, access_key=access_key, secret_key=secret_key, clock=SystemClock()
-        ) as client:
+        secret = WrappedKey("", secret_key.encode())
+        source = MirrorSource(url=sites.link.url, access_key=access_key, secret=secret)
+        async with SourceClient(source, MasterKeys(), SystemClock()) as client:
             first = await client.call(Round, "POST", bucket, {"mirror": "m"})
             idle = {"mirror": "m", "lineage": first.lineage, "base": first.snapshot, "wait-s": 20}
             poll = asyncio.create_task(client.call(Round, "POST", bucket, idle))
