@@ -41,6 +41,7 @@ SCENARIOS = {
     "repair": "the CPU time and memory of repair and comparison, beside the last release",
     "transactions": "transactions, and the latency and cost of the change feed",
     "snapshots": "bucket snapshots, diff, rollback and fork with up to 1,000,000 objects",
+    "mirror": "the lag and round cost of a mirror, and its first copy beside rclone",
     "placement": "a simulation of placement and repair for 64 nodes",
     "space": "disk bytes per small object, and the size of an emptied node",
     "growth": "speed, start-up and memory as objects and connections grow",

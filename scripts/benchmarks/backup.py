@@ -97,17 +97,27 @@ def new_cluster(parent: Path, count: int = 3) -> Iterator[Cluster]:
         yield cluster
 
 
+def rclone_remote(
+    remote: str, provider: str, url: str, access_key: str, secret_key: str
+) -> dict[str, str]:
+    """Return the variables that define an rclone remote, and ignore the user's configuration."""
+    prefix = f"RCLONE_CONFIG_{remote.upper()}"
+    return {
+        "RCLONE_CONFIG": os.devnull,
+        f"{prefix}_TYPE": "s3",
+        f"{prefix}_PROVIDER": provider,
+        f"{prefix}_ENDPOINT": url,
+        f"{prefix}_ACCESS_KEY_ID": access_key,
+        f"{prefix}_SECRET_ACCESS_KEY": secret_key,
+    }
+
+
 def _remotes(cluster: Cluster, minio: Store) -> dict[str, str]:
-    """Return the variables that define the rclone remotes ``sos`` and ``minio``."""
-    variables = {"RCLONE_CONFIG": os.devnull}
-    for remote, *values in (
-        ("SOS", "Other", cluster.nodes[0].endpoint, ROOT_ACCESS_KEY, ROOT_SECRET_KEY),
-        ("MINIO", "Minio", minio.endpoint, minio.access_key, minio.secret_key),
-    ):
-        names = ("TYPE", "PROVIDER", "ENDPOINT", "ACCESS_KEY_ID", "SECRET_ACCESS_KEY")
-        for name, value in zip(names, ("s3", *values), strict=True):
-            variables[f"RCLONE_CONFIG_{remote}_{name}"] = value
-    return variables
+    url = cluster.nodes[0].endpoint
+    return {
+        **rclone_remote("sos", "Other", url, ROOT_ACCESS_KEY, ROOT_SECRET_KEY),
+        **rclone_remote("minio", "Minio", minio.endpoint, minio.access_key, minio.secret_key),
+    }
 
 
 def _back_up_and_restore(figures: Figures, cluster: Cluster, label: str) -> Path:
