@@ -13,10 +13,11 @@ from tests.support.cluster.mirrors import two_sites
 from tests.support.cluster.nodes import REPOSITORY
 from tests.support.cluster.objects import until
 from tests.support.cluster.operator import run_json
+from tests.support.cluster.past_states import call
 from tests.support.faults.site_link import SiteLink
 
 WAIT_S = 150.0
-BACKLOG = 30  # These many writes change more keys than one step of a task applies.
+BACKLOG = 48  # A round of this many writes takes several pages, and several steps of a task.
 
 
 @contextmanager
@@ -41,6 +42,16 @@ def paused_leader(cluster):
     return cluster.paused(cluster.leader(deadline_s=WAIT_S))
 
 
+@contextmanager
+def lost_base(sites):
+    """Delete the source's snapshots, so that the next round compares in full."""
+    with cut(sites.link):
+        yield
+        node = sites.source.nodes[0]
+        for snapshot in call(node, "GET", "bank", "sos-snapshots=")["snapshots"]:
+            call(node, "DELETE", "bank", f"name={snapshot['name']}&sos-snapshots=")
+
+
 def wait_for_writes(bank, count):
     goal = bank.written() + count
     until(lambda: bank.written() >= goal, "the source takes writes", WAIT_S)
@@ -56,6 +67,7 @@ def catch_up(sites, bank):
 @contextmanager
 def mirrored_bank(sites):
     sites.source_s3.create_bucket(Bucket="bank")
+    call(sites.source.nodes[0], "PUT", "bank", "keep-s=3600&sos-history=")  # Diffs get longer.
     with MirroredBank(sites.source, sites.target, "bank") as bank:
         sites.add("bank")
         run_json(sites.target.nodes[0], "mirror", "wait", "bank")
@@ -79,8 +91,8 @@ def test_every_listing_of_a_mirror_is_a_state_of_its_source(tmp_path):
         catch_up(sites, bank)
         with killed(sites.source):
             pass
-        with killed(sites.target):
-            wait_for_writes(bank, BACKLOG)
+        with killed(sites.target), lost_base(sites):
+            wait_for_writes(bank, 6)
 
 
 @pytest.fixture
@@ -118,7 +130,7 @@ def test_bank_and_delta_table_survive_faults_at_both_sites(tmp_path, delta_pytho
         sites.link.delay_s = 0.05
         encrypt_by_default(source.nodes[0])
         sites.source_s3.create_bucket(Bucket="lake")
-        faults = [partial(cut, sites.link), partial(killed, target)]
+        faults = [partial(cut, sites.link), partial(lost_base, sites), partial(killed, target)]
         for cluster in (source, target):
             faults += [partial(killed, cluster, only_leader=True), partial(paused_leader, cluster)]
         with mirrored_bank(sites) as bank, delta_client(delta_python, "write", source) as writer:
@@ -132,7 +144,7 @@ def test_bank_and_delta_table_survive_faults_at_both_sites(tmp_path, delta_pytho
                     until(lambda n=received: sites.link.received_bytes > n, "a round", WAIT_S)
                     time.sleep(random.uniform(0, 0.5))  # The fault hits any phase of the round.
                     with fault():
-                        wait_for_writes(bank, BACKLOG)
+                        wait_for_writes(bank, BACKLOG // 2)
                     target.wait_ready(deadline_s=WAIT_S)
                     catch_up(sites, bank)
                     wait_for_table(writer, reader)

@@ -166,7 +166,7 @@ def reverse_the_mirrors(old_source, promoted):
         check_mirrors(promoted, old_source)
     for bucket in BUCKETS:
         snapshots = call(node, "GET", bucket, "sos-snapshots=")["snapshots"]
-        (kept,) = (one for one in snapshots if "adopt" in one["name"])
+        (kept,) = (one for one in snapshots if one["name"].startswith("before-mirror"))
         check(node, {kept["alias"]: unmirrored[bucket]})
 
 
