@@ -69,7 +69,7 @@ def states(cluster):
 
 
 def mirror_states(cluster):
-    rows = run_json(cluster.nodes[0], "mirror", "list")["mirrors"]
+    rows = run_json(cluster.nodes[0], "mirror", "list")
     return [row["state"] for row in rows if row["bucket"] in BUCKETS]
 
 
