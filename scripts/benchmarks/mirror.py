@@ -32,11 +32,10 @@ from tests.support.cluster.objects import ROOT, request
 from tests.support.faults.site_link import SiteLink
 from tests.support.s3.minio import PROGRAM
 
-_BUCKET: Final = "bench"
 _ROUND_TRIP_S: Final = 0.1
 _WRITES_PER_S: Final = 100
 _LAG_S: Final = 30
-_IDLE_S: Final = 180
+_IDLE_S: Final = 120
 _COPIES: Final = ((2000, 4 * KIB), (500, 256 * KIB), (16, 16 * MIB), (1, 256 * MIB))
 _SIZES: Final = (100_000, 1_000_000)
 _CHANGES: Final = (100, 1000, 10_000)
@@ -50,29 +49,34 @@ _RCLONE_FLAGS: Final = ("--transfers=32", "--checkers=32", "--checksum", "--use-
 
 
 class _Sites:
-    """A source with an empty bucket, and a target that reaches it at ``url``."""
+    """A source, a target that reaches it at ``url``, and the bucket that is being measured."""
 
     def __init__(self, source: Cluster, target: Cluster, url: str) -> None:
         self.clusters = {"source": source, "target": target}
         self.source, self.target, self.url = source.nodes[0], target.nodes[0], url
-        self.send("PUT", f"/{_BUCKET}")
+        self.bucket = ""
+
+    def new_bucket(self) -> None:
+        self.bucket = f"bench-{time.monotonic_ns()}"
+        self.send("PUT", f"/{self.bucket}")
 
     def send(self, method: str, path: str, query: str = "", body: bytes = b"") -> None:
         reply = request(self.source, method, path, query=query, body=body, timeout_s=_DEADLINE_S)
         assert reply.status == 200, reply
 
     def mirror(self, command: str, *flags: str) -> None:
-        backups.succeed("mirror", command, _BUCKET, *flags, *backups.admin(self.target))
+        backups.succeed("mirror", command, self.bucket, *flags, *backups.admin(self.target))
 
     def start_mirror(self) -> None:
-        self.send("PUT", f"/{_BUCKET}/{key_of(0)}")
+        self.new_bucket()
+        self.send("PUT", f"/{self.bucket}/{key_of(0)}")
         self.mirror("add", "--from", self.url)
         self.mirror("wait")
 
     def wait_visible(self, key: str) -> None:
         """Wait until the target has the key, and therefore all earlier writes."""
         end = time.monotonic() + _DEADLINE_S
-        while request(self.target, "HEAD", f"/{_BUCKET}/{key}").status != 200:
+        while request(self.target, "HEAD", f"/{self.bucket}/{key}").status != 200:
             assert time.monotonic() < end, f"{key} did not reach the target"
             time.sleep(_POLL_S)
 
@@ -93,18 +97,16 @@ def _new_sites(parent: Path) -> Iterator[_Sites]:
 
 
 def measure(figures: Figures, options: Options) -> None:
-    """Measure an idle mirror for as long as the other measurements take."""
-    with _new_sites(options.directory) as idle:
-        idle.start_mirror()
-        nodes = {"source": idle.source, "target": idle.target}
-        _measure_lag(figures, options)  # Meanwhile, the idle nodes finish their start.
-        start, before = time.monotonic(), {name: _log_index(nodes[name]) for name in nodes}
+    """The mirror of the lag measurement then stays idle while other nodes are measured."""
+    with _new_sites(options.directory) as sites:
+        _measure_lag(figures, options, sites)
         if _RCLONE.exists():
             for run in range(options.runs):
-                for count, size_bytes in _COPIES:
-                    _measure_first_copy(figures, options, count, size_bytes, run)
+                _measure_first_copies(figures, options, is_rclone_first=run % 2 == 1)
         else:
             say("mirror: the first copy needs rclone: run python3 scripts/clients.py --install")
+        nodes = {"source": sites.source, "target": sites.target}
+        start, before = time.monotonic(), {name: _log_index(nodes[name]) for name in nodes}
         for size in _SIZES:
             _measure_rounds(figures, options, max(2, int(size * options.scale)))
         time.sleep(max(0, start + _IDLE_S * options.scale - time.monotonic()))
@@ -119,17 +121,17 @@ def _log_index(node: TestNode) -> int:
     return int(status["applied_index"])
 
 
-def _measure_lag(figures: Figures, options: Options) -> None:
+def _measure_lag(figures: Figures, options: Options, sites: _Sites) -> None:
     """Time every tenth write from its acknowledgement until the target serves it."""
     say("  lag")
     count = int(_WRITES_PER_S * max(2, _LAG_S * options.scale))
-    with _new_sites(options.directory) as sites, ThreadPoolExecutor(_CONNECTIONS) as threads:
+    with ThreadPoolExecutor(_CONNECTIONS) as threads:
         sites.start_mirror()
         start = time.monotonic()
 
         def write(number: int) -> float:
             time.sleep(max(0, start + number / _WRITES_PER_S - time.monotonic()))
-            sites.send("PUT", f"/{_BUCKET}/new-{number}", body=os.urandom(4 * KIB))
+            sites.send("PUT", f"/{sites.bucket}/new-{number}", body=os.urandom(4 * KIB))
             return time.monotonic()
 
         writes, lags_s = [threads.submit(write, number) for number in range(count)], []
@@ -143,23 +145,31 @@ def _measure_lag(figures: Figures, options: Options) -> None:
     figures.add("lag: maximum", max(lags_s), "s")
 
 
-def _measure_first_copy(
-    figures: Figures, options: Options, count: int, size_bytes: int, run: int
-) -> None:
-    if count == 1:
-        size_bytes = max(MIB, int(size_bytes * options.scale))
-    count = max(1, int(count * options.scale))
-    label = f"first copy of {count:,} x {format_bytes(size_bytes)}"
-    say(f"  {label}")
-    with _new_sites(options.directory) as sites, ThreadPoolExecutor(_CONNECTIONS) as threads:
-        paths = [f"/{_BUCKET}/{key_of(number)}" for number in range(count)]
-        list(threads.map(lambda path: sites.send("PUT", path, body=os.urandom(size_bytes)), paths))
-        copiers = {"mirror": _copy_with_mirror, "rclone sync": _copy_with_rclone}
-        seconds = {name: copiers[name](sites) for name in sorted(copiers, reverse=run % 2 == 1)}
-        sites.mirror("verify")
-    for name in copiers:
-        figures.add(f"{label}: {name}", seconds[name], "s")
-    figures.add(f"{label}: speed over rclone", seconds["rclone sync"] / seconds["mirror"], "x")
+def _measure_first_copies(figures: Figures, options: Options, *, is_rclone_first: bool) -> None:
+    copiers = {"mirror": _copy_with_mirror, "rclone sync": _copy_with_rclone}
+    with _new_sites(options.directory) as sites:
+        sites.start_mirror()  # The first mirror raises the feature level and loads modules.
+        for full_count, full_bytes in _COPIES:
+            count = max(1, int(full_count * options.scale))
+            size_bytes = full_bytes if full_count > 1 else int(full_bytes * options.scale)
+            label = f"first copy of {count:,} x {format_bytes(size_bytes)}"
+            say(f"  {label}")
+            _upload(sites, count, size_bytes)
+            seconds = {}
+            for name in sorted(copiers, reverse=is_rclone_first):
+                seconds[name] = copiers[name](sites)
+                figures.add(f"{label}: {name}", seconds[name], "s")
+            ratio = seconds["rclone sync"] / seconds["mirror"]
+            figures.add(f"{label}: speed over rclone", ratio, "x")
+
+
+def _upload(sites: _Sites, count: int, size_bytes: int) -> None:
+    def put(number: int) -> None:
+        sites.send("PUT", f"/{sites.bucket}/{key_of(number)}", body=os.urandom(size_bytes))
+
+    sites.new_bucket()
+    with ThreadPoolExecutor(_CONNECTIONS) as threads:
+        list(threads.map(put, range(count)))
 
 
 def _copy_with_mirror(sites: _Sites) -> float:
@@ -167,14 +177,22 @@ def _copy_with_mirror(sites: _Sites) -> float:
     start = time.perf_counter()
     sites.mirror("add", "--from", sites.url)
     sites.wait_visible(key_of(0))
-    return time.perf_counter() - start
+    seconds = time.perf_counter() - start
+    sites.mirror("verify")
+    return seconds
 
 
 def _copy_with_rclone(sites: _Sites) -> float:
     variables: dict[str, str] = {}
     for remote, url in (("source", sites.url), ("target", sites.target.endpoint)):
         variables |= rclone_remote(remote, "Other", url, ROOT.access_key, ROOT.secret_key)
-    command = (_RCLONE, "sync", *_RCLONE_FLAGS, f"source:{_BUCKET}", "target:copied")
+    command = (
+        _RCLONE,
+        "sync",
+        *_RCLONE_FLAGS,
+        f"source:{sites.bucket}",
+        f"target:{sites.bucket}-copy",
+    )
     return measure_command(sites.clusters["target"], *command, variables=variables).seconds
 
 
@@ -186,7 +204,7 @@ def _measure_rounds(figures: Figures, options: Options, size: int) -> None:
         sites.mirror("pause")
         for cluster in sites.clusters.values():
             assert cluster.stop_node(cluster.nodes[0], deadline_s=_DEADLINE_S) == 0
-            fill(cluster.nodes[0].data / "catalog", _BUCKET, size)
+            fill(cluster.nodes[0].data / "catalog", sites.bucket, size)
             cluster.start(ready_s=_DEADLINE_S)
         _time_round(sites, [])  # The first round loads the mirror's modules.
         for changes in (one for one in _CHANGES * options.runs if one <= size // 10):
@@ -203,9 +221,9 @@ def _time_round(sites: _Sites, keys: Sequence[str]) -> tuple[float, float]:
             for key in keys[first : first + _TRANSACTION_KEYS]
         ]
         body = json.dumps({"operations": puts}).encode()
-        sites.send("POST", f"/{_BUCKET}", "sos-transaction=", body)
+        sites.send("POST", f"/{sites.bucket}", "sos-transaction=", body)
     marker = f"marker-{time.monotonic_ns()}"
-    sites.send("PUT", f"/{_BUCKET}/{marker}")
+    sites.send("PUT", f"/{sites.bucket}/{marker}")
     before_s, start = sites.used_cpu_s(), time.perf_counter()
     sites.mirror("resume")
     sites.wait_visible(marker)

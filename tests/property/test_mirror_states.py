@@ -97,6 +97,7 @@ class Run(Target):
     st.randoms(use_true_random=True),
 )
 def test_every_readable_state_was_the_source_s(tmp_path_factory, rounds, versioning, random):
+    """P33."""
     with (
         TemporaryDirectory(dir=tmp_path_factory.getbasetemp()) as directory,
         patch.object(task_steps, "STEP_ROWS_MAX", 2),

@@ -226,6 +226,7 @@ def test_new_key_continues_from_the_base_and_cannot_delete_it(source, ids):
 
 
 def test_source_that_does_not_continue_the_base_is_refused(source):
+    """P35."""
     assert b"reinstalled" in source.ask("POST", lineage=f"0{source.last.lineage}").body
     source.write("k", b"", "DELETE")  # The log has passed the base, as some time after a rewind.
     assert b"gone back" in source.ask("POST", base=source.last.snapshot + 1).body

@@ -48,6 +48,8 @@ _BANK_SIMULATION: Final = "test_total_and_replay_survive_failovers_and_restarts"
 _REVOCATIONS: Final = "test_revocations_hold_for_users_sessions_and_uploads_in_progress"
 _ERASURE_MODEL: Final = "test_no_schedule_of_encoding_loses_a_blob"
 _ERASURE_FAULTS: Final = "test_encoded_blobs_survive_a_fault_and_settle"
+_MIRROR_MODEL: Final = "test_every_readable_state_was_the_source_s"
+_MIRRORED_BANK: Final = "test_every_listing_of_a_mirror_is_a_state_of_its_source"
 
 MUTANTS: Final = (
     # Quorums and durability
@@ -1405,5 +1407,55 @@ MUTANTS: Final = (
         promises=("P7", "P32"),
         edits=[Edit("encode", "await _verify(row, scheme)", "row[-1] = row[0]", uses="Coder")],
         tests={"sim": [f"{_ERASURE_FAULTS}[down]"]},
+    ),
+    # Mirrors
+    Mutant(
+        name="M114",
+        bug="Readers see a round while its task applies it.",
+        promises=("P33",),
+        edits=[Edit("start_switch", "Switch(...)", "Switch('hidden/', task.task_id)")],
+        tests={"property": [_MIRROR_MODEL]},
+    ),
+    Mutant(
+        name="M115",
+        bug="A large round ends after its first batch.",
+        promises=("P33",),
+        edits=[Edit("decide_commit_round", "not cursor", "True")],
+        tests={"property": [_MIRROR_MODEL], "integration": [_MIRRORED_BANK]},
+    ),
+    Mutant(
+        name="M116",
+        bug="The source's differences leave out deletions.",
+        promises=("P33",),
+        edits=[Edit("PageReader._differences", "Entry(key=span.key, version=None)", "None")],
+        tests={"integration": [_MIRRORED_BANK]},
+    ),
+    Mutant(
+        name="M117",
+        bug="A full comparison keeps the keys that the source has deleted.",
+        promises=("P33",),
+        edits=[Edit("Transfer._delete_unlisted", "key not in listed", "False")],
+        tests={"integration": [_MIRRORED_BANK]},
+    ),
+    Mutant(
+        name="M118",
+        bug="`sos mirror wait` accepts the state that the previous wait has seen.",
+        promises=("P34",),
+        edits=[Edit("MirrorClient.catch_up", "row['revision']", "max(1, ORIGINAL - 1)")],
+        tests={"integration": [_MIRRORED_BANK]},
+    ),
+    Mutant(
+        name="M119",
+        bug="The source serves a mirror whose state it does not continue.",
+        promises=("P35",),
+        edits=[delete("MirrorSource._read", "self._check_lineage(view, bucket)")],
+        tests={"unit": ["test_source_that_does_not_continue_the_base_is_refused"]},
+    ),
+    Mutant(
+        name="M120",
+        bug="The target opens a round from a source that has gone back in time.",
+        promises=("P35",),
+        edits=[Edit("decide_begin_round", "state.position < base.position", "False")],
+        tests={"unit": ["test_another_or_an_earlier_source_opens_no_round"]},
     ),
 )

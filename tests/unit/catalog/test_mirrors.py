@@ -174,6 +174,7 @@ def test_late_commands_change_nothing(catalog, target, event):
 
 
 def test_another_or_an_earlier_source_opens_no_round(catalog, target):
+    """P35."""
     target.copy(THREE, position=5)
     for change in ({"lineage": b"other"}, {"position": 4}):
         begin = target.beginning(**change)
