@@ -53,6 +53,7 @@ _CAUSES: Final = {
     "SignatureDoesNotMatch": "the source rejects the secret key",
     "AccessDenied": "the key may not mirror the bucket: it needs the policy SOSMirrorAccess",
     "NoSuchBucket": "the bucket does not exist at the source",
+    "NotImplemented": "the source does not support mirrors: upgrade all of its members",
 }
 
 
