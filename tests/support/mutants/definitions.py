@@ -1449,7 +1449,7 @@ MUTANTS: Final = (
         bug="The source serves a mirror whose state it does not continue.",
         promises=("P35",),
         edits=[delete("MirrorSource._read", "self._check_lineage(view, bucket)")],
-        tests={"unit": ["test_source_that_does_not_continue_the_base_is_refused"]},
+        tests={"integration": ["test_source_that_does_not_continue_the_base_is_refused"]},
     ),
     Mutant(
         name="M120",
