@@ -11,7 +11,7 @@ from tests.support.cluster.encryption import encrypt_by_default
 from tests.support.cluster.mirror_loads import DeltaClient, MirroredBank
 from tests.support.cluster.mirrors import two_sites
 from tests.support.cluster.nodes import REPOSITORY
-from tests.support.cluster.objects import until
+from tests.support.cluster.objects import request, until
 from tests.support.cluster.operator import run_json
 from tests.support.cluster.past_states import call
 from tests.support.faults.site_link import SiteLink
@@ -49,7 +49,9 @@ def lost_base(sites):
         yield
         node = sites.source.nodes[0]
         for snapshot in call(node, "GET", "bank", "sos-snapshots=")["snapshots"]:
-            call(node, "DELETE", "bank", f"name={snapshot['name']}&sos-snapshots=")
+            query = f"name={snapshot['name']}&sos-snapshots="
+            # A late request of the mirror may have replaced the snapshot.
+            assert request(node, "DELETE", "/bank", query=query).status in (204, 404)
 
 
 def wait_for_writes(bank, count):
@@ -74,11 +76,9 @@ def mirrored_bank(sites):
         bank.start_reading()
         yield bank
         bank.stop_writing()
-        bank.check_listings()
         catch_up(sites, bank)
-        shown = bank.check_listings()
+        bank.check_listings()
         bank.check_final_state()
-        print(f"{len(shown)} listings showed {len(set(shown))} of {bank.written()} states")
     run_json(sites.target.nodes[0], "mirror", "verify", "bank", "--deep")
 
 
@@ -152,6 +152,4 @@ def test_bank_and_delta_table_survive_faults_at_both_sites(tmp_path, delta_pytho
                     pass
                 wait_for_writes(bank, BACKLOG)
                 wait_for_table(writer, reader)
-                reads = reader.batches()
-                print(f"{len(reads)} reads showed {len(set(reads))} of {reads[-1]} commits")
-                assert len(set(reads)) > len(faults)
+                assert len(set(reader.batches())) > len(faults)

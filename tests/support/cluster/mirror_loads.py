@@ -2,6 +2,7 @@
 
 import asyncio
 import hashlib
+import math
 import os
 import subprocess
 import threading
@@ -38,7 +39,7 @@ class MirroredBank:
         self._bank = Bank(_PREFIX, self._evidence)
         self._etags = {}
         self._numbers = {}  # Of the source's states, by fingerprint.
-        self._listings = []  # The fingerprints that the target showed, in order.
+        self._listings = []  # Each fingerprint of the target, and the states known by then.
         self._totals = set()
         self._stop_writing, self._abort = threading.Event(), threading.Event()
         self._threads = ThreadPoolExecutor(2)
@@ -63,8 +64,8 @@ class MirroredBank:
 
     def mirrored(self):
         """Return the number of the state that the target showed last, or 0 if it is not known."""
-        self._raise_failures()
-        return self._numbers.get(self._listings[-1], 0) if self._listings else 0
+        self.check_listings()
+        return self._numbers.get(self._listings[-1][0], 0) if self._listings else 0
 
     def assert_reached(self, number):
         shown = self._numbers.get(_fingerprint(self._run(self._list, self._target)))
@@ -76,15 +77,16 @@ class MirroredBank:
         self._clients[0].result(_TIMEOUT_S)
 
     def check_listings(self):
-        """Check all listings after the writer has stopped. Return the numbers of their states."""
+        """Check each listing, except those that may show a write that is still unacknowledged."""
         self._raise_failures()
-        shown = [self._numbers.get(one) for one in list(self._listings)]
+        decided = math.inf if self._clients[0].done() else len(self._numbers)
+        shown = [self._numbers.get(one) for one, known in list(self._listings) if known < decided]
         assert None not in shown, "P33: the target showed a state that the source never had"
         assert shown == sorted(shown), "P33: the target returned to an older state"
-        return shown
 
     def check_final_state(self):
-        assert self._run(self._bank.check_final_state, self._target) == self._etags, "P33"
+        assert self._run(self._list, self._target) == self._etags, "P33"
+        self._run(self._bank.check_final_state, self._target)
 
     def _raise_failures(self):
         assert not self._evidence.violations
@@ -144,7 +146,7 @@ class MirroredBank:
     async def _read(self, session):
         while True:
             etags = await self._list(session)
-            self._listings.append(_fingerprint(etags))
+            self._listings.append((_fingerprint(etags), len(self._numbers)))
             key = session.random.choice([key for key, etag in etags.items() if "-" not in etag])
             read = await session.resolve(lambda store, key=key: store.get(key))
             assert read.result == "404" or hashlib.md5(read.body).hexdigest() == read.etag, "P7"
@@ -155,7 +157,8 @@ class MirroredBank:
         assert not page.is_truncated
         self._totals.add(sum(row.size for key, row in page.entries.items() if "account" in key))
         assert len(self._totals) == 1, f"P33: the total of the accounts changed: {self._totals}"
-        return {key: row.etag for key, row in page.entries.items()}
+        uncertain = self._bank.uncertain_keys  # An upload that timed out can appear at any time.
+        return {key: row.etag for key, row in page.entries.items() if key not in uncertain}
 
 
 def _fingerprint(etags):
