@@ -38,13 +38,16 @@ _REQUIRED_LAYERS = {
     range(85, 90): [_SIM],
     range(90, 108): [_UNIT],
     range(108, 114): [_SIM],
+    range(114, 116): [_UNIT],
+    range(116, 120): [_CLUSTER],
+    range(120, 121): [_UNIT],
 }
 
 each_mutant = pytest.mark.parametrize("mutant", MUTANTS, ids=lambda mutant: mutant.name)
 
 
 def test_mutants_are_numbered_without_gaps():
-    assert [mutant.name for mutant in MUTANTS] == [f"M{number}" for number in range(1, 114)]
+    assert [mutant.name for mutant in MUTANTS] == [f"M{number}" for number in range(1, 121)]
 
 
 @each_mutant
