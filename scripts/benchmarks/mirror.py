@@ -42,6 +42,7 @@ _CHANGES: Final = (100, 1000, 10_000)
 _TRANSACTION_KEYS: Final = 100
 _CONNECTIONS: Final = 16
 _POLL_S: Final = 0.05
+_QUIET_S: Final = 0.7
 _DEADLINE_S: Final = 300
 _RCLONE: Final = PROGRAM.with_name("rclone")
 # The defaults, four transfers and a HEAD request for each object, would be an easier baseline.
@@ -80,6 +81,13 @@ class _Sites:
             assert time.monotonic() < end, f"{key} did not reach the target"
             time.sleep(_POLL_S)
 
+    def settle(self) -> None:
+        """Wait until the cleanup after earlier rounds has ended."""
+        before = None
+        while before != (now := (_log_index(self.source), _log_index(self.target))):
+            before = now
+            time.sleep(_QUIET_S)
+
     def used_cpu_s(self) -> float:
         processes = [node.process for node in (self.source, self.target)]
         return sum(cpu_s(process_tree(process.pid)) for process in processes if process)
@@ -105,6 +113,7 @@ def measure(figures: Figures, options: Options) -> None:
                 _measure_first_copies(figures, options, is_rclone_first=run % 2 == 1)
         else:
             say("mirror: the first copy needs rclone: run python3 scripts/clients.py --install")
+        sites.settle()
         nodes = {"source": sites.source, "target": sites.target}
         start, before = time.monotonic(), {name: _log_index(nodes[name]) for name in nodes}
         for size in _SIZES:
@@ -157,6 +166,7 @@ def _measure_first_copies(figures: Figures, options: Options, *, is_rclone_first
             _upload(sites, count, size_bytes)
             seconds = {}
             for name in sorted(copiers, reverse=is_rclone_first):
+                sites.settle()
                 seconds[name] = copiers[name](sites)
                 figures.add(f"{label}: {name}", seconds[name], "s")
             ratio = seconds["rclone sync"] / seconds["mirror"]
@@ -224,6 +234,7 @@ def _time_round(sites: _Sites, keys: Sequence[str]) -> tuple[float, float]:
         sites.send("POST", f"/{sites.bucket}", "sos-transaction=", body)
     marker = f"marker-{time.monotonic_ns()}"
     sites.send("PUT", f"/{sites.bucket}/{marker}")
+    sites.settle()
     before_s, start = sites.used_cpu_s(), time.perf_counter()
     sites.mirror("resume")
     sites.wait_visible(marker)
