@@ -1268,7 +1268,7 @@ MUTANTS: Final = (
         name="M96",
         bug="Readers see each batch of a rollback.",
         promises=("P30",),
-        edits=[Edit("start_switch", "Switch(...)", "Switch(command.prefix, 1 << 62)")],
+        edits=[Edit("start_switch", "Switch(...)", "Switch(task.prefix, 1 << 62)")],
         tests={"property": [_HISTORY_MODEL], "sim": [_HISTORY_FAILOVERS]},
     ),
     Mutant(
