@@ -48,7 +48,7 @@ def test_console_follows_a_mirror_and_shows_its_bucket_as_read_only(sites, open_
     expect(page.get_by_text("This bucket is a read-only mirror.")).to_be_visible()
     expect(page.get_by_role("button", name="Delete bucket")).to_be_disabled()
     visit(page, "/cluster")
-    expect(page.get_by_text("A mirror is not following its source.")).to_be_visible()
+    expect(page.get_by_text("At risk mirror of photos")).to_be_visible()
 
     page.set_viewport_size(PHONE)
     visit(page, "/mirrors")

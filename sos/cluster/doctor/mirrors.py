@@ -13,24 +13,26 @@ from sos.cluster.health.mirror_types import MIRRORS_SHOWN_MAX, MirrorStatus
 _ADVICE_BY_STATE: Final = {
     "stopped": "this may be the newest copy: `sos mirror promote {name}` makes it writable, and "
     "the runbook says how to follow the source again",
-    "retrying": "correct the cause; the mirror then continues by itself",
+    "retrying": "correct the cause, and the mirror continues by itself; if the source is lost, "
+    "`sos mirror promote {name}` makes the copy writable",
     "behind": "if the lag keeps growing, check the link and the mirror's bandwidth limit",
     "paused": "run `sos mirror resume {name}` when it should follow its source again",
     "copying": "do not rely on this copy before `sos mirror wait {name}` has returned",
 }
+_AT_RISK: Final = ("stopped", "retrying", "behind")
 
 
 def check_mirrors(mirrors: list[MirrorStatus]) -> Iterator[Finding]:
     """Report the mirrors that do not follow their source, the most urgent first.
 
-    These are only notes, because none of them makes it unsafe to restart a node.
+    A pause and a first copy are only notes, because an operator has asked for them.
     """
     affected = [mirror for mirror in mirrors if mirror.state in _ADVICE_BY_STATE]
     affected.sort(key=MirrorStatus.urgency, reverse=True)
     for mirror in affected[:MIRRORS_SHOWN_MAX]:
         name = "--all" if mirror.bucket == ALL_BUCKETS else mirror.bucket
         yield Finding(
-            severity=Severity.NOTE,
+            severity=Severity.AT_RISK if mirror.state in _AT_RISK else Severity.NOTE,
             runbook=Runbook.MIRROR_FAILS if mirror.error else Runbook.MIRROR_BEHIND,
             what=mirror.describe(),
             do=_ADVICE_BY_STATE[mirror.state].format(name=name),

@@ -69,6 +69,8 @@ def test_reports_follow_a_mirror_from_its_first_copy_to_the_loss_of_its_source(t
         (finding,) = _findings(node)
         assert finding["code"] == "mirror-has-stopped"
         assert mirror["error"] in finding["what"]
+        assert finding["severity"] == "at risk"
+        assert node.status()["ready"]
 
         sites.source_s3.create_bucket(Bucket="photos")  # The runbook's steps for a new source.
         assert sites.mirror("remove", "photos", "--yes").exit_code == 0

@@ -34,12 +34,13 @@ def _status(bucket="photos", *, age_s=None, source_ms=NOW_MS, **fields):
         ({"age_s": 900, "is_paused": True}, "paused"),
     ],
 )
-def test_every_state_but_following_gets_a_note(fields, state):
+def test_every_state_but_following_gets_a_finding(fields, state):
     status = _status(**fields)
 
     assert status.state == state
     severities = [finding.severity for finding in check_mirrors([status])]
-    assert severities == ([] if state == "following" else [Severity.NOTE])
+    harmless = {"following": [], "copying": [Severity.NOTE], "paused": [Severity.NOTE]}
+    assert severities == harmless.get(state, [Severity.AT_RISK])
 
 
 @pytest.mark.parametrize("source_ms", [0, NOW_MS + 3_600_000, 2**63 - 1])

@@ -62,9 +62,6 @@ function verdict(status, findings) {
   if (status.health !== "healthy") {
     return ["warning", "The cluster is not fully healthy.", "This node still serves requests."];
   }
-  if (status.mirrors?.some(({ state }) => ["behind", "retrying", "stopped"].includes(state))) {
-    return ["warning", "A mirror is not following its source.", "The cluster itself works."];
-  }
   return ["ok", "Everything works.", status.survives_disk_loss === false ? NO_REDUNDANCY : ""];
 }
 
