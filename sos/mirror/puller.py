@@ -34,6 +34,7 @@ from sos.mirror.transfer import Transfer
 from sos.s3.errors import S3Error
 from sos.s3.imports import check_time, stored_form
 from sos.service.mirror.messages import WAIT_S_MAX, Page, Round
+from sos.service.mirror.source import cluster_name
 
 _ROUND_PERIOD_S: Final = 0.5  # Bounds the snapshots and log entries that a busy bucket causes.
 _DISCOVERY_PERIOD_S: Final = 2.0
@@ -171,7 +172,8 @@ class Puller:
 
     async def _discover(self) -> None:
         """Add a mirror for each new bucket of the source."""
-        names = set(filter(is_bucket_name, (await self._link.client.buckets()).names))
+        offered = await self._link.client.buckets()
+        names = set(filter(is_bucket_name, offered.names_for(self._catalog.peek(cluster_name))))
 
         def query(view: View) -> tuple[list[str], list[str], int]:
             known = {mirror.bucket for mirror in mirrors(view)}

@@ -57,12 +57,15 @@ class Connection(Selection, frozen=True):
 
 class NewMirror(Connection, frozen=True):
     adopt: Annotated[bool, Meta(description="Turn an existing bucket into the mirror.")] = False
+    force: Annotated[bool, Meta(description="Adopt also from an empty bucket or a mirror.")] = False
 
 
 def _endpoint(url: str) -> str:
     origin, parts = origin_of(url), urlsplit(url)
     if "@" in parts.netloc or parts.path.strip("/") or parts.query:
-        raise ValueError("the source's URL is http[s]://HOST[:PORT], without a bucket or a key")
+        raise ValueError(
+            "give the source's S3 endpoint as http[s]://HOST[:PORT], without a bucket or a key"
+        )
     return origin
 
 
@@ -82,8 +85,10 @@ async def add_mirror(call: Call, new: NewMirror) -> Response:
     """Check the required `url` and key at the source, and create the mirror."""
     if new.url is None or new.access_key is None:
         raise ValueError("a mirror needs the source's url, an access key and its secret key")
+    if new.force and not new.adopt:
+        raise ValueError("--force needs --adopt")
     mirrors = await call.stores.mirrors()
-    added = await mirrors.add(new.bucket, new.checked(call), adopts=new.adopt)
+    added = await mirrors.add(new.bucket, new.checked(call), adopts=new.adopt, is_forced=new.force)
     return json_response(added)
 
 

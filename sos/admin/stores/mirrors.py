@@ -37,14 +37,16 @@ from sos.catalog.schema.results import Rejection
 from sos.catalog.store.views import View
 from sos.cluster.local_member import LocalMember
 from sos.cluster.monitors.mirrors import mirror_status
-from sos.mirror.client import SourceClient, mirror_name, operator_client
+from sos.mirror.client import MirrorError, SourceClient, mirror_name, operator_client
 from sos.net.trust import context_trusting
-from sos.service.mirror.source import cluster_name
+from sos.service.mirror.messages import Buckets
+from sos.service.mirror.source import cluster_name, has_objects
 
 _CHECK_S_MAX: Final = 10.0  # Below the time for which a command waits for its response.
 _RELEASE_S_MAX: Final = 3.0
 _PROPOSALS_MAX: Final = 100  # In flight.
 _NO_SOURCE: Final = MirrorSource(url="", access_key="", secret=WrappedKey("", b""))
+_URL_ADVICE: Final = "check the S3 port, http:// or https://, and for a private authority --ca-file"
 _REASONS: Final = {
     Rejection.MIRROR_EXISTS: "the mirror exists: `sos mirror set` changes its source",
     Rejection.MIRRORS_TOO_MANY: f"a cluster has at most {MIRRORS_MAX:,} mirrors",
@@ -73,11 +75,17 @@ class Mirrors:
         with await self._catalog.view() as view:
             return {"mirrors": [self._row(view, mirror) for mirror in _select(view, name)]}
 
-    async def add(self, name: str, change: Connection, *, adopts: bool) -> JsonObject:
+    async def add(
+        self, name: str, change: Connection, *, adopts: bool, is_forced: bool
+    ) -> JsonObject:
         source = self._changed(_NO_SOURCE, change)
         offered = await self._check(name, source)
         with await self._catalog.view() as view:
-            new = [each for each in offered if view.get(MIRRORS, each) is None]
+            names = offered.names_for(cluster_name(view)) if name == ALL_BUCKETS else [name]
+            valid = filter(is_bucket_name, names[: MIRRORS_MAX + 1])
+            new = [each for each in valid if view.get(MIRRORS, each) is None]
+            if adopts and not is_forced:
+                _check_direction([each for each in new if has_objects(view, each)], offered)
             existing = [each for each in new if view.bucket(each) is not None]
         if existing and not adopts:
             raise Conflict(
@@ -90,7 +98,8 @@ class Mirrors:
         rest = [replace(first, bucket=each, source=None) for each in new if each != name]
         # The leader may have found a bucket first.
         refused = await self._propose(rest, ignored=Rejection.MIRROR_EXISTS)
-        return await self._outcome(name, {name, *new}, refused)
+        chained = sorted(dict(offered.mirrors).keys() & new)
+        return await self._outcome(name, {name, *new}, refused) | {"chained": chained}
 
     async def set_source(self, name: str, change: Connection) -> JsonObject:
         with await self._catalog.view() as view:
@@ -148,24 +157,33 @@ class Mirrors:
             source = replace(source, bandwidth_bytes_per_s=change.bandwidth_bytes_per_s)
         return source
 
-    async def _check(self, name: str, source: MirrorSource) -> list[str]:
-        """Return the selected buckets of the source, if the key may mirror them."""
+    async def _check(self, name: str, source: MirrorSource) -> Buckets:
+        """Return the source's buckets, if this cluster can mirror ``name`` from there."""
         try:
             async with self._client(source) as client, asyncio.timeout(_CHECK_S_MAX):
                 offered = await client.buckets()
+        except Conflict as error:
+            if isinstance(error.__cause__, MirrorError) and not error.__cause__.code:
+                raise Conflict(f"{error}; {_URL_ADVICE}") from error
+            raise
         except TimeoutError:
             raise Conflict(f"the source did not answer within {_CHECK_S_MAX:.0f} s") from None
         with await self._catalog.view() as view:
             if offered.cluster == cluster_name(view):
-                raise Conflict("the source is this cluster: give --admin of the second cluster")
-        if name == ALL_BUCKETS:
-            return [*filter(is_bucket_name, offered.names[: MIRRORS_MAX + 1])]
-        if name not in offered.names:
+                raise Conflict(
+                    "the source is this cluster: give --admin or --data of the second cluster"
+                )
+            if (name, cluster_name(view)) in offered.mirrors:
+                raise Conflict(
+                    f"the source's {name} is a mirror of this cluster: to reverse the direction, "
+                    f"first run `sos mirror promote {name}` there"
+                )
+        if name != ALL_BUCKETS and name not in offered.names:
             raise Conflict(
                 f"the source has no bucket {name} that this key may mirror: check the name, and "
                 "that the key's user has the policy SOSMirrorAccess in the bucket's account"
             )
-        return [name]
+        return offered
 
     def _client(self, source: MirrorSource) -> AbstractAsyncContextManager[SourceClient]:
         return operator_client(source, self._master_keys.wrapper, self._clock)
@@ -204,6 +222,17 @@ class Mirrors:
             "revision": mirror.revision,
             "reached_revision": 0 if mirror.base is None else mirror.base.revision,
         }
+
+
+def _check_direction(adopted: list[str], offered: Buckets) -> None:
+    """Refuse to replace objects if the operator has probably confused the two sites."""
+    doubts = dict.fromkeys(offered.empty, "empty")
+    doubts |= {name: "itself a read-only mirror" for name, _ in offered.mirrors}
+    if name := next((each for each in adopted if each in doubts), None):
+        raise Conflict(
+            f"--adopt would replace the objects of {name} in this cluster, but the source's bucket "
+            f"is {doubts[name]}: check the direction, or add --force"
+        )
 
 
 def _check_ca(pem: str, url: str) -> None:

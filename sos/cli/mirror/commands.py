@@ -84,15 +84,26 @@ def mirror() -> None:
     is_flag=True,
     help="Turn an existing bucket into the mirror. A snapshot keeps its objects.",
 )
+@click.option(
+    "--force", is_flag=True, help="Adopt even if the source's bucket is empty or is a mirror."
+)
 @_link_options
 def add(
-    client: MirrorClient, url: str, adopt: bool, ca_file: str | None, bandwidth: int | None
+    client: MirrorClient,
+    url: str,
+    adopt: bool,
+    force: bool,
+    ca_file: str | None,
+    bandwidth: int | None,
 ) -> None:
     """Create BUCKET as a read-only mirror of the source's bucket with the same name.
 
     The source's key comes from AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.
     """
-    result = client.post("", adopt=adopt, **_link(url, ca_file, bandwidth), **_source_key(client))
+    fields = _link(url, ca_file, bandwidth) | _source_key(client)
+    result = client.post("", adopt=adopt, force=force, **fields)
+    for name in result["chained"]:
+        warn(f"the source's {name} is itself a mirror, and its own lag is not reported here")
     lines = []
     for row in result["mirrors"]:
         lines.append(f"added the {describe(row)}")
@@ -178,12 +189,19 @@ def verify(client: MirrorClient, deep: bool, timeout_s: int) -> None:
     Each cluster lists its own bucket, so the result does not depend on what the mirror believes it
     has copied. The source may be in use. No object crosses the link.
     """
-    names = [row["bucket"] for row in client.rows() if row["bucket"] != ALL_BUCKETS]
+    rows = client.rows()
+    names = [row["bucket"] for row in rows if row["bucket"] != ALL_BUCKETS]
+    if not names:
+        fail("nothing was compared, because no bucket is mirrored yet")
     reports = [verify_mirror(replace(client, bucket=name), deep, timeout_s) for name in names]
     lines = [line for report in reports for line in report.lines()]
     _report({"mirrors": [vars(report) for report in reports]}, lines)
+    if changing := sum(report.changing for report in reports):
+        warn(f"{changing:,} key(s) were not verified: stop their writers, and verify again")
     if failed := [report.bucket for report in reports if report.different or report.error]:
         fail(f"verification failed for {', '.join(failed)}")
+    for search in (row for row in rows if row["bucket"] == ALL_BUCKETS and row["error"]):
+        fail(f"the source may have buckets that were not compared: {search['error']}")
 
 
 @mirror.command()
@@ -208,7 +226,9 @@ def promote(client: MirrorClient, yes: bool, timeout_s: int) -> None:
         warn("the source is up and stays writable, but its later writes will not be mirrored")
     if not yes:
         click.echo("\n".join(f"{row['bucket']} {_possible_loss(row)}" for row in rows))
-        confirm(f"Stop mirroring, and make {len(rows):,} bucket(s) writable?")
+        if any(row["staged_objects"] and not (row["caught_up"] or row["error"]) for row in rows):
+            click.echo("A promotion discards the unfinished round. `sos mirror wait` waits for it.")
+        confirm("Stop mirroring, and make each complete copy writable?")
     complete = {row["id"] for row in rows if row["caught_up"]}
     result = client.end("/promote")
     promoted = [row for row in result["mirrors"] if row["bucket"] != ALL_BUCKETS]

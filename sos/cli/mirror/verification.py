@@ -23,18 +23,20 @@ _LISTED_MAX: Final = 100
 
 @dataclass
 class Report:
-    """Counts the keys that either side has. ``differences`` lists only the first ones."""
+    """Counts the keys that either side has. The lists have only the first ones."""
 
     bucket: str
     equal: int = 0
     different: int = 0
     changing: int = 0  # Written at the source during every attempt to compare them.
     differences: list[JsonObject] = field(default_factory=list)
+    not_compared: list[str] = field(default_factory=list)  # The keys that are changing.
     behind: str | None = None  # The mirror's state, if it did not catch up.
     error: str | None = None  # Why the comparison is incomplete.
 
     def lines(self) -> list[str]:
         lines = [f"{self.bucket}/{one['key']}: {one['problem']}" for one in self.differences]
+        lines += [f"{self.bucket}/{key}: not compared" for key in self.not_compared]
         lines.append(f"{self.bucket}: {self.equal:,} equal, {self.different:,} different")
         if self.changing:
             lines[-1] += f", {self.changing:,} not compared because they keep changing"
@@ -90,6 +92,8 @@ class _Verification:
         for key, seen in samples.items():
             if is_changing(seen):
                 report.changing += 1
+                if report.changing <= _LISTED_MAX:
+                    report.not_compared.append(key)
                 continue
             report.different += 1
             if report.different <= _LISTED_MAX:

@@ -17,7 +17,7 @@ from sos.service.ingest.messages import encode
 from sos.service.mirror.inventory import read_inventory
 from sos.service.mirror.messages import CONTENT_TYPE, Buckets
 from sos.service.mirror.pages import PageQuery
-from sos.service.mirror.source import MirrorSource, SourceChanged, cluster_name
+from sos.service.mirror.source import MirrorSource, SourceChanged, describe_buckets
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable
@@ -44,7 +44,7 @@ class MirrorHandlers:
     async def list_buckets(self, exchange: Exchange, operation: ops.ListMirrorBuckets) -> Response:
         def query(view: View) -> Buckets:
             names = exchange.account_authorization.mirrorable(view, exchange.session.lookups)
-            return Buckets(cluster=cluster_name(view), names=names)
+            return describe_buckets(view, names)
 
         return _message(await exchange.session.read(query))
 

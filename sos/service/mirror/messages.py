@@ -57,6 +57,14 @@ class Buckets:
 
     cluster: str  # Lets a cluster recognize itself.
     names: tuple[str, ...]
+    empty: tuple[str, ...] = ()
+    # The buckets that are mirrors, each with its source's cluster, or "" during the first copy.
+    mirrors: tuple[tuple[str, str], ...] = ()
+
+    def names_for(self, cluster: str) -> list[str]:
+        """Return the names without the mirrors that may follow ``cluster`` itself."""
+        upstream = dict(self.mirrors)
+        return [name for name in self.names if upstream.get(name) not in (cluster, "")]
 
 
 @value()

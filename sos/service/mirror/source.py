@@ -12,10 +12,11 @@ from sos.base.errors import OutcomeUnknown, SosError, Unavailable
 from sos.catalog.rules.history.leased_snapshots import leased, leases_of
 from sos.catalog.rules.history.reads import spans_after
 from sos.catalog.schema.mirror_leases import MirrorLease, SetMirrorLease
+from sos.catalog.schema.mirror_tables import MIRRORS
 from sos.catalog.schema.results import Rejection
 from sos.service.ingest.messages import origin_of
 from sos.service.ingest.records import parts_of, settings_of
-from sos.service.mirror.messages import Page, Round, sealing_key
+from sos.service.mirror.messages import Buckets, Page, Round, sealing_key
 from sos.service.mirror.pages import PageQuery, PageReader
 from sos.service.parts import Segment, stored_segment
 
@@ -44,6 +45,21 @@ def cluster_name(view: View) -> str:
 
 def lineage_of(view: View, bucket: BucketRecord) -> str:
     return f"{cluster_name(view)}-{view.member_list().epoch}-{bucket.bucket_id}"
+
+
+def describe_buckets(view: View, names: tuple[str, ...]) -> Buckets:
+    upstream = [
+        (name, mirror.base.lineage.decode().partition("-")[0] if mirror.base else "")
+        for name in names
+        if (mirror := view.get(MIRRORS, name))
+    ]
+    empty = tuple(name for name in names if not has_objects(view, name))
+    return Buckets(cluster=cluster_name(view), names=names, empty=empty, mirrors=tuple(upstream))
+
+
+def has_objects(view: View, name: str) -> bool:
+    bucket = view.bucket(name)
+    return bucket is not None and view.usage(bucket).object_count > 0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

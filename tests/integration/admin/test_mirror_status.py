@@ -75,5 +75,5 @@ def test_reports_follow_a_mirror_from_its_first_copy_to_the_loss_of_its_source(t
         sites.source_s3.create_bucket(Bucket="photos")  # The runbook's steps for a new source.
         assert sites.mirror("remove", "photos", "--yes").exit_code == 0
         assert (node.status()["mirrors"], _gauges(node), _findings(node)) == ([], {}, [])
-        sites.add("photos", "--adopt")
+        sites.add("photos", "--adopt", "--force")
         _wait_for(sites.target, "following")

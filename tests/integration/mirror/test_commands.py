@@ -96,6 +96,18 @@ def new_key(sites, *grants):
     return pair["access_key"], pair["secret_key"]
 
 
+def prefix_key(node, prefix, directory):
+    """Return a key that may mirror the buckets whose names start with ``prefix``."""
+    allowed = {
+        "Effect": "Allow",
+        "Action": "sos:MirrorBucket",
+        "Resource": f"arn:aws:s3:::{prefix}*",
+    }
+    (directory / "policy").write_text(json.dumps({"Version": "2012-10-17", "Statement": [allowed]}))
+    pair = run_json(node, "user", "create", prefix, "--policy-file", f"{directory}/policy")
+    return pair["access_key"], pair["secret_key"]
+
+
 def problems(report):
     return {one["key"]: one["problem"] for one in report["differences"]}
 
@@ -139,6 +151,7 @@ def test_add_explains_each_mistake_and_changes_nothing(sites, bucket, tmp_path):
         (f"{bucket} --from {url} --ca-file {tmp_path}/ca", "needs a source URL with https"),
         (f"{bucket} --from {https} --ca-file {tmp_path}/ca", "no valid PEM"),
         (f"{bucket} --from {https} --ca-file {tmp_path}/huge", "exceeds"),
+        (f"{bucket} --from {url} --force", "needs --adopt"),
         (f"{bucket} --from {url} --bandwidth fast", "--bandwidth"),
     ]:
         message = failure(sites, "add", *words.split())
@@ -156,8 +169,50 @@ def test_add_explains_each_mistake_and_changes_nothing(sites, bucket, tmp_path):
     sites.target_s3.create_bucket(Bucket=bucket)
     assert "--adopt" in failure(sites, "add", bucket, "--from", url)
     sites.link.cut()
-    assert "cannot reach the source" in failure(sites, "add", bucket, "--from", url)
+    message = failure(sites, "add", bucket, "--from", url)
+    assert "cannot reach the source" in message
+    assert "http:// or https://" in message
     assert rows(sites, "list") == []
+
+
+def test_adopting_from_an_empty_bucket_needs_force(sites, bucket):
+    sites.target_s3.create_bucket(Bucket=bucket)
+    sites.target_s3.put_object(Bucket=bucket, Key="only-copy")
+    assert "is empty" in failure(sites, "add", bucket, "--adopt", "--from", sites.link.url)
+    assert rows(sites, "list") == []
+    sites.add(bucket, "--adopt", "--force")
+    rows(sites, "wait", bucket)
+    assert not listing(sites.target_s3, bucket)
+
+
+def test_a_bucket_never_follows_its_own_mirror(sites, bucket, tmp_path, request):
+    (source,), (target,) = sites.source.nodes, sites.target.nodes
+    back = {"node": source, "key": prefix_key(target, bucket, tmp_path)}
+    request.addfinalizer(lambda: sites.mirror("remove", "--all", "--yes", **back))
+    follow(sites, bucket)
+    words = ("--from", target.endpoint, "--adopt", "--force")
+    assert "a mirror of this cluster" in failure(sites, "add", bucket, *words, **back)
+    rows(sites, "add", "--all", *words, **back)
+    assert "nothing was compared" in failure(sites, "verify", "--all", **back)
+    sites.target_s3.create_bucket(Bucket=f"{bucket}-own")
+    sites.source.wait(lambda: len(rows(sites, "list", **back)) == 2, "the new bucket is found")
+    assert [one["bucket"] for one in rows(sites, "verify", "--all", **back)] == [f"{bucket}-own"]
+    put(sites, bucket, "still-writable")
+
+
+def test_verify_names_the_keys_that_it_could_not_compare(sites, bucket, monkeypatch):
+    follow(sites, bucket)
+    rows(sites, "pause", bucket)
+
+    def write_again(*_):
+        put(sites, bucket, "hot", os.urandom(8))
+        return [{"caught_up": True}]
+
+    write_again()
+    monkeypatch.setattr(MirrorClient, "catch_up", write_again)
+    done = sites.mirror("verify", bucket)
+    assert f"{bucket}/hot: not compared" in done.stdout
+    assert "1 key(s) were not verified" in done.stderr
 
 
 def test_commands_and_routes_need_an_existing_mirror(sites):
@@ -399,13 +454,7 @@ def test_a_long_poll_does_not_undo_the_release_of_its_snapshots(sites, bucket):
 
 
 def test_all_adopts_and_promotes_every_mirror_that_has_a_copy(sites, bucket, tmp_path):
-    allowed = {
-        "Effect": "Allow",
-        "Action": "sos:MirrorBucket",
-        "Resource": f"arn:aws:s3:::{bucket}*",
-    }
-    (tmp_path / "policy").write_text(json.dumps({"Version": "2012-10-17", "Statement": [allowed]}))
-    key, full = new_key(sites, "--policy-file", f"{tmp_path}/policy"), f"{bucket}-full"
+    key, full = prefix_key(sites.source.nodes[0], bucket, tmp_path), f"{bucket}-full"
     for s3 in (sites.source_s3, sites.target_s3):
         s3.create_bucket(Bucket=full)
     run_json(sites.target.nodes[0], "bucket", "quota", full, "--objects", "1")
