@@ -13,11 +13,12 @@ from weakref import WeakValueDictionary
 
 from sos.base.checksum import crc64nvme
 from sos.base.concurrency import Batcher, task_group
-from sos.base.errors import Unavailable
+from sos.base.errors import Corruption, Unavailable
 from sos.base.key_wrapping import MasterKeyUnavailable
-from sos.base.limits import INLINE_BYTES_MAX, KEY_BYTES_MAX
+from sos.base.limits import KEY_BYTES_MAX
 from sos.catalog.rules.mirror.reads import find_body
 from sos.catalog.schema.encryption import stored_size
+from sos.catalog.schema.mirror_tables import RESENT_BYTES_MAX
 from sos.catalog.schema.mirrors import STAGED_MAX, MirrorRecord, SharedObject, StageChanges
 from sos.catalog.schema.model import EncryptionMode, ObjectRecord
 from sos.catalog.schema.results import Rejection
@@ -29,7 +30,10 @@ from sos.s3.errors import S3Error
 from sos.s3.imports import check_version
 from sos.service.ingest.messages import WHOLE_BYTES_MAX, NewVersion, Status
 from sos.service.ingest.operator import OperatorAuthorization
-from sos.service.mirror.messages import Entry, Page
+from sos.service.mirror.bodies import DIGEST_RANGE_BYTES, HINT_BYTES, range_digest
+from sos.service.mirror.inventory import stored_segments
+from sos.service.mirror.messages import Entry, Page, RangeDigest
+from sos.service.parts import Segment
 from sos.service.server_side_copy import one_piece
 
 _Chunks = AsyncIterator[bytes | memoryview]
@@ -155,7 +159,7 @@ class Transfer:
         if entry.data is not None or not version.size_bytes:
             async with self._target.writes:
                 await self._store(entry, version, one_piece(entry.data or b""))
-        elif version.size_bytes <= INLINE_BYTES_MAX:  # The catalog does not index inline bodies.
+        elif version.size_bytes <= RESENT_BYTES_MAX:
             await self._fetch(entry, version)
         else:
             await self._share_or_fetch(entry, version)
@@ -186,6 +190,8 @@ class Transfer:
         body = self._link.client.body(self._bucket.name, arguments, size_bytes)
         try:
             async with self._link.fetching(size_bytes), aclosing(body):
+                if await self._copy_locally(entry, version, arguments):
+                    return
                 if size_bytes > WHOLE_BYTES_MAX:
                     await self._store(entry, version, body)
                 else:  # No replica waits for the network.
@@ -195,6 +201,32 @@ class Transfer:
             if error.code == "InternalError":  # The source has lost the body.
                 raise _failure(entry.key, str(error)) from error
             raise
+
+    async def _copy_locally(self, entry: Entry, version: NewVersion, arguments: Arguments) -> bool:
+        """Store an object from equal bytes on the target, if SHA-256 proves that there are any."""
+        if self._mirror.base is None or version.ciphertext is not None:
+            return False
+        segments = self._catalog.peek(partial(self._similar_body, version))
+        if not segments:
+            return False
+        reader = self._target.services.reader
+        ask = partial(self._link.client.call, RangeDigest, "GET", self._bucket.name)
+        for start in range(0, version.size_bytes, DIGEST_RANGE_BYTES):
+            try:
+                ours = await range_digest(reader, segments, start)
+            except (Corruption, Unavailable):
+                return False
+            if ours != await ask({**arguments, "start": start}, "sos-mirror-digest"):
+                return False
+        async with await reader.open_segments(segments) as chunks:
+            await self._store(entry, version, chunks)
+        return True
+
+    def _similar_body(self, version: NewVersion, view: View) -> list[Segment]:
+        held = find_body(view, self._mirror, version.origin[:HINT_BYTES])
+        if held is None or held.encryption is not None or held.size_bytes != version.size_bytes:
+            return []
+        return stored_segments(view, held)
 
     async def _store(self, entry: Entry, version: NewVersion, chunks: _Chunks) -> None:
         if version.ciphertext is not None:  # Ingest verifies only the digests of plaintext.

@@ -4,9 +4,12 @@ from __future__ import annotations
 
 from typing import Final, NamedTuple
 
+from sos.base.limits import KIB
 from sos.catalog.schema.history_tables import key_digest, packed
 from sos.catalog.schema.mirrors import MirrorRecord
 from sos.catalog.schema.tables import Table, declare_table
+
+RESENT_BYTES_MAX: Final = KIB  # An inline body up to this size is cheaper to send than to index.
 
 
 class HeldBody(NamedTuple):

@@ -321,6 +321,11 @@ class RowReader:
         row = self.inline_row(blob)
         return None if row is None else records.decode_inline(*row)[1]
 
+    def is_inline_body_shared(self, blob: BlobId) -> bool:
+        """Return whether an inline blob has several references, counting those of history."""
+        row = self.inline_row(blob)
+        return row is not None and records.decode_inline(*row)[0] > 1
+
     def inline_row(self, blob: BlobId) -> tuple[bytes, bytes] | None:
         """Return the (database key, value) of an inline body. The key can end with the body's
         tail.

@@ -14,6 +14,7 @@ from sos.s3.handlers.common import handles, rejected
 from sos.s3.routing import operations as ops
 from sos.service.bucket_snapshots import BucketCall
 from sos.service.ingest.messages import encode
+from sos.service.mirror.bodies import cut, range_digest
 from sos.service.mirror.inventory import read_inventory
 from sos.service.mirror.messages import CONTENT_TYPE, Buckets
 from sos.service.mirror.pages import PageQuery
@@ -26,6 +27,7 @@ if TYPE_CHECKING:
     from sos.catalog.store.views import View
     from sos.s3.exchange import Exchange
     from sos.s3.handlers.common import BucketChecker
+    from sos.service.parts import Segment
     from sos.service.services import Services
 
 T = TypeVar("T")
@@ -72,17 +74,15 @@ class MirrorHandlers:
 
     @handles(ops.GetMirrorBody)
     async def get_body(self, exchange: Exchange, operation: ops.GetMirrorBody) -> Response:
-        source, key = await self._source(exchange, operation), operation.object_key
-        whole = await _accepted(source.body(operation.snapshot, key), exchange, key)
-        segments, skipped = [], operation.start
-        for segment in whole:
-            if skipped < segment.stop:
-                segments.append(segment._replace(start=max(skipped, 0)))
-            skipped -= segment.stop
-        if skipped > 0:
-            raise InvalidArgument("start", message="start exceeds the size of the body.")
-        stream = await self._services.reader.open_segments([one for one in segments if one.stop])
-        return Response(headers=_HEADERS, stream=stream, content_length=-skipped)
+        whole, size_bytes = await self._body(exchange, operation)
+        start = operation.start
+        stream = await self._services.reader.open_segments(cut(whole, start, size_bytes))
+        return Response(headers=_HEADERS, stream=stream, content_length=size_bytes - start)
+
+    @handles(ops.GetMirrorDigest)
+    async def get_digest(self, exchange: Exchange, operation: ops.GetMirrorDigest) -> Response:
+        whole, _ = await self._body(exchange, operation)
+        return _message(await range_digest(self._services.reader, whole, operation.start))
 
     @handles(ops.GetMirrorInventory)
     async def get_inventory(
@@ -100,6 +100,17 @@ class MirrorHandlers:
         source = await self._source(exchange, operation)
         await _accepted(source.set_lease(0), exchange)
         return Response(status=204)
+
+    async def _body(
+        self, exchange: Exchange, operation: ops.GetMirrorBody
+    ) -> tuple[list[Segment], int]:
+        """Return all stored segments of the object, and their size."""
+        source, key = await self._source(exchange, operation), operation.object_key
+        whole = await _accepted(source.body(operation.snapshot, key), exchange, key)
+        size_bytes = sum(one.size_bytes for one in whole)
+        if operation.start > size_bytes:
+            raise InvalidArgument("start", message="start exceeds the size of the body.")
+        return whole, size_bytes
 
     async def _source(self, exchange: Exchange, operation: ops.MirrorOperation) -> MirrorSource:
         if operation.base and not operation.lineage:

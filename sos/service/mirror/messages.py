@@ -52,6 +52,13 @@ class Round:
 
 
 @value()
+class RangeDigest:
+    """The digest of one range of an object's stored bytes."""
+
+    sha256: bytes
+
+
+@value()
 class Buckets:
     """The buckets that the caller may mirror."""
 

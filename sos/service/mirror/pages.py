@@ -8,13 +8,17 @@ from typing import Final, NamedTuple
 
 from sos.base.limits import LIST_KEYS_MAX, MIB
 from sos.catalog.rules.history.reads import spans_after
+from sos.catalog.schema.commands import Position
+from sos.catalog.schema.keys import first_index_of
+from sos.catalog.schema.mirror_tables import RESENT_BYTES_MAX
 from sos.catalog.schema.model import Encryption, ObjectRecord
 from sos.catalog.store.views import View
-from sos.service.ingest.messages import encode, origin_of
+from sos.service.ingest.messages import encode
 from sos.service.ingest.records import parts_of, version_of
+from sos.service.mirror.bodies import identity_of
 from sos.service.mirror.inventory import stored_segments
 from sos.service.mirror.messages import Entry, Page
-from sos.service.parts import stored_crc64, stored_segment
+from sos.service.parts import stored_crc64
 
 _PAGE_BYTES: Final = 4 * MIB  # The entry that reaches this size is the last.
 
@@ -40,6 +44,7 @@ class PageReader:
         self._query = query
         self._seal = seal
         self._cluster_id = view.formation().cluster_id
+        self._epoch = view.member_list().epoch
 
     def read(self) -> Page:
         rows = self._differences() if self._query.base else self._objects()
@@ -72,20 +77,24 @@ class PageReader:
             yield cursor.hex(), entry
 
     def _entry(self, key: str, record: ObjectRecord) -> Entry:
-        parts, salt, crc64 = parts_of(self._view, record), b"", b""
+        segments = stored_segments(self._view, record)
+        crc64, data = stored_crc64(segments), None
+        origin = identity_of(self._cluster_id, record, crc64)
+        if record.manifest is None and self._query.has_bodies and not self._seems_held(key, record):
+            data = segments[0].data if segments else b""
         if record.encryption is not None:
-            salt = record.encryption.salt
-            crc64 = stored_crc64(stored_segments(self._view, record))
             record = replace(record, encryption=self._seal(record.encryption))
-        origin = origin_of(self._cluster_id, record.manifest or record.blob or b"", salt)
-        version = version_of(key, record, parts, origin)
-        return Entry(key=key, version=version, data=self._data(key, record), crc64=crc64)
+        version = version_of(key, record, parts_of(self._view, record), origin)
+        return Entry(key=key, version=version, data=data, crc64=crc64 if record.encryption else b"")
 
-    def _data(self, key: str, record: ObjectRecord) -> bytes | None:
-        if record.manifest is not None or not self._query.has_bodies:
-            return None
-        if self._query.base and record.blob is not None:
-            old = self._view.object_at(self._bucket_id, key, self._query.base)
-            if old is not None and old.blob == record.blob:
-                return None
-        return stored_segment(self._view, record).data
+    def _seems_held(self, key: str, record: ObjectRecord) -> bool:
+        """Guess whether the target has an inline body. If it does not, it asks for the body."""
+        view, base, blob = self._view, self._query.base, record.blob
+        if not base or blob is None or not record.inline:
+            return False
+        if record.size_bytes <= RESENT_BYTES_MAX:
+            old = view.object_at(self._bucket_id, key, base)
+            return old is not None and old.blob == blob
+        begun = Position(index=first_index_of(blob), ordinal=0, epoch=self._epoch)
+        # A write that was in flight at the base began earlier too, but nothing shares its body.
+        return begun.number < base and view.is_inline_body_shared(blob)

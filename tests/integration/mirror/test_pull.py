@@ -9,9 +9,11 @@ from datetime import UTC, datetime
 import pytest
 from click.testing import CliRunner
 
+from sos.base.checksum import crc64nvme
 from sos.base.limits import KIB, MIB
 from sos.cli.commands import sos
 from sos.client import Client
+from sos.service.mirror.bodies import DIGEST_RANGE_BYTES
 from tests.support.cluster.encryption import SSE_C, SSE_S3, encrypt_by_default
 from tests.support.cluster.mirrors import TARGET_MASTER_KEY, listing, two_sites
 from tests.support.cluster.nodes import MASTER_KEY
@@ -152,6 +154,84 @@ def test_a_body_is_sent_once_despite_copies_renames_and_new_tags(sites, bucket):
     s3.delete_object(Bucket=bucket, Key="b")
     assert_mirrored(sites, bucket)
     assert MIB < sites.link.received_bytes - before < 1.5 * MIB
+
+
+@pytest.mark.parametrize("options", [{}, SSE_S3], ids=["clear", "encrypted"])
+def test_a_small_body_is_not_sent_again_after_a_copy_or_rename(sites, bucket, options):
+    s3 = sites.source_s3
+    for key in "ab":
+        put(sites, bucket, key, 15 * KIB, **options)
+    sites.add(bucket)
+    assert_mirrored(sites, bucket)
+    before = sites.link.received_bytes
+    s3.copy_object(Bucket=bucket, Key="copy", CopySource=f"{bucket}/a", **options)
+    s3.rename_object(Bucket=bucket, Key="renamed", RenameSource=f"{bucket}/b")
+    assert_mirrored(sites, bucket)
+    assert sites.link.received_bytes - before < 15 * KIB
+
+
+def test_an_old_small_body_from_another_bucket_arrives(sites, bucket):
+    sites.source_s3.create_bucket(Bucket=f"{bucket}-other")
+    put(sites, f"{bucket}-other", "a", 2 * KIB)
+    sites.add(bucket)
+    assert_mirrored(sites, bucket)
+    sites.source_s3.copy_object(Bucket=bucket, Key="a", CopySource=f"{bucket}-other/a")
+    assert_mirrored(sites, bucket)
+
+
+@pytest.mark.parametrize("size_bytes", [9 * MIB, pytest.param(70 * MIB, marks=pytest.mark.long)])
+def test_a_move_that_changes_the_parts_sends_no_body(sites, bucket, size_bytes):
+    s3 = sites.source_s3
+    put(sites, bucket, "a", size_bytes)
+    sites.add(bucket)
+    assert_mirrored(sites, bucket)
+    before = sites.link.received_bytes
+    for copy, old, new in (s3.copy, "a", "b"), (s3.copy, "b", "c"), (s3.copy_object, "c", "d"):
+        copy(CopySource={"Bucket": bucket, "Key": old}, Bucket=bucket, Key=new)
+        s3.delete_object(Bucket=bucket, Key=old)
+        assert_mirrored(sites, bucket, PartNumber=1)
+        command(sites, "verify", bucket, "--deep")
+    assert sites.link.received_bytes - before < 100 * KIB
+
+
+def md5_collision():
+    """Extend the single-block collision that Marc Stevens published in 2012."""
+    block = (
+        "4dc968ff0ee35c209572d4777b721587d36fa7b21bdc56b74a3dc0783e7b9518"
+        "afbfa2{}a8284bf36e8e4b55b35f427593d849676da0d1{}5d8360fb5f07fea2"
+    )
+    pair = block.format("00", "55"), block.format("02", "d5")
+    return "ETag", [bytes.fromhex(one) + bytes(20 * KIB) for one in pair]
+
+
+def crc_collision():
+    """Bodies that end with their own CRC have the same CRC. These differ in the second range."""
+    pair = [bytes(DIGEST_RANGE_BYTES) + end for end in (b"a", b"b")]
+    return "ChecksumCRC64NVME", [one + crc64nvme(one).to_bytes(8, "little") for one in pair]
+
+
+@pytest.mark.parametrize("collision", [md5_collision, crc_collision])
+def test_different_bodies_with_the_same_digest_stay_different(sites, bucket, collision):
+    field, pair = collision()
+    sites.add(bucket)
+    digests = set()
+    for key, body in zip("ab", pair, strict=True):
+        where = {"Bucket": bucket, "Key": key, "ChecksumAlgorithm": "CRC64NVME"}
+        digests.add(sites.source_s3.put_object(**where, Body=body)[field])
+        assert_mirrored(sites, bucket)
+    assert len(digests) == 1
+
+
+def test_a_copy_is_fetched_if_the_target_has_lost_the_original(sites, bucket):
+    blobs, size_bytes = sites.target.nodes[0].data / "blobs", 777 * KIB
+    earlier = set(blobs.rglob("*"))
+    put(sites, bucket, "a", size_bytes)
+    sites.add(bucket)
+    assert_mirrored(sites, bucket)
+    (file,) = (one for one in set(blobs.rglob("*")) - earlier if one.is_file())
+    file.unlink()
+    put(sites, bucket, "a", size_bytes)
+    assert_mirrored(sites, bucket)
 
 
 def test_locks_are_carried_and_hold_after_promotion(sites):

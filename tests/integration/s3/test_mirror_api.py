@@ -11,12 +11,13 @@ from urllib.parse import quote
 
 import pytest
 
+from sos.blob.ids import BlobIds
 from sos.catalog.schema.model import BucketSetting
 from sos.s3.access.builtin_policies import BUILTIN_POLICIES
 from sos.s3.routing.registry import DECLARATIONS
 from sos.service.ingest.messages import decode
-from sos.service.mirror import pages
-from sos.service.mirror.messages import Buckets, Page, Round
+from sos.service.mirror import bodies, pages
+from sos.service.mirror.messages import Buckets, Page, RangeDigest, Round
 from tests.integration.access.test_access_races import add_guest
 from tests.integration.access.test_cross_account import OWNED_BY_WRITERS, Bucket
 from tests.integration.access.test_identity_paths import route_of, wait_until
@@ -97,7 +98,15 @@ class Source(Bucket):
     def routes(self):
         body = self.route("GET", "sos-mirror-body", key="k")
         inventory = replace(body, query=(("sos-mirror-inventory", ""),))
-        return [self.route("GET"), body, inventory, self.route("POST"), self.route("DELETE")]
+        digest = self.route("GET", "sos-mirror-digest", key="k")
+        return [
+            self.route("GET"),
+            body,
+            digest,
+            inventory,
+            self.route("POST"),
+            self.route("DELETE"),
+        ]
 
     def is_listed(self, client):
         response = client.request("GET", "/", query=[("sos-mirror", "")])
@@ -107,7 +116,7 @@ class Source(Bucket):
         answers = [FORMS["header"](client, one, client.credentials) for one in self.routes()]
         statuses = [one.status for one in answers]
         is_listed = self.is_listed(client)
-        assert statuses == ([200, 200, 200, 200, 204] if is_listed else [403] * 5)
+        assert statuses == ([200] * 5 + [204] if is_listed else [403] * 6)
         return is_listed
 
 
@@ -161,6 +170,23 @@ def test_copy_keeps_the_identity_of_its_body_and_equal_bytes_do_not(source):
     source.write("k", b"", headers=replacing)
     (revised,) = source.round().changes.entries
     assert (revised.version.origin, revised.data) == (rewritten.version.origin, None)
+
+
+def test_page_has_a_new_body_even_if_its_write_began_before_the_base(source, monkeypatch):
+    monkeypatch.setattr(BlobIds, "of_inline_body", lambda *_: bytes(8) + os.urandom(8))
+    source.write("new", bytes(2000))
+    assert [one.data for one in source.round().changes.entries] == [bytes(2000)]
+
+
+def test_digest_covers_one_range(source, monkeypatch):
+    monkeypatch.setattr(bodies, "DIGEST_RANGE_BYTES", 30_000)
+    data = os.urandom(50_000)
+    source.write("k", data)
+    source.round()
+    for start in (0, 30_000, 50_000):
+        answer = message(RangeDigest, source.ask("GET", "sos-mirror-digest", key="k", start=start))
+        assert answer.sha256 == hashlib.sha256(data[start : start + 30_000]).digest()
+    assert source.ask("GET", "sos-mirror-digest", key="k", start=50_001).code == "InvalidArgument"
 
 
 def test_locks_and_settings_are_carried(source):

@@ -77,6 +77,9 @@ SNAPSHOT_ROUTES = {
     "OpenMirrorRound": _snapshots("POST", f"sos-mirror&{_STRANGER}", *_CHANGED),
     "GetMirrorPage": _snapshots("GET", f"sos-mirror&{_STRANGER}&snapshot=1", *_CHANGED),
     "GetMirrorBody": _snapshots("GET", f"sos-mirror-body&{_STRANGER}&snapshot=1&key=k", *_CHANGED),
+    "GetMirrorDigest": _snapshots(
+        "GET", f"sos-mirror-digest&{_STRANGER}&snapshot=1&key=k", *_CHANGED
+    ),
     "GetMirrorInventory": _snapshots("GET", "sos-mirror-inventory", 200, ""),
     "ReleaseMirror": _snapshots("DELETE", "sos-mirror&mirror=m", 204, ""),
     "ListSnapshots": _snapshots("GET", "sos-snapshots", 200, ""),

@@ -38,15 +38,18 @@ def existing_bucket(view: CatalogView, name: str) -> BucketRecord:
 def find_body(
     view: CatalogView, mirror: MirrorRecord, identity: bytes, key: str = ""
 ) -> ObjectRecord | None:
-    """Return a current or staged object with this body. An inline body is found only at ``key``."""
+    """Return a current or staged object whose body's identity starts with ``identity``.
+
+    A body that is too small for the index is found only at ``key``.
+    """
     bucket = view.bucket(mirror.bucket)
     owners = {} if bucket is None else {mirror.mirror_id: bucket.bucket_id}
     if mirror.round is not None:
         owners[mirror.round.round_id] = mirror.round.round_id
     for owner_id, bucket_id in owners.items():
         held = next(bucket_rows(view, HELD_BODIES, owner_id, identity), None)
-        holder = held.key if held is not None and held.identity == identity else key
+        holder = held.key if held is not None and held.identity.startswith(identity) else key
         record = view.object(bucket_id, holder) if holder else None
-        if record is not None and record.origin is not None and record.origin.digest == identity:
+        if record and record.origin and record.origin.digest.startswith(identity):
             return None if record.is_marker else record
     return None

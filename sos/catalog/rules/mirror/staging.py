@@ -22,7 +22,14 @@ from sos.catalog.rules.view import (
 )
 from sos.catalog.schema.commands import ImportVersion, Position
 from sos.catalog.schema.fields import NUMBER_MAX
-from sos.catalog.schema.mirror_tables import HELD_BODIES, LEFTOVERS, MIRRORS, HeldBody, Leftover
+from sos.catalog.schema.mirror_tables import (
+    HELD_BODIES,
+    LEFTOVERS,
+    MIRRORS,
+    RESENT_BYTES_MAX,
+    HeldBody,
+    Leftover,
+)
 from sos.catalog.schema.mirrors import (
     STAGED_MAX,
     MirrorRecord,
@@ -41,7 +48,9 @@ def reindex(
     """Return the writes to ``HELD_BODIES`` for replacing the record of ``key``."""
 
     def held(record: ObjectRecord | None) -> list[HeldBody]:
-        if record is None or record.origin is None or record.inline or not record.size_bytes:
+        if record is None or record.origin is None or not record.size_bytes:
+            return []
+        if record.inline and record.size_bytes <= RESENT_BYTES_MAX:
             return []
         return [HeldBody(owner_id, record.origin.digest, key)]
 

@@ -57,6 +57,10 @@ class GetMirrorBody(MirrorOperation):
 
 
 @value()
+class GetMirrorDigest(GetMirrorBody): ...
+
+
+@value()
 class GetMirrorInventory(MirrorOperation):
     cursor: str = ""
     object_key: str = ""
@@ -88,6 +92,7 @@ def _declare(operation: type[MirrorOperation], route: str) -> None:
 _declare(OpenMirrorRound, "POST sos-mirror mirror [lineage] [base] [wait-s] [lease-s]")
 _declare(GetMirrorPage, "GET sos-mirror mirror lineage snapshot [base] [cursor] [limit] [bodies]")
 _declare(GetMirrorBody, "GET sos-mirror-body mirror lineage snapshot key [start]")
+_declare(GetMirrorDigest, "GET sos-mirror-digest mirror lineage snapshot key [start]")
 _declare(GetMirrorInventory, "GET sos-mirror-inventory [cursor] [key]")
 _declare(ReleaseMirror, "DELETE sos-mirror mirror")
 declare(

@@ -1,0 +1,42 @@
+"""Names and hashes stored bodies, so that a mirror can recognize bytes that it already has."""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+from typing import Final
+
+from sos.base.limits import MIB
+from sos.catalog.schema.model import ObjectRecord
+from sos.service.ingest.messages import origin_of
+from sos.service.mirror.messages import RangeDigest
+from sos.service.object_reader import ObjectReader
+from sos.service.parts import Segment
+
+HINT_BYTES: Final = 6  # The identities of equal bytes agree in a prefix of this length.
+DIGEST_RANGE_BYTES: Final = 32 * MIB  # A busy source reads this much before a request times out.
+
+
+def identity_of(cluster_id: bytes, record: ObjectRecord, crc64: bytes) -> bytes:
+    """Return a hint at the stored bytes, followed by a digest of the body's random id."""
+    salt = b"" if record.encryption is None else record.encryption.salt
+    unique = origin_of(cluster_id, record.manifest or record.blob or b"", salt)
+    return origin_of(record.size_bytes, crc64)[:HINT_BYTES] + unique[HINT_BYTES:]
+
+
+def cut(whole: list[Segment], start: int, stop: int) -> list[Segment]:
+    """Return the segments for bytes ``[start, stop)`` of a stored body."""
+    segments = []
+    for one in whole:
+        segments.append(one._replace(start=max(start, 0), stop=min(stop, one.size_bytes)))
+        start, stop = start - one.size_bytes, stop - one.size_bytes
+    return [one for one in segments if one.start < one.stop]
+
+
+async def range_digest(reader: ObjectReader, whole: list[Segment], start: int) -> RangeDigest:
+    """Hash the range that begins at ``start``. Raises: Unavailable, Corruption."""
+    running = hashlib.sha256()
+    async with await reader.open_segments(cut(whole, start, start + DIGEST_RANGE_BYTES)) as chunks:
+        async for chunk in chunks:
+            await asyncio.to_thread(running.update, bytes(chunk))
+    return RangeDigest(sha256=running.digest())
