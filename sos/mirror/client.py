@@ -105,8 +105,7 @@ class SourceClient:
 
     async def release(self, bucket: str, mirror: str) -> None:
         """Delete the source's snapshots of one mirror."""
-        await self.buckets()  # Another store would take the next request for a DeleteBucket.
-        (await self._send("DELETE", bucket, {"sos-mirror": "", "mirror": mirror})).release()
+        (await self._send("POST", bucket, {"sos-mirror-release": "", "mirror": mirror})).release()
 
     async def call(
         self,

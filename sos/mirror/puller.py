@@ -42,9 +42,7 @@ _TASK_POLL_S: Final = 0.05
 _IDLE_REPORT_S: Final = 60.0
 _SILENT_FAILURES: Final = 2  # A single lost connection is no finding.
 _RECOVERED_S: Final = 60.0  # A transfer that has run for this long clears the finding.
-_BLOCKED_FACTOR: Final = (
-    5  # A blocked round is replaced at this multiple of its age at the failure.
-)
+_BLOCKED_FACTOR: Final = 5  # A blocked round ends at this multiple of its age at the failure.
 _SETTINGS_BYTES_MAX: Final = 1_500_000  # They must fit into one command.
 
 
@@ -123,7 +121,7 @@ class Puller:
         }
         offer = await self._link.client.call(Round, "POST", mirror.bucket, arguments)
         state = _state_of(offer, mirror, self._clock.wall_ms())
-        if base is not None and mirror.round is None and _same_snapshot(base, state):
+        if base is not None and mirror.round is None and base.is_same_snapshot(state):
             has_news = base.versioning != state.versioning or base.settings != state.settings
             if has_news or self._clock.monotonic() >= self._report_at_s:
                 await self._report(base=state)
@@ -172,6 +170,7 @@ class Puller:
 
     async def _discover(self) -> None:
         """Add a mirror for each new bucket of the source."""
+        asked = SourceState(lineage=b"", position=0, time_ms=0, revision=self._mirror.revision)
         offered = await self._link.client.buckets()
         names = set(filter(is_bucket_name, offered.names_for(self._catalog.peek(cluster_name))))
 
@@ -187,16 +186,19 @@ class Puller:
         for name in free[:room]:
             now_ms = self._clock.wall_ms()
             await self._catalog.propose(AddMirror(bucket=name, source=None, now_ms=now_ms))
+        # `sos mirror wait --all` waits for a pass that has found nothing to add.
+        base = None if free[:room] or asked == self._mirror.base else asked
         if len(free) > room:
-            await self._report(Finding.TARGET_FULL, f"a cluster has at most {MIRRORS_MAX} mirrors")
+            detail = f"a cluster has at most {MIRRORS_MAX} mirrors"
+            await self._report(Finding.TARGET_FULL, detail, base=base)
         elif taken:
             detail = (
                 f"the target has its own bucket {taken[0]}, which is not mirrored:"
                 " delete it, or add it with --adopt"
             )
-            await self._report(Finding.BUCKET_EXISTS, detail)
+            await self._report(Finding.BUCKET_EXISTS, detail, base=base)
         else:
-            await self._report()
+            await self._report(base=base)
         await asyncio.sleep(_DISCOVERY_PERIOD_S)
 
     async def _note_failure(self, error: Exception) -> None:
@@ -232,10 +234,6 @@ class Puller:
         with suppress(Unavailable, OutcomeUnknown):
             await self._catalog.propose(report)
             self._mirror = replace(mirror, finding=finding, detail=detail)
-
-
-def _same_snapshot(one: SourceState, other: SourceState) -> bool:
-    return (one.lineage, one.position) == (other.lineage, other.position)
 
 
 def _state_of(offer: Round, mirror: MirrorRecord, now_ms: int) -> SourceState:

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import ssl
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import AbstractAsyncContextManager, suppress
 from dataclasses import replace
 from typing import Final
@@ -21,6 +21,7 @@ from sos.base.bucket_names import is_bucket_name
 from sos.base.clock import Clock
 from sos.base.errors import Conflict, NotFound, Unavailable
 from sos.base.key_wrapping import WrappedKey
+from sos.catalog.rules.mirror.management import keeps_own_access
 from sos.catalog.rules.mirror.reads import mirrors
 from sos.catalog.schema.mirror_tables import MIRRORS
 from sos.catalog.schema.mirrors import (
@@ -32,8 +33,9 @@ from sos.catalog.schema.mirrors import (
     MirrorRecord,
     MirrorSource,
 )
-from sos.catalog.schema.model import BOUND_POLICY_START, BucketSetting
+from sos.catalog.schema.model import BucketSetting
 from sos.catalog.schema.results import Rejection
+from sos.catalog.schema.tables import MASTER_KEYS
 from sos.catalog.store.views import View
 from sos.cluster.local_member import LocalMember
 from sos.cluster.monitors.mirrors import mirror_status
@@ -211,14 +213,13 @@ class Mirrors:
             return _document(name, [self._row(view, one) for one in found if one], refused)
 
     def _row(self, view: View, mirror: MirrorRecord) -> JsonObject:
-        policy = dict(mirror.base.settings if mirror.base else ()).get(BucketSetting.POLICY, b"")
         return {
             **msgspec.structs.asdict(mirror_status(view, mirror, self._clock.wall_ms())),
             "id": f"{mirror.mirror_id:x}",
             "access_key": mirror.source.access_key,
             "bandwidth_bytes_per_s": mirror.source.bandwidth_bytes_per_s,
             "adopted_snapshot": mirror.adopted_snapshot or None,
-            "skips_policy": policy.startswith(BOUND_POLICY_START),
+            "promotion_warnings": [*_promotion_warnings(view, mirror)],
             "revision": mirror.revision,
             "reached_revision": 0 if mirror.base is None else mirror.base.revision,
         }
@@ -233,6 +234,22 @@ def _check_direction(adopted: list[str], offered: Buckets) -> None:
             f"--adopt would replace the objects of {name} in this cluster, but the source's bucket "
             f"is {doubts[name]}: check the direction, or add --force"
         )
+
+
+def _promotion_warnings(view: View, mirror: MirrorRecord) -> Iterator[str]:
+    name, policy = mirror.bucket, mirror.settings.get(BucketSetting.POLICY)
+    if mirror.base is None or (bucket := view.bucket(name)) is None:
+        return
+    if keeps_own_access(bucket, mirror):
+        yield f"{name} keeps its own policy, ACL and public access block: " + (
+            "the source's policy names users or roles, so not even its Deny statements are carried"
+            if policy
+            else "they were changed on the mirror, and the source has no policy"
+        )
+    elif view.setting(bucket.bucket_id, BucketSetting.POLICY) not in (None, policy):
+        yield f"{name} loses its own policy, and gets the access settings of the source"
+    if BucketSetting.ENCRYPTION in mirror.settings and view.get(MASTER_KEYS, None) is None:
+        yield f"{name} encrypts by default, so writes fail until this cluster has a master key"
 
 
 def _check_ca(pem: str, url: str) -> None:

@@ -52,7 +52,7 @@ from sos.catalog.schema.tables import LIFECYCLE_PAUSES, RUNNING_TASKS, SCHEDULES
 
 # Authorization depends on these settings. A request that was authorized before one of them changed
 # must be authorized again.
-_ACCESS_SETTINGS: Final = frozenset(
+ACCESS_SETTINGS: Final = frozenset(
     {
         BucketSetting.POLICY,
         BucketSetting.ACL,
@@ -129,7 +129,7 @@ def decide_create_bucket(view: CatalogView, command: CreateBucket, position: Pos
         size_bytes=0,
         bucket_id=bucket_id,
         owner=owner,
-        access_epoch=0 if _ACCESS_SETTINGS.isdisjoint(settings) else bucket_id,
+        access_epoch=0 if ACCESS_SETTINGS.isdisjoint(settings) else bucket_id,
         configured=sum(1 << setting.value for setting in settings),
         versioning=Versioning.ENABLED  # Object lock requires versioning.
         if BucketSetting.OBJECT_LOCK in settings
@@ -218,7 +218,7 @@ def decide_put_bucket_setting(
     existed = bool(bucket.configured >> setting.value & 1)
     if document is None and not existed:
         return Decision(Done(existed=False))
-    if setting in _ACCESS_SETTINGS:
+    if setting in ACCESS_SETTINGS:
         bucket = replace(bucket, access_epoch=position.number)
     writes = setting_writes(bucket, setting, document, position)
     if setting is BucketSetting.NOTIFICATION:

@@ -12,7 +12,7 @@ from typing import Final
 from sos.catalog.rules.bucket import recounted
 from sos.catalog.rules.registry import rule_for
 from sos.catalog.rules.task_state import is_switching
-from sos.catalog.rules.versions import BucketChange, lifecycle
+from sos.catalog.rules.versions import BucketChange, has_lock, lifecycle
 from sos.catalog.rules.view import (
     CatalogView,
     Decision,
@@ -140,7 +140,7 @@ def _is_noncurrent_due(
     record = view.version(bucket.bucket_id, due.key, due.version)
     if record is None or not rule.covers(due.key, record.size_bytes, record.tags):
         return False
-    if is_locked(record.lock, now_ms, bypasses=False):
+    if has_lock(bucket) and is_locked(record.lock, now_ms, bypasses=False):
         return False
     kept = rule.newer_noncurrent or 0
     count, nearest = view.newer_versions(bucket.bucket_id, due.key, record.order, max(kept, 1))

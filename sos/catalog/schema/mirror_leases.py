@@ -22,6 +22,7 @@ class MirrorLease(NamedTuple):
     lease_s: int = 0
     newest: int = 0  # The last snapshot that was taken under the lease.
     snapshots: tuple[int, ...] = ()  # Their numbers, ascending.
+    advanced_ms: int = 0  # When the mirror last took a snapshot after applying the previous one.
 
 
 class MirrorLeases(NamedTuple):

@@ -57,6 +57,9 @@ class SourceState:
     settings: tuple[tuple[BucketSetting, bytes], ...] = ()
     revision: int = 0  # ``MirrorRecord.revision`` before the source was asked for this state.
 
+    def is_same_snapshot(self, other: SourceState) -> bool:
+        return (self.lineage, self.position) == (other.lineage, other.position)
+
 
 @value()
 class MirrorRound:
@@ -71,7 +74,7 @@ class MirrorRound:
 
 @value()
 class MirrorRecord:
-    """A mirror, or the record ``ALL_BUCKETS``."""
+    """A mirror, or the record ``ALL_BUCKETS``, whose ``base`` holds only a revision."""
 
     bucket: str
     mirror_id: int  # ``Position.number`` of its creation.
@@ -92,9 +95,9 @@ class MirrorRecord:
         return replace(self, finding="", detail="", is_stopped=False)
 
     @property
-    def reached_ms(self) -> int:
-        """The latest time at which the source is known to have been at ``base``, or 0."""
-        return 0 if self.base is None else self.base.time_ms
+    def settings(self) -> dict[BucketSetting, bytes]:
+        """The source's settings, which await a promotion."""
+        return dict(self.base.settings if self.base else ())
 
     @property
     def staging(self) -> str:

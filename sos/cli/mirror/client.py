@@ -49,25 +49,28 @@ class MirrorClient:
 
         A mirror records the revision that it had before it asked the source for a state. A state
         with the revision of this call was therefore read after the call began, whatever the clocks
-        say. Paused and stopped mirrors are not awaited.
+        say. Paused and stopped mirrors are not awaited. The row ``ALL_BUCKETS`` is returned only if
+        a bucket of the source may lack a mirror.
         """
         deadline_s = time.monotonic() + (timeout_s or math.inf)
         synced = _retrying(lambda: self.post("/sync"), deadline_s, AdminUnavailable)["mirrors"]
         backoff = Backoff(_POLL_S_MIN, _POLL_S_MAX)
-        goals = {row["id"]: row["revision"] for row in synced if row["bucket"] != ALL_BUCKETS}
+        goals = {row["id"]: row["revision"] for row in synced}
         with LiveLine(Console(stderr=True)) as line:
             while True:
                 time.sleep(backoff.next_pause_s())
-                polled = _retrying(self.rows, deadline_s, AdminUnavailable, AdminUnreachable)
-                rows = [row for row in polled if row["id"] in goals]
-                if len(rows) < len(goals):
+                rows = _retrying(self.rows, deadline_s, AdminUnavailable, AdminUnreachable)
+                if goals.keys() - {row["id"] for row in rows}:
                     fail("a mirror was promoted or removed during the wait")
                 for row in rows:
-                    row["caught_up"] = row["reached_revision"] >= goals[row["id"]]
+                    if row["id"] in goals:
+                        row["caught_up"] = row["reached_revision"] >= goals[row["id"]]
+                    else:  # It was added during the wait, so any state is late enough.
+                        row["caught_up"] = row["reached_ms"] is not None
                 running = (row for row in rows if row["state"] not in ("paused", "stopped"))
                 awaited = [row for row in running if not row["caught_up"]]
                 if not awaited or time.monotonic() >= deadline_s:
-                    return rows
+                    return [row for row in rows if not _has_found_all(row)]
                 line.show(describe(awaited[0]))
 
     def end(self, path: str) -> JsonObject:
@@ -81,6 +84,10 @@ class MirrorClient:
                     return {"mirrors": ended, "refused": result["refused"]}
                 line.show(f"{result['busy'][0]} is applying a round")
                 time.sleep(backoff.next_pause_s())
+
+
+def _has_found_all(row: JsonObject) -> bool:
+    return bool(row["bucket"] == ALL_BUCKETS and row["caught_up"] and not row["error"])
 
 
 def _retrying(request: Callable[[], _T], deadline_s: float, *errors: type[Exception]) -> _T:

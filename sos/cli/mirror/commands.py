@@ -220,8 +220,11 @@ def promote(client: MirrorClient, yes: bool, timeout_s: int) -> None:
     The source may be up or gone. It is not made read-only, so stop its writers first.
     """
     rows = client.catch_up(timeout_s)
-    for name in (row["bucket"] for row in rows if row["skips_policy"]):
-        warn(f"the policy of {name} names users or roles of the source, so it is not carried")
+    if rows and rows[0]["bucket"] == ALL_BUCKETS:
+        warn(f"the source may have buckets without a mirror ({describe(rows.pop(0))})")
+    for row in rows:
+        for warning in row["promotion_warnings"]:
+            warn(warning)
     if any(row["caught_up"] for row in rows):
         warn("the source is up and stays writable, but its later writes will not be mirrored")
     if not yes:

@@ -49,7 +49,7 @@ class MirrorMonitor:
 
 def mirror_status(view: View, mirror: MirrorRecord, now_ms: int) -> MirrorStatus:
     """Describe a mirror without its key. The source can influence the error's text."""
-    base = mirror.base
+    base = None if mirror.bucket == ALL_BUCKETS else mirror.base
     lag_s = None if base is None else max(0, now_ms - base.seen_ms) // 1000
     staging = view.bucket(mirror.staging) if mirror.staging else None
     staged = None if staging is None else view.usage(staging)

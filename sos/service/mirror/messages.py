@@ -45,8 +45,6 @@ class Round:
     snapshot: int  # Equals the request's base if no object has changed.
     time_ms: int
     changes: Page | None  # The first page of differences, or None if the source lacks the base.
-    object_count: int
-    size_bytes: int  # Includes noncurrent versions.
     versioning: Versioning
     settings: tuple[Setting, ...]
 

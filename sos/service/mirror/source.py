@@ -15,10 +15,11 @@ from sos.catalog.schema.mirror_leases import MirrorLease, SetMirrorLease
 from sos.catalog.schema.mirror_tables import MIRRORS
 from sos.catalog.schema.results import Rejection
 from sos.service.ingest.messages import origin_of
-from sos.service.ingest.records import parts_of, settings_of
+from sos.service.ingest.records import settings_of
+from sos.service.mirror.inventory import stored_segments
 from sos.service.mirror.messages import Buckets, Page, Round, sealing_key
 from sos.service.mirror.pages import PageQuery, PageReader
-from sos.service.parts import Segment, stored_segment
+from sos.service.parts import Segment
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -114,10 +115,7 @@ class MirrorSource:
 
         def query(view: View, bucket: BucketRecord) -> list[Segment] | Rejection:
             record = view.object_at(bucket.bucket_id, key, snapshot)
-            if record is None:
-                return Rejection.NO_SUCH_KEY
-            segments = [stored_segment(view, one) for one in parts_of(view, record)]
-            return segments or [stored_segment(view, record)]
+            return Rejection.NO_SUCH_KEY if record is None else stored_segments(view, record)
 
         return await self._read_snapshot(snapshot, query)
 
@@ -207,8 +205,6 @@ class MirrorSource:
             snapshot=query.snapshot,
             time_ms=time_ms,
             changes=self._page(query, view, bucket) if self.base in readable else None,
-            object_count=bucket.object_count,
-            size_bytes=bucket.size_bytes,
             versioning=bucket.versioning,
             settings=settings_of(view, bucket),
         )

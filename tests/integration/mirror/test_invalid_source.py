@@ -34,8 +34,6 @@ FIRST = Round(
     snapshot=5,
     time_ms=1,
     changes=None,
-    object_count=1,
-    size_bytes=1,
     versioning=Versioning.NEVER,
     settings=(),
 )

@@ -1,5 +1,6 @@
 """What a mirror carries, what it sends, and how it meets the faults of its link and its source."""
 
+import json
 import shutil
 import time
 import uuid
@@ -12,13 +13,13 @@ from click.testing import CliRunner
 from sos.base.checksum import crc64nvme
 from sos.base.limits import KIB, MIB
 from sos.cli.commands import sos
-from sos.client import Client
+from sos.client import Client, Delete, Put
 from sos.service.mirror.bodies import DIGEST_RANGE_BYTES
-from tests.support.cluster.encryption import SSE_C, SSE_S3, encrypt_by_default
+from tests.support.cluster.encryption import BUCKET_DEFAULT, SSE_C, SSE_S3, encrypt_by_default
 from tests.support.cluster.mirrors import TARGET_MASTER_KEY, listing, two_sites
 from tests.support.cluster.nodes import MASTER_KEY
 from tests.support.cluster.objects import content
-from tests.support.cluster.operator import error_code, run, run_json, s3_client
+from tests.support.cluster.operator import error_code, http_status, run, run_json, s3_client
 from tests.support.s3.tls import make_certificate
 
 
@@ -249,6 +250,99 @@ def test_locks_are_carried_and_hold_after_promotion(sites):
     assert list(listing(sites.target_s3, "locked")) == ["a"]
     assert describe(sites.target_s3, "locked", "a") == describe(s3, "locked", "a")
     assert error_code(sites.target_s3.delete_object, **where, VersionId="null") == "AccessDenied"
+
+
+def put_policy(s3, bucket, effect, principal="*", **more):
+    statement = {"Effect": effect, "Principal": principal, "Action": "s3:ListBucket", **more}
+    statement["Resource"] = f"arn:aws:s3:::{bucket}"
+    policy = {"Version": "2012-10-17", "Statement": [statement]}
+    s3.delete_public_access_block(Bucket=bucket)
+    s3.put_bucket_policy(Bucket=bucket, Policy=json.dumps(policy))
+
+
+def put_public_acl(s3, bucket):
+    s3.delete_public_access_block(Bucket=bucket)
+    s3.delete_bucket_ownership_controls(Bucket=bucket)
+    s3.put_bucket_acl(Bucket=bucket, ACL="public-read")
+
+
+def promote(sites, bucket):
+    """Return the promotion's warnings, and whether anybody can then list the bucket."""
+    done = sites.mirror("promote", bucket, "--yes", "--timeout", "90s")
+    assert done.exit_code == 0, (done.output, done.exception)
+    return done.stderr, http_status(f"{sites.target.nodes[0].endpoint}/{bucket}") == 200
+
+
+@pytest.mark.parametrize("denied_by", ["source", "target"])
+def test_a_promotion_does_not_separate_an_acl_from_its_policy(sites, bucket, denied_by):
+    put_public_acl(sites.source_s3, bucket)
+    sites.add(bucket)
+    node = getattr(sites, denied_by).nodes[0]
+    user = run_json(node, "user", "create", bucket, "--no-key")["User"]["Arn"]
+    put_policy(s3_client(node), bucket, "Deny", {"AWS": user})
+    warnings, is_public = promote(sites, bucket)
+    assert not is_public
+    assert "keeps its own policy" in warnings
+
+
+def test_a_promotion_ends_the_public_access_of_an_adopted_bucket(sites, bucket):
+    sites.target_s3.create_bucket(Bucket=bucket)
+    put_policy(sites.target_s3, bucket, "Allow")
+    put_public_acl(sites.target_s3, bucket)
+    sites.add(bucket, "--adopt")
+    warnings, is_public = promote(sites, bucket)
+    assert not is_public
+    assert "loses its own policy" in warnings
+
+
+def test_a_promotion_carries_a_policy_with_variables(sites, bucket):
+    condition = {"StringEquals": {"s3:prefix": "${aws:username}"}}
+    put_policy(sites.source_s3, bucket, "Deny", Condition=condition)
+    sites.add(bucket)
+    assert "policy" not in promote(sites, bucket)[0]
+    assert "aws:username" in sites.target_s3.get_bucket_policy(Bucket=bucket)["Policy"]
+
+
+def test_transactions_rollbacks_and_deleted_versions_are_carried(sites, bucket):
+    s3, client = sites.source_s3, Client(sites.source_s3)
+    s3.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Enabled"})
+    snapshots = client.snapshots(bucket)
+    for key in ("a/1", "b/1"):
+        put(sites, bucket, key, 20 * KIB)
+    snapshots.create("before")
+    sites.add(bucket)
+
+    def delete_newest(key, kind):
+        newest = s3.list_object_versions(Bucket=bucket, Prefix=key)[kind][0]
+        s3.delete_object(Bucket=bucket, Key=key, VersionId=newest["VersionId"])
+
+    assert_mirrored(sites, bucket)
+    for change in (
+        lambda: client.transaction(bucket, [Put("a/1", "x"), Put("a/2", "y"), Delete("b/1")]),
+        lambda: snapshots.rollback("before", prefix="a/"),
+        lambda: (delete_newest("a/1", "Versions"), delete_newest("a/2", "DeleteMarkers")),
+        lambda: snapshots.rollback("before"),
+    ):
+        before = listing(s3, bucket)
+        change()
+        assert listing(s3, bucket) != before
+        assert_mirrored(sites, bucket)
+
+
+@pytest.mark.long
+def test_a_wait_for_all_covers_a_bucket_that_is_not_discovered_yet(tmp_path):
+    with two_sites(tmp_path, target_environment={}) as sites:
+        sites.add("--all")
+        sites.link.cut()
+        sites.source_s3.create_bucket(Bucket="new")
+        put(sites, "new", "a")
+        assert sites.mirror("wait", "--all", "--timeout", "1s").exit_code == 1
+        sites.source_s3.put_bucket_encryption(Bucket="new", **BUCKET_DEFAULT)
+        sites.link.heal()
+        done = sites.mirror("promote", "--all", "--yes", "--timeout", "90s")
+        assert "promoted new: it has every write" in done.stdout
+        assert "until this cluster has a master key" in done.stderr
+        assert list(listing(sites.target_s3, "new")) == ["a"]
 
 
 def test_a_cut_transfer_shows_nothing_and_continues_at_its_offset(sites, bucket):

@@ -27,6 +27,7 @@ from tests.support.s3.identities import Identities
 from tests.support.s3.routes import FORMS, Route, plain
 
 MIRROR = "sos:MirrorBucket"
+RELEASE = "POST", "sos-mirror-release"
 
 
 @pytest.fixture(scope="module")
@@ -66,7 +67,7 @@ class Source(Bucket):
 
     def route(self, method, selector="sos-mirror", **arguments):
         known = {selector: "", "mirror": "m"}
-        if self.last and method != "DELETE":
+        if self.last and (method, selector) != RELEASE:
             known["lineage"] = self.last.lineage
             known["base" if method == "POST" else "snapshot"] = self.last.snapshot
         query = [(name.replace("_", "-"), str(one)) for name, one in (known | arguments).items()]
@@ -105,7 +106,7 @@ class Source(Bucket):
             digest,
             inventory,
             self.route("POST"),
-            self.route("DELETE"),
+            self.route(*RELEASE),
         ]
 
     def is_listed(self, client):
@@ -230,7 +231,7 @@ def test_waiting_round_is_authorized_again_after_a_write(source, endpoint, loses
 
 
 def test_lost_base_asks_for_a_full_comparison(source):
-    assert source.ask("DELETE").status == 204
+    assert source.ask(*RELEASE).status == 204
     assert source.snapshots() == []
     assert source.ask("GET").code == source.body("k").code == "NoSuchSnapshot"
     assert source.round().changes is None
@@ -247,7 +248,7 @@ def test_new_key_continues_from_the_base_and_cannot_delete_it(source, ids):
     source.client = user_with(ids, "SOSMirrorAccess")
     assert source.ask("GET", mirror="other", base=0).code == "NoSuchSnapshot"
     assert source.round().changes == Page(entries=(), cursor=None)
-    assert source.ask("DELETE").status == 204
+    assert source.ask(*RELEASE).status == 204
     assert source.snapshots() == [held, "mirror-1"]
 
 

@@ -81,7 +81,7 @@ SNAPSHOT_ROUTES = {
         "GET", f"sos-mirror-digest&{_STRANGER}&snapshot=1&key=k", *_CHANGED
     ),
     "GetMirrorInventory": _snapshots("GET", "sos-mirror-inventory", 200, ""),
-    "ReleaseMirror": _snapshots("DELETE", "sos-mirror&mirror=m", 204, ""),
+    "ReleaseMirror": _snapshots("POST", "sos-mirror-release&mirror=m", 204, ""),
     "ListSnapshots": _snapshots("GET", "sos-snapshots", 200, ""),
     "CreateSnapshot": _snapshots("PUT", "sos-snapshots&name=s&at-ms=1", 400, "TimeOutsideHistory"),
     "DeleteSnapshot": _snapshots("DELETE", "sos-snapshots&name=s"),

@@ -46,6 +46,17 @@ def test_retries_keep_the_base_and_two_newer_snapshots(catalog):
     assert list(snapshots(catalog)) == [base, *numbers[-2:]]
 
 
+def test_mirror_that_keeps_failing_loses_its_base(catalog):
+    base = take(catalog)
+    for now_ms in (50_000, 59_999):  # The idle time before the first change does not count.
+        take(catalog, base=base, now_ms=now_ms)
+        assert base in snapshots(catalog)
+    newer = take(catalog, base=base, now_ms=60_000)
+    assert base not in snapshots(catalog)
+    take(catalog, base=newer, now_ms=99_000)
+    assert newer in snapshots(catalog)
+
+
 def test_abandoned_lease_frees_everything_and_its_mirror_can_return(catalog):
     for size in (1, 2, 3):
         base = take(catalog)

@@ -264,7 +264,8 @@ def test_adoption_keeps_the_old_state_and_adds_versions_only_for_differences(cat
 
 def test_settings_and_locks_take_effect_at_the_promotion(catalog, target):
     carried = {BucketSetting.OBJECT_LOCK: pack_retention(None), BucketSetting.LIFECYCLE: EXPIRY}
-    foreign = {BucketSetting.NOTIFICATION: b"hooks", BucketSetting.POLICY: BOUND_POLICY_START}
+    policy = BOUND_POLICY_START + b'{"arn":"id"}}'
+    foreign = {BucketSetting.NOTIFICATION: b"hooks", BucketSetting.POLICY: policy}
     configure(catalog, BucketSetting.CORS, b"own")
     target.begin(settings=tuple((carried | foreign).items()))
     target.store("locked", 1, lock=ObjectLock(LockMode.COMPLIANCE, NOW + DAY_MS))
@@ -282,6 +283,20 @@ def test_settings_and_locks_take_effect_at_the_promotion(catalog, target):
     with catalog.store.view() as view:
         stored = {one for one in BucketSetting if view.setting(bucket.bucket_id, one)}
     assert stored == {*carried, BucketSetting.CORS}
+
+
+def test_locks_of_a_removed_mirror_do_not_hold_up_lifecycle_rules(catalog, target):
+    target.begin()
+    target.store("a", 1, lock=ObjectLock(legal_hold=True))
+    target.finish()
+    catalog.do(EndMirror(bucket="bucket"))
+    catalog.do(SetVersioning(**OWN, versioning=Versioning.ENABLED))
+    rule = LifecycleRule(name="old", is_enabled=True, noncurrent_days=1)
+    configure(catalog, BucketSetting.LIFECYCLE, pack_rules([rule]))
+    catalog.put("a", 2)
+    due = DueVersion("a", 0, 0)
+    catalog.do(Expire(bucket="bucket", now_ms=EXPIRY_TIME_MS, versions=(due,), uploads=()))
+    assert len(versions(catalog)) == 1
 
 
 def test_all_does_not_bring_back_a_removed_mirror(catalog):

@@ -62,6 +62,10 @@ def decide_set_lease(view: CatalogView, command: SetMirrorLease, position: Posit
         if isinstance(added, Rejection):
             return Decision(added)
         bucket, writes = added
+        if command.base == lease.newest or not held:
+            lease = lease._replace(advanced_ms=command.now_ms)
+        elif lease.advanced_ms + command.lease_s * 1000 <= command.now_ms:
+            kept = [number for number in kept if number != command.base]  # It keeps failing.
         kept = sorted(kept, key=lambda number: number == command.base)[-_KEPT:]
         held.append(position.number)
         lease = lease._replace(newest=position.number)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import Final
 
-from sos.catalog.rules.bucket import name_refusal
+from sos.catalog.rules.bucket import ACCESS_SETTINGS, name_refusal
 from sos.catalog.rules.history.snapshots import add_snapshot, begin_history
 from sos.catalog.rules.master_keys import secret_refusal
 from sos.catalog.rules.mirror.reads import existing_bucket, is_applying
@@ -33,7 +33,6 @@ from sos.catalog.schema.mirrors import (
     ChangeMirror,
     EndMirror,
     MirrorRecord,
-    SourceState,
     is_staging,
 )
 from sos.catalog.schema.model import (
@@ -49,6 +48,7 @@ from sos.catalog.schema.results import Done, Rejection
 
 # Only an adopted bucket can have these settings, and the source may have removed them since.
 _DORMANT_SETTINGS: Final = (BucketSetting.LIFECYCLE, BucketSetting.ENCRYPTION)
+_NAMES_IDENTITIES: Final = BOUND_POLICY_START + b'{"'  # Other stored policies have no bindings.
 
 
 @rule_for(AddMirror)
@@ -142,7 +142,7 @@ def decide_end_mirror(view: CatalogView, command: EndMirror, position: Position)
     elif mirror.base is None:
         return Decision(Rejection.MIRROR_INCOMPLETE)
     else:
-        writes += _take_settings(bucket, mirror.base, position)
+        writes += _take_settings(bucket, mirror, position)
     if (parent := view.get(MIRRORS, ALL_BUCKETS)) is not None:
         excluded = tuple(sorted({*parent.excluded, mirror.bucket}))
         writes.append(PutRow(MIRRORS, ALL_BUCKETS, replace(parent, excluded=excluded)))
@@ -150,19 +150,32 @@ def decide_end_mirror(view: CatalogView, command: EndMirror, position: Position)
     return Decision(Done(), writes)
 
 
-def _take_settings(bucket: BucketRecord, base: SourceState, position: Position) -> list[Write]:
+def keeps_own_access(bucket: BucketRecord, mirror: MirrorRecord) -> bool:
+    """Return whether a promotion leaves the bucket's access settings as they are.
+
+    They all come from one side, because a mixture could grant what neither side does.
+    """
+    if policy := mirror.settings.get(BucketSetting.POLICY):
+        return policy.startswith(_NAMES_IDENTITIES)
+    return bucket.access_epoch > mirror.mirror_id  # They were changed on the mirror.
+
+
+def _take_settings(bucket: BucketRecord, mirror: MirrorRecord, position: Position) -> list[Write]:
     """Store the source's settings, except those that name its webhooks or its identities."""
-    documents: dict[BucketSetting, bytes | None] = dict.fromkeys(_DORMANT_SETTINGS)
-    documents.update(base.settings)
+    assert mirror.base is not None
+    documents = mirror.settings
+    taken = {*documents, *_DORMANT_SETTINGS, *ACCESS_SETTINGS}
+    if keeps_own_access(bucket, mirror):
+        taken -= ACCESS_SETTINGS
     writes: list[Write] = []
     configured = bucket.configured
-    for setting, document in documents.items():
+    for setting in BucketSetting:
         bit = 1 << setting.value
-        if not bit & RECORDING_BITS and not (document or b"").startswith(BOUND_POLICY_START):
-            configured = configured & ~bit if document is None else configured | bit
-            writes.append(PutSetting(bucket.bucket_id, setting, document))
+        if setting in taken and not bit & RECORDING_BITS:
+            configured = configured | bit if setting in documents else configured & ~bit
+            writes.append(PutSetting(bucket.bucket_id, setting, documents.get(setting)))
     bucket = replace(bucket, configured=configured, access_epoch=position.number)
-    versioning = Versioning.ENABLED if has_lock(bucket) else base.versioning
+    versioning = Versioning.ENABLED if has_lock(bucket) else mirror.base.versioning
     if versioning is not Versioning.NEVER:
         bucket = replace(bucket, versioning=versioning)
     return [*writes, PutBucket(bucket)]

@@ -34,7 +34,7 @@ def decide_report_mirror(view: CatalogView, command: ReportMirror, position: Pos
     if mirror is None or mirror.mirror_id != command.mirror_id:
         return Decision(Rejection.NO_SUCH_MIRROR)
     old, new = mirror.base, command.base
-    if new and (old is None or (old.lineage, old.position) != (new.lineage, new.position)):
+    if new and mirror.bucket != ALL_BUCKETS and not (old and old.is_same_snapshot(new)):
         return Decision(Rejection.ROUND_OUTDATED)
     mirror = replace(mirror, base=new or old, is_stopped=command.is_stopped)
     mirror = replace(mirror, finding=command.finding, detail=command.detail)

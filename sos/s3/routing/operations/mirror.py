@@ -94,7 +94,8 @@ _declare(GetMirrorPage, "GET sos-mirror mirror lineage snapshot [base] [cursor] 
 _declare(GetMirrorBody, "GET sos-mirror-body mirror lineage snapshot key [start]")
 _declare(GetMirrorDigest, "GET sos-mirror-digest mirror lineage snapshot key [start]")
 _declare(GetMirrorInventory, "GET sos-mirror-inventory [cursor] [key]")
-_declare(ReleaseMirror, "DELETE sos-mirror mirror")
+# Not a DELETE, which a server that ignores the query would take for DeleteBucket.
+_declare(ReleaseMirror, "POST sos-mirror-release mirror")
 declare(
     Declaration(
         operation=ListMirrorBuckets,
