@@ -156,7 +156,9 @@ def pause(client: MirrorClient) -> None:
 @_on_mirrors()
 def resume(client: MirrorClient) -> None:
     """Continue a paused mirror, or retry one that has stopped."""
-    _report(client.post("/resume"))
+    result = client.post("/resume")  # The state says nothing until the source has been asked.
+    lines = [f"resumed the mirror of {row['bucket']}" for row in result["mirrors"]]
+    _report(result, [*lines, "`sos mirror wait` shows whether the source can be followed"])
 
 
 @mirror.command()

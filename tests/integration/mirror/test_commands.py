@@ -286,7 +286,7 @@ def test_wait_fails_for_a_paused_mirror_until_it_resumes(sites, bucket):
     put(sites, bucket, "key")
     assert "paused" in failure(sites, "wait", bucket)
     assert not listing(sites.target_s3, bucket)
-    rows(sites, "resume", bucket)
+    assert f"resumed the mirror of {bucket}\n" in sites.mirror("resume", bucket).stdout
     rows(sites, "wait", bucket)
     assert "key" in listing(sites.target_s3, bucket)
 
