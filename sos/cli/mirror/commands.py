@@ -173,6 +173,8 @@ def wait(client: MirrorClient, timeout_s: int | None) -> None:
     _report({"mirrors": rows})
     if behind := [row["bucket"] for row in rows if not row["caught_up"]]:
         fail(f"not caught up with the source: {', '.join(behind)}")
+    if any(row["bucket"] == ALL_BUCKETS for row in rows):
+        fail("the source has buckets without a mirror")
 
 
 @mirror.command()

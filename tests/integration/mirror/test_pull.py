@@ -475,6 +475,7 @@ def test_all_follows_new_buckets_of_another_region_and_reports_a_taken_name(tmp_
         assert describe(sites.target_s3, "new", "a")["ServerSideEncryption"] == "AES256"
         wait_for_error(sites, "*", "its own bucket taken")
         assert listing(sites.target_s3, "taken") == {}
+        assert sites.mirror("wait", "--all").exit_code == 1
 
 
 @pytest.mark.long
