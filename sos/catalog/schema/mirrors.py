@@ -15,6 +15,7 @@ MIRRORS_MAX: Final = 1000
 CA_CHARS_MAX: Final = 16_384
 STAGED_MAX: Final = 256  # The keys that one command stages or sweeps.
 HISTORY_DEFAULT_S: Final = 86_400
+HISTORY_STOPPED_S: Final = 30 * 86_400
 ALL_BUCKETS: Final = "*"  # Names the record that adds a mirror for each bucket of its source.
 ROUND_OWNER: Final = "round"  # Owns the snapshot that readers see while a task applies a round.
 STAGING_PREFIX: Final = "~/"

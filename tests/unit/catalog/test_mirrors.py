@@ -338,3 +338,29 @@ def test_audit_names_a_missing_row(tmp_path, table):
         Target(catalog).copy(THREE)
     found = audit_after(tmp_path / "catalog" / "1", lambda t: t.pop(last_row(t, table.prefix)[0]))
     assert "the list of mirrors" in "".join(found)
+
+
+@pytest.mark.parametrize("is_stopped", [False, True])
+def test_stopped_mirror_keeps_what_was_deleted_before_its_source_bucket(
+    catalog, target, is_stopped
+):
+    target.copy(THREE)
+    target.now_ms += 10_000
+    target.begin()
+    target.stage(deleted=tuple(THREE))
+    target.finish()
+    mirror_id = target.record.mirror_id
+    catalog.do(ReportMirror(bucket="bucket", mirror_id=mirror_id, is_stopped=is_stopped))
+    target.now_ms += 29 * DAY_MS
+    catalog.do(PROMOTE)
+    target.clean_up()
+
+    with catalog.store.view() as view:
+        epoch = view.bucket("bucket").access_epoch
+    catalog.do(create_snapshot("whole", now_ms=target.now_ms, at_ms=NOW + 5000, access_epoch=epoch))
+
+    with catalog.store.view() as view:
+        bucket = view.bucket("bucket")
+        found = find_snapshot(view, bucket, "whole")
+        kept = view.objects_at(bucket.bucket_id, found.number) if found else ()
+        assert {key: one.size_bytes for key, one in kept} == (THREE if is_stopped else {})

@@ -11,12 +11,13 @@ from sos.catalog.rules.mirror.reads import existing_bucket, is_applying, staging
 from sos.catalog.rules.mirror.staging import discard_round
 from sos.catalog.rules.registry import rule_for
 from sos.catalog.rules.task_state import running_tasks
-from sos.catalog.rules.view import CatalogView, Decision, PutBucket, PutRow
+from sos.catalog.rules.view import CatalogView, Decision, PutBucket, PutRow, Write
 from sos.catalog.schema.bucket_tasks import TASKS_MAX, BucketTask, TaskKind, TaskPhase
 from sos.catalog.schema.commands import Position
 from sos.catalog.schema.mirror_tables import MIRRORS
 from sos.catalog.schema.mirrors import (
     ALL_BUCKETS,
+    HISTORY_STOPPED_S,
     ROUND_OWNER,
     BeginRound,
     CommitRound,
@@ -38,7 +39,16 @@ def decide_report_mirror(view: CatalogView, command: ReportMirror, position: Pos
         return Decision(Rejection.ROUND_OUTDATED)
     mirror = replace(mirror, base=new or old, is_stopped=command.is_stopped)
     mirror = replace(mirror, finding=command.finding, detail=command.detail)
-    return Decision(Done(), [PutRow(MIRRORS, mirror.bucket, mirror)])
+    writes = _extend_history(view.bucket(mirror.bucket)) if command.is_stopped else []
+    return Decision(Done(), [*writes, PutRow(MIRRORS, mirror.bucket, mirror)])
+
+
+def _extend_history(bucket: BucketRecord | None) -> list[Write]:
+    """S3 clients empty a bucket before they delete it, so the history may hold the only copy."""
+    if bucket is None or bucket.history is None or bucket.window is None:
+        return []
+    window = bucket.window._replace(keep_s=max(bucket.window.keep_s, HISTORY_STOPPED_S))
+    return [PutBucket(replace(bucket, history=bucket.history._replace(window=window)))]
 
 
 @rule_for(BeginRound)
