@@ -2,62 +2,30 @@
 
 from __future__ import annotations
 
-from typing import Annotated
 from urllib.parse import urlsplit
 
-from msgspec import Meta, Struct, structs
+from msgspec import structs
 
 from sos.admin.audit import Audit
 from sos.admin.messages import Response, json_response
+from sos.admin.mirror_messages import Connection, Listing, NewMirror, Selection
 from sos.admin.routes.table import ROUTES
 from sos.admin.routes.webhooks import origin_of
 from sos.admin.routing import Call
 from sos.admin.signing import unseal_secret
-from sos.base.bucket_names import check_bucket_name
-from sos.catalog.schema.mirrors import ALL_BUCKETS, CA_CHARS_MAX
-
-_AccessKey = Annotated[str, Meta(pattern=r"\A[!-~]{1,128}\Z")]
-_Secret = Annotated[str, Meta(min_length=1, max_length=1024)]
-_Pem = Annotated[str, Meta(max_length=CA_CHARS_MAX)]
-_Rate = Annotated[int, Meta(ge=0, le=2**62)]
 
 
-class Selection(Struct, frozen=True, forbid_unknown_fields=True):
-    bucket: Annotated[str, Meta(description="Required: a bucket, or `*` for all.")] = ""
-
-    def __post_init__(self) -> None:
-        if self.bucket != ALL_BUCKETS:
-            check_bucket_name(self.bucket)
-
-
-class Listing(Selection, frozen=True):
-    bucket: Annotated[str, Meta(description="A bucket, or `*` for all.")] = ALL_BUCKETS
-
-
-class Connection(Selection, frozen=True):
-    url: Annotated[str | None, Meta(description="The source's S3 endpoint.")] = None
-    access_key: Annotated[_AccessKey | None, Meta(description="A key of the source.")] = None
-    secret_key: Annotated[_Secret | None, Meta(description="The secret of that key.")] = None
-    sealed_secret_key: Annotated[_Secret | None, Meta(description="As in `POST /keys`.")] = None
-    ca: Annotated[_Pem | None, Meta(description="Trusted PEM certificates, or empty.")] = None
-    bandwidth_bytes_per_s: Annotated[_Rate | None, Meta(description="0 means no limit.")] = None
-
-    def checked(self, call: Call) -> Connection:
-        """Return the fields with a plain secret and a normalized URL. Raises: ValueError."""
-        secret = self.secret_key
-        if self.sealed_secret_key is not None:
-            secret = unseal_secret(call.stores.keys.root_key().secret_key, self.sealed_secret_key)
-            if secret is None:
-                raise ValueError("sealed_secret_key was not sealed with the root secret key")
-        if (secret is None) != (self.access_key is None):
-            raise ValueError("give an access key together with its secret key")
-        url = None if self.url is None else _endpoint(self.url)
-        return structs.replace(self, url=url, secret_key=secret)
-
-
-class NewMirror(Connection, frozen=True):
-    adopt: Annotated[bool, Meta(description="Turn an existing bucket into the mirror.")] = False
-    force: Annotated[bool, Meta(description="Adopt also from an empty bucket or a mirror.")] = False
+def _checked(given: Connection, call: Call) -> Connection:
+    """Return the fields with a plain secret and a normalized URL. Raises: ValueError."""
+    secret = given.secret_key
+    if given.sealed_secret_key is not None:
+        secret = unseal_secret(call.stores.keys.root_key().secret_key, given.sealed_secret_key)
+        if secret is None:
+            raise ValueError("sealed_secret_key was not sealed with the root secret key")
+    if (secret is None) != (given.access_key is None):
+        raise ValueError("give an access key together with its secret key")
+    url = None if given.url is None else _endpoint(given.url)
+    return structs.replace(given, url=url, secret_key=secret)
 
 
 def _endpoint(url: str) -> str:
@@ -88,7 +56,9 @@ async def add_mirror(call: Call, new: NewMirror) -> Response:
     if new.force and not new.adopt:
         raise ValueError("--force needs --adopt")
     mirrors = await call.stores.mirrors()
-    added = await mirrors.add(new.bucket, new.checked(call), adopts=new.adopt, is_forced=new.force)
+    added = await mirrors.add(
+        new.bucket, _checked(new, call), adopts=new.adopt, is_forced=new.force
+    )
     return json_response(added)
 
 
@@ -96,7 +66,7 @@ async def add_mirror(call: Call, new: NewMirror) -> Response:
 async def set_source(call: Call, new: Connection) -> Response:
     """Change the fields that are not null. Here, `*` selects only the mirrors that `*` added."""
     mirrors = await call.stores.mirrors()
-    return json_response(await mirrors.set_source(new.bucket, new.checked(call)))
+    return json_response(await mirrors.set_source(new.bucket, _checked(new, call)))
 
 
 @ROUTES.route("POST", "/mirrors/pause", body=Selection, audit=_audit("pause"))

@@ -15,7 +15,7 @@ from typing import Final
 import msgspec
 
 from sos.admin.messages import JsonObject
-from sos.admin.routes.mirrors import Connection
+from sos.admin.mirror_messages import Connection
 from sos.admin.stores.catalog import OperatorCatalog
 from sos.base.bucket_names import is_bucket_name
 from sos.base.clock import Clock

@@ -1,0 +1,41 @@
+"""The bodies of the admin requests that manage mirrors."""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+from msgspec import Meta, Struct
+
+from sos.base.bucket_names import check_bucket_name
+from sos.catalog.schema.mirrors import ALL_BUCKETS, CA_CHARS_MAX
+
+_AccessKey = Annotated[str, Meta(pattern=r"\A[!-~]{1,128}\Z")]
+_Secret = Annotated[str, Meta(min_length=1, max_length=1024)]
+_Pem = Annotated[str, Meta(max_length=CA_CHARS_MAX)]
+_Rate = Annotated[int, Meta(ge=0, le=2**62)]
+
+
+class Selection(Struct, frozen=True, forbid_unknown_fields=True):
+    bucket: Annotated[str, Meta(description="Required: a bucket, or `*` for all.")] = ""
+
+    def __post_init__(self) -> None:
+        if self.bucket != ALL_BUCKETS:
+            check_bucket_name(self.bucket)
+
+
+class Listing(Selection, frozen=True):
+    bucket: Annotated[str, Meta(description="A bucket, or `*` for all.")] = ALL_BUCKETS
+
+
+class Connection(Selection, frozen=True):
+    url: Annotated[str | None, Meta(description="The source's S3 endpoint.")] = None
+    access_key: Annotated[_AccessKey | None, Meta(description="A key of the source.")] = None
+    secret_key: Annotated[_Secret | None, Meta(description="The secret of that key.")] = None
+    sealed_secret_key: Annotated[_Secret | None, Meta(description="As in `POST /keys`.")] = None
+    ca: Annotated[_Pem | None, Meta(description="Trusted PEM certificates, or empty.")] = None
+    bandwidth_bytes_per_s: Annotated[_Rate | None, Meta(description="0 means no limit.")] = None
+
+
+class NewMirror(Connection, frozen=True):
+    adopt: Annotated[bool, Meta(description="Turn an existing bucket into the mirror.")] = False
+    force: Annotated[bool, Meta(description="Adopt also from an empty bucket or a mirror.")] = False
