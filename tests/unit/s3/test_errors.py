@@ -232,6 +232,13 @@ REJECTED: dict[Rejection, str] = {
     Rejection.SOURCE_IN_CLEAR: "InvalidRequest",
     Rejection.TOKEN_REUSED: "IdempotencyParameterMismatch",
     Rejection.TOTAL_SIZE_EXCEEDED: "InvalidRequest",
+    Rejection.BUCKET_IS_MIRROR: "AccessDenied",
+    Rejection.MIRROR_INCOMPLETE: "InvalidBucketState",
+    Rejection.NO_SUCH_MIRROR: "InternalError",
+    Rejection.MIRROR_EXISTS: "InternalError",
+    Rejection.MIRRORS_TOO_MANY: "InternalError",
+    Rejection.ROUND_OUTDATED: "InternalError",
+    Rejection.SOURCE_DIVERGED: "InternalError",
 }
 
 
