@@ -32,6 +32,7 @@ from sos.config.loader import load
 from sos.config.model import Config
 from sos.host.atomic_file import write_file
 from sos.host.disk import SystemDisk
+from sos.host.imports import preload
 from sos.node.launcher import SystemLauncher, prepare_directory
 from sos.node.processes import NodeProcesses
 from sos.node.supervisor_loop import SupervisorLoop
@@ -101,6 +102,9 @@ def run_demo(
     runs in another thread once all nodes are ready. A node that dies is restarted, unless ``walk``
     killed it. Raises: StartRefused.
     """
+    # A thread would load CA certificates during this import, and OpenSSL crashes if the process
+    # exits meanwhile.
+    preload(["sos.admin.http_client"])
     console = Console(highlight=False, soft_wrap=True)
     directory = data or tempfile.mkdtemp(prefix="sos-demo-")
     try:

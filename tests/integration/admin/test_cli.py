@@ -16,6 +16,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
+from botocore.httpsession import DEFAULT_CA_BUNDLE
 from rich.console import Console
 
 from sos.base.errors import EXIT_FULL
@@ -194,8 +195,11 @@ def test_demo_prints_working_commands_and_cleans_up() -> None:
         demo.process.wait()
 
 
-def test_demo_exits_when_its_output_is_closed() -> None:
+def test_demo_exits_when_its_output_is_closed(tmp_path, monkeypatch) -> None:
     """With `sos demo | head`, the cluster stops when the pipe is closed."""
+    authorities = tmp_path / "ca.pem"  # A thread that parsed these would still do so at the exit.
+    authorities.write_bytes(Path(DEFAULT_CA_BUNDLE).read_bytes() * 50)
+    monkeypatch.setenv("SSL_CERT_FILE", str(authorities))
     demo = _Demo("--nodes", "1")
     try:
         demo.read_until("starting 1 node")
