@@ -7,7 +7,6 @@ start and the first commits. By default one call per kind of fault is tested, an
 
 from __future__ import annotations
 
-import os
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
@@ -40,16 +39,13 @@ _ALL: Final = [
     for number in range(1, count + 1)
     for fault in (_KILL, _EIO, _ENOSPC)
 ]
-_SOME: Final = [("pwrite64", 2, _EIO), ("writev", 3, _ENOSPC), ("fdatasync", 6, _KILL)]
 # This call is not part of a commit, so the node restarts its core. strace counts the calls of each
 # new core from one, so the fault repeats.
 _ENOSPC_AT_CREATION: Final = ("pwrite64", 1, _ENOSPC)
 _WRITES_MAX: Final = 50
 
 
-@pytest.mark.parametrize(
-    ("call", "number", "fault"), _ALL if "SOS_TEST_ALL_POINTS" in os.environ else _SOME
-)
+@pytest.mark.parametrize(("call", "number", "fault"), _ALL)
 def test_failed_lmdb_call_loses_nothing(tmp_path: Path, call: str, number: int, fault: str) -> None:
     """P1, P19, P21, P22: the next start completes the interrupted work or starts over."""
     with Cluster(tmp_path, count=1) as cluster:

@@ -1,14 +1,12 @@
 """Kills real nodes during multi-row commands: Complete, Abort, DeleteObjects and CopyObject.
 
-A node dies between two rows of the command, or before the response is sent. With
-``SOS_TEST_ALL_POINTS=1``, the other failpoints on the command's path are tested too.
+A node dies at each failpoint on the command's path, such as between two of its rows.
 """
 
 from __future__ import annotations
 
 import base64
 import hashlib
-import os
 import re
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
@@ -30,15 +28,12 @@ from tests.support.faults.gates import arm, gate_of, restart
 
 # This failpoint is in a gateway. The others are in the leader's core.
 _BEFORE_RESPONSE: Final = "ack.before_send"
-_MORE: Final = (
+POINTS: Final = (
     *("raft.propose.before", "raft.propose.after"),
     *("journal.append.before_sync", "journal.append.after_sync"),
     *("apply.before_txn", "apply.in_txn", "apply.after_commit"),
-)
-POINTS: Final = (
     "apply.in_command",
     _BEFORE_RESPONSE,
-    *(_MORE if "SOS_TEST_ALL_POINTS" in os.environ else ()),
 )
 
 Observed = tuple[bytes | int | None, ...]

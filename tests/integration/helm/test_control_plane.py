@@ -107,10 +107,7 @@ def release(tmp_path):
             yield Release(plane, cluster)
 
 
-@pytest.mark.skipif(
-    not os.environ.get("SOS_TEST_KUBERNETES"),
-    reason="the control plane needs minutes: set SOS_TEST_KUBERNETES=1",
-)
+@pytest.mark.long
 @pytest.mark.timeout(1800)
 def test_data_and_secrets_stay_available_through_upgrades(release):
     upgrade, finished = ("upgrade", "--install", "sos", CHART), "all 4 pods are up to date"

@@ -1,7 +1,6 @@
 """The IAM API of real nodes, with boto3, the AWS CLI and OpenTofu."""
 
 import json
-import os
 import shutil
 import signal
 import subprocess
@@ -128,10 +127,7 @@ def test_aws_cli_creates_and_lists_users(environment, iam, name):
     assert [user["UserName"] for user in listed["Users"]] == [f"{name}-a", f"{name}-b"]
 
 
-@pytest.mark.skipif(
-    os.environ.get("SOS_TEST_OPENTOFU") != "1",
-    reason="the AWS provider needs minutes of CPU time: set SOS_TEST_OPENTOFU=1",
-)
+@pytest.mark.long
 @pytest.mark.timeout(1800)
 def test_opentofu_applies_updates_and_destroys(tofu, node, iam, s3, connect, name, tmp_path):
     shutil.copy(HERE / "identities.tf", tmp_path)
