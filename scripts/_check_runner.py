@@ -1,7 +1,8 @@
-"""Runs the commands of `check.py`, up to five at a time, and prints each output when it ends."""
+"""Runs the jobs of `check.py` side by side, and prints each output when its job ends."""
 
 from __future__ import annotations
 
+import json
 import os
 import shutil
 import signal
@@ -9,38 +10,64 @@ import subprocess
 import sys
 import tempfile
 import time
+from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import dataclass, field
+from contextlib import suppress
+from dataclasses import asdict, dataclass
 from pathlib import Path
-from typing import IO
 
 from _check_parts import Command, Load, Part
 from _environment import ROOT, say
 
-# Each lane has its own ports, so that the test nodes of two lanes never collide.
-LANE_PORTS = ("10000-14500", "14500-19000", "19000-23500", "23500-28000", "28000-32700")
-# These lanes prefer commands that mostly wait. The other two keep two cores busy.
-WAITING_LANES = (2, 3, 4)
-PROGRESS_INTERVAL_S = 30.0
-# Far above what a slow machine needs for one command; each test also has its own timeout.
-COMMAND_TIMEOUT_S = 1800
+from tests.support.check.results import Result, read_results
+from tests.support.check.saved_run import SavedRun
+from tests.support.check.selection import Selection
+from tests.support.ports import split_ports
+
+# With more cores, a lane's range of ports would be too small.
+CORES = min(6, len(os.sched_getaffinity(0)))
+# One lane for each core prefers jobs that compute. The others prefer jobs that mostly wait.
+LANES = {Load.COMPUTES: CORES, Load.WAITS: CORES + 1, Load.REAL_TIME: 1}
+_LANE_COUNT = LANES[Load.COMPUTES] + LANES[Load.WAITS]
+_PROGRESS_INTERVAL_S = 30.0
+# A job is killed after this long without a result. Each test also has its own, shorter timeout.
+_SILENCE_S_MAX = 2000
+_STOP_GRACE_S = 15
+_PYTEST_NO_TESTS = 5  # the exit code when all cases of a batch passed in an earlier run
 
 
-@dataclass(slots=True)
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Job:
+    """A command of a static check, or a pytest command with its batch of ``selections``."""
+
+    part: Part
+    command: Command
+    selections: Sequence[Selection] = ()
+    passed: Sequence[str] = ()  # the selected cases that need not run again
+
+    @property
+    def files(self) -> list[str]:
+        return sorted({selection.file for selection in self.selections})
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class Outcome:
-    """Whether all commands of a part passed, and the seconds that they took together."""
+    job: Job
+    results: list[Result]
+    error: str  # a failure that belongs to no single test, or ""
+    cpu_s: float  # excludes orphans, such as the children of a killed node
 
-    passed: bool = True
-    seconds: float = 0.0
-    failures: list[str] = field(default_factory=list)  # one line for each failed test
+    @property
+    def has_passed(self) -> bool:
+        return not self.error and all(result.outcome != "failed" for result in self.results)
 
 
-def _reaped_cpu_seconds() -> float:
+def reaped_cpu_s() -> float:
     used = os.times()
     return used.children_user + used.children_system
 
 
-def _idle_seconds() -> float:
+def _idle_s() -> float:
     """Return how long the average core has been idle since boot."""
     try:
         return float(Path("/proc/uptime").read_text().split()[1]) / (os.cpu_count() or 1)
@@ -48,116 +75,149 @@ def _idle_seconds() -> float:
         return 0.0
 
 
-class Job:
-    """One running command."""
-
-    def __init__(self, part: Part, command: Command, lane: int) -> None:
-        count = next(at for at, word in enumerate(command) if "=" not in word)
-        settings = dict(word.split("=", 1) for word in command[:count])
-        self.part = part
+class _RunningJob:
+    def __init__(self, job: Job, lane: int, results: Path) -> None:
+        self.job = job
         self.lane = lane
-        self.started = time.monotonic()
-        self.cpu_seconds = 0.0  # excludes orphans, such as the children of a killed node
-        self._output: IO[bytes] = tempfile.TemporaryFile()  # noqa: SIM115 - closed by show
+        self._results = results
+        self._started = self._last_result_at = time.monotonic()
+        self._results_bytes = 0
         # Runs of pytest that share a temporary directory race to remove each other's old files.
-        self._scratch = tempfile.mkdtemp(prefix="sos-")
-        settings |= {"SOS_TEST_PORTS": LANE_PORTS[lane], "PYTEST_DEBUG_TEMPROOT": self._scratch}
-        self._process = subprocess.Popen(
-            command[count:],
-            cwd=ROOT,
-            env={**os.environ, **settings},
-            stdout=self._output,
-            stderr=subprocess.STDOUT,
-            start_new_session=True,  # so that ``kill`` reaches everything that the command started
-        )
+        self._scratch = Path(tempfile.mkdtemp(prefix="sos-"))
+        self._output = self._scratch / "output.txt"
+        settings = {
+            "SOS_TEST_PORTS": split_ports(_LANE_COUNT)[lane],
+            "PYTEST_DEBUG_TEMPROOT": str(self._scratch),
+            "PYTEST_ADDOPTS": "",  # They are in the command, and must not reach nested runs.
+        }
+        with self._output.open("wb") as output:
+            self._process = subprocess.Popen(
+                [*job.command, *(self._write_batch() if job.selections else ())],
+                cwd=ROOT,
+                env={**os.environ, **settings},
+                stdin=subprocess.DEVNULL,
+                stdout=output,
+                stderr=subprocess.STDOUT,
+                start_new_session=True,  # so that ``stop`` reaches everything that it started
+            )
 
-    @property
-    def seconds(self) -> float:
-        return time.monotonic() - self.started
+    def _write_batch(self) -> list[str]:
+        """Describe the batch for the plugin, and return pytest's arguments for it."""
+        path = self._scratch / "batch.json"
+        selections = [asdict(selection) for selection in self.job.selections]
+        batch = {"selections": selections, "passed": self.job.passed, "results": str(self._results)}
+        path.write_text(json.dumps(batch))
+        return ["-p", "tests.support.check.plugin", f"--batch={path}", *self.job.files]
 
-    def passed(self) -> bool | None:
-        """Return None while the command runs. Kill it once it exceeds the timeout."""
-        before = _reaped_cpu_seconds()
+    def results(self) -> list[Result]:
+        return list(read_results([self._results]).values())
+
+    def poll(self) -> Outcome | None:
+        """Return None while the job runs. Stop the job if it makes no progress."""
+        before_s = reaped_cpu_s()
         code = self._process.poll()
-        self.cpu_seconds += _reaped_cpu_seconds() - before
-        if code is None and self.seconds > COMMAND_TIMEOUT_S:
-            self.kill()
-            say(f"error: {self.part.name} was killed after {COMMAND_TIMEOUT_S} s")
-            return False
-        return None if code is None else code == 0
+        if code is None:
+            if self._silent_s() < _SILENCE_S_MAX:
+                return None
+            self.interrupt()
+            self.stop()
+        results = self.results()
+        if code is None:
+            error = f"stopped after {_SILENCE_S_MAX} s without a result"
+        elif (
+            code == 0
+            or (code == _PYTEST_NO_TESTS and self.job.selections)
+            or (code == 1 and any(result.outcome == "failed" for result in results))
+        ):
+            error = ""
+        else:
+            error = f"the command exited with code {code}"
+        if error:  # Any test of the batch may be the cause, so a resumed run repeats them all.
+            self._results.unlink()
+        return Outcome(job=self.job, results=results, error=error, cpu_s=reaped_cpu_s() - before_s)
 
-    def kill(self) -> None:
-        if self._process.poll() is None:
+    def _silent_s(self) -> float:
+        if (size := self._results.stat().st_size) != self._results_bytes:
+            self._results_bytes, self._last_result_at = size, time.monotonic()
+        return time.monotonic() - self._last_result_at
+
+    def interrupt(self) -> None:
+        """Act as Ctrl-C does, so that the tests stop their nodes and unmount their disks."""
+        with suppress(ProcessLookupError):
+            os.killpg(self._process.pid, signal.SIGINT)
+
+    def stop(self) -> None:
+        with suppress(subprocess.TimeoutExpired, KeyboardInterrupt):
+            self._process.wait(_STOP_GRACE_S)
+        with suppress(ProcessLookupError):
             os.killpg(self._process.pid, signal.SIGKILL)
-            self._process.wait()
+        self._process.wait()
 
-    def show(self) -> list[str]:
-        """Print the command's output, and return its lines that name a failed test."""
-        times = f"{self.seconds:.0f} s, CPU {self.cpu_seconds:.0f} s"
-        say(f"--- {self.part.name}: {self.part.purpose} ({times})")
-        self._output.seek(0)
-        output = self._output.read()
-        sys.stdout.buffer.write(output)
+    def show(self, outcome: Outcome) -> None:
+        times = f"{time.monotonic() - self._started:.0f} s, CPU {outcome.cpu_s:.0f} s"
+        say(f"--- {self.job.part.name}: {self.job.part.purpose} ({times})")
+        sys.stdout.buffer.write(self._output.read_bytes())
         sys.stdout.flush()
-        self._output.close()
-        lines = output.decode(errors="replace").splitlines()
-        return [line for line in lines if line.startswith(("FAILED tests/", "ERROR tests/"))]
 
     def remove_files(self) -> None:
         shutil.rmtree(self._scratch, ignore_errors=True)
 
 
-def _next_command(
-    waiting: list[tuple[Part, Command]], running: list[Job], lane: int
-) -> tuple[Part, Command] | None:
-    """Choose the command for a free lane, or None to leave it free.
+def _next_job(waiting: list[Job], running: list[_RunningJob], lane: int) -> Job | None:
+    """Choose the job for a free lane, or None to leave it free.
 
-    Real-time commands run first and one at a time, beside a single command that computes.
+    Real-time jobs run first and one at a time. Each other core then gets one job that computes.
     """
-    first = {command[0].load: command for command in reversed(waiting)}
-    if any(job.part.load is Load.REAL_TIME for job in running):
-        return first.get(Load.COMPUTES) if len(running) == 1 else None
-    preferred = Load.WAITS if lane in WAITING_LANES else Load.COMPUTES
+    first = {job.part.load: job for job in reversed(waiting)}
+    if any(each.job.part.load is Load.REAL_TIME for each in running):
+        return first.get(Load.COMPUTES) if len(running) < CORES else None
+    preferred = Load.COMPUTES if lane < CORES else Load.WAITS
     return first.get(Load.REAL_TIME) or first.get(preferred, waiting[0])
 
 
-def run(commands: list[tuple[Part, Command]]) -> dict[str, Outcome]:
-    """Run the commands, roughly in order, and return the outcome of each part by name."""
-    waiting = list(commands)
-    outcomes = {part.name: Outcome() for part, _ in commands}
-    running: list[Job] = []
-    reported, idle_s = time.monotonic(), _idle_seconds()
-    # Removing one command's files can take minutes on a disk that discards freed blocks.
-    remover = ThreadPoolExecutor(len(LANE_PORTS))
+def _describe_progress(outcomes: list[Outcome], running: list[_RunningJob]) -> str:
+    results = [result for outcome in outcomes for result in outcome.results]
+    results += [result for each in running for result in each.results()]
+    failed = sum(result.outcome == "failed" for result in results)
+    names = ", ".join(each.job.part.name for each in running)
+    return f"tests done: {len(results)}; failures: {failed}; running: {names}"
+
+
+def run(jobs: list[Job], saved: SavedRun) -> list[Outcome]:
+    """Run the jobs, roughly in order. Each result is in ``saved`` as soon as its test ends."""
+    waiting = list(jobs)
+    outcomes: list[Outcome] = []
+    running: list[_RunningJob] = []
+    reported, idle_s = time.monotonic(), _idle_s()
+    # Removing one job's files can take minutes on a disk that discards freed blocks.
+    remover = ThreadPoolExecutor(_LANE_COUNT)
     try:
         while waiting or running:
-            while waiting and len(running) < len(LANE_PORTS):
-                lane = min({*range(len(LANE_PORTS))} - {job.lane for job in running})
-                chosen = _next_command(waiting, running, lane)
-                if chosen is None:
+            while waiting and len(running) < _LANE_COUNT:
+                lane = min({*range(_LANE_COUNT)} - {each.lane for each in running})
+                job = _next_job(waiting, running, lane)
+                if job is None:
                     break
-                waiting.remove(chosen)
-                running.append(Job(*chosen, lane))
-            for job in list(running):
-                passed = job.passed()
-                if passed is None:
-                    continue
-                running.remove(job)
-                outcome = outcomes[job.part.name]
-                outcome.passed &= passed
-                outcome.seconds += job.seconds
-                outcome.failures += job.show()
-                if passed:  # the report of a failure refers to its files
-                    remover.submit(job.remove_files)
-            if time.monotonic() - reported > PROGRESS_INTERVAL_S:
-                idle = (_idle_seconds() - idle_s) / (time.monotonic() - reported)
-                reported, idle_s = time.monotonic(), _idle_seconds()
-                names = ", ".join(f"{job.part.name} for {job.seconds:.0f} s" for job in running)
-                say(f"    running: {names}; waiting: {len(waiting)} commands; CPU idle: {idle:.0%}")
+                waiting.remove(job)
+                running.append(_RunningJob(job, lane, saved.new_file()))
+            for each in list(running):
+                if outcome := each.poll():
+                    running.remove(each)
+                    outcomes.append(outcome)
+                    each.show(outcome)
+                    if outcome.has_passed:  # the report of a failure refers to its files
+                        remover.submit(each.remove_files)
+            if time.monotonic() - reported > _PROGRESS_INTERVAL_S:
+                idle = (_idle_s() - idle_s) / (time.monotonic() - reported)
+                reported, idle_s = time.monotonic(), _idle_s()
+                progress = _describe_progress(outcomes, running)
+                say(f"    {progress}; waiting: {len(waiting)} jobs; CPU idle: {idle:.0%}")
             time.sleep(0.1)
     finally:
-        for job in running:
-            job.kill()
-            remover.submit(job.remove_files)
+        for each in running:
+            each.interrupt()
+        for each in running:
+            each.stop()
+            remover.submit(each.remove_files)
         remover.shutdown(wait=False)  # print the summary first; the interpreter waits at exit
     return outcomes

@@ -1,14 +1,15 @@
 """Runs the checks of SOS.
 
-    python3 scripts/check.py               lint, types and a sample of every test layer
-    python3 scripts/check.py --full        that, and all other tests but the long ones, as CI does
-    python3 scripts/check.py --long        only the long tests, before a release
-    python3 scripts/check.py unit sim      only these parts; --full works here too
-    python3 scripts/check.py --list        the parts and their purposes
+    python3 scripts/check.py               lint, types, docs, and fixed tests of every feature
+    python3 scripts/check.py --full        as CI does: also all unit and upgrade tests, a fault
+                                           test for each feature, and a sixth of all other tests
+    python3 scripts/check.py --all         everything; run it again to resume
+    python3 scripts/check.py --all sim     only this part of a check; --list names the parts
+    python3 scripts/check.py tests/unit/raft tests/sim/test_nodes.py::NAME     only these tests
 
 The script needs Python 3.11+ and a package index. It creates `.venv-scripts` from
 `requirements-dev.lock`. As root on Debian it also installs the tools that inject faults, and
-Chromium. With --full, the compat part installs nginx, HAProxy and real S3 clients (below
+Chromium. Beyond the quick check, it installs nginx, HAProxy and real S3 clients (below
 `.clients/`, with pip, npm and micromamba). A test whose program or privilege is missing is skipped
 and named. The lint part needs npm, and fails if npm is missing and cannot be installed.
 """
@@ -17,101 +18,199 @@ from __future__ import annotations
 
 import argparse
 import os
-import shutil
+import re
+import shlex
 import signal
 import sys
+import tempfile
 import time
+from pathlib import Path
 
-from _check_parts import PARTS
-from _check_runner import run
-from _environment import (
-    PYTHON,
-    fail,
-    install_debian_libraries,
-    install_debian_packages,
-    is_root_on_debian,
-    run_inside,
-    say,
-    unpack_debian_program,
-)
+sys.path.insert(1, str(Path(__file__).resolve().parent.parent))
+
+from _check_parts import PARTS, Part
+from _check_runner import LANES, Job, reaped_cpu_s, run
+from _check_summary import print_parts, print_totals
+from _check_tools import install_for
+from _environment import PYTHON, ROOT, fail, run_inside, say
 from _host import StealTime
-from clients import install_for_checks
 
-# The programs that inject network, disk and system call faults, and their Debian packages.
-FAULT_TOOLS = {
-    "ip": "iproute2",
-    "iptables-legacy": "iptables",
-    "mkfs.ext4": "e2fsprogs",
-    "nft": "nftables",
-    "strace": "strace",
-}
-# The programs that run the manual's examples and the completion scripts.
-SHELL_TOOLS = {"curl": "curl", "fish": "fish", "zsh": "zsh"}
+from tests.support.check import plan
+from tests.support.check.cpu_times import RECORDED, CpuTimes
+from tests.support.check.results import Result
+from tests.support.check.saved_run import SavedRun, digest_of_sources
+from tests.support.check.selection import Selection, select
 
-
-def _install_tools(tools: dict[str, str]) -> None:
-    lacking = sorted({package for tool, package in tools.items() if not shutil.which(tool)})
-    if not lacking:
-        return
-    if is_root_on_debian():
-        say(f"installing programs that the tests need: {', '.join(lacking)}")
-        if install_debian_packages(lacking):
-            return
-    say(f"missing here: {', '.join(lacking)}; tests that need them will be skipped")
+_SAVED_RUN = ROOT / ".check"
+_PYTEST = (
+    *(str(PYTHON), "-m", "pytest", "-q", "-rsfE", "--continue-on-collection-errors"),
+    "--hypothesis-profile=ci",  # fixed seeds, so that a failure can be repeated
+    *shlex.split(os.environ.get("PYTEST_ADDOPTS", "")),
+)
 
 
-def _install_promtool() -> None:
-    """promtool tests the alert rules and the dashboard. Debian 12 ships it with the server."""
-    if shutil.which("promtool") or PYTHON.with_name("promtool").exists():
-        return
-    if is_root_on_debian():
-        say("unpacking promtool into the environment")
-        packages = ("prometheus", "promtool")
-        if any(unpack_debian_program("promtool", package=package) for package in packages):
-            return
-    say("missing here: promtool; tests that need it will be skipped")
+def _shard(text: str) -> tuple[int, int]:
+    found = re.fullmatch(r"([0-9]{1,2})/([0-9]{1,2})", text)
+    if not found or not 1 <= int(found[1]) <= int(found[2]):
+        raise argparse.ArgumentTypeError("expected I/N with 1 <= I <= N <= 99, such as 2/6")
+    return int(found[1]), int(found[2])
 
 
-def _install_proxies() -> None:
-    """Unpack the programs of the proxy tests. Installing them would start services."""
-    packages = {"nginx": "nginx", "haproxy": "haproxy", "tinyproxy": "tinyproxy-bin"}
-    for program, package in packages.items():
-        if shutil.which(program) or PYTHON.with_name(program).exists():
-            continue
-        if is_root_on_debian():
-            say(f"unpacking {program} into the environment")
-            if unpack_debian_program(program, package=package):
-                if install_debian_libraries(package):
-                    continue
-                PYTHON.with_name(program).unlink()
-        say(f"missing here: {program}; tests that need it will be skipped")
-
-
-def _install_chromium() -> bool:
-    """Install Debian's Chromium for the console tests, and return whether a browser is present."""
-    names = (os.environ.get("SOS_TEST_CHROMIUM") or "chromium", "chromium-browser")
-    if any(map(shutil.which, names)):
-        return True
-    if not is_root_on_debian():
-        return False
-    say("installing Chromium for the console tests")
-    return install_debian_packages(["chromium", "fonts-liberation"])
-
-
-def _parse_arguments() -> argparse.Namespace:
+def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
-    parser.add_argument("parts", nargs="*", metavar="PART", help="the parts to run (default: all)")
-    extent = parser.add_mutually_exclusive_group()
-    extent.add_argument("--full", action="store_true", help="run every test but the long ones")
-    extent.add_argument("--long", action="store_true", help="run only the long tests")
-    parser.add_argument("--list", action="store_true", help="list the parts and exit")
-    arguments = parser.parse_args()
-    names = [part.name for part in PARTS]
-    if unknown := [name for name in arguments.parts if name not in names]:
-        parser.error(f"no such part: {', '.join(unknown)}; the parts are: {', '.join(names)}")
+    parser.add_argument("names", nargs="*", metavar="PART|TEST", help="what to run (default: all)")
+    add = parser.add_mutually_exclusive_group().add_argument
+    add("--full", action="store_true", help="run the fixed tests and one share of the others")
+    add("--all", action="store_true", help="run every test, and save the results in .check/")
+    add("--long", action="store_true", help="run only the tests with the mark `long`")
+    add("--list", action="store_true", help="list the parts and exit")
+    add("--record-times", action="store_true", help="record the CPU times of --all and exit")
+    parser.add_argument(
+        "--share",
+        type=int,
+        choices=range(1, plan.SHARES + 1),
+        help="with --full: run this share instead of the commit's",
+    )
+    parser.add_argument(
+        "--shard", type=_shard, metavar="I/N", help="with --all: run the I-th of N equal parts"
+    )
+    add = parser.add_mutually_exclusive_group().add_argument
+    add("--resume", action="store_true", help="with --all: resume although files have changed")
+    add("--restart", action="store_true", help="with --all: discard the saved results")
+    return parser
+
+
+def _parse_arguments() -> argparse.Namespace:
+    parser = _parser()
+    arguments = parser.parse_intermixed_args()
+    known = [part.name for part in PARTS]
+    arguments.tests = [name for name in arguments.names if "/" in name or name == "tests"]
+    arguments.parts = [name for name in arguments.names if name not in arguments.tests]
+    arguments.is_quick = not (arguments.full or arguments.all or arguments.long or arguments.tests)
+    if unknown := [name for name in arguments.parts if name not in known]:
+        parser.error(f"no such part: {', '.join(unknown)}; the parts are: {', '.join(known)}")
+    if arguments.tests and (arguments.parts or arguments.full or arguments.all):
+        parser.error("names of tests cannot be combined with parts, --full or --all")
+    if arguments.names and (arguments.list or arguments.record_times):
+        parser.error("--list and --record-times take no names")
+    if arguments.share and not arguments.full:
+        parser.error("--share needs --full")
+    if (arguments.shard or arguments.resume or arguments.restart) and not arguments.all:
+        parser.error("--shard, --resume and --restart need --all")
     return arguments
+
+
+def _choose_tests(arguments: argparse.Namespace, times: CpuTimes) -> tuple[str, list[Selection]]:
+    """Return the title of the check and its tests."""
+    if arguments.tests:
+        return "the named tests", select(arguments.tests)
+    if arguments.long:
+        return "the long tests", plan.files_with_long_tests()
+    if arguments.full:
+        share = arguments.share or plan.share_of_commit()
+        return f"the full check with share {share} of {plan.SHARES}", plan.full_check(share, times)
+    if arguments.shard:
+        shard, shards = arguments.shard
+        return f"shard {shard} of {shards}", plan.shard_of_all(shard, shards, times)
+    if arguments.all:
+        return "all tests", select(["tests"])
+    return "the quick check", plan.quick_check()
+
+
+def _static_jobs(arguments: argparse.Namespace, parts: list[Part]) -> list[Job]:
+    if arguments.tests or arguments.long or (arguments.shard and arguments.shard[0] != 1):
+        return []
+    return [Job(part=part, command=command) for part in parts for command in part.commands]
+
+
+def _test_jobs(
+    parts: list[Part],
+    selections: list[Selection],
+    times: CpuTimes,
+    passed: dict[str, Result],
+    options: tuple[str, ...],
+) -> list[Job]:
+    """Return the pytest jobs, longest first, so that all lanes end together."""
+    by_file: dict[str, dict[str, Result]] = {}
+    for test, result in passed.items():
+        file, _, case = test.partition("::")
+        by_file.setdefault(file, {})[case] = result
+
+    def passed_in(selection: Selection) -> list[Result]:
+        cases = by_file.get(selection.file, {})
+        return [result for case, result in cases.items() if selection.contains(case)]
+
+    def remaining_s(selection: Selection) -> float:
+        done_s = sum(result.cpu_s for result in passed_in(selection))
+        return max(0.0, times.estimate_s(selection) - done_s)
+
+    jobs = []
+    for part in parts:
+        own = [selection for selection in selections if selection.layer == part.name]
+        for batch in plan.batches(own, LANES[part.load], remaining_s):
+            done = [result.test for selection in batch for result in passed_in(selection)]
+            jobs.append(Job(part=part, command=_PYTEST + options, selections=batch, passed=done))
+    return sorted(jobs, key=lambda job: -sum(map(remaining_s, job.selections)))
+
+
+def _open_saved_run(arguments: argparse.Namespace) -> SavedRun:
+    saved = SavedRun(_SAVED_RUN, digest_of_sources(ROOT))
+    if arguments.restart:
+        saved.clear()
+    if not arguments.resume and (outdated := saved.passed_with_other_sources()):
+        fail(
+            f"files have changed since {len(outdated):,} tests passed in an earlier run of --all; "
+            "add --resume to run only the other tests, or --restart to run them all"
+        )
+    return saved
+
+
+def _record_times() -> None:
+    measured = CpuTimes.measured_in(SavedRun(_SAVED_RUN).passed().values()).by_file
+    if not measured:
+        fail("no results are saved; run python3 scripts/check.py --all first")
+    merged = CpuTimes.read().by_file | measured
+    CpuTimes({file: times for file, times in merged.items() if (ROOT / file).exists()}).write()
+    say(f"recorded the times of {len(measured)} test files in {RECORDED.relative_to(ROOT)}")
+
+
+def _check(arguments: argparse.Namespace, saved: SavedRun) -> bool:
+    times = CpuTimes.read()
+    try:
+        title, selections = _choose_tests(arguments, times)
+    except ValueError as error:
+        fail(str(error))
+    layers = {part.name for part in PARTS}
+    if outside := [selection.file for selection in selections if selection.layer not in layers]:
+        fail(f"{outside[0]} is in no test layer; add its folder to scripts/_check_parts.py")
+    parts = [part for part in PARTS if not arguments.parts or part.name in arguments.parts]
+    if arguments.parts:
+        title += f" (only {', '.join(arguments.parts)})"
+    options = ("-m", "long") if arguments.long else ()
+    tests = _test_jobs(parts, selections, times, saved.passed(), options)
+    static = _static_jobs(arguments, parts)
+    install_for({job.part.name for job in tests}, with_clients=not arguments.is_quick)
+
+    say(f"running {title}")
+    started, cpu_s, steal = time.monotonic(), reaped_cpu_s(), StealTime()
+    outcomes = run(static + tests, saved)
+    ran = {result.test for outcome in outcomes for result in outcome.results}
+    kept = {test for job in tests for test in job.passed} - ran
+    has_passed = all(outcome.has_passed for outcome in outcomes)
+    if has_passed and not (static or ran or kept):
+        fail(f"no test belongs to {title}")
+
+    say(f"--- summary of {title}")
+    print_parts(outcomes)
+    if kept:
+        outdated = kept & saved.passed_with_other_sources()
+        say(f"passed in an earlier run: {len(kept):,}, before files changed: {len(outdated):,}")
+    elapsed_s, cpu_s = time.monotonic() - started, reaped_cpu_s() - cpu_s
+    say(f"elapsed {elapsed_s:.0f} s; CPU time {cpu_s:.0f} s; steal time {steal.share():.0%}")
+    print_totals(outcomes)
+    return has_passed
 
 
 def main() -> int:
@@ -120,51 +219,19 @@ def main() -> int:
         for part in PARTS:
             say(f"{part.name:12} {part.purpose}")
         return 0
+    if arguments.record_times:
+        _record_times()
+        return 0
     run_inside("dev")
-    chosen = [part for part in PARTS if not arguments.parts or part.name in arguments.parts]
-    _install_tools(FAULT_TOOLS)
-    _install_promtool()
-    lacks_browser = any(part.name == "console" for part in chosen) and not _install_chromium()
-    if lacks_browser:
-        if os.environ.get("SOS_BROWSER_REQUIRE") == "1":
-            fail("Chromium could not be installed, and SOS_BROWSER_REQUIRE=1 forbids skipping")
-        chosen = [part for part in chosen if part.name != "console"]
-    commands = [(part, command) for part in chosen for command in part.sample]
-    if arguments.full:
-        commands += [(part, command) for part in chosen for command in part.rest]
-    elif arguments.long:
-        commands = [(part, command) for part in chosen for command in part.long]
-        if not commands:
-            fail("these parts have no long tests")
-    is_sample = not (arguments.full or arguments.long)
-    if not is_sample:
-        if any(part.name == "compat" for part in chosen):
-            _install_proxies()
-            _install_tools(SHELL_TOOLS)
-            install_for_checks()
-        elif any(part.name == "console" for part in chosen):
-            install_for_checks(("oidc",))
-    signal.signal(signal.SIGTERM, signal.default_int_handler)  # so that the commands are killed
-    start, steal = time.monotonic(), StealTime()
+    for number in (signal.SIGINT, signal.SIGTERM):  # Both must stop the jobs.
+        signal.signal(number, signal.default_int_handler)
     try:
-        outcomes = run(commands)
+        with tempfile.TemporaryDirectory(prefix="sos-results-") as scratch:
+            saved = _open_saved_run(arguments) if arguments.all else SavedRun(Path(scratch))
+            return 0 if _check(arguments, saved) else 1
     except KeyboardInterrupt:
-        say("stopped")
+        say("stopped; --all --resume continues this run" if arguments.all else "stopped")
         return 130
-    say("--- summary of the sample; --full runs more" if is_sample else "--- summary")
-    for name, outcome in outcomes.items():
-        say(f"{'passed' if outcome.passed else 'FAILED'}  {name:12} {outcome.seconds:6.1f} s")
-        for failure in outcome.failures:
-            say(f"        {failure[:300]}")
-    if lacks_browser:
-        say("SKIPPED console      install Chromium, or name it in SOS_TEST_CHROMIUM")
-    used = os.times()
-    say(f"        elapsed      {time.monotonic() - start:6.1f} s")
-    say(
-        f"        CPU time     {used.children_user + used.children_system:6.1f} s; "
-        f"steal time {steal.share():.0%}"
-    )
-    return 0 if all(outcome.passed for outcome in outcomes.values()) else 1
 
 
 if __name__ == "__main__":

@@ -20,6 +20,9 @@ from tests.support.faults import points
 os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
 sys.dont_write_bytecode = False
 
+# The same thresholds as in a node. With the defaults, collecting the tests takes much longer.
+gc.set_threshold(50_000, 20, 20)
+
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
     # A script's background job ignores SIGINT, and every process that a test starts would inherit
     # that.
@@ -93,4 +96,3 @@ def pytest_collection_finish() -> None:
     """Freeze modules and tests, so that the full GC after each simulated run skips them."""
     gc.collect()
     gc.freeze()
-    gc.set_threshold(50_000, 20, 20)  # The same thresholds as in a node.

@@ -14,8 +14,8 @@ from sos.raft.transport.boot_numbers import PeerBoots
 from sos.raft.transport.identity_rules import LocalIdentity
 from sos.raft.transport.interface import TransportSettings
 from sos.raft.transport.node_transport import NodeTransport
-from tests.support.cluster.nodes import own_ports
 from tests.support.faults.simdisk import SimDisk
+from tests.support.ports import own_ports
 from tests.support.unreached import Unreached
 
 KEY = b"the cluster key of these tests"

@@ -28,6 +28,7 @@ from sos.tools.prove import processes
 from sos.tools.prove.processes import child_pids, is_alive
 from tests.support.cluster.fork_server import FORK_SERVERS, ForkedProcess
 from tests.support.faults.points import armed
+from tests.support.ports import own_ports
 from tests.support.unreached import Unreached
 
 __all__ = [
@@ -53,15 +54,6 @@ _TEST_MODE: Final = {
     "SOS_TEST_ALONE_S": "0.1",
     "SOS_TEST_DISK_CALM_S": "0.001",
 }
-
-
-def own_ports() -> tuple[int, int]:
-    """Return the first and last port that this test run may use.
-
-    ``SOS_TEST_PORTS=FIRST-LAST`` narrows the range, so that parallel runs never pick the same port.
-    """
-    first, _, last = os.environ.get("SOS_TEST_PORTS", "10000-32760").partition("-")
-    return int(first), int(last)
 
 
 def free_ports(count: int, *, in_a_row: int = 1, beside: Sequence[int] = ()) -> list[int]:

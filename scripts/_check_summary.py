@@ -1,0 +1,48 @@
+"""Prints the summary of `check.py`, with a command that repeats each failure."""
+
+from __future__ import annotations
+
+import shlex
+from collections import Counter
+
+from _check_parts import PARTS, Part
+from _check_runner import Outcome
+from _environment import say
+
+
+def print_parts(outcomes: list[Outcome]) -> None:
+    for part in PARTS:
+        if own := [outcome for outcome in outcomes if outcome.job.part is part]:
+            _print_part(part, own)
+
+
+def print_totals(outcomes: list[Outcome]) -> None:
+    totals = Counter(result.outcome for outcome in outcomes for result in outcome.results)
+    failed = totals["failed"] + sum(bool(outcome.error) for outcome in outcomes)
+    if totals:
+        say(f"{totals['passed']} passed, {failed} failed, {totals['skipped']} skipped")
+
+
+def _print_part(part: Part, outcomes: list[Outcome]) -> None:
+    results = [result for outcome in outcomes for result in outcome.results]
+    skipped = Counter(result.reason for result in results if result.outcome == "skipped")
+    if not all(outcome.has_passed for outcome in outcomes):
+        verdict = "FAILED"
+    else:
+        verdict = "SKIPPED" if results and skipped.total() == len(results) else "passed"
+    counts = sum((Counter(result.counts) for result in results), Counter(tests=len(results)))
+    details = "".join(f"; {name}: {count:,}" for name, count in counts.items() if count)
+    say(f"{verdict:7} {part.name:12} CPU {sum(each.cpu_s for each in outcomes):5.0f} s{details}")
+    for reason, count in skipped.items():
+        say(f"        skipped {count}: {reason}")
+    for result in results:
+        if result.outcome == "failed":
+            _print_failure(result.reason, [result.test])
+    for outcome in outcomes:
+        if outcome.error:
+            _print_failure(outcome.error, outcome.job.files or [part.name])
+
+
+def _print_failure(reason: str, arguments: list[str]) -> None:
+    say(f"        {reason[:300]}")
+    say(f"          repeat: python3 scripts/check.py {shlex.join(arguments)}")

@@ -1,0 +1,93 @@
+"""Installs the programs that the tests of `check.py` run, where the machine allows it."""
+
+from __future__ import annotations
+
+import os
+import shutil
+
+from _environment import (
+    PYTHON,
+    fail,
+    install_debian_libraries,
+    install_debian_packages,
+    is_root_on_debian,
+    say,
+    unpack_debian_program,
+)
+from clients import install_for_checks
+
+# The programs that inject network, disk and system call faults, and their Debian packages.
+FAULT_TOOLS = {
+    "ip": "iproute2",
+    "iptables-legacy": "iptables",
+    "mkfs.ext4": "e2fsprogs",
+    "nft": "nftables",
+    "strace": "strace",
+}
+# The programs that run the manual's examples and the completion scripts.
+SHELL_TOOLS = {"curl": "curl", "fish": "fish", "zsh": "zsh"}
+
+
+def _install_tools(tools: dict[str, str]) -> None:
+    lacking = sorted({package for tool, package in tools.items() if not shutil.which(tool)})
+    if not lacking:
+        return
+    if is_root_on_debian():
+        say(f"installing programs that the tests need: {', '.join(lacking)}")
+        if install_debian_packages(lacking):
+            return
+    say(f"missing here: {', '.join(lacking)}; tests that need them will be skipped")
+
+
+def _install_promtool() -> None:
+    """promtool tests the alert rules and the dashboard. Debian 12 ships it with the server."""
+    if shutil.which("promtool") or PYTHON.with_name("promtool").exists():
+        return
+    if is_root_on_debian():
+        say("unpacking promtool into the environment")
+        packages = ("prometheus", "promtool")
+        if any(unpack_debian_program("promtool", package=package) for package in packages):
+            return
+    say("missing here: promtool; tests that need it will be skipped")
+
+
+def _install_proxies() -> None:
+    """Unpack the programs of the proxy tests. Installing them would start services."""
+    packages = {"nginx": "nginx", "haproxy": "haproxy", "tinyproxy": "tinyproxy-bin"}
+    for program, package in packages.items():
+        if shutil.which(program) or PYTHON.with_name(program).exists():
+            continue
+        if is_root_on_debian():
+            say(f"unpacking {program} into the environment")
+            if unpack_debian_program(program, package=package):
+                if install_debian_libraries(package):
+                    continue
+                PYTHON.with_name(program).unlink()
+        say(f"missing here: {program}; tests that need it will be skipped")
+
+
+def _install_chromium() -> bool:
+    """Install Debian's Chromium for the console tests, and return whether a browser is present."""
+    names = (os.environ.get("SOS_TEST_CHROMIUM") or "chromium", "chromium-browser")
+    if any(map(shutil.which, names)):
+        return True
+    if not is_root_on_debian():
+        return False
+    say("installing Chromium for the console tests")
+    return install_debian_packages(["chromium", "fonts-liberation"])
+
+
+def install_for(layers: set[str], *, with_clients: bool) -> None:
+    """Install what these test layers need. The quick check needs no real clients."""
+    if layers:
+        _install_tools(FAULT_TOOLS)
+        _install_promtool()
+    if "console" in layers and not _install_chromium():
+        if os.environ.get("SOS_BROWSER_REQUIRE") == "1":
+            fail("Chromium could not be installed, and SOS_BROWSER_REQUIRE=1 forbids skipping")
+        say("missing here: Chromium; install it, or name it in SOS_TEST_CHROMIUM")
+    if with_clients and "compat" in layers:
+        _install_proxies()
+        _install_tools(SHELL_TOOLS)
+    if with_clients and layers & {"compat", "console", "integration"}:
+        install_for_checks()

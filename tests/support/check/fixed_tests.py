@@ -1,0 +1,2 @@
+QUICK = ["tests/unit/base"]
+FULL = [*QUICK, "tests/unit"]

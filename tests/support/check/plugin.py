@@ -1,0 +1,106 @@
+"""The pytest plugin that runs one batch of ``scripts/check.py`` and records its results."""
+
+from __future__ import annotations
+
+import json
+import os
+import time
+from collections.abc import Generator
+from contextlib import suppress
+from pathlib import Path
+
+import pytest
+
+from tests.support.check.plan import must_run_whole
+from tests.support.check.results import Result, append_result
+from tests.support.check.selection import Selection, matches
+
+
+def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addoption("--batch", type=Path, help="the JSON file that describes the batch")
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    batch = json.loads(config.getoption("--batch").read_text())
+    selections = [Selection(**fields) for fields in batch["selections"]]
+    config.pluginmanager.register(Batch(selections, set(batch["passed"]), Path(batch["results"])))
+
+
+class Batch:
+    """Runs the selected cases, except those that ``passed`` in an earlier run."""
+
+    def __init__(self, selections: list[Selection], passed: set[str], results: Path) -> None:
+        self._selections = selections
+        self._passed = passed
+        self._results = results
+        self._current = Result(test="")
+        self._uncollected_files: set[str] = set()
+
+    def pytest_collectreport(self, report: pytest.CollectReport) -> None:
+        if not report.passed:
+            self._uncollected_files.add(report.nodeid)
+            result = Result(test=report.nodeid, outcome=report.outcome, reason=_reason(report))
+            append_result(self._results, result)
+
+    @pytest.hookimpl(tryfirst=True)
+    def pytest_collection_modifyitems(
+        self, config: pytest.Config, items: list[pytest.Item]
+    ) -> None:
+        cases: dict[str, list[str]] = {}
+        for item in items:
+            file, _, case = item.nodeid.partition("::")
+            cases.setdefault(file, []).append(case)
+        wanted: set[str] = set()
+        for selection in self._selections:
+            found = list(filter(selection.contains, cases.get(selection.file, [])))
+            if selection.must_match and selection.file not in self._uncollected_files:
+                self._report_unknown_names(selection, found)
+            tests = {f"{selection.file}::{case}" for case in found}
+            remaining = tests - self._passed
+            wanted |= tests if remaining and must_run_whole(selection.file) else remaining
+        config.hook.pytest_deselected(items=[item for item in items if item.nodeid not in wanted])
+        items[:] = [item for item in items if item.nodeid in wanted]
+
+    def _report_unknown_names(self, selection: Selection, cases: list[str]) -> None:
+        for pattern in selection.included:
+            if not any(matches(pattern, case) for case in cases):
+                test = f"{selection.file}::{pattern}"
+                result = Result(test=test, outcome="failed", reason="no test has this name")
+                append_result(self._results, result)
+
+    @pytest.hookimpl(wrapper=True)
+    def pytest_runtest_protocol(self, item: pytest.Item) -> Generator[None, object, object]:
+        result = self._current = Result(test=item.nodeid)
+        started, cpu_s = time.monotonic(), _tree_cpu_s(os.getpid())
+        returned = yield
+        # The total falls when a killed node leaves orphans.
+        result.cpu_s = round(max(0.0, _tree_cpu_s(os.getpid()) - cpu_s), 2)
+        result.elapsed_s = round(time.monotonic() - started, 2)
+        result.counts = {name: n for name, n in item.user_properties if isinstance(n, int)}
+        append_result(self._results, result)
+        return returned
+
+    def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
+        if not report.passed and self._current.outcome != "failed":
+            self._current.outcome, self._current.reason = report.outcome, _reason(report)
+
+
+def _reason(report: pytest.TestReport | pytest.CollectReport) -> str:
+    if isinstance(report.longrepr, tuple):
+        return report.longrepr[2].removeprefix("Skipped: ")
+    if crash := getattr(report.longrepr, "reprcrash", None):
+        return crash.message.partition("\n")[0]
+    return report.longreprtext.rpartition("\n")[2]
+
+
+def _tree_cpu_s(pid: int) -> float:
+    """Return the CPU time of a process and its descendants, running or reaped (proc_pid_stat(5))."""
+    total_s = 0.0
+    with suppress(OSError):  # The process may exit at any time.
+        fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
+        total_s = sum(map(int, fields[11:15])) / os.sysconf("SC_CLK_TCK")
+        for thread in os.listdir(f"/proc/{pid}/task"):
+            with suppress(OSError):
+                children = Path(f"/proc/{pid}/task/{thread}/children").read_text().split()
+                total_s += sum(_tree_cpu_s(int(child)) for child in children)
+    return total_s

@@ -1,0 +1,39 @@
+"""The results of test cases, as files with one line of JSON for each case."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterable
+from dataclasses import asdict, dataclass, field
+from pathlib import Path
+from typing import Literal
+
+
+@dataclass(slots=True, kw_only=True)
+class Result:
+    """One run of one case, including its set-up and teardown."""
+
+    test: str  # pytest's node ID
+    outcome: Literal["passed", "skipped", "failed"] = "passed"
+    reason: str = ""  # why the case was skipped or failed
+    cpu_s: float = 0.0
+    elapsed_s: float = 0.0
+    counts: dict[str, int] = field(default_factory=dict)  # from pytest's ``record_property``
+
+
+def append_result(path: Path, result: Result) -> None:
+    with path.open("a") as file:
+        file.write(json.dumps(asdict(result)) + "\n")
+
+
+def read_results(paths: Iterable[Path]) -> dict[str, Result]:
+    """Return the last result of each case. Ignores lines that a crash left incomplete."""
+    results = {}
+    for path in paths:
+        for line in path.read_bytes().splitlines():
+            try:
+                result = Result(**json.loads(line))
+            except (ValueError, TypeError):
+                continue
+            results[result.test] = result
+    return results

@@ -1,0 +1,58 @@
+"""Keeps the results of ``check.py --all``, so that the run can be resumed."""
+
+from __future__ import annotations
+
+import hashlib
+import os
+import time
+from pathlib import Path
+from typing import Final
+
+from tests.support.check.results import Result, read_results
+
+_SOURCE_FOLDERS: Final = ("deploy", "docs", "scripts", "sos", "tests")
+_SOURCE_SUFFIXES: Final = (".lock", ".md", ".toml", ".yml")
+_GENERATED: Final = {"__pycache__", "node_modules", "cpu_times.txt"}
+
+
+class SavedRun:
+    """A folder with a file of results for each batch, named for its start and its sources."""
+
+    def __init__(self, folder: Path, sources: str = "") -> None:
+        self._folder = folder
+        self._suffix = f"-{sources}.jsonl"
+
+    def new_file(self) -> Path:
+        self._folder.mkdir(parents=True, exist_ok=True)
+        path = self._folder / f"{time.time_ns()}{self._suffix}"
+        path.touch()
+        return path
+
+    def passed(self) -> dict[str, Result]:
+        """Return the cases whose last run passed."""
+        results = read_results(self._files())
+        return {test: result for test, result in results.items() if result.outcome == "passed"}
+
+    def passed_with_other_sources(self) -> set[str]:
+        last_files = {test: path for path in self._files() for test in read_results([path])}
+        return {test for test in self.passed() if not last_files[test].name.endswith(self._suffix)}
+
+    def clear(self) -> None:
+        for path in self._files():
+            path.unlink()
+
+    def _files(self) -> list[Path]:
+        return sorted(self._folder.glob("*.jsonl"))
+
+
+def digest_of_sources(root: Path) -> str:
+    """Return a digest of the files that can change a test's result, committed or not."""
+    paths = [p for p in root.iterdir() if p.suffix in _SOURCE_SUFFIXES or p.name == "Dockerfile"]
+    for top in _SOURCE_FOLDERS:
+        for folder, subfolders, names in os.walk(root / top):
+            subfolders[:] = set(subfolders) - _GENERATED
+            paths += [Path(folder, name) for name in set(names) - _GENERATED]
+    digest = hashlib.sha256()
+    for path in sorted(filter(Path.is_file, paths)):
+        digest.update(b"%s\0%s\0" % (bytes(path.relative_to(root)), path.read_bytes()))
+    return digest.hexdigest()[:12]
