@@ -26,8 +26,16 @@ from sos.catalog.schema.codec import (
     encode_result,
     has_long_report,
 )
-from sos.catalog.schema.commands import Command, Operation, ReportHolders
-from sos.catalog.schema.model import Member, NodeId, RequestId
+from sos.catalog.schema.commands import (
+    COMMAND_REGISTRY,
+    Command,
+    Operation,
+    PutBucketSetting,
+    RaiseLevel,
+    ReportHolders,
+)
+from sos.catalog.schema.feed.notifications import NotificationRule, pack_notifications
+from sos.catalog.schema.model import BucketSetting, Member, NodeId, RequestId
 from sos.catalog.schema.results import Rejection
 from tests.support.samples.catalog import (
     COMMANDS,
@@ -48,6 +56,7 @@ from tests.support.samples.erasure import THIRTEENTH_COMMANDS
 from tests.support.samples.history import LEASE_COMMANDS, TWELFTH_COMMANDS
 from tests.support.samples.identities import ELEVENTH_COMMANDS
 from tests.support.samples.mirrors import MIRROR_COMMANDS
+from tests.unit.catalog import test_encryption
 
 GOLDEN: dict[str, dict[str, Any]] = json.loads(
     (Path(__file__).parents[1] / "golden" / "catalog.json").read_text()
@@ -55,9 +64,32 @@ GOLDEN: dict[str, dict[str, Any]] = json.loads(
 OPERATION = Operation(request_id=RequestId(b"r" * 16), first_index=4, command=b"command")
 
 
+def _notify(**fields: str) -> Command:
+    rule = NotificationRule(
+        rule_id="id", webhook="hook", event_types=("s3:ObjectCreated:*",), prefix="p", **fields
+    )
+    return PutBucketSetting(
+        access_key="KEY",
+        bucket="bucket",
+        setting=BucketSetting.NOTIFICATION,
+        document=pack_notifications((rule,)),
+    )
+
+
+_PUT_WEBHOOK = NINTH_COMMANDS["put_webhook"]
 ALL_COMMANDS = COMMANDS | SECOND_COMMANDS | THIRD_COMMANDS | SEVENTH_COMMANDS | EIGHTH_COMMANDS
 ALL_COMMANDS |= NINTH_COMMANDS | TENTH_COMMANDS | ELEVENTH_COMMANDS | TWELFTH_COMMANDS
 ALL_COMMANDS |= THIRTEENTH_COMMANDS | MIRROR_COMMANDS | LEASE_COMMANDS
+ALL_COMMANDS |= {
+    "raise_level_5": RaiseLevel(level=5),
+    "report_holders_2": replace(COMMANDS["report_holders"], lists_lost_as_missing=True),
+    "notification_rule": _notify(),
+    "minio_notification_rule": _notify(minio_arn="arn:minio:sqs::hook:webhook"),
+    "record_delivery_2": replace(NINTH_COMMANDS["record_delivery"], is_skip=True),
+    "put_webhook_2": replace(
+        _PUT_WEBHOOK, record=replace(_PUT_WEBHOOK.record, has_auth_token=True)
+    ),
+}
 
 
 @pytest.mark.parametrize("name", sorted(ALL_COMMANDS))
@@ -67,6 +99,26 @@ def test_command_bytes_are_pinned(name: str) -> None:
 
     assert encode_command(ALL_COMMANDS[name]) == data
     assert decode_command(data) == ALL_COMMANDS[name]
+
+
+def test_every_command_version_has_pinned_bytes() -> None:
+    samples = (*ALL_COMMANDS.values(), *test_encryption.COMMANDS.values())
+    pinned = {tuple(unpack(encode_command(sample))[:2]) for sample in samples}
+
+    assert pinned == COMMAND_REGISTRY.levels.keys()
+
+
+@pytest.mark.parametrize("level", GOLDEN["released_levels"])
+def test_released_level_keeps_its_commands(level: str) -> None:
+    """A released node could not apply a command that was added to its level afterwards."""
+    declared = sorted(
+        key for key, needed in COMMAND_REGISTRY.levels.items() if needed == int(level)
+    )
+
+    assert (
+        " ".join(f"{tag}.{version}" for tag, version in declared)
+        == GOLDEN["released_levels"][level]
+    )
 
 
 @pytest.mark.parametrize("name", sorted(RESULTS))

@@ -44,7 +44,13 @@ from sos.catalog.schema.model import (
 )
 from sos.catalog.schema.results import MemberReplicas
 from sos.catalog.schema.signers import operator_id
-from sos.catalog.schema.tables import ACCOUNTS, BUCKET_PART_BYTES, UPLOAD_PART_BYTES, PartBytes
+from sos.catalog.schema.tables import (
+    ACCOUNTS,
+    BUCKET_PART_BYTES,
+    TABLES_BY_PREFIX,
+    UPLOAD_PART_BYTES,
+    PartBytes,
+)
 from sos.catalog.store.catalog_store import CatalogStore
 from tests.support.samples.catalog import (
     CHECKSUM,
@@ -62,6 +68,7 @@ from tests.support.samples.catalog import (
 from tests.support.samples.history import HISTORY_ROWS
 from tests.support.samples.identities import ELEVENTH_COMMANDS
 from tests.support.samples.mirrors import MIRROR_ROWS
+from tests.support.samples.tables import TABLE_ROWS
 
 GOLDEN: dict[str, str] = json.loads(
     (Path(__file__).parents[1] / "golden" / "catalog_records.json").read_text()
@@ -354,7 +361,7 @@ CASES: dict[str, Case] = {
     ),
     **{
         name: (table.row_key(key), table.encode(record), table.decode, record)
-        for name, (table, key, record) in (HISTORY_ROWS | MIRROR_ROWS).items()
+        for name, (table, key, record) in (HISTORY_ROWS | MIRROR_ROWS | TABLE_ROWS).items()
     },
     "backfill_position": (
         keys.COUNTING_KEY,
@@ -380,6 +387,12 @@ def test_rows_are_pinned(name: str) -> None:
 
     assert (row_key, records.seal(row_key, body)) == row
     assert decode(*row) == expected
+
+
+def test_every_declared_table_has_a_pinned_row() -> None:
+    pinned = {row_key[0] for row_key, *_ in CASES.values()}
+
+    assert not [keys.TABLES[prefix[0]] for prefix in TABLES_BY_PREFIX if prefix[0] not in pinned]
 
 
 @pytest.mark.parametrize("name", sorted(CASES))
