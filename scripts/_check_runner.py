@@ -33,7 +33,9 @@ _PROGRESS_INTERVAL_S = 30.0
 # A job is killed after this long without a result. Each test also has its own, shorter timeout.
 _SILENCE_S_MAX = 2000
 _STOP_GRACE_S = 15
-_PYTEST_NO_TESTS = 5  # the exit code when all cases of a batch passed in an earlier run
+# pytest exits with 5 if it ran no test, as when all cases of a batch passed in an earlier run.
+_PYTEST_PASSED = (0, 5)
+_PYTEST_FAILED = (1,)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -122,16 +124,14 @@ class _RunningJob:
             self.interrupt()
             self.stop()
         results = self.results()
+        if any(result.outcome == "failed" for result in results):
+            expected_codes = _PYTEST_PASSED + _PYTEST_FAILED
+        else:
+            expected_codes = _PYTEST_PASSED if self.job.selections else (0,)
         if code is None:
             error = f"stopped after {_SILENCE_S_MAX} s without a result"
-        elif (
-            code == 0
-            or (code == _PYTEST_NO_TESTS and self.job.selections)
-            or (code == 1 and any(result.outcome == "failed" for result in results))
-        ):
-            error = ""
         else:
-            error = f"the command exited with code {code}"
+            error = "" if code in expected_codes else f"the command exited with code {code}"
         if error:  # Any test of the batch may be the cause, so a resumed run repeats them all.
             self._results.unlink()
         return Outcome(job=self.job, results=results, error=error, cpu_s=reaped_cpu_s() - before_s)

@@ -15,6 +15,9 @@ from _environment import (
     unpack_debian_program,
 )
 from clients import install_for_checks
+from image import PROGRAMS as IMAGE_PROGRAMS
+
+from tests.support.check.selection import Selection
 
 # The programs that inject network, disk and system call faults, and their Debian packages.
 FAULT_TOOLS = {
@@ -26,6 +29,7 @@ FAULT_TOOLS = {
 }
 # The programs that run the manual's examples and the completion scripts.
 SHELL_TOOLS = {"curl": "curl", "fish": "fish", "zsh": "zsh"}
+IMAGE_TEST = "tests/integration/admin/test_image.py"
 
 
 def _install_tools(tools: dict[str, str]) -> None:
@@ -77,8 +81,11 @@ def _install_chromium() -> bool:
     return install_debian_packages(["chromium", "fonts-liberation"])
 
 
-def install_for(layers: set[str], *, with_clients: bool) -> None:
-    """Install what these test layers need. The quick check needs no real clients."""
+def install_for(selections: list[Selection], *, with_clients: bool) -> None:
+    """Install what these tests need. The quick check needs no real clients."""
+    layers = {selection.layer for selection in selections}
+    if any(selection.file == IMAGE_TEST for selection in selections):
+        _install_tools({program: program for program in IMAGE_PROGRAMS})
     if layers:
         _install_tools(FAULT_TOOLS)
         _install_promtool()

@@ -191,7 +191,8 @@ def _check(arguments: argparse.Namespace, saved: SavedRun) -> bool:
     options = ("-m", "long") if arguments.long else ()
     tests = _test_jobs(parts, selections, times, saved.passed(), options)
     static = _static_jobs(arguments, parts)
-    install_for({job.part.name for job in tests}, with_clients=not arguments.is_quick)
+    chosen = [selection for job in tests for selection in job.selections]
+    install_for(chosen, with_clients=not arguments.is_quick)
 
     say(f"running {title}")
     started, cpu_s, steal = time.monotonic(), reaped_cpu_s(), StealTime()

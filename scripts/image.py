@@ -22,7 +22,7 @@ from _environment import ROOT, fail, run_inside, say
 
 _CACHE = ROOT / "build" / "image"
 _BASE = "localhost/sos-base"
-_PROGRAMS = ("buildah", "podman", "runc", "mmdebstrap")
+PROGRAMS = ("buildah", "podman", "runc", "mmdebstrap")
 # Podman limits the length of the run root's path.
 _STORAGE = (f"--root={_CACHE / 'storage'}", "--runroot=/run/sos-image", "--cgroup-manager=cgroupfs")
 _PODMAN = ("podman", *_STORAGE, "--runtime=runc", "--events-backend=none")
@@ -68,8 +68,8 @@ def main() -> int:
     )
     parser.add_argument("--no-build", action="store_true", help="test the last image again")
     options, pytest_arguments = parser.parse_known_args()
-    if os.geteuid() != 0 or not all(map(shutil.which, _PROGRAMS)):
-        fail(f"this needs root, and `apt-get install {' '.join(_PROGRAMS)}`")
+    if os.geteuid() != 0 or not all(map(shutil.which, PROGRAMS)):
+        fail(f"this needs root, and `apt-get install {' '.join(PROGRAMS)}`")
     run_inside("dev")
     if not options.no_build:
         _CACHE.mkdir(parents=True, exist_ok=True)

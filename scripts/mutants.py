@@ -15,7 +15,6 @@ reached the mutated code. The exit code is 1 if a mutant survives or no longer f
 from __future__ import annotations
 
 import argparse
-import os
 import queue
 import random
 import subprocess
@@ -23,6 +22,7 @@ import sys
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
 from typing import TYPE_CHECKING
 
 from _environment import ROOT, run_inside, say
@@ -31,9 +31,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
     from tests.support.mutants.definitions import Mutant
-    from tests.support.mutants.running import Outcome
-
-DEFAULT_PORTS = "10000-32760"
+    from tests.support.mutants.running import Outcome, Workspace
 
 
 def _positive(text: str) -> int:
@@ -84,27 +82,26 @@ def _run_all(
     mutants: list[Mutant], arguments: argparse.Namespace
 ) -> Iterator[tuple[Mutant, list[Outcome]]]:
     """Yield the outcomes of each mutant in order. A mutant that was not started has none."""
-    from tests.support.mutants.running import run, split_ports
+    from tests.support.mutants.running import run, workspace
+    from tests.support.ports import split_ports
 
     deadline = time.monotonic() + arguments.minutes * 60
     stop = threading.Event()
-    free_ranges: queue.SimpleQueue[str] = queue.SimpleQueue()
-    for ports in split_ports(os.environ.get("SOS_TEST_PORTS", DEFAULT_PORTS), arguments.jobs):
-        free_ranges.put(ports)
+    free_spaces: queue.SimpleQueue[Workspace] = queue.SimpleQueue()
 
     def run_one(mutant: Mutant) -> tuple[Mutant, list[Outcome]]:
         if time.monotonic() > deadline:
             return mutant, []
         layers = [arguments.layer] if arguments.layer else mutant.layers
-        ports = free_ranges.get()
+        space = free_spaces.get()
         try:
-            return mutant, run(
-                mutant, layers, ports=ports, first_catch=arguments.first_catch, stop=stop
-            )
+            return mutant, run(mutant, layers, space, first_catch=arguments.first_catch, stop=stop)
         finally:
-            free_ranges.put(ports)
+            free_spaces.put(space)
 
-    with ThreadPoolExecutor(arguments.jobs) as pool:
+    with ExitStack() as stack, ThreadPoolExecutor(arguments.jobs) as pool:
+        for ports in split_ports(arguments.jobs):
+            free_spaces.put(stack.enter_context(workspace(ports)))
         try:
             yield from pool.map(run_one, mutants)
         finally:

@@ -1,8 +1,7 @@
 """Fails each write and sync that LMDB makes in a real node, or kills the node at that call.
 
 The node is the only member, so no peer can restore what it loses. The calls are those of the first
-start and the first commits. By default one call per kind of fault is tested, and with
-``SOS_TEST_ALL_POINTS=1`` all of them.
+start and the first commits.
 """
 
 from __future__ import annotations

@@ -11,7 +11,8 @@ import pytest
 
 from tests.support.mutants.definitions import MUTANTS
 from tests.support.mutants.edits import MutantError
-from tests.support.mutants.running import ROOT, read_report, resolve_tests, split_ports
+from tests.support.mutants.running import ROOT, changed_files, read_report, resolve_tests
+from tests.support.ports import split_ports
 
 _TESTS = '''
 import pytest
@@ -100,5 +101,19 @@ def test_tests_are_found_by_name_in_subfolders(tmp_path):
         resolve("test_gone")
 
 
-def test_parallel_jobs_get_disjoint_port_ranges():
-    assert split_ports("100-200", 2) == ["100-149", "150-199"]
+def test_parallel_jobs_get_disjoint_port_ranges(monkeypatch):
+    monkeypatch.setenv("SOS_TEST_PORTS", "100-200")
+    assert split_ports(2) == ["100-149", "150-199"]
+
+
+def test_mutant_leaves_nothing_behind_for_the_next(tmp_path):
+    (tmp_path / "limit.py").write_text("print(1)")
+
+    def imported():
+        return subprocess.check_output([sys.executable, "-c", "import limit"], cwd=tmp_path)
+
+    assert imported() == b"1\n"
+    with changed_files(tmp_path, {Path("limit.py"): "print(2)", Path("tracer.py"): ""}):
+        assert imported() == b"2\n"
+    assert imported() == b"1\n"
+    assert not (tmp_path / "tracer.py").exists()

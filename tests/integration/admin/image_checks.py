@@ -1,4 +1,4 @@
-"""The built image, under Podman. Only `scripts/image.py` runs this file."""
+"""The built image, under Podman. `scripts/image.py` runs this file, also for test_image.py."""
 
 import os
 import secrets

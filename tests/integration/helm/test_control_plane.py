@@ -4,6 +4,7 @@ The test takes the place of the scheduler and the kubelet.
 """
 
 import os
+import shutil
 
 import pytest
 
@@ -108,6 +109,7 @@ def release(tmp_path):
 
 
 @pytest.mark.long
+@pytest.mark.skipif(not shutil.which("micromamba"), reason="needs micromamba, to install etcd")
 @pytest.mark.timeout(1800)
 def test_data_and_secrets_stay_available_through_upgrades(release):
     upgrade, finished = ("upgrade", "--install", "sos", CHART), "all 4 pods are up to date"

@@ -103,6 +103,8 @@ def run(environment, *command):
 @pytest.fixture
 def tofu(environment):
     """Runs OpenTofu. All commands share one provider process, which takes seconds to start."""
+    if not shutil.which("micromamba"):
+        pytest.skip("needs micromamba, to install OpenTofu")
     home = clients.install("opentofu")
     (binary,) = home.glob("plugins/**/terraform-provider-aws_*")
     environment |= {"TF_INPUT": "0", "TF_CLI_ARGS": "-no-color", "GOGC": "300"}

@@ -94,7 +94,7 @@ def _reason(report: pytest.TestReport | pytest.CollectReport) -> str:
 
 
 def _tree_cpu_s(pid: int) -> float:
-    """Return the CPU time of a process and its descendants, running or reaped (proc_pid_stat(5))."""
+    """Return the CPU time of a process and its descendants, whether running or reaped."""
     total_s = 0.0
     with suppress(OSError):  # The process may exit at any time.
         fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()

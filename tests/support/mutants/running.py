@@ -17,8 +17,8 @@ import tempfile
 import threading
 import time
 import xml.etree.ElementTree as ElementTree
-from collections.abc import Iterator, Sequence
-from contextlib import contextmanager, suppress
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, replace
 from functools import cache
 from pathlib import Path
@@ -37,6 +37,10 @@ _PROMISE_FAILURE: Final = re.compile(
 )
 _PROMISE: Final = re.compile(r"\bP[1-3]?[0-9]\b")
 _PROVE_MINUTES: Final = "4"  # `sos prove` stops earlier, at its first finding.
+_PYTEST_OPTIONS: Final = (
+    *("-q", "--tb=line", "--hypothesis-profile=ci"),
+    *("-p", "no:cacheprovider", "-p", "no:xdist"),
+)
 _TRACING_SLOWDOWN: Final = 3
 # Installed as sitecustomize.py, which every Python process imports at startup.
 _TRACER: Final = """
@@ -95,15 +99,37 @@ def _test_files(root: Path, layer: str) -> dict[str, list[str]]:
     return files
 
 
-def split_ports(ports: str, count: int) -> list[str]:
-    """Divide the inclusive range ``FIRST-LAST`` into ``count`` disjoint ranges."""
-    first, last = map(int, ports.split("-"))
-    size = (last - first + 1) // count
-    return [f"{first + size * job}-{first + size * (job + 1) - 1}" for job in range(count)]
+@dataclass(frozen=True, slots=True)
+class Workspace:
+    """A copy of the repository that holds one mutant at a time, and the ports for its tests."""
+
+    tree: Path
+    ports: str
+
+
+@contextmanager
+def workspace(ports: str) -> Iterator[Workspace]:
+    with tempfile.TemporaryDirectory(prefix="sos-mutant-") as directory:
+        tree = Path(directory)
+        for name in _COPIED:
+            source = ROOT / name
+            if source.is_dir():
+                # Bytecode caches stay valid, because copytree keeps modification times. Other
+                # processes may be writing them, under names that vanish.
+                ignored = shutil.ignore_patterns("node_modules", "*.egg-info", "*.pyc.*")
+                shutil.copytree(source, tree / name, ignore=ignored)
+            else:
+                shutil.copy(source, tree / name)
+        yield Workspace(tree, ports)
 
 
 def run(
-    mutant: Mutant, layers: Sequence[str], *, ports: str, first_catch: bool, stop: threading.Event
+    mutant: Mutant,
+    layers: Sequence[str],
+    space: Workspace,
+    *,
+    first_catch: bool,
+    stop: threading.Event,
 ) -> list[Outcome]:
     """Run the mutant's tests in each layer, or until one catches it if ``first_catch`` is set.
 
@@ -111,47 +137,55 @@ def run(
     Setting ``stop`` kills the tests and raises InterruptedError.
     """
     patch = patch_for(mutant)
-    with _mutated_copy(patch) as tree:
+    with changed_files(space.tree, patch.sources):
         outcomes = []
         for layer in layers:
-            outcomes.append(_run_tests(mutant, layer, tree, ports, stop))
-            if first_catch and outcomes[-1].caught_by:
+            outcome = _run_tests(mutant, layer, space, stop, failures_max=1)
+            if not outcome.caught_by and outcome.other_failures:
+                outcome = _run_tests(mutant, layer, space, stop)
+            outcomes.append(outcome)
+            if first_catch and outcome.caught_by:
                 return outcomes
-        marker = tree / "reached"
+        marker = space.tree / "reached"
         tracer = _TRACER.format(file=str(patch.file), lines=patch.lines, marker=str(marker))
-        (tree / "sitecustomize.py").write_text(tracer, encoding="utf-8")
         traced = replace(mutant, timeout_s=mutant.timeout_s * _TRACING_SLOWDOWN)
-        for index, outcome in enumerate(outcomes):
-            if not outcome.caught_by:
-                marker.unlink(missing_ok=True)
-                _run_tests(traced, outcome.layer, tree, ports, stop)
-                outcomes[index] = replace(outcome, is_reached=marker.exists())
+        with changed_files(space.tree, {Path("sitecustomize.py"): tracer}):
+            for index, outcome in enumerate(outcomes):
+                if not outcome.caught_by:
+                    marker.unlink(missing_ok=True)
+                    _run_tests(traced, outcome.layer, space, stop)
+                    outcomes[index] = replace(outcome, is_reached=marker.exists())
         return outcomes
 
 
 @contextmanager
-def _mutated_copy(patch: Patch) -> Iterator[Path]:
-    with tempfile.TemporaryDirectory(prefix="sos-mutant-") as directory:
-        tree = Path(directory)
-        for name in _COPIED:
-            source = ROOT / name
-            if source.is_dir():
-                # Bytecode caches stay valid, because copytree keeps modification times.
-                ignored = shutil.ignore_patterns("node_modules", "*.egg-info")
-                shutil.copytree(source, tree / name, ignore=ignored)
-            else:
-                shutil.copy(source, tree / name)
-        for file, text in patch.sources.items():
-            (tree / file).write_text(text, encoding="utf-8")
-        yield tree
+def changed_files(tree: Path, sources: Mapping[Path, str]) -> Iterator[None]:
+    """Within the block, these modules of ``tree`` have the given source."""
+    with ExitStack() as stack:
+        for file, source in sources.items():
+            path = tree / file
+            stack.callback(_replace_module, path, path.read_bytes() if path.exists() else None)
+            _replace_module(path, source.encode())
+        yield
+
+
+def _replace_module(path: Path, source: bytes | None) -> None:
+    if source is None:
+        path.unlink()
+    else:
+        path.write_bytes(source)
+    # Python would reuse the bytecode of a source with the same size, written in the same second.
+    for cached in path.parent.glob(f"__pycache__/{path.stem}.*.pyc"):
+        cached.unlink()
 
 
 def _run_tests(
-    mutant: Mutant, layer: str, tree: Path, ports: str, stop: threading.Event
+    mutant: Mutant, layer: str, space: Workspace, stop: threading.Event, failures_max: int = 5
 ) -> Outcome:
+    tree = space.tree
     report = tree / "report.xml"
     report.unlink(missing_ok=True)
-    options = ["-q", "--maxfail=5", "-p", "no:cacheprovider", f"--junitxml={report}"]
+    options = [*_PYTEST_OPTIONS, f"--maxfail={failures_max}", f"--junitxml={report}"]
     started = time.monotonic()
     process = subprocess.Popen(
         [sys.executable, "-m", "pytest", *options, *resolve_tests(mutant, layer)],
@@ -160,19 +194,22 @@ def _run_tests(
             **os.environ,
             "PYTHONPATH": str(tree),
             "SOS_PROVE_MINUTES": _PROVE_MINUTES,
-            "SOS_TEST_PORTS": ports,
+            "SOS_TEST_PORTS": space.ports,
         },
         stdout=subprocess.DEVNULL,
         stderr=subprocess.DEVNULL,
         start_new_session=True,  # Killing the process group also kills the test's nodes.
     )
-    while process.poll() is None and time.monotonic() - started < mutant.timeout_s:
-        if stop.wait(0.05):
-            break
-    if process.poll() is None:
+    try:
+        while process.poll() is None and time.monotonic() - started < mutant.timeout_s:
+            if stop.wait(0.05):
+                break
+        has_timed_out = process.poll() is None
+    finally:
         with suppress(ProcessLookupError):
             os.killpg(process.pid, signal.SIGKILL)
         process.wait()
+    if has_timed_out:
         caught_by, failures = None, (f"timed out after {mutant.timeout_s} s",)
     else:
         caught_by, failures = read_report(report, mutant, tree)
