@@ -1,12 +1,13 @@
 # Short names for what scripts/ does; every one makes its own environment first.
-PARTS = lint type docs unit property sim crash compat integration hostile prove chaos mutants
+PARTS = lint type docs unit property sim crash compat integration console hostile prove chaos mutants
 LOCK = .venv-scripts/bin/pip-compile --quiet --upgrade --generate-hashes --strip-extras --all-build-deps --allow-unsafe --no-header \
 	--no-emit-find-links --no-emit-index-url --no-emit-trusted-host
-.PHONY: help check full demo bench lock $(PARTS)
+.PHONY: help check full all demo bench lock $(PARTS)
 
 help:
-	@echo "make check         lint, types and a sample of every test layer"
+	@echo "make check         lint, types and fixed tests of every feature"
 	@echo "make full          everything that continuous integration runs"
+	@echo "make all           every test"
 	@echo "make demo          three nodes on this machine"
 	@echo "make bench         SOS beside the other stores that are installed"
 	@echo "make lock          newest versions of all packages into the lock files (after make lint)"
@@ -17,6 +18,9 @@ check:
 
 full:
 	python3 scripts/check.py --full
+
+all:
+	python3 scripts/check.py --all
 
 demo:
 	python3 scripts/demo.py
@@ -29,4 +33,4 @@ lock:
 	$(LOCK) --extra dev --output-file requirements-dev.lock pyproject.toml
 
 $(PARTS):
-	python3 scripts/check.py --full $@
+	python3 scripts/check.py $(if $(filter $@,lint type docs),$@,tests/$@)

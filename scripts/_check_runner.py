@@ -87,6 +87,7 @@ class _RunningJob:
         # Runs of pytest that share a temporary directory race to remove each other's old files.
         self._scratch = Path(tempfile.mkdtemp(prefix="sos-"))
         self._output = self._scratch / "output.txt"
+        self._batch = self._scratch / "batch.json"
         settings = {
             "SOS_TEST_PORTS": split_ports(_LANE_COUNT)[lane],
             "PYTEST_DEBUG_TEMPROOT": str(self._scratch),
@@ -105,11 +106,10 @@ class _RunningJob:
 
     def _write_batch(self) -> list[str]:
         """Describe the batch for the plugin, and return pytest's arguments for it."""
-        path = self._scratch / "batch.json"
         selections = [asdict(selection) for selection in self.job.selections]
         batch = {"selections": selections, "passed": self.job.passed, "results": str(self._results)}
-        path.write_text(json.dumps(batch))
-        return ["-p", "tests.support.check.plugin", f"--batch={path}", *self.job.files]
+        self._batch.write_text(json.dumps(batch))
+        return ["-p", "tests.support.check.plugin", f"--batch={self._batch}", *self.job.files]
 
     def results(self) -> list[Result]:
         return list(read_results([self._results]).values())
@@ -130,6 +130,8 @@ class _RunningJob:
             expected_codes = _PYTEST_PASSED if self.job.selections else (0,)
         if code is None:
             error = f"stopped after {_SILENCE_S_MAX} s without a result"
+        elif self._batch.exists():
+            error = f"pytest exited with code {code} before all its tests had run"
         else:
             error = "" if code in expected_codes else f"the command exited with code {code}"
         if error:  # Any test of the batch may be the cause, so a resumed run repeats them all.

@@ -17,6 +17,7 @@ and named. The lint part needs npm, and fails if npm is missing and cannot be in
 from __future__ import annotations
 
 import argparse
+import fcntl
 import os
 import re
 import shlex
@@ -24,6 +25,8 @@ import signal
 import sys
 import tempfile
 import time
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 sys.path.insert(1, str(Path(__file__).resolve().parent.parent))
@@ -155,16 +158,28 @@ def _test_jobs(
     return sorted(jobs, key=lambda job: -sum(map(remaining_s, job.selections)))
 
 
-def _open_saved_run(arguments: argparse.Namespace) -> SavedRun:
-    saved = SavedRun(_SAVED_RUN, digest_of_sources(ROOT))
-    if arguments.restart:
-        saved.clear()
-    if not arguments.resume and (outdated := saved.passed_with_other_sources()):
-        fail(
-            f"files have changed since {len(outdated):,} tests passed in an earlier run of --all; "
-            "add --resume to run only the other tests, or --restart to run them all"
-        )
-    return saved
+@contextmanager
+def _saved_run(arguments: argparse.Namespace) -> Iterator[SavedRun]:
+    """Open the folder for this run's results. Only --all keeps them."""
+    if not arguments.all:
+        with tempfile.TemporaryDirectory(prefix="sos-results-") as scratch:
+            yield SavedRun(Path(scratch))
+        return
+    _SAVED_RUN.mkdir(exist_ok=True)
+    with (_SAVED_RUN / "lock").open("w") as lock:
+        try:
+            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError:
+            fail("another run of --all uses this checkout; wait until it ends")
+        saved = SavedRun(_SAVED_RUN, digest_of_sources(ROOT))
+        if arguments.restart:
+            saved.clear()
+        if not arguments.resume and (outdated := saved.passed_with_other_sources()):
+            fail(
+                f"files have changed since {len(outdated):,} tests passed in an earlier run; "
+                "add --resume to run only the other tests, or --restart to run them all"
+            )
+        yield saved
 
 
 def _record_times() -> None:
@@ -227,8 +242,7 @@ def main() -> int:
     for number in (signal.SIGINT, signal.SIGTERM):  # Both must stop the jobs.
         signal.signal(number, signal.default_int_handler)
     try:
-        with tempfile.TemporaryDirectory(prefix="sos-results-") as scratch:
-            saved = _open_saved_run(arguments) if arguments.all else SavedRun(Path(scratch))
+        with _saved_run(arguments) as saved:
             return 0 if _check(arguments, saved) else 1
     except KeyboardInterrupt:
         say("stopped; --all --resume continues this run" if arguments.all else "stopped")

@@ -1,4 +1,4 @@
-# Runs the checks, and builds the wheel and the image. Nothing is published.
+# Runs all tests in six shards, and builds the wheel and the image. Nothing is published.
 name: CI
 
 on:
@@ -17,6 +17,10 @@ jobs:
   checks:
     runs-on: ubuntu-24.04
     timeout-minutes: 90
+    strategy:
+      fail-fast: false
+      matrix:
+        shard: [1, 2, 3, 4, 5, 6]
     # check.py installs Debian's packages. Fault injection needs namespaces and loop devices.
     container:
       image: debian:12
@@ -39,7 +43,7 @@ jobs:
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none
-      - run: .ci/run
+      - run: .ci/run --all --shard ${{ matrix.shard }}/6
 
   wheel:
     runs-on: ubuntu-24.04

@@ -21,18 +21,22 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    batch = json.loads(config.getoption("--batch").read_text())
-    selections = [Selection(**fields) for fields in batch["selections"]]
-    config.pluginmanager.register(Batch(selections, set(batch["passed"]), Path(batch["results"])))
+    config.pluginmanager.register(Batch(config.getoption("--batch")))
 
 
 class Batch:
-    """Runs the selected cases, except those that ``passed`` in an earlier run."""
+    """Runs the selected cases, except those that passed in an earlier run.
 
-    def __init__(self, selections: list[Selection], passed: set[str], results: Path) -> None:
-        self._selections = selections
-        self._passed = passed
-        self._results = results
+    The description is deleted once every case has run. An exit code alone does not prove that.
+    """
+
+    def __init__(self, description: Path) -> None:
+        batch = json.loads(description.read_text())
+        self._description = description
+        self._selections = [Selection(**fields) for fields in batch["selections"]]
+        self._passed = set(batch["passed"])
+        self._results = Path(batch["results"])
+        self._cases_run = 0
         self._current = Result(test="")
         self._uncollected_files: set[str] = set()
 
@@ -78,7 +82,12 @@ class Batch:
         result.elapsed_s = round(time.monotonic() - started, 2)
         result.counts = {name: n for name, n in item.user_properties if isinstance(n, int)}
         append_result(self._results, result)
+        self._cases_run += 1
         return returned
+
+    def pytest_sessionfinish(self, session: pytest.Session) -> None:
+        if self._cases_run == session.testscollected:
+            self._description.unlink()
 
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
         if not report.passed and self._current.outcome != "failed":

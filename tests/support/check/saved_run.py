@@ -23,7 +23,6 @@ class SavedRun:
         self._suffix = f"-{sources}.jsonl"
 
     def new_file(self) -> Path:
-        self._folder.mkdir(parents=True, exist_ok=True)
         path = self._folder / f"{time.time_ns()}{self._suffix}"
         path.touch()
         return path
