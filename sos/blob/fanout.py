@@ -31,7 +31,8 @@ class WrittenBlob:
     """A blob that is durable on ``holders``, which are at least a write quorum unless some failed.
 
     ``crc64`` is the CRC64NVME of the whole blob, as 8 raw bytes. ``failed`` are the members that
-    refused the blob or broke off, if the write had substitutes for them.
+    refused the blob or broke off, if the write had substitutes for them. ``unconfirmed`` are the
+    members that had not answered, and may still store the blob.
     """
 
     blob_id: BlobId
@@ -39,6 +40,7 @@ class WrittenBlob:
     crc64: bytes
     holders: tuple[NodeId, ...]
     failed: tuple[NodeId, ...] = ()
+    unconfirmed: tuple[NodeId, ...] = ()
 
 
 class FanOut:
@@ -96,7 +98,9 @@ class FanOut:
     async def _hold_for(self, behind: list[ReplicaStream]) -> None:
         """Wait for lagging members beyond the quorum while the grace time lasts, then drop them."""
         before = self._clock.monotonic()
-        budget_s = _LAG_GRACE_S + _LAG_GRACE_SHARE * (before - self._started) - self._held_s
+        budget_s = (
+            _LAG_GRACE_S + _LAG_GRACE_SHARE * (before - self._started) - self._held_s
+        )
         if budget_s > 0:
             await self._wait(budget_s)
             self._held_s += self._clock.monotonic() - before
@@ -167,6 +171,7 @@ class FanOut:
             crc64=self._crc64.to_bytes(8, "big"),
             holders=tuple(stream.node for stream in self.streams if self.holds(stream)),
             failed=tuple(self._failed()) if self._has_substitutes else (),
+            unconfirmed=tuple(stream.node for stream in self.streams if stream.is_unconfirmed),
         )
 
     def _failed(self) -> list[NodeId]:

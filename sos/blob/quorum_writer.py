@@ -14,7 +14,6 @@ from typing import Final
 
 from sos.base.checksum import crc64nvme
 from sos.base.clock import Clock, SystemClock
-from sos.base.errors import DiskFull, FatalStop, Unavailable
 from sos.base.failpoints import hit
 from sos.base.limits import (
     BLOB_DURABLE_S_MAX,
@@ -25,8 +24,8 @@ from sos.base.limits import (
     PEER_BODY_IDLE_S_MAX,
     SMALL_BLOB_BYTES_MAX,
 )
-from sos.base.telemetry import log
 from sos.blob.fanout import FanOut, WrittenBlob
+from sos.blob.replica_deleter import ReplicaDeleter
 from sos.blob.replica_stream import Piece, ReplicaStream, SmallTarget
 from sos.blob.rpc.client import PeerClient
 from sos.blob.rpc.handshake import PeerAddress
@@ -73,7 +72,7 @@ class BlobWriter:
         self._files = files
         self._peers = peers
         self._self_id = self_id
-        self._is_named = is_named
+        self._deleter = ReplicaDeleter(files, peers, self_id=self_id, is_named=is_named)
         self._on_late_holder = on_late_holder
         self._clock = clock or SystemClock()
         self._room = room or UploadMemory()
@@ -178,24 +177,30 @@ class BlobWriter:
             upload.streams.append(ReplicaStream(member.node, target, upload.moved, self._clock))
         await upload.push(piece, SMALL_BLOB_BYTES_MAX)
 
-    async def drop(self, blob_id: BlobId, members: Sequence[PeerAddress]) -> None:
+    async def drop(
+        self, blob_id: BlobId, members: Sequence[PeerAddress], unconfirmed: Sequence[NodeId] = ()
+    ) -> None:
         """Ask ``members`` to delete a blob that no command will reference.
 
-        This is best effort and never raises. Garbage collection removes whatever remains.
+        ``unconfirmed`` comes from the ``WrittenBlob``. This is best effort and never raises.
+        Garbage collection removes whatever remains.
         """
         for member in members:
             if (stream := self._late.get((blob_id, member.node))) is not None:
                 self._spawn(self._undo_stream(stream, member, blob_id))
-        await asyncio.gather(*(self._drop_at(member, blob_id) for member in members))
+            elif member.node in unconfirmed:
+                self._deleter.delete_unconfirmed(member, blob_id)
+        await asyncio.gather(*(self._deleter.delete(member, blob_id) for member in members))
 
-    def drop_later(self, blob_id: BlobId, members: Sequence[PeerAddress]) -> None:
+    def drop_later(self, written: WrittenBlob, members: Sequence[PeerAddress]) -> None:
         """Run ``drop`` in the background."""
-        self._spawn(self.drop(blob_id, members))
+        self._spawn(self.drop(written.blob_id, members, written.unconfirmed))
 
     async def close(self) -> None:
-        """Wait for late replicas and for the cleanup of failed writes."""
+        """Wait for late replicas and for the first attempt to clean up each failed write."""
         if self._background:
             await asyncio.wait(tuple(self._background))
+        await self._deleter.close()
 
     # --- members ----------------------------------------------------------------------------------
     def is_impaired(self, member: PeerAddress) -> bool:
@@ -274,19 +279,9 @@ class BlobWriter:
     ) -> None:
         await asyncio.wait((stream.task,), timeout=BLOB_DURABLE_S_MAX)
         if stream.stored is not None:
-            await self._drop_at(member, blob_id)
-
-    async def _drop_at(self, member: PeerAddress, blob_id: BlobId) -> None:
-        try:
-            if member.node == self._self_id:
-                if self._is_named(blob_id):
-                    log.error("blob.drop.refused", blob=blob_id.hex())
-                    return
-                await self._files.drop(blob_id)
-            else:
-                await self._peers.drop(member, blob_id)
-        except (Unavailable, DiskFull, FatalStop, MemoryError):
-            return  # Garbage collection removes the orphan later.
+            await self._deleter.delete(member, blob_id)
+        elif stream.is_unconfirmed:
+            self._deleter.delete_unconfirmed(member, blob_id)
 
     def _spawn(self, work: Coroutine[None, None, None]) -> None:
         task = asyncio.ensure_future(work)

@@ -106,6 +106,11 @@ class ReplicaStream:
         return self.stored is None and self.error is None
 
     @property
+    def is_unconfirmed(self) -> bool:
+        """Whether the member may store the replica, although it has not acknowledged it."""
+        return self.is_alive or (self.is_committing and isinstance(self.error, PeerUnreachable))
+
+    @property
     def unsent_bytes(self) -> int:
         """Bytes held in memory for this member, in the queue or in the socket's write buffer."""
         return self.queued_bytes + (0 if self._opened is None else self._opened.unsent_bytes)

@@ -192,8 +192,10 @@ class BodyStore:
         members, policy = self._members.all(), self._link.state.policy
         if policy.replicas is not None:
             targets = self._members.placement(policy).targets(written.blob_id)
-            members = self._members.of(frozenset((*written.holders, *targets)))
-        await self._writer.drop(written.blob_id, members)
+            members = self._members.of(
+                frozenset((*written.holders, *written.unconfirmed, *targets))
+            )
+        await self._writer.drop(written.blob_id, members, written.unconfirmed)
 
     async def _stage_blob(
         self, blob: BlobId, upload: UploadBody, chunks: AsyncIterator[Buffer]

@@ -109,21 +109,23 @@ class PlacedWriter:
                 except Unavailable as failure:
                     error = failure
                 else:
-                    written = replace(written, holders=(*written.holders, *added))
+                    written = replace(
+                        written,
+                        holders=written.holders + added.holders,
+                        unconfirmed=written.unconfirmed + added.unconfirmed,
+                    )
             if len(written.holders) < quorum:
                 raise error
         except BaseException:
-            self._writer.drop_later(written.blob_id, [addresses[node] for node in tried])
+            self._writer.drop_later(written, [addresses[node] for node in tried])
             raise
         return written
 
-    async def _copy_to(
-        self, source: WrittenBlob, members: Sequence[PeerAddress]
-    ) -> tuple[NodeId, ...]:
-        """Copy a blob, and return the ``members`` that stored it. Raises: Unavailable if none."""
+    async def _copy_to(self, source: WrittenBlob, members: Sequence[PeerAddress]) -> WrittenBlob:
+        """Copy a blob to ``members``. Raises: Unavailable if none of them stores it."""
         try:
             async with await self.open(source) as stream:
-                copied = await self._writer.write(
+                return await self._writer.write(
                     as_bytes(stream),
                     blob_id=source.blob_id,
                     members=members,
@@ -133,7 +135,6 @@ class PlacedWriter:
                 )
         except Corruption as error:
             raise NoMajority(f"a new replica cannot be read back: {error}") from error
-        return copied.holders
 
 
 async def as_bytes(stream: BlobStream) -> AsyncIterator[bytes]:

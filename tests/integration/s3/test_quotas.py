@@ -19,14 +19,12 @@ from tests.support.s3.raw_client import Credentials, RawClient
 
 SIZE = 40_000  # A body of this size is stored as a blob.
 BODY = bytes(SIZE)
-# A rejected write deletes its replicas at once if it can. The sweep finds those of a slow member.
-SWEEPS = {"SOS_TEST_ORPHAN_AGE_S": "60", "SOS_TEST_SWEEP_PERIOD_S": "5"}
 _NUMBERS = itertools.count()
 
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
-    with Cluster(tmp_path_factory.mktemp("quotas"), environment=SWEEPS) as cluster:
+    with Cluster(tmp_path_factory.mktemp("quotas")) as cluster:
         cluster.start()
         cluster.wait(lambda: cluster.leader().status()["level"] >= 8, "a new cluster has level 8")
         yield cluster
@@ -84,7 +82,6 @@ def test_concurrent_writers_on_all_nodes_cannot_exceed_the_quota(cluster, client
             for node in cluster.nodes
         ),
         "the rejected blobs are deleted",
-        deadline_s=150,
     )
 
 

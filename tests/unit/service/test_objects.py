@@ -110,7 +110,7 @@ class RecordingWriter:
             holders=tuple(address.node for address in members[:quorum]),
         )
 
-    async def drop(self, blob_id: BlobId, members: Sequence[PeerAddress]) -> None:
+    async def drop(self, blob_id, members, unconfirmed):
         assert len(members) == 3
         self.dropped.append(blob_id)
 
@@ -305,7 +305,7 @@ class PlacingWriter(RecordingWriter):
     async def write(self, chunks, *, substitutes=0, **arguments):
         return await super().write(chunks, **arguments)
 
-    async def drop(self, blob_id, members):
+    async def drop(self, blob_id, members, unconfirmed):
         self.dropped.append(blob_id)
 
 
