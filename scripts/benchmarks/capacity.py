@@ -13,7 +13,6 @@ import uvloop
 
 from benchmarks.figures import Figures, Options
 from benchmarks.resync import KIB, MIB, make_bucket, write_objects
-from sos.catalog.schema.replicas.drop_tables import DROPPED
 from tests.support.cluster.balancing import (
     is_balanced,
     is_out,
@@ -24,7 +23,7 @@ from tests.support.cluster.balancing import (
 )
 from tests.support.cluster.membership import join
 from tests.support.cluster.nodes import Cluster, TestNode
-from tests.support.cluster.objects import catalog_view, metric
+from tests.support.cluster.objects import metric
 
 _REPLICAS: Final = 3
 _BLOBS: Final = 4000
@@ -85,8 +84,6 @@ def _measure_join(figures: Figures, cluster: Cluster, blob_count: int) -> None:
 
 def _measure_loss(figures: Figures, cluster: Cluster) -> None:
     leader = cluster.leader()
-    # A member cannot take a blob back until it has unlinked the replica that the join moved away.
-    cluster.wait(lambda: not _has_drops(leader), "moved replicas are unlinked", deadline_s=_WAIT_S)
     lost = next(node for node in cluster.nodes if node is not leader)
     survivors = [node for node in cluster.nodes if node is not lost]
     sent = "sos_resync_sent_bytes_total"
@@ -102,11 +99,6 @@ def _measure_loss(figures: Figures, cluster: Cluster) -> None:
     sent_bytes = [now - then for now, then in zip(_read(survivors, sent), sent_before, strict=True)]
     for rank, size_bytes in enumerate(sorted(sent_bytes, reverse=True), 1):
         figures.add(f"lost node: sent by survivor {rank}", size_bytes / MIB, "MiB")
-
-
-def _has_drops(node: TestNode) -> bool:
-    with catalog_view(node) as view:
-        return bool(view.has_rows(DROPPED.prefix))
 
 
 def _read(nodes: Sequence[TestNode], name: str) -> list[float]:

@@ -30,7 +30,6 @@ from sos.service.erasure_exemption import MarkBlobs, mark_blobs
 from sos.service.services import Services
 from sos.workers.census import TakeCensus
 from sos.workers.disk_moves import DiskMover, MoveBlobs
-from sos.workers.dropped_replicas import DroppedReplicaCollector
 from sos.workers.gc import GarbageCollector
 from sos.workers.inline_repair import restore_inline_bodies
 from sos.workers.leader_job import JobServices
@@ -104,8 +103,7 @@ def open_jobs(
     gateway.link.on_job(handlers.run)
     stack.push_async_callback(gateway.link.end_jobs)
     run_in_background(collector.run, stack)
-    dropped = _open_dropped_collector(gateway)
-    run_in_background(lambda: dropped.run(collector.poll_interval_s), stack)
+    run_in_background(lambda: gateway.dropped.run(collector.poll_interval_s), stack)
     run_in_background(lambda: restore_inline_bodies(gateway.access, catalog), stack)
 
 
@@ -114,17 +112,6 @@ async def _pull_mirrors(gateway: Gateway, serving: asyncio.Future[Services]) -> 
     # Importing aiohttp would stall the event loop.
     job = await asyncio.to_thread(importlib.import_module, "sos.mirror.job")
     await job.pull_mirrors(job.Target(services, gateway.master_keys, gateway.clock, upload_bytes))
-
-
-def _open_dropped_collector(gateway: Gateway) -> DroppedReplicaCollector:
-    return DroppedReplicaCollector(
-        access=gateway.access,
-        files=gateway.files,
-        clock=gateway.clock,
-        self_id=gateway.self_id,
-        unlink_delay_s=gateway.config.test.unlink_delay_s,
-        on_kept=lambda blob: gateway.notices.late(blob, gateway.self_id),
-    )
 
 
 def _open_scrub(gateway: Gateway, stack: AsyncExitStack) -> Scrub:

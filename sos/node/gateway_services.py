@@ -64,6 +64,7 @@ from sos.service.quorum_read.rounds import QuorumReads
 from sos.service.read_repair import PeerRows, serve_rows
 from sos.service.server_side_copy import Copier
 from sos.service.services import Services
+from sos.workers.dropped_replicas import DroppedReplicaCollector
 from sos.workers.erasure.file_writer import FileWriter
 from sos.workers.erasure.recoder import Recoder
 from sos.workers.repair.orders import Orders
@@ -109,6 +110,7 @@ class Gateway:
     blob_reader: BlobReader
     peer_rows: PeerRows
     notices: ReplicaReporter
+    dropped: DroppedReplicaCollector
     puller: Puller
     orders: Orders
     snapshots: SnapshotServer
@@ -226,6 +228,15 @@ async def open_gateway(
     snapshots.serve(peer_server)
     if inheritance.gateway == 0:
         snapshots.remove_leftovers()
+    dropped = DroppedReplicaCollector(
+        access=access,
+        files=files,
+        siblings=siblings,
+        clock=platform.clock,
+        self_id=state.node,
+        unlink_delay_s=config.test.unlink_delay_s,
+        on_kept=lambda blob: notices.late(blob, state.node),
+    )
     puller = Puller(
         access=access,
         members=members,
@@ -237,6 +248,7 @@ async def open_gateway(
         metrics=metrics,
         self_id=state.node,
         on_missed=notices.missed,
+        take_back=dropped.take_back,
     )
     BatchServer(files, throttle=throttle, on_sent=sent.add).serve(peer_server)
     puller.serve(peer_server)
@@ -293,6 +305,7 @@ async def open_gateway(
         blob_reader=blob_reader,
         peer_rows=peer_rows,
         notices=notices,
+        dropped=dropped,
         puller=puller,
         orders=orders,
         snapshots=snapshots,

@@ -7,14 +7,14 @@ docs/internals/blob-lifecycle.md, "Dropping a replica".
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from sos.base.errors import DiskFull, OutcomeUnknown, Unavailable
 from sos.base.telemetry import log
 from sos.catalog.redundancy import Redundancy
-from sos.catalog.rules.drops import drop_progress
+from sos.catalog.rules.drops import drop_progress, fenced
 from sos.catalog.rules.placement import placement_policy
 from sos.catalog.schema.replicas.drop_tables import DROPPED
 from sos.catalog.schema.replicas.drops import DROPS_MAX, ClearDropped
@@ -26,9 +26,11 @@ if TYPE_CHECKING:
     from sos.blob.store.files import BlobFiles
     from sos.catalog.schema.model import BlobId, NodeId
     from sos.catalog.store.views import View
+    from sos.host.gateway_locks import GatewayLocks
     from sos.service.catalog_client import CatalogClient
 
 _PAGE_PAUSE_S: Final = 0.01  # A long backup can leave millions of rows to step over.
+_LOCK: Final = (b"dropped replicas",)  # Only its holder proposes ClearDropped for this node.
 
 
 class _Plan(NamedTuple):
@@ -40,13 +42,14 @@ class _Plan(NamedTuple):
 
 
 class DroppedReplicaCollector:
-    """Unlinks this node's dropped replicas. Only gateway 0 runs it."""
+    """Unlinks this node's dropped replicas. Only gateway 0 runs it, but any can ``take_back``."""
 
     def __init__(
         self,
         *,
         access: CatalogClient,
         files: BlobFiles,
+        siblings: GatewayLocks,
         clock: Clock,
         self_id: NodeId,
         unlink_delay_s: float,
@@ -55,13 +58,12 @@ class DroppedReplicaCollector:
         """``on_kept`` reports a replica that is needed again as gained."""
         self._access = access
         self._files = files
+        self._siblings = siblings
         self._clock = clock
         self._self_id = self_id
         self._unlink_delay_s = unlink_delay_s
         self._on_kept = on_kept
         self._seen: tuple[float, int] | None = None  # When the drops up to an index are due.
-        # Whether a ClearDropped may still be in flight, perhaps from an earlier process.
-        self._is_unsure = True
 
     async def run(self, poll_interval_s: float) -> None:
         """Collect until cancelled."""
@@ -83,6 +85,22 @@ class DroppedReplicaCollector:
         if self._seen is None and self._page(b"", limit=1):
             index = self._access.peek(lambda view: view.applied_index)
             self._seen = (self._clock.monotonic() + self._unlink_delay_s, index)
+
+    async def take_back(self, blobs: Collection[BlobId]) -> None:
+        """Clear the dropped rows of ``blobs``, so that the caller can report their files as gained.
+
+        The files stay, so reads and holds need no delay. Raises: Unavailable, OutcomeUnknown.
+        """
+        rows = self._access.peek(partial(self._replicated_with_row, blobs))
+        for start in range(0, len(rows), DROPS_MAX):
+            async with self._siblings.lock(_LOCK):
+                await self._clear(await self._read_round(), rows[start : start + DROPS_MAX])
+        if rows:
+            await self._access.read(lambda _: None)  # The report must see that the rows are gone.
+
+    def _replicated_with_row(self, blobs: Collection[BlobId], view: View) -> list[BlobId]:
+        records = map(view.blob_file, sorted(fenced(view, self._self_id, blobs)))
+        return [record.blob for record in records if record is not None and record.is_replicated]
 
     def _page(self, after: bytes, *, limit: int = DROPS_MAX) -> dict[BlobId, int]:
         return self._access.peek(
@@ -129,14 +147,15 @@ class DroppedReplicaCollector:
         return plan
 
     async def _carry_out(self, query: Callable[[View], _Plan]) -> None:
-        # A command in flight could lift a fence, and the file could be listed before its unlinking.
-        if self._is_unsure:
-            await self._clear((await self._access.read(query)).round, [])
-        # After the read barrier, only this task can clear the rows that it sees.
-        plan = await self._access.read(query)
-        gone = [blob for blob in plan.unlink if await self._files.drop(blob)]
-        if gone or plan.keep:
-            await self._clear(plan.round, gone + plan.keep)
+        async with self._siblings.lock(_LOCK):
+            # An earlier holder's command may be in flight. It could lift a fence, and the file
+            # could be listed before its unlinking.
+            await self._clear(await self._read_round(), [])
+            # After the read barrier, only this task can clear the rows that it sees.
+            plan = await self._access.read(query)
+            gone = [blob for blob in plan.unlink if await self._files.drop(blob)]
+            if gone or plan.keep:
+                await self._clear(plan.round, gone + plan.keep)
         if plan.keep:
             # The report must see that the rows are gone. An encoded blob has no replicas to list.
             records = await self._access.read(lambda view: [*map(view.blob_file, plan.keep)])
@@ -145,9 +164,10 @@ class DroppedReplicaCollector:
                 if record.is_replicated and record.blob not in absent:
                     self._on_kept(record.blob)
 
+    async def _read_round(self) -> int:
+        return await self._access.read(lambda view: drop_progress(view, self._self_id).round)
+
     async def _clear(self, round_number: int, blobs: list[BlobId]) -> None:
-        self._is_unsure = True
         command = ClearDropped(node=self._self_id, round=round_number, blobs=tuple(blobs))
-        self._is_unsure = isinstance(await self._access.propose(command), Rejection)
-        if self._is_unsure:
+        if isinstance(await self._access.propose(command), Rejection):
             raise Unavailable("the catalog did not accept the clearing of dropped replicas")

@@ -11,13 +11,13 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import AsyncGenerator, Callable, Iterator, Sequence
+from collections.abc import AsyncGenerator, Awaitable, Callable, Collection, Iterator, Sequence
 from contextlib import aclosing
 from dataclasses import dataclass, field
 from functools import partial
 from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
 
-from sos.base.errors import Corruption, DiskFull, Unavailable
+from sos.base.errors import Corruption, DiskFull, OutcomeUnknown, Unavailable
 from sos.base.failpoints import hit
 from sos.base.limits import (
     RESYNC_BATCH_BLOBS,
@@ -120,8 +120,13 @@ class Puller:
         metrics: Metrics,
         self_id: NodeId,
         on_missed: Callable[[BlobId], None],
+        take_back: Callable[[Collection[BlobId]], Awaitable[None]],
     ) -> None:
-        """``on_missed`` is called for a replica that the catalog listed here, but was not here."""
+        """``on_missed`` is called for a replica that the catalog listed here, but was not here.
+
+        ``take_back`` cancels the unlinking of replicas that this node has dropped.
+        """
+        self._take_back = take_back
         self._self_id = self_id
         self._on_missed = on_missed
         self._access = access
@@ -331,6 +336,12 @@ class Puller:
         for blob in gained if download else ():
             if blob not in named and self._access.peek(lambda view: view.hold_index()) is None:
                 await self._files.drop(blob)
+        if download:  # A comparison also finds dropped files, which no repair has asked for.
+            try:
+                await self._take_back(named)
+            except (Unavailable, OutcomeUnknown) as error:
+                log.warning("resync.unreported", blobs=len(finished), why=str(error))
+                return None
         # While earlier reports waited for a leader, a read may have quarantined a new replica and
         # reported the loss.
         fences = self._access.peek(lambda view: read_fences(view, self._self_id, named))

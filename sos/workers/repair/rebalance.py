@@ -41,7 +41,7 @@ _RANGE_BLOBS_MAX: Final = 8192
 _RANGE_BYTES: Final = 4 * GIB
 _RANGE_RETRY_S_MAX: Final = 60.0
 _YIELD_ROUNDS: Final = 10  # A repair that keeps failing must not stop the pass.
-_PASS_RETRY_S: Final = 15.0  # Longer than the fence after a drop, which is the usual obstacle.
+_PASS_RETRY_S: Final = 15.0
 _PASS_RETRY_S_MAX: Final = 6 * 3600.0
 _SEARCH_S: Final = 60.0  # How often the new blobs are searched for replicas on substitutes.
 

@@ -1,5 +1,7 @@
 """Dropping replicas on simulated nodes: readers, holds, restarts and the full comparison."""
 
+import asyncio
+
 import pytest
 
 from sos.base.limits import MIB
@@ -181,6 +183,28 @@ def test_dropped_file_is_listed_again_if_the_blob_needs_it(scene):
     scene.cluster.world.run_for(_SEVERAL_DELAYS_S)
     assert scene.has_file(extra)
     assert not [path for path in extra.disk.written if scene.blob.hex() in path]
+
+
+def test_repair_takes_no_replica_back_while_it_is_being_unlinked(scene, monkeypatch):
+    """P26: the catalog would list a replica that has no file."""
+    keep, (extra,) = scene.set_replicas(2)
+    files = extra.gateways[0].parts.files
+    drop, listed = files.drop, []
+
+    async def slow_drop(blob):
+        listed.append(None)
+        await asyncio.sleep(5.0)
+        with extra.store.view() as view:
+            listed[0] = extra.node_id in view.holders(blob)
+        return await drop(blob)
+
+    monkeypatch.setattr(files, "drop", slow_drop)
+    assert scene.drop([extra], keep)
+    scene.run.until(lambda: bool(listed))
+    scene.set_replicas(3)
+    scene.run.until(lambda: listed[0] is not None)
+    assert listed == [False], "P26: a listed replica was unlinked"
+    scene.run.until(lambda: scene.is_listed(extra) and scene.has_file(extra))
 
 
 def test_dropped_file_stays_while_a_holder_is_down_and_replaces_a_holder_that_is_out(scene):

@@ -6,6 +6,7 @@ from dataclasses import replace
 
 import pytest
 
+from sos.base.limits import UNLINK_DELAY_S
 from sos.blob.store.layout import blob_path
 from sos.catalog.placement import Placement
 from sos.catalog.schema.commands import RaiseGcWatermark
@@ -62,9 +63,20 @@ class Scenario(PlacedCluster):
         return raft.commit_index - before
 
 
+class WithRealUnlinkDelay(Scenario):
+    def configured(self, config):
+        config = super().configured(config)
+        return replace(config, test=replace(config.test, unlink_delay_s=UNLINK_DELAY_S))
+
+
 @pytest.fixture
-def cluster():
-    cluster = Scenario(1, nodes=5)
+def cluster_type():
+    return Scenario
+
+
+@pytest.fixture
+def cluster(cluster_type):
+    cluster = cluster_type(1, nodes=5)
     try:
         with capturing_logs(cluster):
             cluster.start()
@@ -97,6 +109,27 @@ def test_repair_waits_for_the_away_time_and_changes_only_affected_blobs(cluster)
 
     lost.start()
     cluster.wait(lambda: cluster.holders() == before)
+
+
+@pytest.mark.parametrize("cluster_type", [WithRealUnlinkDelay])
+def test_repair_right_after_a_join_takes_dropped_replicas_back_at_once(cluster):
+    world, before = cluster.world, cluster.holders()
+    cluster.propose(SetAwayTime(away_s=1))
+    new = cluster.add("n6", "10.0.0.6")
+    new.start()
+    cluster.change({"action": "add", "name": "n6", "address": str(new.config.node.address)})
+    assert any(before[blob] - holders for blob, holders in cluster.holders().items())
+    node, failures = new.node_id, world.counts["core.resync.failed"]
+
+    new.kill()
+    cluster.wait(lambda: cluster.watch.policy.node("n6").is_out)
+    out_at = world.now
+    cluster.wait(lambda: all(len(each - {node}) >= 2 for each in cluster.holders().values()))
+
+    assert world.now - out_at < UNLINK_DELAY_S / 4
+    assert world.counts["core.resync.failed"] == failures
+    world.run_for(UNLINK_DELAY_S + 2)  # The watch fails if a listed replica is unlinked.
+    assert {blob: each - {node} for blob, each in cluster.holders().items()} == before
 
 
 def test_new_leader_continues_the_pass_from_its_position(cluster):

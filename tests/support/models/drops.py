@@ -56,7 +56,8 @@ class Rules:
     fences: bool = True  # Apply ignores a gain while the node's dropped row exists.
     skips_fenced: bool = True  # A node reports no gain for a file that it has to unlink.
     ignores_old_gains: bool = True  # Apply ignores a gain checked before a cleared drop.
-    ends_round: bool = True  # The collector invalidates its unanswered command before it unlinks.
+    ends_round: bool = True  # The collector invalidates any unanswered command before it unlinks.
+    locks: bool = True  # No gateway takes a replica back while the collector unlinks.
     obeys_pins: bool = True
     looks_up_again: bool = True
 
@@ -75,7 +76,7 @@ class Node(NamedTuple):
     dropped_at: int = 0  # The index in the dropped row, or 0.
     cleared_through: int = 0
     round: int = 0
-    collector: str = "idle"  # Or "unlinking", "clearing", "waiting" and "unsure".
+    collector: str = "idle"  # The lock's holder is "unlinking", "clearing" or "waiting".
 
 
 class World(NamedTuple):
@@ -216,9 +217,15 @@ def _collector_steps(rules: Rules, world: World) -> Steps:
     for at, node in enumerate(world.nodes):
         match node.collector:
             case "idle" if node.dropped_at:
-                yield f"n{at} reads its dropped row", world.changed(at, collector="unlinking")
+                ends = rules.ends_round and (at, node.round) in world.clears
+                read = world.changed(at, collector="unlinking", round=node.round + ends)
+                yield f"n{at} ends its round and reads its dropped row", read
+                yield f"n{at} takes the replica back", world.changed(at, collector="clearing")
             case "unlinking":
                 yield f"n{at} keeps its file", world.changed(at, collector="clearing")
+                if not rules.locks:
+                    sent = world._replace(clears=world.clears | {(at, node.round)})
+                    yield f"another gateway of n{at} takes the replica back", sent
                 is_pinned = rules.reader == "pinning" and at in (world.looked_up or ())
                 if not (is_pinned and rules.obeys_pins):
                     yield f"n{at} unlinks", world.changed(at, collector="clearing", has_file=False)
@@ -227,11 +234,8 @@ def _collector_steps(rules: Rules, world: World) -> Steps:
                 yield f"n{at} proposes to clear its row", sent.changed(at, collector="waiting")
             case "waiting" if (at, node.round) not in world.clears:
                 yield f"n{at} gets its answer", world.changed(at, collector="idle")
-            case "unsure":
-                ended = world.changed(at, collector="idle", round=node.round + rules.ends_round)
-                yield f"n{at} resumes", ended
-        if world.left.restarts and node.collector not in ("idle", "unsure"):
-            yield f"n{at} restarts", world.spent("restarts").changed(at, collector="unsure")
+        if world.left.restarts and node.collector != "idle":
+            yield f"n{at} restarts", world.spent("restarts").changed(at, collector="idle")
     for at, round_number in world.clears:
         node, after = world.nodes[at], world._replace(clears=world.clears - {(at, round_number)})
         if round_number == node.round:

@@ -48,6 +48,7 @@ def test_no_schedule_drops_a_needed_replica(instance):
         ("skips_fenced", "repairs", PHANTOM),
         ("ignores_old_gains", "repairs", PHANTOM),
         ("ends_round", "repairs", PHANTOM),
+        ("locks", "repairs", PHANTOM),
         ("obeys_pins", "a pinning reader", READ_FAILED),
         ("looks_up_again", "a stale reader", READ_FAILED),
     ],

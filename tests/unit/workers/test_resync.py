@@ -172,6 +172,7 @@ class Bed:
             metrics=self.metrics,
             self_id=N2,
             on_missed=self.missed.append,
+            take_back=lambda _: asyncio.sleep(0),
         )
         self.peers = OlderMember(self.disk, self.puller)
 
