@@ -17,6 +17,7 @@ from contextlib import contextmanager
 from typing import Final
 
 from sos.base.clock import Clock
+from sos.base.slowdown import stretched
 from sos.blob.fanout import FanOut
 from sos.blob.replica_stream import ReplicaStream
 from sos.catalog.schema.model import NodeId
@@ -60,7 +61,7 @@ class SlowPeers:
 
         ``write_s`` is the time that the quorum took, if the write waited for ``node``.
         """
-        if behind_s < max(SLOW_S, _TOLERATED_SHARE * write_s):
+        if behind_s < max(stretched(SLOW_S), _TOLERATED_SHARE * write_s):
             self._late_at.pop(node, None)
         else:
             self._late_at[node] = self._clock.monotonic()
@@ -103,14 +104,16 @@ class SlowPeers:
         TCP backpressure does not reveal this.
         """
         since = self._lingering.get(node, {}).values()
-        return len(since) >= BACKLOG_BLOBS and self._clock.monotonic() - min(since) >= BACKLOG_S
+        return len(since) >= BACKLOG_BLOBS and self._clock.monotonic() - min(since) >= stretched(
+            BACKLOG_S
+        )
 
     def shed_load(self) -> None:
         """Drop members whose buffered data is not draining. Called while uploads wait for
         memory.
         """
         now = self._clock.monotonic()
-        if now - self._polled_at < _OVERDUE_S:
+        if now - self._polled_at < stretched(_OVERDUE_S):
             return
         self._polled_at = now
         overdue: Counter[NodeId] = Counter()

@@ -13,6 +13,7 @@ from sos.base.clock import Clock
 from sos.base.features import LEVEL_BASE
 from sos.base.node_id import name_of
 from sos.base.roles import Role
+from sos.base.slowdown import stretched
 from sos.base.values import value
 from sos.catalog.schema.model import NodeId
 
@@ -60,6 +61,8 @@ class JoinCandidates:
     def known(self) -> dict[NodeId, JoinCandidate]:
         """Return the connected candidates that announced themselves within 3 s, sorted by id."""
         now = self._clock.monotonic()
-        for node in [node for node, (at, _) in self._announcements.items() if now - at > _FRESH_S]:
+        for node in [
+            node for node, (at, _) in self._announcements.items() if now - at > stretched(_FRESH_S)
+        ]:
             del self._announcements[node]
         return {node: self._announcements[node][1] for node in sorted(self._announcements)}

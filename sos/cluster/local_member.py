@@ -11,6 +11,7 @@ from typing import Any, Final
 
 from sos.base.limits import COMMIT_S_MAX, LEADER_SILENT_S_MAX, READ_BARRIER_S_MAX
 from sos.base.node_id import name_of
+from sos.base.slowdown import stretched, stretched_timeout
 from sos.base.values import value
 from sos.catalog.integrity import check_markers
 from sos.catalog.schema.commands import Command
@@ -193,7 +194,9 @@ class LocalMember:
         Raft keeps the last leader's name until it learns of another. A leader that stepped down
         after losing its quorum stays connected, but stops sending heartbeats.
         """
-        return self.last_leader if self.raft.leader_silent_s < LEADER_SILENT_S_MAX else None
+        return (
+            self.last_leader if self.raft.leader_silent_s < stretched(LEADER_SILENT_S_MAX) else None
+        )
 
     @property
     def last_leader(self) -> str | None:
@@ -250,7 +253,7 @@ class LocalMember:
 
         self.consensus.barriers.request(passed)
         try:
-            async with asyncio.timeout(within_s):
+            async with stretched_timeout(within_s):
                 return await done is not None
         except TimeoutError:
             return False

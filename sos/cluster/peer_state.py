@@ -9,6 +9,7 @@ from sos.base.clock import Clock
 from sos.base.errors import MajorityLostWrites
 from sos.base.features import LEVEL
 from sos.base.node_id import name_of
+from sos.base.slowdown import stretched
 from sos.base.snapshot_progress import SnapshotProgress
 from sos.base.values import value
 from sos.catalog.schema.model import NodeId
@@ -77,7 +78,7 @@ class _LatestByPeer(Generic[_Message]):
 
     def fresh(self, peer: NodeId) -> _Message | None:
         at, message = self._messages.get(peer, (0.0, None))
-        return message if self._clock.monotonic() - at <= self._fresh_s else None
+        return message if self._clock.monotonic() - at <= stretched(self._fresh_s) else None
 
     def all_fresh(self) -> dict[NodeId, _Message]:
         return {
@@ -251,7 +252,7 @@ class PeerState:
 
     def _fresh(self, peer: NodeId, seconds: float) -> _ReceivedReport | None:
         received = self._reports.get(peer)
-        if received is None or self._clock.monotonic() - received.at > seconds:
+        if received is None or self._clock.monotonic() - received.at > stretched(seconds):
             return None
         return received
 
@@ -283,7 +284,7 @@ class PeerState:
         if self._table is None or leader is None:
             return None
         at, peer, table = self._table
-        is_fresh = self._clock.monotonic() - at <= _FRESH_S
+        is_fresh = self._clock.monotonic() - at <= stretched(_FRESH_S)
         return table if peer == leader and is_fresh else None
 
     def table_sender(self) -> NodeId | None:

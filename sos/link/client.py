@@ -10,6 +10,7 @@ from typing import Any, Final, cast
 from sos.base.clock import Clock, IdSource
 from sos.base.errors import NodeFull, NoMajority, OutcomeUnknown, QueueFull, Unavailable
 from sos.base.limits import COMMIT_S_MAX, READ_BARRIER_S_MAX
+from sos.base.slowdown import stretched_timeout
 from sos.base.trace import Batch, Poll
 from sos.catalog.schema.codec import decode_result, encode_command
 from sos.catalog.schema.commands import Command
@@ -176,7 +177,7 @@ class CoreLink:
         """
         if not self._has_domains.is_set():
             try:
-                async with asyncio.timeout(_DOMAINS_S_MAX):
+                async with stretched_timeout(_DOMAINS_S_MAX):
                     await self._has_domains.wait()
             except TimeoutError as error:
                 raise NoMajority("too few members have reported since this node started") from error
@@ -200,7 +201,7 @@ class CoreLink:
         self._reports[report] = answer
         self.send(m.Holders(report, tuple(gained), tuple(lost), checked_index))
         try:
-            async with asyncio.timeout(COMMIT_S_MAX):
+            async with stretched_timeout(COMMIT_S_MAX):
                 await answer
         except TimeoutError as error:
             raise Unavailable("the replica report was not confirmed") from error

@@ -22,6 +22,7 @@ from sos.base.errors import (
     Unavailable,
 )
 from sos.base.limits import ENTRY_BYTES_TARGET, PROPOSALS_QUEUED_MAX, READ_BARRIER_S_MAX
+from sos.base.slowdown import stretched
 from sos.link.protocol import DISKS_FULL, Answer, Barrier
 
 # After this long without a leader, the client gets 503.
@@ -38,12 +39,12 @@ class _Operation:
     """One proposal and the state of its attempts."""
 
     __slots__ = (
+        "began_s",
         "command",
-        "deadline",
+        "deadline_s",
         "first_index",
         "future",
         "is_in_flight",
-        "leaderless_deadline",
         "request_id",
         "was_unknown",
     )
@@ -61,8 +62,8 @@ class _Operation:
         self.first_index = first_index
         self.command = command
         self.future = future
-        self.deadline = now + deadline_s
-        self.leaderless_deadline = now + min(deadline_s, _LEADERLESS_S_MAX)
+        self.began_s = now
+        self.deadline_s = deadline_s
         self.is_in_flight = False  # Sent on the current connection and not answered yet.
         self.was_unknown = False
 
@@ -166,12 +167,13 @@ class Operations:
         now = self._clock.monotonic()
         for operation in list(self._waiting.values()):
             is_definite = not operation.was_unknown and not operation.is_in_flight
+            began_s, deadline_s = operation.began_s, operation.deadline_s
             if operation.future.cancelled():
                 if not operation.is_in_flight:
                     self._end(operation, None)
-            elif is_definite and now >= operation.leaderless_deadline:
+            elif is_definite and now >= began_s + stretched(min(deadline_s, _LEADERLESS_S_MAX)):
                 self._end(operation, NoMajority("no leader took the operation in time"))
-            elif now >= operation.deadline:
+            elif now >= began_s + stretched(deadline_s):
                 self._end(operation, OutcomeUnknown("no answer within the commit deadline"))
 
     def end_all(self) -> None:
@@ -249,7 +251,8 @@ class BarrierRounds:
 
     def expire(self, error: Unavailable) -> None:
         """Fail the expired waiters with ``error``."""
-        now = self._clock.monotonic()
+        extension_s = stretched(READ_BARRIER_S_MAX) - READ_BARRIER_S_MAX
+        now = self._clock.monotonic() - extension_s
         for waiters in (self._in_flight, self._next):
             if waiters and waiters[0][0] <= now:
                 for deadline, future in waiters:

@@ -34,6 +34,7 @@ from sos.cluster.recovery.directory_checks import (
 from sos.cluster.recovery.force_recover import recall
 from sos.cluster.recovery.rebuild import note_damage
 from sos.config.model import Config
+from sos.host.cpu_wait import track_slowdown
 from sos.host.disk import SystemDisk
 from sos.host.io_errors import misplaced_path_refusal, start_refusal
 from sos.node.core import startup
@@ -128,6 +129,7 @@ async def _run(inheritance: Inheritance, opened: OpenDirectory) -> int:
     disk = TimedDisk(SyncTimes(clock))
     core = CoreProcess(inheritance, opened, clock=clock, ids=SystemIds(), disk=disk)
     watch_directory(inheritance.config.node.data, core.stop_now)
+    track_slowdown()
     return await core.run()
 
 

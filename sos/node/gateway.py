@@ -37,6 +37,7 @@ from sos.blob.store.buffers import forget_unneeded
 from sos.catalog.integrity.scan import scan_running
 from sos.catalog.store.reader import CatalogReader
 from sos.host.allocator import reuse_large_buffers
+from sos.host.cpu_wait import track_slowdown
 from sos.host.disk import SystemDisk
 from sos.host.io_errors import is_disk_fault, is_no_space, misplaced_path_refusal
 from sos.host.memory_monitor import MemoryMonitor
@@ -112,6 +113,7 @@ async def _run(inheritance: Inheritance, health: GatewayHealth | None) -> None:
     stop = asyncio.Event()
     loop = asyncio.get_running_loop()
     loop.set_default_executor(ThreadPool())
+    track_slowdown()
     for number in (signal.SIGTERM, signal.SIGINT):
         loop.add_signal_handler(number, stop.set)
     metrics, clock = Metrics(), node_clock(config.test.clock_file)

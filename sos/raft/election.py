@@ -10,6 +10,7 @@ from collections.abc import Callable, Set
 from dataclasses import dataclass, field
 
 from sos.base.clock import Clock
+from sos.base.slowdown import stretched
 from sos.raft import messages as m
 from sos.raft.api import Log, NodeId, RaftSettings
 from sos.raft.engine import RaftEngine
@@ -34,7 +35,7 @@ class PreVoteRound:
 
         With ``needs_all``, every voter must grant, which shows that none has a more up-to-date log.
         """
-        if self.term != term or now_s - self._started_s >= self.round_s:
+        if self.term != term or now_s - self._started_s >= stretched(self.round_s):
             self.term, self._started_s, self._sent_s = term, now_s, float("-inf")
             self._granted = {self_node}
         granted = len(self._granted & voters)
@@ -162,7 +163,7 @@ class Election:
         If the leader is still alive, the pre-vote fails and no harm is done.
         """
         self._leader_heard_s = float("-inf")
-        spread_s = self._settings.election_s_min / 2
+        spread_s = stretched(self._settings.election_s_min) / 2
         self._engine.campaign_within(self._engine.random_s(spread_s / 20, spread_s))
 
     def on_pre_vote(self, peer: NodeId, message: m.PreVote) -> None:
@@ -174,8 +175,10 @@ class Election:
             candidate_log=(message.last_term, message.last_index),
             own_log=self.log_end(),
             leader_heard_s_ago=self._clock.monotonic() - self._leader_heard_s,
-            election_s_min=settings.election_s_min,
-            leads_with_quorum=self._membership.leads_with_quorum(settings.election_s_min),
+            election_s_min=stretched(settings.election_s_min),
+            leads_with_quorum=self._membership.leads_with_quorum(
+                stretched(settings.election_s_min)
+            ),
         )
         if granted and self._may_elect(message.last_index, message.last_term):
             self._send(peer, m.PreVoteOk(message.term))

@@ -24,6 +24,7 @@ from pysyncobj.transport import Transport
 
 from sos.base.clock import Clock
 from sos.base.errors import EXIT_BUG, StartRefused
+from sos.base.slowdown import stretched
 from sos.raft.api import Entry, Log, NodeId, RaftSettings
 
 LIBRARY_VERSION: Final = "0.3.17"
@@ -340,6 +341,7 @@ class RaftEngine(SyncObj):  # type: ignore[misc]
     # --- driving the library ----------------------------------------------------------------------
     def library_tick(self) -> None:
         """Run the library's tick: elections, commit rule, apply, heartbeats and stepping down."""
+        self.conf.leaderFallbackTimeout = stretched(self._settings.leader_fallback_s)
         self._onTick(0.0)
 
     def receive(self, node: NodeId, message: dict[str, object]) -> None:
@@ -398,7 +400,9 @@ class RaftEngine(SyncObj):  # type: ignore[misc]
 
     # --- overrides of the library's private methods -----------------------------------------------
     def _SyncObj__generateRaftTimeout(self) -> float:
-        return self._random.uniform(self._settings.election_s_min, self._settings.election_s_max)
+        return stretched(
+            self._random.uniform(self._settings.election_s_min, self._settings.election_s_max)
+        )
 
     def _SyncObj__connectedToAnyone(self) -> bool:
         # The library calls this exactly when the election timeout has expired (syncobj.py:635).

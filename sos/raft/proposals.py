@@ -8,6 +8,7 @@ from typing import Final
 
 from sos.base.clock import Clock
 from sos.base.failpoints import hit
+from sos.base.slowdown import stretched
 from sos.base.values import value
 from sos.raft.api import (
     Applied,
@@ -88,7 +89,7 @@ class Proposals:
         if self.held_until_s > now:
             return False
         term = engine.term()
-        deadline_s = now + self._settings.commit_s_max
+        deadline_s = now + stretched(self._settings.commit_s_max)
         room = engine.commit_index() + self._settings.uncommitted_entries_max - log.last_index
         is_new = False
         while queue and room > 0:

@@ -8,6 +8,8 @@ from statistics import median
 from typing import Final, Protocol
 
 from sos.base.clock import Clock
+from sos.base.slowdown import slowdown
+from sos.host.cpu_wait import waited_s
 from sos.host.disk import SystemDisk, SystemFile
 from sos.host.disk_interface import Disk
 
@@ -67,14 +69,20 @@ class TimedFile(SystemFile):
         self._times = times
 
     def fsync(self) -> None:
-        started = self._times.clock.monotonic()
-        super().fsync()
-        self._times.note(self._times.clock.monotonic() - started)
+        self._measure(super().fsync)
 
     def fdatasync(self) -> None:
+        self._measure(super().fdatasync)
+
+    def _measure(self, sync: Callable[[], None]) -> None:
+        """Leave out the wait for a CPU while CPU is short, or a fast disk would look slow."""
+        before_s = waited_s() if slowdown.factor > 1 else None
         started = self._times.clock.monotonic()
-        super().fdatasync()
-        self._times.note(self._times.clock.monotonic() - started)
+        sync()
+        took_s = self._times.clock.monotonic() - started
+        if before_s is not None and (after_s := waited_s()) is not None:
+            took_s = max(took_s - (after_s - before_s), 0.0)
+        self._times.note(took_s)
 
 
 class TimedDisk(SystemDisk):

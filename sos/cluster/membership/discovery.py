@@ -18,6 +18,7 @@ from sos.base.errors import EXIT_DAMAGE, EXIT_REMOVED, FatalStop, MajorityLostWr
 from sos.base.limits import LEADER_SILENT_S_MAX
 from sos.base.node_id import name_of
 from sos.base.roles import Role
+from sos.base.slowdown import stretched
 from sos.base.status_warnings import StatusWarning, WarningCode, coded
 from sos.base.telemetry import log
 from sos.catalog.schema.model import Member, NodeId
@@ -215,7 +216,7 @@ class PeerDiscovery:
 
     def _follows_majority(self) -> bool:
         connected = self._transport.connected()
-        is_heard = self._raft.leader_silent_s < LEADER_SILENT_S_MAX
+        is_heard = self._raft.leader_silent_s < stretched(LEADER_SILENT_S_MAX)
         has_leader = self._raft.leader in (self._node, *connected)
         return is_heard and has_leader and self.are_enough(connected)
 

@@ -12,6 +12,7 @@ from typing import Any, Final
 
 from sos import __version__
 from sos.base.metrics import Metrics, render
+from sos.base.slowdown import slowdown, stretched
 from sos.base.status_warnings import StatusWarning
 from sos.cluster.health.status_types import MemberStatus
 from sos.cluster.local_member import LocalMember
@@ -126,6 +127,11 @@ class CoreMetrics:
             "sos_core_tick_lag_seconds",
             "Total delay of Raft ticks",
             lambda: member.consensus.ticker.total_lag_s,
+        )
+        gauge(
+            "sos_core_slowdown_ratio",
+            "Factor by which the core stretches its timeouts; above 1 while CPU is short",
+            lambda: slowdown.factor,
         )
         gauge("sos_core_queue", "Operations queued for a log entry", lambda: proposer.waiting)
         gauge(
@@ -258,7 +264,7 @@ class CoreMetrics:
             asked[gateway] = self._waiting[scrape, gateway] = loop.create_future()
             gateway.send(MetricsRequest(scrape))
         if asked:
-            await asyncio.wait(asked.values(), timeout=_GATEWAY_S_MAX)
+            await asyncio.wait(asked.values(), timeout=stretched(_GATEWAY_S_MAX))
         for group in (self._buckets, self._capacity, self._feeds, self._webhooks, self._mirrors):
             if group is not None:
                 group.refresh()

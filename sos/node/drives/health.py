@@ -18,6 +18,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
 from sos.base.errors import Unavailable
+from sos.base.slowdown import slowdown, stretched
 from sos.config.drive_paths import DRIVES_MAX
 from sos.node.drives.guard import ConnectionGuard
 
@@ -42,17 +43,24 @@ class DriveHealth:
         self.alive_at = numbers[:DRIVES_MAX]  # When a gateway's event loop last ran.
         self.healthy_at = numbers[DRIVES_MAX : 2 * DRIVES_MAX]
         self.writable_at = numbers[2 * DRIVES_MAX : 3 * DRIVES_MAX]  # 0 while space is short.
-        self._admin = numbers[3 * DRIVES_MAX :]
+        self.slowdowns = numbers[3 * DRIVES_MAX : 4 * DRIVES_MAX]  # As of ``alive_at``.
+        self._admin = numbers[4 * DRIVES_MAX :]
         self._admin_kept_up_at = 0.0  # Only the supervisor uses this.
 
     def is_behind(self, healthy_at: float) -> bool:
         """Whether a running drive was healthy clearly later than ``healthy_at``."""
-        recent = time.monotonic() - _SILENT_S_MAX
+        recent, lag_s_max = time.monotonic() - _SILENT_S_MAX, self._lag_s_max()
         pairs = zip(self.alive_at, self.healthy_at, strict=True)
-        return any(alive > recent and healthy - healthy_at > _LAG_S_MAX for alive, healthy in pairs)
+        return any(alive > recent and healthy - healthy_at > lag_s_max for alive, healthy in pairs)
 
     def is_any_writable(self) -> bool:
-        return time.monotonic() - max(self.writable_at) < _LAG_S_MAX
+        return time.monotonic() - max(self.writable_at) < self._lag_s_max()
+
+    def _lag_s_max(self) -> float:
+        """The drives share the CPUs, so the running gateway that waits most sets the limit."""
+        recent = time.monotonic() - _SILENT_S_MAX
+        pairs = zip(self.alive_at, self.slowdowns, strict=True)
+        return _LAG_S_MAX * max([1.0, *(factor for alive, factor in pairs if alive > recent)])
 
     def serves_admin(self, index: int) -> bool:
         return self._admin[0] == index
@@ -88,7 +96,7 @@ class GatewayHealth:
                 await link.barrier()
                 state = link.state
                 is_member = any(member.node == state.node for member in state.members)
-                if is_member and not is_disk_behind(_DISK_WAIT_S_MAX):
+                if is_member and not is_disk_behind(stretched(_DISK_WAIT_S_MAX)):
                     now = self._healthy_at = self._shared.healthy_at[self._index] = time.monotonic()
                     self._shared.writable_at[self._index] = 0 if state.is_disk_low else now
                     self.guard.note_healthy()
@@ -99,6 +107,7 @@ class GatewayHealth:
         accepted_at = time.monotonic()
         while True:
             now = self._shared.alive_at[self._index] = time.monotonic()
+            self._shared.slowdowns[self._index] = slowdown.factor
             if self.may_accept():
                 accepted_at = now
             elif now - accepted_at > _GRACE_S or not self._healthy_at:

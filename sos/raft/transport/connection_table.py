@@ -6,6 +6,7 @@ from typing import Final
 
 from sos.base.limits import PEER_PING_S
 from sos.base.node_id import name_of
+from sos.base.slowdown import stretched
 from sos.net.connection_limits import choose_evictions, connection_limit
 from sos.peer.handshake import Claim
 from sos.raft.api import NodeId
@@ -134,16 +135,18 @@ class ConnectionTable:
             if was_stalled:
                 # This process has not yet read what its peers sent during the stall.
                 connection.stalled_at = now
-            elif now - max(connection.heard_at, connection.stalled_at) > self._settings.dead_s:
+            elif now - max(connection.heard_at, connection.stalled_at) > stretched(
+                self._settings.dead_s
+            ):
                 connection.close(
-                    Ended(f"silent for {self._settings.dead_s:g} s", is_peer_down=True)
+                    Ended(f"silent for {stretched(self._settings.dead_s):.2g} s", is_peer_down=True)
                 )
                 continue
             if now - connection.sent_at > self._settings.ping_s - SWEEP_S:
                 connection.send(CHANNEL_PING, b"")
         for connection in tuple(self.pending):
             age_s = now - connection.created_at
-            if age_s > self._settings.unauthenticated_s_max or (
-                connection.stage is Stage.ACCEPTANCE and age_s > self._settings.dead_s
+            if age_s > stretched(self._settings.unauthenticated_s_max) or (
+                connection.stage is Stage.ACCEPTANCE and age_s > stretched(self._settings.dead_s)
             ):
                 connection.close(Ended("the handshake did not end in time"))

@@ -15,6 +15,7 @@ from typing import Final
 from sos.base.backoff import Backoff
 from sos.base.clock import IdSource
 from sos.base.limits import PEER_CONNECT_S_MAX, PEER_DEAD_S
+from sos.base.slowdown import stretched, stretched_timeout
 from sos.net.address import parse_address
 from sos.net.resolver import Resolver, reason_of
 from sos.peer.credentials import NodeCredentials
@@ -117,7 +118,7 @@ class Dialer:
         return None if connection.was_opened else connection.ended
 
     async def _connect(self) -> socket.socket:
-        async with asyncio.timeout(PEER_CONNECT_S_MAX):
+        async with stretched_timeout(PEER_CONNECT_S_MAX):
             return await connect(self._resolver)
 
 
@@ -132,7 +133,7 @@ async def shake_hands(
         connection = new_connection(role)
         try:
             await connection.attach(sock)
-            await asyncio.wait({connection.settled}, timeout=PEER_DEAD_S)
+            await asyncio.wait({connection.settled}, timeout=stretched(PEER_DEAD_S))
         finally:
             if not connection.settled.done():
                 late = f"it does not answer the handshake within {PEER_DEAD_S:g} s"

@@ -49,7 +49,8 @@ class LiveLink:
     boot: int
     session: bytes
     connection: int
-    is_silent: bool = False  # Whether it has been silent for longer than the dead-peer timeout.
+    # Silent for longer than the dead-peer timeout. While CPU is short, it stays open beyond that.
+    is_silent: bool = False
 
 
 @value()
@@ -142,9 +143,13 @@ def _check_live_links(claim: Claim, known: KnownPeers) -> Refusal | None:
             # running.
             elif link.boot == claim.boot or not link.is_silent:
                 return Refusal(code=RefusalCode.DUPLICATE_IDENTITY)
-        elif name_of(link.node) == claim.name and (
-            # A member may take its name over from a non-member, but not the reverse.
-            claim.node not in known.members or link.node in known.members
+        elif (
+            name_of(link.node) == claim.name
+            and not link.is_silent
+            and (
+                # A member may take its name over from a non-member, but not the reverse.
+                claim.node not in known.members or link.node in known.members
+            )
         ):
             return Refusal(code=RefusalCode.NAME_TAKEN)
     return None

@@ -112,6 +112,15 @@ def test_drive_leaves_clients_only_to_a_healthier_drive_that_runs(health):
     assert not health.is_behind(90)
 
 
+def test_drive_may_lag_more_while_a_running_drive_is_short_of_cpu(health):
+    health.healthy_at[1], health.alive_at[1] = 100, time.monotonic() + 3600
+    health.slowdowns[2], health.alive_at[2] = 8, time.monotonic() + 3600
+    assert not health.is_behind(90)
+    assert health.is_behind(80)
+    health.alive_at[2] = 0
+    assert health.is_behind(90)
+
+
 def test_store_on_bare_mount_points_does_not_outvote_a_mounted_drive():
     findings = dict.fromkeys(("/b", "/c", "/d"), replace(FOREIGN, device="system"))
     findings["/a"] = Finding(record=Record(index=0, layout=LAYOUT), device="a")

@@ -299,6 +299,12 @@ VERDICTS = [
         RefusalCode.NAME_TAKEN,
     ),
     (
+        "a replacement, while the silent connection of the old machine is still open",
+        _claim(node=_node("n2", 5)),
+        {"known": KnownPeers(live=[replace(_live(_node("n2")), is_silent=True)])},
+        None,
+    ),
+    (
         "a member that takes its name back from a non-member",
         _claim(),
         {"known": KnownPeers(members=[_node("n2")], live=[_live(_node("n2", 5))])},

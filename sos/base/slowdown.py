@@ -1,0 +1,66 @@
+"""Stretches timeouts while this process is short of CPU.
+
+A process that mostly waits for a CPU reads its peers' messages late, and peers on the same machine
+send them late. With fixed timeouts it would report them as failed, and the elections, reconnects
+and repairs that follow would use up the remaining CPU. docs/internals/architecture.md lists the
+timeouts that are stretched.
+
+Never stretch a time on which safety depends, such as a lease.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from typing import Final
+
+FACTOR_MAX: Final = 10.0
+STRETCHED_S_MAX: Final = 30.0  # Half the time for which AWS SDKs wait for a response.
+_RECOVERY_S: Final = 8.0  # The time constant with which a shortage is forgotten.
+
+
+class Slowdown:
+    """The ratio of the time in which the event loop waits for a CPU to all its other time."""
+
+    def __init__(self) -> None:
+        self.factor = 1.0  # From 1 to FACTOR_MAX. It is 1 up to a waiting share of one half.
+        self._waiting_share = 0.0
+
+    def note(self, *, waited_s: float, elapsed_s: float) -> None:
+        """Record a measurement. The factor rises at once and falls gradually."""
+        share = min(waited_s / elapsed_s, FACTOR_MAX / (FACTOR_MAX + 1))
+        weight = 1.0 if share > self._waiting_share else min(elapsed_s / _RECOVERY_S, 1.0)
+        self._waiting_share += weight * (share - self._waiting_share)
+        self.factor = max(self._waiting_share / (1 - self._waiting_share), 1.0)
+
+
+slowdown: Final = Slowdown()  # Only ``sos.host.cpu_wait`` updates it, so a simulation never does.
+
+
+def stretched(timeout_s: float) -> float:
+    """Return the present length of a timeout that lasts ``timeout_s`` with enough CPU."""
+    if slowdown.factor == 1.0 or timeout_s >= STRETCHED_S_MAX:
+        return timeout_s
+    return min(timeout_s * slowdown.factor, STRETCHED_S_MAX)
+
+
+@asynccontextmanager
+async def stretched_timeout(timeout_s: float) -> AsyncIterator[None]:
+    """Like ``asyncio.timeout``, but stretched, also by a shortage that begins meanwhile."""
+    loop = asyncio.get_running_loop()
+    began_s = loop.time()
+
+    def expire_or_extend(granted_s: float) -> None:
+        nonlocal timer
+        if (length_s := stretched(timeout_s)) > granted_s:
+            timer = loop.call_at(began_s + length_s, expire_or_extend, length_s)
+        else:
+            timeout.reschedule(began_s)
+
+    async with asyncio.timeout(None) as timeout:
+        timer = loop.call_at(began_s + timeout_s, expire_or_extend, timeout_s)
+        try:
+            yield
+        finally:
+            timer.cancel()

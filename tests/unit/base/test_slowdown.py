@@ -1,0 +1,44 @@
+"""Timeouts stretch while CPU is short, and only then."""
+
+import asyncio
+
+import pytest
+
+from sos.base.slowdown import Slowdown, slowdown, stretched, stretched_timeout
+
+
+@pytest.mark.parametrize(("waited_s", "factor"), [(0, 1), (0.5, 1), (0.8, 4), (1, 10), (1.3, 10)])
+def test_factor_rises_at_once_with_the_wait_for_a_cpu(waited_s, factor):
+    measured = Slowdown()
+    measured.note(waited_s=waited_s, elapsed_s=1.0)
+    assert measured.factor == pytest.approx(factor)
+
+
+def test_factor_outlasts_a_short_break_and_ends_within_five_seconds():
+    measured, factors = Slowdown(), []
+    measured.note(waited_s=1.0, elapsed_s=1.0)
+    for _ in range(10):
+        measured.note(waited_s=0.0, elapsed_s=0.5)
+        factors.append(measured.factor)
+    assert factors[0] > 5
+    assert factors[-1] == 1
+
+
+def test_no_timeout_is_stretched_beyond_30_seconds_or_shortened(monkeypatch):
+    monkeypatch.setattr(slowdown, "factor", 10.0)
+    assert [stretched(seconds) for seconds in (2, 10, 120)] == [20, 30, 120]
+
+
+def test_running_timeout_is_stretched_and_still_expires(monkeypatch):
+    steps = []
+
+    async def wait():
+        async with stretched_timeout(0.001):
+            monkeypatch.setattr(slowdown, "factor", 1000.0)
+            await asyncio.sleep(0.05)
+            steps.append("outlasted")
+            await asyncio.sleep(20)
+
+    with pytest.raises(TimeoutError):
+        asyncio.run(wait())
+    assert steps == ["outlasted"]
