@@ -147,6 +147,8 @@ class MasterKeyRotation:
             return await self._adopt()
         if batch is None or await member.propose(batch) != Done():
             return False
+        # The result arrives before views show the batch, and apply would reject a repeated batch.
+        await member.passes_barrier()
         if (state := self._keys.state()) is not None and state.position is None:
             log.info("master_key.rewrapped", key_id=state.current, rows=state.rows_rewrapped)
         return True
