@@ -40,7 +40,8 @@ def main() -> int:
     end = time.monotonic() + arguments.minutes * 60
     counts: Counter[str] = Counter()
     bad: list[dict[str, object]] = []
-    runs, virtual_s, started, progress = 0, 0.0, time.monotonic(), Progress()
+    runs, operations, virtual_s = 0, 0, 0.0
+    started, progress = time.monotonic(), Progress()
     for seed in range(int(first), int(stop or int(first) + 1)):
         if time.monotonic() > end:
             break
@@ -52,6 +53,7 @@ def main() -> int:
             if not arguments.json:
                 _print_result(report, time.process_time() - began_s)
         runs += 1
+        operations += report.ops
         virtual_s += report.virtual_s
         counts += report.counts
         if report.violations:
@@ -63,12 +65,13 @@ def main() -> int:
                 _shrink(report, arguments.minutes * 60)
         elif runs == 1 and not arguments.json:
             print(f"seed {seed}: trace {report.digest}", flush=True)
-        progress.report(lambda: f"{runs} runs, {virtual_s:.0f} virtual seconds, {len(bad)} bad")  # noqa: B023
+        progress.report(lambda: f"{runs} seeds, {operations} operations, {len(bad)} bad")  # noqa: B023
     wall_s, cpu_s = time.monotonic() - started, time.process_time()
     never = missing(counts, runs) if is_of_nodes and not arguments.pinned else []
     summary = {
         "seeds": f"{first}:{int(first) + runs}",
         "runs": runs,
+        "operations": operations,
         "bad": bad,
         "choices": covered,
         "never_happened": never,
@@ -80,8 +83,8 @@ def main() -> int:
     else:
         _print_coverage(covered, counts)
         print(
-            f"{runs} runs, {len(bad)} bad, {virtual_s:.0f} virtual seconds "
-            f"in {wall_s:.0f} s ({cpu_s:.0f} s of CPU)"
+            f"{runs} seeds, {operations} operations, {len(bad)} bad, "
+            f"{virtual_s:.0f} virtual seconds in {wall_s:.0f} s ({cpu_s:.0f} s of CPU)"
         )
         if bad:
             print("bad seeds:", *(one["seed"] for one in bad))
@@ -98,7 +101,7 @@ def _print_result(report: nodes.Report, cpu_s: float) -> None:
     ]
     cost = f"{len(report.faults)} faults, {report.virtual_s:.0f} virtual s, {cpu_s:.1f} s of CPU"
     verdict = "BAD" if report.violations else "ok"
-    print(f"seed {report.seed} {verdict} ({cost}):", *choices, flush=True)
+    print(f"seed {report.seed} {verdict} ({report.ops} operations, {cost}):", *choices, flush=True)
 
 
 def _print_coverage(covered: dict[str, Counter[str]], counts: Counter[str]) -> None:
@@ -110,10 +113,15 @@ def _print_coverage(covered: dict[str, Counter[str]], counts: Counter[str]) -> N
 
 
 def _is_of_engines(arguments: argparse.Namespace) -> bool:
-    return bool(arguments.engines or arguments.catalog or arguments.members or arguments.roles)
+    modes = ("engines", "catalog", "members", "roles", "wipes")
+    return any(getattr(arguments, mode) for mode in modes)
 
 
 def _run(seed: int, arguments: argparse.Namespace) -> engines.Report | nodes.Report:
+    if arguments.wipes:
+        from tests.support.raft_sim.wiping import run_wiping_seed
+
+        return run_wiping_seed(seed, **arguments.pinned)
     if _is_of_engines(arguments):
         from tests.support.raft_sim.schedule import run_seed
 
@@ -158,6 +166,8 @@ def _parse() -> argparse.Namespace:
     arguments.pinned = {name: values[name].get(text, text) for name, text in given.items()}
     if _is_of_engines(arguments) and given.keys() - {"nodes", "seconds"}:
         parser.error("of the choices, only --nodes and --seconds apply to Raft alone")
+    if arguments.wipes and arguments.members:
+        parser.error("--wipes makes its own member changes, so --members does not apply")
     try:
         draw_configuration(0, **arguments.pinned)
     except ValueError as error:
@@ -174,6 +184,7 @@ def _parser() -> argparse.ArgumentParser:
     machine = parser.add_mutually_exclusive_group()  # A new catalog has only voters.
     machine.add_argument("--roles", action="store_true", help="Raft alone, with storage nodes")
     machine.add_argument("--catalog", action="store_true", help="Raft alone, over the real catalog")
+    machine.add_argument("--wipes", action="store_true", help="Raft alone, with lost disks")
     parser.add_argument("--members", action="store_true", help="Raft alone, with member changes")
     parser.add_argument("--json", action="store_true", help="one JSON line instead of text")
     return parser

@@ -41,13 +41,14 @@ _REQUIRED_LAYERS = {
     range(114, 116): [_UNIT],
     range(116, 120): [_CLUSTER],
     range(120, 121): [_UNIT],
+    range(121, 128): [_SIM],
 }
 
 each_mutant = pytest.mark.parametrize("mutant", MUTANTS, ids=lambda mutant: mutant.name)
 
 
 def test_mutants_are_numbered_without_gaps():
-    assert [mutant.name for mutant in MUTANTS] == [f"M{number}" for number in range(1, 121)]
+    assert [mutant.name for mutant in MUTANTS] == [f"M{number}" for number in range(1, 128)]
 
 
 @each_mutant

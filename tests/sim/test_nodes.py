@@ -1,12 +1,7 @@
-"""Random fault schedules on whole nodes, for a bounded CPU time.
-
-``SOS_SIM_SECONDS`` sets the time, and ``SOS_SIM_FIRST`` sets the first seed.
-"""
+"""Random and scripted faults on whole nodes. ``test_seeds.py`` has further random seeds."""
 
 from __future__ import annotations
 
-import os
-import time
 from dataclasses import replace
 from pathlib import Path
 from typing import Any, Final
@@ -22,26 +17,73 @@ from tests.support.node_sim.faults import Fault
 from tests.support.node_sim.schedule import Report, draw_faults, run_plain, run_seed
 from tests.support.node_sim.shrink import shrink, write_test
 from tests.support.raft_sim.checks import Violation
+from tests.support.raft_sim.reports import check_runs
 from tests.support.raft_sim.traces import assert_one_trace
 
-SECONDS = 2 * float(os.environ.get("SOS_SIM_SECONDS", "25"))
-FIRST = int(os.environ.get("SOS_SIM_FIRST", "0"))
-# A fast machine runs no further seeds. Use scripts/simulate.py to explore new ones.
-SEEDS_MAX = 100
+_SEEDS_MAX: Final = 5  # How many seeds a case may take until all of its events have occurred.
+# Each case has its first seed, its pinned choices, and the events that show their effect.
+_FEATURES: Final = {
+    "load": (9, {"load": "medium", "seconds": 8.0}, ("walk_ended", "deleted_together")),
+    "2+1": (20, {"erasure": "2+1", "load": "medium"}, ("encoded_as_2+1",)),
+    "4+2": (6, {"erasure": "4+2"}, ("encoded_as_4+2",)),
+    "snapshots": (
+        25,
+        {"snapshots": True, "level": "newest"},
+        ("past_read", "bucket_rolled_back", "bucket_forked"),
+    ),
+    "lifecycle": (
+        8,
+        {"lifecycle": True, "versioning": True},
+        ("object_expired", "version_expired", "upload_expired"),
+    ),
+    "rotation": (2, {"rotation": True}, ("rotation_interrupted", "master_key_destroyed")),
+}
 
 
-@pytest.mark.timeout(3 * SECONDS + 240)
-def test_no_promise_is_broken_by_whole_nodes() -> None:
-    """P1-P15 P17 P19 P22: cores, gateways, S3 use cases, resync and GC under every fault kind."""
-    stop = time.process_time() + SECONDS
-    seed = FIRST
-    while time.process_time() < stop and seed < FIRST + SEEDS_MAX:
-        # Races between clients need more load than most seeds draw.
-        load = {} if seed % 4 else {"load": "medium", "seconds": 8.0}
-        # See test_bucket_history.py and test_erasure_faults.py for the pinned choices.
-        report = run_seed(seed, snapshots=False, erasure="off", **load)
-        assert not report.violations, f"{report.violations[0]}\nreplay: {report.replay}"
-        seed += 1
+@pytest.mark.timeout(240)
+@pytest.mark.parametrize("feature", _FEATURES)
+def test_no_promise_is_broken_by_whole_nodes(feature, record_property):
+    """P1-P15 P17 P19 P22 P29-P32 P36 P37: the seed draws the faults and the other choices."""
+    first, pinned, events = _FEATURES[feature]
+    reports = (run_seed(seed, **pinned) for seed in range(first, first + _SEEDS_MAX))
+
+    check_runs(reports, record_property, events, seeds_min=1)
+
+
+@pytest.mark.parametrize("versioning", [True, False])
+def test_lifecycle_removes_what_is_due_and_nothing_else(versioning, record_property):
+    """P36: the leader's clock jumps an hour ahead, and later the leader loses its power."""
+    faults = [Fault(1.0, "wall_clock", "leader", "", 3600.0), Fault(3.0, "power_cut", "leader")]
+
+    report = run_plain(
+        1, faults=faults, lifecycle=True, versioning=versioning, load="light", timers="short"
+    )
+
+    check_runs([report], record_property, ("object_expired", "upload_expired"))
+
+
+_ROTATING: Final = {"encryption": True, "rotation": True, "load": "light", "timers": "short"}
+
+
+def test_rotation_does_not_pause_between_its_batches(record_property):
+    """A rotation of ten or more batches ends in time for the next one, and logs its end."""
+    faults = [Fault(0.1, "rotate_key", "n1"), Fault(3.5, "rotate_key", "n1")]
+
+    counts = check_runs([run_plain(0, faults=faults, **_ROTATING)], record_property)
+
+    assert (counts["master_key_destroyed"], counts["master_key.rewrapped"]) == (2, 2)
+
+
+@pytest.mark.parametrize("kind", ["hand_over", "blackout"])
+def test_everything_opens_without_the_retired_master_key(kind, record_property):
+    """P37: a fault interrupts the rewrapping, while copies and slow uploads use the old key."""
+    faults = [Fault(0.3, "rotate_key", "n1"), Fault(0.3, "interrupt_rotation", "n1", kind)]
+    events = ["rotation_interrupted", "rewrapping_repeated", "master_key_destroyed"]
+    if kind == "hand_over":  # No request survives a blackout.
+        events.append("put_across_rotation")
+    reports = (run_plain(seed, faults=faults, **_ROTATING) for seed in range(_SEEDS_MAX))
+
+    check_runs(reports, record_property, events, seeds_min=1)
 
 
 @pytest.mark.timeout(240)
@@ -55,14 +97,13 @@ def test_no_promise_is_broken_by_whole_nodes() -> None:
         ("compact", {"level": "raised", "tls": True}, "core.catalog.compacted"),
     ],
 )
-def test_single_fault_takes_effect_and_health_returns(kind, choices, event):
+def test_single_fault_takes_effect_and_health_returns(kind, choices, event, record_property):
     """P1 P27: a random seed may skip these faults, so each gets a run that cannot."""
     quick = {"seconds": 2.0, "load": "light", "timers": "short", "destroys": "disks"}
 
     report = run_plain(1, faults=[Fault(1.0, kind, "leader", "", 1.0)], **quick, **choices)
 
-    assert not report.violations, str(report.violations[0])
-    assert report.counts[event]
+    check_runs([report], record_property, [event])
 
 
 def test_seeds_draw_every_value_of_the_choices_that_are_not_pinned():
@@ -75,7 +116,6 @@ def test_seeds_draw_every_value_of_the_choices_that_are_not_pinned():
 
 # Each script has a seed, a list of faults, and the rare events that those faults must cause.
 _SCRIPTS_THAT_LOSE_DISKS: Final = (2, 3, 4)
-_SCRIPT_SEEDS_MAX: Final = 5
 SCRIPTS: tuple[tuple[int, tuple[Fault, ...], tuple[str, ...]], ...] = (
     (
         3,
@@ -121,16 +161,15 @@ SCRIPTS: tuple[tuple[int, tuple[Fault, ...], tuple[str, ...]], ...] = (
 @pytest.mark.timeout(240)
 @pytest.mark.parametrize("script", range(len(SCRIPTS)))
 @pytest.mark.long_except("1", "2", "3")
-def test_scripted_faults_cause_the_rare_events(script: int) -> None:
+def test_scripted_faults_cause_the_rare_events(script: int, record_property) -> None:
     """Each rare event must occur, because a branch that no run takes is untested.
 
     Any code change shifts the timing of a script's faults, so the events may be spread over a few
     seeds.
     """
     first, faults, expected = SCRIPTS[script]
-    missing = set(expected)
-    for seed in range(first, first + _SCRIPT_SEEDS_MAX):
-        report = run_plain(
+    reports = (
+        run_plain(
             seed,
             seconds=16.0,
             faults=faults,
@@ -138,22 +177,20 @@ def test_scripted_faults_cause_the_rare_events(script: int) -> None:
             # Only the first script needs writes in flight during its faults.
             load="heavy" if script == 0 else "light",
         )
-        assert not report.violations, str(report.violations[0])
-        missing = {name for name in missing if not report.counts[name]}
-        if not missing:
-            return
-    raise AssertionError(f"never happened: {sorted(missing)}")
+        for seed in range(first, first + _SEEDS_MAX)
+    )
+
+    check_runs(reports, record_property, expected, seeds_min=1)
 
 
 @pytest.mark.timeout(240)
-def test_sweep_keeps_blobs_that_may_still_be_committed() -> None:
+def test_sweep_keeps_blobs_that_may_still_be_committed(record_property) -> None:
     """P13: gateways die during uploads, and a sweep runs while those blobs are still recent."""
     faults = [Fault(1.0 + 0.3 * n, "kill_gateway", f"n{n % 3 + 1}") for n in range(27)]
 
     report = run_plain(9, seconds=10.0, faults=faults, load="heavy", timers="short")
 
-    assert not report.violations, str(report.violations[0])
-    assert report.counts["upkeep.orphan.swept"]
+    check_runs([report], record_property, ["upkeep.orphan.swept"])
 
 
 async def _short_page(self: BucketService, *asked: Any, **how: Any) -> KeyPage | Rejection:
@@ -203,7 +240,7 @@ def test_node_simulation_is_deterministic() -> None:
     """Processes with different hash seeds produce the same trace for the same simulation seed."""
     program = (
         "from tests.support.node_sim.schedule import run_seed\n"
-        "print([run_seed(seed, disks=seed % 2 * 2, snapshots=False, erasure='off').digest "
+        "print([run_seed(seed, disks=seed % 2 * 2, rotation=seed == 9, lifecycle=True).digest "
         "for seed in (3, 9, 70)])"
     )
     assert_one_trace(program)

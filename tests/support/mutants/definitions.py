@@ -35,8 +35,16 @@ class Mutant:
         return sorted(self.tests, key=LAYERS.index)
 
 
-_RAFT_SIMULATION: Final = "test_no_promise_is_broken_under_faults[map]"
-_NODE_SIMULATION: Final = "test_no_promise_is_broken_by_whole_nodes"
+_RAFT_SIMULATION: Final = [
+    "test_no_promise_is_broken_under_faults[map]",
+    "test_raft_keeps_its_promises_through_the_rare_events[map]",
+]
+_NODE_SIMULATION: Final = [
+    "test_no_promise_is_broken_by_whole_nodes",
+    "test_nodes_under_medium_load",
+]
+_LIFECYCLE: Final = "test_lifecycle_removes_what_is_due_and_nothing_else"
+_KEY_ROTATION: Final = "test_everything_opens_without_the_retired_master_key"
 _PARTITIONED_CLUSTER: Final = "test_partitioned_nodes_stay_consistent"
 _GROUP_COMMIT: Final = "test_power_loss_after_a_group_commit"
 _ELECTION: Final = "test_voter_rejects_a_candidate_without_acknowledged_entries"
@@ -69,7 +77,7 @@ MUTANTS: Final = (
         ],
         tests={
             "crash": ["test_nothing_is_lost_whichever_call_fails[put-1-power]"],
-            "sim": [_RAFT_SIMULATION],
+            "sim": _RAFT_SIMULATION,
             "integration": ["test_write_needs_a_quorum_of_logs"],
             "prove": [_PARTITIONED_CLUSTER],
         },
@@ -87,7 +95,7 @@ MUTANTS: Final = (
         tests={
             "unit": ["test_commit_index_means_durable"],
             "crash": ["test_nothing_is_lost_whichever_call_fails[put-1-power]"],
-            "sim": [_RAFT_SIMULATION],
+            "sim": _RAFT_SIMULATION,
             "integration": ["test_leader_does_not_count_an_entry_that_it_failed_to_sync"],
         },
     ),
@@ -99,7 +107,7 @@ MUTANTS: Final = (
         tests={
             "unit": ["test_holders_are_counted_among_the_voters_at_apply"],
             "crash": ["test_a_coordinator_loses_power_ahead_of_slow_replicas"],
-            "sim": [_NODE_SIMULATION],
+            "sim": _NODE_SIMULATION,
             "integration": ["test_write_needs_a_quorum_of_replicas"],
         },
     ),
@@ -110,7 +118,7 @@ MUTANTS: Final = (
         edits=[Edit("FanOut.holds", "return ANY_stored", "return stream.is_alive or ANY_stored")],
         tests={
             "crash": ["test_a_coordinator_loses_power_ahead_of_slow_replicas"],
-            "sim": [_NODE_SIMULATION],
+            "sim": _NODE_SIMULATION,
             "integration": ["test_late_holder_is_reported"],
         },
     ),
@@ -119,7 +127,7 @@ MUTANTS: Final = (
         bug="A blob's data is not synced.",
         promises=("P1", "P12"),
         edits=[delete("BlobSink._write_and_seal", "self._file.fsync()")],
-        tests={"crash": ["test_power_loss_after_commit"], "sim": [_NODE_SIMULATION]},
+        tests={"crash": ["test_power_loss_after_commit"], "sim": _NODE_SIMULATION},
     ),
     Mutant(
         name="M6",
@@ -132,28 +140,28 @@ MUTANTS: Final = (
                 "if True: ANY_body",
             )
         ],
-        tests={"crash": ["test_power_loss_after_commit"], "sim": [_NODE_SIMULATION]},
+        tests={"crash": ["test_power_loss_after_commit"], "sim": _NODE_SIMULATION},
     ),
     Mutant(
         name="M7",
         bug="The journal is not synced.",
         promises=("P1", "P10", "P12"),
         edits=[delete("SegmentStore._append", "segment.file.fdatasync()")],
-        tests={"crash": ["test_every_crash_state_recovers"], "sim": [_RAFT_SIMULATION]},
+        tests={"crash": ["test_every_crash_state_recovers"], "sim": _RAFT_SIMULATION},
     ),
     Mutant(
         name="M8",
         bug="The directory entry of a new journal segment is not synced.",
         promises=("P1", "P10", "P12"),
         edits=[delete("SegmentStore._create_durable", "self._disk.fsync_directory(...)")],
-        tests={"crash": ["test_every_crash_state_recovers"], "sim": [_RAFT_SIMULATION]},
+        tests={"crash": ["test_every_crash_state_recovers"], "sim": _RAFT_SIMULATION},
     ),
     Mutant(
         name="M9",
         bug="The vote file is not synced.",
         promises=("P1", "P9"),
         edits=[delete("VoteFile._replace", "file.fsync()")],
-        tests={"crash": ["test_every_crash_state_recovers"], "sim": [_RAFT_SIMULATION]},
+        tests={"crash": ["test_every_crash_state_recovers"], "sim": _RAFT_SIMULATION},
     ),
     Mutant(
         name="M10",
@@ -190,7 +198,7 @@ MUTANTS: Final = (
             )
         ],
         tests={
-            "sim": [_NODE_SIMULATION],
+            "sim": _NODE_SIMULATION,
             "integration": ["test_without_a_majority_every_request_is_answered_in_time"],
             "prove": [_PARTITIONED_CLUSTER],
         },
@@ -207,7 +215,7 @@ MUTANTS: Final = (
             )
         ],
         tests={
-            "sim": [_NODE_SIMULATION],
+            "sim": _NODE_SIMULATION,
             "integration": ["test_without_a_majority_every_request_is_answered_in_time"],
         },
     ),
@@ -222,7 +230,7 @@ MUTANTS: Final = (
         ],
         tests={
             "unit": ["test_reader_never_returns_a_stale_view"],
-            "sim": [_NODE_SIMULATION],
+            "sim": _NODE_SIMULATION,
             "integration": ["test_follower_reads_the_latest_acknowledged_write"],
         },
     ),
@@ -233,7 +241,7 @@ MUTANTS: Final = (
         edits=[Edit("ReadRounds.is_confirmed", "count * 2 > ...", "count > 0")],
         tests={
             "unit": ["test_a_round_needs_a_majority_after_it_began"],
-            "sim": [_RAFT_SIMULATION],
+            "sim": _RAFT_SIMULATION,
             "integration": ["test_leader_confirms_its_quorum_for_every_read"],
         },
     ),
@@ -253,7 +261,7 @@ MUTANTS: Final = (
             )
         ],
         tests={
-            "sim": [_RAFT_SIMULATION],
+            "sim": _RAFT_SIMULATION,
             "integration": ["test_leader_confirms_its_quorum_for_every_read"],
         },
     ),
@@ -347,7 +355,7 @@ MUTANTS: Final = (
             Edit("Election.on_request", "message.last_term", "1 << 60"),
             delete("grants_pre_vote", "if candidate_log < own_log: ..."),
         ],
-        tests={"crash": [f"{_ELECTION}[more]"], "sim": [_RAFT_SIMULATION]},
+        tests={"crash": [f"{_ELECTION}[more]"], "sim": _RAFT_SIMULATION},
     ),
     Mutant(
         name="M21",
@@ -357,7 +365,7 @@ MUTANTS: Final = (
         tests={
             "unit": ["test_only_a_conflicting_entry_truncates"],
             "crash": [f"{_ELECTION}[late-append]"],
-            "sim": [_RAFT_SIMULATION],
+            "sim": _RAFT_SIMULATION,
         },
     ),
     Mutant(
@@ -485,7 +493,7 @@ MUTANTS: Final = (
         edits=[Edit("_unnamed", "return ...", "return blobs")],
         tests={
             "unit": ["test_sweep_removes_only_unreferenced_blobs_below_the_watermark"],
-            "sim": [_NODE_SIMULATION],
+            "sim": _NODE_SIMULATION,
             "integration": ["test_sweep_keeps_referenced_and_recent_blobs"],
         },
     ),
@@ -517,7 +525,7 @@ MUTANTS: Final = (
         edits=[Edit("decide_put_object", "write_refusal(...)", "None")],
         tests={
             "unit": ["test_second_conditional_create_is_rejected"],
-            "sim": [_NODE_SIMULATION],
+            "sim": _NODE_SIMULATION,
             "prove": [_PARTITIONED_CLUSTER],
         },
     ),
@@ -537,7 +545,7 @@ MUTANTS: Final = (
         ],
         tests={
             "unit": ["test_a_resend_gets_the_first_answer_and_changes_nothing"],
-            "sim": [_NODE_SIMULATION],
+            "sim": _NODE_SIMULATION,
         },
     ),
     Mutant(
@@ -585,7 +593,7 @@ MUTANTS: Final = (
         ],
         tests={
             "unit": ["test_equal_state_and_command_give_equal_writes"],
-            "sim": [_NODE_SIMULATION],
+            "sim": _NODE_SIMULATION,
         },
     ),
     Mutant(
@@ -814,7 +822,7 @@ MUTANTS: Final = (
                 """,
             )
         ],
-        tests={"unit": ["test_listing_page_comes_from_one_view"], "sim": [_NODE_SIMULATION]},
+        tests={"unit": ["test_listing_page_comes_from_one_view"], "sim": _NODE_SIMULATION},
     ),
     Mutant(
         name="M51",
@@ -834,7 +842,7 @@ MUTANTS: Final = (
                 "test_complete_makes_one_object_of_the_listed_parts",
                 "test_parts_stand_in_the_order_of_their_numbers",
             ],
-            "sim": [_NODE_SIMULATION],
+            "sim": _NODE_SIMULATION,
         },
     ),
     Mutant(
@@ -1122,7 +1130,7 @@ MUTANTS: Final = (
         bug="The files of a group are not synced.",
         promises=("P1", "P12"),
         edits=[delete("store_group", "file.fsync()")],
-        tests={"crash": [_GROUP_COMMIT], "sim": [_NODE_SIMULATION]},
+        tests={"crash": [_GROUP_COMMIT], "sim": _NODE_SIMULATION},
     ),
     Mutant(
         name="M80",
@@ -1131,7 +1139,7 @@ MUTANTS: Final = (
         edits=[
             Edit("store_group", "with batch.syncing_directories(): ANY_body", "if True: ANY_body")
         ],
-        tests={"crash": [_GROUP_COMMIT], "sim": [_NODE_SIMULATION]},
+        tests={"crash": [_GROUP_COMMIT], "sim": _NODE_SIMULATION},
     ),
     Mutant(
         name="M81",
@@ -1457,5 +1465,61 @@ MUTANTS: Final = (
         promises=("P35",),
         edits=[Edit("decide_begin_round", "state.position < base.position", "False")],
         tests={"unit": ["test_another_or_an_earlier_source_opens_no_round"]},
+    ),
+    # Lifecycle rules and master keys
+    Mutant(
+        name="M121",
+        bug="Objects expire a day early.",
+        promises=("P36",),
+        edits=[Edit("LifecycleRule.expiry_ms", "self.days * DAY_MS", "(self.days - 1) * DAY_MS")],
+        tests={"sim": [_LIFECYCLE]},
+    ),
+    Mutant(
+        name="M122",
+        bug="A lifecycle rule ignores the tags in its filter.",
+        promises=("P36",),
+        edits=[Edit("LifecycleRule.covers", "all(...)", "True")],
+        tests={"sim": [_LIFECYCLE]},
+    ),
+    Mutant(
+        name="M123",
+        bug="One clock that is ahead makes objects expire.",
+        promises=("P36",),
+        edits=[Edit("time_of_majority", "latest[majority - 1]", "latest[0]")],
+        tests={"sim": [_LIFECYCLE]},
+    ),
+    Mutant(
+        name="M124",
+        bug="The lifecycle scan skips the last prefix of the rules.",
+        promises=("P36",),
+        edits=[Edit("LifecycleScan._walk_versions", "scan_prefixes(rules)", "ORIGINAL[:-1]")],
+        tests={"sim": [_LIFECYCLE]},
+    ),
+    Mutant(
+        name="M125",
+        bug="A rotation leaves the data keys of open uploads under the old master key.",
+        promises=("P37",),
+        edits=[
+            Edit(
+                "_remaining_rows",
+                "state.position < keys.behind(table)",
+                "ORIGINAL and table != keys.UPLOAD",
+            )
+        ],
+        tests={"sim": [_KEY_ROTATION]},
+    ),
+    Mutant(
+        name="M126",
+        bug="A rotation misses a data key that is copied behind its pass.",
+        promises=("P37",),
+        edits=[Edit("decide_rewrap_keys", "old.is_dirty", "False")],
+        tests={"sim": [_KEY_ROTATION]},
+    ),
+    Mutant(
+        name="M127",
+        bug="A slow upload commits a data key under a retired master key.",
+        promises=("P37",),
+        edits=[Edit("master_key_refusal", "encryption.key_id not in state.key_ids", "False")],
+        tests={"sim": [_KEY_ROTATION]},
     ),
 )

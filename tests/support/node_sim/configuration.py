@@ -14,6 +14,8 @@ from sos.catalog.schema.model import Scheme
 
 VOTERS_MIN: Final = 3
 _DRAWS_MAX: Final = 1000
+# These choices depend on others. The values here fit every configuration.
+_DRAWN_LAST: Final = {"erasure": "off", "rotation": False}
 _HALF: Final = {False: 1, True: 1}
 
 
@@ -26,7 +28,7 @@ def _choice(help_text: str, weights: dict[Any, float]) -> Any:
 class Configuration:
     """The cluster, load and faults of one run. Values that cost much CPU have low weights."""
 
-    nodes: int = _choice("members at the start", {3: 20, 4: 4, 5: 1.5})
+    nodes: int = _choice("members at the start", {3: 20, 4: 4, 5: 1.5, 6: 1.5, 7: 0.7})
     storage_nodes: int = _choice("members that do not vote", {0: 3, 1: 2, 2: 2})
     gateways: int = _choice("gateways of each node", {1: 7, 2: 1})
     replicas: int | str = _choice("replicas of each blob", {"all": 4, 1: 1, 2: 5, 3: 3, 4: 1})
@@ -59,8 +61,10 @@ class Configuration:
     destroys: str = _choice("what faults may destroy", {"replicas": 2, "disks": 4, "nothing": 1})
     erasure: str = _choice(
         "the first erasure scheme, which the operator may change during the faults",
-        {"off": 3, "2+1": 2, "2+2": 2, "3+1": 1, "3+2": 2},
+        {"off": 3, "2+1": 2, "2+2": 2, "3+1": 1, "3+2": 2, "4+2": 15},
     )
+    lifecycle: bool = _choice("lifecycle rules, with days of one second", {False: 2, True: 1})
+    rotation: bool = _choice("an operator rotates the master key", {False: 2, True: 3})
 
     @property
     def scheme(self) -> Scheme | None:
@@ -82,6 +86,8 @@ class Configuration:
             return "there are more fragments than nodes"
         if self.scheme and self.level == "kept":
             return "erasure coding needs the newest level"
+        if self.rotation and not self.encryption:
+            return "a rotation needs encryption"
         return ""
 
 
@@ -92,7 +98,7 @@ def draw_configuration(seed: int, **pinned: Any) -> Configuration:
     """Draw the choices that are not ``pinned``. Raises: ValueError if the pinned ones conflict.
 
     Each choice has its own random stream, so a new choice does not change the others. For the
-    same reason, the erasure scheme is drawn last, from those that fit.
+    same reason, a choice that depends on others is drawn last, from the values that fit.
     """
     streams = {name: random.Random(f"{seed}/choice/{name}") for name in CHOICES}
     conflicts = []
@@ -101,19 +107,19 @@ def draw_configuration(seed: int, **pinned: Any) -> Configuration:
         for name, stream in streams.items():
             weights = CHOICES[name]["weights"]
             (drawn[name],) = stream.choices(list(weights), list(weights.values()))
-        configuration = Configuration(**drawn | {"erasure": "off"} | pinned)
+        configuration = Configuration(**drawn | _DRAWN_LAST | pinned)
         if not configuration.conflict():
-            if "erasure" in pinned:
-                return configuration
-            return _with_scheme(configuration, streams["erasure"])
+            for name in sorted(_DRAWN_LAST.keys() - pinned.keys()):
+                configuration = _with_fitting(configuration, name, streams[name])
+            return configuration
         conflicts.append(configuration.conflict())
     raise ValueError(max(conflicts, key=conflicts.count))
 
 
-def _with_scheme(plain: Configuration, stream: random.Random) -> Configuration:
-    weights = CHOICES["erasure"]["weights"]
-    fitting = [one for text in weights if not (one := replace(plain, erasure=text)).conflict()]
-    return stream.choices(fitting, [weights[one.erasure] for one in fitting])[0]
+def _with_fitting(plain: Configuration, name: str, stream: random.Random) -> Configuration:
+    weights = CHOICES[name]["weights"]
+    fitting = [one for value in weights if not (one := replace(plain, **{name: value})).conflict()]
+    return stream.choices(fitting, [weights[getattr(one, name)] for one in fitting])[0]
 
 
 def scheme_of(text: str) -> Scheme | None:

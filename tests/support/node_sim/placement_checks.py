@@ -16,6 +16,7 @@ from sos.catalog.schema.codec import decode_command, decode_entry
 from sos.catalog.schema.commands import ReportHolders
 from sos.catalog.schema.model import BlobId
 from sos.catalog.schema.replicas.placement import FULL_REPLICATION, SetReplicas
+from sos.catalog.schema.tables import MASTER_KEYS
 from sos.raft.api import EntryKind, LogEntry
 from tests.support.node_sim.checks import Watch
 
@@ -34,6 +35,7 @@ class PlacementWatch(Watch):
         self.members = ()
         self.policy = FULL_REPLICATION
         self.level = 0
+        self.master_keys = None
         self._rows = {}
         self._index = 0
         self.deleted = set()  # The blobs that were live once.
@@ -78,6 +80,7 @@ class PlacementWatch(Watch):
         rows = dict(view.scan_rows(keys.BLOB, keys.BLOB))
         for row_key in self._rows.keys() - rows.keys():
             self.deleted.add(self.blobs.pop(row_key[keys.PREFIX_BYTES :]).blob)
+        self._follow_master_keys(view.get(MASTER_KEYS, None))
         self.level, changes = view.level(), []
         for row_key, stored in rows.items():
             if self._rows.get(row_key) != stored:
@@ -106,6 +109,11 @@ class PlacementWatch(Watch):
         self._world.count("surplus_unlinked")
         if machine.node_id in record.holders:
             self.fail("P13", f"{machine.name} unlinks {name}, and is one of its holders")
+
+    def _follow_master_keys(self, state):
+        before, self.master_keys = self.master_keys, state
+        if before is not None:
+            self._world.count("rewrapping_repeated", before.is_dirty and not state.is_dirty)
 
     def _check_blob(self, body, majority, index):
         """Only count the blob, because ``_check_change`` checks its write quorum."""
@@ -154,6 +162,7 @@ class PlacementWatch(Watch):
         else:
             wanted = record.scheme.total
             self._world.count("blob_converted" if before.scheme else "blob_encoded")
+            self._world.count(f"encoded_as_{record.scheme}")
         lost = sum(bool(_reported_lost(entry, one.blob)) for one in record.fragments)
         if len(holders) + lost < wanted:
             self._violated(record, f"has {len(holders)} fragments on members, not {wanted}")

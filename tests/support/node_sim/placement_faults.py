@@ -19,15 +19,25 @@ from tests.support.node_sim.cluster import Cluster
 from tests.support.node_sim.configuration import CHOICES, VOTERS_MIN, Configuration, scheme_of
 from tests.support.node_sim.faults import Fault, Injector
 from tests.support.node_sim.forced_recovery import recover_without
+from tests.support.node_sim.key_rotation import KeyRotation
 from tests.support.node_sim.placement_checks import PlacementWatch, files_needed
 from tests.support.node_sim.status import status
 
 ALL: Final = 0  # The amount of a ``set_replicas`` fault that selects full replication.
 # The kinds that are an operator's requests, and no faults.
 OPERATOR_KINDS: Final = frozenset(
-    {"set_replicas", "set_erasure", "join_voter", "join_storage", "remove_member", "change_role"}
+    {
+        "set_replicas",
+        "set_erasure",
+        "join_voter",
+        "join_storage",
+        "remove_member",
+        "change_role",
+        "rotate_key",
+    }
 )
 _ASK_S: Final = 0.5
+_REWRAP_POLL_S: Final = 0.005
 _JOINS_MAX: Final = 2
 _ENCODED_BYTES_MIN: Final = 17_000  # The smallest blob of the workloads. 1 MiB would cost more CPU.
 _ERASURE_AFTER_S: Final = 1
@@ -95,6 +105,7 @@ class PlacedCluster(Cluster):
         """``choices`` are the fields of ``Configuration``. Only the voters exist at first."""
         chosen = self.configuration = Configuration(**choices)
         voters = chosen.nodes - chosen.storage_nodes
+        self.rotation = KeyRotation(self, seed) if chosen.rotation else None
         super().__init__(
             seed, nodes=voters, gateways=chosen.gateways, has_master_key=chosen.encryption
         )
@@ -103,6 +114,7 @@ class PlacedCluster(Cluster):
         self.replicas = None  # What the operator wants.
         self.erasure = None  # The wanted scheme. It is proposed once ``set_replicas`` was called.
         self.changing = None  # The machine that is being added, removed, promoted or demoted.
+        self.clocks_ahead_ms = {}  # The most that each machine's clock has ever been ahead.
         self._is_setting = False
 
     def configured(self, config: Config) -> Config:
@@ -117,7 +129,8 @@ class PlacedCluster(Cluster):
             test = replace(
                 test, orphan_age_s=4.0, sweep_period_s=1.0, unlink_delay_s=1.0, wiped_away_s=1.0
             )
-        return replace(config, node=node, test=test)
+        config = replace(config, node=node, test=test)
+        return self.rotation.configured(config) if self.rotation else config
 
     def joining_config(self, name, role):
         """Return the configuration of a node that joins through any other machine."""
@@ -279,6 +292,29 @@ class PlacementInjector(Injector):
         staying = [one for one in cluster.machines.values() if one is not cluster.changing]
         if scheme is None or scheme.total <= len(staying):
             cluster.erasure = scheme
+
+    def _rotate_key(self, machine, fault):
+        self._cluster.rotation.begin()
+
+    def _interrupt_rotation(self, machine, fault):
+        """Inject the kind ``other`` into the leader once it has rewrapped some of the keys."""
+        end_s = self._world.now + self._cluster.configuration.seconds - fault.at
+        rows = self._world.schedule.randrange(12)
+
+        def look():
+            state = self._cluster.watch.master_keys
+            if state.previous and state.rows_rewrapped >= rows and self._cluster.leader():
+                self._world.count("rotation_interrupted")
+                self.inject(replace(fault, kind=fault.other, target="leader"))
+            elif self._world.now + _REWRAP_POLL_S < end_s:
+                self._world.at(_REWRAP_POLL_S, look)
+
+        look()
+
+    def _wall_clock(self, machine, fault):
+        super()._wall_clock(machine, fault)
+        ahead_ms = self._cluster.clocks_ahead_ms
+        ahead_ms[machine.name] = max(ahead_ms.get(machine.name, 0), machine.clock.wall_offset_ms)
 
     def _stay_away(self, machine, fault):
         self._isolate(machine, fault)

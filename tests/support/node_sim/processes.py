@@ -137,6 +137,9 @@ class SimCore(CoreProcess):
     def access_keys(self):
         return self._admin_backend.stores().keys
 
+    async def rotate_master_key(self) -> bool:
+        return await self._admin_backend.stores().master_key.rotate()
+
     def connection_warnings(self):
         return self._admin_backend.connection_warnings()
 

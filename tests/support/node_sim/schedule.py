@@ -14,7 +14,7 @@ import traceback
 from collections import Counter
 from collections.abc import Callable, Coroutine, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
-from dataclasses import asdict, dataclass, field
+from dataclasses import asdict, dataclass, field, replace
 from functools import partial
 from typing import Any, Final, NamedTuple
 from unittest.mock import patch
@@ -23,16 +23,20 @@ from sos.base import features
 from sos.base.errors import SosError
 from sos.base.telemetry import log
 from sos.catalog.rules import multipart
+from sos.catalog.schema import lifecycle
 from sos.catalog.schema.commands import RaiseLevel, SetVersioning
 from sos.catalog.schema.feed.changes import KEEP_MAX_S, SetFeed
 from sos.catalog.schema.model import AccessKeyId, Stored, Versioning
 from sos.catalog.schema.replicas.erasure import SetBucketErasure
 from sos.catalog.schema.replicas.placement import SetAwayTime
 from sos.catalog.schema.results import Done, Transacted
+from sos.catalog.store import wrapped_keys
 from sos.cluster import ticker
 from sos.cluster.feature_gate import FeatureGate
+from sos.cluster.peer_state import REPORT_S
 from sos.service.services import Services
 from sos.workers import gc as collector
+from sos.workers import lifecycle as lifecycle_scan
 from tests.support.checkers.judging import check_history
 from tests.support.node_sim.barriers import checking_barriers, read_often
 from tests.support.node_sim.blob_disks import simulating_blob_disks
@@ -40,6 +44,7 @@ from tests.support.node_sim.cluster import ACCESS_KEY, Cluster
 from tests.support.node_sim.configuration import Configuration, draw_configuration, flag_of, text_of
 from tests.support.node_sim.faults import Fault
 from tests.support.node_sim.final_checks import check_at_rest, read_all, run_checks
+from tests.support.node_sim.key_rotation import draw_rotations
 from tests.support.node_sim.loop import SimLoop
 from tests.support.node_sim.placement_faults import (
     OPERATOR_KINDS,
@@ -53,6 +58,8 @@ from tests.support.node_sim.workloads.bank import BANK, Bank, Turn
 from tests.support.node_sim.workloads.bucket_history import PAST, BucketHistory
 from tests.support.node_sim.workloads.clients import BUCKET, Clients
 from tests.support.node_sim.workloads.cold_objects import COLD, COLD_MAX, ColdReader, put_cold
+from tests.support.node_sim.workloads.encrypted_objects import ENCRYPTED, EncryptedObjects
+from tests.support.node_sim.workloads.expiring_objects import DAY_MS, EXPIRING, ExpiringObjects
 from tests.support.node_sim.workloads.feed_consumer import FeedConsumer
 from tests.support.node_sim.workloads.multi_key_clients import MultiKeyClients
 from tests.support.node_sim.workloads.users import TEAM, Users
@@ -125,10 +132,11 @@ class Report:
     pinned: dict[str, Any]
     virtual_s: float
     digest: str
-    ops: int
+    ops: int  # The operations in the history that was checked. Refused requests are not in it.
     faults: tuple[Fault, ...]
     counts: Counter[str] = field(default_factory=Counter)
     violations: tuple[Violation, ...] = ()
+    is_scripted: bool = False  # The caller chose the faults or added reads.
 
     @property
     def choices(self) -> dict[str, str]:
@@ -137,6 +145,8 @@ class Report:
 
     @property
     def replay(self) -> str:
+        if self.is_scripted:
+            return f"the same test, because seed {self.seed} alone does not give this run"
         flags = [f"{flag_of(name)} {text_of(value)}" for name, value in self.pinned.items()]
         return " ".join([f"scripts/simulate.py --seeds {self.seed}", *flags])
 
@@ -178,12 +188,13 @@ def run_seed(
     ``reads_every_s`` adds reads at that mean interval during the faults.
     """
     chosen = draw_configuration(seed, **pinned)
+    is_scripted = faults is not None or reads_every_s is not None
     if faults is None:
         faults = _draw_schedule(seed, chosen)
     gc.disable()  # Collect the garbage of dead processes between runs, never in the middle of one.
     gc.freeze()  # That collection then skips the objects that exist already.
     try:
-        return _run(seed, chosen, pinned, faults, reads_every_s)
+        return replace(_run(seed, chosen, pinned, faults, reads_every_s), is_scripted=is_scripted)
     finally:
         with patch.object(sys, "unraisablehook", lambda _: None):
             gc.collect()
@@ -238,7 +249,11 @@ def _draw_schedule(seed: int, chosen: Configuration) -> list[Fault]:
     crashes = draw_faults(seed, chosen.nodes, chosen.seconds) if chosen.crashes else []
     if chosen.load == "light":  # The full rate would leave its few writes no time to succeed.
         crashes = crashes[::2]
-    changes = [*draw_changes(seed, chosen), *draw_schemes(seed, chosen)]
+    changes = [
+        *draw_changes(seed, chosen),
+        *draw_schemes(seed, chosen),
+        *draw_rotations(seed, chosen),
+    ]
     return sorted([*changes, *crashes], key=lambda fault: fault.at)
 
 
@@ -256,6 +271,14 @@ def _adjusting_constants(chosen: Configuration) -> Iterator[None]:
         changes += [(ticker, "_TICK_S", 0.1), (collector, "_SWEEP_PERIODS", 1)]
     if chosen.level != "newest":
         changes.append((FeatureGate, "level_to_adopt", former))
+    if chosen.lifecycle:
+        changes += [(module, "DAY_MS", DAY_MS) for module in (lifecycle, lifecycle_scan)]
+        changes += [
+            (lifecycle_scan, "_GC_PERIODS_PER_SCAN", 0.2),
+            (lifecycle_scan, "PAGE_ROWS_MAX", 3),
+        ]
+    if chosen.rotation:  # A pass then takes several entries, between which a fault can hit.
+        changes.append((wrapped_keys, "_REWRAPPED_ROWS_MAX", 2))
     with ExitStack() as stack:
         for change in changes:
             stack.enter_context(patch.object(*change))
@@ -312,6 +335,12 @@ def _start_load(cluster: PlacedCluster, *, is_calm: bool) -> tuple[Clients, list
         buckets += (TEAM,)
     if chosen.snapshots:
         buckets += (PAST,)
+    if chosen.lifecycle:
+        buckets += (EXPIRING,)
+    if chosen.rotation:
+        buckets += (ENCRYPTED,)
+        cluster.rotation.add_key()
+        world.run_for(REPORT_S)  # A rotation begins only once all members have reported the key.
     for bucket in (*buckets, COLD):
         _create_bucket(cluster, bucket)
     if chosen.replica_count or chosen.changes or chosen.scheme:
@@ -328,12 +357,19 @@ def _start_load(cluster: PlacedCluster, *, is_calm: bool) -> tuple[Clients, list
     # A rebalancing pass that outlasts the faults would hide a repair that never starts.
     if chosen.settled and not world.wait_for(cluster.is_idle, _START_S, step_s=0.25):
         cluster.watch.fail("P17", f"the new cluster does not settle: {cluster.describe_state()}")
+    workloads = [EncryptedObjects(cluster)] if chosen.rotation else []
+    if chosen.lifecycle:
+        workloads.append(ExpiringObjects(cluster))
+    for workload in workloads:
+        _make(cluster, workload.fill)
     clients = Clients(cluster, count=load.clients, pause_s=load.pause_s, slowdown=load.slowdown)
     MultiKeyClients(clients, world)
     checks = [ColdReader(cluster, clients, count=load.cold_objects, is_calm=is_calm).check]
     if chosen.transactions:
-        bank.start(clients)
-        checks.append(bank.check)
+        workloads.append(bank)
+    for workload in workloads:
+        workload.start(clients)
+        checks.append(workload.check)
     if chosen.identities:
         checks.append(Users(cluster, clients).check)
     if chosen.snapshots:
@@ -424,6 +460,8 @@ def _check_healed(cluster: PlacedCluster, clients: Clients, checks: Sequence[Tur
     cluster.heal()
     clients.is_on = False
     check_status(cluster)
+    if cluster.rotation:
+        cluster.rotation.finish()
     if not is_light:
         read_back()
     _check_run(cluster, clients)

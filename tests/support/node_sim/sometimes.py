@@ -59,6 +59,15 @@ EXPECTED: Final[tuple[str, ...]] = (
     "fragment_damaged",
     "fragment_replaced",
     "read_across_conversion",
+    "encoded_as_2+1",
+    "encoded_as_4+2",
+    "object_expired",
+    "version_expired",
+    "upload_expired",
+    "master_key_destroyed",
+    "rotation_interrupted",
+    "rewrapping_repeated",
+    "put_across_rotation",
     "status_checked",
 )
 

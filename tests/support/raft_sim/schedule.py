@@ -33,8 +33,14 @@ class Report:
     virtual_s: float
     digest: str
     roles: bool = False
+    wipes: bool = False
     counts: Counter[str] = field(default_factory=Counter)
     violations: tuple[Violation, ...] = ()
+
+    @property
+    def ops(self) -> int:
+        """The writes and read barriers that were checked, without the refused ones."""
+        return sum(self.counts[name] for name in ("write_applied", "write_unknown", "barrier_ok"))
 
     @property
     def promises(self) -> set[str]:
@@ -44,7 +50,7 @@ class Report:
     @property
     def replay(self) -> str:
         mode = " --engines" + " --catalog" * self.catalog + " --members" * self.members
-        mode += " --roles" * self.roles
+        mode += " --roles" * self.roles + " --wipes" * self.wipes
         return f"scripts/simulate.py --seeds {self.seed}:{self.seed + 1} --nodes {self.nodes}{mode}"
 
 

@@ -15,7 +15,8 @@ from sos.raft.messages import encode_members
 from sos.raft.node import RaftNode
 from tests.support.raft_sim.checks import Violation
 from tests.support.raft_sim.cluster import Bed, BedSettings, Host
-from tests.support.raft_sim.schedule import Chaos
+from tests.support.raft_sim.schedule import Chaos, Report
+from tests.support.raft_sim.world import START_S
 
 _LOOK_S = 0.5
 _AWAY_S_MIN = 2.0  # This is 10 s in production. All simulated timeouts are shorter.
@@ -122,11 +123,12 @@ class Rebuilder:
         bed.world.count("disk_lost")
 
 
-def run_wiping_seed(seed: int, *, nodes: int = 3, seconds: float = 30.0) -> Bed:
+def run_wiping_seed(seed: int, *, nodes: int | None = None, seconds: float = 30.0) -> Report:
     """Run ``seed`` with faults and wipes, and then wait until all nodes are members again.
 
-    Violations are recorded in the checker.
+    Violations are reported, and not raised.
     """
+    nodes = nodes or (5 if seed % 4 == 3 else 3)
     bed = Bed(seed, BedSettings(nodes=nodes))
     bed.is_static = False
     bed.checker.remembers = False
@@ -150,4 +152,14 @@ def run_wiping_seed(seed: int, *, nodes: int = 3, seconds: float = 30.0) -> Bed:
         assert bed.checker.violations
     finally:
         bed.remove()
-    return bed
+    return Report(
+        seed=seed,
+        nodes=nodes,
+        catalog=False,
+        members=False,
+        wipes=True,
+        virtual_s=bed.world.now - START_S,
+        digest=bed.world.digest,
+        counts=bed.world.counts,
+        violations=tuple(bed.checker.violations),
+    )

@@ -64,6 +64,10 @@ class World:
         """Add a line to the trace."""
         self._digest.update(f"{self.now:.6f} {text}\n".encode())
 
+    def wall_ms(self) -> int:
+        """Return the true time of day."""
+        return 1_760_000_000_000 + int(self.now * 1000)
+
     def count(self, name: str, more: int = 1) -> None:
         """Count an event that must occur in some runs for the tests to be meaningful."""
         self.counts[name] += more
@@ -91,7 +95,7 @@ class SimClock:
         return self._last
 
     def wall_ms(self) -> int:
-        return 1_760_000_000_000 + int(self._world.now * 1000) + self.wall_offset_ms
+        return self._world.wall_ms() + self.wall_offset_ms
 
     def set_rate(self, rate: float) -> None:
         self._offset += (self._world.now - self._origin) * self.rate

@@ -8,7 +8,7 @@ operator makes all changes, so it knows which generations each bucket and snapsh
 from __future__ import annotations
 
 import asyncio
-from contextlib import aclosing, suppress
+from contextlib import suppress
 from itertools import count
 from random import Random
 from typing import Final
@@ -25,7 +25,7 @@ from sos.catalog.schema.bucket_tasks import (
 )
 from sos.catalog.schema.history import CreateSnapshot, DeleteSnapshot, SetHistoryWindow
 from sos.catalog.schema.model import AccessKeyId
-from sos.catalog.schema.results import Rejection, TransactionRefused
+from sos.catalog.schema.results import Rejection
 from sos.catalog.schema.transaction import CopyKey, DeleteKey
 from sos.service.encryption.key_requests import SSE_S3
 from sos.service.requests import ObjectRef, PutRequest
@@ -33,7 +33,7 @@ from sos.service.transaction_requests import PutData, TransactionRequest
 from sos.service.transactions import Commit
 from tests.support.node_sim.recording import Refused
 from tests.support.node_sim.workloads.bank import repeat
-from tests.support.node_sim.workloads.clients import HEADERS, Body, body_of
+from tests.support.node_sim.workloads.clients import HEADERS, Body, accepted, body_of, get_body
 
 PAST: Final = "past"
 _KEY: Final = AccessKeyId("AKROOT")
@@ -49,12 +49,6 @@ def _sizes(generation: int) -> dict[str, int]:
     absent = _SMALL[generation % len(_SMALL)]
     small = {key: 8 + generation for key in _SMALL if key != absent}
     return small | {_LARGE: _LARGE_BYTES + generation} if generation else {}
-
-
-def _accepted(result):
-    if isinstance(result, Rejection | TransactionRefused):
-        raise Refused(str(result))
-    return result
 
 
 class BucketHistory:
@@ -104,11 +98,11 @@ class BucketHistory:
         if kind is not DeleteSnapshot:
             fields["now_ms"] = cases.objects._clock.wall_ms()
         command = kind(access_key=_KEY, bucket=PAST, **fields)
-        return _accepted(await cases.sessions.internal().propose(command))
+        return accepted(await cases.sessions.internal().propose(command))
 
     async def _change_to(self, generations, request):
         late, self._late = self._late, self._late | generations
-        _accepted(await request)
+        accepted(await request)
         self._late, self._current = late, set(generations)
 
     async def _write(self, cases):
@@ -117,7 +111,7 @@ class BucketHistory:
         staged = ObjectRef(_KEY, PAST, f"staged/{generation}")
         request = PutRequest(staged, HEADERS, encryption=self._encryption)
         body = Body(bodies.pop(_LARGE), 0.0, declares_length=True)
-        _accepted(await cases.objects.put(session, request, body))
+        accepted(await cases.objects.put(session, request, body))
         steps = (
             CopyKey(key=_LARGE, source=staged.key, is_move=True),
             *(PutData(key=key, data=data, headers=HEADERS) for key, data in bodies.items()),
@@ -188,7 +182,7 @@ class BucketHistory:
         )
         if page is Rejection.NO_SUCH_BUCKET:
             return None
-        sizes = {one.key: one.size_bytes for one in _accepted(page).objects}
+        sizes = {one.key: one.size_bytes for one in accepted(page).objects}
         generation = sizes.get(_LARGE, _LARGE_BYTES) - _LARGE_BYTES
         if sizes != _sizes(generation):
             self._fail(f"{_promise(bucket)}: {bucket} shows a mixture of states: {sizes}")
@@ -205,7 +199,7 @@ class BucketHistory:
             return
         key = self._draw.choice([_LARGE, *_sizes(generation)]) if may_fail else _LARGE
         with suppress(*([Corruption] if may_fail else [])):  # A fault can hide every replica.
-            is_intact = await _get(cases, bucket, key) == body_of(
+            is_intact = await get_body(cases, bucket, key) == body_of(
                 generation, _sizes(generation)[key]
             )
             if not is_intact and (bucket == PAST or bucket in self._saved):
@@ -219,13 +213,3 @@ class BucketHistory:
 
 def _promise(bucket):
     return "P29" if bucket.startswith(f"{PAST}--") else "P30"
-
-
-async def _get(cases, bucket, key):
-    session = cases.sessions.internal()
-    found = await cases.reader.find(session, ObjectRef(_KEY, bucket, key), with_body=True)
-    if isinstance(found, Rejection):
-        return None
-    found = cases.reader.unlock(found, None)
-    async with aclosing(cases.reader.read(session, found, 0, found.record.size_bytes)) as chunks:
-        return b"".join([bytes(chunk) async for chunk in chunks])

@@ -22,7 +22,7 @@ from sos.catalog.schema.model import (
     StoredHeaders,
     WriteCondition,
 )
-from sos.catalog.schema.results import Rejection, Result, UploadCreated
+from sos.catalog.schema.results import Rejection, Result, TransactionRefused, UploadCreated
 from sos.service.encryption.key_requests import SSE_S3, ServerKey
 from sos.service.requests import (
     CompleteRequest,
@@ -470,6 +470,25 @@ class Clients:
                 )
             return replace(op, answer=record.etag, position=position)
         raise Refused("replaced over and over")
+
+
+def accepted(result: Any) -> Any:
+    """Return the result of a request that succeeded. Raises: Refused."""
+    if isinstance(result, Rejection | TransactionRefused):
+        raise Refused(str(result))
+    return result
+
+
+async def get_body(cases: Services, bucket: str, key: str) -> bytes | None:
+    """Read a whole object. Return None if the lookup is rejected."""
+    target = ObjectRef(AccessKeyId("AKROOT"), bucket, key)
+    session = cases.sessions.internal()
+    found = await cases.reader.find(session, target, with_body=True)
+    if isinstance(found, Rejection):
+        return None
+    found = cases.reader.unlock(found, None)
+    async with aclosing(cases.reader.read(session, found, 0, found.record.size_bytes)) as chunks:
+        return b"".join([bytes(chunk) async for chunk in chunks])
 
 
 def written(op: Op, result: Result) -> Op:
