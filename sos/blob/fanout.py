@@ -16,6 +16,7 @@ from sos.base.clock import Clock
 from sos.base.errors import DiskFull, FatalStop, NoMajority, StorageFull, Unavailable
 from sos.base.failpoints import hit
 from sos.base.limits import BLOB_DURABLE_S_MAX
+from sos.base.slowdown import stretched
 from sos.base.values import value
 from sos.blob.replica_stream import Piece, ReplicaStream
 from sos.blob.rpc.errors import PeerFull
@@ -92,14 +93,14 @@ class FanOut:
                 return
             if len(alive) - len(behind) >= self._quorum:
                 await self._hold_for(behind)
-            elif not await self._wait(_STALL_S):
+            elif not await self._wait(stretched(_STALL_S)):
                 raise self._unavailable()
 
     async def _hold_for(self, behind: list[ReplicaStream]) -> None:
         """Wait for lagging members beyond the quorum while the grace time lasts, then drop them."""
         before = self._clock.monotonic()
         budget_s = (
-            _LAG_GRACE_S + _LAG_GRACE_SHARE * (before - self._started) - self._held_s
+            stretched(_LAG_GRACE_S) + _LAG_GRACE_SHARE * (before - self._started) - self._held_s
         )
         if budget_s > 0:
             await self._wait(budget_s)

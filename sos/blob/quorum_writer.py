@@ -24,6 +24,7 @@ from sos.base.limits import (
     PEER_BODY_IDLE_S_MAX,
     SMALL_BLOB_BYTES_MAX,
 )
+from sos.base.slowdown import stretched
 from sos.blob.fanout import FanOut, WrittenBlob
 from sos.blob.replica_deleter import ReplicaDeleter
 from sos.blob.replica_stream import Piece, ReplicaStream, SmallTarget
@@ -130,8 +131,8 @@ class BlobWriter:
             took = self._clock.monotonic() - started
             # A healthy member may be a whole group commit behind. Reporting its replica later
             # would cost a probe and a log entry.
-            wanted_s = max(STRAGGLER_WAIT_S_MIN, min(took, SLOW_S), took / 2)
-            straggler_wait_s = min(STRAGGLER_WAIT_S_MAX, wanted_s)
+            wanted_s = max(STRAGGLER_WAIT_S_MIN, min(took, stretched(SLOW_S)), took / 2)
+            straggler_wait_s = min(stretched(STRAGGLER_WAIT_S_MAX), wanted_s)
             quorum_at = self._clock.monotonic()
             await upload.wait_for_rest(straggler_wait_s, self.is_slow)
         except BaseException:
