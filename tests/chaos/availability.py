@@ -1,7 +1,8 @@
-"""Measures write outages with one client per node that has a short timeout and retries.
+"""Measures write outages with small writes through each node.
 
 The mixed load cannot measure outages, because its clients wait for the full deadline of a stalled
-node.
+node. The probe sends its next write after half a second, so that it sees the end of an outage at
+once. It also keeps one overdue write open for each node, so that slow writes are not an outage.
 """
 
 from __future__ import annotations
@@ -9,6 +10,7 @@ from __future__ import annotations
 import asyncio
 from bisect import bisect_left, bisect_right
 from collections.abc import Sequence
+from contextlib import closing
 from itertools import pairwise
 from time import monotonic
 from typing import Final
@@ -16,8 +18,8 @@ from typing import Final
 from tests.support.cluster.nodes import TestNode
 from tests.support.s3.load_client import Connection, ConnectionLost, Credentials
 
-_DEADLINE_S: Final = 0.5
-_BUSY_DEADLINE_S: Final = 4.0
+_OVERDUE_S: Final = 0.5
+_TIMEOUT_S: Final = 15.0
 _PAUSE_S: Final = 0.02
 
 
@@ -33,8 +35,7 @@ class WriteProbe:
         pause_s: float = 0.0,
     ) -> None:
         self._pause_s = max(pause_s, _PAUSE_S)
-        # A probe that pauses is meant for a busy machine, on which a write can take seconds.
-        self._deadline_s = _BUSY_DEADLINE_S if pause_s else _DEADLINE_S
+        self.durations_s: list[float] = []  # of the acknowledged writes
         self._nodes = nodes
         self._credentials = credentials
         self._bucket = bucket
@@ -50,22 +51,36 @@ class WriteProbe:
         await asyncio.gather(*self._tasks, return_exceptions=True)
 
     async def _write_loop(self, node: TestNode) -> None:
-        connection = Connection(node.host, node.s3_port, self._credentials)
-        path = f"/{self._bucket}/probe-{node.name}"
-        try:
+        overdue: asyncio.Task[None] | None = None
+        async with asyncio.TaskGroup() as group:
             while True:
+                is_overdue = asyncio.Event()
+                writer = group.create_task(self._write_until_overdue(node, is_overdue))
+                await is_overdue.wait()
+                if overdue is None or overdue.done():
+                    overdue = writer
+                else:
+                    writer.cancel()
+                await asyncio.sleep(self._pause_s)
+
+    async def _write_until_overdue(self, node: TestNode, is_overdue: asyncio.Event) -> None:
+        """Write on one connection. Report the first overdue write, finish it, and return."""
+        path, loop = f"/{self._bucket}/probe-{node.name}", asyncio.get_running_loop()
+        with closing(Connection(node.host, node.s3_port, self._credentials)) as connection:
+            while True:
+                began, timer = monotonic(), loop.call_later(_OVERDUE_S, is_overdue.set)
                 try:
-                    answer = await connection.request(
-                        "PUT", path, body=b"x", timeout_s=self._deadline_s
-                    )
+                    answer = await connection.request("PUT", path, body=b"x", timeout_s=_TIMEOUT_S)
                 except (ConnectionLost, TimeoutError):
                     connection.close()
                 else:
                     if answer.status == 200:
                         self._acks.append(monotonic())
+                        self.durations_s.append(monotonic() - began)
+                timer.cancel()
+                if is_overdue.is_set():
+                    return
                 await asyncio.sleep(self._pause_s)
-        finally:
-            connection.close()
 
     async def recovery_s(self, since: float, *, timeout_s: float) -> float:
         """Return the seconds from ``since`` to the next acknowledged write.

@@ -95,10 +95,7 @@ def test_three_replicas_on_five_nodes_survive_changes(tmp_path: Path) -> None:
 
     _, output, figures = _run(tmp_path, *flags, "--faults", "set-replicas", "wipe", "remove")
 
-    # The write probe counts only responses within 0.5 s. With five nodes on a busy machine, its
-    # gaps measure the machine's speed.
-    found = [text for text in figures["found"] if not text.startswith("alive: no write for")]
-    assert found == [], output[-4000:]
+    assert figures["found"] == [], output[-4000:]
     assert figures["kinds"] == 3
     assert all(figures["reductions"].values())
 
@@ -111,8 +108,7 @@ def test_encoded_objects_survive_faults(tmp_path: Path) -> None:
 
     _, output, figures = _run(tmp_path, *flags, "--faults", "set-erasure", "rebuild", "wipe", "rot")
 
-    found = [text for text in figures["found"] if not text.startswith("alive: no write for")]
-    assert found == [], output[-4000:]
+    assert figures["found"] == [], output[-4000:]
     assert figures["kinds"] == 4
     assert figures["large_objects"]["read"]
 

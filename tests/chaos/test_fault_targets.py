@@ -4,7 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import socket
+from contextlib import closing, suppress
+from itertools import chain, repeat
 from time import monotonic
+from types import SimpleNamespace
+
+import pytest
 
 from tests.chaos.availability import WriteProbe
 from tests.chaos.processes import was_dropped
@@ -33,3 +38,27 @@ def test_recovery_time_ends_at_the_first_write_after_the_fault() -> None:
 
     assert asyncio.run(probe.recovery_s(3.0, timeout_s=0.0)) == 2.0
     assert asyncio.run(probe.recovery_s(monotonic() - 3.0, timeout_s=1.0)) >= 3.0
+
+
+@pytest.mark.parametrize(
+    "delays_s", [repeat(1.0), chain([3600.0] * 3, repeat(0.0))], ids=["slow", "stalled"]
+)
+def test_probe_counts_slow_writes_and_does_not_wait_for_stalled_ones(delays_s) -> None:
+    async def respond(reader, writer):
+        with closing(writer), suppress(asyncio.IncompleteReadError, asyncio.CancelledError):
+            await reader.readuntil(b"\r\n\r\nx")
+            await asyncio.sleep(next(delays_s))
+            writer.write(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n")
+
+    async def first_write_s():
+        async with await asyncio.start_server(respond, "127.0.0.1", 0) as server:
+            host, port = server.sockets[0].getsockname()
+            node = SimpleNamespace(name="n1", host=host, s3_port=port)
+            probe = WriteProbe([node], Credentials(access_key="a", secret_key="s"), bucket="b")
+            probe.start()
+            try:
+                return await probe.recovery_s(monotonic(), timeout_s=10.0)
+            finally:
+                await probe.stop()
+
+    assert 1.0 <= asyncio.run(first_write_s()) < 10.0
