@@ -10,6 +10,7 @@ import json
 import os
 import sys
 import tempfile
+from contextlib import nullcontext
 from pathlib import Path
 from typing import Final
 
@@ -20,6 +21,7 @@ from tests.chaos.nemeses import NEMESES
 from tests.chaos.soak import Soak
 from tests.chaos.verdict import contradictions
 from tests.support.faults.capabilities import CAPABILITIES, JAIL, missing, table
+from tests.support.faults.cpu_quota import CpuQuota, cpu_quota
 
 _JAILED: Final = "CHAOS_RUN_IS_JAILED"
 
@@ -45,6 +47,9 @@ def _parser() -> argparse.ArgumentParser:
     )
     parser.add_argument(
         "--light", action="store_true", help="pause between requests, for a machine with little CPU"
+    )
+    parser.add_argument(
+        "--cpu", type=float, metavar="CORES", help="limit all nodes together to this many cores"
     )
     parser.add_argument(
         "--faults", nargs="+", metavar="FAULT", help="kinds of faults (default: all)"
@@ -97,6 +102,11 @@ def main() -> int:
         parser.error(
             "--zones, --disks, --light and --erasure do not apply to --births, --soak or --control"
         )
+    if arguments.cpu is not None:
+        if arguments.cpu < 0.01 or arguments.births or arguments.soak:
+            parser.error("--cpu must be at least 0.01, and does not apply to --births or --soak")
+        if why := missing("cpu"):
+            parser.error(f"cannot limit the CPU on this machine: {why}")
     if _JAILED not in os.environ and missing("jail") is None:
         os.environ[_JAILED] = "1"
         os.execvp(JAIL[0], [*JAIL, sys.executable, "-m", "tests.chaos", *sys.argv[1:]])
@@ -105,8 +115,13 @@ def main() -> int:
         directory.mkdir(parents=True, exist_ok=True)
         if arguments.births:
             return _run_formations(directory.resolve(), arguments.births, arguments.seed)
-        run = _run(directory.resolve(), arguments, kinds)
-        report = run.run()
+        with cpu_quota(arguments.cpu) if arguments.cpu else nullcontext() as quota:
+            run = _run(directory.resolve(), arguments, kinds, quota)
+            report = run.run()
+            if quota:
+                _say(f"the nodes were throttled in {quota.throttled_share():.0%} of the periods")
+                if not quota.throttled_share():
+                    report.problems.append("fault: --cpu never took effect")
     if isinstance(run, Soak):
         _say("\n".join(map(str, run.drifts)))
     _print_report(report)
@@ -131,7 +146,9 @@ def _run_formations(directory: Path, count: int, seed: int) -> int:
     return 1 if problems else 0
 
 
-def _run(directory: Path, arguments: argparse.Namespace, kinds: list[str]) -> ChaosRun:
+def _run(
+    directory: Path, arguments: argparse.Namespace, kinds: list[str], quota: CpuQuota | None
+) -> ChaosRun:
     seconds = arguments.minutes * 60
     if arguments.soak:
         return Soak(
@@ -144,6 +161,7 @@ def _run(directory: Path, arguments: argparse.Namespace, kinds: list[str]) -> Ch
         swaps=arguments.swaps, every_s=arguments.every, brief=arguments.brief or arguments.control,
         encrypts=arguments.encrypt, replicas=arguments.replicas, zones=arguments.zones,
         disks=arguments.disks, is_light=arguments.light, erasure=SCHEMES.get(arguments.erasure),
+        quota=quota,
     )  # fmt: skip
 
 

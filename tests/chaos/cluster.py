@@ -32,6 +32,7 @@ from tests.support.cluster.nodes import (
     TestNode,
 )
 from tests.support.faults.capabilities import CAPABILITIES, missing
+from tests.support.faults.cpu_quota import CpuQuota
 from tests.support.faults.plan import Fault, Streams
 from tests.support.faults.proxy import Proxies
 from tests.support.faults.volumes import Volume
@@ -130,6 +131,7 @@ class ChaosCluster:
         zones: int = 0,
         disks: int = 0,
         erasure: Scheme | None = None,
+        quota: CpuQuota | None = None,
     ) -> None:
         self.erasure = erasure
         self.replicas = replicas  # None means that every member stores every blob.
@@ -148,6 +150,7 @@ class ChaosCluster:
         self.has_blob_disks = disks > 0
         self.zones = dict.fromkeys(self.names, "")
         for number, node in enumerate(self.nodes):
+            node.prefix = quota.prefix if quota else ()
             if zones:
                 self.zones[node.name] = f"zone-{number % zones}"
                 node.flags += ["--zone", self.zones[node.name]]
@@ -177,7 +180,7 @@ class ChaosCluster:
             self.links = Wires(self.names)
             for node in self.nodes:
                 place = self.links.place(node.name)
-                node.host, node.prefix = place.host, place.prefix
+                node.host, node.prefix = place.host, (*node.prefix, *place.prefix)
         else:
             self.links = Proxies()
         if self._has("power"):

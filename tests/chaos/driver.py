@@ -32,6 +32,7 @@ from tests.support.checkers.history import Kind, Op, groups, write_history
 from tests.support.cluster.nodes import TestNode
 from tests.support.cluster.objects import metric
 from tests.support.faults.capabilities import missing
+from tests.support.faults.cpu_quota import CpuQuota
 from tests.support.faults.plan import Fault, pairs, singles
 from tests.support.progress import Progress
 from tests.support.s3.load_client import Connection, ConnectionLost
@@ -69,6 +70,7 @@ class ChaosReport:
     large_objects: Counter[str] = field(default_factory=Counter)  # requests, with erasure coding
     gaps_s: dict[str, list[float]] = field(default_factory=dict)
     recoveries_s: dict[str, list[float]] = field(default_factory=dict)
+    writes_s: list[float] = field(default_factory=list)  # durations of the probe's writes
     phases_s: dict[str, float] = field(default_factory=dict)
     problems: list[str] = field(default_factory=list)
 
@@ -120,6 +122,7 @@ class ChaosReport:
         if self.large_objects:
             found.append(f"objects for erasure coding: {dict(self.large_objects)}")
         for what, measured in (
+            ("write latency", {"probe": self.writes_s} if self.writes_s else {}),
             ("write gap", self.gaps_s),
             ("writes resumed after", self.recoveries_s),
         ):
@@ -180,6 +183,7 @@ class ChaosRun:
         disks: int = 0,
         is_light: bool = False,
         erasure: Scheme | None = None,
+        quota: CpuQuota | None = None,
     ) -> None:
         self._is_light = is_light
         self._directory = directory
@@ -195,7 +199,7 @@ class ChaosRun:
         self._seed = seed
         self._bed = ChaosCluster(
             directory, count=nodes, seed=seed, syncs_ignored=syncs_ignored, encrypts=encrypts,
-            replicas=replicas, zones=zones, disks=disks, erasure=erasure,
+            replicas=replicas, zones=zones, disks=disks, erasure=erasure, quota=quota,
         )  # fmt: skip
         self._report = ChaosReport(
             seed=seed, nodes=nodes, seconds=seconds, problems=self._bed.problems
@@ -293,6 +297,7 @@ class ChaosRun:
                     if not watch.cancel():
                         self._report.problems.append(f"load: a check failed: {watch.exception()!r}")
                 await probe.stop()
+            self._report.writes_s = probe.durations_s
             await load.stop()
             await multi_key.stop()
             self._report.walks = multi_key.walks

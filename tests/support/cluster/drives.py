@@ -36,8 +36,8 @@ class Machine:
         }
 
     @contextmanager
-    def running(self, *words, exit_code=0):
-        command = [sys.executable, "-m", "sos", *(words or ("serve", *self.drives))]
+    def running(self, *words, exit_code=0, prefix=()):
+        command = [*prefix, sys.executable, "-m", "sos", *(words or ("serve", *self.drives))]
         with (
             self.log.open("w") as log,
             subprocess.Popen(command, env=self.variables, stderr=log) as self.process,

@@ -28,6 +28,7 @@ from typing import Final
 
 import pytest
 
+from tests.support.faults.cpu_quota import cpu_quota
 from tests.support.faults.links import between
 from tests.support.faults.tmpfs import small_disk
 from tests.support.faults.volumes import Volume
@@ -132,6 +133,15 @@ def _try_clock() -> None:
     _succeeds("unshare", "--time", "--monotonic", "1000", "true")
 
 
+def _try_cpu() -> None:
+    """Check that a quota throttles a process that computes for several times as long."""
+    program = "import time\nwhile time.process_time() < 0.05: pass"
+    with cpu_quota(0.05) as quota:
+        _succeeds(*quota.prefix, sys.executable, "-S", "-c", program)
+        if not quota.throttled_share():
+            raise OSError("the quota did not throttle a busy process")
+
+
 def _succeeds(*command: str) -> None:
     """Run ``command`` and raise OSError if it is missing or fails."""
     if shutil.which(command[0]) is None:
@@ -164,6 +174,7 @@ CAPABILITIES: Final = {
     "power": Capability(what="ext4 that loses power", probe=_try_power_cut),
     "strace": Capability(what="system calls that fail or stall", probe=_try_strace),
     "clock": Capability(what="a shifted monotonic clock", probe=_try_clock),
+    "cpu": Capability(what="a control group with a CPU quota", probe=_try_cpu),
 }  # fmt: skip
 _probed: dict[str, str | None] = {}
 
