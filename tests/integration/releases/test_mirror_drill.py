@@ -88,7 +88,7 @@ def assert_add_needs_an_upgrade(sites, source_node, target_node):
 
 
 def upgrade(sites):
-    """A member with the last release, at either site, prevents a mirror."""
+    """A member with 0.5.0, at either site, prevents a mirror."""
     source, target = sites.source, sites.target
     for node in target.nodes[:2]:
         assert_add_needs_an_upgrade(sites, source.nodes[1], node)

@@ -10,6 +10,7 @@ import pytest
 
 from tests.support.cluster.nodes import REPOSITORY
 
+RELEASE_0_1_0 = "95a7a42d"
 RELEASE_0_2_0 = "2832716"
 RELEASE_0_3_0 = "be410d41"
 RELEASE_0_4_0 = "a7baeace"
