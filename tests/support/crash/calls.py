@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from contextlib import aclosing
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any, Final
 
@@ -25,6 +25,7 @@ from sos.catalog.schema.model import (
 )
 from sos.catalog.schema.replicas.erasure import SetErasure, SetErasureAge
 from sos.catalog.schema.results import Rejection
+from sos.config.model import Config
 from sos.service.requests import ObjectRef, PutRequest
 from sos.service.services import Services
 from tests.support.crash.uploads import upload
@@ -56,8 +57,19 @@ class Path:
     cluster_type: type[Cluster] = Cluster
 
 
+class _ClusterWithoutTls(Cluster):
+    """For long paths whose disk calls are the same with TLS, which takes 40% of a run."""
+
+    def configured(self, config: Config) -> Config:
+        return replace(config, node=replace(config.node, tls="off"))
+
+
 class _FragmentCluster(Cluster):
     watch_type = PlacementWatch  # Checks that each fragment is durable when it is committed.
+
+
+class _FragmentClusterWithoutTls(_FragmentCluster, _ClusterWithoutTls):
+    pass
 
 
 class Run:
@@ -276,7 +288,7 @@ def _lose_fragment(run: Run) -> None:
     machine.member.replication.inventory_generation.advance()
 
 
-_erasure_path = partial(Path, nodes=3, node="n1", cluster_type=_FragmentCluster)
+_erasure_path = partial(Path, nodes=3, node="n1", cluster_type=_FragmentClusterWithoutTls)
 
 PATHS: Final = {
     "first_start": Path(nodes=1, node="n1", act=lambda run: None, is_first_start=True),
@@ -287,11 +299,11 @@ PATHS: Final = {
     "delete": Path(nodes=3, node="n1", act=_overwrite),
     "vote": Path(nodes=3, node="n1", act=_transfer_leadership),
     "return": Path(nodes=3, node="n2", act=lambda run: None, prepare=_miss_a_blob),
-    "multipart": Path(nodes=3, node="n1", act=_multipart),
+    "multipart": Path(nodes=3, node="n1", act=_multipart, cluster_type=_ClusterWithoutTls),
     "segments": Path(nodes=3, node="n2", act=_segments),
     "install": Path(nodes=3, node="n3", act=lambda run: None, prepare=_fall_behind),
     "member": Path(nodes=3, node="n3", act=lambda run: None, prepare=_lose_disk),
-    "encode": _erasure_path(act=_encode, prepare=_put_large),
+    "encode": _erasure_path(act=_encode, prepare=_put_large, cluster_type=_FragmentCluster),
     "rebuild": _erasure_path(act=_encode, prepare=_lose_fragment),
     "decode": _erasure_path(act=partial(_convert, scheme=None), prepare=_put_encoded),
 }
