@@ -155,8 +155,8 @@ class _RunningJob:
             os.killpg(self._process.pid, signal.SIGKILL)
         self._process.wait()
 
-    def show(self, outcome: Outcome) -> None:
-        times = f"{time.monotonic() - self._started:.0f} s, CPU {outcome.cpu_s:.0f} s"
+    def show(self, remark: str) -> None:
+        times = f"{time.monotonic() - self._started:.0f} s, {remark}"
         say(f"--- {self.job.part.name}: {self.job.part.purpose} ({times})")
         sys.stdout.buffer.write(self._output.read_bytes())
         sys.stdout.flush()
@@ -206,7 +206,7 @@ def run(jobs: list[Job], saved: SavedRun) -> list[Outcome]:
                 if outcome := each.poll():
                     running.remove(each)
                     outcomes.append(outcome)
-                    each.show(outcome)
+                    each.show(f"CPU {outcome.cpu_s:.0f} s")
                     if outcome.has_passed:  # the report of a failure refers to its files
                         remover.submit(each.remove_files)
             if time.monotonic() - reported > _PROGRESS_INTERVAL_S:
@@ -220,6 +220,9 @@ def run(jobs: list[Job], saved: SavedRun) -> list[Outcome]:
             each.interrupt()
         for each in running:
             each.stop()
-            remover.submit(each.remove_files)
+            if any(result.outcome == "failed" for result in each.results()):
+                each.show("stopped")
+            else:
+                remover.submit(each.remove_files)
         remover.shutdown(wait=False)  # print the summary first; the interpreter waits at exit
     return outcomes
