@@ -30,7 +30,15 @@ def declared_metrics() -> list[Metric]:
     """Find every call or tuple in ``sos`` that starts with a metric name and a help text."""
     sources = (path.read_text(encoding="utf-8") for path in (ROOT / "sos").rglob("*.py"))
     nodes = (node for text in sources if '"sos_' in text for node in ast.walk(ast.parse(text)))
-    return sorted(metric for node in nodes if (metric := _metric(node)))
+    metrics = [metric for node in nodes if (metric := _metric(node))]
+    disks = [metric for metric in metrics if metric.name.startswith("sos_blob_disk_")]
+    return sorted([*metrics, *map(_by_member, disks)])
+
+
+def _by_member(disk: Metric) -> Metric:
+    """The gauge that ``sos.cluster.reporting.capacity_metrics`` derives from a disk's gauge."""
+    name = disk.name.replace("sos_", "sos_member_")
+    return Metric(name, disk.kind, ("member", *disk.labels), f"{disk.help}, by member")
 
 
 def _metric(node: ast.AST) -> Metric | None:
@@ -40,8 +48,8 @@ def _metric(node: ast.AST) -> Metric | None:
             kind = function if function in ("counter", "histogram") else "gauge"
             labels = tuple(_strings(rest))
         case ast.Tuple(elts=[ast.Constant(str(name)), ast.Constant(str(text)), _]):
-            # A row of the per-bucket or the per-member table in sos.cluster.health.
-            kind, labels = "gauge", ("bucket" if name.startswith("sos_bucket_") else "member",)
+            # A row in a table of gauges for each member, or for each bucket or mirror.
+            kind, labels = "gauge", ("member" if name.startswith("sos_member_") else "bucket",)
         case _:
             return None
     if not _METRIC_NAME.fullmatch(name):
