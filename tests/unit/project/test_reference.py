@@ -10,7 +10,7 @@ import pytest
 
 from sos.base.features import LEVEL
 from sos.catalog.schema.commands import COMMAND_REGISTRY
-from tests.support.release.interface import pinned
+from tests.support.release.interface.facts import pinned
 
 REPOSITORY = Path(__file__).parents[3]
 

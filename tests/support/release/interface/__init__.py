@@ -1,0 +1,1 @@
+"""Observes the interface of SOS as one fact per line. ``pinned/`` holds the released facts."""

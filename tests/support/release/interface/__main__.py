@@ -1,0 +1,59 @@
+"""Pins the interface of a release: ``python -m tests.support.release.interface COMMIT``.
+
+The command runs today's scenarios on the package of COMMIT. It never drops a fact, so earlier
+releases stay pinned. It writes nothing if the release has a route, a command or a setting that no
+scenario uses, or if two runs of a scenario differ.
+"""
+
+import subprocess
+import sys
+import tempfile
+from contextlib import closing
+from pathlib import Path
+
+import sos
+from tests.support.cluster.fork_server import FORK_SERVERS
+from tests.support.cluster.nodes import REPOSITORY
+from tests.support.cluster.releases import checkout
+from tests.support.release.interface.coverage import unobserved
+from tests.support.release.interface.facts import pin, pinned, with_implied
+from tests.support.release.interface.observer import command_server
+from tests.support.release.interface.parts import SCENARIOS, WITHOUT_NODES, observe_scenario
+
+
+def record_commit(commit):
+    """Run ``record`` in a tree that has the package of ``commit`` beside today's tests."""
+    with tempfile.TemporaryDirectory() as directory:
+        tree = checkout(commit, Path(directory))
+        (tree / "tests").symlink_to(REPOSITORY / "tests")
+        program = f"from {__spec__.name} import record; record()"
+        return subprocess.run([sys.executable, "-c", program], cwd=tree, check=False).returncode
+
+
+def record():
+    assert Path(sos.__file__).parents[1] == REPOSITORY == Path.cwd(), "not the released package"
+    parts = {name: set(observe()) for name, observe in WITHOUT_NODES.items()}
+    problems = []
+    with closing(FORK_SERVERS), FORK_SERVERS.used(), closing(command_server()) as commands:
+        for name in SCENARIOS:
+            first, second = _observe(name, commands), _observe(name, commands)
+            unstable = (first - with_implied(second)) | (second - with_implied(first))
+            problems += [f"depends on timing in {name}: {fact}" for fact in sorted(unstable)]
+            parts[name] = first
+    problems += [f"not observed: {gap}" for gap in unobserved(set().union(*parts.values()))]
+    if problems:
+        sys.exit("\n".join([*problems, "Nothing was written. Extend or correct the scenarios."]))
+    before = pinned()
+    for name, facts in parts.items():
+        pin(name, facts)
+    sys.stdout.write(f"Pinned {len(pinned() - before)} new facts of SOS {sos.__version__}.\n")
+
+
+def _observe(name, commands):
+    with tempfile.TemporaryDirectory() as directory:
+        return observe_scenario(name, commands, Path(directory))
+
+
+if __name__ == "__main__":
+    has_commit = len(sys.argv) == 2 and not sys.argv[1].startswith("-")
+    sys.exit(record_commit(sys.argv[1]) if has_commit else __doc__)

@@ -1,0 +1,87 @@
+"""The facts that describe a JSON document, and the files that pin facts."""
+
+import re
+from pathlib import Path
+
+_PINNED = Path(__file__).with_name("pinned")
+_HEADER = """\
+# The released interface of SOS, one fact per line. Never remove a line.
+# Written by `python -m tests.support.release.interface COMMIT`.
+# A JSON path without a type must be present, but its value was null or depends on timing.
+"""
+JSON_TYPES = {
+    dict: "object",
+    list: "array",
+    str: "string",
+    bool: "boolean",
+    int: "integer",
+    float: "number",
+}
+# The patterns below are searched in "SOURCE PATH".
+# The keys of these objects are data, such as the ids of backups.
+_MAPS = (
+    r"^GET /damaged \$",
+    r"^POST /trace \$\.members",
+    r"^sos backup verify .*\.damaged_backups",
+    r"^sos import .*\.(buckets|identities)",
+    r"/list-canned-policies \$",
+)
+# These fields have a value or content only while work is in progress. No scenario can wait for
+# that, so only their presence is recorded. declarations.py pins most of their types.
+_TRANSIENT = (
+    r"(status|member list) .*\.(eta_s|catalog_copy|resync|progress)",
+    r"scrub.*\.(eta_s|bytes_s)",
+    r"^(POST /mirrors|sos mirror add) .*\.(reached_ms|lag_s)",
+    r"disk.*\.drain",
+)
+# These are absent unless work is in progress or a node is slow.
+_INCIDENTAL = (
+    r"\.(untried|tasks|waiting_for|busy)\[\]",
+    r"^sos prove \$\.reasons\..*",
+)
+
+
+def _matches(patterns, source, path):
+    return re.search(f"(?:{'|'.join(patterns)})$", f"{source} {path}") is not None
+
+
+def shape(source, value, path="$"):
+    """Yield the path and the type of everything in the JSON ``value``."""
+    if _matches(_INCIDENTAL, source, path):
+        return
+    if value is None or _matches(_TRANSIENT, source, path):
+        yield f"json {source} {path}"
+        return
+    yield f"json {source} {path}: {JSON_TYPES[type(value)]}"
+    if isinstance(value, dict):
+        is_map = _matches(_MAPS, source, path)
+        for key, item in value.items():
+            yield from shape(source, item, f"{path}.{'*' if is_map else key}")
+    elif isinstance(value, list):
+        for item in value:
+            yield from shape(source, item, f"{path}[]")
+
+
+def with_implied(facts):
+    """Add the weaker facts: a key with a type is present, and an integer is a number.
+
+    A command also still works without an optional last argument, and with a repeatable one once.
+    """
+    commands = {fact.removesuffix("...") for fact in facts if fact.startswith("command ")}
+    commands |= {re.sub(r" \[[A-Z_]+\]$", "", fact) for fact in commands}
+    typed = [fact.rpartition(": ") for fact in facts if fact.startswith("json ")]
+    numbers = {f"{path}: number" for path, _, kind in typed if kind == "integer"}
+    return facts | commands | numbers | {path for path, _, _ in typed if path}
+
+
+def pinned(part="*"):
+    """Return the released facts of one part, by default of all."""
+    lines = (line for file in _PINNED.glob(f"{part}.txt") for line in file.read_text().splitlines())
+    return {line for line in lines if line and line[0] != "#"}
+
+
+def pin(part, facts):
+    """Add to the file of ``part`` those facts that no file implies yet."""
+    facts = pinned(part) | (facts - with_implied(pinned()))
+    facts -= {fact.rpartition(": ")[0] for fact in facts if fact.startswith("json ")}
+    (_PINNED / f"{part}.txt").write_text(_HEADER + "".join(f"{fact}\n" for fact in sorted(facts)))
