@@ -1,7 +1,6 @@
 """Connection floods against a real node: the latency of other clients and the node's memory.
 
-Run ``CROWD=10000 pytest tests/hostile/test_flood.py`` before a release. That long run includes
-every kind of slow client and waits for its timeout.
+``CROWD=10000 pytest tests/hostile/test_flood.py`` uses more connections and larger uploads.
 """
 
 from __future__ import annotations
@@ -9,14 +8,13 @@ from __future__ import annotations
 import asyncio
 import json
 import os
-import statistics
 import subprocess
 import sys
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
 import pytest
 
@@ -25,43 +23,48 @@ from tests.chaos.final_checks import usage
 from tests.support.cluster.nodes import REPOSITORY, Cluster, TestNode
 from tests.support.cluster.objects import request, until
 from tests.support.s3.flood import BUCKET, CREDENTIALS, LARGE
+from tests.support.s3.latency import TailLatency
 from tests.support.s3.load_client import Connection
 
 COUNT: Final = int(os.environ.get("CROWD", "2000"))
 IS_LONG: Final = "CROWD" in os.environ
-# Slow bodies and slow readers take three times as long to time out as an unfinished request head,
-# so only the long run includes them.
-KINDS: Final = (
-    ("idle", "slow-head", "slow-body", "slow-reader") if IS_LONG else ("idle", "slow-head")
-)
 SLACK_S: Final = 10.0  # Other tests share the machine.
 GROWN_BYTES_MAX: Final = 150 * MIB
 UPLOADS_BYTES_MAX: Final = 200 * MIB
-# This bound only shows that other clients are served. The test prints the actual latencies.
-QUICK_S: Final = 0.5
-SAMPLES: Final = 100
+
+
+def _serve(directory: Path) -> Iterator[TestNode]:
+    with Cluster(directory, count=1) as cluster:
+        cluster.start()
+        (node,) = cluster.nodes
+        assert request(node, "PUT", f"/{BUCKET}").status == 200
+        _put(node)
+        assert request(node, "PUT", f"/{BUCKET}/{LARGE}", body=bytes(16 * MIB)).status == 200
+        yield node
+        assert "Traceback" not in Path(node.log_path).read_text(), "P21"
 
 
 @pytest.fixture(scope="module")
 def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[TestNode]:
-    with Cluster(tmp_path_factory.mktemp("flood"), count=1) as cluster:
-        cluster.start()
-        (node,) = cluster.nodes
-        assert request(node, "PUT", f"/{BUCKET}").status == 200
-        assert request(node, "PUT", f"/{BUCKET}/small", body=b"small").status == 200
-        assert request(node, "PUT", f"/{BUCKET}/{LARGE}", body=bytes(16 * MIB)).status == 200
-        yield node
+    yield from _serve(tmp_path_factory.mktemp("flood"))
 
 
-def _median_s(call: Any, seconds: float) -> float:
-    """Return the median latency of sequential calls, made for at least ``seconds``."""
-    times: list[float] = []
-    end = time.monotonic() + seconds
-    while len(times) < SAMPLES or time.monotonic() < end:
-        start = time.monotonic()
-        call()
-        times.append(time.monotonic() - start)
-    return statistics.median(times)
+@pytest.fixture(scope="module")
+def baseline(tmp_path_factory: pytest.TempPathFactory) -> Iterator[TestNode]:
+    """A node that shares the machine with ``node``, and is not flooded."""
+    yield from _serve(tmp_path_factory.mktemp("baseline"))
+
+
+def _get(node: TestNode) -> None:
+    assert request(node, "GET", f"/{BUCKET}/small").body == b"small"
+
+
+def _put(node: TestNode) -> None:
+    assert request(node, "PUT", f"/{BUCKET}/small", body=b"small").status == 200
+
+
+def _probe_core(node: TestNode) -> None:
+    assert node.answers_admin(timeout_s=5.0)
 
 
 def _resources(node: TestNode, process: str = "gateway-0") -> tuple[int, int]:
@@ -85,12 +88,16 @@ def _flood(
             *(str(each), str(seconds), *kinds),
         ],
         cwd=REPOSITORY,
+        stdin=subprocess.PIPE,
         stdout=subprocess.PIPE,
         text=True,
     ) as flood:
         assert flood.stdout is not None
         output = flood.stdout
         assert json.loads(output.readline()) == {"open": each * len(kinds)}
+        if port == node.s3_port:
+            _wait_accepted(node)  # The node's timeouts start only then.
+        flood.stdin.close()
         yield lambda: json.loads(output.readline())
 
 
@@ -100,6 +107,7 @@ def _wait_accepted(node: TestNode) -> None:
     while (now := _resources(node)[1]) > last or _listen_queue_length(node.s3_port):
         last = now
         time.sleep(0.5)
+    _get(node)  # This request queues behind the flood's first requests.
 
 
 def _listen_queue_length(port: int) -> int:
@@ -111,29 +119,32 @@ def _listen_queue_length(port: int) -> int:
     return 0
 
 
-def test_slow_flood_blocks_no_client_and_times_out(node: TestNode) -> None:
+@pytest.mark.parametrize(
+    ("kinds", "timeout_s"),
+    [
+        pytest.param(("idle", "slow-head"), HEADERS_S_MAX, id="heads"),
+        pytest.param(
+            ("idle", "slow-head", "slow-body", "slow-reader"),
+            CLIENT_SLOW_S_MAX + HEADERS_S_MAX,
+            id="bodies",
+            marks=pytest.mark.long,
+        ),
+    ],
+)
+def test_slow_flood_blocks_no_client_and_times_out(node, baseline, kinds, timeout_s) -> None:
     """P17, P18: reads and the core stay fast, memory is bounded, and slow clients time out."""
-
-    def get() -> None:
-        assert request(node, "GET", f"/{BUCKET}/small").body == b"small"
-
-    def probe_core() -> None:
-        assert node.answers_admin(timeout_s=5.0)
-
+    gets, probes = TailLatency(_get, node, baseline), TailLatency(_probe_core, node, baseline)
     before = _resources(node)
-    usual_s, core_usual_s = _median_s(get, 0.5), _median_s(probe_core, 0.3)
-    timeout_s = (CLIENT_SLOW_S_MAX + HEADERS_S_MAX if IS_LONG else HEADERS_S_MAX) + SLACK_S
-    each = COUNT // len(KINDS)
-    with _flood(node, node.s3_port, each, timeout_s, *KINDS) as wait:
-        _wait_accepted(node)
-        flooded_s, core_s = _median_s(get, 2.0), _median_s(probe_core, 0.5)
+    each = COUNT // len(kinds)
+    with _flood(node, node.s3_port, each, timeout_s + SLACK_S, *kinds) as wait:
+        gets.measure(3.0)
+        probes.measure(2.0)
         during = _resources(node)
         report = wait()
     until(lambda: _resources(node)[1] <= before[1] + 8, "all descriptors are released", 20.0)
     after = _resources(node)
     figures = (
-        f"{COUNT} connections: GET median {usual_s * 1000:.1f} -> {flooded_s * 1000:.1f} ms, core "
-        f"{core_usual_s * 1000:.1f} -> {core_s * 1000:.1f} ms, "
+        f"{COUNT} connections: GET {gets}, core {probes}, "
         f"RSS +{(during[0] - before[0]) // MIB} MiB, "
         f"descriptors {before[1]} -> {during[1]} -> {after[1]}, closed {report}"
     )
@@ -145,33 +156,28 @@ def test_slow_flood_blocks_no_client_and_times_out(node: TestNode) -> None:
         assert kind not in report or report[kind]["closed"] == each, figures
     assert during[1] > before[1] + COUNT // 4, figures
     assert during[0] - before[0] < GROWN_BYTES_MAX, figures
-    assert flooded_s < max(QUICK_S, 2 * usual_s), figures
-    assert core_s < max(QUICK_S, 2 * core_usual_s), figures
+    assert gets.is_bounded(), figures
+    assert probes.is_bounded(), figures
 
 
 @pytest.mark.parametrize(("step", "process"), [(0, "core"), (1, "gateway-0")])
-def test_unauthenticated_flood_on_the_peer_ports(node: TestNode, step: int, process: str) -> None:
+def test_unauthenticated_flood_on_the_peer_ports(node, baseline, step, process) -> None:
     """1,000 connections are idle or send garbage: writes continue, and nothing leaks."""
+    puts = TailLatency(_put, node, baseline)
     before = _resources(node, process)
     with _flood(node, node.node_port + step, 500, 60.0, "idle", "garbage") as wait:
-        put_s = _median_s(lambda: put_ok(node), 1.0)
-        held = _resources(node, process)
+        puts.measure(1.0)
+        held = _resources(node, process)  # The idle connections have not timed out yet.
+        puts.measure(1.0)
         report = wait()
-    sys.stdout.write(
-        f"{process}: PUT median {put_s * 1000:.1f} ms, "
-        f"RSS +{(held[0] - before[0]) // 1024} KiB, {report}\n"
-    )
+    sys.stdout.write(f"{process}: PUT {puts}, RSS +{(held[0] - before[0]) // 1024} KiB, {report}\n")
 
     assert report["garbage"]["closed"] == report["idle"]["closed"] == 500
     assert held[0] - before[0] < 16 * MIB
-    assert put_s < QUICK_S
+    assert puts.is_bounded(), f"P17: PUT {puts}"
     until(
         lambda: _resources(node, process)[1] <= before[1] + 2, "all descriptors are released", 20.0
     )
-
-
-def put_ok(node: TestNode) -> None:
-    assert request(node, "PUT", f"/{BUCKET}/small", body=b"small").status == 200
 
 
 @pytest.mark.timeout(600)  # The long run uploads 12 GiB.
@@ -211,4 +217,9 @@ def test_many_large_uploads_take_bounded_memory(node: TestNode) -> None:
 
 def test_floods_log_no_traceback(node: TestNode) -> None:
     """P21: a misbehaving client is not logged as a bug in the node."""
+    with _flood(
+        node, node.s3_port, 10, 0.5, "garbage", "slow-head", "slow-body", "slow-reader"
+    ) as wait:
+        wait()
+    _put(node)
     assert "Traceback" not in Path(node.log_path).read_text()

@@ -2,14 +2,17 @@
 
 ``python -m tests.support.s3.flood HOST PORT COUNT SECONDS KIND...`` opens ``COUNT`` connections of
 each kind and prints a JSON line when all are open. A second line at the end gives, for each kind,
-how many connections the server closed and their longest lifetime in seconds.
+how many connections the server closed and their longest lifetime in seconds. ``SECONDS`` count from
+the end of the standard input.
 """
 
 from __future__ import annotations
 
 import json
+import math
 import os
 import resource
+import select
 import selectors
 import socket
 import sys
@@ -101,14 +104,17 @@ def main() -> None:
         if number % _BATCH == 0:
             time.sleep(0.01)  # Avoid overflowing the listen backlog, which is not under test.
     _report({"open": len(clients)})
-    end = time.monotonic() + float(seconds)
+    end = math.inf
     selector = selectors.EpollSelector()
     for client in clients:
-        selector.register(client.connection, selectors.EVENT_READ, client)
+        if client.kind != "slow-reader":  # Its socket is always readable.
+            selector.register(client.connection, selectors.EVENT_READ, client)
     drip_at = 0.0
     open_count = len(clients)
     while open_count and time.monotonic() < end:
-        ready = [key.data for key, _ in selector.select(0.1) if key.data.kind != "slow-reader"]
+        if end == math.inf and select.select([sys.stdin], [], [], 0)[0]:
+            end = time.monotonic() + float(seconds)
+        ready = [key.data for key, _ in selector.select(0.1)]
         if time.monotonic() >= drip_at:
             drip_at = time.monotonic() + _DRIP_INTERVAL_S
             for client in clients:
@@ -119,7 +125,8 @@ def main() -> None:
         for client in ready:
             if client.closed_s is None and _is_closed(client):
                 client.closed_s = time.monotonic()
-                selector.unregister(client.connection)
+                if client.kind != "slow-reader":
+                    selector.unregister(client.connection)
                 client.connection.close()
                 open_count -= 1
     summary = {}
