@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from sos.catalog.schema.lifecycle import LifecycleRule, pack_rules
 from sos.catalog.schema.model import AccessKeyId, BucketSetting
-from sos.catalog.schema.results import Result
+from sos.catalog.schema.results import Rejection, Result
 from sos.service.encryption.key_requests import SSE_S3
 from sos.service.requests import CreateUploadRequest, ObjectRef, PutRequest
 from tests.support.node_sim.cluster import ACCESS_KEY
@@ -40,6 +40,8 @@ _TAGS: Final = (("expires", "yes"),)
 _BLOB_BYTES: Final = 17_000
 _LATER_DAYS: Final = 1000  # No run lasts this long, but a clock that is an hour ahead gets there.
 _OVERDUE_S: Final = 10.0
+# The leader extrapolates reported clocks for up to 3 s, and its own timer may run 10% fast.
+_DRIFT_MS: Final = 300
 _PAUSE_S: Final = 0.3
 _LISTED_MAX: Final = 1000
 _RULES: Final = tuple(
@@ -175,7 +177,11 @@ class ExpiringObjects:
             target, HEADERS, None, composite=False, encryption=self._encryption
         )
         created = accepted(await cases.uploads.create(session, request))
-        upload = accepted(await cases.uploads.find(session, target, created.upload))
+        upload = await cases.uploads.find(session, target, created.upload)
+        if isinstance(upload, Rejection):
+            if _UPLOAD_DAYS[folder] == inf:  # Any other upload may have expired already.
+                self._cluster.watch.fail("P8", f"the upload to {target.key} is not found: {upload}")
+            return
         due_ms = _due_ms(upload.initiated_ms, _UPLOAD_DAYS[folder])
         self._due_ms[_Item("upload", target.key)] = due_ms
 
@@ -186,7 +192,7 @@ class ExpiringObjects:
         if returned := expired & listed:
             self._fail(f"{min(returned)} had expired, and is back")
         for item in sorted((written & self._due_ms.keys()) - listed - self._expired):
-            if (early_ms := self._due_ms[item] - self._latest_time_ms()) > 0:
+            if (early_ms := self._due_ms[item] - self._latest_time_ms()) > _DRIFT_MS:
                 self._fail(f"{item} was removed {early_ms / DAY_MS:.2f} days early")
             self._expired.add(item)
             self._world.count(f"{item.kind}_expired")
