@@ -45,6 +45,7 @@ CREDENTIALS: Final = Credentials(access_key=ROOT_ACCESS_KEY, secret_key=ROOT_SEC
 READY_S: Final = 60.0
 _DISK_BYTES: Final = 512 << 20
 _POLL_S: Final = 0.02
+_QUOTA_POLL_S: Final = 2.0  # Frequent status requests would use up a CPU quota.
 # The default ext4 mode, and the mode that preserves the least after a power loss.
 _MOUNT_OPTIONS: Final = ("data=ordered", "data=writeback")
 _ENVIRONMENT: Final = {
@@ -133,6 +134,9 @@ class ChaosCluster:
         erasure: Scheme | None = None,
         quota: CpuQuota | None = None,
     ) -> None:
+        # A start or a repair takes a fixed amount of CPU time, so a quota lengthens its deadline.
+        self._deadline_factor = max(1 / quota.cores, 1.0) if quota else 1.0
+        self._poll_s = _QUOTA_POLL_S if quota else _POLL_S
         self.erasure = erasure
         self.replicas = replicas  # None means that every member stores every blob.
         self.directory = directory
@@ -260,17 +264,19 @@ class ChaosCluster:
         """Return the node's cluster status, or None if the node does not respond in time."""
         if node.process is None:
             return None
+        timeout_s *= self._deadline_factor
         code, text = await asyncio.to_thread(node.admin, "/status", timeout_s=timeout_s)
         found: dict[str, Any] | None = json.loads(text) if code == 200 else None
         return found
 
     async def until(self, condition: Callable[[], Any], what: str, deadline_s: float) -> Any:
         """Poll an async condition and return its first true value. Raises: AssertionError."""
+        deadline_s *= self._deadline_factor
         end = time.monotonic() + deadline_s
         while not (value := await condition()):
             if time.monotonic() >= end:
                 raise Unreached(f"not within {deadline_s:.0f} s: {what}")
-            await asyncio.sleep(_POLL_S)
+            await asyncio.sleep(self._poll_s)
         return value
 
     async def find_leader(self) -> TestNode | None:
@@ -422,7 +428,7 @@ class ChaosCluster:
                     chosen = self.streams["process"].sample(free, count)
                     self._claimed |= {node.name for node in chosen}
                     return chosen
-            await asyncio.sleep(_POLL_S)
+            await asyncio.sleep(self._poll_s)
 
     def is_claimed(self, node: TestNode) -> bool:
         return node.name in self._claimed

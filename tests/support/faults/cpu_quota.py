@@ -25,6 +25,7 @@ class CpuQuota:
     """A control group with a CPU quota."""
 
     group: Path
+    cores: float
 
     @property
     def prefix(self) -> tuple[str, ...]:
@@ -45,7 +46,7 @@ def cpu_quota(cores: float) -> Iterator[CpuQuota]:
     try:
         for name, value in settings.items():
             (group / name).write_text(str(value))
-        yield CpuQuota(group)
+        yield CpuQuota(group, cores)
     finally:
         _remove(group)
 
