@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import os
 import shutil
 import signal
 import socket
+import weakref
 from pathlib import Path
 from typing import Final, NoReturn, Protocol, cast
 
@@ -15,6 +17,7 @@ from sos.catalog.store.catalog_store import CatalogStore
 from sos.cluster.bootstrap.identity import DataDirectory
 from sos.cluster.local_member import LocalMember
 from sos.config.model import Config
+from sos.host.memory_file import new_memory_file
 from sos.link.position import new_page
 from sos.node.core import startup
 from sos.node.inheritance import Inheritance
@@ -77,6 +80,10 @@ class Machine:
         self.life = 0  # Incremented whenever the node starts or stops.
         self.link_listener: Listener | None = None
         self.position_page = new_page()
+        self._siblings = None  # The file of the locks that several gateways share.
+        if config.node.gateways > 1:
+            self._siblings = new_memory_file("sos-siblings")
+            weakref.finalize(self, os.close, self._siblings)
         self.core: SimCore | None = None
         self.gateways: dict[int, SimGateway] = {}
         self.node_id = NodeId("")
@@ -327,6 +334,7 @@ class Machine:
             config=self.config,
             gateway=gateway,
             link_token=TOKEN,
+            siblings=self._siblings,
             position_page=self.position_page,
             sockets={"node": cast(socket.socket, node), "blob": cast(socket.socket, blob)},
         )

@@ -218,6 +218,7 @@ class SimGateway:
         self.cases = open_services(gateway, stack, ThreadPoolExecutor(2))
         serving.set_result(self.cases)
         self.parts = gateway
+        self.loop.death_callbacks[id(gateway)] = gateway.siblings.close
         link.set_serving()
         machine.world.note(f"{machine.name} gateway {self.number} serves")
 
