@@ -333,6 +333,8 @@ class CoreProposals:
         self._proposer = proposer
         self._operations = Operations(clock=clock, session=session)
         self._applied = applied
+        # A retry resends all refused commands, so a timer for each would multiply in every round.
+        self._is_retry_due = False
         self._loop = asyncio.get_running_loop()
 
     async def propose(self, command: Command, *, deadline_s: float = COMMIT_S_MAX) -> Result:
@@ -347,11 +349,16 @@ class CoreProposals:
 
     def answer(self, request_id: bytes, answer: Answer, payload: bytes = b"") -> None:
         """Accept an answer from the proposer, and schedule a retry if one is needed."""
-        if self._operations.answer([(request_id, answer, payload)]):
-            self._loop.call_later(_RETRY_S, self._flush)
+        if self._operations.answer([(request_id, answer, payload)]) and not self._is_retry_due:
+            self._is_retry_due = True
+            self._loop.call_later(_RETRY_S, self._retry)
 
     def expire(self) -> None:
         self._operations.expire()
+
+    def _retry(self) -> None:
+        self._is_retry_due = False
+        self._flush()
 
     def _flush(self) -> None:
         for rows in self._operations.take_batches():
