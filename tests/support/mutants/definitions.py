@@ -230,7 +230,7 @@ MUTANTS: Final = (
         ],
         tests={
             "unit": ["test_reader_never_returns_a_stale_view"],
-            "sim": _NODE_SIMULATION,
+            "sim": [_FREQUENT_READS, *_NODE_SIMULATION],
             "integration": ["test_follower_reads_the_latest_acknowledged_write"],
         },
     ),

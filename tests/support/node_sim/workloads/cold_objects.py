@@ -8,6 +8,7 @@ from typing import Final
 
 from sos.base.errors import Corruption, Unavailable
 from sos.catalog.schema.model import AccessKeyId
+from sos.catalog.schema.results import Rejection
 from sos.service.requests import ObjectRef, PutRequest
 from tests.support.node_sim.cluster import ACCESS_KEY
 from tests.support.node_sim.workloads.clients import HEADERS, Body, body_of
@@ -70,6 +71,9 @@ class ColdReader:
     async def _read(self, gateway, number, pause_s):
         cases, watch = gateway.cases, self._cluster.watch
         found = await cases.reader.find(cases.sessions.internal(), _target(number), with_body=True)
+        if isinstance(found, Rejection):
+            watch.fail("P8", f"cold object {number} is not found: {found}")
+            return
         before = watch.blobs[found.record.blob]
         await asyncio.sleep(pause_s)
         try:
