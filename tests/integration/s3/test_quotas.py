@@ -172,3 +172,19 @@ def test_concurrent_changes_of_different_limits_are_both_kept(cluster, bucket):
                 root_secret_key=ROOT_SECRET_KEY,
             )
             assert row["quota"] == {"bytes": limit, "objects": limit}
+
+
+def test_quota_holds_after_the_leader_is_killed(cluster, clients, bucket):
+    """P23: the new leader and the restarted node count the writes of both terms."""
+    leader = cluster.leader()
+    set_quota(leader, bucket, bytes=2 * SIZE)
+    survivor = clients[cluster.nodes.index(leader) - 1]
+    survivor.put_object(Bucket=bucket, Key="before", Body=BODY)
+
+    leader.kill()
+    survivor.put_object(Bucket=bucket, Key="after", Body=BODY)
+    cluster.start_node(leader)
+    cluster.wait_ready()
+
+    for s3 in clients:
+        assert error_of(s3.put_object, Bucket=bucket, Key="x", Body=BODY)["Code"] == "QuotaExceeded"

@@ -1,2 +1,165 @@
-QUICK = ["tests/unit/base"]
-FULL = [*QUICK, "tests/unit"]
+"""The tests that do not rotate: those of the quick check, and those that CI runs for every commit.
+
+A name is a folder, a file or FILE::PATTERN below ``tests/``. White space separates names.
+"""
+
+from __future__ import annotations
+
+from typing import Final, NamedTuple
+
+
+class Feature(NamedTuple):
+    quick: str  # cheap tests of its main path
+    fault: str  # a test in which real nodes meet a fault
+
+
+FEATURES: Final = {
+    "S3 API": Feature(
+        quick="""
+            unit/s3 unit/service property/test_s3_signatures.py
+            compat/test_operations.py::*[http*] compat/test_boto3.py::*[cluster*]
+        """,
+        fault="chaos/test_chaos.py::test_three_nodes_under_faults",
+    ),
+    "multipart uploads": Feature(
+        quick="compat/test_multipart.py::*[http*]",
+        fault="crash/test_command_failpoints.py::*[*apply.in_command*]",
+    ),
+    "versions, locks and lifecycle": Feature(
+        quick="""
+            compat/test_versioning.py::*[http*] compat/test_locks.py::*[http*]
+            unit/catalog/test_lifecycle.py
+            sim/test_nodes.py::test_lifecycle_removes_what_is_due_and_nothing_else
+        """,
+        fault="integration/node/test_clocks.py::test_one_skewed_clock_expires_no_object",
+    ),
+    "quotas": Feature(
+        quick="unit/catalog/test_quotas.py",
+        fault="integration/s3/test_quotas.py::test_quota_holds_after_the_leader_is_killed",
+    ),
+    "consensus": Feature(
+        quick="""
+            unit/raft/test_rules.py crash/test_journal.py::test_every_crash_state_recovers
+            sim/test_sim_raft.py::test_no_promise_is_broken_under_faults
+            sim/test_nodes.py::test_no_promise_is_broken_by_whole_nodes
+            integration/s3/test_s3_cluster.py::test_leader_crash_loses_no_acknowledged_write
+        """,
+        fault="integration/node/test_kill_loop.py",
+    ),
+    "catalog": Feature(
+        quick="unit/catalog/test_rules.py property/test_catalog_versions.py",
+        fault="crash/test_compaction_kill.py",
+    ),
+    "membership and recovery": Feature(
+        quick="""
+            unit/cluster/membership/test_changes.py unit/cluster/recovery
+            sim/membership/test_wiping.py::test_lost_disks_break_no_promise
+        """,
+        fault="integration/membership/test_wiped.py::test_wiped_node_is_rebuilt_automatically",
+    ),
+    "replication and repair": Feature(
+        quick="unit/workers/test_resync.py unit/workers/test_gc.py unit/cluster/schedulers",
+        fault="integration/replication/test_rebalancing.py",
+    ),
+    "erasure coding": Feature(
+        quick="unit/blob/test_erasure_codec.py unit/workers/test_erasure_encoding.py",
+        fault="integration/erasure/test_upkeep.py::*_without_any_one_of_three_nodes",
+    ),
+    "blob disks": Feature(
+        quick="unit/blob/test_disks.py",
+        fault="integration/disks/test_disks.py::test_only_a_lost_disks_replicas_*",
+    ),
+    "drives": Feature(
+        quick="unit/config",
+        fault="integration/disks/test_drives.py::test_store_starts_without_its_first_drive_*",
+    ),
+    "encryption": Feature(
+        quick="""
+            unit/node/test_https.py property/test_encrypted_blocks.py
+            sim/test_nodes.py::test_everything_opens_without_the_retired_master_key
+        """,
+        fault="integration/encryption/test_master_key.py::*_and_a_killed_leader",
+    ),
+    "users and policies": Feature(
+        quick="unit/iam compat/test_access.py::*[http*] hostile/test_auth_matrix.py",
+        fault="integration/identity/test_revocation.py::test_node_that_was_paused_*",
+    ),
+    "transactions and change feed": Feature(
+        quick="property/test_catalog_transactions.py property/test_change_feed.py",
+        fault="chaos/test_chaos.py::test_transfers_and_change_feed_survive_faults",
+    ),
+    "webhooks": Feature(
+        quick="unit/catalog/test_deliveries.py unit/catalog/test_webhooks.py",
+        fault="integration/feed/test_webhook_delivery.py::test_new_leader_continues_*",
+    ),
+    "snapshots": Feature(
+        quick="unit/catalog/test_bucket_tasks.py",
+        fault="integration/s3/test_rollback_cluster.py",
+    ),
+    "mirrors": Feature(
+        quick="property/test_mirror_states.py",
+        fault="integration/mirror/test_pull.py::test_a_new_leader_continues_the_first_copy",
+    ),
+    "backup and restore": Feature(
+        quick="unit/tools/test_retention.py",
+        fault="integration/transfer/test_export.py::*_the_leader_is_killed",
+    ),
+    "import": Feature(
+        quick="unit/tools/test_version_copier.py unit/tools/test_s3_client.py",
+        fault="crash/test_transfer_failpoints.py::test_killed_import_resumes_without_duplicates",
+    ),
+    "MinIO mode": Feature(
+        quick="unit/cli/test_minio_server.py compat/test_minio_mode.py",
+        fault="integration/disks/test_drives.py::test_minio_server_keeps_its_authority_*",
+    ),
+    "status and monitoring": Feature(
+        quick="unit/admin unit/cluster/health unit/cli/test_doctor.py",
+        fault="integration/admin/test_monitoring.py::test_leaderless_node_*",
+    ),
+    "console": Feature(
+        quick="unit/console console/test_keys.py::test_revoked_key_stops_working",
+        fault="console/test_cluster.py::test_failover_is_started_and_watched_in_the_demo",
+    ),
+    "Python client": Feature(
+        quick="integration/tools/test_python_client.py::test_transaction_*",
+        fault="integration/tools/test_python_client.py::test_follower_survives_a_restart",
+    ),
+    "pytest fixtures": Feature(
+        quick="integration/tools/test_testing_cluster.py::test_paused_node_*",
+        fault="integration/tools/test_testing_cluster.py::test_killed_leader_is_replaced_*",
+    ),
+    "sos prove": Feature(
+        quick="prove/test_verdict.py",
+        fault="prove/test_command.py::test_partitioned_nodes_stay_consistent",
+    ),
+}
+
+# The two promises to users: programs keep working, and stored data keeps opening.
+_RELEASES_QUICK: Final = """
+    unit/catalog/test_codec.py unit/catalog/test_records.py unit/cluster/test_wire_format.py
+    integration/releases/test_released_interface.py::TestWithoutNodes
+"""
+_RELEASES_FULL: Final = """
+    integration/releases/test_released_interface.py
+    integration/releases/test_upgrade_from_0_2_0.py
+    integration/releases/test_upgrade_from_0_3_0.py
+    integration/releases/test_upgrade_from_0_4_0.py
+    integration/releases/test_upgrade_from_0_5_0.py
+    integration/releases/test_upgrade_from_0_6_0.py
+"""
+
+
+def _names(*texts: str) -> list[str]:
+    return [f"tests/{name}" for text in texts for name in text.split()]
+
+
+QUICK: Final = _names(
+    *(feature.quick for feature in FEATURES.values()),
+    _RELEASES_QUICK,
+    "mutants/test_caught.py::*[M3]",
+)
+FULL: Final = QUICK + _names(
+    *(feature.fault for feature in FEATURES.values()),
+    _RELEASES_FULL,
+    "unit mutants/test_definitions.py",
+)
