@@ -73,6 +73,10 @@ FEATURES: Final = {
         quick="unit/config",
         fault="integration/disks/test_drives.py::test_store_starts_without_its_first_drive_*",
     ),
+    "running with little CPU": Feature(
+        quick="unit/base",
+        fault="chaos/test_short_of_cpu.py::*_not_taken_for_dead[four_drives]",
+    ),
     "encryption": Feature(
         quick="""
             unit/node/test_https.py property/test_encrypted_blocks.py
