@@ -5,9 +5,12 @@ from __future__ import annotations
 from collections.abc import Collection
 from typing import Final, Generic, TypeVar
 
+from msgspec.structs import replace
+
 from sos.base.clock import Clock
 from sos.base.errors import MajorityLostWrites
 from sos.base.features import LEVEL
+from sos.base.limits import PEER_DEAD_S
 from sos.base.node_id import name_of
 from sos.base.slowdown import stretched
 from sos.base.snapshot_progress import SnapshotProgress
@@ -272,9 +275,13 @@ class PeerState:
 
         A threshold in entries would fail both ways. Under load, a healthy member is always hundreds
         of entries behind, while a stuck member may be only a few entries behind.
+
+        The age limit is not stretched, because the answer permits stopping another member.
         """
-        received = self._fresh(peer, _UP_TO_DATE_S)
-        return received is not None and received.keeps_up
+        received = self._reports.get(peer)
+        if received is None or self._clock.monotonic() - received.at > _UP_TO_DATE_S:
+            return False
+        return received.keeps_up
 
     def take_table(self, peer: NodeId, table: LeaderTable) -> None:
         self._table = (self._clock.monotonic(), peer, table)
@@ -284,8 +291,12 @@ class PeerState:
         if self._table is None or leader is None:
             return None
         at, peer, table = self._table
-        is_fresh = self._clock.monotonic() - at <= stretched(_FRESH_S)
-        return table if peer == leader and is_fresh else None
+        age_s = self._clock.monotonic() - at
+        if peer != leader or age_s > stretched(_FRESH_S):
+            return None
+        if age_s > PEER_DEAD_S and table.members:  # The leader may have failed since.
+            return replace(table, members=[replace(row, in_sync=False) for row in table.members])
+        return table
 
     def table_sender(self) -> NodeId | None:
         """Return the sender of the last table, if it is fresh. Only a leader sends tables."""

@@ -19,6 +19,7 @@ from sos.base.clock import Clock
 from sos.base.errors import OutcomeUnknown
 from sos.base.features import LEVEL_BASE, LEVEL_RECOVERY_EPOCH
 from sos.base.limits import COMMIT_S_MAX, ENTRY_BYTES_TARGET, PROPOSALS_QUEUED_MAX
+from sos.base.slowdown import stretched
 from sos.catalog.schema.codec import (
     command_level,
     command_weight,
@@ -221,7 +222,7 @@ class Proposer:
             for row in rows:
                 origin.answer(row[0], Answer.QUEUE_FULL)
             return
-        deadline = self._clock.monotonic() + COMMIT_S_MAX
+        deadline = self._clock.monotonic() + stretched(COMMIT_S_MAX)
         for row in rows:
             self._forwarded[row[0]] = (leader, origin, deadline)
         if not self._raft.send_app(leader, Proposals(rows).encode()):

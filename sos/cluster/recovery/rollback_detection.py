@@ -13,6 +13,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from sos.base.clock import Clock
+from sos.base.slowdown import stretched
 from sos.base.values import value
 from sos.cluster.health.status_types import MemberStatus
 
@@ -90,7 +91,7 @@ class RollbackDetector:
         if not is_accused:
             return False
         is_no_loss = not follows and not self.has_all
-        return is_no_loss or spared_s >= _SPARED_S or leaderless_s >= _LEADERLESS_S
+        return is_no_loss or spared_s >= _SPARED_S or leaderless_s >= stretched(_LEADERLESS_S)
 
 
 def can_spare(name: str, rows: Sequence[MemberStatus]) -> bool:

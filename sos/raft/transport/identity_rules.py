@@ -147,7 +147,7 @@ def _check_live_links(claim: Claim, known: KnownPeers) -> Refusal | None:
             name_of(link.node) == claim.name
             and not link.is_silent
             and (
-                # A member may take its name over from a non-member, but not the reverse.
+                # Only a member may take a name that is in use, and only from a non-member.
                 claim.node not in known.members or link.node in known.members
             )
         ):

@@ -21,6 +21,7 @@ from sos.base.errors import (
     Unavailable,
 )
 from sos.base.limits import COMMIT_S_MAX, LINK_FRAME_BYTES_MAX, PROPOSALS_QUEUED_MAX
+from sos.base.slowdown import slowdown
 from sos.catalog.schema.codec import decode_entry, encode_command, encode_result
 from sos.catalog.schema.commands import (
     Command,
@@ -33,7 +34,7 @@ from sos.catalog.schema.model import AccessKeyId, BlobId, NodeId
 from sos.catalog.schema.results import Done, Rejection, Result
 from sos.cluster import messages
 from sos.cluster.clocks import is_clock_off
-from sos.cluster.health.status_types import LeaderTable
+from sos.cluster.health.status_types import LeaderTable, MemberStatus
 from sos.cluster.messages import (
     NodeReport,
 )
@@ -671,3 +672,20 @@ def test_node_ahead_of_the_leaders_log_stops_and_keeps_its_data() -> None:
 def test_a_clock_is_off_if_half_of_all_differ(hours: tuple[int, ...], is_off: bool) -> None:
     """The clocks are those of the reachable members, and the first one is this node's."""
     assert is_clock_off(0, [one * 3_600_000 for one in hours]) is is_off
+
+
+def test_shortage_of_cpu_does_not_keep_a_silent_member_in_sync(monkeypatch):
+    """Stopping or rebuilding another member relies on ``in_sync``."""
+    monkeypatch.setattr(slowdown, "factor", 10.0)
+    clock, peer = ManualClock(), NodeId("n2@0000000000000002")
+    peers = PeerState(clock=clock)
+    peers.take_report(peer, _report(applied=5), commit_index=5)
+    row = MemberStatus(name="n2", reachable=True, in_sync=True)
+    peers.take_table(peer, LeaderTable(members=[row]))
+    assert peers.is_up_to_date(peer)
+    assert peers.table(peer).members == [row]
+
+    clock.advance(2.5)
+
+    assert not peers.is_up_to_date(peer)
+    assert [(one.reachable, one.in_sync) for one in peers.table(peer).members] == [(True, False)]

@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+from sos.base.slowdown import slowdown
 from sos.cluster.health.status_types import MemberStatus
 from sos.cluster.recovery.rollback_detection import ClusterObservation, RollbackDetector, can_spare
 from tests.support.clock import ManualClock
@@ -135,3 +136,12 @@ def test_unaccused_node_keeps_running() -> None:
     node = Node()
     assert not node.ends(accused=False, follows=False, seconds=60)
     assert not node.ends(_rows(3), accused=False, seconds=60)
+
+
+def test_slow_election_causes_no_rebuild_while_cpu_is_short(monkeypatch):
+    monkeypatch.setattr(slowdown, "factor", 4.0)
+    node = Node()
+    assert not node.ends(BUSY)
+
+    assert not node.ends(follows=False, seconds=15)
+    assert node.ends(follows=False, seconds=10)
