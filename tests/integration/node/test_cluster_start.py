@@ -19,6 +19,7 @@ import pytest
 
 from sos.base.errors import EXIT_DISK
 from tests.support.cluster.nodes import (
+    READY_S,
     ROOT_SECRET_KEY,
     Cluster,
     TestNode,
@@ -240,7 +241,9 @@ def test_a_wrong_cluster_key_is_refused_on_both_sides(tmp_path: Path) -> None:
                 status and any("n3" in line and "key" in line for line in status["waiting"])
             )
 
-        cluster.wait(reports_key_mismatch, "n1 reports that n3 has a different key")
+        cluster.wait(
+            reports_key_mismatch, "n1 reports that n3 has a different key", deadline_s=READY_S
+        )
         cluster.stop_node(misconfigured)
         shutil.rmtree(misconfigured.data)
         cluster.start_node(cluster.nodes[1])
