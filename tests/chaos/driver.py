@@ -99,6 +99,7 @@ class ChaosReport:
             "reductions": self.reductions,
             "large_objects": self.large_objects,
             "leader_kills": self.faults["kill-leader"],
+            "write_median_s": _percentile(self.writes_s, 0.5) if self.writes_s else None,
             "write_gap_s": {
                 f"p{p}": round(_percentile(gaps, p / 100), 2) for p in (50, 99, 100) if gaps
             },

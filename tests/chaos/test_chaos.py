@@ -70,6 +70,7 @@ def test_three_nodes_under_faults(tmp_path: Path, capsys: pytest.CaptureFixture[
     assert code == 0
     assert figures["kinds"] == len(kinds)
     assert figures["operations"] > 500
+    assert figures["write_median_s"] < 0.5  # The gaps alone would allow every write to be slow.
 
 
 @pytest.mark.timeout(SECONDS + 240)
