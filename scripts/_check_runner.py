@@ -25,10 +25,11 @@ from tests.support.check.selection import Selection
 from tests.support.ports import split_ports
 
 # With more cores, a lane's range of ports would be too small.
-CORES = min(6, len(os.sched_getaffinity(0)))
-# One lane for each core prefers jobs that compute. The others prefer jobs that mostly wait.
-LANES = {Load.COMPUTES: CORES, Load.WAITS: CORES + 1, Load.REAL_TIME: 1}
-_LANE_COUNT = LANES[Load.COMPUTES] + LANES[Load.WAITS]
+CORES = min(12, len(os.sched_getaffinity(0)))
+# One more lane than cores fills the gaps. Further lanes would only keep more idle nodes running.
+_LANE_COUNT = CORES + 1
+# How many jobs of each load should be able to run at once.
+LANES = {Load.COMPUTES: CORES, Load.WAITS: _LANE_COUNT, Load.REAL_TIME: 1}
 _PROGRESS_INTERVAL_S = 30.0
 # A job is killed after this long without a result. Each test also has its own, shorter timeout.
 _SILENCE_S_MAX = 2000
@@ -57,14 +58,14 @@ class Outcome:
     job: Job
     results: list[Result]
     error: str  # a failure that belongs to no single test, or ""
-    cpu_s: float  # excludes orphans, such as the children of a killed node
+    cpu_s: float
 
     @property
     def has_passed(self) -> bool:
         return not self.error and all(result.outcome != "failed" for result in self.results)
 
 
-def reaped_cpu_s() -> float:
+def _reaped_cpu_s() -> float:
     used = os.times()
     return used.children_user + used.children_system
 
@@ -116,7 +117,7 @@ class _RunningJob:
 
     def poll(self) -> Outcome | None:
         """Return None while the job runs. Stop the job if it makes no progress."""
-        before_s = reaped_cpu_s()
+        before_s = _reaped_cpu_s()
         code = self._process.poll()
         if code is None:
             if self._silent_s() < _SILENCE_S_MAX:
@@ -136,7 +137,8 @@ class _RunningJob:
             error = "" if code in expected_codes else f"the command exited with code {code}"
         if error:  # Any test of the batch may be the cause, so a resumed run repeats them all.
             self._results.unlink()
-        return Outcome(job=self.job, results=results, error=error, cpu_s=reaped_cpu_s() - before_s)
+        cpu_s = _reaped_cpu_s() - before_s + sum(result.orphans_cpu_s for result in results)
+        return Outcome(job=self.job, results=results, error=error, cpu_s=cpu_s)
 
     def _silent_s(self) -> float:
         if (size := self._results.stat().st_size) != self._results_bytes:
@@ -173,7 +175,7 @@ def _next_job(waiting: list[Job], running: list[_RunningJob], lane: int) -> Job 
     first = {job.part.load: job for job in reversed(waiting)}
     if any(each.job.part.load is Load.REAL_TIME for each in running):
         return first.get(Load.COMPUTES) if len(running) < CORES else None
-    preferred = Load.COMPUTES if lane < CORES else Load.WAITS
+    preferred = Load.COMPUTES if lane % 3 == 0 else Load.WAITS
     return first.get(Load.REAL_TIME) or first.get(preferred, waiting[0])
 
 

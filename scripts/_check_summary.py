@@ -28,8 +28,10 @@ def _print_part(part: Part, outcomes: list[Outcome]) -> None:
     skipped = Counter(result.reason for result in results if result.outcome == "skipped")
     if not all(outcome.has_passed for outcome in outcomes):
         verdict = "FAILED"
+    elif part.commands or any(outcome.job.passed for outcome in outcomes):
+        verdict = "passed"
     else:
-        verdict = "SKIPPED" if results and skipped.total() == len(results) else "passed"
+        verdict = "SKIPPED" if skipped.total() == len(results) else "passed"
     counts = sum((Counter(result.counts) for result in results), Counter(tests=len(results)))
     details = "".join(f"; {name}: {count:,}" for name, count in counts.items() if count)
     say(f"{verdict:7} {part.name:12} CPU {sum(each.cpu_s for each in outcomes):5.0f} s{details}")
@@ -37,7 +39,7 @@ def _print_part(part: Part, outcomes: list[Outcome]) -> None:
         say(f"        skipped {count}: {reason}")
     for result in results:
         if result.outcome == "failed":
-            _print_failure(result.reason, [result.test])
+            _print_failure(result.reason, [result.file if result.fails_file else result.test])
     for outcome in outcomes:
         if outcome.error:
             _print_failure(outcome.error, outcome.job.files or [part.name])

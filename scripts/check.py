@@ -32,7 +32,7 @@ from pathlib import Path
 sys.path.insert(1, str(Path(__file__).resolve().parent.parent))
 
 from _check_parts import PARTS, Part
-from _check_runner import LANES, Job, reaped_cpu_s, run
+from _check_runner import LANES, Job, run
 from _check_summary import print_parts, print_totals
 from _check_tools import install_for
 from _environment import PYTHON, ROOT, fail, run_inside, say
@@ -45,10 +45,11 @@ from tests.support.check.saved_run import SavedRun, digest_of_sources
 from tests.support.check.selection import Selection, select
 
 _SAVED_RUN = ROOT / ".check"
+_CALLERS_OPTIONS = os.environ.get("PYTEST_ADDOPTS", "")
 _PYTEST = (
     *(str(PYTHON), "-m", "pytest", "-q", "-rsfE", "--continue-on-collection-errors"),
     "--hypothesis-profile=ci",  # fixed seeds, so that a failure can be repeated
-    *shlex.split(os.environ.get("PYTEST_ADDOPTS", "")),
+    *shlex.split(_CALLERS_OPTIONS),
 )
 
 
@@ -203,14 +204,18 @@ def _check(arguments: argparse.Namespace, saved: SavedRun) -> bool:
     parts = [part for part in PARTS if not arguments.parts or part.name in arguments.parts]
     if arguments.parts:
         title += f" (only {', '.join(arguments.parts)})"
+    if _CALLERS_OPTIONS:
+        title += f", as changed by PYTEST_ADDOPTS={shlex.quote(_CALLERS_OPTIONS)}"
     options = ("-m", "long") if arguments.long else ()
     tests = _test_jobs(parts, selections, times, saved.passed(), options)
     static = _static_jobs(arguments, parts)
+    if empty := set(arguments.parts) - {job.part.name for job in static + tests}:
+        fail(f"{title} has nothing in {', '.join(sorted(empty))}; try --all")
     chosen = [selection for job in tests for selection in job.selections]
     install_for(chosen, with_clients=not arguments.is_quick)
 
     say(f"running {title}")
-    started, cpu_s, steal = time.monotonic(), reaped_cpu_s(), StealTime()
+    started, steal = time.monotonic(), StealTime()
     outcomes = run(static + tests, saved)
     ran = {result.test for outcome in outcomes for result in outcome.results}
     kept = {test for job in tests for test in job.passed} - ran
@@ -223,7 +228,7 @@ def _check(arguments: argparse.Namespace, saved: SavedRun) -> bool:
     if kept:
         outdated = kept & saved.passed_with_other_sources()
         say(f"passed in an earlier run: {len(kept):,}, before files changed: {len(outdated):,}")
-    elapsed_s, cpu_s = time.monotonic() - started, reaped_cpu_s() - cpu_s
+    elapsed_s, cpu_s = time.monotonic() - started, sum(outcome.cpu_s for outcome in outcomes)
     say(f"elapsed {elapsed_s:.0f} s; CPU time {cpu_s:.0f} s; steal time {steal.share():.0%}")
     print_totals(outcomes)
     return has_passed

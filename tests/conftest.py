@@ -58,13 +58,14 @@ def _failpoints_fired(
         yield
         return
     record = tmp_path_factory.mktemp("failpoints") / "acted"
+    failed_before = request.session.testsfailed
     with points.recorded(record):
         yield
     ran_all_tests = not (
         request.path in _PARTLY_RUN_FILES
         or any("::" in argument for argument in request.config.args)
     )
-    if ran_all_tests and not request.session.testsfailed:
+    if ran_all_tests and request.session.testsfailed == failed_before:
         missing = points.missing_of(request.path, record)
         assert not missing, f"failpoints that were armed but never fired: {sorted(missing)}"
 

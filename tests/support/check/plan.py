@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 import subprocess
+import zlib
 from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 from typing import Final
@@ -26,15 +27,29 @@ def quick_check() -> list[Selection]:
 
 
 def full_check(share: int, times: CpuTimes) -> list[Selection]:
-    """Return the fixed tests and one share of all others. Shares are numbered from 1."""
+    """Return the fixed tests and one share of all others. Shares are numbered from 1.
+
+    Adding or deleting a file moves no other test, which could then miss its turn. The recorded
+    files are balanced whether they exist or not, and the name of any other file selects its share.
+    """
     fixed = {selection.file: selection for selection in select(fixed_tests.FULL)}
-    others = [
-        Selection(each.file, excluded=fixed[each.file].included) if each.file in fixed else each
-        for each in select(["tests"])
-        if not (each.file in fixed and fixed[each.file].is_whole_file)
+
+    def without_fixed(files: Iterable[str]) -> Iterator[Selection]:
+        for file in sorted(files):
+            if file not in fixed:
+                yield Selection(file)
+            elif not fixed[file].is_whole_file:
+                yield Selection(file, excluded=fixed[file].included)
+
+    existing = {selection.file for selection in select(["tests"])}
+    recorded = _split_slow_files(without_fixed(times.by_file), times)
+    balanced = _divide(recorded, SHARES, times.estimate_s)[share - 1]
+    new = without_fixed(existing - times.by_file.keys())
+    return [
+        *fixed.values(),
+        *(each for each in balanced if each.file in existing),
+        *(each for each in new if zlib.crc32(each.file.encode()) % SHARES == share - 1),
     ]
-    rotating = _divide(_split_slow_files(others, times), SHARES, times.estimate_s)[share - 1]
-    return [*fixed.values(), *rotating]
 
 
 def shard_of_all(shard: int, shards: int, times: CpuTimes) -> list[Selection]:

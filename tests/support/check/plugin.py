@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 import json
-import os
 import time
 from collections.abc import Generator
-from contextlib import suppress
 from pathlib import Path
 
 import pytest
 
+from tests.support.check.cpu_meter import CPU_METER
 from tests.support.check.plan import must_run_whole
 from tests.support.check.results import Result, append_result
 from tests.support.check.selection import Selection, matches
@@ -74,11 +73,11 @@ class Batch:
 
     @pytest.hookimpl(wrapper=True)
     def pytest_runtest_protocol(self, item: pytest.Item) -> Generator[None, object, object]:
-        result = self._current = Result(test=item.nodeid)
-        started, cpu_s = time.monotonic(), _tree_cpu_s(os.getpid())
+        result = self._current = Result(test=item.nodeid, outcome="skipped", reason="not run")
+        started, cpu_s, orphans_s = time.monotonic(), CPU_METER.total_s(), CPU_METER.orphans_s
         returned = yield
-        # The total falls when a killed node leaves orphans.
-        result.cpu_s = round(max(0.0, _tree_cpu_s(os.getpid()) - cpu_s), 2)
+        result.cpu_s = round(max(0.0, CPU_METER.total_s() - cpu_s), 2)
+        result.orphans_cpu_s = round(CPU_METER.orphans_s - orphans_s, 2)
         result.elapsed_s = round(time.monotonic() - started, 2)
         result.counts = {name: n for name, n in item.user_properties if isinstance(n, int)}
         append_result(self._results, result)
@@ -90,8 +89,10 @@ class Batch:
             self._description.unlink()
 
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
-        if not report.passed and self._current.outcome != "failed":
-            self._current.outcome, self._current.reason = report.outcome, _reason(report)
+        result = self._current
+        result.fails_file |= report.failed and report.when == "teardown"
+        if result.outcome != "failed" and (report.when == "call" or not report.passed):
+            result.outcome, result.reason = report.outcome, "" if report.passed else _reason(report)
 
 
 def _reason(report: pytest.TestReport | pytest.CollectReport) -> str:
@@ -100,16 +101,3 @@ def _reason(report: pytest.TestReport | pytest.CollectReport) -> str:
     if crash := getattr(report.longrepr, "reprcrash", None):
         return crash.message.partition("\n")[0]
     return report.longreprtext.rpartition("\n")[2]
-
-
-def _tree_cpu_s(pid: int) -> float:
-    """Return the CPU time of a process and its descendants, whether running or reaped."""
-    total_s = 0.0
-    with suppress(OSError):  # The process may exit at any time.
-        fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
-        total_s = sum(map(int, fields[11:15])) / os.sysconf("SC_CLK_TCK")
-        for thread in os.listdir(f"/proc/{pid}/task"):
-            with suppress(OSError):
-                children = Path(f"/proc/{pid}/task/{thread}/children").read_text().split()
-                total_s += sum(_tree_cpu_s(int(child)) for child in children)
-    return total_s

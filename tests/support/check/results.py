@@ -16,9 +16,16 @@ class Result:
     test: str  # pytest's node ID
     outcome: Literal["passed", "skipped", "failed"] = "passed"
     reason: str = ""  # why the case was skipped or failed
+    # A shared fixture may fail at its teardown because of any case in the file.
+    fails_file: bool = False
     cpu_s: float = 0.0
+    orphans_cpu_s: float = 0.0  # the part of ``cpu_s`` that pytest's resource usage omits
     elapsed_s: float = 0.0
     counts: dict[str, int] = field(default_factory=dict)  # from pytest's ``record_property``
+
+    @property
+    def file(self) -> str:
+        return self.test.partition("::")[0]
 
 
 def append_result(path: Path, result: Result) -> None:

@@ -28,9 +28,17 @@ class SavedRun:
         return path
 
     def passed(self) -> dict[str, Result]:
-        """Return the cases whose last run passed."""
-        results = read_results(self._files())
-        return {test: result for test, result in results.items() if result.outcome == "passed"}
+        """Return the cases whose last run passed, unless their file has failed since."""
+        passed: dict[str, Result] = {}
+        for path in self._files():
+            for result in read_results([path]).values():
+                if result.outcome == "passed":
+                    passed[result.test] = result
+                elif result.fails_file:
+                    passed = {test: old for test, old in passed.items() if old.file != result.file}
+                else:
+                    passed.pop(result.test, None)
+        return passed
 
     def passed_with_other_sources(self) -> set[str]:
         last_files = {test: path for path in self._files() for test in read_results([path])}

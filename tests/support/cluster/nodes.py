@@ -26,6 +26,7 @@ from sos.testing._cluster import poll_intervals_s, seed_list
 from sos.testing._node import Node
 from sos.tools.prove import processes
 from sos.tools.prove.processes import child_pids, is_alive
+from tests.support.check.cpu_meter import CPU_METER
 from tests.support.cluster.fork_server import FORK_SERVERS, ForkedProcess
 from tests.support.faults.points import armed
 from tests.support.ports import own_ports
@@ -105,6 +106,11 @@ class TestNode(Node):
 
     def is_ready(self) -> bool:
         return self.admin("/readyz", timeout_s=5.0)[0] == 200
+
+    def kill(self) -> None:
+        if self.process is not None and self.process.poll() is None:
+            CPU_METER.add_orphans(self.children().values())
+        super().kill()
 
     def children(self) -> dict[str, int]:
         """Return the pids of the node's children from /proc, keyed "core", "gateway-0" and so

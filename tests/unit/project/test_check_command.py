@@ -25,7 +25,7 @@ PLANTED = """
 import os, pathlib, time, pytest
 
 @pytest.mark.parametrize("name", ["a", "it's [b]", pytest.param("c", marks=pytest.mark.long)])
-def test_planted(name, record_property):
+def test_planted(name, record_property, request):
     with open("ran", "a") as log:
         print(name, file=log)
     record_property("operations", 7)
@@ -111,6 +111,14 @@ def test_results_from_other_sources_count_only_on_request(repository):
 def test_abnormal_exit_of_pytest_fails_and_is_repeated(repository, fault):
     assert repository.check("--all", "unit", fault=fault)[0] == 1
     assert repository.check("--all", "unit") == (0, [A, B, C])
+
+
+def test_failed_teardown_repeats_the_whole_file(repository):
+    fault = "request.node.parent.addfinalizer(pytest.fail)"
+
+    assert repository.check("--all", "unit", fault=fault) == (1, [A, B, C])
+    assert "check.py tests/unit/test_planted.py\n" in repository.output
+    assert repository.check("--all", "unit", fault=fault) == (1, [A, B, C])
 
 
 def test_file_that_cannot_be_imported_fails_alone(repository):

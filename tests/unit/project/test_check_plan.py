@@ -10,7 +10,7 @@ import yaml
 from tests.support.check import fixed_tests, plan
 from tests.support.check.cpu_times import CpuTimes, FileTimes
 from tests.support.check.results import Result
-from tests.support.check.selection import ROOT, select
+from tests.support.check.selection import ROOT, Selection, select
 
 RECORDED = CpuTimes.read()
 OUTDATED = CpuTimes({file: FileTimes(1.0, {"test_renamed": 500.0}) for file in RECORDED.by_file})
@@ -73,6 +73,17 @@ def test_full_check_includes_the_quick_check_and_all_unit_tests(collected):
 
 def test_every_fixed_name_matches_a_test(collected):
     assert [name for name in fixed_tests.FULL if not runs_of(select([name]), collected)] == []
+
+
+def test_added_and_deleted_files_move_no_other_test(monkeypatch):
+    before = [set(plan.full_check(share, RECORDED)) for share in SHARES]
+    added, deleted = "tests/compat/test_added.py", "tests/compat/test_bad_input.py"
+    files = [Selection(added), *(each for each in select(["tests"]) if each.file != deleted)]
+    monkeypatch.setattr(plan, "select", lambda names: files if "tests" in names else select(names))
+
+    moved = [before[share - 1] ^ set(plan.full_check(share, RECORDED)) for share in SHARES]
+
+    assert {each.file for selections in moved for each in selections} == {added, deleted}
 
 
 def test_shares_take_similar_cpu_time():
