@@ -50,6 +50,7 @@ async def stretched_timeout(timeout_s: float) -> AsyncIterator[None]:
     """Like ``asyncio.timeout``, but stretched, also by a shortage that begins meanwhile."""
     loop = asyncio.get_running_loop()
     began_s = loop.time()
+    timer: asyncio.TimerHandle
 
     def expire_or_extend(granted_s: float) -> None:
         nonlocal timer
