@@ -95,7 +95,13 @@ class Mirrors:
                 "with the source's, and keeps the old ones in a snapshot"
             )
         first = AddMirror(bucket=name, source=source, now_ms=self._clock.wall_ms(), adopts=adopts)
-        if refused := await self._propose([first]):
+        refused = await self._propose([first])
+        if refused.get(name) is Rejection.MASTER_KEY_NOT_IN_USE:
+            # Another key became current after the secret was sealed. The view waits for that key.
+            with await self._catalog.view():
+                first = replace(first, source=self._changed(_NO_SOURCE, change))
+            refused = await self._propose([first])
+        if refused:
             raise Conflict(f"{name}: {_reason(refused[name])}")
         rest = [replace(first, bucket=each, source=None) for each in new if each != name]
         # The leader may have found a bucket first.
