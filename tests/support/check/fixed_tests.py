@@ -62,7 +62,7 @@ FEATURES: Final = {
         fault="integration/replication/test_rebalancing.py",
     ),
     "erasure coding": Feature(
-        quick="unit/blob/test_erasure_codec.py unit/workers/test_erasure_encoding.py",
+        quick="integration/erasure/test_conversion.py::test_every_kind_of_object_*",
         fault="integration/erasure/test_upkeep.py::*_without_any_one_of_three_nodes",
     ),
     "blob disks": Feature(
@@ -70,8 +70,8 @@ FEATURES: Final = {
         fault="integration/disks/test_disks.py::test_only_a_lost_disks_replicas_*",
     ),
     "drives": Feature(
-        quick="unit/config",
-        fault="integration/disks/test_drives.py::test_store_starts_without_its_first_drive_*",
+        quick="unit/config integration/disks/test_drives.py::test_store_starts_without_*",
+        fault="integration/disks/test_drives.py::test_drive_that_is_emptied_while_it_runs_*",
     ),
     "running with little CPU": Feature(
         quick="unit/base",
@@ -93,23 +93,23 @@ FEATURES: Final = {
         fault="chaos/test_chaos.py::test_transfers_and_change_feed_survive_faults",
     ),
     "webhooks": Feature(
-        quick="unit/catalog/test_deliveries.py unit/catalog/test_webhooks.py",
+        quick="unit/catalog/test_deliveries.py integration/feed/test_webhooks.py",
         fault="integration/feed/test_webhook_delivery.py::test_new_leader_continues_*",
     ),
     "snapshots": Feature(
-        quick="unit/catalog/test_bucket_tasks.py",
+        quick="unit/catalog/test_bucket_tasks.py integration/s3/test_snapshot_api.py",
         fault="integration/s3/test_rollback_cluster.py",
     ),
     "mirrors": Feature(
-        quick="property/test_mirror_states.py",
+        quick="property/test_mirror_states.py integration/admin/test_mirror_status.py",
         fault="integration/mirror/test_pull.py::test_a_new_leader_continues_the_first_copy",
     ),
     "backup and restore": Feature(
-        quick="unit/tools/test_retention.py",
+        quick="integration/transfer/test_backup.py::test_documented_backup_and_restore",
         fault="integration/transfer/test_export.py::*_the_leader_is_killed",
     ),
     "import": Feature(
-        quick="unit/tools/test_version_copier.py unit/tools/test_s3_client.py",
+        quick="unit/tools/test_s3_client.py integration/transfer/test_import_sos.py",
         fault="crash/test_transfer_failpoints.py::test_killed_import_resumes_without_duplicates",
     ),
     "MinIO mode": Feature(
