@@ -138,6 +138,8 @@ class _RunningJob:
         if error:  # Any test of the batch may be the cause, so a resumed run repeats them all.
             self._results.unlink()
         cpu_s = _reaped_cpu_s() - before_s + sum(result.orphans_cpu_s for result in results)
+        # Chromium leaves orphans too, which only the measurements of the tests include.
+        cpu_s = max(cpu_s, sum(result.cpu_s for result in results))
         return Outcome(job=self.job, results=results, error=error, cpu_s=cpu_s)
 
     def _silent_s(self) -> float:
