@@ -7,13 +7,13 @@ but the node counts towards no quorum until it is a member.
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Final
 
 from sos.base.clock import Clock
 from sos.base.features import LEVEL_BASE
 from sos.base.node_id import name_of
 from sos.base.roles import Role
-from sos.base.slowdown import stretched
 from sos.base.values import value
 from sos.catalog.schema.model import NodeId
 
@@ -45,7 +45,9 @@ class JoinCandidates:
     Every member keeps this table, so that a new leader already knows the candidates.
     """
 
-    def __init__(self, *, clock: Clock) -> None:
+    def __init__(self, *, clock: Clock, stretch: Callable[[float], float]) -> None:
+        """``stretch`` lengthens a timeout while CPU is short."""
+        self._stretch = stretch
         self._clock = clock
         self._announcements: dict[NodeId, tuple[float, JoinCandidate]] = {}
 
@@ -60,9 +62,7 @@ class JoinCandidates:
 
     def known(self) -> dict[NodeId, JoinCandidate]:
         """Return the connected candidates that announced themselves within 3 s, sorted by id."""
-        now = self._clock.monotonic()
-        for node in [
-            node for node, (at, _) in self._announcements.items() if now - at > stretched(_FRESH_S)
-        ]:
+        now, fresh_s = self._clock.monotonic(), self._stretch(_FRESH_S)
+        for node in [node for node, (at, _) in self._announcements.items() if now - at > fresh_s]:
             del self._announcements[node]
         return {node: self._announcements[node][1] for node in sorted(self._announcements)}

@@ -84,9 +84,9 @@ class PeerDiscovery:
         clock: Clock,
         peers: PeerState,
     ) -> None:
-        self.announcements = JoinCandidates(clock=clock)
+        self.announcements = JoinCandidates(clock=clock, stretch=stretched)
         # The addresses that members, including this node, announce. They may differ from the list.
-        self.relocated = JoinCandidates(clock=clock)
+        self.relocated = JoinCandidates(clock=clock, stretch=stretched)
         # The node that is being added. It is dialed so that a failure can be explained.
         self.expected: dict[str, str] = {}
         self.removed: frozenset[NodeId] = frozenset()

@@ -160,7 +160,7 @@ def test_only_eligible_candidates_become_learners() -> None:
 def test_silent_and_disconnected_candidates_expire() -> None:
     """A candidate must be connected and have announced itself within 3 s. The table is bounded."""
     clock = ManualClock()
-    candidates = JoinCandidates(clock=clock)
+    candidates = JoinCandidates(clock=clock, stretch=lambda seconds: seconds)
     candidates.take(WIPED)
     candidates.take(_candidate("d"))
     assert list(candidates.known()) == [WIPED.node, _node("d", 1)]
