@@ -65,3 +65,16 @@ def test_stored_key_follows_the_newest_master_key(tmp_path):
     assert keys(key_file(tmp_path, OLD, second).load()) == [NEW]
     with pytest.raises(StartRefused, match="cannot read the cluster key"):
         key_file(tmp_path, OLD, first).load()
+
+
+def test_file_of_a_drive_that_was_mounted_over_the_directory_is_not_overwritten(tmp_path):
+    (data := tmp_path / "data").mkdir()
+    file = key_file(data, OLD)
+    data.rename(tmp_path / "hidden")
+    data.mkdir()
+    (data / FILE_NAME).write_text("of another store")
+
+    with pytest.raises(OSError, match="replaced"):
+        file.store(in_phase(USE))
+
+    assert (data / FILE_NAME).read_text() == "of another store"
