@@ -38,7 +38,9 @@ LEVEL_IDENTITIES: Final = 11
 LEVEL_SNAPSHOTS: Final = 12  # Bucket snapshots, history windows, rollbacks and forks.
 LEVEL_ERASURE: Final = 13  # Erasure coding.
 LEVEL_MIRRORS: Final = 14  # Mirrors, on their source and on their target.
-LEVEL: Final = LEVEL_MIRRORS  # The highest level that this build can apply.
+# Mirrors and rollbacks that carry a bucket's protection, and the cancellation of tasks.
+LEVEL_PROTECTION: Final = 15
+LEVEL: Final = LEVEL_PROTECTION  # The highest level that this build can apply.
 LEVEL_UNKNOWN: Final = 1 << 16  # The level of anything that this build does not recognize.
 
 

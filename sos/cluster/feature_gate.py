@@ -12,6 +12,7 @@ from sos.base.features import (
     LEVEL_IDENTITIES,
     LEVEL_MIRRORS,
     LEVEL_PAGED_INLINE,
+    LEVEL_PROTECTION,
     LEVEL_QUOTAS,
     LEVEL_SNAPSHOTS,
     LEVEL_TRANSACTIONS,
@@ -24,6 +25,7 @@ from sos.raft.node import RaftNode
 
 # The levels that a new cluster can adopt, highest first.
 _ADOPTED_LEVELS: Final = (
+    LEVEL_PROTECTION,
     LEVEL_MIRRORS,
     LEVEL_ERASURE,
     LEVEL_SNAPSHOTS,

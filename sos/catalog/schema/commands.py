@@ -31,6 +31,7 @@ from sos.base.features import (
     LEVEL_MIRRORS,
     LEVEL_MULTIPART,
     LEVEL_PAGED_INLINE,
+    LEVEL_PROTECTION,
     LEVEL_QUOTAS,
     LEVEL_RECOVERY_EPOCH,
     LEVEL_SNAPSHOTS,
@@ -826,6 +827,7 @@ class RaiseGcWatermark:
     Version(8, LEVEL_SNAPSHOTS, implies=("level", LEVEL_SNAPSHOTS)),
     Version(9, LEVEL_ERASURE, implies=("level", LEVEL_ERASURE)),
     Version(10, LEVEL_MIRRORS, implies=("level", LEVEL_MIRRORS)),
+    Version(11, LEVEL_PROTECTION, implies=("level", LEVEL_PROTECTION)),
     layout="",
 )
 @value()

@@ -120,6 +120,7 @@ _STATE = SourceState(
 )
 MIRROR_COMMANDS = {
     "raise_level_14": RaiseLevel(level=14),
+    "raise_level_15": RaiseLevel(level=15),
     "add_mirror": ADOPT,
     "change_mirror": ChangeMirror(bucket="bucket", source=SOURCE, is_paused=True),
     "end_mirror": PROMOTE,

@@ -1,0 +1,35 @@
+"""How a command reports that a bucket's protection differs from that of its original. Pure."""
+
+from __future__ import annotations
+
+from enum import Enum
+
+from sos.base.values import value
+
+
+class Consequence(Enum):
+    """What a difference means for the data. The values appear in JSON output."""
+
+    MORE_OPEN = "more_open"  # A caller gains access, or data is stored without encryption.
+    MORE_DELETABLE = "more_deletable"  # Data can be lost that the original keeps.
+    STRICTER = "stricter"  # A request fails that the original accepts, or data is kept longer.
+    OTHER = "other"
+
+
+@value()
+class ProtectionDifference:
+    """One aspect in which ``bucket`` differs from the bucket that it was made from."""
+
+    bucket: str  # "" if the difference concerns every bucket.
+    aspect: str  # The name of a declared setting or other aspect, such as "policy" or "quota".
+    consequence: Consequence
+    message: str  # What differs, and how to correct it.
+
+    def as_json(self) -> dict[str, str]:
+        """Return an item of the list ``protection_differences`` in a command's JSON output."""
+        return {
+            "bucket": self.bucket,
+            "aspect": self.aspect,
+            "consequence": self.consequence.value,
+            "message": self.message,
+        }
