@@ -29,7 +29,7 @@ from sos.console.responses import ConsoleError, NotSignedIn, respond_json
 from sos.iam.oidc.code_flow import Attempt, Client, CodeFlow
 from sos.iam.oidc.issuers import Issuers, IssuerUnavailable
 from sos.iam.oidc.tokens import TokenRefused, WebIdentity
-from sos.s3.access.policy_context import context_of_web_session
+from sos.s3.access.policy.context import context_of_web_session
 from sos.s3.auth.signer import Credentials
 
 ATTEMPT_S_MAX: Final = 600

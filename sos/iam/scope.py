@@ -22,7 +22,7 @@ from sos.catalog.schema.identities import (
 from sos.catalog.schema.model import AccountId, account_number
 from sos.iam.actors import Actor, Operator, SignedCaller
 from sos.iam.errors import InvalidInput, LimitExceeded, MalformedPolicyDocument, NoSuchEntity
-from sos.s3.access.builtin_policies import BUILTIN_POLICIES
+from sos.s3.access.policy.builtin import BUILTIN_POLICIES
 from sos.s3.errors import MalformedPolicy, PolicyTooLarge
 
 if TYPE_CHECKING:

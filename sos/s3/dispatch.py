@@ -11,7 +11,7 @@ from sos.s3.access.authorize import WITH_SOURCE, RequestAuthorization
 from sos.s3.access.authorizer import Authorizer
 from sos.s3.access.evaluation import SourceAccess
 from sos.s3.access.limited_keys import allows_key
-from sos.s3.access.policy_context import PRESIGNED, SIGNED
+from sos.s3.access.policy.context import PRESIGNED, SIGNED
 from sos.s3.access.transactions import equivalent_copy
 from sos.s3.auth.caller import ANONYMOUS_CALLER
 from sos.s3.cluster_info import ClusterInfo

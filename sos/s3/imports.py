@@ -35,8 +35,8 @@ from sos.catalog.schema.signers import operator_id
 from sos.catalog.schema.tables import MASTER_KEYS
 from sos.s3.access.acl import OWNER_ONLY_ACLS, accounts_in, is_public
 from sos.s3.access.bucket_settings import Ownership, block_of, ownership_of
-from sos.s3.access.policy_binding import bind_principals, find_account
-from sos.s3.access.policy_parser import parse_bucket_policy
+from sos.s3.access.policy.binding import bind_principals, find_account
+from sos.s3.access.policy.parser import parse_bucket_policy
 from sos.s3.documents.create_bucket import initial_settings
 from sos.s3.documents.tagging import OBJECT_TAGS_MAX, check_tags
 from sos.s3.handlers.bucket_config import stored_setting

@@ -8,7 +8,7 @@ from unittest.mock import create_autospec
 
 import pytest
 
-from sos.s3.access.policy_conditions import parse_conditions
+from sos.s3.access.policy.conditions import parse_conditions
 from sos.s3.auth.sigv4 import parse_signed_headers
 from sos.s3.documents import cors
 from sos.s3.documents.multipart import parse_complete

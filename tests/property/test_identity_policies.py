@@ -9,8 +9,8 @@ from sos.catalog.schema.model import NOBODY
 from sos.s3.access.actions import Permission
 from sos.s3.access.decisions import Grant
 from sos.s3.access.permissions import find_grant, may
-from sos.s3.access.policy import PolicyKind
-from sos.s3.access.policy_text import normalize_policy
+from sos.s3.access.policy.model import PolicyKind
+from sos.s3.access.policy.text import normalize_policy
 from sos.s3.access.principal import principal_of
 from tests.property.test_s3_policy import naive
 from tests.support.samples.policies import ANN, HOME, OTHER, S3, document, parsed, rules, user

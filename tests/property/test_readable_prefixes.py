@@ -5,9 +5,9 @@ import json
 import random
 
 from sos.s3.access.decisions import decide
-from sos.s3.access.policy import PolicyKind
-from sos.s3.access.policy_keys import context_of_client
-from sos.s3.access.policy_parser import parse_policy
+from sos.s3.access.policy.keys import context_of_client
+from sos.s3.access.policy.model import PolicyKind
+from sos.s3.access.policy.parser import parse_policy
 from sos.s3.access.principal import principal_of
 from sos.s3.access.readable_prefixes import ReadablePrefixes
 

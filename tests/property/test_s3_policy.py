@@ -9,9 +9,9 @@ from typing import Any
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from sos.s3.access.policy import Effect, PolicyRequest
-from sos.s3.access.policy_parser import parse_bucket_policy
-from sos.s3.access.policy_patterns import Pattern
+from sos.s3.access.policy.model import Effect, PolicyRequest
+from sos.s3.access.policy.parser import parse_bucket_policy
+from sos.s3.access.policy.patterns import Pattern
 
 BUCKET = "buk"
 ALICE, BOB = "0a" * 32, "0b" * 32

@@ -214,10 +214,10 @@ class Buckets:
         """Let everyone read the keys that start with ``prefix``. Raises: ValueError."""
 
         def opened(access: _Access) -> _Access:
-            policy = public_read.with_public_read(access.policy, name, prefix, access.block)
+            policy = public_read.with_public_read(access.policy.model, name, prefix, access.block)
             block = public_read.allowing_public_policy(access.block)
             # The block is lifted first, because it would also suspend grants to other accounts.
-            return _Access(policy if block == access.block else access.policy, block)
+            return _Access(policy if block == access.block else access.policy.model, block)
 
         async with self._catalog.bucket(name) as (view, bucket):
             before = _access(view, bucket)
@@ -231,7 +231,7 @@ class Buckets:
         """Undo ``make_public`` for every prefix."""
 
         def closed(access: _Access) -> _Access:
-            policy = public_read.without_public_read(access.policy)
+            policy = public_read.without_public_read(access.policy.model)
             return _Access(policy, public_read.restored_block(access.block, policy, name))
 
         await self._change_access(name, closed)

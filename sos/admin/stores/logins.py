@@ -22,9 +22,9 @@ from sos.catalog.schema.tables import ACCOUNTS
 from sos.catalog.store.views import View
 from sos.cluster.local_member import LocalMember
 from sos.iam.sessions import SessionIssuer
-from sos.s3.access.builtin_policies import BUILTIN_POLICIES
 from sos.s3.access.decisions import decide
-from sos.s3.access.policy_context import context_of_connection
+from sos.s3.access.policy.builtin import BUILTIN_POLICIES
+from sos.s3.access.policy.context import context_of_connection
 from sos.s3.access.prediction import OPERATIONS, Predictor, Target
 from sos.s3.access.rules_cache import RulesCache
 from sos.s3.auth.caller import Caller

@@ -195,7 +195,7 @@ class Versioning(Enum):
     SUSPENDED = 2
 
 
-# A stored policy starts like this if it needs identities (``sos.s3.access.policy_binding``).
+# A stored policy starts like this if it needs identities (``sos.s3.access.policy.binding``).
 BOUND_POLICY_START: Final = b'{"Bindings":'
 
 

@@ -11,8 +11,8 @@ from sos.iam.declaration import GROUP, ROLE, USER, On, action
 from sos.iam.errors import LimitExceeded, NoSuchEntity
 from sos.iam.scope import Scope, noun, policy_errors
 from sos.iam.shapes import Arn, Name, Page, Paging, PolicyName, Shape, Text, named
-from sos.s3.access.policy import PolicyKind
-from sos.s3.access.policy_parser import parse_policy
+from sos.s3.access.policy.model import PolicyKind
+from sos.s3.access.policy.parser import parse_policy
 
 ATTACHED_POLICIES_MAX: Final = 20
 INLINE_POLICY_BYTES_MAX: Final = 40 * KIB  # All names and documents of one identity.

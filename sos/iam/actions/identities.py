@@ -32,7 +32,7 @@ from sos.iam.shapes import (
     with_tags,
     without_tags,
 )
-from sos.s3.access.policy_binding import shown_policy
+from sos.s3.access.policy.binding import shown_policy
 
 _ID_PREFIXES: Final = {USER: "AIDA", GROUP: "AGPA", ROLE: "AROA"}
 

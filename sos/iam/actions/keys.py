@@ -14,8 +14,8 @@ from sos.iam.declaration import USER, On, action
 from sos.iam.errors import EntityAlreadyExists, InvalidInput, LimitExceeded, NoSuchEntity
 from sos.iam.scope import Scope, policy_errors
 from sos.iam.shapes import Name, Page, Paging, Shape, Single, Text, date_of, single
-from sos.s3.access.policy import PolicyKind
-from sos.s3.access.policy_parser import parse_policy
+from sos.s3.access.policy.model import PolicyKind
+from sos.s3.access.policy.parser import parse_policy
 
 KEYS_PER_USER_MAX: Final = 100
 _LIFETIME_MS_MAX: Final = 100 * 365 * 86400 * 1000

@@ -20,8 +20,8 @@ from sos.iam.declaration import GROUP, USER, On, action
 from sos.iam.errors import EntityAlreadyExists, InvalidInput, NoSuchEntity
 from sos.iam.scope import BUILTIN_RECORDS, Scope, policy_errors
 from sos.iam.shapes import Name, PolicyName, Text
-from sos.s3.access.policy_parser import load_policy_json
-from sos.s3.access.policy_text import in_minio_dialect
+from sos.s3.access.policy.parser import load_policy_json
+from sos.s3.access.policy.text import in_minio_dialect
 
 
 def _allowing(actions: list[str], *without_resource: str) -> str:

@@ -18,7 +18,7 @@ from sos.iam.declaration import GROUP, USER, On, action
 from sos.iam.errors import EntityAlreadyExists, InvalidInput
 from sos.iam.scope import BUILTIN_RECORDS, Scope, policy_errors
 from sos.iam.shapes import Name, PolicyName, Shape, Text
-from sos.s3.access.policy_text import in_minio_dialect
+from sos.s3.access.policy.text import in_minio_dialect
 
 
 class Imported(Shape, frozen=True):

@@ -31,8 +31,8 @@ from sos.iam.shapes import (
     with_tags,
     without_tags,
 )
-from sos.s3.access.policy import PolicyKind
-from sos.s3.access.policy_parser import parse_policy
+from sos.s3.access.policy.model import PolicyKind
+from sos.s3.access.policy.parser import parse_policy
 
 VERSIONS_MAX: Final = 5
 _Usage = Literal["PermissionsPolicy", "PermissionsBoundary"]

@@ -11,7 +11,7 @@ from sos.iam.actions.identities import Identity, add_identity, identity_result
 from sos.iam.declaration import ROLE, On, action
 from sos.iam.scope import Scope, policy_errors
 from sos.iam.shapes import Name, Path, Single, Tags, Text
-from sos.s3.access.policy_binding import bind_trust_policy
+from sos.s3.access.policy.binding import bind_trust_policy
 
 _SessionSeconds = Annotated[int, Meta(ge=3600, le=12 * 3600)]
 

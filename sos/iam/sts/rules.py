@@ -14,18 +14,18 @@ from sos.catalog.rules.identity_reader import IdentityReader
 from sos.catalog.schema.identities import IdentityKind
 from sos.iam.errors import MalformedPolicyDocument, ValidationError, excerpt
 from sos.iam.sts.messages import PackedPolicyTooLarge
-from sos.s3.access.builtin_policies import BUILTIN_POLICIES
 from sos.s3.access.decisions import decide, decide_trust, decide_web_identity
-from sos.s3.access.policy import PolicyKind
-from sos.s3.access.policy_binding import find_account
-from sos.s3.access.policy_context import (
+from sos.s3.access.policy.binding import find_account
+from sos.s3.access.policy.builtin import BUILTIN_POLICIES
+from sos.s3.access.policy.context import (
     context_of_assume_role,
     context_of_claims,
     context_of_web_session,
 )
-from sos.s3.access.policy_keys import PRINCIPAL_TAG_PREFIX
-from sos.s3.access.policy_parser import parse_policy
-from sos.s3.access.policy_text import in_minio_dialect
+from sos.s3.access.policy.keys import PRINCIPAL_TAG_PREFIX
+from sos.s3.access.policy.model import PolicyKind
+from sos.s3.access.policy.parser import parse_policy
+from sos.s3.access.policy.text import in_minio_dialect
 from sos.s3.access.principal import principal_of
 from sos.s3.auth.session_token import SessionClaims, SessionKind
 from sos.s3.errors import AccessDenied, MalformedPolicy, PolicyTooLarge
@@ -38,7 +38,7 @@ if TYPE_CHECKING:
     from sos.catalog.store.views import View
     from sos.iam.oidc.tokens import WebIdentity
     from sos.iam.sts.messages import AssumeRole, AssumeRoleWithWebIdentity, SessionRequest
-    from sos.s3.access.policy import Policy
+    from sos.s3.access.policy.model import Policy
     from sos.s3.auth.caller import Caller
 
 _DEFAULT_SESSION_S: Final = 3600

@@ -15,7 +15,7 @@ from sos.iam.shapes import PolicyName, date_of
 from sos.minio.admin import errors
 from sos.minio.admin.routes import route
 from sos.minio.admin.users import identity, policy_names
-from sos.s3.access.minio_policy import DIALECT_FIELD
+from sos.s3.access.policy.minio import DIALECT_FIELD
 
 
 def shown_document(stored: str) -> dict[str, Any]:

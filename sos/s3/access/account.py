@@ -12,7 +12,7 @@ from sos.s3.access.authorize import RequestAuthorization
 from sos.s3.access.decisions import decide
 from sos.s3.access.fencing import with_signer
 from sos.s3.access.limited_keys import check_limits
-from sos.s3.access.policy_context import context_of_request
+from sos.s3.access.policy.context import context_of_request
 from sos.s3.errors import AccessDenied, S3Error
 from sos.s3.routing import operations as ops
 

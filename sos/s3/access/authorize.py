@@ -35,7 +35,7 @@ from sos.s3.access.evaluation import (
 from sos.s3.access.fencing import FencingToken, with_signer, with_token
 from sos.s3.access.limited_keys import allows_key, check_limits
 from sos.s3.access.permissions import BucketRules, check_acl, find_grant, may, owner_of
-from sos.s3.access.policy_context import (
+from sos.s3.access.policy.context import (
     context_of_object,
     has_existing_tag_keys,
     with_entry,

@@ -8,7 +8,7 @@ from sos.base.errors import NotAllowed
 from sos.s3.access.actions import DELETE, GET, LIST, PUT, PUT_TAGGING, Permission
 from sos.s3.access.decisions import decide
 from sos.s3.access.permissions import BucketRules, is_denied, may, may_list_key
-from sos.s3.access.policy import ARN_PREFIX
+from sos.s3.access.policy.model import ARN_PREFIX
 from sos.s3.access.whole_prefix import decide_on_prefix
 from sos.s3.errors import AccessDenied
 from sos.s3.routing import operations as ops

@@ -15,8 +15,8 @@ from collections.abc import Mapping
 from enum import Enum, auto
 from typing import Final, NamedTuple
 
-from sos.s3.access.policy import S3_SCOPE, Effect, Policy, PolicyRequest, Statement, split_arn
-from sos.s3.access.policy_trust import WEB_IDENTITY_ACTION
+from sos.s3.access.policy.model import S3_SCOPE, Effect, Policy, PolicyRequest, Statement, split_arn
+from sos.s3.access.policy.trust import WEB_IDENTITY_ACTION
 from sos.s3.access.principal import Principal
 
 

@@ -51,7 +51,7 @@ from sos.s3.access.permissions import (
     may_list_key,
     stored_acl,
 )
-from sos.s3.access.policy_context import (
+from sos.s3.access.policy.context import (
     CONNECTION_KEYS,
     context_of_connection,
     context_of_listing,

@@ -12,18 +12,18 @@ from sos.s3.access import stored_principals
 from sos.s3.access.actions import BUCKET, IDENTITY_ACTIONS, OBJECT, WITH_SOS_ACTIONS, Permission
 from sos.s3.access.decisions import Decision, decide, decide_trust
 from sos.s3.access.permissions import decide_s3
-from sos.s3.access.policy import ARN_PREFIX, PolicyKind, split_arn
-from sos.s3.access.policy_binding import unique_id_of
-from sos.s3.access.policy_conditions import check_value
-from sos.s3.access.policy_context import context_of_object, context_of_time, has_existing_tag_keys
-from sos.s3.access.policy_keys import (
+from sos.s3.access.policy.binding import unique_id_of
+from sos.s3.access.policy.conditions import check_value
+from sos.s3.access.policy.context import context_of_object, context_of_time, has_existing_tag_keys
+from sos.s3.access.policy.keys import (
     EXISTING_TAG_PREFIX,
     normalize_key,
     permission_key_type,
     trust_key_type,
 )
-from sos.s3.access.policy_parser import parse_policy
-from sos.s3.access.policy_trust import TRUST_ACTIONS
+from sos.s3.access.policy.model import ARN_PREFIX, PolicyKind, split_arn
+from sos.s3.access.policy.parser import parse_policy
+from sos.s3.access.policy.trust import TRUST_ACTIONS
 from sos.s3.access.principal import Principal, principal_of
 from sos.s3.access.rules_cache import RulesCache
 

@@ -29,7 +29,7 @@ from sos.s3.access.bucket_settings import (
     public_access_blocked,
 )
 from sos.s3.access.decisions import AS_OWNER, Decision, Grant, combine, decision_of
-from sos.s3.access.policy import Effect, Policy, PolicyRequest, Statement
+from sos.s3.access.policy.model import Effect, Policy, PolicyRequest, Statement
 from sos.s3.access.principal import Principal
 from sos.s3.errors import AccessDenied, MethodNotAllowed
 

@@ -15,9 +15,9 @@ from sos.s3.access.actions import DELETE, GET, Permission
 from sos.s3.access.decisions import Decision, decide
 from sos.s3.access.limited_keys import check_target, needs_admin
 from sos.s3.access.permissions import CONTENT_ACTIONS, BucketRules, decide_s3, may
-from sos.s3.access.policy import ARN_PREFIX, Effect, Policy, Resource, Statement
-from sos.s3.access.policy_context import context_of_object
-from sos.s3.access.policy_patterns import Pattern
+from sos.s3.access.policy.context import context_of_object
+from sos.s3.access.policy.model import ARN_PREFIX, Effect, Policy, Resource, Statement
+from sos.s3.access.policy.patterns import Pattern
 from sos.s3.auth.caller import ANONYMOUS_CALLER
 from sos.s3.errors import AccessDenied
 from sos.s3.routing.declaration import Declaration, KeyScope

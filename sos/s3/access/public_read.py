@@ -11,10 +11,10 @@ import json
 from typing import Any, Final
 
 from sos.s3.access.bucket_settings import BLOCKED, PublicAccessBlock
-from sos.s3.access.policy import ARN_PREFIX
-from sos.s3.access.policy_parser import WITH_VARIABLES, parse_bucket_policy
-from sos.s3.access.policy_patterns import escape_pattern, unescape_pattern
-from sos.s3.access.policy_text import serialize_policy, statements_of
+from sos.s3.access.policy.model import ARN_PREFIX
+from sos.s3.access.policy.parser import WITH_VARIABLES, parse_bucket_policy
+from sos.s3.access.policy.patterns import escape_pattern, unescape_pattern
+from sos.s3.access.policy.text import serialize_policy, statements_of
 from sos.s3.errors import S3Error
 
 SID: Final = "SosPublicRead"

@@ -9,13 +9,13 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from sos.s3.access.actions import GET
-from sos.s3.access.policy import S3_SCOPE, Effect
-from sos.s3.access.policy_keys import context_of_client
+from sos.s3.access.policy.keys import context_of_client
+from sos.s3.access.policy.model import S3_SCOPE, Effect
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
 
-    from sos.s3.access.policy import Policy, Statement
+    from sos.s3.access.policy.model import Policy, Statement
     from sos.s3.access.principal import Principal
 
 _PREFIXES_MAX: Final = 256  # for each layer; intersecting two layers takes quadratic time

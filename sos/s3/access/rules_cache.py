@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Final
 from sos.catalog.schema.model import BucketSetting
 from sos.s3.access.bucket_settings import block_of, ownership_of
 from sos.s3.access.permissions import BucketRules
-from sos.s3.access.policy_parser import parse_bucket_policy
+from sos.s3.access.policy.parser import parse_bucket_policy
 
 if TYPE_CHECKING:
     from sos.catalog.schema.model import BucketRecord

@@ -5,9 +5,9 @@ from __future__ import annotations
 from functools import lru_cache
 from typing import TYPE_CHECKING, Final
 
-from sos.s3.access.builtin_policies import BUILTIN_POLICIES
-from sos.s3.access.policy import Effect, Policy, PolicyKind, merge_policies
-from sos.s3.access.policy_parser import parse_policy
+from sos.s3.access.policy.builtin import BUILTIN_POLICIES
+from sos.s3.access.policy.model import Effect, Policy, PolicyKind, merge_policies
+from sos.s3.access.policy.parser import parse_policy
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator

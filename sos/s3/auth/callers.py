@@ -21,7 +21,7 @@ from sos.catalog.schema.model import AccessKeyId
 from sos.catalog.schema.signers import NO_KEY, identity_id, revised_id
 from sos.config.master_key import MasterKeys
 from sos.s3.access import stored_principals as principals
-from sos.s3.access.policy_context import context_of_session
+from sos.s3.access.policy.context import context_of_session
 from sos.s3.access.principal import principal_of
 from sos.s3.auth.caller import Caller, unlimited_key
 from sos.s3.auth.session_token import SessionClaims, SessionKind, open_token

@@ -8,7 +8,7 @@ from sos.catalog.schema.model import BucketSetting, Stored
 from sos.catalog.schema.results import Done, Rejection
 from sos.s3.access.acl import OWNER_ONLY_ACLS, parse_acl_document, render_acl, simplified
 from sos.s3.access.limited_keys import check_object_acl
-from sos.s3.access.policy_parser import parse_bucket_policy
+from sos.s3.access.policy.parser import parse_bucket_policy
 from sos.s3.errors import NoSuchBucketPolicy
 from sos.s3.exchange import Response, xml_response
 from sos.s3.handlers.common import handles, rejected

@@ -29,9 +29,9 @@ from sos.s3.access.bucket_settings import (
     render_block,
     render_ownership,
 )
-from sos.s3.access.policy_binding import bind_principals, shown_policy
-from sos.s3.access.policy_parser import parse_bucket_policy
-from sos.s3.access.policy_text import normalize_policy
+from sos.s3.access.policy.binding import bind_principals, shown_policy
+from sos.s3.access.policy.parser import parse_bucket_policy
+from sos.s3.access.policy.text import normalize_policy
 from sos.s3.documents.cors import (
     CorsRule,
     allow_all_rule,

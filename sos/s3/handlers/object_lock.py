@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Final
 
 from sos.catalog.schema.model import ObjectLock, Stored
 from sos.catalog.schema.results import Rejection
-from sos.s3.access.policy_context import context_of_lock
+from sos.s3.access.policy.context import context_of_lock
 from sos.s3.documents.object_lock import (
     parse_legal_hold,
     parse_retention,

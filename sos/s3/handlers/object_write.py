@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Final
 
 from sos.catalog.schema.model import ALWAYS, Stored
 from sos.catalog.schema.results import Deleted, DeletedMany, Done, Rejection
-from sos.s3.access.policy_context import context_of_tags
+from sos.s3.access.policy.context import context_of_tags
 from sos.s3.documents.lifecycle import expiration_headers
 from sos.s3.documents.tagging import OBJECT_TAGS_MAX, parse_tagging
 from sos.s3.error_map import Subject, s3_error_for

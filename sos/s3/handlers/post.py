@@ -9,7 +9,7 @@ from sos.base.bucket_names import is_bucket_name
 from sos.base.limits import KEY_BYTES_MAX, OBJECT_BYTES_MAX
 from sos.catalog.schema.model import Stored
 from sos.catalog.schema.results import Rejection
-from sos.s3.access.policy_context import FORM
+from sos.s3.access.policy.context import FORM
 from sos.s3.auth.caller import ANONYMOUS_CALLER, Caller
 from sos.s3.auth.post_policy import (
     check_policy,

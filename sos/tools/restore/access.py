@@ -8,9 +8,9 @@ from functools import partial
 from sos.catalog.schema.model import BucketRecord, BucketSetting
 from sos.catalog.store.row_reader import RowReader
 from sos.s3.access.bucket_settings import Ownership, block_of, ownership_of
-from sos.s3.access.policy import ARN_PREFIX
-from sos.s3.access.policy_binding import with_principals_replaced
-from sos.s3.access.policy_patterns import Pattern
+from sos.s3.access.policy.binding import with_principals_replaced
+from sos.s3.access.policy.model import ARN_PREFIX
+from sos.s3.access.policy.patterns import Pattern
 from sos.tools.restore.staging import decoding_rows
 from sos.tools.transfer.ingest_client import IngestClient
 

@@ -13,7 +13,7 @@ import pytest
 
 from sos.blob.ids import BlobIds
 from sos.catalog.schema.model import BucketSetting
-from sos.s3.access.builtin_policies import BUILTIN_POLICIES
+from sos.s3.access.policy.builtin import BUILTIN_POLICIES
 from sos.s3.routing.registry import DECLARATIONS
 from sos.service.ingest.messages import decode
 from sos.service.mirror import bodies, pages

@@ -22,10 +22,10 @@ from sos.s3.access.bucket_settings import (
     render_block,
     render_ownership,
 )
-from sos.s3.access.policy import PolicyRequest
-from sos.s3.access.policy_keys import KEYS
-from sos.s3.access.policy_keys import Kind as ValueKind
-from sos.s3.access.policy_parser import parse_bucket_policy
+from sos.s3.access.policy.keys import KEYS
+from sos.s3.access.policy.keys import Kind as ValueKind
+from sos.s3.access.policy.model import PolicyRequest
+from sos.s3.access.policy.parser import parse_bucket_policy
 from sos.s3.auth import sigv2
 from sos.s3.auth.post_policy import check_policy, parse_policy
 from sos.s3.auth.sigv4 import parse_authorization, parse_payload

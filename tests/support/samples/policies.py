@@ -4,8 +4,8 @@ import json
 
 from sos.s3.access.bucket_settings import Ownership, PublicAccessBlock
 from sos.s3.access.permissions import BucketRules
-from sos.s3.access.policy import PolicyKind
-from sos.s3.access.policy_parser import parse_policy, with_bindings
+from sos.s3.access.policy.model import PolicyKind
+from sos.s3.access.policy.parser import parse_policy, with_bindings
 from sos.s3.access.principal import principal_of
 
 S3 = "arn:aws:s3:::"

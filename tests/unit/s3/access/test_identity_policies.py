@@ -5,17 +5,17 @@ import json
 import pytest
 
 from sos.s3.access.actions import Permission
-from sos.s3.access.builtin_policies import BUILTIN_POLICIES
 from sos.s3.access.decisions import decide, decide_trust, decide_web_identity
 from sos.s3.access.permissions import decide_s3, may, may_list_key
-from sos.s3.access.policy import PolicyKind, merge_policies
-from sos.s3.access.policy_context import (
+from sos.s3.access.policy.builtin import BUILTIN_POLICIES
+from sos.s3.access.policy.context import (
     context_of_assume_role,
     context_of_claims,
     context_of_web_session,
 )
-from sos.s3.access.policy_parser import parse_bucket_policy, parse_policy
-from sos.s3.access.policy_text import normalize_policy
+from sos.s3.access.policy.model import PolicyKind, merge_policies
+from sos.s3.access.policy.parser import parse_bucket_policy, parse_policy
+from sos.s3.access.policy.text import normalize_policy
 from sos.s3.errors import MalformedPolicy
 from tests.support.samples.policies import (
     ANN,

@@ -13,9 +13,9 @@ from sos.catalog.schema.model import NOBODY, ROOT_ACCOUNT, AccountId, account_nu
 from sos.s3.access.actions import WITH_SOS_ACTIONS, Permission, required_permissions
 from sos.s3.access.bucket_settings import BLOCKED, OPEN, Ownership, PublicAccessBlock
 from sos.s3.access.permissions import BucketRules, may, stored_acl
-from sos.s3.access.policy_conditions import parse_conditions
-from sos.s3.access.policy_keys import SEPARATOR, TAG_KEYS
-from sos.s3.access.policy_parser import POLICY_BYTES_MAX, parse_bucket_policy
+from sos.s3.access.policy.conditions import parse_conditions
+from sos.s3.access.policy.keys import SEPARATOR, TAG_KEYS
+from sos.s3.access.policy.parser import POLICY_BYTES_MAX, parse_bucket_policy
 from sos.s3.access.principal import principal_of
 from sos.s3.errors import S3Error
 from tests.support.s3.requests import find_operation, refusal

@@ -12,9 +12,9 @@ from sos.catalog.schema.model import BucketSetting, account_number
 from sos.s3.access import public_read
 from sos.s3.access.bucket_settings import BLOCKED
 from sos.s3.access.explain import explain
-from sos.s3.access.policy_binding import bind_principals, bind_trust_policy, shown_policy
-from sos.s3.access.policy_parser import POLICY_BYTES_MAX, parse_bucket_policy, with_bindings
-from sos.s3.access.policy_text import normalize_policy
+from sos.s3.access.policy.binding import bind_principals, bind_trust_policy, shown_policy
+from sos.s3.access.policy.parser import POLICY_BYTES_MAX, parse_bucket_policy, with_bindings
+from sos.s3.access.policy.text import normalize_policy
 from sos.s3.errors import MalformedPolicy
 from sos.s3.handlers.bucket_config import stored_setting
 from sos.tools.restore.access import _denials, renamed_policy

@@ -12,8 +12,8 @@ from contextlib import suppress
 from typing import Any, Final
 
 from sos.base.text_input import decode_text
-from sos.s3.access.minio_policy import DIALECT_FIELD, MINIO
-from sos.s3.access.policy_parser import (
+from sos.s3.access.policy.minio import DIALECT_FIELD, MINIO
+from sos.s3.access.policy.parser import (
     POLICY_BYTES_MAX,
     POLICY_FIELDS,
     PRINCIPAL_FIELDS,
@@ -35,7 +35,7 @@ def normalize_policy(data: bytes, bucket: str, *, minio_compat: bool) -> bytes:
     """Validate the policy of ``bucket`` and return the bytes to store.
 
     A policy in plain UTF-8 and AWS's spelling is stored byte for byte, but for its bindings, which
-    ``policy_binding`` fills in.
+    ``policy.binding`` fills in.
 
     Raises: PolicyTooLarge, MalformedPolicy.
     """

@@ -1,7 +1,7 @@
 """Parsed policies, and how a statement matches a request. Pure.
 
 A Deny statement overrides every Allow, and a policy grants nothing unless a statement matches.
-``policy_parser`` builds policies, and ``decisions`` combines those that apply to a request. Source:
+``policy.parser`` builds policies, and ``decisions`` combines those that apply to a request. Source:
 IAM User Guide, policy evaluation logic.
 """
 
@@ -13,14 +13,14 @@ from enum import Enum
 from functools import cached_property
 from typing import Final, NamedTuple
 
-from sos.s3.access.policy_conditions import Condition
-from sos.s3.access.policy_keys import (
+from sos.s3.access.policy.conditions import Condition
+from sos.s3.access.policy.keys import (
     EXISTING_TAG_PREFIX,
     LOCK_KEY_PREFIX,
     REQUEST_TAG_PREFIX,
     TAG_KEYS,
 )
-from sos.s3.access.policy_patterns import Pattern, Template
+from sos.s3.access.policy.patterns import Pattern, Template
 from sos.s3.routing.operations import MIRROR_BUCKET
 
 S3_SCOPE: Final = "arn:aws:s3::"

@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from typing import Final
 
-from sos.s3.access.policy_keys import (
+from sos.s3.access.policy.keys import (
     SEPARATOR,
     KeyTypes,
     Kind,
@@ -21,7 +21,7 @@ from sos.s3.access.policy_keys import (
     is_multivalued,
     normalize_key,
 )
-from sos.s3.access.policy_patterns import Pattern, Template
+from sos.s3.access.policy.patterns import Pattern, Template
 from sos.s3.errors import MalformedPolicy
 
 Test = Callable[[str], bool]

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from typing import Final
 
 from sos.base.limits import KEY_BYTES_MAX
-from sos.s3.access.policy_keys import KeyTypes, Kind, is_multivalued, normalize_key
+from sos.s3.access.policy.keys import KeyTypes, Kind, is_multivalued, normalize_key
 from sos.s3.errors import MalformedPolicy
 
 # Stands for a literal character (IAM User Guide, policy variables: special characters).

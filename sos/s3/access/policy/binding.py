@@ -13,9 +13,9 @@ from typing import TYPE_CHECKING, Final
 from sos.catalog.rules.identity_reader import IdentityReader
 from sos.catalog.schema.identities import IdentityKind
 from sos.catalog.schema.model import CANONICAL_ID, AccountId, account_number
-from sos.s3.access.policy import Policy, PolicyKind, split_arn
-from sos.s3.access.policy_parser import parse_policy, split_bindings, with_bindings
-from sos.s3.access.policy_text import refuse_bindings, serialize_policy, statements_of
+from sos.s3.access.policy.model import Policy, PolicyKind, split_arn
+from sos.s3.access.policy.parser import parse_policy, split_bindings, with_bindings
+from sos.s3.access.policy.text import refuse_bindings, serialize_policy, statements_of
 from sos.s3.errors import MalformedPolicy
 
 if TYPE_CHECKING:

@@ -22,7 +22,7 @@ class Kind(Enum):
     ADDRESS = auto()
 
 
-# The condition keys, in lower case because their names are case-insensitive. ``policy_context``
+# The condition keys, in lower case because their names are case-insensitive. ``policy.context``
 # computes their values for a request.
 KEYS: Final[dict[str, Kind]] = {
     "aws:currenttime": Kind.DATE,

@@ -11,10 +11,10 @@ from dataclasses import replace
 from typing import Final
 
 from sos.s3.access.actions import ACTIONS, OBJECT
-from sos.s3.access.policy import S3_SCOPE, Effect, Resource, Statement
-from sos.s3.access.policy_conditions import parse_conditions
-from sos.s3.access.policy_keys import basic_key_type
-from sos.s3.access.policy_patterns import Pattern
+from sos.s3.access.policy.conditions import parse_conditions
+from sos.s3.access.policy.keys import basic_key_type
+from sos.s3.access.policy.model import S3_SCOPE, Effect, Resource, Statement
+from sos.s3.access.policy.patterns import Pattern
 
 DIALECT_FIELD: Final = "Dialect"
 MINIO: Final = "MinIO"

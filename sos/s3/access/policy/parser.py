@@ -4,7 +4,7 @@ The parser rejects whatever SOS could not evaluate, such as an unknown S3 action
 operator. It also reads stored policies, so it must keep accepting what it has accepted.
 
 A stored bucket or trust policy may start with the field ``Bindings``, which maps the ARNs of its
-principals to unique ids (``policy_binding``). A bucket policy without that field has the basic
+principals to unique ids (``policy.binding``). A bucket policy without that field has the basic
 grammar: its principals are accounts, and it has no variables and no ``sos:`` actions.
 Sources: S3 API: PutBucketPolicy; IAM User Guide, policy grammar.
 """
@@ -18,8 +18,10 @@ from typing import Any, Final, NamedTuple
 
 from sos.catalog.schema.model import BOUND_POLICY_START, CANONICAL_ID
 from sos.s3.access.actions import ACTIONS, IDENTITY_ACTIONS, LIST, LISTEN, OBJECT, WITH_SOS_ACTIONS
-from sos.s3.access.minio_policy import DIALECT_FIELD, MINIO, in_aws_terms, whole_buckets
-from sos.s3.access.policy import (
+from sos.s3.access.policy.conditions import parse_conditions
+from sos.s3.access.policy.keys import KeyTypes, basic_key_type, permission_key_type, trust_key_type
+from sos.s3.access.policy.minio import DIALECT_FIELD, MINIO, in_aws_terms, whole_buckets
+from sos.s3.access.policy.model import (
     ARN_PREFIX,
     S3_SCOPE,
     SOS_SERVICE,
@@ -30,10 +32,8 @@ from sos.s3.access.policy import (
     Statement,
     split_arn,
 )
-from sos.s3.access.policy_conditions import parse_conditions
-from sos.s3.access.policy_keys import KeyTypes, basic_key_type, permission_key_type, trust_key_type
-from sos.s3.access.policy_patterns import ESCAPE, Pattern, Template, search_cost
-from sos.s3.access.policy_trust import TRUST_ACTIONS, check_trust_statement
+from sos.s3.access.policy.patterns import ESCAPE, Pattern, Template, search_cost
+from sos.s3.access.policy.trust import TRUST_ACTIONS, check_trust_statement
 from sos.s3.errors import MalformedPolicy, PolicyTooLarge
 from sos.s3.routing.operations import SOS_ACTIONS
 

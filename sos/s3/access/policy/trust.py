@@ -8,10 +8,10 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final
 
-from sos.s3.access.policy import Effect, Statement
-from sos.s3.access.policy_conditions import Condition
-from sos.s3.access.policy_keys import claim_key, is_claim
-from sos.s3.access.policy_patterns import ESCAPE
+from sos.s3.access.policy.conditions import Condition
+from sos.s3.access.policy.keys import claim_key, is_claim
+from sos.s3.access.policy.model import Effect, Statement
+from sos.s3.access.policy.patterns import ESCAPE
 from sos.s3.errors import MalformedPolicy
 
 WEB_IDENTITY_ACTION: Final = "sts:assumerolewithwebidentity"

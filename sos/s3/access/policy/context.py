@@ -1,4 +1,4 @@
-"""Computes the values of the policy condition keys (``policy_keys``). Pure.
+"""Computes the values of the policy condition keys (``policy.keys``). Pure.
 
 Sources: IAM User Guide, global condition context keys; AWS's "Actions, resources, and condition
 keys for Amazon S3".
@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Final
 
 from sos.catalog.schema.lifecycle import DAY_MS
 from sos.catalog.schema.model import EncryptionMode
-from sos.s3.access.policy_keys import (
+from sos.s3.access.policy.keys import (
     EXISTING_TAG_PREFIX,
     LOCK_KEY_PREFIX,
     REQUEST_TAG_PREFIX,

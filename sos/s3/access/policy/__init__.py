@@ -1,0 +1,1 @@
+"""The policy language: its model, parser, conditions and stored form."""
