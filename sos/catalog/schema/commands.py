@@ -8,7 +8,7 @@ These fields mean the same in every command:
 
 - ``access_key`` is the signer of the request, in one of the forms that ``signers`` describes.
 - ``access_epoch`` is the bucket's access epoch when the request was authorized. Apply rejects the
-  command if the epoch has changed since.
+  command if the epoch has changed since. Such a command is declared as ``fenced``.
 - ``own_objects_only`` restricts the write to objects that the requesting account owns.
 - ``bypasses`` overrides a GOVERNANCE retention.
 - ``encryption`` holds the wrapped data key. The body is then ciphertext.
@@ -166,6 +166,7 @@ TRANSACT_TAG: Final = 110
     1,
     Version(1, LEVEL_BASE),
     Version(2, LEVEL_ACCESS_CONTROL),
+    fenced=False,
     layout="access_key bucket created_ms v2: settings ...",
 )
 @value()
@@ -183,6 +184,7 @@ class CreateBucket:
     Version(1, LEVEL_BASE),
     Version(2, LEVEL_ACCESS_CONTROL),
     Version(3, LEVEL_DEFERRED_CLEANUP, implies=("abandons_uploads", True)),
+    fenced=True,
     layout="access_key bucket v2: access_epoch ...",
 )
 @value()
@@ -204,7 +206,7 @@ def _check_versioning(fields: dict[str, Any]) -> None:
         raise refuse("versioning state")
 
 
-@command(11, Version(1, LEVEL_MULTIPART), finish=_check_versioning)
+@command(11, Version(1, LEVEL_MULTIPART), fenced=True, finish=_check_versioning)
 @value()
 class SetVersioning:
     """Enable or suspend versioning. A bucket cannot return to the unversioned state."""
@@ -251,6 +253,7 @@ def _has_bindings(change: PutBucketSetting) -> bool:
         LEVEL_IDENTITIES,
         when=lambda c: c.setting is BucketSetting.NOTIFICATION and has_minio_rules(c.document),
     ),
+    fenced=True,
 )
 @value()
 class PutBucketSetting:
@@ -263,7 +266,7 @@ class PutBucketSetting:
     access_epoch: int = 0
 
 
-@command(38, Version(1, LEVEL_QUOTAS))
+@command(38, Version(1, LEVEL_QUOTAS), fenced=False)
 @value()
 class SetBucketQuota:
     """Replace the limits of a bucket, except those that it keeps. None removes a limit."""
@@ -274,7 +277,7 @@ class SetBucketQuota:
     keeps_object_count: bool = False
 
 
-@command(70, Version(1, LEVEL_QUOTAS))
+@command(70, Version(1, LEVEL_QUOTAS), fenced=False)
 @value()
 class SetDefaultEncryption:
     """Turn the cluster-wide default of SSE-S3 on or off."""
@@ -282,11 +285,13 @@ class SetDefaultEncryption:
     is_enabled: bool
 
 
-command(80, Version(1, LEVEL_TRANSACTIONS))(SetFeed)
-command(81, Version(1, LEVEL_TRANSACTIONS))(RenewFeedLease)
-command(82, Version(1, LEVEL_TRANSACTIONS))(EndFeedLease)
-command(83, Version(1, LEVEL_TRANSACTIONS))(TrimFeed)
-command(100, Version(1, LEVEL_TRANSACTIONS), Version(2, LEVEL_IDENTITIES))(RecordDelivery)
+command(80, Version(1, LEVEL_TRANSACTIONS), fenced=False)(SetFeed)
+command(81, Version(1, LEVEL_TRANSACTIONS), fenced=False)(RenewFeedLease)
+command(82, Version(1, LEVEL_TRANSACTIONS), fenced=False)(EndFeedLease)
+command(83, Version(1, LEVEL_TRANSACTIONS), fenced=False)(TrimFeed)
+command(100, Version(1, LEVEL_TRANSACTIONS), Version(2, LEVEL_IDENTITIES), fenced=False)(
+    RecordDelivery
+)
 
 
 # --- objects --------------------------------------------------------------------------------------
@@ -305,6 +310,7 @@ def _finish_put(fields: dict[str, Any]) -> None:
     Version(1, LEVEL_BASE),
     Version(2, LEVEL_MULTIPART, when=_has_newer_checksum),
     Version(3, LEVEL_ACCESS_CONTROL),
+    fenced=True,
     layout="""access_key bucket key body etag md5 modified_ms algorithm digest headers condition
         v2: [tags acl access_epoch v3: own_objects_only ...] ...""",
     computed={
@@ -369,6 +375,7 @@ _CopyHeaders = Annotated[
     Version(2, LEVEL_MULTIPART, when=_has_newer_checksum),
     Version(3, LEVEL_ACCESS_CONTROL),
     Version(4, LEVEL_ACCESS_CONTROL),
+    fenced=True,
     layout="""access_key source_bucket source_key bucket key modified_ms headers checksum
         expect_commit_index changes_something source_condition condition
         v2: [source_version tags acl new access_epoch
@@ -420,6 +427,7 @@ class CopyObject:
     Version(1, LEVEL_BASE),
     Version(2, LEVEL_MULTIPART),
     Version(3, LEVEL_ACCESS_CONTROL),
+    fenced=True,
     layout="""access_key bucket key condition
         v2: [modified_ms version access_epoch v3: own_objects_only ...] ...""",
     indirect="bypasses",
@@ -468,6 +476,7 @@ _DELETE_ENTRY: Final = Layout(
     Version(
         3, LEVEL_ACCESS_CONTROL, when=lambda c: any(entry.own_objects_only for entry in c.entries)
     ),
+    fenced=True,
     layout="access_key bucket entries v2: [modified_ms access_epoch] ...",
     computed={
         "entries": Computed(
@@ -491,13 +500,14 @@ class DeleteObjects:
     bypasses: bool = False
 
 
-command(TRANSACT_TAG, Version(1, LEVEL_TRANSACTIONS), finish=check_limits)(Transact)
+command(TRANSACT_TAG, Version(1, LEVEL_TRANSACTIONS), fenced=True, finish=check_limits)(Transact)
 
 
 @command(
     31,
     Version(1, LEVEL_MULTIPART),
     Version(2, LEVEL_TRANSACTIONS),
+    fenced=True,
     layout="access_key bucket key tags version access_epoch v2: modified_ms",
 )
 @value()
@@ -513,7 +523,7 @@ class PutObjectTags:
     modified_ms: int = 0  # The time of the event, if the bucket records its changes.
 
 
-@command(41, Version(1, LEVEL_ACCESS_CONTROL))
+@command(41, Version(1, LEVEL_ACCESS_CONTROL), fenced=True)
 @value()
 class PutObjectAcl:
     """Replace the canned ACL of a version. The ``seen_*`` values authorized the request."""
@@ -531,6 +541,7 @@ class PutObjectAcl:
 @command(
     35,
     Version(1, LEVEL_ACCESS_CONTROL),
+    fenced=True,
     layout="access_key bucket key now_ms lock bypasses version access_epoch",
     computed={
         "lock": Computed(
@@ -571,7 +582,7 @@ class DueUpload(NamedTuple):
     rule: int
 
 
-@command(32, Version(1, LEVEL_ACCESS_CONTROL))
+@command(32, Version(1, LEVEL_ACCESS_CONTROL), fenced=False)
 @value()
 class Expire:
     """The candidates that a lifecycle scan found due at ``now_ms``. Apply checks each one again."""
@@ -586,6 +597,7 @@ class Expire:
 @command(
     20,
     Version(1, LEVEL_MULTIPART),
+    fenced=True,
     layout="""access_key bucket key random initiated_ms headers algorithm composite tags acl
         access_epoch""",
     finish=lambda fields: check_checksum_type(fields["algorithm"], composite=fields["composite"]),
@@ -613,6 +625,7 @@ class CreateUpload:
 @command(
     21,
     Version(1, LEVEL_MULTIPART),
+    fenced=True,
     layout="access_key bucket key upload number body md5 modified_ms sent whole access_epoch",
     indirect="salt",
 )
@@ -656,6 +669,7 @@ def listed_fields(parts: tuple[ListedPart, ...]) -> object:
     22,
     Version(1, LEVEL_MULTIPART),
     Version(2, LEVEL_ACCESS_CONTROL),
+    fenced=True,
     layout="""access_key bucket key upload parts modified_ms condition checksum composite size_bytes
         access_epoch v2: own_objects_only ...""",
 )
@@ -677,7 +691,7 @@ class CompleteUpload:
     own_objects_only: bool = False
 
 
-@command(23, Version(1, LEVEL_MULTIPART))
+@command(23, Version(1, LEVEL_MULTIPART), fenced=True)
 @value()
 class AbortUpload:
     """End a multipart upload and release its parts."""
@@ -723,7 +737,7 @@ def _check_content(fields: dict[str, Any]) -> None:
         raise refuse("imported content")
 
 
-@command(55, Version(1, LEVEL_QUOTAS), finish=_check_content)
+@command(55, Version(1, LEVEL_QUOTAS), fenced=False, finish=_check_content)
 @value()
 class ImportVersion:
     """Make a version current with the time and the ETag that it has at its source.
@@ -750,7 +764,7 @@ class ImportVersion:
     encryption: _Encryption | None = None  # That of ``whole``. Parts have that of their upload.
 
 
-@command(56, Version(1, LEVEL_QUOTAS))
+@command(56, Version(1, LEVEL_QUOTAS), fenced=False)
 @value()
 class ReviseImported:
     """Replace the tags or the lock of an imported version. None keeps the present value."""
@@ -764,7 +778,7 @@ class ReviseImported:
     lock: ObjectLock | None = None
 
 
-@command(57, Version(1, LEVEL_QUOTAS))
+@command(57, Version(1, LEVEL_QUOTAS), fenced=False)
 @value()
 class DeleteImported:
     """Permanently delete an imported version."""
@@ -782,6 +796,7 @@ class DeleteImported:
     Version(1, LEVEL_BASE),
     Version(2, LEVEL_MULTIPART, implies=("lists_lost_as_missing", True)),
     Version(3, LEVEL_TRANSACTIONS),
+    fenced=False,
     layout="node sequence gained lost v3: checked_index",
 )
 @value()
@@ -803,7 +818,7 @@ class ReportHolders:
     checked_index: int = 0
 
 
-@command(8, Version(1, LEVEL_BASE))
+@command(8, Version(1, LEVEL_BASE), fenced=False)
 @value()
 class RaiseGcWatermark:
     """Raise the GC watermark.
@@ -828,6 +843,7 @@ class RaiseGcWatermark:
     Version(9, LEVEL_ERASURE, implies=("level", LEVEL_ERASURE)),
     Version(10, LEVEL_MIRRORS, implies=("level", LEVEL_MIRRORS)),
     Version(11, LEVEL_PROTECTION, implies=("level", LEVEL_PROTECTION)),
+    fenced=False,
     layout="",
 )
 @value()
@@ -841,13 +857,13 @@ class RaiseLevel:
 
 
 # --- TLS between nodes ----------------------------------------------------------------------------
-@command(63, Version(1, LEVEL_QUOTAS))
+@command(63, Version(1, LEVEL_QUOTAS), fenced=False)
 @value()
 class RequireTls:
     """Make every node refuse plain connections. This cannot be undone."""
 
 
-@command(64, Version(1, LEVEL_QUOTAS))
+@command(64, Version(1, LEVEL_QUOTAS), fenced=False)
 @value()
 class AdvanceKeyRotation:
     """Begin a rotation of the cluster key, or enter its next phase. The key is not in the log."""
@@ -856,7 +872,7 @@ class AdvanceKeyRotation:
 
 
 # --- backups and lifecycle pauses -----------------------------------------------------------------
-@command(50, Version(1, LEVEL_QUOTAS))
+@command(50, Version(1, LEVEL_QUOTAS), fenced=False)
 @value()
 class BeginHold:
     """Hold garbage collection from this log index on."""
@@ -865,7 +881,7 @@ class BeginHold:
     lease_s: int
 
 
-@command(51, Version(1, LEVEL_QUOTAS))
+@command(51, Version(1, LEVEL_QUOTAS), fenced=False)
 @value()
 class RenewHold:
     """Start the lease of a hold again."""
@@ -873,7 +889,7 @@ class RenewHold:
     hold: HoldId
 
 
-@command(52, Version(1, LEVEL_QUOTAS))
+@command(52, Version(1, LEVEL_QUOTAS), fenced=False)
 @value()
 class EndHold:
     """End a hold, and record ``backup`` as the last one.
@@ -891,7 +907,7 @@ _BucketOrCluster = Annotated[
 ]
 
 
-@command(53, Version(1, LEVEL_QUOTAS))
+@command(53, Version(1, LEVEL_QUOTAS), fenced=False)
 @value()
 class PauseLifecycle:
     """Pause the lifecycle rules of a bucket, or of the whole cluster if ``bucket`` is None."""
@@ -900,7 +916,7 @@ class PauseLifecycle:
     pause: LifecyclePause
 
 
-@command(54, Version(1, LEVEL_QUOTAS))
+@command(54, Version(1, LEVEL_QUOTAS), fenced=False)
 @value()
 class ResumeLifecycle:
     """End a pause. With ``if_reason``, a pause that has another reason stays."""
@@ -939,6 +955,7 @@ def _check_surplus(fields: dict[str, Any]) -> None:
     Version(2, LEVEL_MULTIPART),
     Version(3, LEVEL_ACCESS_CONTROL),
     Version(4, LEVEL_IDEMPOTENT_WRITES, implies=("objects_only", True)),
+    fenced=False,
     layout="""access_key secret_key created_ms
         v2: [name read_only buckets prefixes v3: account *surplus] ...""",
     finish=_check_surplus,
@@ -961,7 +978,7 @@ class CreateAccessKey:
     sealed_secret: WrappedKey | None = None
 
 
-@command(45, Version(1, LEVEL_QUOTAS))
+@command(45, Version(1, LEVEL_QUOTAS), fenced=False)
 @value()
 class SetKeyLimits:
     """Replace the name and the limits of a key, unless they have changed since ``revision``."""
@@ -975,7 +992,7 @@ class SetKeyLimits:
     prefixes: tuple[str, ...]
 
 
-@command(10, Version(1, LEVEL_BASE))
+@command(10, Version(1, LEVEL_BASE), fenced=False)
 @value()
 class RevokeAccessKey:
     """Disable an access key permanently."""
@@ -987,6 +1004,7 @@ class RevokeAccessKey:
     42,
     Version(1, LEVEL_IDEMPOTENT_WRITES),
     Version(2, LEVEL_IDENTITIES, implies=("reuses_id", True)),
+    fenced=False,
     layout="access_key secret_key created_ms replaces",
     indirect="sealed_secret",
 )
@@ -1004,7 +1022,7 @@ class RotateRootKey:
     reuses_id: bool = False
 
 
-@command(40, Version(1, LEVEL_ACCESS_CONTROL))
+@command(40, Version(1, LEVEL_ACCESS_CONTROL), fenced=False)
 @value()
 class CreateAccount:
     """Create an account, which can own buckets and access keys."""
@@ -1014,11 +1032,11 @@ class CreateAccount:
     created_ms: int
 
 
-command(49, Version(1, LEVEL_IDENTITIES))(ChangeIdentities)
+command(49, Version(1, LEVEL_IDENTITIES), fenced=False)(ChangeIdentities)
 
 
 # --- master keys ----------------------------------------------------------------------------------
-@command(71, Version(1, LEVEL_QUOTAS))
+@command(71, Version(1, LEVEL_QUOTAS), fenced=False)
 @value()
 class AdoptMasterKey:
     """Make ``key_id`` the current master key, if ``replaces`` is. "" stands for no key."""
@@ -1027,7 +1045,7 @@ class AdoptMasterKey:
     replaces: str
 
 
-@command(72, Version(1, LEVEL_QUOTAS))
+@command(72, Version(1, LEVEL_QUOTAS), fenced=False)
 @value()
 class RewrapKeys:
     """One batch of a rewrapping pass, computed from the ``MasterKeyState`` with this ``step``.
@@ -1048,48 +1066,49 @@ command(
     Version(
         2, LEVEL_IDENTITIES, when=lambda c: c.record.has_auth_token or c.record.name.startswith("_")
     ),
+    fenced=False,
 )(PutWebhook)
-command(121, Version(1, LEVEL_TRANSACTIONS))(RemoveWebhook)
+command(121, Version(1, LEVEL_TRANSACTIONS), fenced=False)(RemoveWebhook)
 
 # --- placement ------------------------------------------------------------------------------------
-command(84, Version(1, LEVEL_TRANSACTIONS))(SetReplicas)
-command(85, Version(1, LEVEL_TRANSACTIONS))(SetAwayTime)
-command(86, Version(1, LEVEL_TRANSACTIONS))(RecordCapacities)
-command(87, Version(1, LEVEL_TRANSACTIONS))(SetNodeOut)
-command(91, Version(1, LEVEL_TRANSACTIONS))(DropReplicas)
-command(92, Version(1, LEVEL_TRANSACTIONS))(ClearDropped)
-command(95, Version(1, LEVEL_TRANSACTIONS))(RecordRebalance)
-command(111, Version(1, LEVEL_ERASURE))(SetErasure)
-command(112, Version(1, LEVEL_ERASURE))(SetErasureAge)
-command(113, Version(1, LEVEL_ERASURE))(SetBucketErasure)
-command(114, Version(1, LEVEL_ERASURE))(MarkExempt)
-command(115, Version(1, LEVEL_ERASURE))(EncodeBlob)
-command(116, Version(1, LEVEL_ERASURE))(ReplaceFragments)
-command(117, Version(1, LEVEL_ERASURE))(DecodeBlob)
-command(118, Version(1, LEVEL_ERASURE))(RecordAgeMarks)
+command(84, Version(1, LEVEL_TRANSACTIONS), fenced=False)(SetReplicas)
+command(85, Version(1, LEVEL_TRANSACTIONS), fenced=False)(SetAwayTime)
+command(86, Version(1, LEVEL_TRANSACTIONS), fenced=False)(RecordCapacities)
+command(87, Version(1, LEVEL_TRANSACTIONS), fenced=False)(SetNodeOut)
+command(91, Version(1, LEVEL_TRANSACTIONS), fenced=False)(DropReplicas)
+command(92, Version(1, LEVEL_TRANSACTIONS), fenced=False)(ClearDropped)
+command(95, Version(1, LEVEL_TRANSACTIONS), fenced=False)(RecordRebalance)
+command(111, Version(1, LEVEL_ERASURE), fenced=False)(SetErasure)
+command(112, Version(1, LEVEL_ERASURE), fenced=False)(SetErasureAge)
+command(113, Version(1, LEVEL_ERASURE), fenced=False)(SetBucketErasure)
+command(114, Version(1, LEVEL_ERASURE), fenced=False)(MarkExempt)
+command(115, Version(1, LEVEL_ERASURE), fenced=False)(EncodeBlob)
+command(116, Version(1, LEVEL_ERASURE), fenced=False)(ReplaceFragments)
+command(117, Version(1, LEVEL_ERASURE), fenced=False)(DecodeBlob)
+command(118, Version(1, LEVEL_ERASURE), fenced=False)(RecordAgeMarks)
 
 # --- bucket snapshots -----------------------------------------------------------------------------
-command(101, Version(1, LEVEL_SNAPSHOTS))(CreateSnapshot)
-command(102, Version(1, LEVEL_SNAPSHOTS))(DeleteSnapshot)
-command(103, Version(1, LEVEL_SNAPSHOTS))(SetHistoryWindow)
-command(104, Version(1, LEVEL_SNAPSHOTS))(TrimHistory)
-command(105, Version(1, LEVEL_SNAPSHOTS))(StartRollback)
-command(106, Version(1, LEVEL_SNAPSHOTS))(StartFork)
-command(107, Version(1, LEVEL_SNAPSHOTS))(AdvanceTask)
-command(108, Version(1, LEVEL_SNAPSHOTS))(SetSnapshotSchedule)
-command(109, Version(1, LEVEL_SNAPSHOTS))(RunSchedule)
-command(122, Version(1, LEVEL_MIRRORS))(SetMirrorLease)
-command(123, Version(1, LEVEL_MIRRORS))(EndMirrorLeases)
+command(101, Version(1, LEVEL_SNAPSHOTS), fenced=True)(CreateSnapshot)
+command(102, Version(1, LEVEL_SNAPSHOTS), fenced=True)(DeleteSnapshot)
+command(103, Version(1, LEVEL_SNAPSHOTS), fenced=True)(SetHistoryWindow)
+command(104, Version(1, LEVEL_SNAPSHOTS), fenced=False)(TrimHistory)
+command(105, Version(1, LEVEL_SNAPSHOTS), fenced=True)(StartRollback)
+command(106, Version(1, LEVEL_SNAPSHOTS), fenced=True)(StartFork)
+command(107, Version(1, LEVEL_SNAPSHOTS), fenced=False)(AdvanceTask)
+command(108, Version(1, LEVEL_SNAPSHOTS), fenced=True)(SetSnapshotSchedule)
+command(109, Version(1, LEVEL_SNAPSHOTS), fenced=False)(RunSchedule)
+command(122, Version(1, LEVEL_MIRRORS), fenced=True)(SetMirrorLease)
+command(123, Version(1, LEVEL_MIRRORS), fenced=False)(EndMirrorLeases)
 
 # --- mirrors --------------------------------------------------------------------------------------
-command(13, Version(1, LEVEL_MIRRORS))(mirrors.AddMirror)
-command(14, Version(1, LEVEL_MIRRORS))(mirrors.ChangeMirror)
-command(15, Version(1, LEVEL_MIRRORS))(mirrors.EndMirror)
-command(16, Version(1, LEVEL_MIRRORS))(mirrors.ReportMirror)
-command(17, Version(1, LEVEL_MIRRORS))(mirrors.BeginRound)
-command(18, Version(1, LEVEL_MIRRORS))(mirrors.StageChanges)
-command(19, Version(1, LEVEL_MIRRORS))(mirrors.CommitRound)
-command(24, Version(1, LEVEL_MIRRORS))(mirrors.SweepMirror)
+command(13, Version(1, LEVEL_MIRRORS), fenced=False)(mirrors.AddMirror)
+command(14, Version(1, LEVEL_MIRRORS), fenced=False)(mirrors.ChangeMirror)
+command(15, Version(1, LEVEL_MIRRORS), fenced=False)(mirrors.EndMirror)
+command(16, Version(1, LEVEL_MIRRORS), fenced=False)(mirrors.ReportMirror)
+command(17, Version(1, LEVEL_MIRRORS), fenced=False)(mirrors.BeginRound)
+command(18, Version(1, LEVEL_MIRRORS), fenced=False)(mirrors.StageChanges)
+command(19, Version(1, LEVEL_MIRRORS), fenced=False)(mirrors.CommitRound)
+command(24, Version(1, LEVEL_MIRRORS), fenced=False)(mirrors.SweepMirror)
 
 
 # --- wrappers -------------------------------------------------------------------------------------
@@ -1253,6 +1272,7 @@ def _has_encryption(once: Idempotent) -> bool:
     Version(2, LEVEL_QUOTAS, when=_has_encryption),
     Version(3, LEVEL_TRANSACTIONS, when=lambda c: isinstance(c.write, Transact)),
     Version(4, LEVEL_SNAPSHOTS, when=lambda c: isinstance(c.write, _SnapshotWrite)),
+    fenced=False,
 )
 @value()
 class Idempotent:

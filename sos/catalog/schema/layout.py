@@ -231,6 +231,7 @@ class Registry(Generic[_Value]):
         self.encoders: dict[type, Callable[[Any], list[object]]] = {}
         self.decoders: dict[tuple[int, int], Callable[[list[Any]], _Value]] = {}
         self.levels: dict[tuple[int, int], int] = {}
+        self.fenced: set[type] = set()
 
     def encode(self, value: _Value) -> bytes:
         """Return the canonical bytes of ``value``."""
@@ -244,6 +245,7 @@ class Registry(Generic[_Value]):
         self,
         tag: int,
         *versions: Version,
+        fenced: bool,
         layout: str | None = None,
         computed: Mapping[str, Computed] | None = None,
         finish: Callable[[dict[str, Any]], None] | None = None,
@@ -254,6 +256,9 @@ class Registry(Generic[_Value]):
         ``versions`` are in ascending order. ``finish`` validates or converts the decoded fields in
         place. ``indirect`` names the fields that a wrapper or a computed item stores. Any other
         field that the layout omits is an error, because the encoder would drop it.
+
+        ``fenced`` says that a bucket's access settings authorize the command, so that it needs a
+        fencing token. The commands of the operator and of the leader are not fenced.
         """
         assert versions, "a declaration needs a version and its feature level"
 
@@ -263,6 +268,9 @@ class Registry(Generic[_Value]):
             implied = [version.implies[0] for version in versions if version.implies]
             missing = defaults.keys() - {*parsed.added_in, *implied, *indirect.split()}
             assert not missing, f"the layout of {cls.__name__} omits {sorted(missing)}"
+            assert fenced == ("access_epoch" in defaults), "fenced commands have an access_epoch"
+            if fenced:
+                self.fenced.add(cls)
             for version in versions:
                 self._add_decoder(tag, version, _decoder(cls, parsed, version, finish))
             self.encoders[cls] = _encoder(tag, parsed, versions, defaults)

@@ -9,53 +9,14 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, NamedTuple, cast
 
-from sos.catalog.schema.bucket_tasks import AdvanceTask, RunSchedule
 from sos.catalog.schema.commands import (
-    AdoptMasterKey,
-    AdvanceKeyRotation,
-    BeginHold,
+    COMMAND_REGISTRY,
     CompleteUpload,
     CopyObject,
-    CreateAccessKey,
-    CreateAccount,
-    CreateBucket,
     CreateUpload,
-    DeleteImported,
     DeleteObject,
-    EndHold,
-    Expire,
     Idempotent,
-    ImportVersion,
-    PauseLifecycle,
     PutObject,
-    RaiseGcWatermark,
-    RaiseLevel,
-    RenewHold,
-    ReportHolders,
-    RequireTls,
-    ResumeLifecycle,
-    ReviseImported,
-    RevokeAccessKey,
-    RewrapKeys,
-    RotateRootKey,
-    SetBucketQuota,
-    SetDefaultEncryption,
-    SetKeyLimits,
-)
-from sos.catalog.schema.feed.changes import EndFeedLease, RenewFeedLease, SetFeed, TrimFeed
-from sos.catalog.schema.feed.webhooks import PutWebhook, RecordDelivery, RemoveWebhook
-from sos.catalog.schema.history import TrimHistory
-from sos.catalog.schema.identities import ChangeIdentities
-from sos.catalog.schema.mirror_leases import EndMirrorLeases
-from sos.catalog.schema.mirrors import MirrorCommand
-from sos.catalog.schema.replicas.drops import ClearDropped, DropReplicas
-from sos.catalog.schema.replicas.erasure import ErasureCommand
-from sos.catalog.schema.replicas.placement import (
-    RecordCapacities,
-    RecordRebalance,
-    SetAwayTime,
-    SetNodeOut,
-    SetReplicas,
 )
 
 if TYPE_CHECKING:
@@ -85,32 +46,11 @@ def with_signer(command: Command, signer: AccessKeyId) -> Command:
 
 def with_token(command: Command, token: FencingToken) -> Command:
     """Return ``command`` with the fields of ``token`` that apply to it."""
-    epoch, own_objects_only = token.access_epoch, token.own_objects_only
-    if isinstance(command, ErasureCommand | MirrorCommand):
+    if type(command) not in COMMAND_REGISTRY.fenced:
+        assert not isinstance(command, Idempotent), "a write is fenced before it is wrapped"
         return command
+    epoch, own_objects_only = token.access_epoch, token.own_objects_only
     match command:
-        case CreateBucket() | CreateAccount() | CreateAccessKey() | RevokeAccessKey():
-            return command
-        case ReportHolders() | RaiseGcWatermark() | RaiseLevel() | Expire() | RotateRootKey():
-            return command
-        case SetBucketQuota() | SetDefaultEncryption() | DropReplicas() | ClearDropped():
-            return command
-        case SetKeyLimits() | AdoptMasterKey() | RewrapKeys() | ChangeIdentities():
-            return command
-        case SetReplicas() | SetAwayTime() | RecordCapacities() | SetNodeOut() | RecordRebalance():
-            return command
-        case RequireTls() | AdvanceKeyRotation() | PutWebhook() | RemoveWebhook():
-            return command
-        case BeginHold() | RenewHold() | EndHold() | PauseLifecycle() | ResumeLifecycle():
-            return command
-        case SetFeed() | RenewFeedLease() | EndFeedLease() | TrimFeed() | RecordDelivery():
-            return command
-        case TrimHistory() | AdvanceTask() | RunSchedule() | EndMirrorLeases():
-            return command
-        case ImportVersion() | ReviseImported() | DeleteImported():
-            raise AssertionError("no S3 request changes an import")
-        case Idempotent():
-            raise AssertionError("a write is fenced before it is wrapped")
         case CreateUpload():
             return replace(command, access_epoch=epoch, acl=token.acl)
         case PutObject():
@@ -131,4 +71,4 @@ def with_token(command: Command, token: FencingToken) -> Command:
                 own_objects_only=own_objects_only,
             )
         case _:
-            return replace(command, access_epoch=epoch)
+            return cast("Command", replace(cast("Any", command), access_epoch=epoch))

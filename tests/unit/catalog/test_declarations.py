@@ -9,6 +9,7 @@ from sos.base.values import value
 from sos.catalog.integrity.audit import audit
 from sos.catalog.rules.view import DeleteRow, PutRow
 from sos.catalog.schema import keys, tables
+from sos.catalog.schema.commands import SetVersioning
 from sos.catalog.schema.fields import BucketName
 from sos.catalog.schema.layout import Registry, Version
 from sos.catalog.store.catalog_store import CatalogStore
@@ -28,7 +29,7 @@ class Quota:
 def registry():
     registry = Registry("command")
     layout = "bucket size_max_bytes v2: object_count_max"
-    registry.declare(43, Version(1, 8), Version(2, 9), layout=layout)(Quota)
+    registry.declare(43, Version(1, 8), Version(2, 9), fenced=False, layout=layout)(Quota)
     return registry
 
 
@@ -48,11 +49,15 @@ def test_annotations_validate_the_fields(registry, fields):
 
 def test_declaration_errors_are_found_at_import(registry):
     with pytest.raises(AssertionError, match="feature level"):
-        registry.declare(44)
+        registry.declare(44, fenced=False)
     with pytest.raises(AssertionError, match="already in use"):
-        registry.declare(43, Version(1, 8))(Quota)
+        registry.declare(43, Version(1, 8), fenced=False)(Quota)
     with pytest.raises(AssertionError, match="object_count_max"):
-        registry.declare(44, Version(1, 8), layout="bucket size_max_bytes")(Quota)
+        registry.declare(44, Version(1, 8), fenced=False, layout="bucket size_max_bytes")(Quota)
+    with pytest.raises(AssertionError, match="access_epoch"):
+        registry.declare(44, Version(1, 8), fenced=True)(Quota)
+    with pytest.raises(AssertionError, match="access_epoch"):
+        registry.declare(44, Version(1, 8), fenced=False)(SetVersioning)
 
 
 @pytest.fixture
