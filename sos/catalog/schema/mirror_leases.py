@@ -13,7 +13,8 @@ LEASE_S_MAX: Final = 86_400
 SNAPSHOT_OWNER: Final = "lease"
 
 
-class MirrorLease(NamedTuple):
+@value(kw_only=False)
+class MirrorLease:
     """The snapshots of one mirror and one caller. An ended lease remains, without snapshots."""
 
     mirror: str

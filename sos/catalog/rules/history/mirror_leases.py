@@ -24,6 +24,7 @@ from sos.catalog.schema.mirror_leases import (
     LEASES_MAX,
     SNAPSHOT_OWNER,
     EndMirrorLeases,
+    MirrorLease,
     MirrorLeases,
     SetMirrorLease,
 )
@@ -47,34 +48,64 @@ def decide_set_lease(view: CatalogView, command: SetMirrorLease, position: Posit
     lease = row.find(command.mirror, command.holder)
     if not lease.snapshots and not command.takes_snapshot:
         return Decision(Done(existed=False))
-    others = [one for one in row.leases if one != lease]
-    if len(others) >= LEASES_MAX:
-        ended = next((one for one in others if not leased(view, bucket, [one])), None)
-        if ended is None:
-            return Decision(Rejection.SNAPSHOTS_TOO_MANY)
-        others.remove(ended)
-        row = row._replace(forgotten=max(row.forgotten, ended.newest))
-    held = [one.number for one in leased(view, bucket, [lease])]
-    kept = [number for number in held if number >= command.base and command.lease_s]
+    others = _make_room(view, bucket, row, lease)
+    if others is None:
+        return Decision(Rejection.SNAPSHOTS_TOO_MANY)
     writes: list[Write] = []
     if command.takes_snapshot:
         added = add_snapshot(view, bucket, _new_snapshot(command, position.number))
         if isinstance(added, Rejection):
             return Decision(added)
         bucket, writes = added
-        if command.base == lease.newest or not held:
-            lease = lease._replace(advanced_ms=command.now_ms)
-        elif lease.advanced_ms + command.lease_s * 1000 <= command.now_ms:
-            kept = [number for number in kept if number != command.base]  # It keeps failing.
-        kept = sorted(kept, key=lambda number: number == command.base)[-_KEPT:]
-        held.append(position.number)
-        lease = lease._replace(newest=position.number)
-    lease = lease._replace(
-        renewed_ms=command.now_ms, lease_s=command.lease_s, snapshots=tuple(held)
-    )
-    surplus = [one for one in removable(view, bucket, [lease]) if one.number not in kept]
-    row = row._replace(leases=(*others, lease))
-    return Decision(Done(), writes + _store_without(view, bucket, row, surplus, position))
+    held = tuple(one.number for one in leased(view, bucket, [lease]))
+    renewed = _renewed(lease, held, command, position.number)
+    needed = _still_needed(held, command, renewed.advanced_ms)
+    surplus = [one for one in removable(view, bucket, [lease]) if one.number not in needed]
+    changed = others._replace(leases=(*others.leases, renewed))
+    assert len(changed.leases) <= LEASES_MAX
+    assert command.lease_s or not needed, "an ended lease keeps no earlier snapshot"
+    return Decision(Done(), writes + _store_without(view, bucket, changed, surplus, position))
+
+
+def _make_room(
+    view: CatalogView, bucket: BucketRecord, row: MirrorLeases, lease: MirrorLease
+) -> MirrorLeases | None:
+    """Return the other leases, with room for ``lease``, or None if too many hold snapshots."""
+    others = [one for one in row.leases if one != lease]
+    if len(others) < LEASES_MAX:
+        return row._replace(leases=tuple(others))
+    ended = next((one for one in others if not leased(view, bucket, [one])), None)
+    if ended is None:
+        return None
+    others.remove(ended)
+    return row._replace(leases=tuple(others), forgotten=max(row.forgotten, ended.newest))
+
+
+def _renewed(
+    lease: MirrorLease, held: tuple[int, ...], command: SetMirrorLease, number: int
+) -> MirrorLease:
+    """Return the lease with its new term, and with the snapshot ``number`` if one is taken."""
+    renewed = replace(lease, renewed_ms=command.now_ms, lease_s=command.lease_s, snapshots=held)
+    if not command.takes_snapshot:
+        return renewed
+    has_advanced = command.base == lease.newest or not held
+    advanced_ms = command.now_ms if has_advanced else lease.advanced_ms
+    return replace(renewed, newest=number, snapshots=(*held, number), advanced_ms=advanced_ms)
+
+
+def _still_needed(held: tuple[int, ...], command: SetMirrorLease, advanced_ms: int) -> list[int]:
+    """Return the earlier snapshots that the mirror may still read: its base, and later ones."""
+    assert list(held) == sorted(held)
+    if not command.lease_s:
+        return []
+    base = [number for number in held if number == command.base]
+    later = [number for number in held if number > command.base]
+    if not command.takes_snapshot:
+        return base + later
+    # A mirror that applies no snapshot for a whole term must not retain old objects forever.
+    is_stuck = advanced_ms + command.lease_s * 1000 <= command.now_ms
+    by_priority = later[::-1] if is_stuck else base + later[::-1]
+    return by_priority[:_KEPT]
 
 
 def _new_snapshot(command: SetMirrorLease, number: int) -> BucketSnapshot:
@@ -118,6 +149,6 @@ def _store_without(
     if bucket.history is not None and bucket.history.newest in gone:  # No removal saw the others.
         left = (one.number for one in snapshots_of(view, bucket.bucket_id) if one not in snapshots)
         bucket = replace(bucket, history=bucket.history._replace(newest=max(left, default=0)))
-    leases = (one._replace(snapshots=tuple(sorted({*one.snapshots} - gone))) for one in row.leases)
+    leases = (replace(one, snapshots=tuple(sorted({*one.snapshots} - gone))) for one in row.leases)
     row = row._replace(leases=tuple(leases))
     return [*writes, PutBucket(bucket), PutRow(MIRROR_LEASES, bucket.bucket_id, row)]
