@@ -16,6 +16,7 @@ from sos.base.concurrency import Batcher, task_group
 from sos.base.errors import Corruption, Unavailable
 from sos.base.key_wrapping import MasterKeyUnavailable
 from sos.base.limits import KEY_BYTES_MAX
+from sos.catalog.rules.encryption_default import requires_encryption
 from sos.catalog.rules.mirror.reads import find_body
 from sos.catalog.schema.encryption import stored_size
 from sos.catalog.schema.mirror_tables import RESENT_BYTES_MAX
@@ -60,6 +61,7 @@ class Transfer:
         self._link, self._target, self._catalog = link, link.target, link.target.catalog
         self._mirror, self._round = mirror, mirror.round
         self._bucket, self._staging = bucket, staging
+        self._encrypts = requires_encryption(view, bucket)  # An adopted bucket can have a default.
         self._session = link.target.services.sessions.for_request(
             OperatorAuthorization(staging.name)
         )
@@ -169,7 +171,8 @@ class Transfer:
         find = partial(find_body, mirror=self._mirror, identity=version.origin)
         async with self._body_locks.setdefault(version.origin, asyncio.Lock()):
             held = await self._catalog.read(find)
-            if held is None or not _same_encryption(held, version):
+            is_usable = held is not None and _same_encryption(held, version)
+            if not is_usable or (self._encrypts and held and held.encryption is None):
                 await self._fetch(entry, version)
                 return
         if not await self._shares.submit(_shared(version, keeps_body=False)):
@@ -231,6 +234,8 @@ class Transfer:
     async def _store(self, entry: Entry, version: NewVersion, chunks: _Chunks) -> None:
         if version.ciphertext is not None:  # Ingest verifies only the digests of plaintext.
             version, chunks = await self._rewrapped(version), _verified(entry, chunks)
+        elif self._encrypts:
+            version = replace(version, needs_encryption=True)
         ingest = self._target.services.ingest
         outcome = await ingest.store(self._session, self._staging, version, chunks)
         if outcome.status not in (Status.DONE, Status.UNCHANGED):

@@ -214,7 +214,7 @@ class ObjectReadHandlers:
         if found.expiry is not None:
             headers += expiration_headers(found.expiry)
         if record.lock is not None or record.tags:
-            headers += _restricted_headers(exchange.authorization, record, operation.version_id)
+            headers += _restricted_headers(exchange.authorization, found, operation.version_id)
         headers += _stored_headers(stored, operation.overrides)
         if isinstance(outcome, Full):
             status, start, stop = 200, 0, record.size_bytes
@@ -235,13 +235,13 @@ class ObjectReadHandlers:
 
 
 def _restricted_headers(
-    authorization: RequestAuthorization, record: ObjectRecord, version_id: str | None
+    authorization: RequestAuthorization, found: FoundObject, version_id: str | None
 ) -> list[tuple[str, str]]:
     """Return the lock and tag headers, each of which needs its own permission (S3 API:
     GetObject).
     """
-    headers = []
-    if record.lock is not None:
+    record, headers = found.record, []
+    if record.lock is not None and found.has_lock:  # Otherwise nothing enforces a mirrored lock.
         lock = record.lock
         if not authorization.may_disclose("s3:getobjectretention", record):
             lock = ObjectLock(legal_hold=lock.legal_hold)

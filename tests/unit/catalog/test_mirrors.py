@@ -22,6 +22,7 @@ from sos.catalog.schema.commands import (
     PartsContent,
     PutBucketSetting,
     PutObjectTags,
+    RaiseLevel,
     SetDefaultEncryption,
     SetVersioning,
     UploadPart,
@@ -364,3 +365,44 @@ def test_stopped_mirror_keeps_what_was_deleted_before_its_source_bucket(
         found = find_snapshot(view, bucket, "whole")
         kept = view.objects_at(bucket.bucket_id, found.number) if found else ()
         assert {key: one.size_bytes for key, one in kept} == (THREE if is_stopped else {})
+
+
+def adopted_with(catalog, lock):
+    """Return a versioned mirror with one object and an open round."""
+    catalog.do(SetVersioning(**OWN, versioning=Versioning.ENABLED))
+    catalog.do(ADOPT)
+    target = Target(catalog)
+    target.begin()
+    target.store("a", 5, lock=lock)
+    target.finish()
+    target.begin()
+    return target
+
+
+@pytest.mark.parametrize(("level", "is_in_place"), [(14, False), (15, True)])
+def test_new_tags_and_a_released_hold_need_no_second_version(catalog, level, is_in_place):
+    catalog.do(RaiseLevel(level=level))
+    target = adopted_with(catalog, ObjectLock(legal_hold=True))
+    catalog.limit(size_bytes=5)
+    news = {"tags": (("k", "v"),), "lock": ObjectLock(legal_hold=False)}
+    target.stage(shared("a", 5, keeps_body=True, **news))
+
+    assert target.commit() == (Done() if is_in_place else Rejection.QUOTA_EXCEEDED)
+    record = record_of(catalog, "a")
+    assert ({"tags": record.tags, "lock": record.lock} == news) == is_in_place
+    assert len(versions(catalog)) == 1
+
+
+@pytest.mark.parametrize(
+    ("lock", "identity_number"),
+    [(ObjectLock(LockMode.COMPLIANCE, NOW + DAY_MS), 5), (ObjectLock(legal_hold=True), 6)],
+    ids=["compliance", "hold-of-another-version"],
+)
+def test_source_cannot_lift_a_lock_that_it_does_not_control(catalog, lock, identity_number):
+    catalog.do(RaiseLevel(level=15))
+    target = adopted_with(catalog, lock)
+    locked = record_of(catalog, "a").version
+    target.stage(shared("a", identity_number, keeps_body=True))
+    target.finish()
+    with catalog.store.view() as view:
+        assert view.version(view.bucket("bucket").bucket_id, "a", locked).lock == lock

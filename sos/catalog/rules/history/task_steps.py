@@ -8,7 +8,7 @@ from typing import Final
 
 from sos.catalog.rules.encryption_default import encryption_refusal, has_cluster_default
 from sos.catalog.rules.history.reads import Difference, is_same_object, spans_after
-from sos.catalog.rules.mirror.applying import index_batch, is_unchanged, place_staged
+from sos.catalog.rules.mirror.applying import index_batch, is_revision, place_staged
 from sos.catalog.rules.versions import BucketChange, as_new_version
 from sos.catalog.rules.view import CatalogView, PutBucket, Write
 from sos.catalog.schema.bucket_tasks import BucketTask, TaskKind
@@ -52,7 +52,7 @@ def check_batch(
     for key, _, new in batch:
         if new is not None and (refusal := _refusal(view, task, target, new)):
             return replace(task, refusal=refusal, refused_key=key)
-    return replace(_counted(task, target, batch, 1), total=task.total + len(batch))
+    return replace(_counted(view, task, target, batch, 1), total=task.total + len(batch))
 
 
 def _refusal(
@@ -87,7 +87,7 @@ def apply_batch(
             change.delete(key, task.updated_ms)
             continue
         if task.kind is TaskKind.MIRROR:
-            place_staged(change, target, Difference(key, old, new), position)
+            place_staged(view, change, target, Difference(key, old, new), position)
             continue
         modified_ms = new.modified_ms if task.kind is TaskKind.FORK else task.updated_ms
         change.references.share(new)
@@ -101,15 +101,15 @@ def apply_batch(
     total = max(task.total, restored + deleted)
     task = replace(task, restored=restored, deleted=deleted, total=total)
     target = replace(counters.record, versioning=versioning)
-    return _counted(task, target, batch, -1), target, writes
+    return _counted(view, task, target, batch, -1), target, writes
 
 
 def _counted(
-    task: BucketTask, target: BucketRecord, batch: list[Difference], sign: int
+    view: CatalogView, task: BucketTask, target: BucketRecord, batch: list[Difference], sign: int
 ) -> BucketTask:
     """Add a batch to the task's remaining amounts, or subtract it. Delete markers are free."""
     if task.kind is TaskKind.MIRROR:
-        batch = [one for one in batch if not is_unchanged(one.old, one.new)]
+        batch = [one for one in batch if not is_revision(view, one.old, one.new)]
     added = [one.new.size_bytes for one in batch if one.new is not None]
     replaced = batch if target.versioning is Versioning.NEVER else []
     freed = [one.old.size_bytes for one in replaced if one.old is not None]

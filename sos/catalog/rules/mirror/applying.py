@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+from sos.base.features import LEVEL_PROTECTION
 from sos.catalog.rules.history.reads import Difference
 from sos.catalog.rules.history.trimming import queue_trim
 from sos.catalog.rules.mirror.staging import discard_round, reindex
@@ -13,18 +14,44 @@ from sos.catalog.schema.bucket_tasks import BucketTask
 from sos.catalog.schema.commands import Position
 from sos.catalog.schema.feed.changes import Cause
 from sos.catalog.schema.mirror_tables import MIRRORS
-from sos.catalog.schema.model import BucketRecord, ObjectRecord, Origin, Versioning, Window
+from sos.catalog.schema.model import (
+    BucketRecord,
+    ObjectLock,
+    ObjectRecord,
+    Origin,
+    Versioning,
+    Window,
+)
+from sos.catalog.schema.object_lock import may_retain
 
 
-def is_unchanged(old: ObjectRecord | None, new: ObjectRecord | None) -> bool:
-    """Return whether a staged object only gives the current one an identity, as in an adoption."""
-    if old is None or new is None or old.lock != new.lock:
+def is_revision(view: CatalogView, old: ObjectRecord | None, new: ObjectRecord | None) -> bool:
+    """Return whether a staged object changes only the identity, tags or lock of the current one."""
+    if old is None or new is None:
         return False
-    return as_new_version(old, old.modified_ms, 0) == as_new_version(new, new.modified_ms, 0)
+    retagged = as_new_version(replace(old, tags=new.tags), old.modified_ms, 0)
+    if retagged != as_new_version(new, new.modified_ms, 0):
+        return False
+    if view.level() < LEVEL_PROTECTION:
+        return (old.tags, old.lock) == (new.tags, new.lock)
+    return _may_replace_lock(old, new)
+
+
+def _may_replace_lock(old: ObjectRecord, new: ObjectRecord) -> bool:
+    """The source cannot weaken COMPLIANCE retention, or a lock from before the adoption."""
+    held, wanted = old.lock or ObjectLock(), new.lock or ObjectLock()
+    is_mirrored = bool(old.origin and new.origin and old.origin.digest == new.origin.digest)
+    if held.legal_hold and not (wanted.legal_hold or is_mirrored):
+        return False
+    return may_retain(held, wanted.mode, wanted.until_ms, now_ms=0, bypasses=is_mirrored)
 
 
 def place_staged(
-    change: BucketChange, bucket: BucketRecord, staged: Difference, position: Position
+    view: CatalogView,
+    change: BucketChange,
+    bucket: BucketRecord,
+    staged: Difference,
+    position: Position,
 ) -> None:
     """Make a staged object current, with its time and its lock."""
     key, old, new = staged
@@ -32,8 +59,8 @@ def place_staged(
     assert new.origin is not None, "a staged object has no identity"
     # After a promotion, these flags keep `sos import` from treating the object as its own.
     origin = Origin(new.origin.digest, has_client_tags=True, has_client_lock=True)
-    if old is not None and is_unchanged(old, new):
-        change.revise(key, replace(old, origin=origin))
+    if old is not None and is_revision(view, old, new):
+        change.revise(key, replace(old, tags=new.tags, lock=new.lock, origin=origin))
         return
     record = as_new_version(new, new.modified_ms, position.index)
     is_null = bucket.versioning is Versioning.NEVER
