@@ -4,18 +4,18 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable
-from datetime import datetime
 from functools import partial
 from typing import Final, cast
 
 import click
 
+from sos.base.durations import YEAR_S, parse_duration_s
 from sos.base.text_input import trim
+from sos.base.times import parse_typed_time_s
 from sos.config.parsers import SIZE
 
 _LIMIT_MAX: Final = (1 << 63) - 1
-_UNIT_S: Final = {"s": 1, "m": 60, "h": 3600, "d": 86400, "w": 7 * 86400, "y": 365 * 86400}
-_DURATION_PART: Final = re.compile(r"([0-9]{1,12})([smhdwy])")
+_AGE: Final = re.compile(r"[0-9.]+\s*(?!W[0-9])(?i:[smhdwy])")  # 2027W01 is a week's date.
 
 
 class _Quantity(click.ParamType[int]):
@@ -44,35 +44,19 @@ def _parse_count(text: str) -> int:
 
 
 def _parse_duration_s(text: str, years_max: int = 100) -> int:
-    if not text or _DURATION_PART.sub("", text):
-        raise ValueError("expected a duration such as 90s, 15m, 1h30m, 30d, 2w or 1y")
-    seconds = sum(int(count) * _UNIT_S[unit] for count, unit in _DURATION_PART.findall(text))
-    if not 0 < seconds <= years_max * _UNIT_S["y"]:
+    seconds = parse_duration_s(text)
+    if "." in text or not seconds.is_integer():  # 1.30h may be meant as 1h30m.
+        raise ValueError("expected a duration such as 90s or 1h30m, without fractions")
+    if not 0 < seconds <= years_max * YEAR_S:
         raise ValueError(f"expected a duration from 1s to {years_max}y")
-    return seconds
+    return int(seconds)
 
 
 def _parse_past_time_s(text: str) -> int:
     """Return a Unix time, or a negative age, which the node subtracts from its own clock."""
-    if _DURATION_PART.match(text):
+    if _AGE.match(text):
         return -_parse_duration_s(text.removesuffix(" ago"))
-    try:
-        moment = datetime.fromisoformat(text)
-        first_s, second_s = (moment.replace(fold=fold).timestamp() for fold in (0, 1))
-    except (ValueError, OverflowError, OSError):
-        raise ValueError('expected an age such as 10m, or a time as "2027-01-05 14:30"') from None
-    if first_s != second_s:
-        raise ValueError("the clocks changed at that time, so add an offset such as +01:00")
-    return max(0, int(first_s))
-
-
-def format_duration(seconds: int) -> str:
-    """Return a positive duration in the form that ``DURATION_S`` parses, such as 1d12h."""
-    text = ""
-    for unit in "dhms":
-        count, seconds = divmod(seconds, _UNIT_S[unit])
-        text += f"{count}{unit}" if count else ""
-    return text
+    return max(0, int(parse_typed_time_s(text)))
 
 
 SIZE_LIMIT: Final = _Quantity("size", _parse_size)

@@ -10,13 +10,14 @@ from rich.console import Console
 from sos.admin.client import for_terminal
 from sos.admin.messages import JsonObject
 from sos.base.bucket_names import check_bucket_name
+from sos.base.durations import format_duration
 from sos.base.errors import SosError
 from sos.base.units import format_bytes
 from sos.cli.buckets.snapshot import fork, history
 from sos.cli.credentials import data_option, list_as_root, request_as_root
 from sos.cli.options import TRIMMED, Function, admin_option, fail
 from sos.cli.progress import LiveLine
-from sos.cli.quantities import COUNT_LIMIT, DURATION_S, SIZE_LIMIT, format_duration
+from sos.cli.quantities import COUNT_LIMIT, DURATION_S, SIZE_LIMIT
 from sos.net.address import Address
 
 _UNFINISHED = "what was deleted so far is gone; run the command again to finish"

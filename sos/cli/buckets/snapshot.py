@@ -16,13 +16,14 @@ from rich.console import Console
 
 from sos.admin.client import for_terminal
 from sos.admin.messages import JsonObject
+from sos.base.durations import format_duration
 from sos.base.units import format_bytes
 from sos.cli.buckets.arguments import BUCKET, KEY_TEXT, SNAPSHOT
 from sos.cli.buckets.s3_endpoint import endpoint_options, s3_settings
 from sos.cli.buckets.snapshot_api import SnapshotApi, connect, describe_task
 from sos.cli.options import confirm, warn
 from sos.cli.progress import LiveLine
-from sos.cli.quantities import COUNT_LIMIT, DURATION_S, PAST_TIME_S, format_duration
+from sos.cli.quantities import COUNT_LIMIT, DURATION_S, PAST_TIME_S
 from sos.cli.text import columns
 
 

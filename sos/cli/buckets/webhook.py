@@ -8,10 +8,10 @@ from typing import Any, Final
 
 import click
 
+from sos.base.durations import approximate_duration
 from sos.base.text_input import decode_text, trim
 from sos.cli.credentials import data_option, request_as_root, seal_for_node
 from sos.cli.options import TRIMMED, UserPath, admin_option, fail
-from sos.cluster.health.capacity_types import describe_duration
 from sos.host.user_files import read_file
 from sos.net.address import Address
 
@@ -126,7 +126,7 @@ def _cells(row: dict[str, Any]) -> tuple[str, ...]:
         row["name"],
         row["arn"],
         row["origin"],
-        describe_duration(row["lag_s"]),
+        approximate_duration(row["lag_s"]),
         str(row["gaps"]),
         ",".join(row["buckets"]) or "-",
         str(row.get("skipped", 0)),

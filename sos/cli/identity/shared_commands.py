@@ -11,6 +11,7 @@ from typing import Final
 import click
 
 from sos.admin.messages import JsonObject
+from sos.base.durations import format_duration
 from sos.cli.identity.client import (
     Client,
     action,
@@ -22,7 +23,6 @@ from sos.cli.identity.client import (
     read_policy,
 )
 from sos.cli.options import TRIMMED
-from sos.cli.quantities import format_duration
 from sos.cli.text import TEXT_FILE, columns
 
 

@@ -12,6 +12,7 @@ import click
 
 from sos.admin.client import for_terminal
 from sos.admin.messages import JsonObject
+from sos.base.durations import approximate_duration
 from sos.base.text_input import trim
 from sos.base.units import format_bytes
 from sos.catalog.schema.mirrors import ALL_BUCKETS, CA_CHARS_MAX
@@ -22,7 +23,6 @@ from sos.cli.mirror.verification import verify_mirror
 from sos.cli.options import TRIMMED, Function, admin_option, confirm, fail, warn
 from sos.cli.quantities import DURATION_S, SIZE_LIMIT
 from sos.cli.text import TEXT_FILE, columns, read_text
-from sos.cluster.health.capacity_types import describe_duration
 from sos.cluster.health.mirror_types import describe_reached
 from sos.net.address import Address
 
@@ -291,7 +291,7 @@ def _possible_loss(row: JsonObject) -> str:
         return "has no complete copy"
     if row["caught_up"]:
         return "has every write that the source acknowledged before this command"
-    since, lag = describe_reached(row["reached_ms"]), describe_duration(row["lag_s"])
+    since, lag = describe_reached(row["reached_ms"]), approximate_duration(row["lag_s"])
     cause = row["error"] or ("paused" if row["state"] == "paused" else "not caught up in time")
     return f"may lack the source's writes of the last {lag}, after {since} ({cause})"
 
@@ -303,7 +303,7 @@ def _cells(row: JsonObject) -> tuple[str, ...]:
         row["source"],
         row["state"],
         "-" if row["reached_ms"] is None else describe_reached(row["reached_ms"]),
-        "-" if row["lag_s"] is None else describe_duration(row["lag_s"]),
+        "-" if row["lag_s"] is None else approximate_duration(row["lag_s"]),
         format_bytes(row["staged_bytes"]) if row["staged_objects"] else "-",
         f"{format_bytes(limit)}/s" if limit else "-",
         row["error"] or "-",

@@ -13,12 +13,13 @@ import click
 from sos.admin.client import for_terminal
 from sos.admin.endpoint import AdminEndpoint
 from sos.admin.messages import JsonObject
+from sos.base.durations import format_duration
 from sos.base.text_input import trim
 from sos.base.units import format_bytes
 from sos.catalog.schema.replicas.erasure import parse_scheme
 from sos.cli.credentials import data_option, request_as_root
 from sos.cli.options import admin_option, confirm, fail
-from sos.cli.quantities import UP_TO_A_YEAR_S, format_duration
+from sos.cli.quantities import UP_TO_A_YEAR_S
 
 _UNCHANGED: Final = "The cluster already had this setting, so nothing was changed."
 _SURVIVAL_LABELS: Final = {

@@ -10,12 +10,12 @@ import click
 from rich.console import Console
 
 from sos.admin.messages import JsonObject
+from sos.base.durations import approximate_duration
 from sos.base.units import format_bytes
 from sos.cli.credentials import data_option, request_as_root
 from sos.cli.options import TRIMMED, CommandFailed, admin_option, fail
 from sos.cli.progress import LiveLine
 from sos.net.address import Address
-from sos.tools.transfer.meter import format_duration
 
 _POLL_S: Final = 0.5
 _json_option = click.option("--json", "as_json", is_flag=True, help="Print JSON.")
@@ -141,4 +141,6 @@ def _progress(row: JsonObject) -> str:
     )
     if drain["waiting_for"]:
         return f"{text}; waiting: {drain['waiting_for']}"
-    return text if drain["eta_s"] is None else f"{text}, {format_duration(drain['eta_s'])} left"
+    return (
+        text if drain["eta_s"] is None else f"{text}, {approximate_duration(drain['eta_s'])} left"
+    )

@@ -15,13 +15,14 @@ from rich.table import Table
 from rich.text import Text
 
 from sos.admin.client import RESPONSE_S_MAX, AdminUnreachable, for_terminal, request_json
+from sos.base.durations import approximate_duration
 from sos.base.log_text import printable
 from sos.base.units import format_bytes
 from sos.cli.credentials import data_option
 from sos.cli.local_node import default_directory, is_admin_port
 from sos.cli.options import admin_option
 from sos.cli.progress import keep_cursor
-from sos.cluster.health.capacity_types import BlobDisk, ReplicationStatus, describe_duration
+from sos.cluster.health.capacity_types import BlobDisk, ReplicationStatus
 from sos.cluster.health.mirror_types import MIRRORS_SHOWN_MAX, MirrorStatus
 from sos.cluster.health.status_types import (
     ClusterStatus,
@@ -343,7 +344,7 @@ def _erasure_line(replication: ReplicationStatus) -> str:
         raw = format_bytes(replication.fragment_bytes or 0)
         facts.append(f"{format_bytes(size_bytes)} in {raw} of fragments")
     if replication.blobs_to_encode:
-        age = describe_duration(replication.erasure_after_s)
+        age = approximate_duration(replication.erasure_after_s)
         facts.append(f"{replication.blobs_to_encode:,} to encode once they are {age} old")
     if replication.blobs_to_convert:
         facts.append(f"{replication.blobs_to_convert:,} to convert")

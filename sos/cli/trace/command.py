@@ -17,6 +17,7 @@ import click
 
 from sos.admin.messages import JsonObject
 from sos.base.bucket_names import check_bucket_name
+from sos.base.durations import parse_duration_s
 from sos.base.log_text import printable
 from sos.base.trace import Poll
 from sos.base.units import format_bytes
@@ -28,7 +29,6 @@ from sos.cli.trace.poller import Poller
 from sos.net.address import Address
 
 _FILTER_BYTES_MAX: Final = 1024
-_UNIT_MS: Final = {"ms": 1, "s": 1000, "m": 60_000}
 
 
 def _text_filter(_: click.Context, option: click.Parameter, texts: tuple[str, ...]) -> str:
@@ -60,9 +60,11 @@ def _statuses(_: click.Context, __: click.Parameter, texts: tuple[str, ...]) -> 
 def _milliseconds(_: click.Context, __: click.Parameter, text: str | None) -> float:
     if text is None:
         return 0.0
-    if not (found := re.fullmatch(r"([0-9]{1,9}(?:\.[0-9]+)?) ?(ms|s|m)", text)):
-        raise click.BadParameter(f"{text!r}: expected a duration such as 250ms, 1.5s or 2m")
-    return float(found[1]) * _UNIT_MS[found[2]]
+    try:
+        return round(parse_duration_s(text) * 1000, 6)
+    except ValueError:
+        message = f"{text!r}: expected a duration such as 250ms, 1.5s or 2m"
+        raise click.BadParameter(message) from None
 
 
 @click.command()

@@ -8,6 +8,7 @@ import time
 import click
 
 from sos.admin.client import for_terminal
+from sos.base.durations import approximate_duration
 from sos.base.snapshot_names import history_note
 from sos.base.units import format_bytes
 from sos.cli.credentials import data_option, root_secret
@@ -24,7 +25,6 @@ from sos.net.address import Address
 from sos.tools.backup.create import BackupRequest, BackupResult, create_backup
 from sos.tools.backup.damaged_objects import DamagedObject
 from sos.tools.transfer.locations import open_destination
-from sos.tools.transfer.meter import format_duration
 
 
 @click.command(short_help="Back up the whole cluster as it is at one instant.")
@@ -136,7 +136,8 @@ def _as_text(result: BackupResult, elapsed_s: float) -> str:
             f"{'encrypted' if result.is_encrypted else 'not encrypted'}",
             f"  buckets: {manifest.bucket_count:,}, objects: {manifest.object_count:,}, "
             f"size: {format_bytes(manifest.size_bytes)}",
-            f"  written: {format_bytes(result.written_bytes)} in {format_duration(elapsed_s)}, "
+            f"  written: {format_bytes(result.written_bytes)} in "
+            f"{approximate_duration(elapsed_s)}, "
             f"new blobs: {result.copied_count:,} of {manifest.body_count:,}",
             *(f"  needs master key: {key_id}" for key_id in manifest.master_key_ids),
             *map(_describe_lost, result.lost_objects),

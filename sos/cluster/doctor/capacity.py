@@ -5,11 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
+from sos.base.durations import approximate_duration
 from sos.cluster.doctor.findings import Finding, Severity
 from sos.cluster.doctor.members import writable_members
 from sos.cluster.doctor.runbooks import Runbook
 from sos.cluster.health.capacity import fill_levels
-from sos.cluster.health.capacity_types import ReplicationStatus, describe_duration
+from sos.cluster.health.capacity_types import ReplicationStatus
 from sos.cluster.health.status_types import ClusterStatus
 
 _STALLED_S: Final = 300.0  # The threshold of the alert SosRepairStalled.
@@ -69,7 +70,7 @@ def repair_advice(status: ClusterStatus, replication: ReplicationStatus) -> str:
             "or add a node"
         )
     if awaited := [row.name for row in staying if not row.reachable and not row.out]:
-        after = describe_duration(replication.repair_after_s or 0)
+        after = approximate_duration(replication.repair_after_s or 0)
         return f"start {', '.join(awaited)}, or wait: repair begins after an absence of {after}"
     return "wait for the repair, which `sos status --watch` shows"
 
@@ -83,7 +84,7 @@ def _check_progress(replication: ReplicationStatus) -> Iterator[Finding]:
         severity=Severity.AT_RISK if progress.phase == "repair" else Severity.NOTE,
         runbook=Runbook.ENCODING_STALLED if is_encoding else Runbook.REPAIR_STALLED,
         what=f"{progress.activity} has made no progress for "
-        f"{describe_duration(round(progress.stalled_s))}"
+        f"{approximate_duration(round(progress.stalled_s))}"
         + (f": {progress.last_error}" if progress.last_error else ""),
         do="start the members that are down, and make room on those that are full; the leader's "
         "log names the blobs that fail",

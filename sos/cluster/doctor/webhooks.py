@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
+from sos.base.durations import approximate_duration
 from sos.cluster.doctor.findings import Finding, Severity
 from sos.cluster.doctor.runbooks import Runbook
-from sos.cluster.health.capacity_types import describe_duration
 from sos.cluster.health.status_types import WebhookStatus
 
 _LAG_S_MAX: Final = 300  # The threshold of the alert SosWebhookBehind.
@@ -20,7 +20,7 @@ def check_webhooks(webhooks: list[WebhookStatus]) -> Iterator[Finding]:
     These are only notes, because none of them makes it unsafe to restart a node.
     """
     for webhook in webhooks:
-        behind = f"webhook {webhook.name} is {describe_duration(webhook.lag_s)} behind"
+        behind = f"webhook {webhook.name} is {approximate_duration(webhook.lag_s)} behind"
         if not webhook.is_registered:
             yield Finding(
                 severity=Severity.NOTE,

@@ -10,6 +10,7 @@ from typing import Final
 
 from msgspec import Struct
 
+from sos.base.durations import approximate_duration
 from sos.catalog.schema.model import Scheme
 from sos.catalog.schema.replicas.erasure import parse_scheme
 from sos.catalog.schema.replicas.placement import ERASURE_AFTER_DEFAULT_S
@@ -101,7 +102,7 @@ class MoveProgress(Struct, frozen=True, kw_only=True):
             f"{self.bytes_done / _MIB:,.1f} MiB at {self.bytes_s / _MIB:.1f} MiB/s",
         ]
         if self.eta_s is not None:
-            facts.append(f"about {describe_duration(round(self.eta_s))} left")
+            facts.append(f"about {approximate_duration(round(self.eta_s))} left")
         error = f" ({self.last_error})" if self.last_error else ""
         return f"{self.activity}: {', '.join(facts)}{error}"
 
@@ -185,11 +186,3 @@ class FailureTolerance(Struct, frozen=True, kw_only=True):
 
 def _failures(count: int, noun: str) -> str:
     return f"{count or 'no'} further {noun} failure{'s' if count > 1 else ''}"
-
-
-def describe_duration(duration_s: int) -> str:
-    """Return a time span in one unit, such as "3 min"."""
-    for unit_s, unit in ((86_400, "d"), (3600, "h"), (60, "min")):
-        if duration_s >= 2 * unit_s:
-            return f"{duration_s // unit_s} {unit}"
-    return f"{duration_s} s"

@@ -7,9 +7,9 @@ from typing import Final
 
 from msgspec import Struct
 
+from sos.base.durations import approximate_duration
 from sos.base.units import format_bytes
 from sos.catalog.schema.mirrors import ALL_BUCKETS
-from sos.cluster.health.capacity_types import describe_duration
 
 LAG_S_MAX: Final = 300  # The threshold of the alert SosMirrorBehind.
 MIRRORS_SHOWN_MAX: Final = 10  # By `sos status` and `sos doctor`.
@@ -37,7 +37,7 @@ class MirrorStatus(Struct, frozen=True, kw_only=True):
         facts = [self.state]
         if self.reached_ms is not None and self.lag_s is not None:
             reached = describe_reached(self.reached_ms)
-            facts.append(f"reached {reached}, lag {describe_duration(self.lag_s)}")
+            facts.append(f"reached {reached}, lag {approximate_duration(self.lag_s)}")
         elif self.bucket != ALL_BUCKETS:
             facts.append("no complete copy yet")
         if count := self.staged_objects:

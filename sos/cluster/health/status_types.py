@@ -13,6 +13,7 @@ from typing import Any, Final
 import msgspec
 from msgspec import Struct
 
+from sos.base.durations import describe_duration
 from sos.base.snapshot_progress import SnapshotProgress
 from sos.base.status_warnings import StatusWarning, from_released_text
 from sos.cluster.health.capacity_types import (
@@ -208,9 +209,8 @@ class BackupStatus(Struct, frozen=True, kw_only=True):
 
     def describe_age(self) -> str:
         """Return the age in its largest whole unit, such as "3 hours ago"."""
-        for unit, unit_s in (("day", 86_400), ("hour", 3600), ("minute", 60)):
-            if count := self.age_s // unit_s:
-                return f"{count} {unit}{'' if count == 1 else 's'} ago"
+        if self.age_s >= 60:
+            return f"{describe_duration(self.age_s, units_max=1)} ago"
         return "less than a minute ago"
 
 

@@ -8,6 +8,8 @@ from email.utils import parsedate_to_datetime
 from functools import lru_cache
 from typing import Final
 
+from sos.base.times import parse_iso_time
+
 _DAY_NAMES: Final = ("Mon", "Tue", "Wed", "Thu", "Fri", "Sat", "Sun")
 _MONTHS: Final = (
     *("Jan", "Feb", "Mar", "Apr", "May", "Jun"),
@@ -128,7 +130,7 @@ def parse_iso_ms(text: str) -> int | None:
     if len(text) > _ISO_CHARS_MAX:
         return None
     try:
-        moment = datetime.fromisoformat(text)
+        moment = parse_iso_time(text)
     except ValueError:
         return None
     if moment.tzinfo is None:

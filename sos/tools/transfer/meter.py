@@ -6,6 +6,7 @@ import time
 from collections import deque
 from typing import Final
 
+from sos.base.durations import approximate_duration
 from sos.base.units import format_bytes
 
 _RATE_WINDOW_S: Final = 20.0
@@ -54,15 +55,11 @@ class Meter:
             total = f" of {format_bytes(self.total_bytes)}" if self.total_bytes else ""
             parts += [f"{format_bytes(self.done_bytes)}{total}", f"{format_bytes(bytes_s)}/s"]
         if self.total_bytes > self.done_bytes and bytes_s > 0:
-            parts.append(f"{format_duration((self.total_bytes - self.done_bytes) / bytes_s)} left")
+            parts.append(
+                f"{approximate_duration((self.total_bytes - self.done_bytes) / bytes_s)} left"
+            )
         elif self.total_count > self.done_count and count_s > 0:
-            parts.append(f"{format_duration((self.total_count - self.done_count) / count_s)} left")
+            parts.append(
+                f"{approximate_duration((self.total_count - self.done_count) / count_s)} left"
+            )
         return f"{self._phase}: {', '.join(parts)}" if parts else self._phase
-
-
-def format_duration(seconds: float) -> str:
-    """Format a duration such as ``40 s``, ``12 min`` or ``3 h 5 min``."""
-    if seconds < 120:
-        return f"{seconds:.0f} s"
-    hours, minutes = divmod(round(seconds / 60), 60)
-    return f"{hours} h {minutes} min" if hours else f"{minutes} min"

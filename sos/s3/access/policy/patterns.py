@@ -136,6 +136,11 @@ class Template:
                 message=f"A ? and a variable cannot both stand between two * in {text!r}"
             )
 
+    @property
+    def text(self) -> str:
+        """The pattern with a ``*`` in place of each variable."""
+        return "*".join(self._literals)
+
     def matches(self, subject: str, context: Mapping[str, str]) -> bool:
         """Whether ``subject`` matches the text as a wildcard pattern."""
         filled = self._fill(context, len(subject))

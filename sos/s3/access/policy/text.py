@@ -101,6 +101,20 @@ def statements_of(document: dict[str, Any]) -> list[dict[str, Any]]:
     return statements if isinstance(statements, list) else [statements]
 
 
+def is_same_policy(first: str | bytes, second: str | bytes) -> bool:
+    """Compare two valid or empty policies, but not their layout and the order of their lists."""
+    return _canonical(json.loads(first or "{}")) == _canonical(json.loads(second or "{}"))
+
+
+def _canonical(value: object) -> frozenset[object]:
+    """Clients such as MinIO's write single values as lists, and lists in a random order."""
+    if isinstance(value, list):
+        return frozenset().union(*map(_canonical, value))
+    if isinstance(value, dict):
+        value = frozenset((name, _canonical(field)) for name, field in value.items())
+    return frozenset([value])
+
+
 def in_minio_dialect(text: str) -> str:
     """Return the stored form of an identity or session policy that was written for MinIO.
 

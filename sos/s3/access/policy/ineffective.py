@@ -1,0 +1,216 @@
+"""Finds the parts of Deny statements that are mistyped, so that no request can match them. Pure.
+
+A mistyped Allow shows at the first request, but a mistyped Deny protects nothing and goes
+unnoticed. A Deny for a service or feature that SOS lacks is not a mistake.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Iterator
+from functools import cache
+from typing import Any, Final
+
+from sos.base.snapshot_names import is_alias
+from sos.base.times import is_iso_time
+from sos.s3.access.actions import BUCKET, OBJECT, Permission
+from sos.s3.access.policy.conditions import Condition
+from sos.s3.access.policy.context import has_existing_tag_keys
+from sos.s3.access.policy.keys import EXISTING_TAG_PREFIX, KEYS, Kind
+from sos.s3.access.policy.model import (
+    ARN_PREFIX,
+    S3_SCOPE,
+    Effect,
+    Policy,
+    PolicyKind,
+    Resource,
+    Statement,
+)
+from sos.s3.access.policy.parser import parse_policy, split_bindings, with_bindings
+from sos.s3.access.policy.patterns import Pattern
+from sos.s3.access.policy.spelling import (
+    IDENTITY,
+    RESOURCE_TYPES,
+    differs_by_one_keystroke,
+    intended_action,
+)
+from sos.s3.access.policy.text import is_same_policy, statements_of
+from sos.s3.access.policy.trust import WEB_IDENTITY_ACTION
+from sos.s3.errors import MalformedPolicy, PolicyTooLarge
+
+_Mistake = tuple[str, str]  # what the author wrote, and why it cannot match
+
+_ARN_FORMS: Final = {
+    OBJECT: f"{ARN_PREFIX}BUCKET/*",
+    BUCKET: f"{ARN_PREFIX}BUCKET",
+    IDENTITY: "* or arn:aws:iam::ACCOUNT:role/NAME",
+}
+# At AWS, these resources of S3 do have a region and an account.
+_REGIONAL: Final = re.compile(
+    r"(?:accesspoint|access-grants|async-request|job|storage-lens(?:-group)?)[/*]"
+)
+_BUCKET_START: Final = re.compile(r"[*?]|[a-z0-9][a-z0-9.-]*(?:[*?/]|\Z)")
+_ACCOUNT: Final = re.compile(r"[0-9]{12}|aws|.*[*?].*")
+_IAM_TYPES: Final = ("user", "group", "role", "policy", "oidc-provider")
+_POSSIBLE_VALUES: Final = {
+    "s3:object-lock-legal-hold": ("ON", "OFF"),
+    "s3:object-lock-mode": ("GOVERNANCE", "COMPLIANCE"),
+    **{key: ("true", "false") for key, kind in KEYS.items() if kind is Kind.FLAG},
+}
+_EPOCH_SECONDS: Final = re.compile(r"(?!20[0-9]{6}\Z)-?[0-9.]+")  # 20270105 is meant as a date
+
+
+def ineffective_denies(text: str | bytes, kind: PolicyKind, *, bucket: str = "") -> list[str]:
+    """Return a sentence for each mistake in the Deny statements of a valid policy."""
+    data = text.encode(errors="surrogatepass") if isinstance(text, str) else text
+    try:
+        if kind is PolicyKind.BUCKET and split_bindings(data)[0] is None:
+            data = with_bindings(data, {})  # The author's text may exceed the basic grammar.
+        return list(_describe_mistakes(parse_policy(data, kind, bucket=bucket), data))
+    except (MalformedPolicy, PolicyTooLarge):
+        return []
+
+
+def refuse_mistakes(policy: Policy, text: str | bytes, previous: str | bytes | None = None) -> None:
+    """Refuse an ineffective Deny or an ambiguous time, unless the policy equals ``previous``.
+
+    ``policy`` is the parsed ``text``. Raises: MalformedPolicy.
+    """
+    mistake = next(_describe_mistakes(policy, text), None) or _ambiguous_time(policy)
+    if mistake and not (previous and is_same_policy(text, previous)):
+        raise MalformedPolicy(message=mistake)
+
+
+def _ambiguous_time(policy: Policy) -> str | None:
+    conditions = (each for statement in policy.statements for each in statement.conditions)
+    for text in (text for each in conditions if "Date" in each.operator for text in each.values):
+        if not _EPOCH_SECONDS.fullmatch(text) and (text.isdigit() or not is_iso_time(text)):
+            return f"The time {text!r} is ambiguous. Use the form 2027-01-05T14:30:00Z."
+    return None
+
+
+def _describe_mistakes(policy: Policy, text: str | bytes) -> Iterator[str]:
+    for position, row in enumerate(statements_of(json.loads(text)), 1):
+        if row["Effect"] != Effect.DENY.value:
+            continue
+        # The parser drops a statement for other services, and splits one in MinIO's dialect.
+        parsed = [each for each in policy.statements if each.position == position]
+        name = row.get("Sid") or position
+        for written, cause in _misspelt_names(row, parsed) or _mismatches(row, parsed):
+            yield f"The Deny in statement {name!r} can never match {written!r}: {cause}."
+
+
+def _listed(row: dict[str, Any], field: str) -> list[str]:
+    value = row.get(field, [])
+    return value if isinstance(value, list) else [value]
+
+
+def _misspelt_names(row: dict[str, Any], parsed: list[Statement]) -> list[_Mistake]:
+    """Check each action and each resource by itself."""
+    mistakes = [
+        (action, f"the action is spelt {intended}")
+        for action in _listed(row, "Action")
+        if (intended := intended_action(action.lower()))
+    ]
+    if parsed and "Resource" in row:
+        for arn, resource in zip(_listed(row, "Resource"), parsed[0].resources, strict=True):
+            if cause := _fault_of_resource(resource):
+                mistakes.append((arn, cause))
+    return mistakes
+
+
+def _fault_of_resource(resource: Resource) -> str | None:
+    scope, path = resource.scope, resource.path.text
+    first_segment = path.partition("/")[0]
+    if _may_be_iam(scope):
+        is_literal = first_segment.replace("-", "").isalpha()
+        meant = [each for each in _IAM_TYPES if differs_by_one_keystroke(first_segment, each)]
+        if meant and is_literal and not scope.matches(S3_SCOPE):
+            return f"the type of resource is spelt {meant[0]}"
+    elif scope.matches(S3_SCOPE):
+        if not _BUCKET_START.match(path):
+            return "a bucket's name has only a-z, 0-9, dots and hyphens"
+        if is_alias(first_segment) and "*" not in first_segment:
+            return "a snapshot has its bucket's ARN, on which sos:ReadSnapshot can be denied"
+    elif ":s3:" in scope.text and not _REGIONAL.match(path):
+        return f"an S3 ARN has no region and no account, as in {ARN_PREFIX}BUCKET/*"
+    elif ":iam:" in scope.text:
+        return "an IAM ARN has no region and an account of 12 digits"
+    return None
+
+
+def _may_be_iam(scope: Pattern) -> bool:
+    account = scope.text.rpartition(":")[2]
+    return _ACCOUNT.fullmatch(account) is not None and scope.matches(f"arn:aws:iam::{account}")
+
+
+def _mismatches(row: dict[str, Any], parsed: list[Statement]) -> Iterator[_Mistake]:
+    """Check that the actions fit the resources, the principals and the conditions."""
+    if not parsed:
+        return
+    for field in ("NotAction", "NotResource"):
+        if "*" in _listed(row, field):
+            yield field, "* excludes everything"
+    typed = [(each, _resource_types(each)) for each in parsed]
+
+    @cache
+    def has_resource(action: str) -> bool:
+        return any(RESOURCE_TYPES[action] in types and each.covers(action) for each, types in typed)
+
+    actions: set[str] = set()
+    for written in dict.fromkeys(_listed(row, "Action")):
+        named = _actions_matching(written.lower())
+        actions.update(named)
+        if named and not written.startswith("*") and not any(map(has_resource, named)):
+            yield written, f"it needs a resource such as {_ARN_FORMS[RESOURCE_TYPES[named[0]]]}"
+    if actions and parsed[0].principals:
+        yield from _mismatched_principals(row.get("Principal", {}), actions)
+    for condition in parsed[0].conditions:
+        if cause := _fault_of_condition(condition, actions):
+            yield condition.key, cause
+
+
+def _actions_matching(pattern: str) -> list[str]:
+    if pattern in RESOURCE_TYPES:
+        return [pattern]
+    return list(filter(Pattern(pattern).matches, RESOURCE_TYPES))
+
+
+def _resource_types(statement: Statement) -> set[str]:
+    """Return the types of resource that the statement might match."""
+    types = set(_ARN_FORMS) if statement.is_not_resources else set()
+    for scope, path in statement.resources:
+        if _may_be_iam(scope):
+            types.add(IDENTITY)
+        if scope.matches(S3_SCOPE):
+            bucket, slash, key = path.text.partition("/")
+            if not slash:
+                types.add(BUCKET)
+            if key or "*" in bucket or "?" in bucket:
+                types.add(OBJECT)
+        elif _REGIONAL.match(path.text):
+            types |= {BUCKET, OBJECT}
+    return types
+
+
+def _mismatched_principals(principals: dict[str, Any], actions: set[str]) -> Iterator[_Mistake]:
+    if "Federated" in principals and actions == {"sts:assumerole"}:
+        yield "Federated", "an issuer's tokens use sts:AssumeRoleWithWebIdentity"
+    if "AWS" in principals and actions == {WEB_IDENTITY_ACTION}:
+        yield "AWS", "users and accounts use sts:AssumeRole"
+
+
+def _fault_of_condition(condition: Condition, actions: set[str]) -> str | None:
+    key = condition.key
+    if condition.when_absent or condition.templates:
+        return None
+    values = _POSSIBLE_VALUES.get(key)
+    if values and not any(condition.holds({key: value}) for value in values):
+        return f"its value is {' or '.join(values)}"
+    if key == "s3:prefix" and {RESOURCE_TYPES[each] for each in actions} == {OBJECT}:
+        return "only listings have this key, so put the prefix into the resource"
+    sees_tags = any(has_existing_tag_keys(Permission(each, "bucket", "key")) for each in actions)
+    if key.startswith(EXISTING_TAG_PREFIX) and actions and not sees_tags:
+        return "only reads, and changes of tags and ACLs, see an object's tags"
+    return None
