@@ -41,15 +41,23 @@ _ACTIONS = {
     "`sos minio server` with a changed root password, or a former root user": [(42, 2)],
     "A snapshot, a history window": [(101, 1), (102, 1), (103, 1), (104, 1), (37, 4)],
     "A rollback, a fork, a snapshot schedule": [(105, 1), (106, 1), (107, 1), (108, 1), (109, 1)],
+    "`sos task cancel`, a rollback or fork with `--keep-encryption`": [(25, 1), (106, 2)],
+    "A rollback with object lock or lifecycle rules, or of a prefix with a history window": [
+        (105, 2),
+        (37, 5),
+    ],
     "Being the source of a mirror": [(122, 1), (123, 1)],
     "Any setting of erasure coding": [(tag, 1) for tag in range(111, 119)],
     "`sos mirror add`": [(tag, 1) for tag in (*range(13, 20), 24)],
+    "`sos mirror add`, `promote`, `remove` or `set --access`, once every member supports it": [
+        (tag, 2) for tag in (13, 14, 15)
+    ],
     "`sos cluster raise-level`": [(12, 10)],
 }
 # These raise the level through the member list, which is not a command.
 _MEMBER_CHANGES = {"Adding a storage node, `sos member demote`": LEVEL_TRANSACTIONS}
-# The versions of RaiseLevel that no upgraded cluster proposes.
-_NOT_AFTER_UPGRADES = [(12, 3), (12, 5), (12, 6), (12, 7), (12, 8), (12, 9)]
+# The versions of RaiseLevel that no upgraded cluster proposes, and commands that await their level.
+_NOT_AFTER_UPGRADES = [(12, 3), (12, 5), (12, 6), (12, 7), (12, 8), (12, 9), (122, 2)]
 
 
 def actions_by_level() -> list[tuple[int, str]]:

@@ -18,10 +18,12 @@ from sos.catalog.schema import mirrors
 from sos.catalog.schema.backups import CompletedBackup, LifecyclePause, PauseReason
 from sos.catalog.schema.bucket_tasks import (
     AdvanceTask,
+    CancelTask,
     RunSchedule,
     SetSnapshotSchedule,
     StartFork,
     StartRollback,
+    TaskOptions,
 )
 from sos.catalog.schema.codec import (
     command_level,
@@ -698,6 +700,7 @@ history_commands = st.one_of(
     st.builds(
         StartRollback,
         **in_bucket,
+        options=st.none() | st.builds(TaskOptions, keeps_encryption=st.booleans()),
         snapshot=snapshot_names,
         undo_snapshot=snapshot_names,
         prefix=st.sampled_from(["", "k", "é" * 1024]),
@@ -706,10 +709,12 @@ history_commands = st.one_of(
     st.builds(
         StartFork,
         **in_bucket,
+        options=st.none() | st.builds(TaskOptions, keeps_encryption=st.booleans()),
         target=st.just("\U0001f600" * 100) | buckets,
         snapshot=st.none() | snapshot_names,
         now_ms=numbers,
     ),
+    st.builds(CancelTask, **in_bucket, task_id=numbers, is_operator=st.booleans()),
     st.builds(AdvanceTask, target=st.just("b") | buckets, now_ms=numbers),
     st.builds(SetSnapshotSchedule, **in_bucket, every_s=numbers, keep=numbers, now_ms=numbers),
     st.builds(
@@ -721,6 +726,7 @@ history_commands = st.one_of(
         lease_s=numbers,
         base=st.just(0) | numbers,
         takes_snapshot=st.booleans(),
+        records_progress=st.booleans(),
     ),
     st.builds(
         EndMirrorLeases, bucket=st.just("b") | buckets, now_ms=numbers, revokes=st.booleans()
@@ -765,6 +771,7 @@ erasure_commands = st.one_of(
 positions = st.integers(2, 9).map(lambda index: index << 16)
 of_mirror = {"bucket": buckets | st.just(mirrors.ALL_BUCKETS)}
 sources = st.sampled_from([SOURCE, None])
+accesses = st.sampled_from([None, *mirrors.MirrorAccess])
 source_states = st.builds(
     mirrors.SourceState,
     lineage=st.binary(max_size=1),
@@ -775,8 +782,17 @@ source_states = st.builds(
 )
 shared_objects = st.builds(shared, keys, st.integers(0, 2), keeps_body=st.booleans())
 mirror_commands = st.one_of(
-    st.builds(mirrors.AddMirror, **of_mirror, source=sources, now_ms=numbers, adopts=st.booleans()),
-    st.builds(mirrors.ChangeMirror, **of_mirror, source=sources, is_paused=st.booleans()),
+    st.builds(
+        mirrors.AddMirror,
+        **of_mirror,
+        source=sources,
+        access=accesses,
+        now_ms=numbers,
+        adopts=st.booleans(),
+    ),
+    st.builds(
+        mirrors.ChangeMirror, **of_mirror, source=sources, access=accesses, is_paused=st.booleans()
+    ),
     st.builds(mirrors.EndMirror, **of_mirror, promotes=st.booleans()),
     st.builds(mirrors.ReportMirror, **of_mirror, mirror_id=positions, base=source_states),
     st.builds(

@@ -53,6 +53,8 @@ class PauseReason(Enum):
     OPERATOR = 1
     RESTORE = 2
     IMPORT = 3
+    MIRROR = 4  # The end of a mirror.
+    ROLLBACK = 5  # Since level 15.
 
 
 @value()

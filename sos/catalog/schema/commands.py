@@ -43,6 +43,7 @@ from sos.catalog.schema import mirrors
 from sos.catalog.schema.backups import CompletedBackup, HoldId, LifecyclePause, PauseReason
 from sos.catalog.schema.bucket_tasks import (
     AdvanceTask,
+    CancelTask,
     RunSchedule,
     SetSnapshotSchedule,
     StartFork,
@@ -1092,18 +1093,20 @@ command(101, Version(1, LEVEL_SNAPSHOTS), fenced=True)(CreateSnapshot)
 command(102, Version(1, LEVEL_SNAPSHOTS), fenced=True)(DeleteSnapshot)
 command(103, Version(1, LEVEL_SNAPSHOTS), fenced=True)(SetHistoryWindow)
 command(104, Version(1, LEVEL_SNAPSHOTS), fenced=False)(TrimHistory)
-command(105, Version(1, LEVEL_SNAPSHOTS), fenced=True)(StartRollback)
-command(106, Version(1, LEVEL_SNAPSHOTS), fenced=True)(StartFork)
+command(105, Version(1, LEVEL_SNAPSHOTS), Version(2, LEVEL_PROTECTION), fenced=True)(StartRollback)
+command(106, Version(1, LEVEL_SNAPSHOTS), Version(2, LEVEL_PROTECTION), fenced=True)(StartFork)
+command(25, Version(1, LEVEL_PROTECTION), fenced=True)(CancelTask)
 command(107, Version(1, LEVEL_SNAPSHOTS), fenced=False)(AdvanceTask)
 command(108, Version(1, LEVEL_SNAPSHOTS), fenced=True)(SetSnapshotSchedule)
 command(109, Version(1, LEVEL_SNAPSHOTS), fenced=False)(RunSchedule)
-command(122, Version(1, LEVEL_MIRRORS), fenced=True)(SetMirrorLease)
+command(122, Version(1, LEVEL_MIRRORS), Version(2, LEVEL_PROTECTION), fenced=True)(SetMirrorLease)
 command(123, Version(1, LEVEL_MIRRORS), fenced=False)(EndMirrorLeases)
 
 # --- mirrors --------------------------------------------------------------------------------------
-command(13, Version(1, LEVEL_MIRRORS), fenced=False)(mirrors.AddMirror)
-command(14, Version(1, LEVEL_MIRRORS), fenced=False)(mirrors.ChangeMirror)
-command(15, Version(1, LEVEL_MIRRORS), fenced=False)(mirrors.EndMirror)
+_WITH_PROTECTION: Final = (Version(1, LEVEL_MIRRORS), Version(2, LEVEL_PROTECTION))
+command(13, *_WITH_PROTECTION, fenced=False)(mirrors.AddMirror)
+command(14, *_WITH_PROTECTION, fenced=False)(mirrors.ChangeMirror)
+command(15, *_WITH_PROTECTION, fenced=False)(mirrors.EndMirror)
 command(16, Version(1, LEVEL_MIRRORS), fenced=False)(mirrors.ReportMirror)
 command(17, Version(1, LEVEL_MIRRORS), fenced=False)(mirrors.BeginRound)
 command(18, Version(1, LEVEL_MIRRORS), fenced=False)(mirrors.StageChanges)
@@ -1265,6 +1268,10 @@ def _has_encryption(once: Idempotent) -> bool:
     return isinstance(once.write, PutObject | CopyObject) and once.write.encryption is not None
 
 
+def _has_task_options(once: Idempotent) -> bool:
+    return isinstance(once.write, (StartRollback, StartFork)) and once.write.options is not None
+
+
 # All versions have the same fields. Only the outermost tag and version give a command's level.
 @command(
     IDEMPOTENT_TAG,
@@ -1272,6 +1279,7 @@ def _has_encryption(once: Idempotent) -> bool:
     Version(2, LEVEL_QUOTAS, when=_has_encryption),
     Version(3, LEVEL_TRANSACTIONS, when=lambda c: isinstance(c.write, Transact)),
     Version(4, LEVEL_SNAPSHOTS, when=lambda c: isinstance(c.write, _SnapshotWrite)),
+    Version(5, LEVEL_PROTECTION, when=_has_task_options),
     fenced=False,
 )
 @value()

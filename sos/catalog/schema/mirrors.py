@@ -3,12 +3,27 @@
 from __future__ import annotations
 
 from dataclasses import field, replace
+from enum import Enum
 from typing import Annotated, Final
 
 from sos.base.key_wrapping import WrappedKey
 from sos.base.values import value
-from sos.catalog.schema.fields import ORIGIN_BYTES, BucketName, ObjectKey, Tags, fixed_bytes
-from sos.catalog.schema.model import BucketSetting, Checksum, ObjectLock, StoredHeaders, Versioning
+from sos.catalog.schema.fields import (
+    ORIGIN_BYTES,
+    SINCE_V2,
+    BucketName,
+    ObjectKey,
+    Tags,
+    fixed_bytes,
+)
+from sos.catalog.schema.model import (
+    BucketSetting,
+    Checksum,
+    ObjectLock,
+    Quota,
+    StoredHeaders,
+    Versioning,
+)
 from sos.catalog.schema.results import Rejection
 
 MIRRORS_MAX: Final = 1000
@@ -19,6 +34,9 @@ HISTORY_STOPPED_S: Final = 30 * 86_400
 ALL_BUCKETS: Final = "*"  # Names the record that adds a mirror for each bucket of its source.
 ROUND_OWNER: Final = "round"  # Owns the snapshot that readers see while a task applies a round.
 STAGING_PREFIX: Final = "~/"
+# Among a state's settings, this one holds the source's encoded ``Description``. Level 14 stores it
+# and never applies it, so an upgraded cluster can prepare a failover and still be downgraded.
+DESCRIPTION_SLOT: Final = BucketSetting.CHANGES
 
 
 def staging_name(bucket: str, round_id: int) -> str:
@@ -33,6 +51,13 @@ def is_staging(name: str) -> bool:
 def destination_of(name: str) -> str:
     """Return the bucket for which the objects of the bucket ``name`` are meant."""
     return name.split("/", 2)[-1] if is_staging(name) else name
+
+
+class MirrorAccess(Enum):
+    """What controls the access to a mirror. The value is stored."""
+
+    SOURCE = 1  # The source's Denies, and the settings that were put on the mirror.
+    OWN = 2  # Only the bucket's own settings.
 
 
 @value()
@@ -58,6 +83,10 @@ class SourceState:
     settings: tuple[tuple[BucketSetting, bytes], ...] = ()
     revision: int = 0  # ``MirrorRecord.revision`` before the source was asked for this state.
 
+    @property
+    def documents(self) -> dict[BucketSetting, bytes]:
+        return {setting: data for setting, data in self.settings if setting is not DESCRIPTION_SLOT}
+
     def is_same_snapshot(self, other: SourceState) -> bool:
         return (self.lineage, self.position) == (other.lineage, other.position)
 
@@ -75,7 +104,10 @@ class MirrorRound:
 
 @value()
 class MirrorRecord:
-    """A mirror, or the record ``ALL_BUCKETS``, whose ``base`` holds only a revision."""
+    """A mirror, or the record ``ALL_BUCKETS``.
+
+    The latter's ``base`` holds only a revision, and in ``lineage`` the buckets that it skips.
+    """
 
     bucket: str
     mirror_id: int  # ``Position.number`` of its creation.
@@ -91,6 +123,10 @@ class MirrorRecord:
     detail: str = ""
     is_stopped: bool = False  # Whether the finding needs an operator.
     excluded: tuple[str, ...] = ()  # In ``ALL_BUCKETS``, the promoted and removed mirrors.
+    # None for a mirror from before level 15, which behaves like ``OWN``.
+    access: MirrorAccess | None = field(default=None, metadata=SINCE_V2)
+    # The access settings that ``SOURCE`` has set aside. Only their Denies apply.
+    former_access: tuple[tuple[BucketSetting, bytes], ...] = field(default=(), metadata=SINCE_V2)
 
     def without_finding(self) -> MirrorRecord:
         return replace(self, finding="", detail="", is_stopped=False)
@@ -98,7 +134,16 @@ class MirrorRecord:
     @property
     def settings(self) -> dict[BucketSetting, bytes]:
         """The source's settings, which await a promotion."""
-        return dict(self.base.settings if self.base else ())
+        return self.base.documents if self.base else {}
+
+    @property
+    def states(self) -> list[SourceState]:
+        """The base and the open round's state, as far as they exist."""
+        return [one for one in (self.base, self.round.state if self.round else None) if one]
+
+    @property
+    def has_source_policy(self) -> bool:
+        return any(BucketSetting.POLICY in state.documents for state in self.states)
 
     @property
     def staging(self) -> str:
@@ -114,6 +159,7 @@ class AddMirror:
     source: MirrorSource | None
     now_ms: int
     adopts: bool = False  # Whether the bucket may exist.
+    access: MirrorAccess | None = field(default=None, metadata=SINCE_V2)
 
 
 @value()
@@ -123,14 +169,28 @@ class ChangeMirror:
     bucket: BucketName
     source: MirrorSource | None = None
     is_paused: bool | None = None
+    access: MirrorAccess | None = field(default=None, metadata=SINCE_V2)
+
+
+@value()
+class Handover:
+    """What changes in a bucket when its mirror ends. Each default keeps what the bucket has."""
+
+    basis: bytes  # From ``basis_of``. Apply rejects a handover that was planned for another state.
+    settings: tuple[tuple[BucketSetting, bytes | None], ...] = ()  # None removes a setting.
+    versioning: Versioning = Versioning.NEVER
+    quota: Quota | None = None
+    pauses_lifecycle: bool = False
 
 
 @value()
 class EndMirror:
-    """Make the bucket writable. ``promotes`` also gives it the source's settings."""
+    """Make the bucket writable. A promotion without ``handover`` is one of level 14."""
 
     bucket: BucketName
     promotes: bool = False
+    handover: Handover | None = field(default=None, metadata=SINCE_V2)
+    now_ms: int = field(default=0, metadata=SINCE_V2)
 
 
 @value()

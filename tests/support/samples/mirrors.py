@@ -1,5 +1,7 @@
 """Commands and rows of a mirror's target, and a driver for its catalog."""
 
+from dataclasses import replace
+
 from sos.base.key_wrapping import WrappedKey
 from sos.catalog.rules.history.reads import histories
 from sos.catalog.schema.bucket_tasks import AdvanceTask
@@ -12,6 +14,8 @@ from sos.catalog.schema.mirrors import (
     ChangeMirror,
     CommitRound,
     EndMirror,
+    Handover,
+    MirrorAccess,
     MirrorRecord,
     MirrorRound,
     MirrorSource,
@@ -21,7 +25,7 @@ from sos.catalog.schema.mirrors import (
     StageChanges,
     SweepMirror,
 )
-from sos.catalog.schema.model import BucketSetting
+from sos.catalog.schema.model import BucketSetting, Quota, Versioning
 from tests.support.samples.catalog import CHECKSUM, MD5, PLAIN
 from tests.support.samples.uploads import NOW
 
@@ -118,12 +122,22 @@ class Target:
 _STATE = SourceState(
     lineage=b"first", position=3, time_ms=4, seen_ms=5, settings=((BucketSetting.CORS, b"rules"),)
 )
+_HANDOVER = Handover(
+    basis=b"basis",
+    settings=((BucketSetting.CORS, b"rules"), (BucketSetting.ACL, None)),
+    versioning=Versioning.ENABLED,
+    quota=Quota(size_bytes=9),
+    pauses_lifecycle=True,
+)
 MIRROR_COMMANDS = {
     "raise_level_14": RaiseLevel(level=14),
     "raise_level_15": RaiseLevel(level=15),
     "add_mirror": ADOPT,
     "change_mirror": ChangeMirror(bucket="bucket", source=SOURCE, is_paused=True),
     "end_mirror": PROMOTE,
+    "add_guarded_mirror": replace(ADOPT, access=MirrorAccess.SOURCE),
+    "change_mirror_access": ChangeMirror(bucket="bucket", access=MirrorAccess.OWN),
+    "hand_over_mirror": replace(PROMOTE, handover=_HANDOVER, now_ms=5),
     "report_mirror": ReportMirror(bucket="bucket", mirror_id=2, base=_STATE, finding="code"),
     "begin_round": BeginRound(bucket="bucket", mirror_id=2, follows=1, state=_STATE),
     "stage_changes": StageChanges(
@@ -134,9 +148,11 @@ MIRROR_COMMANDS = {
 }
 _ROUND = MirrorRound(round_id=9, state=_STATE, is_full=True, cursor=b"b")
 _RECORD = MirrorRecord(bucket="bucket", mirror_id=2, source=SOURCE, created_ms=1, round=_ROUND)
+_GUARDED = replace(_RECORD, access=MirrorAccess.SOURCE, former_access=((BucketSetting.ACL, b"a"),))
 _HELD = HeldBody(2, identity(1), "key")
 MIRROR_ROWS = {
     "mirror": (MIRRORS, "bucket", _RECORD),
+    "guarded_mirror": (MIRRORS, "bucket", _GUARDED),
     "mirror_body": (HELD_BODIES, _HELD, _HELD),
     "mirror_leftover": (LEFTOVERS, 9, Leftover(9, _RECORD.staging)),
 }

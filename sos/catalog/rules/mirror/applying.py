@@ -7,6 +7,7 @@ from dataclasses import replace
 from sos.base.features import LEVEL_PROTECTION
 from sos.catalog.rules.history.reads import Difference
 from sos.catalog.rules.history.trimming import queue_trim
+from sos.catalog.rules.mirror.settings import with_current_epoch
 from sos.catalog.rules.mirror.staging import discard_round, reindex
 from sos.catalog.rules.versions import BucketChange, as_new_version
 from sos.catalog.rules.view import CatalogView, PutBucket, PutRow, Write
@@ -93,4 +94,5 @@ def end_round(
         window = Window(window.keep_s, opened=number, floor=number, since_ms=task.updated_ms)
         bucket = replace(bucket, history=history._replace(window=window))
     ended = replace(mirror, base=mirror.round.state, round=None).without_finding()
+    bucket = with_current_epoch(bucket, mirror, ended, position)
     return [*writes, PutBucket(bucket), PutRow(MIRRORS, mirror.bucket, ended)]

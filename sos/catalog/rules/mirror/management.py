@@ -5,10 +5,17 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import Final
 
-from sos.catalog.rules.bucket import ACCESS_SETTINGS, name_refusal
+from sos.base.features import LEVEL_PROTECTION
+from sos.catalog.rules.bucket import name_refusal
 from sos.catalog.rules.history.snapshots import add_snapshot, begin_history
 from sos.catalog.rules.master_keys import secret_refusal
 from sos.catalog.rules.mirror.reads import existing_bucket, is_applying
+from sos.catalog.rules.mirror.settings import (
+    basis_of,
+    released_handover,
+    switch_access,
+    with_settings,
+)
 from sos.catalog.rules.mirror.staging import discard_round
 from sos.catalog.rules.registry import rule_for
 from sos.catalog.rules.versions import has_lock
@@ -18,11 +25,10 @@ from sos.catalog.rules.view import (
     DeleteRow,
     PutBucket,
     PutRow,
-    PutSetting,
     Write,
 )
+from sos.catalog.schema.backups import LifecyclePause, PauseReason
 from sos.catalog.schema.commands import Position
-from sos.catalog.schema.feed.changes import RECORDING_BITS
 from sos.catalog.schema.history import BucketSnapshot
 from sos.catalog.schema.mirror_tables import LEFTOVERS, MIRRORS, Leftover
 from sos.catalog.schema.mirrors import (
@@ -32,6 +38,8 @@ from sos.catalog.schema.mirrors import (
     AddMirror,
     ChangeMirror,
     EndMirror,
+    Handover,
+    MirrorAccess,
     MirrorRecord,
     is_staging,
 )
@@ -41,10 +49,12 @@ from sos.catalog.schema.model import (
     AccountId,
     BucketRecord,
     BucketSetting,
+    Quota,
     Versioning,
     Window,
 )
 from sos.catalog.schema.results import Done, Rejection
+from sos.catalog.schema.tables import LIFECYCLE_PAUSES
 
 # Only an adopted bucket can have these settings, and the source may have removed them since.
 _DORMANT_SETTINGS: Final = (BucketSetting.LIFECYCLE, BucketSetting.ENCRYPTION)
@@ -54,7 +64,7 @@ _NAMES_IDENTITIES: Final = BOUND_POLICY_START + b'{"'  # Other stored policies h
 @rule_for(AddMirror)
 def decide_add_mirror(view: CatalogView, command: AddMirror, position: Position) -> Decision:
     """Add the record, and create or adopt its bucket."""
-    name, source = command.bucket, command.source
+    name, source, access = command.bucket, command.source, command.access
     if view.get(MIRRORS, name) is not None or is_staging(name):
         return Decision(Rejection.MIRROR_EXISTS)
     if source is None:
@@ -62,6 +72,8 @@ def decide_add_mirror(view: CatalogView, command: AddMirror, position: Position)
         if parent is None or parent.is_paused or (name in parent.excluded and not command.adopts):
             return Decision(Rejection.NO_SUCH_MIRROR)
         source = parent.source
+        if view.level() >= LEVEL_PROTECTION:
+            access = parent.access or MirrorAccess.SOURCE
     if refusal := secret_refusal(view, source.secret):
         return Decision(refusal)
     if sum(1 for _ in view.scan_rows(MIRRORS.prefix, MIRRORS.prefix)) >= MIRRORS_MAX:
@@ -74,15 +86,18 @@ def decide_add_mirror(view: CatalogView, command: AddMirror, position: Position)
         created_ms=command.now_ms,
         is_from_all=command.source is None,
         adopted_snapshot=f"before-mirror-{position.number:x}" if is_adopted else "",
+        access=access,
     )
-    writes = [] if name == ALL_BUCKETS else _take_bucket(view, mirror)
-    if isinstance(writes, Rejection):
-        return Decision(writes)
-    return Decision(Done(), [*writes, PutRow(MIRRORS, name, mirror)])
+    if name == ALL_BUCKETS:
+        return Decision(Done(), [PutRow(MIRRORS, name, mirror)])
+    writes = _take_bucket(view, mirror, position)
+    return Decision(writes) if isinstance(writes, Rejection) else Decision(Done(), writes)
 
 
-def _take_bucket(view: CatalogView, mirror: MirrorRecord) -> list[Write] | Rejection:
-    """Return the writes that give the mirror a read-only bucket with a history window."""
+def _take_bucket(
+    view: CatalogView, mirror: MirrorRecord, position: Position
+) -> list[Write] | Rejection:
+    """Return the writes of the mirror, and of its read-only bucket with a history window."""
     name, number, now_ms = mirror.bucket, mirror.mirror_id, mirror.created_ms
     bucket = BucketRecord(
         name=name, created_ms=now_ms, object_count=0, size_bytes=0, bucket_id=number
@@ -102,7 +117,10 @@ def _take_bucket(view: CatalogView, mirror: MirrorRecord) -> list[Write] | Rejec
     default = Window(HISTORY_DEFAULT_S, opened=number, floor=number, since_ms=now_ms)
     history = history._replace(window=history.window or default)
     bucket = replace(bucket, history=history, configured=bucket.configured | MIRROR_BIT)
-    return [*writes, *begun, PutBucket(bucket)]
+    if mirror.access is MirrorAccess.SOURCE:
+        bucket, mirror, set_aside = switch_access(view, bucket, mirror, position)
+        writes += set_aside
+    return [*writes, *begun, PutBucket(bucket), PutRow(MIRRORS, name, mirror)]
 
 
 @rule_for(ChangeMirror)
@@ -121,7 +139,14 @@ def decide_change_mirror(view: CatalogView, command: ChangeMirror, position: Pos
         is_paused=mirror.is_paused if command.is_paused is None else command.is_paused,
         revision=mirror.revision + 1,
     )
-    return Decision(Done(), [PutRow(MIRRORS, mirror.bucket, mirror)])
+    writes: list[Write] = []
+    if command.access not in (None, mirror.access):
+        mirror = replace(mirror, access=command.access)
+        if mirror.bucket != ALL_BUCKETS:
+            bucket = existing_bucket(view, mirror.bucket)
+            bucket, mirror, writes = switch_access(view, bucket, mirror, position)
+            writes.append(PutBucket(bucket))
+    return Decision(Done(), [*writes, PutRow(MIRRORS, mirror.bucket, mirror)])
 
 
 @rule_for(EndMirror)
@@ -137,12 +162,20 @@ def decide_end_mirror(view: CatalogView, command: EndMirror, position: Position)
         return Decision(Rejection.BUCKET_SWITCHING)
     bucket = existing_bucket(view, mirror.bucket)
     bucket = replace(bucket, configured=bucket.configured & ~MIRROR_BIT)
-    if not command.promotes:
+    handover = command.handover
+    if command.promotes:
+        if mirror.base is None:
+            return Decision(Rejection.MIRROR_INCOMPLETE)
+        handover = handover or released_handover(bucket, mirror)
+    if handover is None:
         writes.append(PutBucket(bucket))
-    elif mirror.base is None:
-        return Decision(Rejection.MIRROR_INCOMPLETE)
+    elif handover.basis != basis_of(bucket, mirror):
+        return Decision(Rejection.ROUND_OUTDATED)
     else:
-        writes += _take_settings(bucket, mirror, position)
+        writes += _hand_over(bucket, handover, position)
+        if handover.pauses_lifecycle and view.get(LIFECYCLE_PAUSES, bucket.name) is None:
+            pause = LifecyclePause(reason=PauseReason.MIRROR, since_ms=command.now_ms)
+            writes.append(PutRow(LIFECYCLE_PAUSES, bucket.name, pause))
     if (parent := view.get(MIRRORS, ALL_BUCKETS)) is not None:
         excluded = tuple(sorted({*parent.excluded, mirror.bucket}))
         writes.append(PutRow(MIRRORS, ALL_BUCKETS, replace(parent, excluded=excluded)))
@@ -160,22 +193,14 @@ def keeps_own_access(bucket: BucketRecord, mirror: MirrorRecord) -> bool:
     return bucket.access_epoch > mirror.mirror_id  # They were changed on the mirror.
 
 
-def _take_settings(bucket: BucketRecord, mirror: MirrorRecord, position: Position) -> list[Write]:
-    """Store the source's settings, except those that name its webhooks or its identities."""
-    assert mirror.base is not None
-    documents = mirror.settings
-    taken = {*documents, *_DORMANT_SETTINGS, *ACCESS_SETTINGS}
-    if keeps_own_access(bucket, mirror):
-        taken -= ACCESS_SETTINGS
-    writes: list[Write] = []
-    configured = bucket.configured
-    for setting in BucketSetting:
-        bit = 1 << setting.value
-        if setting in taken and not bit & RECORDING_BITS:
-            configured = configured | bit if setting in documents else configured & ~bit
-            writes.append(PutSetting(bucket.bucket_id, setting, documents.get(setting)))
-    bucket = replace(bucket, configured=configured, access_epoch=position.number)
-    versioning = Versioning.ENABLED if has_lock(bucket) else mirror.base.versioning
+def _hand_over(bucket: BucketRecord, handover: Handover, position: Position) -> list[Write]:
+    changes = dict(handover.settings)
+    if changes.get(BucketSetting.OBJECT_LOCK) is None:  # Object lock is never removed.
+        changes.pop(BucketSetting.OBJECT_LOCK, None)
+    bucket, writes = with_settings(bucket, changes, position)
+    versioning = Versioning.ENABLED if has_lock(bucket) else handover.versioning
     if versioning is not Versioning.NEVER:
         bucket = replace(bucket, versioning=versioning)
+    if handover.quota not in (None, Quota()):
+        bucket = replace(bucket, quota=handover.quota)
     return [*writes, PutBucket(bucket)]

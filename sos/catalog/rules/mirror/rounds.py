@@ -8,6 +8,7 @@ from sos.catalog.rules.history.task_steps import apply_batch, check_batch, next_
 from sos.catalog.rules.history.tasks import size_refusal, start_switch
 from sos.catalog.rules.mirror.applying import end_round
 from sos.catalog.rules.mirror.reads import existing_bucket, is_applying, staging_mirror
+from sos.catalog.rules.mirror.settings import with_current_epoch
 from sos.catalog.rules.mirror.staging import discard_round
 from sos.catalog.rules.registry import rule_for
 from sos.catalog.rules.task_state import running_tasks
@@ -21,6 +22,7 @@ from sos.catalog.schema.mirrors import (
     ROUND_OWNER,
     BeginRound,
     CommitRound,
+    MirrorRecord,
     MirrorRound,
     ReportMirror,
 )
@@ -37,18 +39,35 @@ def decide_report_mirror(view: CatalogView, command: ReportMirror, position: Pos
     old, new = mirror.base, command.base
     if new and mirror.bucket != ALL_BUCKETS and not (old and old.is_same_snapshot(new)):
         return Decision(Rejection.ROUND_OUTDATED)
-    mirror = replace(mirror, base=new or old, is_stopped=command.is_stopped)
-    mirror = replace(mirror, finding=command.finding, detail=command.detail)
-    writes = _extend_history(view.bucket(mirror.bucket)) if command.is_stopped else []
-    return Decision(Done(), [*writes, PutRow(MIRRORS, mirror.bucket, mirror)])
+    reported = replace(
+        mirror,
+        base=new or old,
+        is_stopped=command.is_stopped,
+        finding=command.finding,
+        detail=command.detail,
+    )
+    return Decision(Done(), _update(view, mirror, reported, position, stops=command.is_stopped))
 
 
-def _extend_history(bucket: BucketRecord | None) -> list[Write]:
+def _update(
+    view: CatalogView, old: MirrorRecord, new: MirrorRecord, position: Position, *, stops: bool
+) -> list[Write]:
+    """Return the writes of a changed record, and of what follows from it for the bucket."""
+    row = PutRow(MIRRORS, new.bucket, new)
+    if (bucket := view.bucket(new.bucket)) is None:
+        return [row]
+    changed = with_current_epoch(
+        _with_long_history(bucket) if stops else bucket, old, new, position
+    )
+    return [row] if changed is bucket else [PutBucket(changed), row]
+
+
+def _with_long_history(bucket: BucketRecord) -> BucketRecord:
     """S3 clients empty a bucket before they delete it, so the history may hold the only copy."""
-    if bucket is None or bucket.history is None or bucket.window is None:
-        return []
+    if bucket.history is None or bucket.window is None:
+        return bucket
     window = bucket.window._replace(keep_s=max(bucket.window.keep_s, HISTORY_STOPPED_S))
-    return [PutBucket(replace(bucket, history=bucket.history._replace(window=window)))]
+    return replace(bucket, history=bucket.history._replace(window=window))
 
 
 @rule_for(BeginRound)
@@ -65,16 +84,16 @@ def decide_begin_round(view: CatalogView, command: BeginRound, position: Positio
         return Decision(Rejection.SOURCE_DIVERGED)
     writes = discard_round(mirror)
     opened = MirrorRound(round_id=position.number, state=state, is_full=command.is_full)
-    mirror = replace(mirror, round=opened)
+    begun = replace(mirror, round=opened)
     staging = BucketRecord(
-        name=mirror.staging,
+        name=begun.staging,
         created_ms=mirror.created_ms,
         object_count=0,
         size_bytes=0,
         bucket_id=opened.round_id,
         versioning=Versioning.SUSPENDED,  # Each key has one version, which can be a delete marker.
     )
-    writes += [PutBucket(staging), PutRow(MIRRORS, mirror.bucket, mirror)]
+    writes += [PutBucket(staging), *_update(view, mirror, begun, position, stops=False)]
     return Decision(TaskStarted(task_id=opened.round_id), writes)
 
 
