@@ -51,7 +51,10 @@ _NOT_SOS: Final = "the source is not the S3 port of an SOS cluster that supports
 _CAUSES: Final = {
     "InvalidAccessKeyId": "the source does not accept the access key",
     "SignatureDoesNotMatch": "the source rejects the secret key",
-    "AccessDenied": "the key may not mirror the bucket: it needs the policy SOSMirrorAccess",
+    "AccessDenied": (
+        "the key may not mirror the bucket: it needs the policy SOSMirrorAccess, and no Deny may "
+        "keep it from listing or reading"
+    ),
     "NoSuchBucket": "the bucket does not exist at the source",
     "NotImplemented": "the source does not support mirrors: upgrade all of its members",
 }
@@ -101,7 +104,7 @@ class SourceClient:
         await self._session.close()
 
     async def buckets(self) -> Buckets:
-        return await self.call(Buckets, "GET", "", {})
+        return await self.call(Buckets, "GET", "", {"x-skipped": 1})
 
     async def release(self, bucket: str, mirror: str) -> None:
         """Delete the source's snapshots of one mirror."""

@@ -30,6 +30,7 @@ from sos.catalog.store.views import View
 from sos.mirror.client import MirrorError, mirror_name, quoted
 from sos.mirror.findings import CAUSED_BY_OBJECTS, Finding, finding_of, require_accepted
 from sos.mirror.link import Link
+from sos.mirror.skipped import discovered_state
 from sos.mirror.transfer import Transfer
 from sos.s3.errors import S3Error
 from sos.s3.imports import check_time, stored_form
@@ -170,7 +171,7 @@ class Puller:
 
     async def _discover(self) -> None:
         """Add a mirror for each new bucket of the source."""
-        asked = SourceState(lineage=b"", position=0, time_ms=0, revision=self._mirror.revision)
+        revision = self._mirror.revision
         offered = await self._link.client.buckets()
         names = set(filter(is_bucket_name, offered.names_for(self._catalog.peek(cluster_name))))
 
@@ -186,6 +187,7 @@ class Puller:
         for name in free[:room]:
             now_ms = self._clock.wall_ms()
             await self._catalog.propose(AddMirror(bucket=name, source=None, now_ms=now_ms))
+        asked = discovered_state(offered, self._mirror, revision)
         # `sos mirror wait --all` waits for a pass that has found nothing to add.
         base = None if free[:room] or asked == self._mirror.base else asked
         if len(free) > room:

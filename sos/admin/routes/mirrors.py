@@ -43,7 +43,7 @@ def _audit(action: str, *arguments: str) -> Audit:
 
 @ROUTES.route("GET", "/mirrors", body=Listing, audit=Audit("mirror.list", is_polled=True))
 async def list_mirrors(call: Call, chosen: Listing) -> Response:
-    """Return `mirrors`. The other routes return the mirrors that they changed in the same form."""
+    """Return `mirrors`, as the other routes do, and in `mirrored_by` those of other clusters."""
     mirrors = await call.stores.mirrors()
     return json_response(await mirrors.describe(chosen.bucket))
 

@@ -6,6 +6,9 @@ import asyncio
 from collections.abc import Callable
 from typing import Final, Literal, NamedTuple, TypedDict
 
+from msgspec import structs
+
+from sos.admin.messages import JsonObject
 from sos.admin.stores.bucket_deletion import BucketDeletion, DeletionPosition, DeletionProgress
 from sos.admin.stores.catalog import OperatorCatalog, signer_for
 from sos.admin.stores.keys import ROOT_ACCOUNT, AccessKeys
@@ -33,6 +36,7 @@ from sos.catalog.schema.tables import LIFECYCLE_PAUSES, MASTER_KEYS, WHOLE_CLUST
 from sos.catalog.store.changes import event_times_ms
 from sos.catalog.store.views import View
 from sos.cluster.local_member import LocalMember
+from sos.cluster.monitors.remote_mirrors import remote_mirrors
 from sos.s3.access import acl, public_read
 from sos.s3.access.bucket_settings import (
     Ownership,
@@ -113,6 +117,7 @@ class BucketRow:
     history_keep_s: int | None = None
     allows_erasure: bool = True
     is_mirror: bool = False
+    mirrored_by: tuple[JsonObject, ...] = ()
 
 
 class Buckets:
@@ -134,12 +139,15 @@ class Buckets:
     async def list_buckets(self, after: str) -> list[BucketRow]:
         """Return the page of buckets after the name ``after``. An empty page is the end."""
         with await self._catalog.view() as view:
-            return [_row(view, bucket) for bucket in view.buckets(after=after, limit=_PAGE_ROWS)]
+            return [
+                _row(view, bucket, self._clock)
+                for bucket in view.buckets(after=after, limit=_PAGE_ROWS)
+            ]
 
     async def describe(self, name: str) -> BucketRow:
         """Return one bucket."""
         async with self._catalog.bucket(name) as (view, bucket):
-            return _row(view, bucket)
+            return _row(view, bucket, self._clock)
 
     async def create(self, name: str, account: str = ROOT_ACCOUNT, *, policy: bytes = b"") -> bool:
         """Create a bucket as CreateBucket does. Returns False if it exists. Raises: ValueError."""
@@ -289,7 +297,7 @@ def _access(view: View, bucket: BucketRecord) -> _Access:
     )
 
 
-def _row(view: View, bucket: BucketRecord) -> BucketRow:
+def _row(view: View, bucket: BucketRecord, clock: Clock) -> BucketRow:
     usage = view.usage(bucket)
     account = view.account(account_number(bucket.owner)) if bucket.owner else None
     policy, block = _access(view, bucket)
@@ -326,6 +334,7 @@ def _row(view: View, bucket: BucketRecord) -> BucketRow:
         history_keep_s=bucket.window.keep_s if bucket.window else None,
         allows_erasure=view.get(EXEMPT_BUCKETS, bucket.name) is None,
         is_mirror=bucket.is_mirror,
+        mirrored_by=tuple(map(structs.asdict, remote_mirrors(view, [bucket], clock.wall_ms()))),
     )
 
 

@@ -32,6 +32,7 @@ from sos.catalog.schema.mirrors import (
     EndMirror,
     MirrorRecord,
     MirrorSource,
+    ReportMirror,
 )
 from sos.catalog.schema.model import BucketSetting
 from sos.catalog.schema.results import Rejection
@@ -39,7 +40,9 @@ from sos.catalog.schema.tables import MASTER_KEYS
 from sos.catalog.store.views import View
 from sos.cluster.local_member import LocalMember
 from sos.cluster.monitors.mirrors import mirror_status
+from sos.cluster.monitors.remote_mirrors import remote_mirrors
 from sos.mirror.client import MirrorError, SourceClient, mirror_name, operator_client
+from sos.mirror.skipped import discovered_state, refusal_of, skipped_buckets
 from sos.net.trust import context_trusting
 from sos.service.mirror.messages import Buckets
 from sos.service.mirror.source import cluster_name, has_objects
@@ -75,7 +78,10 @@ class Mirrors:
 
     async def describe(self, name: str) -> JsonObject:
         with await self._catalog.view() as view:
-            return {"mirrors": [self._row(view, mirror) for mirror in _select(view, name)]}
+            rows = [self._row(view, mirror) for mirror in _select(view, name)]
+            buckets = view.buckets() if name == ALL_BUCKETS else ()
+            remote = remote_mirrors(view, buckets, self._clock.wall_ms())
+        return {"mirrors": rows, "mirrored_by": msgspec.to_builtins(remote)}
 
     async def add(
         self, name: str, change: Connection, *, adopts: bool, is_forced: bool
@@ -106,8 +112,17 @@ class Mirrors:
         rest = [replace(first, bucket=each, source=None) for each in new if each != name]
         # The leader may have found a bucket first.
         refused = await self._propose(rest, ignored=Rejection.MIRROR_EXISTS)
+        if name == ALL_BUCKETS:
+            await self._record_skipped(offered)
         chained = sorted(dict(offered.mirrors).keys() & new)
         return await self._outcome(name, {name, *new}, refused) | {"chained": chained}
+
+    async def _record_skipped(self, offered: Buckets) -> None:
+        with await self._catalog.view() as view:
+            search = _find(view, ALL_BUCKETS)
+        base = discovered_state(offered, search, revision=0)
+        report = ReportMirror(bucket=ALL_BUCKETS, mirror_id=search.mirror_id, base=base)
+        await self._catalog.propose("the mirrors", report)
 
     async def set_source(self, name: str, change: Connection) -> JsonObject:
         with await self._catalog.view() as view:
@@ -187,10 +202,7 @@ class Mirrors:
                     f"first run `sos mirror promote {name}` there"
                 )
         if name != ALL_BUCKETS and name not in offered.names:
-            raise Conflict(
-                f"the source has no bucket {name} that this key may mirror: check the name, and "
-                "that the key's user has the policy SOSMirrorAccess in the bucket's account"
-            )
+            raise Conflict(refusal_of(name, offered))
         return offered
 
     def _client(self, source: MirrorSource) -> AbstractAsyncContextManager[SourceClient]:
@@ -219,6 +231,7 @@ class Mirrors:
             return _document(name, [self._row(view, one) for one in found if one], refused)
 
     def _row(self, view: View, mirror: MirrorRecord) -> JsonObject:
+        skipped = skipped_buckets(view, mirror) if mirror.bucket == ALL_BUCKETS else []
         return {
             **msgspec.structs.asdict(mirror_status(view, mirror, self._clock.wall_ms())),
             "id": f"{mirror.mirror_id:x}",
@@ -226,6 +239,7 @@ class Mirrors:
             "bandwidth_bytes_per_s": mirror.source.bandwidth_bytes_per_s,
             "adopted_snapshot": mirror.adopted_snapshot or None,
             "promotion_warnings": [*_promotion_warnings(view, mirror)],
+            "skipped": msgspec.to_builtins(skipped),
             "revision": mirror.revision,
             "reached_revision": 0 if mirror.base is None else mirror.base.revision,
         }

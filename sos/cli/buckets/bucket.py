@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 
 import click
+import msgspec
 from rich.console import Console
 
 from sos.admin.client import for_terminal
@@ -18,6 +19,7 @@ from sos.cli.credentials import data_option, list_as_root, request_as_root
 from sos.cli.options import TRIMMED, Function, admin_option, fail
 from sos.cli.progress import LiveLine
 from sos.cli.quantities import COUNT_LIMIT, DURATION_S, SIZE_LIMIT
+from sos.cluster.health.mirror_types import RemoteMirror
 from sos.net.address import Address
 
 _UNFINISHED = "what was deleted so far is gone; run the command again to finish"
@@ -111,6 +113,8 @@ def info(admin: Address, data: str | None, as_json: bool, name: str) -> None:
     }
     if row.get("is_mirror"):
         facts["mirror"] = "read-only; `sos mirror list` shows its source and lag"
+    if remote := msgspec.convert(row.get("mirrored_by", []), list[RemoteMirror]):
+        facts["mirrored by"] = "; ".join(one.describe() for one in remote)
     _print(row, as_json, "\n".join(f"{label:12} {fact}" for label, fact in facts.items()))
 
 

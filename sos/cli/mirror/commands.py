@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterable
 from dataclasses import replace
 
 import click
+import msgspec
 
 from sos.admin.client import for_terminal
 from sos.admin.messages import JsonObject
@@ -17,13 +18,14 @@ from sos.base.text_input import trim
 from sos.base.units import format_bytes
 from sos.catalog.schema.mirrors import ALL_BUCKETS, CA_CHARS_MAX
 from sos.cli.buckets.arguments import BUCKET
-from sos.cli.credentials import data_option, from_environment, seal_for_node
+from sos.cli.credentials import data_option, from_environment, request_as_root, seal_for_node
 from sos.cli.mirror.client import MirrorClient, describe
+from sos.cli.mirror.skipped import fail_if_strict_and_skipped, warn_of_skipped
 from sos.cli.mirror.verification import verify_mirror
 from sos.cli.options import TRIMMED, Function, admin_option, confirm, fail, warn
 from sos.cli.quantities import DURATION_S, SIZE_LIMIT
 from sos.cli.text import TEXT_FILE, columns, read_text
-from sos.cluster.health.mirror_types import describe_reached
+from sos.cluster.health.mirror_types import RemoteMirror, describe_reached
 from sos.net.address import Address
 
 _json_option = click.option("--json", "as_json", is_flag=True, help="Print JSON.")
@@ -53,6 +55,7 @@ def _on_mirrors(
             if is_all and not creates and not client.rows():
                 fail("this cluster has no mirrors: give --admin or --data of the second cluster")
             function(client, **flags)
+            fail_if_strict_and_skipped()
 
         return command
 
@@ -102,6 +105,7 @@ def add(
     """
     fields = _link(url, ca_file, bandwidth) | _source_key(client)
     result = client.post("", adopt=adopt, force=force, **fields)
+    warn_of_skipped(result["mirrors"])
     for name in result["chained"]:
         warn(f"the source's {name} is itself a mirror, and its own lag is not reported here")
     lines = []
@@ -134,15 +138,22 @@ def set_source(
 @data_option
 @_json_option
 def list_mirrors(admin: Address, data: str | None, as_json: bool) -> None:
-    """Show every mirror, the source time that it has reached, and its lag."""
-    rows = MirrorClient(admin, data, ALL_BUCKETS).rows()
+    """Show every mirror, the source time that it has reached, and its lag.
+
+    A source also shows who mirrors its buckets. `sos bucket list --json` has that as JSON.
+    """
+    listing = request_as_root(admin, data, "GET", "/mirrors", {})
+    rows = listing["mirrors"]
+    remote = msgspec.convert(listing.get("mirrored_by", []), list[RemoteMirror])
     heads = ("bucket", "source", "state", "reached", "lag", "staged", "limit", "error")
     if as_json:
         click.echo(json.dumps(rows, indent=2))
-    elif rows:
-        click.echo("\n".join(columns([heads, *map(_cells, rows)])))
+    elif rows or remote:
+        table = columns([heads, *map(_cells, rows)]) if rows else []
+        click.echo("\n".join([*table, *(one.describe() for one in remote)]))
     else:
         click.echo("There are no mirrors. `sos mirror add BUCKET --from URL` creates one.")
+    warn_of_skipped(rows)
 
 
 @mirror.command()
@@ -171,6 +182,7 @@ def wait(client: MirrorClient, timeout_s: int | None) -> None:
     """
     rows = client.catch_up(timeout_s)
     _report({"mirrors": rows})
+    warn_of_skipped(client.rows())
     if behind := [row["bucket"] for row in rows if not row["caught_up"]]:
         fail(f"not caught up with the source: {', '.join(behind)}")
     if any(row["bucket"] == ALL_BUCKETS for row in rows):
@@ -194,6 +206,7 @@ def verify(client: MirrorClient, deep: bool, timeout_s: int) -> None:
     has copied. The source may be in use. No object crosses the link.
     """
     rows = client.rows()
+    warn_of_skipped(rows)
     names = [row["bucket"] for row in rows if row["bucket"] != ALL_BUCKETS]
     if not names:
         fail("nothing was compared, because no bucket is mirrored yet")
@@ -224,6 +237,7 @@ def promote(client: MirrorClient, yes: bool, timeout_s: int) -> None:
     The source may be up or gone. It is not made read-only, so stop its writers first.
     """
     rows = client.catch_up(timeout_s)
+    warn_of_skipped(client.rows())
     if rows and rows[0]["bucket"] == ALL_BUCKETS:
         warn(f"the source may have buckets without a mirror ({describe(rows.pop(0))})")
     for row in rows:

@@ -23,7 +23,7 @@ from sos.cli.local_node import default_directory, is_admin_port
 from sos.cli.options import admin_option
 from sos.cli.progress import keep_cursor
 from sos.cluster.health.capacity_types import BlobDisk, ReplicationStatus
-from sos.cluster.health.mirror_types import MIRRORS_SHOWN_MAX, MirrorStatus
+from sos.cluster.health.mirror_types import FAILING_STATES, MIRRORS_SHOWN_MAX, MirrorStatus
 from sos.cluster.health.status_types import (
     ClusterStatus,
     MemberStatus,
@@ -135,6 +135,7 @@ def render(body: dict[str, Any], *, is_narrow: bool = False) -> RenderableType:
     gap = "\n" if is_narrow else "  "
     parts: list[RenderableType] = [
         _summary_line(state),
+        *(Text(line, style="yellow") for line in _failing_mirror_lines(state)),
         Text(
             f"cluster {state.cluster_id}  node {state.node} ({ready}){gap}"
             f"leader {state.leader or 'none'}  term {state.term}  "
@@ -168,6 +169,7 @@ def render(body: dict[str, Any], *, is_narrow: bool = False) -> RenderableType:
     parts += [Text(line) for line in (_backup_line(state), state.describe_pauses()) if line]
     parts += map(Text, _history_lines(state))
     parts += map(Text, _mirror_lines(state.mirrors))
+    parts += [Text(one.describe()) for one in state.mirrored_by[:MIRRORS_SHOWN_MAX]]
     if state.master_key is not None:
         parts.append(Text(state.master_key.describe()))
     parts += [Text(f"warning: {warning}") for warning in state.warnings]
@@ -210,6 +212,16 @@ def _history_lines(state: ClusterStatus) -> Iterator[str]:
         )
     for task in history.tasks:
         yield f"{task.kind} of {task.bucket}: {task.state}, {task.done:,} of {task.total:,} keys"
+
+
+def _failing_mirror_lines(state: ClusterStatus) -> Iterator[str]:
+    """The word of health is about serving requests, so it does not cover mirrors."""
+    if failing := [one for one in state.mirrors if one.state in FAILING_STATES]:
+        count = "a mirror is" if len(failing) == 1 else f"{len(failing):,} mirrors are"
+        worst = max(failing, key=MirrorStatus.urgency)
+        yield f"{count} failing (see `sos doctor`): {worst.describe()}"
+    if remote := [one for one in state.mirrored_by if one.state in FAILING_STATES]:
+        yield f"a mirror of this cluster is failing (see `sos doctor`): {remote[0].describe()}"
 
 
 def _mirror_lines(mirrors: list[MirrorStatus]) -> Iterator[str]:

@@ -13,7 +13,7 @@ from sos.cluster.doctor.disks import check_disks
 from sos.cluster.doctor.encryption import check_master_keys, check_node_tls
 from sos.cluster.doctor.findings import Finding, Severity
 from sos.cluster.doctor.members import check_cluster_size, check_members, own_name
-from sos.cluster.doctor.mirrors import check_mirrors
+from sos.cluster.doctor.mirrors import check_mirrors, check_remote_mirrors
 from sos.cluster.doctor.runbooks import Runbook
 from sos.cluster.doctor.webhooks import check_webhooks
 from sos.cluster.health.status_types import (
@@ -88,6 +88,7 @@ def diagnose(document: dict[str, Any]) -> list[Finding]:
         *_check_lifecycle(status),
         *check_node_tls(status),
         *check_mirrors(status.mirrors),
+        *check_remote_mirrors(status.mirrored_by),
         *check_webhooks(status.webhooks),
     ]
     if all(finding.severity is Severity.NOTE for finding in findings):

@@ -24,8 +24,9 @@ class Finding:
     what: str
     do: str
     runbook: Runbook
+    fails_strict: bool = False  # Whether this note fails `sos doctor --strict`.
 
-    def as_json(self) -> dict[str, str]:
+    def as_json(self) -> dict[str, str | bool]:
         """Return the object that `sos doctor --json` prints."""
         return {
             "severity": self.severity.value,
@@ -33,4 +34,10 @@ class Finding:
             "do": self.do,
             "runbook": self.runbook.location,
             "code": self.runbook.value,
+            "fails_strict": self.fails_strict or self.severity is not Severity.NOTE,
         }
+
+
+def strict_note(runbook: Runbook, what: str, do: str) -> Finding:
+    """Return a finding about the protection of data, which makes no restart unsafe."""
+    return Finding(severity=Severity.NOTE, runbook=runbook, what=what, do=do, fails_strict=True)

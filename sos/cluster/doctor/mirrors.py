@@ -6,9 +6,14 @@ from collections.abc import Iterator
 from typing import Final
 
 from sos.catalog.schema.mirrors import ALL_BUCKETS
-from sos.cluster.doctor.findings import Finding, Severity
+from sos.cluster.doctor.findings import Finding, Severity, strict_note
 from sos.cluster.doctor.runbooks import Runbook
-from sos.cluster.health.mirror_types import MIRRORS_SHOWN_MAX, MirrorStatus
+from sos.cluster.health.mirror_types import (
+    FAILING_STATES,
+    MIRRORS_SHOWN_MAX,
+    MirrorStatus,
+    RemoteMirror,
+)
 
 _ADVICE_BY_STATE: Final = {
     "stopped": "this may be the newest copy: `sos mirror promote {name}` makes it writable, and "
@@ -19,7 +24,6 @@ _ADVICE_BY_STATE: Final = {
     "paused": "run `sos mirror resume {name}` when it should follow its source again",
     "copying": "do not rely on this copy before `sos mirror wait {name}` has returned",
 }
-_AT_RISK: Final = ("stopped", "retrying", "behind")
 
 
 def check_mirrors(mirrors: list[MirrorStatus]) -> Iterator[Finding]:
@@ -32,7 +36,7 @@ def check_mirrors(mirrors: list[MirrorStatus]) -> Iterator[Finding]:
     for mirror in affected[:MIRRORS_SHOWN_MAX]:
         name = "--all" if mirror.bucket == ALL_BUCKETS else mirror.bucket
         yield Finding(
-            severity=Severity.AT_RISK if mirror.state in _AT_RISK else Severity.NOTE,
+            severity=Severity.AT_RISK if mirror.state in FAILING_STATES else Severity.NOTE,
             runbook=Runbook.MIRROR_FAILS if mirror.error else Runbook.MIRROR_BEHIND,
             what=mirror.describe(),
             do=_ADVICE_BY_STATE[mirror.state].format(name=name),
@@ -44,3 +48,11 @@ def check_mirrors(mirrors: list[MirrorStatus]) -> Iterator[Finding]:
             what=f"in all, {len(affected)} mirrors are not up to date",
             do="see `sos mirror list`",
         )
+
+
+def check_remote_mirrors(clusters: list[RemoteMirror]) -> Iterator[Finding]:
+    """Report the clusters that have stopped following this one, which is itself not at risk."""
+    do = "`sos mirror list` names the buckets, and `sos doctor` on that cluster the cause"
+    for remote in clusters:
+        if remote.state in FAILING_STATES:
+            yield strict_note(Runbook.MIRROR_SILENT, remote.describe(), do)

@@ -47,6 +47,12 @@ class Runbook(Enum):
     LIFECYCLE_PAUSED = "lifecycle-rules-are-paused"
     MIRROR_BEHIND = "mirror-is-behind"
     MIRROR_FAILS = "mirror-has-stopped"
+    MIRROR_SILENT = "remote-mirror-is-not-following"
+    MIRROR_SKIPS = "bucket-is-not-mirrored"
+    MIRROR_OPEN = "mirror-is-more-open"
+    MIRROR_PROMOTION = "promotion-would-change-protection"
+    MIRROR_SECRET = "source-secret-is-stored-in-clear"  # noqa: S105 - not a password
+    PROTECTION_UNCHECKED = "protection-was-not-checked"
     WEBHOOK_BEHIND = "webhook-is-behind"
     WEBHOOK_GAP = "webhook-missed-events"
     NODE_TLS = "node-tls-is-not-required"

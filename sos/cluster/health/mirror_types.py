@@ -1,4 +1,4 @@
-"""The part of the status that describes this cluster's mirrors. Pure."""
+"""Describes this cluster's mirrors, and other clusters' mirrors of its buckets. Pure."""
 
 from __future__ import annotations
 
@@ -8,12 +8,17 @@ from typing import Final
 from msgspec import Struct
 
 from sos.base.durations import approximate_duration
+from sos.base.log_text import printable
 from sos.base.units import format_bytes
 from sos.catalog.schema.mirrors import ALL_BUCKETS
 
 LAG_S_MAX: Final = 300  # The threshold of the alert SosMirrorBehind.
 MIRRORS_SHOWN_MAX: Final = 10  # By `sos status` and `sos doctor`.
-_STATES: Final = ("following", "copying", "paused", "behind", "retrying", "stopped")
+OTHER_ACCOUNTS_NOTE: Final = (
+    "--all covers one account of the source; other accounts need their own key"
+)
+FAILING_STATES: Final = ("behind", "retrying", "silent", "stopped")
+_STATES: Final = ("following", "copying", "paused", *FAILING_STATES)
 _URGENCY: Final = {state: rank for rank, state in enumerate(_STATES)}
 _YEAR_9999_S: Final = 253_402_300_799
 
@@ -46,6 +51,49 @@ class MirrorStatus(Struct, frozen=True, kw_only=True):
         name = "new buckets" if self.bucket == ALL_BUCKETS else self.bucket
         text = f"mirror of {name} from {self.source}: {', '.join(facts)}"
         return f"{text}: {self.error}" if self.error else text
+
+
+class RemoteMirror(Struct, frozen=True, kw_only=True):
+    """Another cluster's mirror of a bucket here. See docs/operating/monitoring.md#mirrors."""
+
+    cluster: str  # The id that `sos status` shows there.
+    state: str
+    lag_s: int | None  # An upper bound. None until the first copy is complete.
+    contact_s: int  # The time since the last recorded request.
+    is_confirmed: bool  # Below feature level 15, a first copy looks like a complete one.
+    # The public status has no names. It has a cluster's most urgent mirror, and their number.
+    bucket: str = ""
+    access_key: str = ""
+    bucket_count: int = 1
+
+    def urgency(self) -> tuple[int, int]:
+        return _URGENCY.get(self.state, 0), self.lag_s or 0
+
+    def describe(self) -> str:
+        facts = [self.state]
+        if self.state == "silent":
+            facts = [f"silent for {approximate_duration(self.contact_s)}"]
+        if self.lag_s is None:
+            facts.append("no complete copy yet")
+        else:
+            lag = f"at most {approximate_duration(self.lag_s)} behind" if self.lag_s else "up to date"
+            facts.append(lag if self.is_confirmed else f"{lag} if its first copy has ended")
+        subject = f"{self.bucket} with the key {self.access_key}" if self.bucket else "1 bucket"
+        if self.bucket_count > 1:
+            subject = f"{self.bucket_count:,} buckets, at worst"
+        return printable(f"cluster {self.cluster} mirrors {subject}: {', '.join(facts)}")
+
+
+class SkippedBucket(Struct, frozen=True, kw_only=True):
+    """A bucket of the source that `--all` does not mirror."""
+
+    bucket: str  # Empty for buckets whose names are unknown.
+    reason: str
+    is_excluded: bool = False  # Whether an operator has ended its mirror.
+
+    def describe(self) -> str:
+        effect = f"skips {self.bucket}" if self.bucket else "may skip further buckets"
+        return f"--all {effect}: {self.reason}"
 
 
 def describe_reached(time_ms: int) -> str:

@@ -22,7 +22,7 @@ from sos.cluster.health.capacity_types import (
     ReplicationStatus,
     StorageReport,
 )
-from sos.cluster.health.mirror_types import MirrorStatus
+from sos.cluster.health.mirror_types import MirrorStatus, RemoteMirror
 
 _ROW_FIELDS_SINCE_0_5_0: Final = (
     "role",
@@ -338,6 +338,7 @@ class ClusterStatus(Struct, frozen=True, kw_only=True):
     node_tls: NodeTlsStatus | None = None  # Releases before 0.4.0 have no TLS between nodes.
     webhooks: list[WebhookStatus] = []
     mirrors: list[MirrorStatus] = []
+    mirrored_by: list[RemoteMirror] = []
     raw_bytes: int | None = None  # The size of the reachable members' disks.
     raw_used_bytes: int | None = None
     replication: ReplicationStatus | None = None

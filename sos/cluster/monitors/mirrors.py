@@ -10,13 +10,16 @@ from sos.base.clock import Clock
 from sos.base.log_text import printable
 from sos.base.metrics import Metrics
 from sos.catalog.rules.mirror.reads import mirrors
+from sos.catalog.schema.history_tables import MIRROR_LEASES
 from sos.catalog.schema.mirrors import ALL_BUCKETS, MirrorRecord
 from sos.catalog.store.views import View
-from sos.cluster.health.mirror_types import LAG_S_MAX, MirrorStatus
+from sos.cluster.health.mirror_types import LAG_S_MAX, MirrorStatus, RemoteMirror
+from sos.cluster.monitors.remote_mirrors import by_cluster, remote_mirrors
 
 # A refresh runs on Raft's event loop, so a long list is reused for a moment.
 _ALWAYS_READ_MAX: Final = 100
 _REUSE_S: Final = 2.0
+_REMOTE_REUSE_S: Final = 30.0
 
 
 class MirrorMonitor:
@@ -27,6 +30,8 @@ class MirrorMonitor:
         self._clock = clock
         self._statuses: list[MirrorStatus] = []
         self._read_s = 0.0
+        self._remote: list[RemoteMirror] = []
+        self._remote_due_s = 0.0
 
     def observe(self, metrics: Metrics) -> None:
         """Register the gauges. They show the result of the last ``refresh``."""
@@ -41,6 +46,16 @@ class MirrorMonitor:
                 self._statuses = [mirror_status(view, each, now_ms) for each in mirrors(view)]
             self._read_s = now_s
         return self._statuses
+
+    def mirrored_by(self) -> list[RemoteMirror]:
+        """Return one item for each cluster that mirrors buckets of this one."""
+        if (now_s := self._clock.monotonic()) >= self._remote_due_s:
+            with self._open_view() as view:
+                buckets = view.buckets() if view.has_rows(MIRROR_LEASES.prefix) else []
+                self._remote = by_cluster(remote_mirrors(view, buckets, self._clock.wall_ms()))
+            if len(buckets) > _ALWAYS_READ_MAX:
+                self._remote_due_s = now_s + _REMOTE_REUSE_S
+        return self._remote
 
     def _samples(self, read: _Reader) -> list[tuple[tuple[str, ...], float]]:
         values = ((each.bucket, read(each)) for each in self._statuses)

@@ -143,6 +143,7 @@ def formed_status(
         master_key=master_key_status(member),
         webhooks=member.webhooks.refresh(),
         mirrors=member.mirrors.refresh(),
+        mirrored_by=member.mirrors.mirrored_by(),
         raw_bytes=capacity.raw_bytes,
         raw_used_bytes=capacity.raw_used_bytes,
         replication=capacity.replication,

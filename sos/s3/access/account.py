@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
 from sos.base.errors import NotAllowed
@@ -30,6 +29,12 @@ if TYPE_CHECKING:
     from sos.service.lookups import Lookups
 
 _ARN_PREFIX: Final = "arn:aws:s3:::"
+_OTHER_ACCOUNT: Final = "it belongs to another account: add it by name with a key of that account"
+_NOT_ALLOWED: Final = "the key's policies do not allow sos:MirrorBucket on it"
+_DENIED: Final = (
+    "a Deny at the source keeps the key from mirroring or listing it, or from reading some "
+    "objects or their tags: exempt the key from that Deny"
+)
 
 
 class AccountAuthorization:
@@ -84,24 +89,41 @@ class AccountAuthorization:
                 raise NotAllowed(AccessDenied(message=message))
         self.is_authorized = True
 
-    def mirrorable(self, view: View, lookups: Lookups) -> tuple[str, ...]:
-        """Return the buckets of all accounts that the caller may mirror. Raises: NotAllowed."""
-        caller, names = self._caller, []
+    def mirrorable(self, view: View, lookups: Lookups) -> tuple[tuple[str, ...], dict[str, str]]:
+        """Return the buckets of all accounts that the caller may mirror. Raises: NotAllowed.
+
+        The second result has the reason for each other bucket whose name the caller may know.
+        """
+        caller, context = self._caller, self._context()
+
+        def allows(action: str, resource: str) -> bool:
+            return decide(caller.principal, action, resource, context).is_allowed
+
+        names, skipped = [], {}
+        may_list = allows("s3:listallmybuckets", _ARN_PREFIX + "*")
+        is_mirror_key = allows(ops.MIRROR_BUCKET, "*")
         for bucket in view.buckets():
             asked = ops.OpenMirrorRound(bucket=bucket.name)
-            with suppress(NotAllowed, AccessDenied):
+            try:
                 check_limits(caller.key, asked)
                 RequestAuthorization(
                     self._shared, caller, asked, self._head, self._client, self._auth_type
                 ).authorize(view, lookups)
                 names.append(bucket.name)
-        if (
-            not names
-            and not decide(caller.principal, ops.MIRROR_BUCKET, "*", self._context()).grant
-        ):
+            except AccessDenied:
+                continue  # The key's limits hide the bucket, as in ListBuckets.
+            except NotAllowed:
+                if bucket.owner != caller.principal.account:
+                    if caller.is_root:
+                        skipped[bucket.name] = _OTHER_ACCOUNT
+                elif allows(ops.MIRROR_BUCKET, _ARN_PREFIX + bucket.name):
+                    skipped[bucket.name], is_mirror_key = _DENIED, True
+                elif may_list or allows(ops.MIRROR_BUCKET, "*"):
+                    skipped[bucket.name] = _NOT_ALLOWED
+        if not (names or is_mirror_key):
             message = "Access Denied: this key may mirror no bucket. Attach SOSMirrorAccess."
             raise NotAllowed(AccessDenied(message=message))
-        return tuple(names)
+        return tuple(names), skipped
 
     def has_valid_caller(self, view: View) -> bool:
         return self._shared.callers.is_valid(view, self._caller)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Final, TypeVar
 
@@ -45,8 +46,14 @@ class MirrorHandlers:
     @handles(ops.ListMirrorBuckets)
     async def list_buckets(self, exchange: Exchange, operation: ops.ListMirrorBuckets) -> Response:
         def query(view: View) -> Buckets:
-            names = exchange.account_authorization.mirrorable(view, exchange.session.lookups)
-            return describe_buckets(view, names)
+            authorization = exchange.account_authorization
+            names, skipped = authorization.mirrorable(view, exchange.session.lookups)
+            offered = describe_buckets(view, names)
+            return (
+                replace(offered, skipped=(*skipped.items(),))
+                if operation.names_skipped
+                else offered
+            )
 
         return _message(await exchange.session.read(query))
 

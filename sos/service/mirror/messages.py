@@ -5,12 +5,14 @@
 
 from __future__ import annotations
 
+from dataclasses import field
 from typing import Final
 
 from sos.base.cipher import derive
 from sos.base.key_wrapping import MasterKey
 from sos.base.limits import MIB
 from sos.base.values import value
+from sos.catalog.schema.fields import SINCE_V2
 from sos.catalog.schema.model import Versioning
 from sos.service.ingest.messages import NewVersion, Setting
 
@@ -65,6 +67,8 @@ class Buckets:
     empty: tuple[str, ...] = ()
     # The buckets that are mirrors, each with its source's cluster, or "" during the first copy.
     mirrors: tuple[tuple[str, str], ...] = ()
+    # The other buckets that the caller may know, each with the reason. Sent only on request.
+    skipped: tuple[tuple[str, str], ...] | None = field(default=None, metadata=SINCE_V2)
 
     def names_for(self, cluster: str) -> list[str]:
         """Return the names without the mirrors that may follow ``cluster`` itself."""

@@ -9,9 +9,10 @@ from functools import partial
 from typing import TYPE_CHECKING, Final, TypeVar
 
 from sos.base.errors import OutcomeUnknown, SosError, Unavailable
-from sos.catalog.rules.history.leased_snapshots import leased, leases_of
+from sos.base.features import LEVEL_PROTECTION
+from sos.catalog.rules.history.leased_snapshots import is_confirmed, leased, leases_of
 from sos.catalog.rules.history.reads import spans_after
-from sos.catalog.schema.mirror_leases import MirrorLease, SetMirrorLease
+from sos.catalog.schema.mirror_leases import RENEWAL_S_MAX, MirrorLease, SetMirrorLease
 from sos.catalog.schema.mirror_tables import MIRRORS
 from sos.catalog.schema.results import Rejection
 from sos.service.ingest.messages import origin_of
@@ -32,7 +33,7 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 _POLL_S: Final = 0.1
-_RENEWALS: Final = 24  # A lease is renewed at most this often within its duration.
+_RENEWALS: Final = 24  # A lease is renewed at least this often within its duration.
 
 
 class SourceChanged(SosError):
@@ -129,18 +130,23 @@ class MirrorSource:
             lease_s=lease_s,
             base=self.base,
             takes_snapshot=takes_snapshot,
+            records_progress=self.call.session.peek(lambda view: view.level() >= LEVEL_PROTECTION),
         )
         result = await self.call.session.propose(command)
         return result if isinstance(result, Rejection) else None
 
     async def _renew(self, lease_s: int = 0, oldest: int = 0) -> None:
-        """Renew the lease if that is due, or if it holds a snapshot before ``oldest``."""
+        """Renew the lease if that is due, or to record that the mirror has applied ``oldest``."""
         lease = self.call.session.peek(self._lease)
         if lease is None or not lease.snapshots:
             return
         lease_s = lease_s or lease.lease_s
-        is_due = abs(self.clock.wall_ms() - lease.renewed_ms) * _RENEWALS > lease_s * 1000
-        if is_due or lease_s != lease.lease_s or lease.snapshots[0] < oldest:
+        period_s = min(lease_s / _RENEWALS, RENEWAL_S_MAX)
+        is_due = abs(self.clock.wall_ms() - lease.renewed_ms) > period_s * 1000
+        has_advanced = lease.snapshots[0] < oldest or (
+            lease.snapshots == (oldest,) and self.call.session.peek(self._awaits_confirmation)
+        )
+        if is_due or has_advanced or lease_s != lease.lease_s:
             with suppress(Unavailable, OutcomeUnknown):  # The next request tries again.
                 await self.set_lease(lease_s)
 
@@ -179,6 +185,12 @@ class MirrorSource:
     def _lease(self, view: View) -> MirrorLease | None:
         bucket = view.bucket(self.call.bucket)
         return leases_of(view, bucket).find(self.mirror, self.call.access_key) if bucket else None
+
+    def _awaits_confirmation(self, view: View) -> bool:
+        bucket, lease = view.bucket(self.call.bucket), self._lease(view)
+        if bucket is None or lease is None or view.level() < LEVEL_PROTECTION:
+            return False
+        return not is_confirmed(view, bucket, lease)
 
     def _readable(self, view: View, bucket: BucketRecord) -> set[int]:
         """Return the mirror's snapshots, including those that it took with an earlier key."""

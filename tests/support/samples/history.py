@@ -1,15 +1,20 @@
 """Commands and rows of bucket snapshots and history windows."""
 
+from dataclasses import replace
+
 from sos.catalog.schema import history_tables as tables
 from sos.catalog.schema.bucket_tasks import (
     AdvanceTask,
     BucketTask,
+    CancelTask,
     RunSchedule,
     SetSnapshotSchedule,
     SnapshotSchedule,
     StartFork,
     StartRollback,
+    TaskEffect,
     TaskKind,
+    TaskOptions,
     TaskPhase,
 )
 from sos.catalog.schema.commands import Idempotent, RaiseLevel
@@ -71,9 +76,27 @@ TWELFTH_COMMANDS = {
     "run_schedule": RunSchedule(bucket="bucket", now_ms=5),
     "trim_history": TrimHistory(bucket_id=2 << 16, now_ms=5),
 }
+_ROLLBACK = replace(TWELFTH_COMMANDS["start_rollback"], options=TaskOptions(pauses_lifecycle=True))
+TASK_COMMANDS = {
+    "start_rollback_2": _ROLLBACK,
+    "start_fork_2": replace(
+        TWELFTH_COMMANDS["start_fork"], options=TaskOptions(keeps_encryption=True)
+    ),
+    "idempotent_task": Idempotent(fingerprint=b"f" * 32, now_ms=5, write=_ROLLBACK),
+    "cancel_task": CancelTask(access_key=ROOT, bucket="bucket", task_id=9),
+}
 LEASE_COMMANDS = {
     "set_mirror_lease": SetMirrorLease(
         access_key=ROOT, bucket="bucket", mirror="m", holder="h", now_ms=5, lease_s=60, base=7
+    ),
+    "set_mirror_lease_2": SetMirrorLease(
+        access_key=ROOT,
+        bucket="bucket",
+        mirror="m",
+        holder="h",
+        now_ms=5,
+        lease_s=60,
+        records_progress=True,
     ),
     "end_mirror_leases": EndMirrorLeases(bucket="bucket", now_ms=5, revokes=True),
 }
@@ -98,6 +121,17 @@ _TASK = BucketTask(
 )
 HISTORY_ROWS = {
     "running_task": (RUNNING_TASKS, "fork", _TASK),
+    "cancelled_task": (
+        RUNNING_TASKS,
+        "fork",
+        replace(
+            _TASK,
+            phase=TaskPhase.CANCELLING,
+            options=TaskOptions(),
+            effects=tuple((effect, 3) for effect in TaskEffect),
+            cancelled_at=11,
+        ),
+    ),
     "finished_task": (FINISHED_TASKS, 9, _TASK),
     "snapshot_schedule": (
         SCHEDULES,
@@ -109,11 +143,17 @@ HISTORY_ROWS = {
         2,
         MirrorLeases((MirrorLease("m", "h", 5, 60, 9, (7, 9)),), 4, 3),
     ),
+    "mirror_leases_2": (
+        tables.MIRROR_LEASES,
+        2,
+        MirrorLeases((MirrorLease("m", "h", 5, 60, 9, (7, 9), reached_ms=4),)),
+    ),
     "history_image": (tables.IMAGES, _IMAGE, object_record()),
     "history_log": (tables.IMAGE_LOG, _IMAGE, ImageSpan("key", 3, 9)),
     "bucket_snapshot": (tables.SNAPSHOTS, _SNAPSHOT.alias, _SNAPSHOT),
     "bucket_snapshot_order": (tables.SNAPSHOT_ORDER, (2, 7, "daily"), _SNAPSHOT),
     "history_mark": (tables.TIME_MARKS, (2, 3, 5), TimeMark(3, 5, 7)),
+    "history_mark_2": (tables.TIME_MARKS, (2, 3, 5), TimeMark(3, 5, 7, 4000)),
     "history_trim": (tables.TRIM_RANGES, (2, 7), TrimRange(7, 9, b"cursor")),
     "history_owner": (tables.HISTORIES, 2, HistoryOwner(2, "bucket")),
 }

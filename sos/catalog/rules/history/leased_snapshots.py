@@ -29,6 +29,12 @@ def leased(
     return [one for one in found if one is not None and one.owner == SNAPSHOT_OWNER]
 
 
+def is_confirmed(view: CatalogView, bucket: BucketRecord, lease: MirrorLease) -> bool:
+    """Return whether the mirror is known to have applied every snapshot that it holds."""
+    held = leased(view, bucket, [lease])
+    return len(held) == 1 and held[0].time_ms <= lease.reached_ms
+
+
 def removable(
     view: CatalogView, bucket: BucketRecord, leases: Iterable[MirrorLease]
 ) -> list[BucketSnapshot]:

@@ -13,7 +13,7 @@ from sos.catalog.rules.history.leased_snapshots import (
     removable,
     snapshot_name,
 )
-from sos.catalog.rules.history.reads import snapshots_of
+from sos.catalog.rules.history.reads import snapshots_of, spans_after
 from sos.catalog.rules.history.snapshots import add_snapshot, remove_snapshot
 from sos.catalog.rules.registry import rule_for
 from sos.catalog.rules.view import CatalogView, Decision, PutBucket, PutRow, Write
@@ -59,6 +59,8 @@ def decide_set_lease(view: CatalogView, command: SetMirrorLease, position: Posit
         bucket, writes = added
     held = tuple(one.number for one in leased(view, bucket, [lease]))
     renewed = _renewed(lease, held, command, position.number)
+    if command.records_progress:
+        renewed = replace(renewed, reached_ms=_reached_ms(view, bucket, row, command))
     needed = _still_needed(held, command, renewed.advanced_ms)
     surplus = [one for one in removable(view, bucket, [lease]) if one.number not in needed]
     changed = others._replace(leases=(*others.leases, renewed))
@@ -91,6 +93,19 @@ def _renewed(
     has_advanced = command.base == lease.newest or not held
     advanced_ms = command.now_ms if has_advanced else lease.advanced_ms
     return replace(renewed, newest=number, snapshots=(*held, number), advanced_ms=advanced_ms)
+
+
+def _reached_ms(
+    view: CatalogView, bucket: BucketRecord, row: MirrorLeases, command: SetMirrorLease
+) -> int:
+    """Return the last known time at which the base, which the mirror has applied, was current."""
+    own = [one for one in row.leases if one.mirror == command.mirror]  # Also of earlier keys.
+    times_ms = [one.reached_ms for one in own]
+    for base in (one for one in leased(view, bucket, own) if one.number == command.base):
+        times_ms.append(base.time_ms)
+        if not any(spans_after(view, bucket.bucket_id, base.number)):
+            times_ms.append(command.now_ms)
+    return max(times_ms, default=0)
 
 
 def _still_needed(held: tuple[int, ...], command: SetMirrorLease, advanced_ms: int) -> list[int]:

@@ -27,6 +27,8 @@ SOS_ACTIONS: Final = (*SNAPSHOT_ACTIONS, MIRROR_BUCKET)
 class ListMirrorBuckets:
     """The handler authorizes each bucket."""
 
+    names_skipped: bool = False  # A target of 0.6.0 cannot decode the longer answer.
+
 
 @value()
 class MirrorOperation(SnapshotOperation):
@@ -102,7 +104,7 @@ declare(
         method="GET",
         resource=Resource.SERVICE,
         selector="sos-mirror",
-        parse=lambda _: ListMirrorBuckets(),
+        parse=lambda request: ListMirrorBuckets(names_skipped="x-skipped" in request.params),
         actions=(),
         key_level=KeyLevel.ADMIN,
         key_scope=KeyScope.ACCOUNT,

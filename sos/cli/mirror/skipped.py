@@ -1,0 +1,32 @@
+"""Reports the buckets that `--all` leaves out."""
+
+from __future__ import annotations
+
+from typing import Final
+
+import click
+import msgspec
+
+from sos.admin.messages import JsonObject
+from sos.catalog.schema.mirrors import ALL_BUCKETS
+from sos.cli.options import fail, warn
+from sos.cluster.health.mirror_types import OTHER_ACCOUNTS_NOTE, SkippedBucket
+
+_HAS_SKIPPED: Final = "sos.mirror.has_skipped"
+
+
+def warn_of_skipped(rows: list[JsonObject]) -> None:
+    """Print to standard error, because the JSON of these commands is a list of mirrors."""
+    for search in (row for row in rows if row["bucket"] == ALL_BUCKETS):
+        skipped = msgspec.convert(search.get("skipped", []), list[SkippedBucket])
+        for one in skipped:
+            warn(one.describe())
+        click.echo(f"note: {OTHER_ACCOUNTS_NOTE}", err=True)
+        click.get_current_context().meta[_HAS_SKIPPED] = not all(one.is_excluded for one in skipped)
+
+
+def fail_if_strict_and_skipped() -> None:
+    """Call this when the command has done its work. An operator's exclusions do not count."""
+    context = click.get_current_context()
+    if context.params.get("strict") and context.meta.get(_HAS_SKIPPED):
+        fail("--strict: the source may have buckets without a mirror")

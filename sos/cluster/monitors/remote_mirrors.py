@@ -1,0 +1,79 @@
+"""Derives from a source's leases who mirrors its buckets, and how far behind they are."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable
+from typing import Final
+
+from msgspec import structs
+
+from sos.base.features import LEVEL_PROTECTION
+from sos.catalog.rules.history.leased_snapshots import is_confirmed, leased, leases_of
+from sos.catalog.rules.history.reads import spans_after
+from sos.catalog.schema.mirror_leases import RENEWAL_S_MAX, MirrorLease
+from sos.catalog.schema.mirror_tables import MIRRORS
+from sos.catalog.schema.model import AccessKeyId, BucketRecord
+from sos.catalog.schema.signers import shown_key
+from sos.catalog.store.views import View
+from sos.cluster.health.mirror_types import RemoteMirror
+
+_LATE_S: Final = 3 * RENEWAL_S_MAX
+_FORGOTTEN_MS: Final = 7 * 86_400_000  # A mirror that ends during an outage cannot say so.
+
+
+def remote_mirrors(view: View, buckets: Iterable[BucketRecord], now_ms: int) -> list[RemoteMirror]:
+    """Return one item for each of ``buckets`` and each cluster that mirrors it."""
+    found = []
+    for bucket in buckets:
+        # A new key, or a mirror that was added again, has a later lease than the one it replaces.
+        latest = {one.mirror.partition("-")[0]: one for one in leases_of(view, bucket).leases}
+        # After a failover, the bucket follows its former mirror.
+        own = view.get(MIRRORS, bucket.name) if latest and bucket.is_mirror else None
+        since_ms = max(now_ms - _FORGOTTEN_MS, 0 if own is None else own.created_ms)
+        found += [
+            _describe(view, bucket, cluster, lease, now_ms)
+            for cluster, lease in sorted(latest.items())
+            if lease.lease_s and lease.renewed_ms >= since_ms
+        ]
+    return found
+
+
+def by_cluster(mirrors: list[RemoteMirror]) -> list[RemoteMirror]:
+    """Return each cluster's most urgent mirror, without the names of its bucket and key."""
+    counts = Counter(one.cluster for one in mirrors)
+    worst = {one.cluster: one for one in sorted(mirrors, key=RemoteMirror.urgency)}
+    return [
+        structs.replace(worst[cluster], bucket="", access_key="", bucket_count=count)
+        for cluster, count in sorted(counts.items())
+    ]
+
+
+def _describe(
+    view: View, bucket: BucketRecord, cluster: str, lease: MirrorLease, now_ms: int
+) -> RemoteMirror:
+    has_progress = view.level() >= LEVEL_PROTECTION
+    if has_progress:
+        reached_ms, has_newest = lease.reached_ms, is_confirmed(view, bucket, lease)
+    else:  # The oldest snapshot is the mirror's base, except during the first copy.
+        held = leased(view, bucket, [lease])
+        reached_ms, has_newest = held[0].time_ms if held else bucket.created_ms, len(held) == 1
+    is_current = has_newest and not any(spans_after(view, bucket.bucket_id, lease.snapshots[0]))
+    lag_s = 0 if is_current else max(0, now_ms - reached_ms) // 1000 + 1
+    contact_s = max(0, now_ms - lease.renewed_ms) // 1000
+    if contact_s > _LATE_S:
+        state = "silent"
+    elif not reached_ms:
+        state = "copying"
+    else:
+        is_stuck = now_ms - lease.advanced_ms > _LATE_S * 1000
+        state = "behind" if is_stuck and lag_s > _LATE_S else "following"
+    return RemoteMirror(
+        cluster=cluster,
+        state=state,
+        lag_s=lag_s if reached_ms else None,
+        contact_s=contact_s,
+        is_confirmed=has_progress,
+        bucket=bucket.name,
+        access_key=shown_key(AccessKeyId(lease.holder)),
+    )

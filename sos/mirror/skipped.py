@@ -1,0 +1,68 @@
+"""The buckets of the source that `--all` does not mirror.
+
+The record ``ALL_BUCKETS`` stores them, so that a promotion can name them once the source is lost.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from sos.base.bucket_names import is_bucket_name
+from sos.base.values import value
+from sos.catalog.schema.mirror_tables import MIRRORS
+from sos.catalog.schema.mirrors import MirrorRecord, SourceState
+from sos.catalog.store.views import View
+from sos.cluster.health.mirror_types import SkippedBucket
+from sos.mirror.client import quoted
+from sos.service.ingest.messages import decode, encode
+from sos.service.mirror.messages import Buckets
+
+_STORED_MAX: Final = 1000
+_INCOMPLETE: Final = "it is itself a mirror, and is added once its first copy is complete"
+_UNKNOWN: Final = "the source has not said which buckets it withholds, which 0.6.0 never does"
+
+
+@value()
+class _Discovery:
+    """What the last list of the source's buckets showed."""
+
+    skipped: tuple[tuple[str, str], ...] = (("", _UNKNOWN),)  # Names and reasons.
+    deleted: tuple[str, ...] = ()  # The excluded buckets that the source no longer offers.
+
+
+def discovered_state(offered: Buckets, search: MirrorRecord, revision: int) -> SourceState:
+    """Return the base for the record ``ALL_BUCKETS``, which asked the source at ``revision``."""
+    incomplete = [(name, _INCOMPLETE) for name, cluster in offered.mirrors if not cluster]
+    given = [*(offered.skipped or ()), *incomplete]
+    skipped = [(name, quoted(reason)) for name, reason in given if is_bucket_name(name)]
+    if len(skipped) > _STORED_MAX:
+        skipped[_STORED_MAX:] = [("", f"only the first {_STORED_MAX:,} are named")]
+    if offered.skipped is None:
+        skipped.append(("", _UNKNOWN))
+    deleted = sorted({*search.excluded} - {*offered.names})
+    found = encode(_Discovery(skipped=tuple(skipped), deleted=tuple(deleted)))
+    return SourceState(lineage=found, position=0, time_ms=0, revision=revision)
+
+
+def skipped_buckets(view: View, search: MirrorRecord) -> list[SkippedBucket]:
+    """Return what the record ``ALL_BUCKETS`` leaves out, unless it is mirrored by name."""
+    stored = b"" if search.base is None else search.base.lineage
+    found = decode(_Discovery, stored) if stored else _Discovery()
+    skipped = [SkippedBucket(bucket=name, reason=reason) for name, reason in found.skipped]
+    for name in sorted({*search.excluded} - {*found.deleted}):
+        adopt = "" if view.bucket(name) is None else " --adopt"
+        command = f"sos mirror add {name} --from {search.source.url}{adopt}"
+        reason = f"its mirror was removed or promoted: `{command}` includes it again"
+        skipped.append(SkippedBucket(bucket=name, reason=reason, is_excluded=True))
+    return [one for one in skipped if view.get(MIRRORS, one.bucket) is None]
+
+
+def refusal_of(name: str, offered: Buckets) -> str:
+    """Say why the source does not offer the bucket ``name``."""
+    if reason := dict(offered.skipped or ()).get(name):
+        return f"this key may not mirror {name}: {quoted(reason)}"
+    return (
+        f"the source has no bucket {name} that this key may mirror: check the name, and that the "
+        "key belongs to the bucket's account and has sos:MirrorBucket on it"
+        + (", and that no Deny keeps it from listing or reading" if offered.skipped is None else "")
+    )
