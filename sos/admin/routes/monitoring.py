@@ -1,12 +1,15 @@
-"""The public routes: probes, status, metrics and the challenge for signed requests."""
+"""Probes, status, metrics and the challenge for signed requests, and root's findings."""
 
 from __future__ import annotations
 
+import asyncio
+from importlib import import_module
 from typing import Final
 
-from sos.admin.messages import Response, json_response
+from sos.admin.audit import Audit
+from sos.admin.messages import JsonObject, Response, json_response
 from sos.admin.routes.table import ROUTES
-from sos.admin.routing import PublicCall, Scheduling
+from sos.admin.routing import Call, PublicCall, Scheduling
 from sos.admin.signing import CHALLENGE_PATH
 
 _PROMETHEUS_TYPE: Final = "text/plain; version=0.0.4; charset=utf-8"
@@ -45,3 +48,13 @@ async def metrics(call: PublicCall) -> Response:
 async def challenge(call: PublicCall) -> Response:
     """Return a `challenge` with which to sign one request."""
     return json_response({"challenge": call.challenges.new()})
+
+
+@ROUTES.route("GET", "/findings", body=JsonObject, audit=Audit("findings.list", is_polled=True))
+async def list_findings(call: Call, _: JsonObject) -> Response:
+    """Return the `findings` of `sos doctor` about policies and mirrors, which the status omits."""
+    await asyncio.to_thread(import_module, "sos.admin.stores.findings")
+    from sos.admin.stores.findings import protection_findings
+
+    findings = await protection_findings(call.stores.member.store.view)
+    return json_response({"findings": [finding.as_json() for finding in findings]})

@@ -7,13 +7,15 @@ import json
 import click
 from rich.console import Console
 
-from sos.admin.client import AdminUnreachable, WaitingForDiskSpace
-from sos.cli.credentials import data_option
+from sos.admin.client import AdminRefused, AdminUnreachable, WaitingForDiskSpace
+from sos.catalog.schema.mirrors import ALL_BUCKETS
+from sos.cli.credentials import data_option, request_as_root
 from sos.cli.operations.status import fetch
-from sos.cli.options import admin_option
+from sos.cli.options import CommandFailed, admin_option
 from sos.cluster.doctor.diagnosis import diagnose
-from sos.cluster.doctor.findings import Finding, Severity
+from sos.cluster.doctor.findings import Finding, Severity, strict_note
 from sos.cluster.doctor.runbooks import Runbook
+from sos.cluster.health.mirror_types import OTHER_ACCOUNTS_NOTE
 from sos.cluster.health.status_types import ClusterStatus, parse_status
 from sos.cluster.health.tolerance import describe_disk_loss
 from sos.net.address import Address
@@ -23,10 +25,12 @@ from sos.net.address import Address
 @admin_option
 @data_option
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON list.")
-def doctor(admin: Address, data: str | None, as_json: bool) -> None:
+@click.option("--strict", is_flag=True, help="Also fail for notes about the protection of data.")
+def doctor(admin: Address, data: str | None, as_json: bool, strict: bool) -> None:
     """Say what is wrong, what to do, and how many more failures the data can survive.
 
-    The exit code is 1 if anything is broken or at risk.
+    The exit code is 1 if anything is broken or at risk. Policies and the protection of mirrors are
+    checked only with the root key.
     """
     status = None
     try:
@@ -49,14 +53,27 @@ def doctor(admin: Address, data: str | None, as_json: bool) -> None:
         findings = [
             Finding(severity=Severity.BROKEN, runbook=Runbook.NODE_DOWN, what=str(error), do=do)
         ]
+    if isinstance(status, ClusterStatus) and status.is_member:
+        findings += _protection_findings(admin, data, is_expected=strict or bool(status.mirrors))
     if as_json:
         click.echo(json.dumps([finding.as_json() for finding in findings], indent=2))
     else:
         _show(findings)
         if isinstance(status, ClusterStatus):
             _show_facts(status, findings)
-    if any(finding.severity is not Severity.NOTE for finding in findings):
+    if any(one.severity is not Severity.NOTE or (strict and one.fails_strict) for one in findings):
         raise SystemExit(1)
+
+
+def _protection_findings(admin: Address, data: str | None, *, is_expected: bool) -> list[Finding]:
+    """Ask as root. Health checks run without a key, so only ``is_expected`` reports a failure."""
+    try:
+        reply = request_as_root(admin, data, "GET", "/findings", {})
+    except (CommandFailed, AdminRefused, AdminUnreachable) as error:
+        what = f"policies and the protection of mirrors were not checked: {error}"
+        do = "run `sos doctor` with the root key, against a node of this release"
+        return [strict_note(Runbook.PROTECTION_UNCHECKED, what, do)] if is_expected else []
+    return [Finding.from_json(item) for item in reply["findings"]]
 
 
 def _show_facts(status: ClusterStatus, findings: list[Finding]) -> None:
@@ -64,6 +81,8 @@ def _show_facts(status: ClusterStatus, findings: list[Finding]) -> None:
         click.echo(status.tolerance.describe())
     if risk := describe_disk_loss(status):
         click.echo(risk)
+    if any(mirror.bucket == ALL_BUCKETS for mirror in status.mirrors):
+        click.echo(f"sos mirror {OTHER_ACCOUNTS_NOTE}")
     tls = status.node_tls if len(status.members) > 1 else None
     if tls is not None and all(finding.what != tls.describe() for finding in findings):
         click.echo(tls.describe())

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from enum import Enum
+from typing import Any
 
 from sos.cluster.doctor.runbooks import Runbook
 
@@ -25,6 +26,18 @@ class Finding:
     do: str
     runbook: Runbook
     fails_strict: bool = False  # Whether this note fails `sos doctor --strict`.
+
+    @classmethod
+    def from_json(cls, item: dict[str, Any]) -> Finding:
+        """Invert ``as_json``. A later release may name a runbook that this one lacks."""
+        known = (runbook for runbook in Runbook if runbook.value == item["code"])
+        return cls(
+            severity=Severity(item["severity"]),
+            what=item["what"],
+            do=item["do"],
+            runbook=next(known, Runbook.OTHER_WARNINGS),
+            fails_strict=item["fails_strict"],
+        )
 
     def as_json(self) -> dict[str, str | bool]:
         """Return the object that `sos doctor --json` prints."""

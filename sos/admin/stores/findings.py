@@ -1,0 +1,75 @@
+"""The findings of `sos doctor` that name users and policies, which the public status must not.
+
+This module imports the policy language and aiohttp, so the core loads it on first use.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import defaultdict
+from collections.abc import Callable, Iterator
+from dataclasses import replace
+from typing import Final
+
+from sos.base.log_text import printable
+from sos.catalog.rules.mirror.reads import mirrors
+from sos.catalog.schema.mirror_tables import MIRRORS
+from sos.catalog.schema.mirrors import ALL_BUCKETS
+from sos.catalog.store.views import View
+from sos.cluster.doctor.findings import Finding, strict_note
+from sos.cluster.doctor.runbooks import Runbook
+from sos.mirror.skipped import skipped_buckets
+
+_Check = Callable[[View], Iterator[Finding]]
+_SHOWN_MAX: Final = 10  # For each runbook.
+
+
+async def protection_findings(open_view: Callable[[], View]) -> list[Finding]:
+    """Examine this node's catalog. Like the status, that needs no majority."""
+    with open_view() as view:
+        checks = [*_checks(view)]
+    by_runbook: dict[Runbook, list[Finding]] = defaultdict(list)
+    for check in checks:
+        with open_view() as view:
+            for finding in check(view):
+                by_runbook[finding.runbook].append(replace(finding, what=printable(finding.what)))
+        await asyncio.sleep(0)
+    return [finding for alike in by_runbook.values() for finding in _shortened(alike)]
+
+
+def _checks(view: View) -> Iterator[_Check]:
+    """Each check must be short, because it runs on Raft's event loop."""
+    yield _check_skipped
+    yield _check_secrets
+
+
+def _shortened(alike: list[Finding]) -> Iterator[Finding]:
+    ordered = sorted(alike, key=lambda finding: not finding.fails_strict)
+    yield from ordered[:_SHOWN_MAX]
+    if rest := ordered[_SHOWN_MAX:]:
+        what = f"{len(rest):,} more of this kind, such as: {rest[0].what}"
+        yield replace(rest[0], what=what)
+
+
+def _check_skipped(view: View) -> Iterator[Finding]:
+    search = view.get(MIRRORS, ALL_BUCKETS)
+    for one in skipped_buckets(view, search) if search else ():
+        do = "a failover would lack what is skipped: include it, unless that is intended"
+        note = strict_note(Runbook.MIRROR_SKIPS, f"sos mirror {one.describe()}", do)
+        yield replace(note, fails_strict=not one.is_excluded)
+
+
+def _check_secrets(view: View) -> Iterator[Finding]:
+    selections = {
+        (one.source.access_key, one.source.url, ALL_BUCKETS if one.is_from_all else one.bucket)
+        for one in mirrors(view)
+        if not one.source.secret.key_id
+    }
+    for access_key, url, name in sorted(selections):
+        selection = "--all" if name == ALL_BUCKETS else name
+        yield strict_note(
+            Runbook.MIRROR_SECRET,
+            f"the secret of the key {access_key} of {url} is stored in clear in this cluster",
+            f"start every member with a master key; then run `sos mirror set {selection} --new-key`"
+            " with a new key, and delete the old one at the source: journals and backups keep it",
+        )
