@@ -171,8 +171,8 @@ def _check_node_tls(node: NodeConfig, problems: list[str]) -> None:
 
 def _check_data(draft: Draft) -> None:
     if path := draft.given["node"].get("data"):
-        problems, warnings = check_data_path(os.path.abspath(path), draft.data_flags)
         blob_dirs = [*map(os.path.abspath, draft.given["node"].get("blob_dirs", ()))]
+        problems, warnings = check_data_path(os.path.abspath(path), draft.data_flags, blob_dirs)
         draft.problems += problems + check_blob_dirs(blob_dirs, os.path.abspath(path))
         draft.warnings += warnings
 

@@ -11,11 +11,20 @@ ONE_DIRECTORY: Final = (
     "a node has one data directory; for several drives, run `sos serve DIR1 DIR2 DIR3`, or in a "
     "cluster give a --blob-dir for each"
 )
+_ALMOST_A_RANGE: Final = re.compile(
+    r"""\u2026 | \.\.\. | \d\.\.\d | \*          # an ellipsis, or a pattern that matched nothing
+    | [{\[]\ *\w{1,3}[^\w/]+\w{1,3}\ *[}\]]  # another separator, or other brackets
+    | \{[^}]*$ | ^[^{]*\}                    # a range that a space has split
+    """,
+    re.VERBOSE,
+)
 _MISTAKES: Final = (
     (re.compile(r",|\s[/~]|\{\w+\.\.\.?\w+\}"), f"looks like a list, but {ONE_DIRECTORY}"),
     (re.compile(r"^https?:/"), "looks like a URL; give a local directory, and peers in --seeds"),
     (re.compile(r"\$[{(A-Za-z_]"), "contains a variable that nothing expanded; give the full path"),
     (re.compile(r"^[\"'\u201c\u2018]"), "includes its quotation marks; remove them"),
+    (_ALMOST_A_RANGE, "looks like a range, but is none; write it as in `sos serve 'd{1...4}'`"),
+    (re.compile(r"(?:^|\s)#"), "looks like a comment; put the comment on a line of its own"),
 )
 _NETWORK_FILE_SYSTEMS: Final = frozenset(
     {
@@ -26,7 +35,9 @@ _NETWORK_FILE_SYSTEMS: Final = frozenset(
 )
 
 
-def check_data_path(path: str, given: Sequence[str]) -> tuple[list[str], list[str]]:
+def check_data_path(
+    path: str, given: Sequence[str], blob_dirs: Sequence[str] = ()
+) -> tuple[list[str], list[str]]:
     """The problems and the warnings for the data directory at the absolute ``path``.
 
     ``given`` has every value of ``--data``. A directory that already belongs to a node gets
@@ -42,20 +53,28 @@ def check_data_path(path: str, given: Sequence[str]) -> tuple[list[str], list[st
             "a directory of its own, run MinIO beside it, and copy the data with `sos import "
             "--from URL` (docs/guides/minio.md). MinIO's files are unchanged"
         )
-    findings.extend(
-        f"--data {path!r} {cause} (if the name is right, create the directory first)"
-        for pattern, cause in _MISTAKES
-        if pattern.search(path[len(parent) :].lstrip("/"))
-    )
+    findings += _mistyped("--data", path)
+    is_new = not os.path.isfile(os.path.join(path, "identity"))
+    for directory in blob_dirs if is_new else ():
+        findings += _mistyped("--blob-dir", directory)
     warnings = []
     if (kind := file_system_type(parent)) in _NETWORK_FILE_SYSTEMS:
         warnings.append(
             f"--data {path!r} is on a network file system ({kind}), where the catalog's locks "
             "and memory map are not safe; use a local disk or a block volume"
         )
-    if os.path.isfile(os.path.join(path, "identity")):
+    if not is_new:
         return [], [f"{text}; this node keeps using {path!r}" for text in findings] + warnings
     return findings, warnings
+
+
+def _mistyped(flag: str, path: str) -> list[str]:
+    """Describe the first mistake in the part of ``path`` that does not exist yet."""
+    new_part = path[len(_existing_parent(path)) :].lstrip("/")
+    for pattern, cause in _MISTAKES:
+        if pattern.search(new_part):
+            return [f"{flag} {path!r} {cause} (if the name is right, create the directory first)"]
+    return []
 
 
 def _existing_parent(path: str) -> str:

@@ -11,25 +11,52 @@ from sos.base.errors import ConfigProblems
 
 RECORD_NAME: Final = "drives.json"
 DRIVES_MAX: Final = 32  # Their default ports end below the default admin port.
-_RANGE: Final = re.compile(r"\{(\d{1,9})\.\.\.?(\d{1,9})\}")
+_NUMBERS: Final = re.compile(r"\{(\d{1,9})\.\.\.?(\d{1,9})\}")
+_LETTERS: Final = re.compile(r"\{([a-z])\.\.\.?([a-z])\}")
 
 
 def expand_paths(arguments: Iterable[str]) -> list[str]:
-    """Expand ranges such as ``/mnt/d{1...4}``, unless that name exists. Raises: ConfigProblems."""
+    """Expand ``d{1...4}`` and ``sd{a...d}``, unless that name exists. Raises: ConfigProblems."""
     paths: list[str] = []
     pending = list(arguments)
     while pending:
         if len(paths) + len(pending) > DRIVES_MAX:
             raise ConfigProblems([f"too many drives are given: the limit is {DRIVES_MAX}"])
         path = pending.pop(0)
-        if not (found := _RANGE.search(path)) or os.path.exists(path):
+        if (expanded := _expand_one_range(path)) is None:
             paths.append(path)
-            continue
-        numbers = range(int(found[1]), int(found[2]) + 1)[: DRIVES_MAX + 1]
-        if not numbers:
-            raise ConfigProblems([f"{path!r}: a range must begin with its lower number"])
-        pending[:0] = (path.replace(found[0], str(n).zfill(len(found[1])), 1) for n in numbers)
+        elif expanded:
+            pending[:0] = expanded
+        else:
+            raise ConfigProblems([f"{path!r}: a range must begin with its lower number or letter"])
     return paths
+
+
+def _expand_one_range(path: str) -> list[str] | None:
+    """Return None if ``path`` is the name of one directory."""
+    if (found := _NUMBERS.search(path)) and not os.path.exists(path):
+        first, last = found.groups()
+        numbers = range(int(first), int(last) + 1)[: DRIVES_MAX + 1]
+        items = [str(number).zfill(len(first)) for number in numbers]
+        is_padding_unclear = last.startswith("0") and len(last) > len(first)
+        if is_padding_unclear and not any(_exists_with(found, item) for item in items):
+            raise ConfigProblems([f"{path!r}: pad both ends of the range, as in {{01...04}}"])
+    elif (found := _LETTERS.search(path)) and not _exists_with(found, found[0]):
+        items = [chr(code) for code in range(ord(found[1]), ord(found[2]) + 1)]
+    else:
+        return None
+    return [path.replace(found[0], item, 1) for item in items]
+
+
+def _exists_with(found: re.Match[str], item: str) -> bool:
+    """Whether the directory whose name has the range exists, with ``item`` in the range's place."""
+    before, _, after = found.string.partition(found[0])
+    return os.path.exists(os.path.expanduser(before + item + after.partition("/")[0]))
+
+
+def has_store(path: str) -> bool:
+    """Whether a node has used the directory, alone or as one of several drives."""
+    return os.path.isfile(os.path.join(path, "identity")) or is_drive(path)
 
 
 def is_drive(path: str) -> bool:

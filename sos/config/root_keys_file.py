@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import os
-import re
 from dataclasses import dataclass, field
 from typing import Final
 
 from sos.base.text_input import decode_text
+from sos.config.environment_file import parse_assignments, unquoted
 
 FILE_NAME: Final = "root-keys"
 # This marker exists until the file is first written, so that a deletion can be recognized.
@@ -15,8 +15,6 @@ PENDING_NAME: Final = "root-keys.pending"
 ACCESS_VARIABLE: Final = "SOS_ROOT_ACCESS_KEY"
 SECRET_VARIABLE: Final = "SOS_ROOT_SECRET_KEY"  # noqa: S105 - the name of a variable
 _FILE_BYTES_MAX: Final = 1024 * 1024
-_ASSIGNMENT: Final = re.compile(r"\s*(?:export\s+)?(\w+)\s*=(.*)")
-_QUOTED: Final = re.compile(r"""(["'])(.*)\1(?:\s+#.*)?""")
 
 
 @dataclass(frozen=True, slots=True)
@@ -30,7 +28,7 @@ class RootPair:
 def render_file(pair: RootPair) -> bytes:
     """The content of ``root-keys``. The secret is quoted only if it would be misread otherwise."""
     secret = pair.secret_key
-    if _unquoted(secret) != secret:
+    if unquoted(secret) != secret:
         secret = f"'{secret}'"
     return f"{ACCESS_VARIABLE}={pair.access_key}\n{SECRET_VARIABLE}={secret}\n".encode()
 
@@ -43,14 +41,3 @@ def read_file(directory: str) -> RootPair:
     with open(os.path.join(directory, FILE_NAME), "rb") as stream:
         values = parse_assignments(decode_text(stream.read(_FILE_BYTES_MAX)))
     return RootPair(values.get(ACCESS_VARIABLE, ""), values.get(SECRET_VARIABLE, ""))
-
-
-def parse_assignments(text: str) -> dict[str, str]:
-    """Return the variables that the lines of an environment file set."""
-    assignments = filter(None, map(_ASSIGNMENT.fullmatch, text.split("\n")))
-    return {found[1]: _unquoted(found[2]) for found in assignments}
-
-
-def _unquoted(text: str) -> str:
-    quoted = _QUOTED.fullmatch(text.strip())
-    return text.strip() if quoted is None else quoted[2]

@@ -9,10 +9,11 @@ from dataclasses import replace
 from typing import Final
 
 from sos.base.errors import ConfigProblems
+from sos.base.text_input import trim
 from sos.base.values import value
 from sos.cli.minio import resources
 from sos.cli.minio.variables import Variables
-from sos.config.drive_paths import expand_paths
+from sos.config.drive_paths import expand_paths, has_store
 from sos.config.loader import load
 from sos.config.model import Config, Provisioning
 
@@ -110,14 +111,20 @@ def data_directories(flags: ServerFlags, variables: Variables) -> list[str]:
     volumes = variables.take("VOLUMES").split()
     directories = flags.directories or volumes
     if not directories:
-        raise ConfigProblems(["give the data directory, as in `server /data`, or MINIO_VOLUMES"])
+        problem = "give the data directory, as in `server /data`, or MINIO_VOLUMES"
+        raise ConfigProblems([*variables.doubts, problem])
     if any("://" in directory for directory in directories):
         problem = (
             "MinIO's distributed mode is not translated: form a cluster with `sos serve --seeds` "
             "(docs/operating/deploying.md)"
         )
         raise ConfigProblems([problem])
-    return expand_paths(directories)
+    paths = expand_paths(directories)
+    doubts, variables.doubts = variables.doubts, []
+    if doubts and not any(has_store(os.path.expanduser(trim(path))) for path in paths):
+        raise ConfigProblems(doubts)
+    variables.warnings += doubts
+    return paths
 
 
 def _root_settings(variables: Variables) -> dict[str, str]:

@@ -9,9 +9,9 @@ from typing import Final
 
 from sos.base.errors import ConfigProblems
 from sos.base.text_input import decode_text
+from sos.config.environment_file import doubtful_lines, parse_assignments
 from sos.config.loader import is_service_variable
 from sos.config.parsers import parse_root_secret
-from sos.config.root_keys_file import parse_assignments
 from sos.config.secret_files import read_secret_file
 from sos.host.user_files import read_file
 
@@ -37,12 +37,15 @@ class Variables:
         """Raises: ConfigProblems if MINIO_CONFIG_ENV_FILE is unreadable."""
         self.problems: list[str] = []
         self.warnings: list[str] = []
+        self.doubts: list[str] = []  # Problems for a new store, and warnings for an existing one.
         given = dict(environment)
         if path := given.pop("MINIO_CONFIG_ENV_FILE", ""):
             try:
-                given |= parse_assignments(decode_text(read_file(path)))
+                lines = decode_text(read_file(path))
             except ValueError as error:
                 raise ConfigProblems([f"MINIO_CONFIG_ENV_FILE {path}: {error}"]) from error
+            given |= parse_assignments(lines)
+            self.doubts = [f"MINIO_CONFIG_ENV_FILE {path}: {one}" for one in doubtful_lines(lines)]
         self.others = {name: text for name, text in given.items() if not name.startswith("MINIO_")}
         self.unused = {
             name.removeprefix("MINIO_"): text

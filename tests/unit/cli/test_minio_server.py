@@ -73,6 +73,18 @@ def test_the_environment_file_overrides_variables_but_not_flags(configure, tmp_p
     assert config.secrets.root_secret_key == "from-a-file"
 
 
+def test_doubtful_environment_file_stops_only_a_new_store(configure, tmp_path, monkeypatch):
+    (tmp_path / "env").write_text("MINIO_WORM: on\nMINIO_ROOT_PASSWORD=password # old\n")
+    with pytest.raises(ConfigProblems, match=r"(?s)line 1 sets nothing.*line 2.*comment"):
+        configure(CONFIG_ENV_FILE="env")
+    (tmp_path / "data").mkdir()
+    (tmp_path / "data/identity").touch()
+    monkeypatch.setenv("SOS_NAME", "n1")
+    config = configure(CONFIG_ENV_FILE="env")
+    assert config.secrets.root_secret_key == "password # old"
+    assert sum("MINIO_CONFIG_ENV_FILE" in each for each in config.warnings) == 2
+
+
 def test_a_node_gets_every_master_key_for_a_rotation(configure, monkeypatch):
     keys = [bytes([number]) * 32 for number in range(3)]
     monkeypatch.setenv("SOS_MASTER_KEY", keys[2].hex())
