@@ -54,6 +54,8 @@ from sos.s3.errors import (
     SlowDown,
     SnapshotAlreadyExists,
     SnapshotInUse,
+    TaskCancelled,
+    TaskNotCancellable,
     TimeOutsideHistory,
     TooManySnapshots,
 )
@@ -172,6 +174,17 @@ def s3_error_for(rejection: Rejection, subject: Subject) -> S3Error:
             return _try_again("Too many rollbacks and forks are running")
         case Rejection.FORK_IN_PROGRESS:
             return _try_again("A fork with this name is being created")
+        case Rejection.TASK_CANCELLED:
+            return TaskCancelled()
+        case Rejection.TASK_ENDED:
+            return TaskNotCancellable()
+        case Rejection.TASK_HAS_EVENTS:
+            return TaskNotCancellable(
+                message="The rollback has recorded events for the bucket's change feed or webhooks."
+                " Let it finish, and then roll back to its undo snapshot."
+            )
+        case Rejection.TASK_OF_ANOTHER_ACCOUNT:
+            return AccessDenied(message="Access Denied: the fork belongs to another account.")
         case Rejection.SNAPSHOT_IN_USE:
             return SnapshotInUse()
         case Rejection.NO_SUCH_SNAPSHOT:

@@ -489,6 +489,12 @@ class NoSuchUpload(
 
 
 # --- bucket snapshots -----------------------------------------------------------------------------
+class TaskCancelled(S3Error, status=409, message="The task was cancelled."): ...
+
+
+class TaskNotCancellable(S3Error, status=409, message="The task has already ended."): ...
+
+
 class NoSuchSnapshot(S3Error, status=404, message="The bucket has no snapshot with this name."):
     """The snapshot was never created, or was deleted."""
 

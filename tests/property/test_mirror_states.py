@@ -8,7 +8,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from sos.catalog.rules.history import task_steps
-from sos.catalog.rules.history.reads import bucket_at, number_at, snapshots_of
+from sos.catalog.rules.history.reads import bucket_at, snapshots_of, state_at
 from sos.catalog.rules.mirror import staging
 from sos.catalog.rules.mirror.reads import find_body
 from sos.catalog.schema.commands import DeleteBucket, SetVersioning
@@ -63,7 +63,8 @@ class Run(Target):
             snapshots = snapshots_of(view, bucket.bucket_id)
             numbers = {one.number for one in snapshots if one.name.startswith("own")}
             for at_ms in range(NOW, self.now_ms + 1, 1000) if self.applied else ():
-                numbers.add(number_at(view, bucket, at_ms, self.now_ms))
+                state = state_at(view, bucket, at_ms, self.now_ms)
+                numbers.add(state and state[0])
             for number in numbers - {None}:
                 assert listing(view, bucket_at(bucket, number)) in self.applied
 

@@ -23,6 +23,7 @@ from sos.catalog.rules.view import (
     RemoveBucket,
     Write,
 )
+from sos.catalog.schema.backups import PauseReason
 from sos.catalog.schema.commands import (
     AbortUpload,
     CreateBucket,
@@ -223,6 +224,11 @@ def decide_put_bucket_setting(
     writes = setting_writes(bucket, setting, document, position)
     if setting is BucketSetting.NOTIFICATION:
         writes += delivery_writes(view, bucket.name, document, position)
+    elif setting is BucketSetting.LIFECYCLE and document is None:
+        # A client can cause this pause, so a client must be able to end it.
+        pause = view.get(LIFECYCLE_PAUSES, bucket.name)
+        if pause is not None and pause.reason is PauseReason.ROLLBACK:
+            writes.append(DeleteRow(LIFECYCLE_PAUSES, bucket.name))
     return Decision(Done(existed=existed), writes)
 
 

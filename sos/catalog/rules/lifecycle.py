@@ -47,14 +47,19 @@ def is_paused(view: CatalogView, bucket: str) -> bool:
 
 @rule_for(PauseLifecycle)
 def decide_pause(view: CatalogView, command: PauseLifecycle, position: Position) -> Decision:
-    """Record a pause. An existing one is replaced only if the end of an import would lift it."""
+    """Record a pause. It replaces only a pause that is easier to end."""
     if command.bucket is not None and view.bucket(command.bucket) is None:
         return Decision(Rejection.NO_SUCH_BUCKET)
     scope = command.bucket or WHOLE_CLUSTER
     old = view.get(LIFECYCLE_PAUSES, scope)
-    if old is None or (old.reason is PauseReason.IMPORT and command.pause.reason is not old.reason):
+    if old is None or _permanence(command.pause.reason) > _permanence(old.reason):
         return Decision(Done(), [PutRow(LIFECYCLE_PAUSES, scope, command.pause)])
     return Decision(Done(existed=False))
+
+
+def _permanence(reason: PauseReason) -> int:
+    """An import ends its own pause, a bucket's owner can end a rollback's, and an operator any."""
+    return {PauseReason.IMPORT: 0, PauseReason.ROLLBACK: 1}.get(reason, 2)
 
 
 @rule_for(ResumeLifecycle)

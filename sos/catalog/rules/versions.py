@@ -44,7 +44,7 @@ from sos.catalog.schema.model import (
     Versioning,
     VersionNumber,
 )
-from sos.catalog.schema.object_lock import unpack_retention
+from sos.catalog.schema.object_lock import DefaultRetention, unpack_retention
 from sos.catalog.schema.results import Deleted, Rejection
 
 _NO_CHECKSUM: Final = Checksum(algorithm=ChecksumAlgorithm.CRC64NVME, digest=bytes(8))
@@ -66,6 +66,12 @@ def lifecycle(view: CatalogView, bucket: BucketRecord) -> Rules:
 def has_lock(bucket: BucketRecord) -> bool:
     """Return whether object lock is enabled for the bucket."""
     return bool(bucket.configured & _HAS_LOCK)
+
+
+def default_retention(view: CatalogView, bucket: BucketRecord) -> DefaultRetention | None:
+    """Return the retention of new versions that specify none."""
+    document = view.setting(bucket.bucket_id, BucketSetting.OBJECT_LOCK)
+    return None if document is None else unpack_retention(document)
 
 
 def lock_refusal(bucket: BucketRecord, lock: ObjectLock | None, now_ms: int) -> Rejection | None:
@@ -251,8 +257,7 @@ class BucketChange:
 
     def _retained(self, record: ObjectRecord) -> ObjectRecord:
         """Apply the bucket's default retention if the new version has none."""
-        document = self._view.setting(self._bucket.bucket_id, BucketSetting.OBJECT_LOCK)
-        default = None if document is None else unpack_retention(document)
+        default = default_retention(self._view, self._bucket)
         if default is None or record.origin is not None:
             return record
         if record.lock is not None and record.lock.mode is not None:

@@ -5,11 +5,12 @@ A *task* is a rollback, a fork or a mirror's round. See docs/internals/rollback.
 
 from __future__ import annotations
 
+from dataclasses import field
 from enum import Enum
 from typing import Annotated, Final
 
 from sos.base.values import value
-from sos.catalog.schema.fields import BucketName, Codec, key_text, number, refuse
+from sos.catalog.schema.fields import SINCE_V2, BucketName, Codec, key_text, number, refuse
 from sos.catalog.schema.history import SnapshotName
 from sos.catalog.schema.model import AccessKeyId, BucketSetting
 from sos.catalog.schema.results import Rejection
@@ -32,12 +33,37 @@ class TaskKind(Enum):
 
 
 class TaskPhase(Enum):
-    """The state of a task. Only CHECKING can lead to REFUSED. Values are stored."""
+    """The state of a task. Only CHECKING and CANCELLING lead to REFUSED. Values are stored."""
 
     CHECKING = 1
     APPLYING = 2
     DONE = 3
     REFUSED = 4
+    CANCELLING = 5
+
+
+class TaskEffect(Enum):
+    """How the protection of an object differs from that in the snapshot. Values are stored."""
+
+    ACL_DROPPED = 1
+    ACL_NOT_REVERTED = 2
+    LOCK_DROPPED = 3
+    LOCK_ON_OLD_VERSION = 4
+    LOCK_NOT_REVERTED = 5
+    DEFAULT_RETENTION = 6
+    OLD_ENCRYPTION = 7
+    EXPIRES_AGAIN = 8
+
+
+@value()
+class TaskOptions:
+    """What the caller of a task may do beyond reading and writing objects.
+
+    A task without options follows the rules of level 12: it restores no lock and counts no effect.
+    """
+
+    pauses_lifecycle: bool = False
+    keeps_encryption: bool = False  # Accepts objects that the encryption settings now refuse.
 
 
 @value()
@@ -69,6 +95,13 @@ class BucketTask:
     frees_objects: int = 0
     refusal: Rejection | None = None
     refused_key: str = ""
+    options: TaskOptions | None = field(default=None, metadata=SINCE_V2)
+    effects: tuple[tuple[TaskEffect, int], ...] = field(default=(), metadata=SINCE_V2)  # In keys.
+    cancelled_at: int = field(default=0, metadata=SINCE_V2)  # A ``Position.number``.
+
+    @property
+    def is_running(self) -> bool:
+        return self.phase not in (TaskPhase.DONE, TaskPhase.REFUSED)
 
     @property
     def net_bytes(self) -> int:
@@ -114,6 +147,7 @@ class StartRollback:
     now_ms: int
     prefix: Annotated[str, Codec(_prefix)] = ""
     access_epoch: int = 0
+    options: TaskOptions | None = field(default=None, metadata=SINCE_V2)
 
 
 @value()
@@ -127,6 +161,18 @@ class StartFork:
     snapshot: SnapshotName | None = None
     settings: tuple[tuple[BucketSetting, bytes], ...] = ()  # As in ``CreateBucket``.
     access_epoch: int = 0
+    options: TaskOptions | None = field(default=None, metadata=SINCE_V2)
+
+
+@value()
+class CancelTask:
+    """Make the next steps of a rollback or fork of ``bucket`` revert what it has written."""
+
+    access_key: AccessKeyId
+    bucket: BucketName
+    task_id: int
+    access_epoch: int = 0
+    is_operator: bool = False  # The operator needs no key, and no access setting applies.
 
 
 @value()
@@ -157,4 +203,6 @@ class RunSchedule:
     now_ms: Annotated[int, _at_most(_TIME_MAX_MS)]
 
 
-TaskCommand = StartRollback | StartFork | AdvanceTask | SetSnapshotSchedule | RunSchedule
+TaskCommand = (
+    StartRollback | StartFork | CancelTask | AdvanceTask | SetSnapshotSchedule | RunSchedule
+)

@@ -5,11 +5,12 @@ The state of a bucket *at a number* includes every command up to that ``Position
 
 from __future__ import annotations
 
+from dataclasses import field
 from typing import Annotated, Final, NamedTuple
 
 from sos.base.snapshot_names import alias_of, is_snapshot_name
 from sos.base.values import value
-from sos.catalog.schema.fields import BucketName, Codec, refuse, text
+from sos.catalog.schema.fields import SINCE_V2, BucketName, Codec, refuse, text
 from sos.catalog.schema.model import AccessKeyId
 
 SNAPSHOTS_MAX: Final = 10_000  # In one bucket.
@@ -52,12 +53,15 @@ class ImageSpan(NamedTuple):
     until: int
 
 
-class TimeMark(NamedTuple):
+@value(kw_only=False)
+class TimeMark:
     """At the start of the second ``time_s``, the bucket was in the state at ``number``."""
 
     opened: int  # ``Window.opened`` of the window that wrote the mark.
     time_s: int
     number: int
+    # During the rollback of a prefix, ``number`` lacks the writes to other keys since this time.
+    frozen_ms: int | None = field(default=None, metadata=SINCE_V2)
 
 
 class TrimRange(NamedTuple):

@@ -101,6 +101,10 @@ class Rejection(Enum):
     SNAPSHOT_IN_USE = 186  # A running rollback or fork needs the snapshot.
     TASKS_TOO_MANY = 187
     FORK_IN_PROGRESS = 188  # An unfinished fork has reserved the bucket's name.
+    TASK_CANCELLED = 189
+    TASK_ENDED = 190
+    TASK_HAS_EVENTS = 191  # A cancellation cannot withdraw the events that a rollback has recorded.
+    TASK_OF_ANOTHER_ACCOUNT = 192
     BUCKET_IS_MIRROR = 200
     MIRROR_INCOMPLETE = 201  # The mirror's first round has not ended.
     NO_SUCH_MIRROR = 202

@@ -1290,9 +1290,7 @@ MUTANTS: Final = (
         name="M98",
         bug="A rollback keeps the keys that were added after the snapshot.",
         promises=("P30",),
-        edits=[
-            Edit("next_batch", "not is_same_object(...)", "ORIGINAL and new", uses="spans_after")
-        ],
+        edits=[Edit("needs_write", "not is_same_object(...)", "ORIGINAL and one.new")],
         tests={"property": [_HISTORY_MODEL], "sim": [_HISTORY_FAILOVERS]},
     ),
     Mutant(

@@ -1,20 +1,24 @@
 """Rollbacks, forks and schedules, observed after each of their steps."""
 
+import itertools
 from dataclasses import replace
 
 import pytest
 
 from sos.catalog.rules.history import schedules, task_steps, tasks
-from sos.catalog.rules.history.reads import histories, snapshots_of
+from sos.catalog.rules.history.reads import find_snapshot, histories, snapshots_of
 from sos.catalog.rules.task_state import find_task
 from sos.catalog.schema.backups import LifecyclePause, PauseReason
 from sos.catalog.schema.bucket_tasks import (
     TASK_KEPT_MS,
     AdvanceTask,
+    CancelTask,
     RunSchedule,
     SetSnapshotSchedule,
     StartFork,
     StartRollback,
+    TaskEffect,
+    TaskOptions,
     TaskPhase,
 )
 from sos.catalog.schema.commands import (
@@ -27,6 +31,7 @@ from sos.catalog.schema.commands import (
     Idempotent,
     PauseLifecycle,
     PutBucketSetting,
+    PutObjectLock,
     PutObjectTags,
     ResumeLifecycle,
     SetDefaultEncryption,
@@ -55,6 +60,8 @@ from tests.support.samples.uploads import NOW, open_catalog
 OWN = {"access_key": ROOT, "bucket": "bucket"}
 ROLLBACK = StartRollback(**OWN, snapshot="good", undo_snapshot="undo", now_ms=NOW + 5000)
 FORK = StartFork(**OWN, target="fork", snapshot="good", now_ms=NOW + 5000)
+PROTECTING = replace(ROLLBACK, options=TaskOptions(pauses_lifecycle=True))
+LOCK = ObjectLock(LockMode.GOVERNANCE, NOW + 99 * DAY_MS, legal_hold=True)
 LONG_KEY = "a/" + "x" * 900
 GOOD = {"a/changed": 10, "a/same": 11, LONG_KEY: 12, "b/1": 13, "b/2": 14, "c": 15}
 BAD = {"a/added": 21, "a/changed": 22, "a/same": 11}
@@ -300,6 +307,182 @@ def test_restored_version_has_the_default_retention_and_no_acl(catalog):
     assert restored.tags == forked.tags == (("t", "1"),)
     assert (restored.modified_ms, forked.modified_ms) == (ROLLBACK.now_ms, put("k").modified_ms)
     assert remove(catalog, "k", version=locked) is Rejection.OBJECT_LOCKED
+
+
+def lose_locked_version(catalog, lock):
+    """Keep a locked object in the snapshot "good", and then release and delete its version."""
+    catalog.do(SetVersioning(**OWN, versioning=Versioning.ENABLED))
+    configure(catalog, BucketSetting.OBJECT_LOCK, pack_retention(None))
+    version = catalog.do(replace(put("k"), lock=lock)).version
+    snapshot(catalog, "good")
+    catalog.do(PutObjectLock(**OWN, key="k", version=version, legal_hold=False, now_ms=NOW))
+    remove(catalog, "k", version=version, bypasses=True)
+    assert versions(catalog) == set()
+
+
+@pytest.mark.parametrize("is_written_again", [False, True])
+@pytest.mark.parametrize(
+    ("lock", "expected"),
+    [(LOCK, LOCK), (LOCK._replace(until_ms=NOW + 1000), ObjectLock(legal_hold=True))],
+)
+def test_restored_object_has_its_lock_if_the_locked_version_is_gone(
+    catalog, lock, expected, is_written_again
+):
+    lose_locked_version(catalog, lock)
+    if is_written_again:
+        catalog.do(put("k"))
+
+    assert finish(catalog, PROTECTING).effects == ()
+
+    restored = record_of(catalog, "k")
+    assert restored.lock == expected
+    assert remove(catalog, "k", version=restored.version) is Rejection.OBJECT_LOCKED
+    assert finish(catalog, replace(PROTECTING, undo_snapshot="again")).restored == 0
+
+
+def test_rollback_of_a_released_log_restores_no_lock(catalog):
+    lose_locked_version(catalog, LOCK)
+    assert finish(catalog, ROLLBACK).effects == ()
+    assert record_of(catalog, "k").lock is None
+
+
+def test_tasks_count_the_protection_that_differs_from_the_snapshot(catalog):
+    catalog.do(SetVersioning(**OWN, versioning=Versioning.ENABLED))
+    configure(catalog, BucketSetting.OBJECT_LOCK, pack_retention(None))
+    catalog.do(replace(put("deleted"), acl="public-read", lock=LOCK))
+    catalog.do(replace(put("opened"), lock=LOCK))
+    snapshot(catalog, "good")
+    remove(catalog, "deleted")
+    catalog.do(replace(put("opened"), acl="public-read"))
+    default = DefaultRetention(LockMode.GOVERNANCE, days=1, years=0)
+    configure(catalog, BucketSetting.OBJECT_LOCK, pack_retention(default))
+
+    assert dict(finish(catalog, PROTECTING).effects) == {
+        TaskEffect.ACL_DROPPED: 1,
+        TaskEffect.ACL_NOT_REVERTED: 1,
+        TaskEffect.LOCK_ON_OLD_VERSION: 1,
+        TaskEffect.LOCK_NOT_REVERTED: 1,
+        TaskEffect.DEFAULT_RETENTION: 1,
+    }
+    fork = finish(catalog, replace(FORK, options=TaskOptions()))
+    assert dict(fork.effects) == {TaskEffect.ACL_DROPPED: 1, TaskEffect.LOCK_DROPPED: 2}
+    assert record_of(catalog, "opened", "fork").lock is None
+
+
+def set_rule(catalog, **fields):
+    rule = LifecycleRule(name="rule", is_enabled=True, **fields)
+    configure(catalog, BucketSetting.LIFECYCLE, pack_rules([rule]))
+
+
+@pytest.mark.parametrize(
+    ("rule", "may_pause", "pauses"),
+    [
+        ({"date_ms": 0}, True, True),
+        ({"days": 1}, True, True),
+        ({"date_ms": 0}, False, False),
+        ({"days": 30}, True, False),
+        ({"date_ms": 0, "prefix": "a/same"}, True, False),
+    ],
+)
+def test_rollback_pauses_only_rules_that_are_due_for_a_restored_object(
+    catalog, rule, may_pause, pauses
+):
+    have_accident(catalog)
+    set_rule(catalog, **rule)
+    options = TaskOptions(pauses_lifecycle=may_pause)
+    finish(catalog, replace(ROLLBACK, options=options, now_ms=NOW + 3 * DAY_MS))
+    assert catalog.do(ResumeLifecycle(bucket="bucket")).existed == pauses
+
+
+@pytest.mark.parametrize("reason", [PauseReason.IMPORT, PauseReason.OPERATOR])
+@pytest.mark.parametrize("is_first", [False, True])
+def test_deleting_the_rules_ends_the_pause_of_a_rollback_but_not_of_an_operator(
+    catalog, reason, is_first
+):
+    have_accident(catalog)
+    set_rule(catalog, date_ms=0)
+    pause = PauseLifecycle(bucket="bucket", pause=LifecyclePause(reason=reason, since_ms=NOW))
+    for command in (pause, PROTECTING) if is_first else (PROTECTING, pause):
+        catalog.do(command)
+        list(steps(catalog))
+    assert not catalog.do(ResumeLifecycle(bucket="bucket", if_reason=PauseReason.IMPORT)).existed
+    configure(catalog, BucketSetting.LIFECYCLE, None)
+    assert catalog.do(ResumeLifecycle(bucket="bucket")).existed == (reason is PauseReason.OPERATOR)
+
+
+@pytest.mark.parametrize("command", [ROLLBACK, FORK])
+def test_objects_older_than_the_default_encryption_are_kept_on_request(catalog, command):
+    have_accident(catalog)
+    catalog.do(SetDefaultEncryption(is_enabled=True))
+    assert (
+        finish(catalog, replace(command, options=TaskOptions())).refusal
+        is Rejection.SOURCE_IN_CLEAR
+    )
+    task = finish(catalog, replace(command, options=TaskOptions(keeps_encryption=True)))
+    assert sizes(catalog, task.target) == GOOD
+    assert task.effects == ((TaskEffect.OLD_ENCRYPTION, task.restored),)
+
+
+def test_snapshot_of_a_time_during_a_prefix_rollback_has_the_time_of_its_state(catalog):
+    catalog.do(SetHistoryWindow(**OWN, keep_s=3600, now_ms=NOW))
+    have_accident(catalog)
+    catalog.do(replace(PROTECTING, prefix="a/"))
+    catalog.do(replace(put("beside"), modified_ms=NOW + 6000))
+    list(steps(catalog, now_ms=NOW + 9000))
+    for at_ms, time_ms in ((3000, 3000), (8000, 5000), (11_000, 11_000)):
+        snapshot(catalog, f"at-{at_ms}", at_ms=NOW + at_ms, now_ms=NOW + 60_000)
+        bucket = catalog.bucket()
+        with catalog.store.view() as view:
+            found = find_snapshot(view, bucket, f"at-{at_ms}")
+            has_write = view.object_at(bucket.bucket_id, "beside", found.number) is not None
+        assert (found.time_ms // 1000, has_write) == ((NOW + time_ms) // 1000, time_ms > 6000)
+
+
+@pytest.mark.parametrize("versioning", Versioning)
+@pytest.mark.parametrize("command", [PROTECTING, FORK, replace(FORK, snapshot=None)])
+def test_task_that_is_cancelled_after_any_step_leaves_nothing_behind(catalog, command, versioning):
+    catalog.put("a/changed", 9)
+    if versioning is not Versioning.NEVER:
+        catalog.do(SetVersioning(**OWN, versioning=versioning))
+    have_accident(catalog)
+    set_rule(catalog, date_ms=0)
+    target = getattr(command, "target", "bucket")
+
+    def stored():
+        trim(catalog)
+        records = [record_of(catalog, key) for key in GOOD | BAD]
+        return records, catalog.usage(), catalog.blobs(), snapshot_names(catalog)
+
+    before, visible, written = stored(), versions(catalog), 0
+    for count in itertools.count():
+        started = catalog.do(command)
+        list(itertools.islice(steps(catalog, target), count + 1))
+        cancel = CancelTask(**OWN, task_id=started.task_id)
+        if catalog.do(cancel) is Rejection.TASK_ENDED:
+            break
+        written += task_of(catalog, started).restored
+        for _ in steps(catalog, target):
+            assert catalog.do(cancel) == Done(existed=False)
+            assert (sizes(catalog), versions(catalog)) == (BAD, visible)
+            catalog.check()
+        assert task_of(catalog, started).refusal is Rejection.TASK_CANCELLED
+        assert (stored(), versions(catalog), bucket_names(catalog)) == (before, visible, ["bucket"])
+        assert not catalog.do(ResumeLifecycle(bucket="bucket")).existed
+    assert written
+    assert sizes(catalog, target) == (GOOD if command.snapshot else BAD)
+
+
+def test_rollback_cannot_be_cancelled_once_it_has_recorded_events(catalog):
+    catalog.do(SetFeed(bucket="bucket", keep_s=3600))
+    have_accident(catalog)
+    cursor = changes(catalog, "now").cursor
+    assert catalog.do(CancelTask(**OWN, task_id=catalog.do(ROLLBACK).task_id)) == Done()
+    list(steps(catalog))
+    assert changes(catalog, cursor).entries == ()
+
+    started = catalog.do(ROLLBACK)
+    next(_ for _ in steps(catalog) if task_of(catalog, started).restored)
+    assert catalog.do(CancelTask(**OWN, task_id=started.task_id)) is Rejection.TASK_HAS_EVENTS
 
 
 def test_feed_holds_back_the_events_until_readers_see_them(catalog):

@@ -101,17 +101,19 @@ def window_start_ms(window: Window, now_ms: int) -> int:
     return max(window.since_ms, now_ms - window.keep_s * 1000)
 
 
-def number_at(view: Rows, bucket: BucketRecord, at_ms: int, now_ms: int) -> int | None:
-    """Return the number of the state at the start of a second, or None if it is not in the window.
+def state_at(view: Rows, bucket: BucketRecord, at_ms: int, now_ms: int) -> tuple[int, int] | None:
+    """Return the number and time of the last state that the window has at the start of a second.
 
-    The result is ``NUMBER_MAX`` if the bucket has not changed since.
+    The number is ``NUMBER_MAX`` if the bucket has not changed since.
     """
     window = bucket.window
     if window is None or not window_start_ms(window, now_ms) <= at_ms <= now_ms:
         return None
     marks = bucket_rows(view, TIME_MARKS, bucket.bucket_id, packed(window.opened, at_ms // 1000))
-    latest = NUMBER_MAX if bucket.switch is None else bucket.switch.number
-    return next((mark.number for mark in marks), latest)
+    time_ms = at_ms // 1000 * 1000
+    if (mark := next(marks, None)) is None:
+        return NUMBER_MAX if bucket.switch is None else bucket.switch.number, time_ms
+    return mark.number, time_ms if mark.frozen_ms is None else min(time_ms, mark.frozen_ms)
 
 
 # --- differences ----------------------------------------------------------------------------------

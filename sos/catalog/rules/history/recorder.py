@@ -6,6 +6,7 @@ from sos.catalog.rules.view import AddImage, CatalogView, PutRow, Write
 from sos.catalog.schema.history import ImageSpan, TimeMark
 from sos.catalog.schema.history_tables import TIME_MARKS
 from sos.catalog.schema.model import BucketRecord, History, ObjectRecord, Window
+from sos.catalog.schema.tables import RUNNING_TASKS
 
 
 class ImageRecorder:
@@ -46,7 +47,10 @@ class ImageRecorder:
         if time_s < window.unmarked_s:
             return window
         switch = self._bucket.switch  # No mark may name a state in the middle of a switch.
-        mark = TimeMark(window.opened, time_s, switch.number if switch else self._number - 1)
+        number = switch.number if switch else self._number - 1
+        task = self._view.get(RUNNING_TASKS, self._bucket.name) if switch else None
+        frozen_ms = task.started_ms if task and task.prefix and task.options else None
+        mark = TimeMark(window.opened, time_s, number, frozen_ms)
         key = (self._bucket.bucket_id, window.opened, time_s)
         self.writes.append(PutRow(TIME_MARKS, key, mark, is_new=True))
         return window._replace(unmarked_s=time_s + 1)

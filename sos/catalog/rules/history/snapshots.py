@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from sos.catalog.rules.bucket import authorized_bucket
-from sos.catalog.rules.history.reads import find_snapshot, number_at, snapshots_of
+from sos.catalog.rules.history.reads import find_snapshot, snapshots_of, state_at
 from sos.catalog.rules.history.trimming import queue_trim, snapshot_removal
 from sos.catalog.rules.registry import rule_for
 from sos.catalog.rules.task_state import pinned_snapshots
@@ -37,10 +37,11 @@ def decide_create_snapshot(
         return Decision(bucket)
     number, time_ms = position.number, command.now_ms
     if command.at_ms is not None:
-        past = number_at(view, bucket, command.at_ms, command.now_ms)
+        past = state_at(view, bucket, command.at_ms, command.now_ms)
         if past is None:
             return Decision(Rejection.TIME_OUTSIDE_WINDOW)
-        number, time_ms = min(past, number), command.at_ms // 1000 * 1000
+        past_number, time_ms = past
+        number = min(past_number, number)
     snapshot = BucketSnapshot(
         bucket=bucket.name,
         name=command.name,

@@ -1,4 +1,4 @@
-"""Finds, checks and applies one batch of the keys of a task. Pure."""
+"""Finds, checks, applies and reverts one batch of the keys of a task. Pure."""
 
 from __future__ import annotations
 
@@ -6,8 +6,13 @@ from dataclasses import replace
 from itertools import islice, takewhile
 from typing import Final
 
-from sos.catalog.rules.encryption_default import encryption_refusal, has_cluster_default
-from sos.catalog.rules.history.reads import Difference, is_same_object, spans_after
+from sos.catalog.rules.history.reads import Difference, spans_after
+from sos.catalog.rules.history.task_protection import (
+    count_effects,
+    encryption_conflict,
+    needs_write,
+    restored_lock,
+)
 from sos.catalog.rules.mirror.applying import index_batch, is_revision, place_staged
 from sos.catalog.rules.versions import BucketChange, as_new_version
 from sos.catalog.rules.view import CatalogView, PutBucket, Write
@@ -16,32 +21,42 @@ from sos.catalog.schema.commands import Position
 from sos.catalog.schema.feed.changes import Cause
 from sos.catalog.schema.fields import NUMBER_MAX
 from sos.catalog.schema.model import BucketRecord, ObjectRecord, Versioning
-from sos.catalog.schema.results import Rejection
 
 STEP_ROWS_MAX: Final = 256  # The keys or before-images that one command examines.
 
 
 def next_batch(view: CatalogView, task: BucketTask) -> tuple[list[Difference], bytes]:
-    """Return the next changes to the target, and the cursor after them, or b"" at the end."""
-    if task.kind is not TaskKind.ROLLBACK:
-        is_fork = task.kind is TaskKind.FORK
-        state = (task.bucket_id, task.number) if is_fork else (task.number, NUMBER_MAX)
-        rows = list(islice(view.objects_at(*state, after=task.cursor.decode()), STEP_ROWS_MAX))
-        batch = []
-        for key, new in rows:
-            old = None if is_fork else view.object(task.bucket_id, key)
-            if new is not None or (old is not None and not old.is_marker):
-                batch.append(Difference(key, old, new))
-        return batch, rows[-1][0].encode() if len(rows) == STEP_ROWS_MAX else b""
-    log = islice(spans_after(view, task.bucket_id, task.number, task.cursor), STEP_ROWS_MAX)
-    spans = list(takewhile(lambda row: row[1].until <= task.task_id, log))
-    batch = []
-    for _, (key, since, _) in spans:
-        if since <= task.number and key.startswith(task.prefix):
-            old = view.object(task.bucket_id, key)
-            new = view.object_at(task.bucket_id, key, task.number)
-            if not is_same_object(old, new):
-                batch.append(Difference(key, old, new))
+    """Return the next keys that may differ, and the cursor after them, or b"" at the end."""
+    if task.kind is TaskKind.ROLLBACK:
+        return _changed_keys(view, task, since=task.number, until=task.task_id)
+    if task.kind is TaskKind.FORK:
+        rows, cursor = _objects(view, task.bucket_id, task.number, task.cursor)
+        return [Difference(key, None, new) for key, new in rows if new is not None], cursor
+    staged, cursor = _objects(view, task.number, NUMBER_MAX, task.cursor)
+    batch = [Difference(key, view.object(task.bucket_id, key), new) for key, new in staged]
+    return [one for one in batch if one.new or (one.old and not one.old.is_marker)], cursor
+
+
+def _objects(
+    view: CatalogView, bucket_id: int, number: int, cursor: bytes
+) -> tuple[list[tuple[str, ObjectRecord | None]], bytes]:
+    rows = list(islice(view.objects_at(bucket_id, number, after=cursor.decode()), STEP_ROWS_MAX))
+    return rows, rows[-1][0].encode() if len(rows) == STEP_ROWS_MAX else b""
+
+
+def _changed_keys(
+    view: CatalogView, task: BucketTask, *, since: int, until: int
+) -> tuple[list[Difference], bytes]:
+    """Find the prefix's keys that changed between two numbers. ``new`` is the earlier record."""
+    bucket_id = task.bucket_id
+    log = islice(spans_after(view, bucket_id, since, task.cursor), STEP_ROWS_MAX)
+    spans = list(takewhile(lambda row: row[1].until <= until, log))
+    first_changes = (span.key for _, span in spans if span.since <= since)
+    batch = [
+        Difference(key, view.object(bucket_id, key), view.object_at(bucket_id, key, since))
+        for key in first_changes
+        if key.startswith(task.prefix)
+    ]
     return batch, spans[-1][0] if len(spans) == STEP_ROWS_MAX else b""
 
 
@@ -49,23 +64,12 @@ def check_batch(
     view: CatalogView, task: BucketTask, target: BucketRecord, batch: list[Difference]
 ) -> BucketTask:
     """Return the task with the batch added to its totals, or with a refusal."""
-    for key, _, new in batch:
-        if new is not None and (refusal := _refusal(view, task, target, new)):
-            return replace(task, refusal=refusal, refused_key=key)
+    batch = [one for one in batch if needs_write(view, task, target, one)]
+    if task.options is None or not task.options.keeps_encryption:
+        for key, _, new in batch:
+            if new is not None and (refusal := encryption_conflict(view, task, target, new)):
+                return replace(task, refusal=refusal, refused_key=key)
     return replace(_counted(view, task, target, batch, 1), total=task.total + len(batch))
-
-
-def _refusal(
-    view: CatalogView, task: BucketTask, target: BucketRecord, record: ObjectRecord
-) -> Rejection | None:
-    """Sharing a body cannot change its encryption. A fork's own default is for later writes."""
-    if task.kind is TaskKind.MIRROR:  # The record was checked when it was staged.
-        return None
-    if task.kind is TaskKind.FORK:
-        is_refused = record.encryption is None and has_cluster_default(view)
-        return Rejection.SOURCE_IN_CLEAR if is_refused else None
-    refusal = encryption_refusal(view, target, record.encryption)
-    return Rejection.SOURCE_IN_CLEAR if refusal is Rejection.ENCRYPTION_REQUIRED else refusal
 
 
 def apply_batch(
@@ -76,6 +80,8 @@ def apply_batch(
     position: Position,
 ) -> tuple[BucketTask, BucketRecord, list[Write]]:
     """Return the task's and the target's new rows, which the caller stores, and other writes."""
+    task = count_effects(view, task, target, batch)
+    batch = [one for one in batch if needs_write(view, task, target, one)]
     if not batch:
         return task, target, []
     versioning = target.versioning
@@ -90,8 +96,11 @@ def apply_batch(
             place_staged(view, change, target, Difference(key, old, new), position)
             continue
         modified_ms = new.modified_ms if task.kind is TaskKind.FORK else task.updated_ms
+        record = as_new_version(new, modified_ms, position.index)
+        if lock := restored_lock(view, task, target, Difference(key, old, new)):
+            record = replace(record, lock=lock)
         change.references.share(new)
-        change.place(key, as_new_version(new, modified_ms, position.index), Cause.COPY)
+        change.place(key, record, Cause.COPY)
     *writes, counters = change.writes()
     assert isinstance(counters, PutBucket)
     if task.kind is TaskKind.MIRROR:
@@ -102,6 +111,37 @@ def apply_batch(
     task = replace(task, restored=restored, deleted=deleted, total=total)
     target = replace(counters.record, versioning=versioning)
     return _counted(view, task, target, batch, -1), target, writes
+
+
+def revert_batch(
+    view: CatalogView, task: BucketTask, target: BucketRecord, position: Position
+) -> tuple[BucketTask, BucketRecord, list[Write]]:
+    """Like ``apply_batch``, but take back the next writes of a cancelled task.
+
+    No reader has seen these writes, so their locks do not count.
+    """
+    if task.kind is TaskKind.FORK:
+        rows, cursor = _objects(view, target.bucket_id, NUMBER_MAX, task.cursor)
+        batch = [Difference(key, written, None) for key, written in rows]
+    else:
+        batch, cursor = _changed_keys(view, task, since=task.task_id, until=task.cancelled_at)
+    task = replace(task, cursor=cursor)
+    if not batch:
+        return task, target, []
+    change = BucketChange(view, target, position, task.updated_ms, task.signer)
+    for key, written, original in batch:
+        if target.versioning is not Versioning.NEVER:
+            assert written is not None, "a rollback removed a version"
+            assert written.number > task.task_id, "the rollback did not write the current version"
+            change.delete_version(key, written.version)
+        elif original is None:
+            change.delete(key, task.updated_ms)
+        else:
+            change.references.share(original)
+            change.place(key, original, Cause.COPY)
+    *writes, counters = change.writes()
+    assert isinstance(counters, PutBucket)
+    return task, counters.record, writes
 
 
 def _counted(

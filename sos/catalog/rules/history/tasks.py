@@ -1,4 +1,4 @@
-"""The rules that start rollbacks and forks, and advance and end all tasks. Pure.
+"""The rules that start and cancel rollbacks and forks, and advance and end all tasks. Pure.
 
 A task makes the keys of a target equal to a snapshot, while readers cannot see the new rows.
 See docs/internals/rollback.md.
@@ -6,6 +6,7 @@ See docs/internals/rollback.md.
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import replace
 from itertools import islice
 from typing import Final
@@ -22,11 +23,12 @@ from sos.catalog.rules.feed.feed_state import expire_events
 from sos.catalog.rules.fencing import account_of
 from sos.catalog.rules.history.reads import find_snapshot
 from sos.catalog.rules.history.snapshots import add_snapshot, remove_snapshot
-from sos.catalog.rules.history.task_steps import apply_batch, check_batch, next_batch
+from sos.catalog.rules.history.task_steps import apply_batch, check_batch, next_batch, revert_batch
+from sos.catalog.rules.lifecycle import decide_pause
 from sos.catalog.rules.mirror.applying import end_round
 from sos.catalog.rules.quota import quota_refusal
 from sos.catalog.rules.registry import rule_for
-from sos.catalog.rules.task_state import running_tasks
+from sos.catalog.rules.task_state import find_task, running_tasks
 from sos.catalog.rules.view import (
     CatalogView,
     Decision,
@@ -36,19 +38,23 @@ from sos.catalog.rules.view import (
     RemoveBucket,
     Write,
 )
+from sos.catalog.schema.backups import LifecyclePause, PauseReason
 from sos.catalog.schema.bucket_tasks import (
     HIDDEN_PREFIX,
     TASK_KEPT_MS,
     TASKS_MAX,
     AdvanceTask,
     BucketTask,
+    CancelTask,
     StartFork,
     StartRollback,
+    TaskEffect,
     TaskKind,
     TaskPhase,
 )
-from sos.catalog.schema.commands import CreateBucket, Position
+from sos.catalog.schema.commands import CreateBucket, PauseLifecycle, Position
 from sos.catalog.schema.feed.change_tables import FEEDS
+from sos.catalog.schema.feed.changes import is_recording
 from sos.catalog.schema.history import BucketSnapshot
 from sos.catalog.schema.model import BucketRecord, BucketSetting, Switch
 from sos.catalog.schema.results import Done, Rejection, TaskStarted
@@ -151,6 +157,7 @@ def _new_task(
         signer=command.access_key,
         started_ms=command.now_ms,
         updated_ms=command.now_ms,
+        options=command.options,
     )
 
 
@@ -166,32 +173,78 @@ def _snapshot_at_start(task: BucketTask, name: str, owner: str = "") -> BucketSn
     )
 
 
+@rule_for(CancelTask)
+def decide_cancel_task(view: CatalogView, command: CancelTask, position: Position) -> Decision:
+    """Turn a task around whose result no reader has seen. Cancelling again changes nothing."""
+    bucket = None if command.is_operator else authorized_bucket(view, command)
+    if isinstance(bucket, Rejection):
+        return Decision(bucket)
+    task = find_task(view, command.task_id)
+    if task is None or task.bucket != command.bucket or task.kind is TaskKind.MIRROR:
+        return Decision(Rejection.TASK_ENDED)
+    if task.cancelled_at:
+        return Decision(Done(existed=False))
+    if not task.is_running:
+        return Decision(Rejection.TASK_ENDED)
+    target = _target_of(view, task)
+    if bucket is not None and task.kind is TaskKind.FORK:
+        owners = (bucket.owner, target.owner)
+        if account_of(view, command.access_key) not in owners:
+            return Decision(Rejection.TASK_OF_ANOTHER_ACCOUNT)
+    if is_recording(target) and task.restored + task.deleted:
+        return Decision(Rejection.TASK_HAS_EVENTS)
+    task = replace(task, phase=TaskPhase.CANCELLING, cursor=b"", cancelled_at=position.number)
+    return Decision(Done(), [_save(task)])
+
+
 @rule_for(AdvanceTask)
 def decide_advance_task(view: CatalogView, command: AdvanceTask, position: Position) -> Decision:
-    """Check or apply the next batch of keys. The result says whether the task is still running."""
+    """Work on the next batch of keys. The result says whether the task is still running."""
     task = view.get(RUNNING_TASKS, command.target)
     if task is None:
         return Decision(Done(existed=False))
-    is_fork = task.kind is TaskKind.FORK
-    target = view.bucket(HIDDEN_PREFIX + task.target if is_fork else task.target)
-    assert target is not None, "the target of a running task was deleted"
-    batch, cursor = next_batch(view, task)
-    task = replace(task, cursor=cursor, updated_ms=max(task.updated_ms, command.now_ms))
+    target = _target_of(view, task)
+    task = replace(task, updated_ms=max(task.updated_ms, command.now_ms))
     writes: list[Write] = []
     if task.phase is TaskPhase.CHECKING:
-        task = check_batch(view, task, target, batch)
-        if not cursor and task.refusal is None:
-            task = replace(task, phase=TaskPhase.APPLYING, refusal=size_refusal(view, task, target))
-        if task.refusal is None:
+        task = _check_step(view, task, target)
+        if task.is_running:
             return Decision(Done(), [_save(task)])
-        task = replace(task, phase=TaskPhase.REFUSED)
     else:
-        task, target, writes = apply_batch(view, task, target, batch, position)
-        if cursor:
+        task, target, writes = _write_step(view, task, target, position)
+        if task.is_running:
             return Decision(Done(), [*writes, PutBucket(target), _save(task)])
-        task = replace(task, phase=TaskPhase.DONE, total=task.restored + task.deleted)
-    writes += (_end_fork if is_fork else _end_switch)(view, task, target, position)
+    end = _end_fork if task.kind is TaskKind.FORK else _end_switch
+    writes += end(view, task, target, position)
     return Decision(Done(existed=False), writes + _record_outcome(view, task))
+
+
+def _check_step(view: CatalogView, task: BucketTask, target: BucketRecord) -> BucketTask:
+    batch, cursor = next_batch(view, task)
+    task = check_batch(view, replace(task, cursor=cursor), target, batch)
+    if not cursor and task.refusal is None:
+        task = replace(task, phase=TaskPhase.APPLYING, refusal=size_refusal(view, task, target))
+    return task if task.refusal is None else replace(task, phase=TaskPhase.REFUSED)
+
+
+def _write_step(
+    view: CatalogView, task: BucketTask, target: BucketRecord, position: Position
+) -> tuple[BucketTask, BucketRecord, list[Write]]:
+    if task.phase is TaskPhase.CANCELLING:
+        task, target, writes = revert_batch(view, task, target, position)
+        ended = replace(task, phase=TaskPhase.REFUSED, refusal=Rejection.TASK_CANCELLED)
+    else:
+        batch, cursor = next_batch(view, task)
+        task = replace(task, cursor=cursor)
+        task, target, writes = apply_batch(view, task, target, batch, position)
+        ended = replace(task, phase=TaskPhase.DONE, total=task.restored + task.deleted)
+    return task if task.cursor else ended, target, writes
+
+
+def _target_of(view: CatalogView, task: BucketTask) -> BucketRecord:
+    target = view.bucket(HIDDEN_PREFIX + task.target if task.kind is TaskKind.FORK else task.target)
+    assert target is not None, "the target of a running task was deleted"
+    return target
 
 
 def _save(task: BucketTask) -> Write:
@@ -223,6 +276,8 @@ def _end_switch(
     else:
         if task.phase is TaskPhase.REFUSED:
             bucket, writes = _drop_snapshot(view, bucket, task.undo_snapshot, position)
+        else:
+            writes += _pause_lifecycle(view, task, position)
         writes.append(PutBucket(bucket))
     if (feed := view.get(FEEDS, bucket.bucket_id)) is None:
         return writes
@@ -231,11 +286,21 @@ def _end_switch(
     return [*writes, PutRow(FEEDS, bucket.bucket_id, feed)]  # This wakes the feed's readers.
 
 
+def _pause_lifecycle(view: CatalogView, task: BucketTask, position: Position) -> Sequence[Write]:
+    """Keep lifecycle rules from deleting again what a rollback has restored."""
+    may_pause = task.options is not None and task.options.pauses_lifecycle
+    if not may_pause or TaskEffect.EXPIRES_AGAIN not in dict(task.effects):
+        return ()
+    pause = LifecyclePause(reason=PauseReason.ROLLBACK, since_ms=task.updated_ms)
+    return decide_pause(view, PauseLifecycle(bucket=task.bucket, pause=pause), position).writes
+
+
 def _end_fork(
     view: CatalogView, task: BucketTask, hidden: BucketRecord, position: Position
 ) -> list[Write]:
     """Publish the hidden bucket, or remove it after a refusal."""
     if task.phase is TaskPhase.REFUSED:
+        assert hidden.object_count == 0, "a refused fork still has objects"
         writes = removal_writes(hidden)
     else:
         writes = [RemoveBucket(hidden.name), PutBucket(replace(hidden, name=task.target))]
@@ -259,7 +324,7 @@ def _record_outcome(view: CatalogView, task: BucketTask) -> list[Write]:
     if task.kind is TaskKind.MIRROR:  # The mirror's record has the outcome.
         return [DeleteRow(RUNNING_TASKS, task.target)]
     if task.phase is TaskPhase.REFUSED:
-        task = replace(task, undo_snapshot="")
+        task = replace(task, undo_snapshot="", restored=0, deleted=0, effects=())
     writes: list[Write] = [
         DeleteRow(RUNNING_TASKS, task.target),
         PutRow(FINISHED_TASKS, task.task_id, task),

@@ -1,0 +1,104 @@
+"""Decides which protection a rollback or fork gives an object, and counts what differs. Pure."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator
+from dataclasses import replace
+
+from sos.catalog.rules.encryption_default import encryption_refusal, has_cluster_default
+from sos.catalog.rules.history.reads import Difference, is_same_object
+from sos.catalog.rules.versions import default_retention, has_lock, lifecycle
+from sos.catalog.rules.view import CatalogView
+from sos.catalog.schema.bucket_tasks import BucketTask, TaskEffect, TaskKind
+from sos.catalog.schema.lifecycle import first_expiry
+from sos.catalog.schema.model import BucketRecord, ObjectLock, ObjectRecord
+from sos.catalog.schema.object_lock import is_retained, may_retain
+from sos.catalog.schema.results import Rejection
+
+
+def needs_write(view: CatalogView, task: BucketTask, target: BucketRecord, one: Difference) -> bool:
+    """A rollback skips a key whose object is right, unless that would lose a lock."""
+    if task.kind is not TaskKind.ROLLBACK or not is_same_object(one.old, one.new):
+        return True
+    lock = restored_lock(view, task, target, one)
+    return lock is not None and not _is_locked_by(one.old, lock, task.started_ms)
+
+
+def restored_lock(
+    view: CatalogView, task: BucketTask, target: BucketRecord, one: Difference
+) -> ObjectLock | None:
+    """Return the snapshot's lock if its version is gone, and if the target enforces locks."""
+    if task.options is None or one.new is None or not has_lock(target):
+        return None
+    version = view.version(target.bucket_id, one.key, one.new.version)
+    if version is not None and version.order == one.new.order:  # Null versions share one id.
+        return None
+    return _active_lock(one.new, task.started_ms)
+
+
+def _active_lock(record: ObjectRecord, now_ms: int) -> ObjectLock | None:
+    lock = record.lock
+    if lock is None or is_retained(lock, now_ms):
+        return lock
+    return ObjectLock(legal_hold=True) if lock.legal_hold else None
+
+
+def _is_locked_by(record: ObjectRecord | None, lock: ObjectLock, now_ms: int) -> bool:
+    """Return whether ``record`` has all the protection that ``lock`` gives."""
+    if record is None or record.lock is None or (lock.legal_hold and not record.lock.legal_hold):
+        return False
+    return may_retain(lock, record.lock.mode, record.lock.until_ms, now_ms, bypasses=False)
+
+
+def encryption_conflict(
+    view: CatalogView, task: BucketTask, target: BucketRecord, record: ObjectRecord
+) -> Rejection | None:
+    """Sharing a body cannot change its encryption. A fork's own default is for later writes."""
+    if task.kind is TaskKind.MIRROR:  # The record was checked when it was staged.
+        return None
+    if task.kind is TaskKind.FORK:
+        is_refused = record.encryption is None and has_cluster_default(view)
+        return Rejection.SOURCE_IN_CLEAR if is_refused else None
+    refusal = encryption_refusal(view, target, record.encryption)
+    return Rejection.SOURCE_IN_CLEAR if refusal is Rejection.ENCRYPTION_REQUIRED else refusal
+
+
+def count_effects(
+    view: CatalogView, task: BucketTask, target: BucketRecord, batch: list[Difference]
+) -> BucketTask:
+    """Return the task with the effects of a batch that is about to be applied."""
+    if task.options is None:
+        return task
+    counts = Counter(dict(task.effects))
+    counts.update(effect for one in batch for effect in _effects(view, task, target, one))
+    return replace(task, effects=tuple(counts.items()))
+
+
+def _effects(
+    view: CatalogView, task: BucketTask, target: BucketRecord, one: Difference
+) -> Iterator[TaskEffect]:
+    key, old, new = one
+    if new is None:
+        return
+    lock = _active_lock(new, task.started_ms)
+    if old is not None and not needs_write(view, task, target, one):
+        if (old.acl, old.owner) != (new.acl, new.owner):
+            yield TaskEffect.ACL_NOT_REVERTED if old.acl or old.owner else TaskEffect.ACL_DROPPED
+        if lock is not None and not _is_locked_by(old, lock, task.started_ms):
+            yield TaskEffect.LOCK_NOT_REVERTED
+        return
+    if new.acl or new.owner:
+        yield TaskEffect.ACL_DROPPED
+    restored = restored_lock(view, task, target, one)
+    if lock is not None and restored is None:
+        yield TaskEffect.LOCK_ON_OLD_VERSION if has_lock(target) else TaskEffect.LOCK_DROPPED
+    has_retention = restored is not None and restored.mode is not None
+    if has_lock(target) and not has_retention and default_retention(view, target):
+        yield TaskEffect.DEFAULT_RETENTION
+    if encryption_conflict(view, task, target, new):
+        yield TaskEffect.OLD_ENCRYPTION
+    # A rule that is not due yet cannot have deleted the object, and gives it its full time again.
+    expiry = first_expiry(lifecycle(view, target), key, new)
+    if expiry is not None and expiry.when_ms <= task.updated_ms:
+        yield TaskEffect.EXPIRES_AGAIN
