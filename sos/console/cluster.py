@@ -18,6 +18,7 @@ from sos.admin.messages import JsonObject
 from sos.base.clock import Clock
 from sos.base.errors import Unavailable
 from sos.cluster.doctor.diagnosis import diagnose
+from sos.cluster.doctor.findings import Finding
 from sos.config.model import Config
 from sos.console.admin_client import AdminClient
 from sos.console.call import Call, read_json
@@ -27,6 +28,7 @@ from sos.console.responses import ConsoleError, NodeUnavailable, respond, respon
 
 SAMPLE_INTERVAL_S: Final = 1.5
 _GAP_S_MAX: Final = 90.0  # browsers run the timers of a hidden tab once a minute
+_PROTECTION_INTERVAL_S: Final = 20.0  # That check reads every policy and every mirror.
 _HISTORY_S: Final = 300.0
 _SAMPLE: Final = re.compile(
     r"^(sos_s3_(?:requests_total|request_seconds_bucket)\{.*\}) (\S+)$", re.MULTILINE
@@ -55,6 +57,8 @@ class ClusterRoutes:
         self._clock = clock
         self._traffic = Traffic()
         self._scraping = asyncio.Lock()
+        self._protection: list[Finding] = []  # Only root may see these.
+        self._protection_due_s = 0.0
 
     async def overview(self, call: Call) -> web.StreamResponse:
         """Return the cluster's status, findings and scrub progress, and this node's traffic."""
@@ -66,7 +70,7 @@ class ClusterRoutes:
         return respond_json(
             {
                 "status": status,
-                "findings": _findings(status),
+                "findings": await self._findings(call, status),
                 "scrub": scrub,
                 "traffic": traffic,
                 "traffic_scope": "node",
@@ -76,7 +80,8 @@ class ClusterRoutes:
     async def doctor(self, call: Call) -> web.StreamResponse:
         """Return the findings of `sos doctor`."""
         await self._require_cluster_access(call)
-        return respond_json({"findings": _findings(await self._document("/status"))})
+        status = await self._document("/status")
+        return respond_json({"findings": await self._findings(call, status)})
 
     async def admin(self, call: Call) -> web.StreamResponse:
         """Call one admin route. The core checks the session's secret again."""
@@ -111,6 +116,21 @@ class ClusterRoutes:
         if not (call.session.is_plain_key or (await self._logins.profile(call)).may_see_cluster):
             raise ConsoleError(403, f"The cluster's state needs the permission {CLUSTER_ACTION}.")
 
+    async def _findings(self, call: Call, status: JsonObject) -> list[JsonObject]:
+        findings = diagnose(status)
+        with suppress(ConsoleError):  # The status is worth showing without root's findings.
+            if await self._admin.is_root(call.session.credentials):
+                findings += await self._protection_findings(call)
+        return [_finding_json(finding) for finding in findings]
+
+    async def _protection_findings(self, call: Call) -> list[Finding]:
+        if (now_s := self._clock.monotonic()) >= self._protection_due_s:
+            self._protection_due_s = now_s + _PROTECTION_INTERVAL_S
+            reply = await self._admin.send(call.caller, "GET", "/findings", {})
+            if reply.status == 200:
+                self._protection = [*map(Finding.from_json, json.loads(reply.body)["findings"])]
+        return self._protection
+
     async def _document(self, path: str) -> JsonObject:
         document: JsonObject = json.loads((await self._admin.read_state(path)).body)
         return document
@@ -129,16 +149,13 @@ class ClusterRoutes:
                 )
 
 
-def _findings(status: JsonObject) -> list[JsonObject]:
-    return [
-        {
-            "severity": finding.severity.value,
-            "text": finding.what,
-            "advice": finding.do,
-            "runbook": finding.runbook.location,
-        }
-        for finding in diagnose(status)
-    ]
+def _finding_json(finding: Finding) -> JsonObject:
+    return {
+        "severity": finding.severity.value,
+        "text": finding.what,
+        "advice": finding.do,
+        "runbook": finding.runbook.location,
+    }
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -187,7 +187,7 @@ class Puller:
         for name in free[:room]:
             now_ms = self._clock.wall_ms()
             await self._catalog.propose(AddMirror(bucket=name, source=None, now_ms=now_ms))
-        asked = discovered_state(offered, self._mirror, revision)
+        asked = discovered_state(offered, self._mirror, revision, taken)
         # `sos mirror wait --all` waits for a pass that has found nothing to add.
         base = None if free[:room] or asked == self._mirror.base else asked
         if len(free) > room:

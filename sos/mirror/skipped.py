@@ -5,6 +5,7 @@ The record ``ALL_BUCKETS`` stores them, so that a promotion can name them once t
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import Final
 
 from sos.base.bucket_names import is_bucket_name
@@ -17,9 +18,12 @@ from sos.mirror.client import quoted
 from sos.service.ingest.messages import decode, encode
 from sos.service.mirror.messages import Buckets
 
+# The list must fit into one command.
 _STORED_MAX: Final = 1000
+_REASON_CHARS_MAX: Final = 200
 _INCOMPLETE: Final = "it is itself a mirror, and is added once its first copy is complete"
-_UNKNOWN: Final = "the source has not said which buckets it withholds, which 0.6.0 never does"
+_TAKEN: Final = "this cluster has its own bucket of that name: delete it, or add it with --adopt"
+_UNKNOWN: Final = "the source has not said which buckets it withholds: upgrade it if it runs 0.6.0"
 
 
 @value()
@@ -30,11 +34,18 @@ class _Discovery:
     deleted: tuple[str, ...] = ()  # The excluded buckets that the source no longer offers.
 
 
-def discovered_state(offered: Buckets, search: MirrorRecord, revision: int) -> SourceState:
-    """Return the base for the record ``ALL_BUCKETS``, which asked the source at ``revision``."""
+def discovered_state(
+    offered: Buckets, search: MirrorRecord, revision: int, taken: Iterable[str] = ()
+) -> SourceState:
+    """Return the base for the record ``ALL_BUCKETS``, which asked the source at ``revision``.
+
+    ``taken`` has the offered names that belong to other buckets in this cluster.
+    """
     incomplete = [(name, _INCOMPLETE) for name, cluster in offered.mirrors if not cluster]
-    given = [*(offered.skipped or ()), *incomplete]
-    skipped = [(name, quoted(reason)) for name, reason in given if is_bucket_name(name)]
+    given = [*(offered.skipped or ()), *incomplete, *((name, _TAKEN) for name in taken)]
+    skipped = [
+        (name, quoted(reason)[:_REASON_CHARS_MAX]) for name, reason in given if is_bucket_name(name)
+    ]
     if len(skipped) > _STORED_MAX:
         skipped[_STORED_MAX:] = [("", f"only the first {_STORED_MAX:,} are named")]
     if offered.skipped is None:

@@ -7,8 +7,8 @@ from importlib import import_module
 from typing import Final
 
 from sos.admin.audit import Audit
-from sos.admin.messages import JsonObject, Response, json_response
-from sos.admin.routes.table import ROUTES
+from sos.admin.messages import Response, json_response
+from sos.admin.routes.table import ROUTES, NoArguments
 from sos.admin.routing import Call, PublicCall, Scheduling
 from sos.admin.signing import CHALLENGE_PATH
 
@@ -50,8 +50,8 @@ async def challenge(call: PublicCall) -> Response:
     return json_response({"challenge": call.challenges.new()})
 
 
-@ROUTES.route("GET", "/findings", body=JsonObject, audit=Audit("findings.list", is_polled=True))
-async def list_findings(call: Call, _: JsonObject) -> Response:
+@ROUTES.route("GET", "/findings", body=NoArguments, audit=Audit("findings.list", is_polled=True))
+async def list_findings(call: Call, _: NoArguments) -> Response:
     """Return the `findings` of `sos doctor` about policies and mirrors, which the status omits."""
     await asyncio.to_thread(import_module, "sos.admin.stores.findings")
     from sos.admin.stores.findings import protection_findings

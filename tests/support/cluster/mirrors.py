@@ -1,5 +1,6 @@
 """Two clusters with different master keys, and the link through which one mirrors the other."""
 
+import json
 from contextlib import contextmanager, suppress
 
 from botocore.exceptions import ClientError
@@ -20,6 +21,14 @@ def listing(s3, bucket):
         for page in s3.get_paginator("list_objects_v2").paginate(Bucket=bucket)
         for each in page.get("Contents", [])
     }
+
+
+def put_read_policy(s3, bucket, effect, keys):
+    """Allow or deny GetObject on the pattern ``keys`` to everybody."""
+    resource = f"arn:aws:s3:::{bucket}/{keys}"
+    statement = {"Effect": effect, "Principal": "*", "Action": "s3:GetObject", "Resource": resource}
+    s3.delete_public_access_block(Bucket=bucket)
+    s3.put_bucket_policy(Bucket=bucket, Policy=json.dumps({"Statement": [statement]}))
 
 
 class Sites:

@@ -1,0 +1,182 @@
+"""What both sites report before a disaster: skipped buckets, a source's mirrors, and findings."""
+
+import json
+from pathlib import Path
+
+import pytest
+from click.testing import CliRunner
+
+from sos.cli.commands import sos
+from tests.integration.mirror.test_commands import new_key, prefix_key
+from tests.support.cluster.mirrors import TARGET_MASTER_KEY, Sites, put_read_policy, two_sites
+from tests.support.cluster.nodes import ROOT_ACCESS_KEY, Cluster
+from tests.support.cluster.operator import run, run_json
+from tests.support.cluster.releases import RELEASE_0_6_0, checkout
+from tests.support.faults.site_link import SiteLink
+
+
+def fill(sites):
+    """Create a plain bucket, one with a Deny on a folder, and one of a second account."""
+    node = sites.source.nodes[0]
+    for bucket in ("plain", "guarded"):
+        sites.source_s3.create_bucket(Bucket=bucket)
+    put_read_policy(sites.source_s3, "guarded", "Deny", "quarantine/*")
+    run_json(node, "account", "create", "second")
+    run_json(node, "bucket", "create", "foreign", "--account", "second")
+
+
+def findings(node, code):
+    found = json.loads(run(node, "doctor", "--json").stdout)
+    return [each for each in found if each["code"] == code]
+
+
+def skipped(sites):
+    search, *_ = run_json(sites.target.nodes[0], "mirror", "list")
+    return {each["bucket"]: each["reason"] for each in search["skipped"]}
+
+
+def succeed(sites, *words):
+    done = sites.mirror(*words)
+    assert done.exit_code == 0, (done.output, done.exception)
+    return done.output
+
+
+def assert_only_strict_fails(cluster):
+    cluster.wait(lambda: run(cluster.nodes[0], "doctor").exit_code == 0, "doctor passes")
+    assert run(cluster.nodes[0], "doctor", "--strict").exit_code == 1
+
+
+def test_every_command_names_a_skipped_bucket_even_after_the_source_is_lost(tmp_path):
+    def assert_named(*words):
+        output = succeed(sites, *words)
+        assert "--all skips guarded: a Deny" in output
+        assert "other accounts need their own key" in output
+        assert "foreign" not in output
+
+    with two_sites(tmp_path) as sites:
+        target = sites.target.nodes[0]
+        fill(sites)
+        sites.key = new_key(sites, "--policy", "SOSMirrorAccess")
+        by_name = sites.mirror("add", "guarded", "--from", sites.link.url)
+        assert "may not mirror guarded: a Deny" in f"{by_name.output}{by_name.exception}"
+
+        assert_named("add", "--all", "--from", sites.link.url)
+        assert_named("list")
+        assert_named("wait", "--all")
+        assert_named("verify", "--all")
+        assert "guarded" in findings(target, "bucket-is-not-mirrored")[0]["what"]
+        assert_only_strict_fails(sites.target)
+        assert "guarded" not in target.admin("/status")[1]
+        assert target.admin("/findings")[0] in (401, 403)
+
+        sites.link.cut()
+        assert_named("promote", "--all", "--yes", "--timeout", "1s")
+
+
+def test_skipped_buckets_depend_on_the_key_and_can_be_included(tmp_path):
+    with two_sites(tmp_path) as sites:
+        source, target, root = sites.source.nodes[0], sites.target.nodes[0], sites.key
+        fill(sites)
+        pair = run_json(source, "key", "create", "--bucket", "plain")
+        sites.add("--all", key=(pair["access_key"], pair["secret_key"]))
+        assert skipped(sites) == {}
+        narrow = prefix_key(source, "plain", tmp_path)
+        for sites.key, known in ((narrow, set()), (root, {"foreign", "guarded"})):
+            succeed(sites, "set", "--all", "--new-key")
+            succeed(sites, "wait", "--all")
+            assert skipped(sites).keys() == known
+
+        sites.source_s3.delete_bucket_policy(Bucket="guarded")
+        pair = run_json(source, "key", "create", "--account", "second")
+        sites.add("foreign", key=(pair["access_key"], pair["secret_key"]))
+        succeed(sites, "wait", "--all")
+        assert skipped(sites) == {}
+
+        succeed(sites, "remove", "plain", "--yes")
+        assert "--adopt`" in skipped(sites)["plain"]
+        run_json(target, "bucket", "delete", "plain", "--force")
+        assert "--all skips plain: its mirror was removed" in succeed(sites, "verify", "--all")
+        assert not findings(target, "bucket-is-not-mirrored")[0]["fails_strict"]
+        succeed(sites, *skipped(sites)["plain"].split("`")[1].split()[2:])
+        assert skipped(sites) == {}
+
+
+def test_source_shows_who_mirrors_it_and_how_far_behind(tmp_path):
+    with two_sites(tmp_path) as sites:
+        source, cluster_id = sites.source.nodes[0], sites.target.nodes[0].status()["cluster_id"]
+
+        def remote():
+            return run_json(source, "bucket", "info", "photos")["mirrored_by"]
+
+        sites.source_s3.create_bucket(Bucket="photos")
+        sites.source_s3.put_object(Bucket="photos", Key="large", Body=bytes(4 << 20))
+        sites.add("photos", "--bandwidth", "16KiB")
+        (first,) = sites.source.wait(remote, "the first copy has begun")
+        assert (first["cluster"], first["state"], first["lag_s"]) == (cluster_id, "copying", None)
+
+        succeed(sites, "set", "photos", "--bandwidth", "0")
+        sites.source.wait(lambda: remote()[0]["lag_s"] == 0, "the copy is confirmed", deadline_s=90)
+        line = f"{cluster_id} mirrors photos with the key {ROOT_ACCESS_KEY}: following, up to date"
+        assert line in run(source, "mirror", "list").stdout
+        assert line in run(source, "bucket", "info", "photos").stdout
+        assert f"{cluster_id} mirrors 1 bucket: following" in run(source, "status").stdout
+        assert not any(name in source.admin("/status")[1] for name in ("photos", ROOT_ACCESS_KEY))
+        assert run_json(source, "mirror", "list") == []
+
+        sites.link.cut()
+        sites.source_s3.delete_object(Bucket="photos", Key="large")
+        assert remote()[0]["lag_s"] > 0
+        sites.link.heal()
+        sites.source.wait(lambda: remote()[0]["lag_s"] == 0, "the mirror follows", deadline_s=90)
+        succeed(sites, "remove", "photos", "--yes")
+        assert remote() == []
+
+
+def test_advice_for_a_secret_in_clear_leaves_no_valid_secret_on_the_disk(tmp_path):
+    with two_sites(tmp_path, target_environment={}) as sites:
+        node, code = sites.target.nodes[0], "source-secret-is-stored-in-clear"
+
+        def is_on_disk(key):
+            files = (path for path in Path(node.data).rglob("*") if path.is_file())
+            return any(key[1].encode() in path.read_bytes() for path in files)
+
+        old, sites.key = (new_key(sites, "--policy", "SOSMirrorAccess") for _ in range(2))
+        sites.source_s3.create_bucket(Bucket="photos")
+        sites.add("--all", key=old)
+        (finding,) = findings(node, code)
+        assert_only_strict_fails(sites.target)
+        for flags, exit_code in (((), 0), (("--strict",), 1)):
+            words = ["doctor", *flags, "--admin", f"{node.host}:{node.admin_port}"]
+            keyless = CliRunner().invoke(sos, words)
+            assert (keyless.exit_code, "were not checked" in keyless.stdout) == (exit_code, True)
+
+        node.kill()
+        assert is_on_disk(old)
+        node.environment = {**node.environment, "SOS_MASTER_KEY": TARGET_MASTER_KEY}
+        sites.target.start()
+        sites.target.wait(lambda: not findings(node, code), "the secret is encrypted")
+        succeed(sites, *finding["do"].split("`")[1].split()[2:])
+        run_json(sites.source.nodes[0], "key", "delete", old[0])
+        succeed(sites, "wait", "--all", "--timeout", "60s")
+        node.kill()
+        assert not is_on_disk(sites.key)
+
+
+@pytest.mark.parametrize("old_site", ["source", "target"])
+def test_all_works_with_0_6_0_at_either_site(tmp_path, old_site):
+    release = checkout(RELEASE_0_6_0, tmp_path)
+    with Cluster(tmp_path / "old", count=1) as old:
+        old.nodes[0].program = release
+        old.start()
+        with Cluster(tmp_path / "new", count=1) as new:
+            new.start()
+            source, target = (old, new) if old_site == "source" else (new, old)
+            with SiteLink([source.nodes[0].s3_port]) as link:
+                sites = Sites(source, target, link)
+                fill(sites)
+                sites.add("--all")
+                assert "may skip further buckets" in succeed(sites, "wait", "--all")
+                assert "plain" in succeed(sites, "list")
+                if source is new:
+                    status = new.nodes[0].status
+                    new.wait(lambda: status()["mirrored_by"][0]["lag_s"] == 0, "it is confirmed")
