@@ -18,6 +18,7 @@ from sos.base.limits import (
     XML_CONFIG_BYTES_MAX,
 )
 from sos.catalog.rules.versions import has_lock
+from sos.catalog.schema.bucket_aspects import IMPORTED_SETTINGS
 from sos.catalog.schema.commands import CreateBucket
 from sos.catalog.schema.encryption import SALT_BYTES
 from sos.catalog.schema.fields import NO_HEADERS, ORIGIN_BYTES, check_checksum_type
@@ -42,7 +43,6 @@ from sos.s3.documents.tagging import OBJECT_TAGS_MAX, check_tags
 from sos.s3.handlers.bucket_config import stored_setting
 from sos.s3.protocol.metadata import STORAGE_CLASS_HEADER, parse_storage_class
 from sos.service.ingest.messages import (
-    IMPORTED_SETTINGS,
     BucketInfo,
     BucketLookup,
     Outcome,

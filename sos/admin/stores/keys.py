@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import hmac
 import re
 from dataclasses import replace
 from typing import Final, NamedTuple, TypedDict
@@ -23,6 +22,7 @@ from sos.catalog.schema.model import (
     AccessKeyId,
     AccessKeyRecord,
     AccountId,
+    account_named,
     account_number,
 )
 from sos.catalog.schema.results import Rejection, Result
@@ -138,7 +138,7 @@ class AccessKeys:
         """Return the account ``name``, creating it if necessary. Raises: ValueError."""
         if name == ROOT_ACCOUNT:
             return self._root_account()
-        account = self._id_of(name)
+        account = account_named(self._member.record, name)
         row = _account_row(name, account)
         if await self._by_number(row.number) is None:
             await self._member.propose(
@@ -150,11 +150,6 @@ class AccessKeys:
 
     def _root_account(self) -> AccountRow:
         return _account_row(ROOT_ACCOUNT, AccountId(self._member.record.owner_id))
-
-    def _id_of(self, name: str) -> AccountId:
-        """Derive the id from the name, so that concurrent requests create the same account."""
-        secret = self._member.record.token_secret
-        return AccountId(hmac.digest(secret, b"account " + name.encode(), "sha256").hex())
 
     async def _by_number(self, number: str) -> AccountRow | None:
         if number == self._root_account().number:
@@ -236,7 +231,7 @@ class AccessKeys:
         numbers = [name] if _ACCOUNT_NUMBER.fullmatch(name) else []
         if CANONICAL_ID.fullmatch(name):
             numbers.append(account_number(AccountId(name)))
-        for number in (*numbers, account_number(self._id_of(name))):
+        for number in (*numbers, account_number(account_named(self._member.record, name))):
             row = await self._by_number(number)
             if row is not None and name in (row.name, row.number, row.canonical_id):
                 return AccountId("" if row == self._root_account() else row.canonical_id)

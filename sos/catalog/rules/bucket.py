@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import replace
-from typing import Final, Protocol
+from typing import Protocol
 
 from sos.catalog.rules.feed.feed_state import expire_events, setting_writes
 from sos.catalog.rules.feed.webhooks import delivery_writes
@@ -24,6 +24,7 @@ from sos.catalog.rules.view import (
     Write,
 )
 from sos.catalog.schema.backups import PauseReason
+from sos.catalog.schema.bucket_aspects import ACCESS_SETTINGS
 from sos.catalog.schema.commands import (
     AbortUpload,
     CreateBucket,
@@ -50,17 +51,6 @@ from sos.catalog.schema.replicas.erasure_tables import EXEMPT_BUCKETS
 from sos.catalog.schema.results import Done, Rejection
 from sos.catalog.schema.signers import operator_account
 from sos.catalog.schema.tables import LIFECYCLE_PAUSES, RUNNING_TASKS, SCHEDULES
-
-# Authorization depends on these settings. A request that was authorized before one of them changed
-# must be authorized again.
-ACCESS_SETTINGS: Final = frozenset(
-    {
-        BucketSetting.POLICY,
-        BucketSetting.ACL,
-        BucketSetting.OWNERSHIP,
-        BucketSetting.PUBLIC_ACCESS_BLOCK,
-    }
-)
 
 
 class AuthorizedCommand(Protocol):

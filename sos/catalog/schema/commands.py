@@ -105,6 +105,7 @@ from sos.catalog.schema.model import (
     ALWAYS,
     ANONYMOUS,
     BOUND_POLICY_START,
+    CARRIED_POLICY_START,
     SOURCE_ALWAYS,
     STANDARD_CLASS,
     AccessKeyId,
@@ -227,10 +228,10 @@ def _needs_level_8(change: PutBucketSetting) -> bool:
     return is_policy and b"${" in document and b"2012-10-17" in document
 
 
-def _has_bindings(change: PutBucketSetting) -> bool:
+def _has_bindings(change: PutBucketSetting, start: bytes = BOUND_POLICY_START) -> bool:
     """Whether the change is a policy that names users or roles, or uses their keys or variables."""
     document = change.document or b""
-    return change.setting is BucketSetting.POLICY and document.startswith(BOUND_POLICY_START)
+    return change.setting is BucketSetting.POLICY and document.startswith(start)
 
 
 # All versions have the same fields. They keep a setting from nodes that would not enforce it.
@@ -254,6 +255,7 @@ def _has_bindings(change: PutBucketSetting) -> bool:
         LEVEL_IDENTITIES,
         when=lambda c: c.setting is BucketSetting.NOTIFICATION and has_minio_rules(c.document),
     ),
+    Version(7, LEVEL_PROTECTION, when=lambda c: _has_bindings(c, CARRIED_POLICY_START)),
     fenced=True,
 )
 @value()

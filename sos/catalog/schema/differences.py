@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from enum import Enum
 
 from sos.base.values import value
@@ -24,6 +25,17 @@ class ProtectionDifference:
     aspect: str  # The name of a declared setting or other aspect, such as "policy" or "quota".
     consequence: Consequence
     message: str  # What differs, and how to correct it.
+
+    @classmethod
+    def from_json(cls, item: Mapping[str, str]) -> ProtectionDifference:
+        """Decode ``as_json``. A consequence that a newer release added counts as OTHER."""
+        known = {each.value: each for each in Consequence}
+        return cls(
+            bucket=item["bucket"],
+            aspect=item["aspect"],
+            consequence=known.get(item["consequence"], Consequence.OTHER),
+            message=item["message"],
+        )
 
     def as_json(self) -> dict[str, str]:
         """Return an item of the list ``protection_differences`` in a command's JSON output."""

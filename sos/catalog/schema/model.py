@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hmac
 import re
 from enum import Enum
 from typing import Final, NamedTuple, NewType
@@ -197,10 +198,15 @@ class Versioning(Enum):
 
 # A stored policy starts like this if it needs identities (``sos.s3.access.policy.binding``).
 BOUND_POLICY_START: Final = b'{"Bindings":'
+# It starts like this if it has the notes of ``sos.s3.access.policy.namesakes``.
+CARRIED_POLICY_START: Final = BOUND_POLICY_START + b'{"!'
 
 
 class BucketSetting(Enum):
-    """A kind of bucket configuration document. Each has its own row. The value is stored."""
+    """A kind of bucket configuration document. Each has its own row. The value is stored.
+
+    Each member needs a declaration in ``bucket_aspects``.
+    """
 
     TAGGING = 1
     CORS = 2
@@ -562,6 +568,14 @@ class FormationRecord:
     created_ms: int
     # Replaces ``root_secret_key`` if the cluster was formed with a master key, which it adopts.
     sealed_root_secret: WrappedKey | None = None
+
+
+def account_named(formation: FormationRecord, name: str) -> AccountId:
+    """Return the canonical id that the account ``name`` has, or gets when it is created."""
+    if name == ROOT_ACCOUNT:
+        return AccountId(formation.owner_id)
+    digest = hmac.digest(formation.token_secret, b"account " + name.encode(), "sha256")
+    return AccountId(digest.hex())
 
 
 # --- conditions -----------------------------------------------------------------------------------

@@ -106,7 +106,7 @@ _OBJECT_ACTIONS: Final[dict[AclPermission, frozenset[str]]] = {
 
 
 @lru_cache(maxsize=1024)
-def _grants_of(acl: str) -> tuple[AclGrant, ...]:
+def grants_of(acl: str) -> tuple[AclGrant, ...]:
     """Return the grants of a stored ACL. For a canned ACL, the owner's grant is left out."""
     canned = CANNED.get(acl or PRIVATE)
     if canned is not None:
@@ -126,7 +126,7 @@ def _stored(grants: Iterable[AclGrant]) -> str:
 def acl_allows(acl: str, action: str, grantees: frozenset[str], *, of_object: bool) -> bool:
     """Whether ``acl`` allows the lower-case ``action`` to any of ``grantees``."""
     table = _OBJECT_ACTIONS if of_object else _BUCKET_ACTIONS
-    for grantee, permission in _grants_of(acl):
+    for grantee, permission in grants_of(acl):
         if grantee not in grantees:
             continue
         if permission is AclPermission.FULL_CONTROL:
@@ -139,26 +139,26 @@ def acl_allows(acl: str, action: str, grantees: frozenset[str], *, of_object: bo
 
 def is_public(acl: str) -> bool:
     """Whether ``acl`` grants anything to all users or to all authenticated users."""
-    return any(grantee in (ALL_USERS, AUTHENTICATED_USERS) for grantee, _ in _grants_of(acl))
+    return any(grantee in (ALL_USERS, AUTHENTICATED_USERS) for grantee, _ in grants_of(acl))
 
 
 def grants_nothing_but_to(grantees: Collection[str], acl: str) -> bool:
     """Whether every grant of ``acl`` is for one of ``grantees``."""
-    return all(grantee in grantees for grantee, _ in _grants_of(acl))
+    return all(grantee in grantees for grantee, _ in grants_of(acl))
 
 
 def accounts_in(acl: str) -> frozenset[str]:
     """Return the canonical ids that ``acl`` names."""
     if acl in NO_OP_ACLS or acl in CANNED:
         return frozenset()
-    return frozenset([grantee for grantee, _ in _grants_of(acl)]) - _GROUP_URIS
+    return frozenset([grantee for grantee, _ in grants_of(acl)]) - _GROUP_URIS
 
 
 def simplified(acl: str, *, owner_id: str, bucket_owner_id: str) -> str:
     """Return the name of the canned ACL with the same grants, or ``acl`` if there is none."""
     if acl in NO_OP_ACLS or acl in CANNED:
         return acl
-    given = frozenset(_grants_of(acl))
+    given = frozenset(grants_of(acl))
     for name in CANNED:
         if given == frozenset(_listed(name, owner_id, bucket_owner_id)):
             return name
@@ -170,7 +170,7 @@ def _listed(acl: str, owner_id: str, bucket_owner_id: str) -> Iterable[AclGrant]
 
     For a canned ACL the owner comes first, and is not repeated if it also owns the bucket.
     """
-    grants = _grants_of(acl)
+    grants = grants_of(acl)
     if acl and acl not in CANNED:
         return grants
     seen = [AclGrant(owner_id, AclPermission.FULL_CONTROL)]

@@ -9,8 +9,10 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, Final
 
 from sos.base.errors import NotAllowed
+from sos.base.features import LEVEL_ACCESS_CONTROL
 from sos.base.values import value
 from sos.catalog.rules.feed.webhooks import webhook_names
+from sos.catalog.schema.bucket_aspects import SETTINGS
 from sos.catalog.schema.encryption_default import BucketEncryption
 from sos.catalog.schema.feed.notifications import (
     pack_notifications,
@@ -106,7 +108,7 @@ _MINIO_CORS_HINT: Final = (
 )
 _NO_NOTIFICATIONS: Final = pack_notifications(())
 # A command for these settings raises the feature level, so none is sent to remove an absent one.
-_NEWER_SETTINGS: Final = (BucketSetting.ENCRYPTION, BucketSetting.NOTIFICATION)
+_NEWER_SETTINGS: Final = [one for one in SETTINGS if SETTINGS[one].level > LEVEL_ACCESS_CONTROL]
 
 
 @value()
@@ -266,7 +268,9 @@ async def _bound_policy(exchange: Exchange, bucket: str, document: bytes) -> byt
     def query(view: View) -> bytes:
         if not exchange.session.lookups.is_valid_key(view, exchange.access_key):
             raise rejected(Rejection.INVALID_ACCESS_KEY, exchange, bucket)
-        return bind_principals(view, document, policy)
+        record = view.bucket(bucket)
+        previous = view.setting(record.bucket_id, BucketSetting.POLICY) if record else None
+        return bind_principals(view, document, policy, previous)
 
     return await exchange.session.read(query)
 

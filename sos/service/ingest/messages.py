@@ -33,13 +33,6 @@ CHANGES_MAX: Final = 1000  # The limit of versions, revisions or removals in one
 # A body up to this size travels with its version, and the gateway stores many of them at once. A
 # larger body follows as a stream, which ends with a message that says whether it is complete.
 WHOLE_BYTES_MAX: Final = 256 * KIB
-# The settings that ingest reads and writes. The others refer to the state of one cluster, and the
-# tools of release 0.4.0 cannot decode them.
-IMPORTED_SETTINGS: Final = tuple(
-    setting
-    for setting in BucketSetting
-    if setting not in (BucketSetting.CHANGES, BucketSetting.NOTIFICATION)
-)
 
 
 def origin_of(*identity: str | int | bytes, is_restored: bool = False) -> bytes:

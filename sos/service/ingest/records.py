@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from sos.catalog.schema.model import BucketRecord, ObjectRecord, PartRecord
+from sos.base.features import LEVEL_MIRRORS
+from sos.catalog.schema.bucket_aspects import IMPORTED_SETTINGS, SETTINGS
+from sos.catalog.schema.model import BucketRecord, BucketSetting, ObjectRecord, PartRecord
 from sos.catalog.store.row_reader import RowReader
 from sos.service.ingest.messages import (
-    IMPORTED_SETTINGS,
     Ciphertext,
     EncryptedPart,
     NewVersion,
@@ -17,9 +18,11 @@ from sos.service.ingest.messages import (
 
 
 def settings_of(rows: RowReader, bucket: BucketRecord) -> tuple[Setting, ...]:
+    """Return the settings that every release decodes. A ``BucketProtection`` has them all."""
     return tuple(
         Setting(setting=setting, document=document, is_stored=True)
-        for setting in IMPORTED_SETTINGS
+        for setting in BucketSetting
+        if setting in IMPORTED_SETTINGS and SETTINGS[setting].level <= LEVEL_MIRRORS
         if (document := rows.setting(bucket.bucket_id, setting)) is not None
     )
 

@@ -63,6 +63,12 @@ ELEVENTH_COMMANDS = {
         setting=BucketSetting.POLICY,
         document=b'{"Bindings":{}}',
     ),
+    "policy_with_notes": PutBucketSetting(
+        access_key="ROOTKEY",
+        bucket="bucket",
+        setting=BucketSetting.POLICY,
+        document=b'{"Bindings":{"!',
+    ),
     "change_identities": ChangeIdentities(
         access_key=identity_id("", KEY, [USER, ROLE], 3),
         seen=(SeenRows(IDENTITIES.row_key("a"), IDENTITIES.row_key("b"), bytes(16)),),

@@ -2,6 +2,9 @@
 
 A deleted name that is created again has another id, so it inherits nothing. As at AWS, the policy
 then shows the old id in place of the ARN, and cannot be stored again until that is replaced.
+
+A policy from another cluster can name principals that this cluster lacks. It shows their ARNs, and
+keeps its meaning when it is stored again.
 """
 
 from __future__ import annotations
@@ -12,19 +15,21 @@ from typing import TYPE_CHECKING, Final
 
 from sos.catalog.rules.identity_reader import IdentityReader
 from sos.catalog.schema.identities import IdentityKind
-from sos.catalog.schema.model import CANONICAL_ID, AccountId, account_number
+from sos.catalog.schema.model import CANONICAL_ID, CARRIED_POLICY_START, AccountId, account_number
 from sos.s3.access.policy.model import Policy, PolicyKind, split_arn
+from sos.s3.access.policy.namesakes import BY_NAME, NOTE
 from sos.s3.access.policy.parser import parse_policy, split_bindings, with_bindings
+from sos.s3.access.policy.references import Reference, Row, number_in, references, rewritten
 from sos.s3.access.policy.text import refuse_bindings, serialize_policy, statements_of
 from sos.s3.errors import MalformedPolicy
 
 if TYPE_CHECKING:
-    from sos.catalog.store.views import View
+    from sos.catalog.store.row_reader import RowReader
 
 _ACCOUNT_NUMBER: Final = re.compile(r"[0-9]{12}")
 
 
-def bind_trust_policy(view: View, text: str) -> str:
+def bind_trust_policy(view: RowReader, text: str) -> str:
     """Validate a trust policy, and return its stored form.
 
     Raises: PolicyTooLarge, MalformedPolicy.
@@ -34,32 +39,76 @@ def bind_trust_policy(view: View, text: str) -> str:
     return bind_principals(view, data, parse_policy(data, PolicyKind.TRUST)).decode()
 
 
-def bind_principals(view: View, data: bytes, policy: Policy) -> bytes:
+def bind_principals(
+    view: RowReader, data: bytes, policy: Policy, previous: bytes | None = None
+) -> bytes:
     """Check that the principals of ``policy`` exist, and add their bindings to its ``data``.
 
-    A policy from a backup keeps the bindings that it has. Raises: MalformedPolicy.
+    A policy from a backup keeps the bindings that it has. A principal of the bucket's ``previous``
+    policy that came from another cluster need not exist. Raises: MalformedPolicy.
     """
     kept, text = split_bindings(data)
+    notes, carried = _inherited(text, previous) if previous else ({}, {})
     bindings = dict(kept or {})
     for name in sorted(policy.principals.difference(bindings.values())):
         is_arn = name.startswith("arn:")
         found = unique_id_of(view, name) if is_arn else find_account(view, name)
-        if found is None:
+        if found is None and name not in carried:
             raise MalformedPolicy(message=f"Invalid principal in policy: {name} does not exist")
         if is_arn:
-            bindings[name] = found
-    return with_bindings(text, bindings) if bindings else data
+            bindings[name] = found or carried[name]
+    return with_bindings(text, notes | bindings) if notes or bindings else data
 
 
-def shown_policy(view: View, stored: str) -> str:
-    """Return a stored policy as its author wrote it, but for principals renamed or deleted."""
-    bindings, text = split_bindings(stored.encode())
-    changed = {
-        arn: _current_name(view, arn, unique_id)
-        for arn, unique_id in (bindings or {}).items()
-        if unique_id_of(view, arn) != unique_id
+def _inherited(text: bytes, previous: bytes) -> tuple[dict[str, str], dict[str, str]]:
+    """Return the notes that the policy ``text`` takes over, and its carried principals' ids."""
+    bindings = split_bindings(previous)[0] or {}
+    old, new = (set(references(statements_of(json.loads(each)))) for each in (previous, text))
+    same = {each.text for each in old & new} - {"*"}
+    notes = {
+        key: note
+        for key, note in bindings.items()
+        if same and key.startswith(NOTE)
+        if not key.startswith(BY_NAME) or key.removeprefix(BY_NAME) in same
     }
-    return with_principals_replaced(text, changed).decode()
+    carried = {}
+    for name in same.difference(each.text for each in new - old if each.is_grant):
+        if "/" not in name:
+            carried[name if CANONICAL_ID.fullmatch(name) else number_in(name)] = name
+        elif name in bindings and (notes or bindings[name] == name):
+            carried[name] = bindings[name]
+    return notes, carried
+
+
+def shown_policy(view: RowReader, stored: str) -> str:
+    """Return a stored policy as its author wrote it, but for principals renamed or deleted."""
+    kept, text = split_bindings(stored.encode())
+    bindings, is_carried = kept or {}, stored.encode().startswith(CARRIED_POLICY_START)
+
+    def shown(reference: Reference) -> list[str]:
+        arn = reference.text
+        unique_id = bindings.get(arn, arn)
+        if reference.key or unique_id == arn or unique_id_of(view, arn) == unique_id:
+            return [arn]
+        if is_carried and find_account(view, number_in(arn)) is None:
+            return [arn]
+        current = _current_name(view, arn, unique_id)
+        if reference.is_grant or BY_NAME + arn not in bindings:
+            return [current]
+        return [arn] if current == unique_id else [arn, current]
+
+    document = json.loads(text)
+    rows = [rewritten(row, shown) for row in statements_of(document)]
+    return with_statements(text, rows).decode()
+
+
+def with_statements(text: bytes, rows: list[Row]) -> bytes:
+    """Return the policy ``text`` with changed statements. Equal ones leave its layout as it is."""
+    document = json.loads(text)
+    if rows == statements_of(document):
+        return text
+    is_list = isinstance(document["Statement"], list)
+    return serialize_policy(document | {"Statement": rows if is_list else rows[0]})
 
 
 def with_principals_replaced(text: bytes, changed: dict[str, str]) -> bytes:
@@ -80,7 +129,7 @@ def _replaced(given: object, changed: dict[str, str]) -> object:
     return changed.get(str(given), given)
 
 
-def find_account(view: View, name: str) -> AccountId | None:
+def find_account(view: RowReader, name: str) -> AccountId | None:
     """Return the account with this canonical id or number, where "" is the root account."""
     root = AccountId(view.formation().owner_id)
     if name in ("", root, account_number(root)):
@@ -90,7 +139,7 @@ def find_account(view: View, name: str) -> AccountId | None:
     return record.account if record is not None and name in (record.account, number) else None
 
 
-def unique_id_of(view: View, arn: str) -> str | None:
+def unique_id_of(view: RowReader, arn: str) -> str | None:
     """Return the id of the user, role or OIDC provider with this ARN."""
     scope, resource = split_arn(arn)
     account = find_account(view, scope.rpartition(":")[2])
@@ -107,6 +156,6 @@ def unique_id_of(view: View, arn: str) -> str | None:
     return record.unique_id if record is not None and record.path == f"{path}/" else None
 
 
-def _current_name(view: View, arn: str, unique_id: str) -> str:
+def _current_name(view: RowReader, arn: str, unique_id: str) -> str:
     record = IdentityReader(view).identity(unique_id)
     return unique_id if record is None else f"{arn.partition('/')[0]}{record.path}{record.name}"

@@ -32,6 +32,7 @@ from sos.s3.access.policy.model import (
     Statement,
     split_arn,
 )
+from sos.s3.access.policy.namesakes import BY_NAME, with_namesakes
 from sos.s3.access.policy.patterns import ESCAPE, Pattern, Template, search_cost
 from sos.s3.access.policy.trust import TRUST_ACTIONS, check_trust_statement
 from sos.s3.errors import MalformedPolicy, PolicyTooLarge
@@ -132,6 +133,8 @@ def parse_policy(
     parsed = [_parse_statement(row, position, grammar) for position, row in enumerate(rows, 1)]
     if is_minio:
         parsed = [one for each in parsed if each for one in _from_minio(each, grammar)]
+    if any(key.startswith(BY_NAME) for key in grammar.bindings):
+        parsed = [with_namesakes(each, grammar.bindings) for each in parsed if each]
     return Policy(name=name, statements=tuple([each for each in parsed if each is not None]))
 
 

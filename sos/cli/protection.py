@@ -1,0 +1,39 @@
+"""The options and the report that all commands share which move a bucket."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import TYPE_CHECKING
+
+import click
+
+from sos.admin.client import for_terminal
+from sos.cli.options import fail
+
+if TYPE_CHECKING:
+    from sos.catalog.schema.differences import ProtectionDifference
+
+strict_option = click.option(
+    "--strict", is_flag=True, help="Exit with 1 if a bucket's protection differs from its original."
+)
+namesakes_option = click.option(
+    "--allow-namesakes",
+    is_flag=True,
+    help="Give the existing users, roles and accounts of this cluster what the bucket's policy and "
+    "ACL allow to those of the same name at the original. A Deny always applies by name.",
+)
+
+
+def report_differences(
+    differences: Iterable[ProtectionDifference], *, strict: bool = False, as_json: bool = False
+) -> None:
+    """Print the differences unless the JSON output has them, and then fail under ``--strict``."""
+    found = list(differences)
+    if found and not as_json:
+        click.echo("Differences in protection:", err=True)
+        for each in found:
+            consequence = each.consequence.value.replace("_", " ")
+            subject = f"{each.bucket or 'all buckets'}, {each.aspect} ({consequence})"
+            click.echo(f"  {for_terminal(f'{subject}: {each.message}')}", err=True)
+    if found and strict:
+        fail("the protection differs, and --strict was given. Nothing was undone.")

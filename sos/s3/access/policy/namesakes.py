@@ -1,0 +1,92 @@
+"""Makes the restrictions of a policy from another cluster match users and roles by name. Pure.
+
+Such a policy has notes among its bindings. Only statements with a ``BY_NAME`` note get the
+subclasses of this module, so the evaluation of other statements costs nothing more.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping
+from dataclasses import dataclass, fields, replace
+from functools import lru_cache
+from typing import Any, Final
+
+from sos.s3.access.policy.conditions import Condition
+from sos.s3.access.policy.model import Effect, PolicyRequest, Statement
+from sos.s3.access.policy.references import IDENTITY_ARN, USER_ID, references
+
+# The key of a note is one of these prefixes and a subject. Notes sort before the ARNs.
+NOTE: Final = "!"
+BY_NAME: Final = "!name:"  # For a reference, the ``names_of`` that it restricts, joined by spaces.
+ACCOUNT: Final = "!account:"  # For a canonical id that the cluster lacks, the account's name.
+IDENTITY: Final = "!id:"  # For a unique id that the cluster lacks, the ARN, or "" if deleted.
+ORIGINAL: Final = "!was:"  # For a confirmed grant, the reference that it replaced.
+FIRST_OWNER: Final = "!owner"  # The canonical id of the bucket's owner before that changed.
+
+
+@lru_cache(maxsize=1024)
+def names_of(arn: str) -> tuple[str, ...]:
+    """Return the name of a user or role in its account, and in any account. Other ARNs have none.
+
+    A name omits the path and the case, which do not distinguish identities.
+    """
+    found = IDENTITY_ARN.fullmatch(arn)
+    if found is None:
+        return ()
+    number, kind, name = found.groups()
+    return f"{number}:{kind}/{name.lower()}", f"*:{kind}/{name.lower()}"
+
+
+def _is_caller(names: frozenset[str], context: Mapping[str, str]) -> bool:
+    return not names.isdisjoint(names_of(context.get("aws:principalarn", "")))
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class _StatementByName(Statement):
+    namesakes: frozenset[str]
+
+    def _names(self, request: PolicyRequest) -> bool:
+        return _is_caller(self.namesakes, request.context) or Statement._names(self, request)  # noqa: SLF001 - slots rule out super()
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class _ConditionByName(Condition):
+    namesakes: tuple[tuple[str, frozenset[str]], ...]  # Values, and the names that they stand for.
+
+    def holds(self, context: Mapping[str, str]) -> bool:
+        for text, names in self.namesakes:
+            if not _is_caller(names, context):
+                continue
+            _, colon, session = context[USER_ID].partition(":")
+            alias = text.partition(":")[0] + colon + session if self.key == USER_ID else text
+            if self._meets(alias, context) is not self.is_negated:
+                return not self.is_negated
+        return Condition.holds(self, context)
+
+
+def with_namesakes(statement: Statement, bindings: Mapping[str, str]) -> Statement:
+    """Apply the ``BY_NAME`` notes to the references that restrict. They never widen a grant."""
+    noted = {
+        each: frozenset(bindings[BY_NAME + each.text].split())
+        for each in references([json.loads(statement.text)])
+        if not each.is_grant and BY_NAME + each.text in bindings
+    }
+
+    def extended(condition: Condition) -> Condition:
+        is_grant = condition.is_negated is (statement.effect is Effect.DENY)
+        namesakes = tuple(
+            (each.text, names) for each, names in noted.items() if each.key == condition.key
+        )
+        if is_grant or not namesakes or condition.operator == "Null":
+            return condition
+        return _ConditionByName(**_fields_of(condition), namesakes=namesakes)
+
+    statement = replace(statement, conditions=tuple(map(extended, statement.conditions)))
+    if principals := frozenset().union(*(names for each, names in noted.items() if not each.key)):
+        return _StatementByName(**_fields_of(statement), namesakes=principals)
+    return statement
+
+
+def _fields_of(parsed: Statement | Condition) -> dict[str, Any]:
+    return {each.name: getattr(parsed, each.name) for each in fields(parsed) if each.init}

@@ -1,0 +1,268 @@
+"""Says how the protection of a copy differs from that of its original. Pure."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from typing import Final
+
+from sos.catalog.schema.bucket_aspects import ASPECTS, SETTINGS
+from sos.catalog.schema.differences import Consequence, ProtectionDifference
+from sos.catalog.schema.encryption_default import BucketEncryption
+from sos.catalog.schema.model import CANONICAL_ID, BucketSetting, Versioning
+from sos.catalog.schema.object_lock import unpack_retention
+from sos.catalog.schema.protection import BucketProtection
+from sos.s3.access.acl import BUCKET_OWNER, grants_of
+from sos.s3.access.bucket_settings import Ownership, block_of, ownership_of
+from sos.s3.access.policy.ineffective import ineffective_denies
+from sos.s3.access.policy.model import PolicyKind
+from sos.s3.access.policy.references import Reference, Row, number_in, references, rewritten
+from sos.s3.protection.named_policy import NamedPolicy, renamed
+
+_Finding = tuple[Consequence, str]
+_OPEN: Final = Consequence.MORE_OPEN
+_STRICTER: Final = Consequence.STRICTER
+_OWNER: Final = "the owner's account"
+
+
+def compare(original: BucketProtection, copy: BucketProtection) -> list[ProtectionDifference]:
+    """Return the differences, in the order of ``ASPECTS``. Unknown aspects are not compared."""
+    old, new = _Side(original, copy, copy.bucket), _Side(copy, original, copy.bucket)
+    found = [
+        (name, finding)
+        for name in ASPECTS
+        if name not in (*original.unknown, *copy.unknown)
+        for finding in _findings(name, old, new)
+    ]
+    known = {setting.value for setting in SETTINGS}
+    for number, _ in sorted(set(original.settings) - set(copy.settings)):
+        if number not in known:
+            message = "The original has a setting of a newer release. Upgrade this cluster."
+            found.append((f"setting_{number}", (_OPEN, message)))
+    return [
+        ProtectionDifference(bucket=copy.bucket, aspect=name, consequence=consequence, message=text)
+        for name, (consequence, text) in found
+    ]
+
+
+def has_same_statements(original: BucketProtection, copy: BucketProtection) -> bool:
+    """Whether the policies say the same about the same names, confirmed or not."""
+    old, new = _Side(original, copy, copy.bucket), _Side(copy, original, copy.bucket)
+    return old.statements.keys() == new.statements.keys()
+
+
+def lacking_restriction(original: BucketProtection, copy: BucketProtection) -> str:
+    """Return why ACLs could grant more in ``copy`` than they do in ``original``, or ""."""
+    old, new = _Side(original, copy, copy.bucket), _Side(copy, original, copy.bucket)
+    lost = [row for key, (_, row) in old.statements.items() if key not in new.statements]
+    if any(row["Effect"] == "Deny" for row in lost) or _disabled(old, new, is_grant=False):
+        return f"{copy.bucket} lacks a Deny statement of the original's policy"
+    if new.ownership is Ownership.ENFORCED:
+        return ""
+    if old.ownership is Ownership.ENFORCED:
+        return f"the original had ACLs disabled, and {copy.bucket} has not"
+    if old.block.ignore_acls and not new.block.ignore_acls:
+        return f"the original ignored public ACLs, and {copy.bucket} does not"
+    return ""
+
+
+class _Side:
+    """One of the two buckets, in terms that depend neither on its cluster nor on its name."""
+
+    def __init__(self, own: BucketProtection, other: BucketProtection, bucket: str) -> None:
+        self.protection = own
+        self.documents = own.documents
+        self.block = block_of(self.documents.get(BucketSetting.PUBLIC_ACCESS_BLOCK))
+        self.ownership = ownership_of(self.documents.get(BucketSetting.OWNERSHIP))
+        self.policy, others = NamedPolicy(own), NamedPolicy(other)
+        self.policy.accounts |= others.accounts
+        for unique_id, arn in others.identities.items():
+            self.policy.identities[unique_id] = self.policy.identities.get(unique_id) or arn
+        self._owners = {each.owner_name or number_in(each.owner_id) for each in (own, other)}
+        self.statements: dict[str, tuple[str, Row]] = {}  # The label and the row, by meaning.
+        for position, row in enumerate(self.policy.rows, 1):
+            named = rewritten(renamed(row, own.bucket, bucket), lambda each: [self._name(each)])
+            label = f"statement {row.get('Sid') or position!r}"
+            self.statements[json.dumps(_ordered(named | {"Sid": ""}))] = (label, row)
+
+    def _account(self, number: str) -> str:
+        _, name = self.policy.accounts.get(number, ("", number))
+        return _OWNER if name in self._owners else f"account {name}"
+
+    def _name(self, reference: Reference) -> str:
+        subject, number = self.policy.subject(reference), self.policy.number(reference)
+        if not number:
+            return subject
+        resource = subject.partition(number)[2].removeprefix(":")
+        if resource in ("", "root"):
+            return self._account(number)
+        if reference.key and (unique_id := self.policy.unique_id(reference)):
+            resource += reference.text.removeprefix(unique_id)  # The pattern for a role's sessions.
+        is_owners = number not in self.policy.accounts or self._account(number) == _OWNER
+        return resource if is_owners else f"{resource} of {self._account(number)}"
+
+    def names(self, *, is_grant: bool) -> dict[str, bool]:
+        """Return whom the policy favours or restricts, and whether that can take effect."""
+        found: dict[str, bool] = {}
+        for each in references(self.policy.rows):
+            if each.is_grant is is_grant:
+                is_active = (each.text, is_grant) not in self.protection.inactive
+                found[self._name(each)] = found.get(self._name(each)) or is_active
+        return found
+
+    def grants(self) -> Iterator[str]:
+        """Describe the grants of the bucket's ACL that give access to others than the owner."""
+        own = self.protection
+        for grantee, permission in grants_of(self.documents.get(BucketSetting.ACL, b"").decode()):
+            if grantee in (own.owner_id, BUCKET_OWNER):
+                continue
+            if not CANONICAL_ID.fullmatch(grantee):
+                yield f"{permission.value} to {grantee.rpartition('/')[2]}"
+            elif grantee in dict(own.accounts) or "identities" in own.unknown:
+                yield f"{permission.value} to {self._account(number_in(grantee))}"
+
+    def value(self, name: str) -> object:
+        """Return the value of an aspect that is compared as a whole, or None if it is absent."""
+        own, aspect = self.protection, ASPECTS[name]
+        if aspect.setting is not None:
+            return self.documents.get(aspect.setting, aspect.default)
+        values = {"quota": own.quota, "erasure": own.is_erasure_exempt}
+        return values.get(name) or None
+
+
+def _ordered(value: object) -> object:
+    """Return JSON in which the order, repetitions and lists of one value make no difference."""
+    if isinstance(value, dict):
+        return {name: _ordered(value[name]) for name in sorted(value)}
+    return sorted(set(map(str, value if isinstance(value, list) else [value])))
+
+
+def _findings(name: str, old: _Side, new: _Side) -> Iterator[_Finding]:
+    if name in _COMPARISONS:
+        yield from _COMPARISONS[name](old, new)
+        return
+    aspect, before, after = ASPECTS[name], old.value(name), new.value(name)
+    if before == after:
+        return
+    if before is None:
+        yield aspect.if_added, f"The original does not have this bucket's {aspect.title}."
+    elif after is None:
+        yield aspect.if_missing, f"The original's {aspect.title} is missing. {aspect.remedy}"
+    else:
+        worst = min(aspect.if_missing, aspect.if_added, key=list(Consequence).index)
+        consequence = _STRICTER if _is_stricter(aspect.setting, old, new) else worst
+        yield consequence, f"The {aspect.title} differs from the original's. {aspect.remedy}"
+
+
+def _is_stricter(setting: BucketSetting | None, old: _Side, new: _Side) -> bool:
+    if setting is BucketSetting.OBJECT_LOCK:
+        return unpack_retention(old.documents[setting]) is None
+    if setting is BucketSetting.ENCRYPTION:
+        return not BucketEncryption.unpack(old.documents[setting]).blocks_customer_keys
+    return False
+
+
+def _policy(old: _Side, new: _Side) -> Iterator[_Finding]:
+    bucket, remedy = new.protection.bucket, ASPECTS["policy"].remedy
+    if old.policy.error:
+        yield _OPEN, f"SOS cannot evaluate the original's policy: {old.policy.error}. {remedy}"
+    for one, other, opening, sentence in (
+        (old, new, "Deny", "The {} in {} of the original's policy is missing. {}"),
+        (new, old, "Allow", "The {} in {} is not in the original's policy. {}"),
+    ):
+        for key, (label, row) in one.statements.items():
+            if key not in other.statements:
+                consequence = _OPEN if row["Effect"] == opening else _STRICTER
+                yield consequence, sentence.format(row["Effect"], label, remedy)
+    if names := _disabled(old, new, is_grant=False):
+        yield _OPEN, f"The policy's restrictions of {names} match nobody here. {remedy}"
+    if names := _disabled(old, new, is_grant=True):
+        advice = f"If the same names here may have that access: sos bucket allow-namesakes {bucket}"
+        yield _STRICTER, f"The policy's Allows and exemptions for {names} do not apply. {advice}"
+    if names := _disabled(new, old, is_grant=True):
+        yield _OPEN, f"The policy's Allows and exemptions for {names} apply only here."
+    if stored := new.documents.get(BucketSetting.POLICY):
+        for sentence in ineffective_denies(stored, PolicyKind.BUCKET, bucket=bucket):
+            yield Consequence.OTHER, sentence
+
+
+def _disabled(one: _Side, other: _Side, *, is_grant: bool) -> str:
+    """List the names that both policies have, and that can match only in ``one``."""
+    ours, theirs = one.names(is_grant=is_grant), other.names(is_grant=is_grant)
+    return ", ".join(name for name in ours if ours[name] and theirs.get(name) is False)
+
+
+def _acl(old: _Side, new: _Side) -> Iterator[_Finding]:
+    before, after, remedy = set(old.grants()), set(new.grants()), ASPECTS["acl"].remedy
+    if added := ", ".join(sorted(after - before)):
+        yield _OPEN, f"Unlike the original's, the ACL grants {added}. {remedy}"
+    if lost := ", ".join(sorted(before - after)):
+        yield _STRICTER, f"Unlike the original's, the ACL does not grant {lost}. {remedy}"
+
+
+def _block(old: _Side, new: _Side) -> Iterator[_Finding]:
+    remedy = ASPECTS["public_access_block"].remedy
+    if any(before and not after for before, after in zip(old.block, new.block, strict=True)):
+        yield _OPEN, f"The original blocks public access that this bucket permits. {remedy}"
+    elif old.block != new.block:
+        yield _STRICTER, f"This bucket blocks public access that the original permits. {remedy}"
+
+
+def _ownership(old: _Side, new: _Side) -> Iterator[_Finding]:
+    if old.ownership is not new.ownership:
+        consequence = _STRICTER if new.ownership is Ownership.ENFORCED else _OPEN
+        change = f"{new.ownership.value} instead of {old.ownership.value}"
+        yield consequence, f"The object ownership is {change}. {ASPECTS['ownership'].remedy}"
+
+
+def _versioning(old: _Side, new: _Side) -> Iterator[_Finding]:
+    before, after = old.protection.versioning, new.protection.versioning
+    if before is not after:
+        consequence = Consequence.MORE_DELETABLE if before is Versioning.ENABLED else _STRICTER
+        change = f"{after.name} instead of {before.name}".lower().replace("never", "off")
+        yield consequence, f"Versioning is {change}. {ASPECTS['versioning'].remedy}"
+
+
+def _pause(old: _Side, new: _Side) -> Iterator[_Finding]:
+    bucket, is_paused = new.protection.bucket, new.protection.is_lifecycle_paused
+    has_rules = BucketSetting.LIFECYCLE in new.documents
+    if not has_rules or is_paused == old.protection.is_lifecycle_paused:
+        return
+    if is_paused:
+        yield _STRICTER, "The lifecycle rules are paused. `sos lifecycle resume` starts them."
+    else:
+        advice = f"To do the same: sos lifecycle pause {bucket}"
+        yield Consequence.MORE_DELETABLE, f"The original has paused its rules. {advice}"
+
+
+def _owner(old: _Side, new: _Side) -> Iterator[_Finding]:
+    before, after = old.protection.owner_name, new.protection.owner_name
+    if before and after and before != after:
+        yield _OPEN, f"The bucket belongs to the account {after}, and the original to {before}."
+
+
+def _history(old: _Side, new: _Side) -> Iterator[_Finding]:
+    if old.protection.keeps_history and not new.protection.keeps_history:
+        message = "The original's snapshots, schedule and history window are missing."
+        yield Consequence.MORE_DELETABLE, f"{message} {ASPECTS['history'].remedy}"
+
+
+def _identities(old: _Side, new: _Side) -> Iterator[_Finding]:
+    kept = {digest for _, digest in new.protection.identity_denies}
+    if lost := {holder for holder, digest in old.protection.identity_denies if digest not in kept}:
+        deny = f"A Deny on {old.protection.bucket} in the policies of {', '.join(sorted(lost))}"
+        yield _OPEN, f"{deny} does not protect this bucket. {ASPECTS['identities'].remedy}"
+
+
+# The other aspects, and so every new setting, are compared as a whole.
+_COMPARISONS: Final = {
+    "policy": _policy,
+    "acl": _acl,
+    "public_access_block": _block,
+    "ownership": _ownership,
+    "versioning": _versioning,
+    "lifecycle_pause": _pause,
+    "owner": _owner,
+    "history": _history,
+    "identities": _identities,
+}

@@ -1,0 +1,158 @@
+"""Reads the protection of a bucket from a live view or from the rows of a backup."""
+
+from __future__ import annotations
+
+import hashlib
+import re
+from collections.abc import Iterator
+from dataclasses import replace
+from functools import lru_cache
+from typing import TYPE_CHECKING
+
+from sos.catalog.rules.encryption_default import has_cluster_default
+from sos.catalog.rules.history.leased_snapshots import has_own_history
+from sos.catalog.rules.identity_reader import IdentityReader
+from sos.catalog.rules.lifecycle import is_paused
+from sos.catalog.schema.feed.changes import FeedSetting
+from sos.catalog.schema.identity_tables import ACCESS_KEYS, IDENTITIES, POLICIES
+from sos.catalog.schema.model import (
+    ROOT_ACCOUNT,
+    AccountId,
+    BucketRecord,
+    BucketSetting,
+    account_named,
+)
+from sos.catalog.schema.protection import BucketProtection
+from sos.catalog.schema.replicas.erasure_tables import EXEMPT_BUCKETS
+from sos.catalog.schema.tables import SCHEDULES, Record, Table
+from sos.s3.access.acl import accounts_in
+from sos.s3.access.actions import WITH_SOS_ACTIONS
+from sos.s3.access.policy.binding import find_account
+from sos.s3.access.policy.model import S3_SCOPE, Effect, PolicyKind, Resource
+from sos.s3.access.policy.namesakes import BY_NAME, names_of
+from sos.s3.access.policy.parser import parse_policy
+from sos.s3.access.policy.patterns import Pattern
+from sos.s3.access.policy.references import Reference, number_in, references
+from sos.s3.protection.named_policy import UNCONFIRMED, NamedPolicy
+
+if TYPE_CHECKING:
+    from sos.catalog.store.row_reader import RowReader
+
+
+def describe(rows: RowReader, bucket: BucketRecord) -> BucketProtection:
+    """Return the protection of ``bucket``. This scans the cluster's identities and keys."""
+    documents = {setting: rows.setting(bucket.bucket_id, setting) for setting in BucketSetting}
+    feed = FeedSetting.unpack(documents[BucketSetting.CHANGES])
+    documents[BucketSetting.CHANGES] = feed._replace(lease=0).pack()  # Listeners come and go.
+    protection = BucketProtection(
+        bucket=bucket.name,
+        versioning=bucket.versioning,
+        is_lifecycle_paused=is_paused(rows, bucket.name),
+        quota=bucket.quota,
+        is_erasure_exempt=rows.get(EXEMPT_BUCKETS, bucket.name) is not None,
+        keeps_history=has_own_history(rows, bucket) or rows.get(SCHEDULES, bucket.name) is not None,
+    )
+    return in_cluster(rows, protection.with_documents(documents), bucket.owner)
+
+
+def in_cluster(rows: RowReader, protection: BucketProtection, owner: AccountId) -> BucketProtection:
+    """Fill in what the cluster of ``rows`` contributes to a bucket with these settings."""
+    root_id = rows.formation().owner_id
+    policy = NamedPolicy(replace(protection, accounts=(), identities=()))
+    found = references(policy.rows)
+    identities = {each: _arn_of(rows, each) for each in map(policy.unique_id, found) if each}
+    acl = protection.documents.get(BucketSetting.ACL, b"").decode()
+    mentioned = (owner, *accounts_in(acl), *identities.values(), *(each.text for each in found))
+    records = filter(None, map(rows.account, filter(None, map(number_in, mentioned))))
+    accounts = {(root_id, str(ROOT_ACCOUNT)), *((each.account, each.name) for each in records)}
+    inactive = {(each.text, each.is_grant) for each in found if not _can_match(rows, policy, each)}
+    # The id in a foreign ARN is missing here without having been deleted.
+    foreign = {
+        policy.unique_id(each) for each in found if find_account(rows, number_in(each.text)) is None
+    }
+    return replace(
+        protection,
+        root_id=root_id,
+        owner_id=owner or root_id,
+        has_cluster_encryption=has_cluster_default(rows),
+        accounts=tuple(sorted(accounts)),
+        identities=tuple(sorted(each for each in identities.items() if each[0] not in foreign)),
+        inactive=tuple(sorted(inactive)),
+        identity_denies=tuple(sorted(set(_identity_denies(rows, protection.bucket, owner)))),
+    )
+
+
+def _arn_of(rows: RowReader, unique_id: str) -> str:
+    record = IdentityReader(rows).identity(unique_id)
+    if record is None:
+        return ""
+    number = number_in(record.account or rows.formation().owner_id)
+    return f"arn:aws:iam::{number}:{record.kind.name.lower()}{record.path}{record.name}"
+
+
+def _can_match(rows: RowReader, policy: NamedPolicy, reference: Reference) -> bool:
+    """Whether ``reference`` matches a caller of this cluster, now or once its name is created."""
+    if not reference.is_grant and BY_NAME + reference.text in policy.bindings:
+        return True
+    if unique_id := policy.unique_id(reference):
+        return IdentityReader(rows).identity(unique_id) is not None
+    if UNCONFIRMED.match(reference.text) or (not reference.key and names_of(reference.text)):
+        return False
+    number = policy.number(reference)
+    if number in policy.accounts:
+        canonical_id, name = policy.accounts[number]
+        return account_named(rows.formation(), name) == canonical_id
+    return not number or find_account(rows, number) is not None
+
+
+# --- Denies outside the bucket's policy -----------------------------------------------------------
+def _identity_denies(rows: RowReader, bucket: str, owner: AccountId) -> Iterator[tuple[str, bytes]]:
+    for account, holder, document in _denying_policies(rows):
+        # The bucket's owner can read a description, and must not learn others' names from it.
+        shown = holder if account == owner else "an identity of another account"
+        for deny in _denies_on(document, bucket):
+            yield shown, hashlib.blake2b(f"{holder} {deny}".encode(), digest_size=8).digest()
+
+
+def _denying_policies(rows: RowReader) -> Iterator[tuple[AccountId, str, str]]:
+    """Yield the account, the holder and the text of each policy in use that may have a Deny."""
+    managed = {each.unique_id: each.document for each in _mentioning(rows, POLICIES)}
+    for record in _mentioning(rows, IDENTITIES, *managed):
+        attached = filter(None, map(managed.get, record.attached_policies))
+        for document in (*dict(record.inline_policies).values(), *attached):
+            yield record.account, f"{record.kind.name.lower()} {record.name}", document
+    for key in _mentioning(rows, ACCESS_KEYS):
+        if key.policy:
+            yield key.account, f"key {key.access_key}", key.policy
+
+
+def _mentioning(rows: RowReader, table: Table[str, Record], *unique_ids: str) -> Iterator[Record]:
+    """Decode only the rows with a Deny, a JSON escape that could spell it, or one of the ids."""
+    wanted = [b"Deny", b"\\u", *map(str.encode, unique_ids)]
+    for row_key, stored in rows.scan_rows(table.prefix, table.prefix):
+        if any(map(bytes(stored).__contains__, wanted)):
+            yield table.decode(row_key, stored)
+
+
+@lru_cache(maxsize=1024)
+def _denies_on(document: str, bucket: str) -> tuple[str, ...]:
+    """Describe what an identity policy denies in ``bucket``, without the bucket's name."""
+    found = []
+    for statement in parse_policy(document, PolicyKind.IDENTITY).statements:
+        if statement.effect is not Effect.DENY:
+            continue
+        paths = {path for each in statement.resources for path in _paths_in(each, bucket)}
+        if statement.is_not_resources:
+            paths = set() if paths >= {"", "/*"} else {f"not {sorted(paths)}"}
+        if paths and (actions := sorted(filter(statement.covers, WITH_SOS_ACTIONS))):
+            conditions = sorted((one.operator, one.key, one.values) for one in statement.conditions)
+            found += [f"{path} {actions} {conditions}" for path in paths]
+    return tuple(found)
+
+
+def _paths_in(resource: Resource, bucket: str) -> list[str]:
+    """Return the patterns that follow the name of ``bucket``, if ``resource`` may match it."""
+    name, slash, key = re.sub(r"\$\{[^}]*\}", "*", resource.path.text).partition("/")
+    if not (resource.scope.matches(S3_SCOPE) and Pattern(name).matches(bucket)):
+        return []
+    return ["", "/*"] if name.endswith("*") and not slash else [slash + key]

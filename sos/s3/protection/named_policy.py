@@ -1,0 +1,83 @@
+"""The policy of a described bucket, with the names behind its numbers and ids. Pure."""
+
+from __future__ import annotations
+
+import json
+import re
+from typing import Final
+
+from sos.catalog.schema.model import BucketSetting
+from sos.catalog.schema.protection import BucketProtection
+from sos.s3.access.policy.model import ARN_PREFIX
+from sos.s3.access.policy.namesakes import ACCOUNT, IDENTITY
+from sos.s3.access.policy.parser import parse_bucket_policy, split_bindings
+from sos.s3.access.policy.patterns import Pattern
+from sos.s3.access.policy.references import USER_ID, USER_NAME, Reference, Row, number_in
+from sos.s3.access.policy.text import statements_of
+from sos.s3.errors import S3Error
+
+# Disables a grant that has a name but no account. The number is its cluster's root account.
+UNCONFIRMED: Final = re.compile(r"^unconfirmed:(\d*):")
+_UNIQUE_ID: Final = re.compile(r"A(?:IDA|ROA)[A-Z0-9]{17}")
+
+
+class NamedPolicy:
+    """``rows`` is empty if there is no policy, or if this release cannot evaluate it."""
+
+    def __init__(self, protection: BucketProtection) -> None:
+        self.rows: list[Row] = []
+        self.bindings: dict[str, str] = {}
+        self.error = ""
+        if stored := protection.documents.get(BucketSetting.POLICY):
+            try:
+                parse_bucket_policy(stored, protection.bucket)
+            except S3Error as error:
+                self.error = error.message
+            else:
+                bindings, text = split_bindings(stored)
+                self.bindings, self.rows = bindings or {}, statements_of(json.loads(text))
+        self.identities = dict(protection.identities) | self._notes(IDENTITY)
+        accounts = dict(protection.accounts) | self._notes(ACCOUNT)
+        # The canonical id and the name, by account number.
+        self.accounts = {number_in(each): (each, name) for each, name in accounts.items()}
+
+    def _notes(self, prefix: str) -> dict[str, str]:
+        notes = self.bindings.items()
+        return {key.removeprefix(prefix): note for key, note in notes if key.startswith(prefix)}
+
+    def unique_id(self, reference: Reference) -> str:
+        """Return the id of the one user or role that ``reference`` is tied to, or ""."""
+        if reference.key:
+            found = _UNIQUE_ID.match(reference.text) if reference.key == USER_ID else None
+            return found[0] if found else ""
+        bound = self.bindings.get(reference.text, "")
+        return "" if bound == reference.text else bound
+
+    def subject(self, reference: Reference) -> str:
+        """Return the present ARN of the user or role of ``reference``, or else its text."""
+        return self.identities.get(self.unique_id(reference)) or UNCONFIRMED.sub("", reference.text)
+
+    def number(self, reference: Reference) -> str:
+        """Return the number of the account of ``reference``, or ""."""
+        return "" if reference.key == USER_NAME else number_in(self.subject(reference))
+
+    def is_deleted(self, reference: Reference) -> bool:
+        return self.identities.get(self.unique_id(reference)) == ""
+
+
+def renamed(row: Row, old: str, new: str) -> Row:
+    """Return a statement of the bucket ``old`` with resources that name the bucket ``new``."""
+
+    def resources(resource: str) -> list[str]:
+        name, slash, key = resource.removeprefix(ARN_PREFIX).partition("/")
+        arn = f"{ARN_PREFIX}{new}"
+        if old == new or (name.startswith("*") and Pattern(name).matches(new)):
+            return [resource]
+        if name.endswith("*"):  # The wildcard also covers the start of a key.
+            return [f"{arn}{slash}{key}", f"{arn}/*{slash}{key}"]
+        return [f"{arn}{slash}{key}"]
+
+    field = "Resource" if "Resource" in row else "NotResource"
+    is_list = isinstance(row[field], list)
+    arns = [arn for each in (row[field] if is_list else [row[field]]) for arn in resources(each)]
+    return row | {field: arns if is_list or arns[1:] else arns[0]}

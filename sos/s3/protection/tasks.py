@@ -1,0 +1,105 @@
+"""Says how the result of a rollback or fork is protected differently from its snapshot."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Final
+
+from sos.catalog.rules.versions import has_lock, lifecycle
+from sos.catalog.schema.backups import PauseReason
+from sos.catalog.schema.bucket_tasks import BucketTask, TaskEffect, TaskKind
+from sos.catalog.schema.differences import Consequence, ProtectionDifference
+from sos.catalog.schema.model import BucketRecord
+from sos.catalog.schema.tables import LIFECYCLE_PAUSES
+from sos.catalog.store.views import View
+from sos.s3.access.rules_cache import read_rules
+from sos.s3.auth.caller import Caller
+
+# The aspect, the consequence, and the text after the number of objects.
+_EFFECTS: Final = {
+    TaskEffect.ACL_DROPPED: (
+        "object_acls",
+        Consequence.STRICTER,
+        "lost their ACL: they are private, and belong to the bucket's owner.",
+    ),
+    TaskEffect.ACL_NOT_REVERTED: (
+        "object_acls",
+        Consequence.MORE_OPEN,
+        "with unchanged content keep an ACL that was set after the snapshot.",
+    ),
+    TaskEffect.LOCK_DROPPED: (
+        "object_locks",
+        Consequence.MORE_DELETABLE,
+        "lost their retention or legal hold.",
+    ),
+    TaskEffect.LOCK_ON_OLD_VERSION: (
+        "object_locks",
+        Consequence.MORE_DELETABLE,
+        "are new versions without the snapshot's lock. The original versions keep their locks.",
+    ),
+    TaskEffect.LOCK_NOT_REVERTED: (
+        "object_locks",
+        Consequence.MORE_DELETABLE,
+        "with unchanged content no longer have the snapshot's retention or legal hold.",
+    ),
+    TaskEffect.DEFAULT_RETENTION: (
+        "object_locks",
+        Consequence.STRICTER,
+        "got the bucket's default retention, which starts now.",
+    ),
+    TaskEffect.OLD_ENCRYPTION: (
+        "object_encryption",
+        Consequence.MORE_OPEN,
+        "do not have the encryption that is now required. CopyObject onto the same key adds it.",
+    ),
+    TaskEffect.EXPIRES_AGAIN: (
+        "lifecycle",
+        Consequence.MORE_DELETABLE,
+        "will be deleted again by a lifecycle rule, unless it is corrected or paused.",
+    ),
+}
+
+
+def task_differences(view: View, task: BucketTask, caller: Caller) -> list[ProtectionDifference]:
+    """Return the differences of a task that is done, as far as ``caller`` may know them."""
+    source = view.bucket(task.bucket)
+    if source is None or source.bucket_id != task.bucket_id:
+        return []
+    amounts = {effect: f"{count:,}" for effect, count in task.effects}
+    if task.options is None and task.restored:
+        amounts = dict.fromkeys(_possible_effects(view, task, source), "Possibly some")
+    found = []
+    if TaskEffect.EXPIRES_AGAIN in amounts and (pause := view.get(LIFECYCLE_PAUSES, task.bucket)):
+        amount = amounts.pop(TaskEffect.EXPIRES_AGAIN)
+        if pause.reason is PauseReason.ROLLBACK:
+            found.append(_paused(task.bucket, amount))
+    has_acls = read_rules(view, source).has_acls
+    for effect, amount in amounts.items():
+        aspect, consequence, text = _EFFECTS[effect]
+        if has_acls or aspect != "object_acls":
+            message = f"{amount} object(s) {text}"
+            found.append(
+                ProtectionDifference(
+                    bucket=task.target, aspect=aspect, consequence=consequence, message=message
+                )
+            )
+    return found
+
+
+def _possible_effects(view: View, task: BucketTask, source: BucketRecord) -> Iterator[TaskEffect]:
+    """Below level 15, a task counts nothing, so only the bucket's settings can tell."""
+    yield TaskEffect.ACL_DROPPED
+    if has_lock(source):
+        yield TaskEffect.LOCK_DROPPED
+    if task.kind is TaskKind.ROLLBACK and lifecycle(view, source):
+        yield TaskEffect.EXPIRES_AGAIN
+
+
+def _paused(bucket: str, amount: str) -> ProtectionDifference:
+    return ProtectionDifference(
+        bucket=bucket,
+        aspect="lifecycle_pause",
+        consequence=Consequence.STRICTER,
+        message=f"Lifecycle rules are paused, because they would delete {amount} restored object(s) "
+        f"again. Correct the rules and run `sos lifecycle resume {bucket}`, or delete the rules.",
+    )
