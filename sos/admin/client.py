@@ -49,6 +49,10 @@ class AdminUnavailable(AdminRefused):
     """The node answered 503, so it changed nothing and the request can be repeated."""
 
 
+class CredentialRefused(AdminRefused):
+    """The node runs with ``--admin-auth all``, and accepted none of the endpoint's credentials."""
+
+
 class TlsFailed(AdminRefused):
     """The scheme is wrong or the certificate is not accepted, so no request reached a node."""
 
@@ -119,7 +123,7 @@ def send_request(
         response = send_signed(endpoint, method, path, payload, source, timeout_s=timeout_s)
         if response.status != 401:
             return response
-    raise AdminRefused(
+    raise CredentialRefused(
         f"the node at {address} runs with --admin-auth all, and {problem}: {_CREDENTIAL_ADVICE}"
     )
 
@@ -190,8 +194,11 @@ class _Connection:
         preload(["sos.admin.http_client"])  # A command's --help must not wait for aiohttp.
         from sos.admin import http_client
 
+        endpoint = AdminEndpoint.of(address)
+        if endpoint.check is not None:
+            endpoint.check(timeout_s)
         self._address = address
-        self._http = http_client.HttpConnection(AdminEndpoint.of(address), timeout_s)
+        self._http = http_client.HttpConnection(endpoint, timeout_s)
         self._handshake_failed = http_client.HandshakeFailed
         self._request_failed = http_client.RequestFailed
 

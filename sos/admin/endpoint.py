@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ssl
+from collections.abc import Callable
 from dataclasses import field
 from typing import Final
 
@@ -29,6 +30,9 @@ class AdminEndpoint(Address):
     tls: ssl.SSLContext | None = None
     token: str = field(default="", repr=False)
     secrets: tuple[str, ...] = field(default=(), repr=False)  # a root secret or a cluster key
+    # Clients call this with their timeout before they connect. It raises AdminRefused if the wrong
+    # cluster answers, and AdminUnreachable if none does.
+    check: Callable[[float], None] | None = field(default=None, repr=False, compare=False)
 
     @classmethod
     def of(cls, address: Address) -> AdminEndpoint:

@@ -17,14 +17,16 @@ import click
 from sos.admin.client import AdminRefused, request_json
 from sos.admin.messages import JsonObject
 from sos.admin.signing import RANDOM_BYTES, seal_secret
-from sos.cli.local_node import default_directory, node_directory
-from sos.cli.minio.variables import root_password
-from sos.cli.options import DIRECTORY, fail
+from sos.base.errors import ConfigProblems
+from sos.cli.minio.variables import Variables, root_login
+from sos.cli.options import DIRECTORY, CommandFailed, fail
+from sos.cli.target.directories import default_directory, node_directory
 from sos.config import root_keys_file
 from sos.config.addresses_file import read_addresses
 from sos.config.assembly import read_cluster_key
 from sos.config.cluster_key import plain_key
 from sos.config.parsers import parse_root_secret
+from sos.config.root_keys_file import RootPair
 from sos.config.secret_files import secret_variable
 from sos.net.address import Address
 
@@ -72,7 +74,7 @@ def _stored_secret(data: str) -> str:
         if not isinstance(error, FileNotFoundError) or not os.path.isdir(data):
             fail(f"{path}: cannot be read: {error.strerror}")
         # The operator of a cluster with a master key may have deleted the file.
-        if not (secret := environment_root_secret()):
+        if not (secret := environment_root_secret() or _minio_pair(data).secret_key):
             fail(
                 f"{path}: cannot be read: {error.strerror}. If it was deleted, set "
                 "SOS_ROOT_SECRET_KEY, or get a new pair from `sos key rotate-root --data DIR`"
@@ -88,11 +90,39 @@ def environment_root_secret() -> str:
     """Return SOS_ROOT_SECRET_KEY, else the secret in the default directory, else an empty text."""
     secret = parse_root_secret(from_environment(root_keys_file.SECRET_VARIABLE))
     if not secret and (data := default_directory()):
-        with suppress(OSError, ValueError):
-            return root_keys_file.read_file(data).secret_key
-        if (node := read_addresses(data)) and node.is_minio_server:
-            return root_password()
+        return _directory_pair(data).secret_key
     return secret
+
+
+def root_pair(data: str) -> RootPair | None:
+    """Return the root keys of a directory's node, or None if one of them is not at hand."""
+    pair = _directory_pair(data)
+    return pair if pair.access_key and pair.secret_key else None
+
+
+def _directory_pair(data: str) -> RootPair:
+    with suppress(OSError, ValueError):
+        return root_keys_file.read_file(data)
+    return _minio_pair(data)
+
+
+def _minio_pair(data: str) -> RootPair:
+    """Return MinIO's root variables if `sos minio server` serves ``data``, else empty keys."""
+    if (node := read_addresses(data)) and node.is_minio_server:
+        with suppress(ConfigProblems, ValueError):
+            user, password = root_login(Variables(os.environ))
+            return RootPair(user, parse_root_secret(password) if password.isascii() else "")
+    return RootPair("", "")
+
+
+def available_secrets(data: str | None) -> tuple[str, ...]:
+    """Return every secret that the command might sign with. There may be none."""
+    found = [_directory_pair(data).secret_key] if data else []
+    with suppress(CommandFailed, ValueError):
+        found.append(environment_root_secret())
+    with suppress(CommandFailed, ValueError):
+        found.append(cluster_key(None))
+    return tuple(filter(None, dict.fromkeys(found)))
 
 
 def cluster_key(path: str | None) -> str:

@@ -2,41 +2,20 @@
 
 from __future__ import annotations
 
-import functools
 import os
-import re
 import sys
 from collections.abc import Callable, Mapping
-from contextlib import suppress
-from typing import Any, Final, NoReturn, TypeVar, cast
+from typing import Any, NoReturn, TypeVar
 
 import click
-from click.core import ParameterSource
 
-from sos.admin.endpoint import AdminEndpoint, client_context, pinned_context
 from sos.base.errors import StartRefused
 from sos.base.text_input import trim
-from sos.cli.local_node import (
-    container_directory,
-    default_directory,
-    is_admin_port,
-    is_listening,
-    node_directory,
-)
-from sos.config import root_keys_file
-from sos.config.addresses_file import NodeAddresses, read_addresses
-from sos.config.admin_token import read_token
-from sos.config.cluster_key import plain_key
-from sos.config.model import ADMIN_DEFAULT, SETTINGS
-from sos.config.parsers import parse_root_secret, parse_token
+from sos.config.model import SETTINGS
 from sos.config.rendering import flag_help
-from sos.config.secret_files import secret_variable
 from sos.host.user_files import resolve_path
-from sos.net.address import parse_address, split_scheme
 
 Function = TypeVar("Function", bound=Callable[..., Any])
-
-_ADMIN_FORM: Final = "[https://]HOST:PORT"
 
 
 class UserPath(click.Path):
@@ -60,7 +39,7 @@ class _Trimmed(click.ParamType[str]):
 # Types for options and arguments. The command itself reports a directory that it cannot read.
 DIRECTORY = UserPath(readable=False)
 TRIMMED = _Trimmed()
-_FILE = UserPath(readable=False)
+FILE = UserPath(readable=False)
 
 
 def node_options(function: Function) -> Function:
@@ -73,7 +52,7 @@ def node_options(function: Function) -> Function:
                 metavar=option.format.placeholder,
                 help=flag_help(setting),
                 multiple=True,
-                shell_complete=_FILE.shell_complete if option.format.is_path else None,
+                shell_complete=FILE.shell_complete if option.format.is_path else None,
             )(function)
     function = click.argument(
         "directories", metavar="[DIR]...", nargs=-1, shell_complete=DIRECTORY.shell_complete
@@ -84,7 +63,7 @@ def node_options(function: Function) -> Function:
         "config_file",
         metavar="FILE",
         help=config_help,
-        shell_complete=_FILE.shell_complete,
+        shell_complete=FILE.shell_complete,
     )(function)
 
 
@@ -103,174 +82,6 @@ def given_flags(flags: Mapping[str, Any]) -> dict[str, tuple[str, ...]]:
 
 def _real_path(path: str) -> str:
     return os.path.realpath(os.path.expanduser(trim(path)))
-
-
-def admin_option(function: Function) -> Function:
-    """Add ``--admin`` and its related flags. The command receives ``admin``, an AdminEndpoint."""
-    return _admin_flag("admin")(_with_endpoints(function))
-
-
-def admins_option(function: Function) -> Function:
-    """Like ``admin_option``, for a command that can continue through another node."""
-    repeat = "Repeat it to name nodes that take over if the first fails. "
-    return _admin_flag("admins", repeat)(_with_endpoints(function))
-
-
-def restore_admin_option(function: Function) -> Function:
-    """Like ``admin_option``, but a forgotten SOS_DATA cannot select the cluster to write to."""
-    return _admin_flag("admin")(_with_endpoints(function, is_restore=True))
-
-
-def _admin_flag(name: str, more_help: str = "") -> Callable[[Function], Function]:
-    def default() -> str | list[str]:
-        address = os.environ.get("SOS_ADMIN", str(ADMIN_DEFAULT))
-        return [address] if name == "admins" else address
-
-    return click.option(
-        "--admin",
-        name,
-        metavar=_ADMIN_FORM,
-        multiple=name == "admins",
-        default=default,
-        help=f"The admin address of any node. {more_help}"
-        f"[default: SOS_ADMIN, else the node of --data, else {ADMIN_DEFAULT}]",
-    )
-
-
-def _with_endpoints(function: Function, *, is_restore: bool = False) -> Function:
-    """Add the flags that apply to every ``--admin``, and turn each address into an endpoint."""
-
-    @click.option(
-        "--admin-ca",
-        metavar="FILE",
-        type=_FILE,
-        envvar="SOS_ADMIN_CA",
-        help="Use HTTPS, and trust these PEM certificates instead of the system's. "
-        "[default: SOS_ADMIN_CA]",
-    )
-    @click.option(
-        "--admin-token-file",
-        metavar="FILE",
-        type=_FILE,
-        envvar="SOS_ADMIN_TOKEN_FILE",
-        help="The bearer token with which to read the status under --admin-auth all. "
-        "[default: SOS_ADMIN_TOKEN_FILE, else SOS_ADMIN_TOKEN]",
-    )
-    @functools.wraps(function)
-    def command(*args: object, **flags: Any) -> object:  # noqa: ANN401
-        given = flags.get("data") and node_directory(flags["data"])
-        data = given or (container_directory() if is_restore else default_directory())
-        node = read_addresses(data) if data else None
-        name = "admins" if "admins" in flags else "admin"
-        # The directory of a restore may be that of a node which does not exist yet.
-        if data and not is_admin_given(name) and (node or not is_restore):
-            address = _address_of(data, node, is_flag=bool(given))
-            flags[name] = [address] if name == "admins" else address
-        endpoint = functools.partial(
-            _endpoint,
-            node=node,
-            ca=flags.pop("admin_ca"),
-            token=_token(flags.pop("admin_token_file")),
-            secrets=_signing_secrets(data),
-        )
-        if "admins" in flags:
-            flags["admins"] = tuple(map(endpoint, flags["admins"]))
-        else:
-            flags["admin"] = endpoint(flags["admin"])
-        return function(*args, **flags)
-
-    return cast(Function, command)
-
-
-def is_admin_given(parameter: str = "admin") -> bool:
-    """Whether ``--admin`` or SOS_ADMIN names the node for the running command."""
-    source = click.get_current_context().get_parameter_source(parameter)
-    return source is not ParameterSource.DEFAULT or "SOS_ADMIN" in os.environ
-
-
-def _address_of(data: str, node: NodeAddresses | None, *, is_flag: bool) -> str:
-    """Return the value of ``--admin`` that a data directory stands for."""
-    if node is None:
-        if not is_flag or _secret_in(data):  # Otherwise reading the keys reports the error.
-            warn(f"no node's address can be read from {data!r}, so {ADMIN_DEFAULT} is used")
-        return str(ADMIN_DEFAULT)
-    # Scripts pass the --data of a stopped member for its keys alone.
-    if is_flag and not is_admin_port(node, ADMIN_DEFAULT) and not is_listening(data):
-        warn(f"the node of {data!r} is not at {node.admin_address}, so {ADMIN_DEFAULT} is used")
-        return str(ADMIN_DEFAULT)
-    can_pin = os.access(node.admin_certificate, os.R_OK) and not _is_ca_flag_given()
-    return f"https://{node.admin_address}" if can_pin else node.admin_url
-
-
-def _is_ca_flag_given() -> bool:
-    source = click.get_current_context().get_parameter_source("admin_ca")
-    return source is ParameterSource.COMMANDLINE
-
-
-def _endpoint(
-    text: str, *, node: NodeAddresses | None, ca: str | None, token: str, secrets: tuple[str, ...]
-) -> AdminEndpoint:
-    try:
-        scheme, rest = split_scheme(text)
-        if scheme == "https" and not re.search(r":[^\]]*\Z", rest):
-            rest += ":443"  # as behind a proxy
-        address = parse_address("127.0.0.1" + rest if rest.startswith(":") else rest)
-    except ValueError as error:
-        raise click.UsageError(f"--admin {text!r}: {error}") from error
-    if scheme == "http" and _is_ca_flag_given():
-        raise click.UsageError(f"--admin-ca needs HTTPS, but --admin is {text!r}")
-    try:
-        tls = client_context(ca) if scheme == "https" or (ca and not scheme) else None
-    except ValueError as error:
-        fail(f"--admin-ca {ca}: {error}", 2)
-    if node and is_admin_port(node, address) and scheme != "http" and not _is_ca_flag_given():
-        with suppress(ValueError):  # The node has no certificate, or this user cannot read it.
-            tls = pinned_context(node.admin_certificate)
-    return AdminEndpoint(
-        host=address.host, port=address.port, tls=tls, token=token, secrets=secrets
-    )
-
-
-def _token(path: str | None) -> str:
-    try:
-        return read_token(path) if path else parse_token(os.environ.get("SOS_ADMIN_TOKEN", ""))
-    except ValueError as error:
-        fail(f"{f'--admin-token-file {path}' if path else 'SOS_ADMIN_TOKEN'}: {error}", 2)
-
-
-def _signing_secrets(data: str | None) -> tuple[str, ...]:
-    """The keys that are at hand. None is required, because most nodes ask for none."""
-    found = []
-    with suppress(ValueError):
-        found.append(parse_root_secret(secret_variable(root_keys_file.SECRET_VARIABLE)))
-    with suppress(ValueError):
-        found.append(plain_key(secret_variable("SOS_CLUSTER_KEY")))
-    if data is not None:
-        found.insert(0, _secret_in(data))
-        if not any(found) and (node := read_addresses(data)) and node.is_minio_server:
-            from sos.cli.minio.variables import root_password  # It imports the settings' loader.
-
-            found.append(root_password())
-    return tuple(filter(None, found))
-
-
-def _secret_in(data: str) -> str:
-    with suppress(OSError, ValueError):
-        return root_keys_file.read_file(data).secret_key
-    return ""
-
-
-def confirm(question: str) -> None:
-    """Ask for confirmation. Raises: CommandFailed unless the user agrees."""
-    try:
-        agrees = click.confirm(question)
-    except click.Abort as error:
-        click.echo()  # End the prompt's line.
-        if isinstance(error.__context__, EOFError):
-            fail("no input to confirm with, so nothing was changed: --yes skips the question", 2)
-        raise CommandFailed("nothing was changed", 130) from None
-    if not agrees:
-        fail("nothing was changed")
 
 
 class CommandFailed(click.ClickException):

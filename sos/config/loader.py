@@ -29,6 +29,7 @@ _BY_FLAG: Final = {one.option.flag: one for one in SETTINGS if not one.option.is
 _OTHER_ENV: Final = (
     "SOS_CONFIG",
     "SOS_ADMIN_CA",
+    "SOS_CONFIRM",
     "SOS_BACKUP_PASSPHRASE",
     "SOS_BACKUP_PASSPHRASE_FILE",
     "SOS_OIDC_CLIENT_SECRET",

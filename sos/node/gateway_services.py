@@ -58,6 +58,7 @@ from sos.s3.http.upload_admission import UploadAdmission
 from sos.s3.protocol.checksums import new_hasher
 from sos.s3.settings import S3Settings
 from sos.service.catalog_client import CatalogClient
+from sos.service.cluster_names import host_id_prefix
 from sos.service.peers import MemberAddresses
 from sos.service.quorum_read.connections import OpenStreams, serve_positions
 from sos.service.quorum_read.rounds import QuorumReads
@@ -391,6 +392,7 @@ def open_app(app: S3App, gateway: Gateway, settings: S3Settings, stack: AsyncExi
         cors=handlers.settings,
         forms=handlers.forms,
         other_apis=[query_api, minio_api],
+        host_id_prefix=host_id_prefix(gateway.link.state.cluster_id),
     )
     app.probes.open(gateway.access)
     return services

@@ -134,6 +134,7 @@ class S3App:
         cors: SettingHandlers,
         forms: PostHandlers,
         other_apis: Sequence[OtherApi] = (),
+        host_id_prefix: str = "",
     ) -> None:
         """Start serving requests. Call this once the cluster is formed."""
         self._authenticator = authenticator
@@ -141,6 +142,7 @@ class S3App:
         self._cors = cors
         self._forms = forms
         self._other_apis = other_apis
+        self._ids.start_host_ids_with(host_id_prefix)
 
     # --- called by a connection -------------------------------------------------------------------
     async def handle(self, wire: WireHead, body: RequestBody, connection: Connection) -> None:

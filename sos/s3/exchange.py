@@ -103,6 +103,9 @@ class RequestIds:
         self._host = base64.b64encode(ids.random_bytes(33)).decode("ascii")  # 44 characters, no "="
         self._count = 0
 
+    def start_host_ids_with(self, prefix: str) -> None:
+        self._host = prefix + self._host[len(prefix) :]
+
     def next(self) -> str:
         """Return a new request id."""
         self._count = (self._count + 1) & 0xFFFFFFFF

@@ -387,7 +387,7 @@ def test_rejoin_changes_nothing_if_the_node_starts_during_the_prompt(
 
     with ExitStack() as running:
 
-        def start(_: str) -> None:
+        def start(_: str, **__: object) -> None:
             running.enter_context(closing(lock_directory(SystemDisk(), str(tmp_path))))
 
         monkeypatch.setattr("sos.cli.offline.rejoin.confirm", start)

@@ -16,9 +16,10 @@ from sos.base.errors import SosError
 from sos.base.units import format_bytes
 from sos.cli.buckets.snapshot import fork, history
 from sos.cli.credentials import data_option, list_as_root, request_as_root
-from sos.cli.options import TRIMMED, Function, admin_option, fail
+from sos.cli.options import TRIMMED, Function, fail
 from sos.cli.progress import LiveLine
 from sos.cli.quantities import COUNT_LIMIT, DURATION_S, SIZE_LIMIT
+from sos.cli.target.flags import admin_option
 from sos.cluster.health.mirror_types import RemoteMirror
 from sos.net.address import Address
 

@@ -9,7 +9,8 @@ import click
 
 from sos.admin.messages import JsonObject
 from sos.cli.credentials import data_option, request_as_root
-from sos.cli.options import TRIMMED, admin_option
+from sos.cli.options import TRIMMED
+from sos.cli.target.flags import admin_option
 from sos.net.address import Address
 
 _CAUSES: Final = {"operator": "an operator", "restore": "a restore", "import": "an import"}

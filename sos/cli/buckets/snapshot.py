@@ -19,11 +19,13 @@ from sos.admin.messages import JsonObject
 from sos.base.durations import format_duration
 from sos.base.units import format_bytes
 from sos.cli.buckets.arguments import BUCKET, KEY_TEXT, SNAPSHOT
-from sos.cli.buckets.s3_endpoint import endpoint_options, s3_settings
 from sos.cli.buckets.snapshot_api import SnapshotApi, connect, describe_task
-from sos.cli.options import confirm, warn
+from sos.cli.confirmation import confirm
+from sos.cli.options import warn
 from sos.cli.progress import LiveLine
 from sos.cli.quantities import COUNT_LIMIT, DURATION_S, PAST_TIME_S
+from sos.cli.target.flags import endpoint_options
+from sos.cli.target.s3_port import s3_settings
 from sos.cli.text import columns
 
 
@@ -41,10 +43,8 @@ def _on_bucket(function: Callable[..., _Output]) -> Callable[..., None]:
     @endpoint_options
     @click.option("--json", "as_json", is_flag=True, help="Print JSON.")
     @functools.wraps(function)
-    def command(
-        bucket: str, endpoint: str | None, data: str | None, as_json: bool, **flags: object
-    ) -> None:
-        with connect(s3_settings(endpoint, data), bucket) as api:
+    def command(bucket: str, endpoint: str | None, as_json: bool, **flags: object) -> None:
+        with connect(s3_settings(endpoint), bucket) as api:
             document, lines = function(api, **flags)
         text = json.dumps(document, indent=2) if as_json else "\n".join(map(for_terminal, lines))
         click.echo(text)
@@ -70,7 +70,7 @@ _prefix_option = click.option(
 def snapshot() -> None:
     """Keep, compare and return to past states of a bucket.
 
-    The node and the keys come from --data, else from the AWS variables, else from SOS_DATA. See
+    A change is refused if AWS_ENDPOINT_URL, SOS_ADMIN and SOS_DATA name different clusters. See
     also `sos bucket history` and `sos bucket fork`.
     """
 
@@ -163,13 +163,14 @@ def rollback(api: SnapshotApi, name: str, prefix: str | None, yes: bool) -> _Out
             return _Output(None, [f"nothing to roll back: {scope} does not differ from {name}"])
         confirm(
             f"This restores {counts['deleted']:,} deleted and {counts['changed']:,} changed "
-            f"object(s), and deletes {counts['added']:,} added since. Roll back {scope} to {name}?"
+            f"object(s), and deletes {counts['added']:,} added since. Roll back {scope} to {name}?",
+            is_required=True,
         )
     task = api.run_task("rollback", {"snapshot": name, "prefix": prefix})
     undo = ["sos", "snapshot", "rollback", api.bucket, task["undo_snapshot"]]
-    for flag in ("prefix", "endpoint", "data"):
+    for flag in ("prefix", "endpoint", "admin", "admin_ca", "data"):
         if value := click.get_current_context().params[flag]:
-            undo += [f"--{flag}", value]
+            undo += [f"--{flag.replace('_', '-')}", value]
     effect = f"restored {task['restored']:,} and deleted {task['deleted']:,} object(s)"
     return _Output(task, [f"rolled back {scope} to {name}: {effect}", f"undo: {shlex.join(undo)}"])
 

@@ -18,11 +18,12 @@ from sos.base.backoff import Backoff
 from sos.base.errors import SosError
 from sos.cli.options import fail
 from sos.cli.progress import LiveLine
-from sos.tools.transfer.s3_client import RetryPolicy, S3Client
+from sos.cli.target.resolver import current_target
+from sos.cli.target.s3_port import RETRY
+from sos.tools.transfer.s3_client import S3Client
 from sos.tools.transfer.s3_replies import S3Refused
 from sos.tools.transfer.s3_settings import S3Settings
 
-_RETRY: Final = RetryPolicy(attempts=12, pause_s_max=2.0)  # This outlasts an election.
 _FIRST_POLL_S: Final = 0.05
 _POLL_S_MAX: Final = 0.5
 _USE_S3_PORT: Final = "use the S3 port of SOS 0.6.0 or later"
@@ -54,6 +55,7 @@ class SnapshotApi:
 
     def change(self, method: str, resource: str, arguments: JsonObject) -> JsonObject:
         """Send a write, unless the store would mistake it for CreateBucket or DeleteBucket."""
+        current_target().refuse_conflict()
         try:
             self.overview()
         except S3Refused as error:
@@ -105,7 +107,7 @@ class SnapshotApi:
 @contextmanager
 def connect(settings: S3Settings, bucket: str) -> Iterator[SnapshotApi]:
     async def new_client() -> S3Client:  # aiohttp needs a running loop.
-        return S3Client(settings, _RETRY)
+        return S3Client(settings, RETRY)
 
     with asyncio.Runner() as runner:
         client = runner.run(new_client())

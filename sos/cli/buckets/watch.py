@@ -13,9 +13,10 @@ import msgspec
 from sos.base.backoff import Backoff
 from sos.base.bucket_names import check_bucket_name
 from sos.base.log_text import printable
-from sos.cli.buckets.s3_endpoint import endpoint_options, s3_settings
 from sos.cli.live_output import PIPE_CHECK_S, is_output_closed, note
 from sos.cli.options import TRIMMED, fail
+from sos.cli.target.flags import endpoint_options
+from sos.cli.target.s3_port import s3_settings
 from sos.tools.transfer.s3_client import RetryPolicy, S3Client
 from sos.tools.transfer.s3_replies import S3Refused, S3Unreachable
 from sos.tools.transfer.s3_settings import S3Settings
@@ -61,7 +62,6 @@ class _Page(msgspec.Struct):
 def watch(
     bucket: str,
     endpoint: str | None,
-    data: str | None,
     prefix: str,
     after: str | None,
     no_follow: bool,
@@ -82,7 +82,7 @@ def watch(
         raise click.UsageError(str(error)) from error
     if after == "":
         raise click.UsageError("--after needs a cursor, or `now`")
-    settings = s3_settings(endpoint, data)
+    settings = s3_settings(endpoint)
     watcher = _Watcher(bucket, prefix, after, follows=not no_follow, as_json=as_json)
     try:
         asyncio.run(watcher.run(settings))

@@ -11,7 +11,8 @@ import click
 from sos.base.durations import approximate_duration
 from sos.base.text_input import decode_text, trim
 from sos.cli.credentials import data_option, request_as_root, seal_for_node
-from sos.cli.options import TRIMMED, UserPath, admin_option, fail
+from sos.cli.options import TRIMMED, UserPath, fail
+from sos.cli.target.flags import admin_option
 from sos.host.user_files import read_file
 from sos.net.address import Address
 

@@ -13,7 +13,8 @@ import click
 from sos.admin.client import AdminRefused, for_terminal
 from sos.admin.messages import JsonObject
 from sos.cli.credentials import data_option, request_as_root
-from sos.cli.options import TRIMMED, admin_option, fail
+from sos.cli.options import TRIMMED, fail
+from sos.cli.target.flags import admin_option
 from sos.cli.text import read_text
 from sos.net.address import Address
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import base64
 import os
 import re
 from dataclasses import replace
@@ -12,7 +11,7 @@ from sos.base.errors import ConfigProblems
 from sos.base.text_input import trim
 from sos.base.values import value
 from sos.cli.minio import resources
-from sos.cli.minio.variables import Variables
+from sos.cli.minio.variables import Variables, master_keys, root_login
 from sos.config.drive_paths import expand_paths, has_store
 from sos.config.loader import load
 from sos.config.model import Config, Provisioning
@@ -31,7 +30,6 @@ _SOURCES: Final = {
 }
 # Compose files mount certificates in root's home, because MinIO's image runs as root.
 _CERTS_DIRECTORIES: Final = ("~/.minio/certs", "/root/.minio/certs")
-_MASTER_KEY_BYTES: Final = 32
 _URL: Final = re.compile(r"https?://[\w.:\[\]-]+(?P<path>/[!-~]*)?", re.ASCII)
 
 
@@ -57,7 +55,7 @@ def translate(flags: ServerFlags, variables: Variables) -> Config:
         "SOS_REGION": variables.take("SITE_REGION", "REGION", "REGION_NAME"),
         "SOS_S3_DOMAIN": _domain(variables),
         "SOS_S3_PUBLIC_URL": variables.take("SERVER_URL"),
-        "SOS_MASTER_KEY": _master_keys(variables),
+        "SOS_MASTER_KEY": master_keys(variables),
         "SOS_LOG_LEVEL": "warning" if flags.quiet else "",
         "SOS_LOG_FORMAT": "json" if flags.json else "",
         **console,
@@ -130,13 +128,7 @@ def data_directories(flags: ServerFlags, variables: Variables) -> list[str]:
 def _root_settings(variables: Variables) -> dict[str, str]:
     if variables.switch("API_ROOT_ACCESS") is False:
         variables.refuse("API_ROOT_ACCESS", "give the root user a long random password")
-    pair = variables.secret("ROOT_USER"), variables.secret("ROOT_PASSWORD")
-    older = variables.secret("ACCESS_KEY"), variables.secret("SECRET_KEY")
-    if any(pair) and any(older) and pair != older:
-        variables.warnings.append(
-            "MINIO_ACCESS_KEY and MINIO_SECRET_KEY are ignored beside MINIO_ROOT_USER"
-        )
-    user, password = pair if any(pair) else older
+    user, password = root_login(variables)
     if bool(user) != bool(password):
         raise ConfigProblems(["set both MINIO_ROOT_USER and MINIO_ROOT_PASSWORD"])
     return {"SOS_ROOT_ACCESS_KEY": user, "SOS_ROOT_SECRET_KEY": password}
@@ -148,23 +140,6 @@ def _domain(variables: Variables) -> str:
         variables.problems.append("MINIO_DOMAIN has several domains, but SOS serves only one")
         return ""
     return re.sub(r":\d+\Z", "", domain)
-
-
-def _master_keys(variables: Variables) -> str:
-    """Return MinIO's keys and then those of SOS_MASTER_KEY, because a rotation needs several."""
-    if not (text := variables.secret("KMS_SECRET_KEY")):
-        return ""
-    encoded = [item.partition(":")[2].strip() for item in text.split(",")]
-    try:
-        keys = [base64.b64decode(item, validate=True) for item in encoded]
-    except ValueError:
-        keys = []
-    if {len(key) for key in keys} != {_MASTER_KEY_BYTES}:
-        variables.problems.append(
-            "MINIO_KMS_SECRET_KEY: expected NAME:KEY, where `openssl rand -base64 32` makes KEY"
-        )
-        return ""
-    return ",".join([*map(bytes.hex, keys), variables.others.get("SOS_MASTER_KEY", "")])
 
 
 def _console_settings(flags: ServerFlags, variables: Variables) -> dict[str, str]:

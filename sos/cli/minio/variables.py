@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import base64
 import os
 import re
 from collections.abc import Mapping
@@ -11,12 +12,12 @@ from sos.base.errors import ConfigProblems
 from sos.base.text_input import decode_text
 from sos.config.environment_file import doubtful_lines, parse_assignments
 from sos.config.loader import is_service_variable
-from sos.config.parsers import parse_root_secret
 from sos.config.secret_files import read_secret_file
 from sos.host.user_files import read_file
 
 _ON: Final = ("on", "true", "yes", "1", "enabled")
 _OFF: Final = ("off", "false", "no", "0", "disabled")
+_MASTER_KEY_BYTES: Final = 32
 _SECRETS_DIRECTORY: Final = "/run/secrets"
 # Ignoring these variables would weaken security. Each pattern has the advice for its refusal.
 _PROTECTIONS: Final = {
@@ -92,11 +93,29 @@ class Variables:
         )
 
 
-def root_password() -> str:
-    """Return the root password in this process's variables, or "" if it is not readable."""
-    try:
-        variables = Variables(os.environ)
-        password = variables.secret("ROOT_PASSWORD") or variables.secret("SECRET_KEY")
-    except ConfigProblems:
+def root_login(variables: Variables) -> tuple[str, str]:
+    """Return the root user and the password. Raises: ConfigProblems."""
+    pair = variables.secret("ROOT_USER"), variables.secret("ROOT_PASSWORD")
+    older = variables.secret("ACCESS_KEY"), variables.secret("SECRET_KEY")
+    if any(pair) and any(older) and pair != older:
+        variables.warnings.append(
+            "MINIO_ACCESS_KEY and MINIO_SECRET_KEY are ignored beside MINIO_ROOT_USER"
+        )
+    return pair if any(pair) else older
+
+
+def master_keys(variables: Variables) -> str:
+    """Return MinIO's keys and then those of SOS_MASTER_KEY, because a rotation needs several."""
+    if not (text := variables.secret("KMS_SECRET_KEY")):
         return ""
-    return parse_root_secret(password) if password.isascii() else ""
+    encoded = [item.partition(":")[2].strip() for item in text.split(",")]
+    try:
+        keys = [base64.b64decode(item, validate=True) for item in encoded]
+    except ValueError:
+        keys = []
+    if {len(key) for key in keys} != {_MASTER_KEY_BYTES}:
+        variables.problems.append(
+            "MINIO_KMS_SECRET_KEY: expected NAME:KEY, where `openssl rand -base64 32` makes KEY"
+        )
+        return ""
+    return ",".join([*map(bytes.hex, keys), variables.others.get("SOS_MASTER_KEY", "")])

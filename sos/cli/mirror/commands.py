@@ -18,12 +18,14 @@ from sos.base.text_input import trim
 from sos.base.units import format_bytes
 from sos.catalog.schema.mirrors import ALL_BUCKETS, CA_CHARS_MAX
 from sos.cli.buckets.arguments import BUCKET
+from sos.cli.confirmation import confirm
 from sos.cli.credentials import data_option, from_environment, request_as_root, seal_for_node
 from sos.cli.mirror.client import MirrorClient, describe
 from sos.cli.mirror.skipped import fail_if_strict_and_skipped, warn_of_skipped
 from sos.cli.mirror.verification import verify_mirror
-from sos.cli.options import TRIMMED, Function, admin_option, confirm, fail, warn
+from sos.cli.options import TRIMMED, Function, fail, warn
 from sos.cli.quantities import DURATION_S, SIZE_LIMIT
+from sos.cli.target.flags import admin_option
 from sos.cli.text import TEXT_FILE, columns, read_text
 from sos.cluster.health.mirror_types import RemoteMirror, describe_reached
 from sos.net.address import Address
@@ -249,7 +251,7 @@ def promote(client: MirrorClient, yes: bool, timeout_s: int) -> None:
         click.echo("\n".join(f"{row['bucket']} {_possible_loss(row)}" for row in rows))
         if any(row["staged_objects"] and not (row["caught_up"] or row["error"]) for row in rows):
             click.echo("A promotion discards the unfinished round. `sos mirror wait` waits for it.")
-        confirm("Stop mirroring, and make each complete copy writable?")
+        confirm("Stop mirroring, and make each complete copy writable?", is_required=True)
     complete = {row["id"] for row in rows if row["caught_up"]}
     result = client.end("/promote")
     promoted = [row for row in result["mirrors"] if row["bucket"] != ALL_BUCKETS]
@@ -265,7 +267,10 @@ def remove(client: MirrorClient, yes: bool) -> None:
     """End a mirror. Its bucket stays, and becomes writable without the source's settings."""
     if not yes:
         click.echo("\n".join(map(describe, client.rows())))
-        confirm("Stop mirroring, and keep the objects without the source's settings and locks?")
+        confirm(
+            "Stop mirroring, and keep the objects without the source's settings and locks?",
+            is_required=True,
+        )
     result = client.end("/remove")
     _report(result, (f"removed the mirror of {row['bucket']}" for row in result["mirrors"]))
 

@@ -14,7 +14,10 @@ from sos.base.clock import SystemClock
 from sos.base.limits import PEER_CONNECT_S_MAX, PEER_DEAD_S
 from sos.base.roles import Role
 from sos.base.text_input import split_list
-from sos.cli.options import DIRECTORY, UserPath, confirm, fail
+from sos.cli.confirmation import confirm
+from sos.cli.options import DIRECTORY, UserPath, fail
+from sos.cli.target.directories import cluster_of
+from sos.cli.target.resolver import describe_cluster
 from sos.cluster.recovery.force_recover import RecoveryPlan, Survey
 from sos.cluster.recovery.force_recover import recover as recover_directory
 from sos.host.disk import OwnerPreservingDisk
@@ -96,7 +99,11 @@ def recover(
         for line in describe_plan(survey, plan):
             click.echo(line)
         if not yes:
-            confirm("Begin a new epoch with these members alone?")
+            confirm(
+                "Begin a new epoch with these members alone?",
+                is_required=True,
+                place=describe_cluster(cluster_of(directory), directory),
+            )
         survey, plan = run(is_sure=True)
     for line in next_steps(survey, plan):
         click.echo(line)

@@ -14,7 +14,10 @@ import click
 from sos.base.clock import SystemClock, SystemIds
 from sos.base.limits import READ_BARRIER_S_MAX
 from sos.catalog.schema.model import Member, NodeId
-from sos.cli.options import DIRECTORY, TRIMMED, confirm
+from sos.cli.confirmation import confirm
+from sos.cli.options import DIRECTORY, TRIMMED
+from sos.cli.target.directories import cluster_of
+from sos.cli.target.resolver import describe_cluster
 from sos.cluster.bootstrap.identity import lock_stopped
 from sos.cluster.disks.ownership import disown_if_copied
 from sos.cluster.recovery.force_recover import member_list
@@ -68,7 +71,9 @@ def rejoin(directory: str, moved: bool, name: str | None, force: bool, yes: bool
     # Fail before prompting if the node runs or the directory is unusable.
     lock_stopped(disk, directory).close()
     if not yes:
-        confirm(question)
+        confirm(
+            question, is_required=True, place=describe_cluster(cluster_of(directory), directory)
+        )
     with closing(lock_stopped(disk, directory)):
         blob_dirs = disown_if_copied(disk, directory, ids=SystemIds())
     click.echo(declare_moved(disk, directory) if moved else _reset(disk, directory, name, force))

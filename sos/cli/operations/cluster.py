@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import os
 import secrets
-import sys
 import time
 from typing import Final
 
@@ -15,9 +14,11 @@ from sos.admin.client import AdminRefused, AdminUnreachable, for_terminal
 from sos.admin.endpoint import AdminEndpoint
 from sos.admin.messages import JsonObject
 from sos.admin.signing import RANDOM_BYTES, seal_secret
+from sos.cli.confirmation import confirm, require_terminal
 from sos.cli.credentials import data_option, request_as_root, root_secret
 from sos.cli.operations.cluster_settings import set_setting, show
-from sos.cli.options import UserPath, admin_option, confirm, fail
+from sos.cli.options import UserPath, fail
+from sos.cli.target.flags import admin_option
 from sos.config.assembly import read_cluster_key
 from sos.config.cluster_key import check_new_key
 
@@ -53,9 +54,8 @@ def raise_level(admin: AdminEndpoint, data: str | None, yes: bool, as_json: bool
     Older releases can then no longer open the data.
     """
     if not yes:
-        if as_json or sys.stdin is None or not sys.stdin.isatty():
-            fail("raising the level rules out a downgrade, so nothing was changed: add --yes", 2)
-        confirm("Raise the feature level, and rule out a downgrade?")
+        require_terminal("raising the level rules out a downgrade")
+        confirm("Raise the feature level, and rule out a downgrade?", is_required=True)
     levels = request_as_root(admin, data, "POST", "/cluster/raise-level", {})
     if as_json:
         click.echo(json.dumps(levels, indent=2))

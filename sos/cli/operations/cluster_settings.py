@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import re
-import sys
 from collections.abc import Iterable
 from typing import Final
 
@@ -17,9 +16,10 @@ from sos.base.durations import format_duration
 from sos.base.text_input import trim
 from sos.base.units import format_bytes
 from sos.catalog.schema.replicas.erasure import parse_scheme
+from sos.cli.confirmation import confirm, require_terminal
 from sos.cli.credentials import data_option, request_as_root
-from sos.cli.options import admin_option, confirm, fail
 from sos.cli.quantities import UP_TO_A_YEAR_S
+from sos.cli.target.flags import admin_option
 
 _UNCHANGED: Final = "The cluster already had this setting, so nothing was changed."
 _SURVIVAL_LABELS: Final = {
@@ -80,7 +80,7 @@ def set_replicas(
     if must_ask:
         change = f"replicas from {plan['previous']} to {plan['replicas']}"
         question = f"Lower {change}, and delete the surplus?"
-        _ask(_guarantee(plan), f"lowering {change} deletes replicas", question, as_json)
+        _ask(_guarantee(plan), f"lowering {change} deletes replicas", question)
     settings = request(confirm=yes or must_ask)
     _print(settings, as_json, *([] if must_ask else _guarantee(settings)), _outcome(settings))
 
@@ -122,7 +122,7 @@ def set_erasure(
     must_ask = not yes and (plan := request(dry_run=True))["lowers"]
     if must_ask:
         risk = f"large blobs survive fewer failures with erasure {erasure}"
-        _ask(_comparison(plan), risk, f"{risk.capitalize()}. Continue?", as_json)
+        _ask(_comparison(plan), risk, f"{risk.capitalize()}. Continue?")
     change = request(confirm=yes or must_ask)
     _print(change, as_json, *([] if must_ask else _comparison(change)), _erasure_outcome(change))
 
@@ -169,11 +169,10 @@ def _parse_replicas(text: str) -> int | str:
     return int(text)
 
 
-def _ask(statement: list[str], risk: str, question: str, as_json: bool) -> None:
+def _ask(statement: list[str], risk: str, question: str) -> None:
     click.echo("\n".join(statement), err=True)
-    if as_json or sys.stdin is None or not sys.stdin.isatty():
-        fail(f"{risk}, so nothing was changed: add --yes", 2)
-    confirm(question)
+    require_terminal(risk)
+    confirm(question, is_required=True)
 
 
 def _guarantee(settings: JsonObject) -> list[str]:

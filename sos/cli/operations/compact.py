@@ -16,8 +16,9 @@ from sos.admin.client import AdminRefused, AdminUnreachable, for_terminal
 from sos.admin.messages import JsonObject
 from sos.base.limits import MIB
 from sos.cli.credentials import data_option, request_as_root
-from sos.cli.options import TRIMMED, admin_option, fail
+from sos.cli.options import TRIMMED, fail
 from sos.cli.progress import LiveLine
+from sos.cli.target.flags import admin_option
 from sos.net.address import Address
 
 _POLL_S: Final = 0.2

@@ -13,8 +13,9 @@ from sos.admin.messages import JsonObject
 from sos.base.durations import approximate_duration
 from sos.base.units import format_bytes
 from sos.cli.credentials import data_option, request_as_root
-from sos.cli.options import TRIMMED, CommandFailed, admin_option, fail
+from sos.cli.options import TRIMMED, CommandFailed, fail
 from sos.cli.progress import LiveLine
+from sos.cli.target.flags import admin_option
 from sos.net.address import Address
 
 _POLL_S: Final = 0.5

@@ -11,7 +11,8 @@ from sos.admin.client import AdminRefused, AdminUnreachable, WaitingForDiskSpace
 from sos.catalog.schema.mirrors import ALL_BUCKETS
 from sos.cli.credentials import data_option, request_as_root
 from sos.cli.operations.status import fetch
-from sos.cli.options import CommandFailed, admin_option
+from sos.cli.options import CommandFailed
+from sos.cli.target.flags import admin_option
 from sos.cluster.doctor.diagnosis import diagnose
 from sos.cluster.doctor.findings import Finding, Severity, strict_note
 from sos.cluster.doctor.runbooks import Runbook

@@ -26,10 +26,11 @@ from sos.base.features import LEVEL_TRANSACTIONS
 from sos.base.node_id import name_of
 from sos.base.roles import Role
 from sos.cli.credentials import data_option, root_secret
-from sos.cli.local_node import default_directory
 from sos.cli.operations.status import fetch, s3_address
-from sos.cli.options import TRIMMED, CommandFailed, admin_option, fail
+from sos.cli.options import TRIMMED, CommandFailed, fail
 from sos.cli.progress import LiveLine
+from sos.cli.target.directories import default_directory
+from sos.cli.target.flags import admin_option
 from sos.cluster.health.status_types import parse_status
 from sos.cluster.health.stop_check import reasons_not_to_stop
 from sos.cluster.membership.change_types import ROLES_NEED_UPGRADE

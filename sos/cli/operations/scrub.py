@@ -24,8 +24,9 @@ from sos.admin.client import (
 from sos.admin.messages import JsonObject
 from sos.base.advice import OTHER_REPLICAS_ADVICE
 from sos.cli.credentials import data_option, has_root_secret, root_secret
-from sos.cli.options import admin_option, fail
+from sos.cli.options import fail
 from sos.cli.progress import LiveLine
+from sos.cli.target.flags import admin_option
 from sos.net.address import Address
 
 POLL_INTERVAL_S: Final = 0.25

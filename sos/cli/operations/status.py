@@ -19,9 +19,10 @@ from sos.base.durations import approximate_duration
 from sos.base.log_text import printable
 from sos.base.units import format_bytes
 from sos.cli.credentials import data_option
-from sos.cli.local_node import default_directory, is_admin_port
-from sos.cli.options import admin_option
 from sos.cli.progress import keep_cursor
+from sos.cli.target.directories import is_admin_port
+from sos.cli.target.flags import admin_option
+from sos.cli.target.resolver import current_target
 from sos.cluster.health.capacity_types import BlobDisk, ReplicationStatus
 from sos.cluster.health.mirror_types import FAILING_STATES, MIRRORS_SHOWN_MAX, MirrorStatus
 from sos.cluster.health.status_types import (
@@ -33,7 +34,6 @@ from sos.cluster.health.status_types import (
 )
 from sos.cluster.health.summary import health_of
 from sos.cluster.health.tolerance import describe_disk_loss
-from sos.config.addresses_file import read_addresses
 from sos.net.address import Address, parse_address, reachable_address
 
 _HEALTH_STYLES: Final = {"healthy": "green", "degraded": "yellow", "unavailable": "red"}
@@ -68,12 +68,12 @@ def status(admin: Address, data: str | None, as_json: bool, watch: bool, every: 
         click.echo(json.dumps(body, indent=2))
     else:
         show(body)
-        _show_addresses(admin, data or default_directory())
+        _show_addresses(admin)
 
 
-def _show_addresses(admin: Address, data: str | None) -> None:
+def _show_addresses(admin: Address) -> None:
     """Repeat the addresses in the banner of a local node, which its log soon scrolls away."""
-    node = read_addresses(data) if data else None
+    node = current_target().node
     if node is not None and is_admin_port(node, admin):
         click.echo(for_terminal(f"S3 at {node.s3_url}, console at {node.admin_url}/console/"))
 

@@ -7,7 +7,8 @@ import json
 import click
 
 from sos.cli.credentials import data_option, list_as_root, request_as_root
-from sos.cli.options import TRIMMED, admin_option
+from sos.cli.options import TRIMMED
+from sos.cli.target.flags import admin_option
 from sos.net.address import Address
 
 

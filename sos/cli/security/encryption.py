@@ -8,7 +8,8 @@ import click
 
 from sos.admin.messages import JsonObject
 from sos.cli.credentials import data_option, request_as_root
-from sos.cli.options import Function, admin_option
+from sos.cli.options import Function
+from sos.cli.target.flags import admin_option
 from sos.net.address import Address
 
 

@@ -32,9 +32,10 @@ from sos.cli.credentials import (
     request_as_root,
     seal_for_node,
 )
-from sos.cli.local_node import default_directory
-from sos.cli.options import TRIMMED, CommandFailed, Function, UserPath, admin_option, fail, warn
+from sos.cli.options import TRIMMED, CommandFailed, Function, UserPath, fail, warn
 from sos.cli.quantities import DURATION_S
+from sos.cli.target.directories import default_directory
+from sos.cli.target.flags import admin_option
 from sos.cli.text import TEXT_FILE, columns, read_secret
 from sos.config import root_keys_file
 from sos.net.address import Address

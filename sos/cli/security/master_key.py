@@ -15,8 +15,9 @@ from sos.admin.endpoint import AdminEndpoint
 from sos.base.key_wrapping import MASTER_KEY_SETTING
 from sos.cli.credentials import data_option, request_as_root
 from sos.cli.operations.status import fetch
-from sos.cli.options import admin_option, fail
+from sos.cli.options import fail
 from sos.cli.progress import LiveLine
+from sos.cli.target.flags import admin_option
 from sos.cluster.health.status_types import ClusterStatus, MasterKeyStatus, parse_status
 
 _POLL_S: Final = 0.2

@@ -23,7 +23,8 @@ from sos.base.trace import Poll
 from sos.base.units import format_bytes
 from sos.cli.credentials import data_option, root_secret
 from sos.cli.live_output import PIPE_CHECK_S, is_output_closed, note
-from sos.cli.options import TRIMMED, admins_option
+from sos.cli.options import TRIMMED
+from sos.cli.target.flags import admins_option
 from sos.cli.trace.coverage import Coverage, Page
 from sos.cli.trace.poller import Poller
 from sos.net.address import Address

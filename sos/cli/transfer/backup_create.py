@@ -12,9 +12,10 @@ from sos.base.durations import approximate_duration
 from sos.base.snapshot_names import history_note
 from sos.base.units import format_bytes
 from sos.cli.credentials import data_option, root_secret
-from sos.cli.options import TRIMMED, admins_option, fail
+from sos.cli.options import TRIMMED, fail
 from sos.cli.progress import TransferProgress
 from sos.cli.quantities import SIZE_LIMIT
+from sos.cli.target.flags import admins_option
 from sos.cli.tool_runner import run_tool
 from sos.cli.transfer.backup_options import (
     PASSPHRASE_VARIABLE,

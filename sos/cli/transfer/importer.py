@@ -10,8 +10,9 @@ import click
 
 from sos.base.bucket_names import is_bucket_name
 from sos.cli.credentials import data_option, list_as_root, root_secret
-from sos.cli.options import TRIMMED, CommandFailed, admin_option
+from sos.cli.options import TRIMMED, CommandFailed
 from sos.cli.progress import TransferProgress
+from sos.cli.target.flags import admin_option
 from sos.cli.tool_runner import run_tool
 from sos.cli.transfer.import_report import print_json, print_text
 from sos.net.address import Address

@@ -12,19 +12,15 @@ import click
 from click.core import ParameterSource
 
 from sos.base.bucket_names import check_bucket_name
+from sos.base.errors import ConfigProblems
 from sos.base.limits import KEY_BYTES_MAX
 from sos.cli.credentials import from_environment, root_secret
-from sos.cli.local_node import container_directory, default_directory
-from sos.cli.options import (
-    DIRECTORY,
-    TRIMMED,
-    UserPath,
-    fail,
-    is_admin_given,
-    require_linux,
-    restore_admin_option,
-)
+from sos.cli.minio.variables import Variables, master_keys, root_login
+from sos.cli.options import DIRECTORY, TRIMMED, UserPath, fail, require_linux
 from sos.cli.progress import TransferProgress
+from sos.cli.target.directories import container_directory, default_directory
+from sos.cli.target.flags import restore_admin_option
+from sos.cli.target.resolver import current_target
 from sos.cli.tool_runner import run_tool
 from sos.cli.transfer.backup_options import destination_options, read_passphrase
 from sos.cli.transfer.restore_report import RestoreReport
@@ -99,8 +95,8 @@ _KINDS_OF_OPTION: Final = {
     "--master-key-file",
     metavar="FILE",
     type=UserPath(readable=False),
-    help="The backup's master keys, instead of SOS_MASTER_KEY. They are checked, and used only to "
-    "write the new node's root-keys.",
+    help="The backup's master keys, instead of SOS_MASTER_KEY or MINIO_KMS_SECRET_KEY. They are "
+    "checked, and used only to write the new node's root-keys.",
 )
 @click.option(
     "--backup",
@@ -159,6 +155,7 @@ def restore(
     for the damaged objects that --skip-damaged leaves out.
     """
     work: _Restore
+    minio_user = None
     if missing:
         if bucket is not None:
             raise click.UsageError("--missing covers all buckets: leave out --bucket")
@@ -173,6 +170,9 @@ def restore(
         require_linux("sos restore --data")
         from sos.tools.restore.node import NodeRequest, restore_node
 
+        minio = Variables(os.environ)
+        if (user := root_login(minio)[0]) or any("KMS_SECRET_KEY" in one for one in minio.unused):
+            minio_user = user
         node = NodeRequest(
             data=data,
             name="n1" if name is None else name,
@@ -180,7 +180,7 @@ def restore(
             reuses_disks=reuse_disks,
             is_metadata_only=metadata_only,
             skips_damaged=skip_damaged,
-            master_keys=_load_master_keys(master_key_file),
+            master_keys=_load_master_keys(master_key_file, minio),
         )
         work = partial(restore_node, request=node)
     else:
@@ -213,7 +213,7 @@ def restore(
                 )
 
     with tempfile.TemporaryFile("w+", encoding="ascii") as spool:
-        report = RestoreReport(spool, as_json=as_json)
+        report = RestoreReport(spool, as_json=as_json, minio_user=minio_user)
         try:
             run_tool(run(report), interrupted=_INTERRUPTED)
         except DamagedBackup:
@@ -236,7 +236,7 @@ def restore(
 
 def _target_secret(data: str | None) -> str:
     """The keys in SOS_DATA apply only to a named target: a cluster shares them with its copies."""
-    is_chosen = data or is_admin_given() or from_environment(SECRET_VARIABLE)
+    is_chosen = data or current_target().is_admin_given or from_environment(SECRET_VARIABLE)
     if not is_chosen and default_directory() != container_directory():
         raise click.UsageError(
             "SOS_DATA does not select the target of a restore: give --data DIR or --admin"
@@ -264,11 +264,14 @@ def _parse_blob_dirs(texts: tuple[str, ...]) -> tuple[str, ...]:
     return tuple(os.path.expanduser(path) for text in texts if text for path in text.split(","))
 
 
-def _load_master_keys(path: str | None) -> MasterKeys:
+def _load_master_keys(path: str | None, minio: Variables) -> MasterKeys:
     try:
         if path is not None:
             return MasterKeys(",".join(read_master_keys(path)))
-        return MasterKeys(from_environment("SOS_MASTER_KEY").strip())
+        keys = master_keys(minio) or from_environment("SOS_MASTER_KEY")
+        if minio.problems:
+            raise ConfigProblems(minio.problems)
+        return MasterKeys((keys or minio.others.get("SOS_MASTER_KEY", "")).strip().rstrip(","))
     except ValueError as error:
         fail(f"{'SOS_MASTER_KEY' if path is None else f'--master-key-file {path}'}: {error}", 2)
 

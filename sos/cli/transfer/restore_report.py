@@ -32,7 +32,9 @@ _UNSEEN_CORRUPTION: Final = (
 class RestoreReport:
     """The outcome of a restore. Omissions wait in a file, because there can be millions."""
 
-    def __init__(self, spool: IO[str], *, as_json: bool) -> None:
+    def __init__(self, spool: IO[str], *, as_json: bool, minio_user: str | None = None) -> None:
+        """``minio_user`` is MINIO_ROOT_USER, or None if the shell is not set up for MinIO mode."""
+        self._minio_user = minio_user
         self._spool = spool
         self._as_json = as_json
         self.manifest: Manifest | None = None
@@ -58,7 +60,7 @@ class RestoreReport:
         elif isinstance(result, RestoredBlobs):
             click.echo("\n".join(_describe_blobs(result)))
         elif result is not None:
-            click.echo("\n".join(_describe_node(manifest, result)))
+            click.echo("\n".join(_describe_node(manifest, result, self._minio_user)))
 
     def _show_json(self, manifest: Manifest) -> None:
         fields: dict[str, Any] = {
@@ -96,18 +98,22 @@ def _describe_backup(manifest: Manifest) -> str:
     return f"backup {manifest.backup_id} of {taken}"
 
 
-def _describe_node(manifest: Manifest, node: RestoredNode) -> Iterator[str]:
+def _describe_node(manifest: Manifest, node: RestoredNode, minio_user: str | None) -> Iterator[str]:
     part = "the metadata of " if node.missing_count else ""
     yield (
         f"Restored {part}{_describe_backup(manifest)}: {manifest.bucket_count:,} buckets, "
         f"{manifest.object_count:,} objects, {format_bytes(manifest.size_bytes)}."
     )
     yield f"This is node {node.node} of the new cluster {node.cluster_id}. Start it with:"
-    flags = [word for path in node.blob_dirs for word in ("--blob-dir", path)]
-    yield f"\n  sos serve {shlex.join([node.data, *flags])}\n"
+    if minio_user is None:
+        flags = [word for path in node.blob_dirs for word in ("--blob-dir", path)]
+        yield f"\n  sos serve {shlex.join([node.data, *flags])}\n"
+    else:
+        yield from _describe_minio_start(node, minio_user)
     if manifest.master_key_ids:
         needed = " and ".join(manifest.master_key_ids)
-        yield f"The node starts only with master key {needed} in {MASTER_KEY_SETTING}."
+        setting = MASTER_KEY_SETTING if minio_user is None else "MINIO_KMS_SECRET_KEY"
+        yield f"The node starts only with master key {needed} in {setting}."
     if node.has_root_keys_file:
         yield f"The keys are those of the backup. The root keys are in {node.data}/root-keys."
     else:
@@ -130,6 +136,14 @@ def _describe_node(manifest: Manifest, node: RestoredNode) -> Iterator[str]:
         if manifest.feature_level >= LEVEL_SNAPSHOTS:
             yield "For an object that is listed with snapshots, delete those and not the key."
     yield from (f"warning: {warning}" for warning in node.warnings)
+
+
+def _describe_minio_start(node: RestoredNode, user: str) -> Iterator[str]:
+    disks = f"SOS_BLOB_DIR={shlex.quote(','.join(node.blob_dirs))} " if node.blob_dirs else ""
+    yield f"\n  {disks}sos minio server {shlex.quote(node.data)}\n"
+    if user != node.root_access_key:
+        yield f"Set MINIO_ROOT_USER to the backup's {node.root_access_key}, with its password."
+    yield "For a rehearsal, unset MINIO_NOTIFY_WEBHOOK_*, or the original's receivers get events."
 
 
 def _describe_replicas(node: RestoredNode) -> Iterator[str]:

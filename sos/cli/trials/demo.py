@@ -23,8 +23,8 @@ from sos.admin.client import AdminUnreachable
 from sos.base.clock import SystemClock
 from sos.base.errors import EXIT_FULL, StartRefused
 from sos.base.node_id import name_of
-from sos.cli.local_node import DEMO_STATE_FILE
 from sos.cli.options import DIRECTORY
+from sos.cli.target.directories import DEMO_STATE_FILE
 from sos.cli.trials.demo_control import DemoControl, last_log_line, serving_console
 from sos.cli.trials.demo_examples import show_endpoints
 from sos.config.data_path import check_data_path

@@ -27,6 +27,7 @@ from sos.admin.client import (
     RESPONSE_S_MAX,
     AdminRefused,
     AdminResponse,
+    AdminUnreachable,
     TlsFailed,
     challenge_of,
     decode_response,
@@ -224,6 +225,8 @@ class BulkClient:
 
     async def _open_session(self) -> FrameStream:
         try:
+            if self.address.check is not None:
+                await asyncio.to_thread(self.address.check, RESPONSE_S_MAX)
             async with asyncio.timeout(RESPONSE_S_MAX):
                 reader, writer = await self._connect()
                 try:
@@ -233,6 +236,10 @@ class BulkClient:
                     raise
         except AdminRefused as error:
             raise BulkRefused(str(error)) from error
+        except AdminUnreachable as error:
+            raise (BulkInterrupted if self._has_answered else BulkUnreachable)(
+                str(error)
+            ) from error
         except (OSError, UnicodeError, EOFError, asyncio.LimitOverrunError) as error:
             failure = _interrupted(self.address, error)
             # Only a node that has answered before is worth waiting for.

@@ -51,7 +51,7 @@ def other(tmp_path_factory):
 @pytest.fixture(autouse=True)
 def _new_terminal(monkeypatch, tmp_path, usual):
     default = Address(host=usual.host, port=usual.admin_port)
-    monkeypatch.setattr("sos.cli.options.ADMIN_DEFAULT", default)
+    monkeypatch.setattr("sos.cli.target.resolver.ADMIN_DEFAULT", default)
     monkeypatch.setenv("HOME", str(tmp_path))
     for name in list(os.environ):
         if name.startswith(("SOS_", "AWS_")) and not name.startswith("SOS_TEST_"):

@@ -3,7 +3,7 @@
 import json
 from contextlib import closing
 
-from sos.cli.local_node import DEMO_STATE_FILE
+from sos.cli.target.directories import DEMO_STATE_FILE
 from sos.cli.trials.demo import demo_configs
 from sos.testing import Cluster
 

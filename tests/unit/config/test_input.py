@@ -12,7 +12,7 @@ from rich.console import Console
 
 from sos.base.errors import ConfigProblems
 from sos.cli.commands import sos
-from sos.cli.options import admin_option
+from sos.cli.target.flags import admin_option
 from sos.cli.trials.demo_examples import show_endpoints
 from sos.cluster.bootstrap.identity import IDENTITY_NAME
 from sos.cluster.doctor.diagnosis import diagnose

@@ -1,0 +1,88 @@
+"""The options that name a cluster. Each decorator also resolves them."""
+
+from __future__ import annotations
+
+import functools
+from typing import Any, Final, cast
+
+import click
+
+from sos.cli.credentials import data_option
+from sos.cli.options import FILE, TRIMMED, Function
+from sos.cli.target.resolver import Target
+from sos.config.model import ADMIN_DEFAULT
+
+_DEFAULT: Final = f"[default: SOS_ADMIN, else the node of --data, else {ADMIN_DEFAULT}]"
+
+
+def admin_option(function: Function) -> Function:
+    """Add ``--admin`` and its related flags. The command receives ``admin``, an AdminEndpoint."""
+    return _with_target(function, "admin", _DEFAULT)
+
+
+def admins_option(function: Function) -> Function:
+    """Like ``admin_option``, for a command that can continue through another node."""
+    repeat = "Repeat it to name nodes that take over if the first fails."
+    return _with_target(function, "admins", f"{repeat} {_DEFAULT}")
+
+
+def restore_admin_option(function: Function) -> Function:
+    """Like ``admin_option``, but a forgotten SOS_DATA cannot select the cluster to write to."""
+    return _with_target(function, "admin", _DEFAULT, uses_sos_data=False)
+
+
+def endpoint_options(function: Function) -> Function:
+    """Add the flags of a command that calls the S3 port, for which it uses ``s3_settings``."""
+    return click.option(
+        "--endpoint",
+        metavar="URL",
+        type=TRIMMED,
+        help="The S3 endpoint of any node. [default: that of --admin, --data, AWS_ENDPOINT_URL, "
+        "SOS_ADMIN or SOS_DATA]",
+    )(_with_target(data_option(function), None, "The command uses that node's S3 port."))
+
+
+def _with_target(
+    function: Function, parameter: str | None, more_help: str, *, uses_sos_data: bool = True
+) -> Function:
+    """Build the ``Target``, and pass its admin endpoints as ``parameter``."""
+    name, is_repeatable = parameter or "admin", parameter == "admins"
+
+    @click.option(
+        "--admin",
+        name,
+        metavar="[https://]HOST:PORT",
+        multiple=is_repeatable,
+        help=f"The admin address of any node. {more_help}",
+    )
+    @click.option(
+        "--admin-ca",
+        metavar="FILE",
+        type=FILE,
+        envvar="SOS_ADMIN_CA",
+        help="Use HTTPS, and trust these PEM certificates instead of the system's. "
+        "[default: SOS_ADMIN_CA]",
+    )
+    @click.option(
+        "--admin-token-file",
+        metavar="FILE",
+        type=FILE,
+        envvar="SOS_ADMIN_TOKEN_FILE",
+        help="The bearer token with which to read the status under --admin-auth all. "
+        "[default: SOS_ADMIN_TOKEN_FILE, else SOS_ADMIN_TOKEN]",
+    )
+    @functools.wraps(function)
+    def command(*args: object, **flags: Any) -> object:  # noqa: ANN401
+        given = flags.pop(name)
+        target = click.get_current_context().obj = Target(
+            admin_flags=(given,) if isinstance(given, str) else given or (),
+            data_flag=flags.get("data") if parameter else flags.pop("data"),
+            ca=flags.pop("admin_ca"),
+            token_file=flags.pop("admin_token_file"),
+            uses_sos_data=uses_sos_data,
+        )
+        if parameter:
+            flags[parameter] = target.admins if is_repeatable else target.admins[0]
+        return function(*args, **flags)
+
+    return cast(Function, command)
