@@ -14,7 +14,9 @@ from sos.base.bucket_names import check_bucket_name
 from sos.base.durations import format_duration
 from sos.base.errors import SosError
 from sos.base.units import format_bytes
+from sos.cli.buckets import losses
 from sos.cli.buckets.snapshot import fork, history
+from sos.cli.confirmation import confirm, yes_option
 from sos.cli.credentials import data_option, list_as_root, request_as_root
 from sos.cli.options import TRIMMED, Function, fail
 from sos.cli.progress import LiveLine
@@ -93,7 +95,7 @@ def _cells(row: JsonObject) -> tuple[str, ...]:
 @_name_argument
 def info(admin: Address, data: str | None, as_json: bool, name: str) -> None:
     """Show the usage and the settings of the bucket NAME."""
-    row = request_as_root(admin, data, "GET", "/buckets/info", {"name": name})
+    row = _read(admin, data, "info", name)
     counting = ", still counting" if row["is_counting"] else ""
     facts = {
         "bucket": row["name"],
@@ -136,11 +138,13 @@ def create(admin: Address, data: str | None, as_json: bool, account: str | None,
 @_common_options
 @click.option("--force", is_flag=True, help="Also delete all objects, versions and snapshots.")
 @_name_argument
+@yes_option
 def delete(admin: Address, data: str | None, as_json: bool, force: bool, name: str) -> None:
     """Delete the bucket NAME and its unfinished uploads.
 
     A bucket with a locked version is never deleted, also not with --force.
     """
+    confirm(lambda: losses.deleted_bucket(_read(admin, data, "info", name)))
     body: JsonObject = {"name": name, "force": force}
     progress: JsonObject = {}
     try:
@@ -258,7 +262,7 @@ def erasure(
             while request_as_root(admin, data, "POST", "/buckets/erasure", body)["state"] != "done":
                 body["resume"] = True
                 line.show("applying the setting to the existing blobs")
-    row = request_as_root(admin, data, "GET", "/buckets/info", {"name": name})
+    row = _read(admin, data, "info", name)
     _print(row, as_json, f"erasure coding of {name}: {_erasure(row)}")
 
 
@@ -282,8 +286,11 @@ def changes() -> None:
     help="How long to keep events, such as 12h or 30d (default: unchanged, or 7d).",
 )
 @_name_argument
+@yes_option
 def enable(admin: Address, data: str | None, as_json: bool, keep_s: int | None, name: str) -> None:
     """Record every change to the objects of NAME from now on, or change the retention."""
+    if keep_s:
+        confirm(lambda: losses.shorter_feed(name, _read(admin, data, "changes", name), keep_s))
     body = {"name": name, "keep_s": keep_s}
     feed = request_as_root(admin, data, "POST", "/buckets/changes/enable", body)
     _print(feed, as_json, f"change feed of {name}: {_feed(feed)}")
@@ -292,11 +299,13 @@ def enable(admin: Address, data: str | None, as_json: bool, keep_s: int | None, 
 @changes.command()
 @_common_options
 @_name_argument
+@yes_option
 def disable(admin: Address, data: str | None, as_json: bool, name: str) -> None:
     """Disable the change feed of NAME.
 
     Its events are deleted and its cursors expire, unless notifications or listeners need them.
     """
+    confirm(lambda: losses.shorter_feed(name, _read(admin, data, "changes", name), 0))
     feed = request_as_root(admin, data, "POST", "/buckets/changes/disable", {"name": name})
     _print(feed, as_json, f"change feed of {name}: {_feed(feed)}")
 
@@ -306,7 +315,7 @@ def disable(admin: Address, data: str | None, as_json: bool, name: str) -> None:
 @_name_argument
 def status(admin: Address, data: str | None, as_json: bool, name: str) -> None:
     """Show whether NAME records its changes, and which events it keeps."""
-    feed = request_as_root(admin, data, "GET", "/buckets/changes", {"name": name})
+    feed = _read(admin, data, "changes", name)
     lines = [f"change feed of {name}: {_feed(feed)}"]
     if feed["oldest_event"] is not None:
         lines.append(f"events from {feed['oldest_event']} to {feed['newest_event']}")
@@ -353,6 +362,10 @@ def _access(row: JsonObject) -> str:
         keys = f"keys that start with {' or '.join(map(repr, prefixes))}"
         text += f": everyone can read {'all objects' if '' in prefixes else keys}"
     return for_terminal(text)
+
+
+def _read(admin: Address, data: str | None, topic: str, name: str) -> JsonObject:
+    return request_as_root(admin, data, "GET", f"/buckets/{topic}", {"name": name})
 
 
 def _print(document: JsonObject, as_json: bool, text: str) -> None:

@@ -8,7 +8,9 @@ from typing import Final
 import click
 
 from sos.admin.messages import JsonObject
-from sos.cli.credentials import data_option, request_as_root
+from sos.base.units import format_bytes
+from sos.cli.confirmation import confirm, yes_option
+from sos.cli.credentials import data_option, list_as_root, request_as_root
 from sos.cli.options import TRIMMED
 from sos.cli.target.flags import admin_option
 from sos.net.address import Address
@@ -52,22 +54,45 @@ def pause(admin: Address, data: str | None, as_json: bool, bucket: str | None) -
 @data_option
 @_json_option
 @_bucket_argument
+@yes_option
 def resume(admin: Address, data: str | None, as_json: bool, bucket: str | None) -> None:
     """End the pause of BUCKET or of the cluster. Neither one ends the other.
 
     Everything that has become due meanwhile is deleted within an hour.
     """
+    confirm(lambda: _resume_question(admin, data, bucket))
     request_as_root(admin, data, "POST", "/lifecycle/resume", {"bucket": bucket})
     _show_pauses(admin, data, bucket, as_json=as_json)
 
 
-def _show_pauses(admin: Address, data: str | None, bucket: str | None, *, as_json: bool) -> None:
+def _resume_question(admin: Address, data: str | None, bucket: str | None) -> str | None:
+    cluster, rows = _pauses(admin, data, bucket)
+    pause = cluster if bucket is None else next(iter(rows), None)
+    if pause is None:
+        return None
+    buckets = list_as_root(admin, data, "buckets", by="name")
+    usage = [row for row in buckets if bucket in (None, row["name"])]
+    objects, size_bytes = (sum(row[field] for row in usage) for field in ("objects", "bytes"))
+    return (
+        f"{bucket or 'The cluster'} holds {objects:,} object(s) of {format_bytes(size_bytes)}, and "
+        f"has been paused since {pause['since']}. Resume, and permanently delete whatever is due?"
+    )
+
+
+def _pauses(
+    admin: Address, data: str | None, bucket: str | None
+) -> tuple[JsonObject | None, list[JsonObject]]:
+    """Return the pause of the cluster, and those of ``bucket`` or of every bucket."""
     rows: list[JsonObject] = []
     after = ""
     while (page := request_as_root(admin, data, "GET", "/lifecycle", {"after": after}))["buckets"]:
         rows += [row for row in page["buckets"] if bucket in (None, row["name"])]
         after = page["buckets"][-1]["name"]
-    cluster = page["cluster"]
+    return page["cluster"], rows
+
+
+def _show_pauses(admin: Address, data: str | None, bucket: str | None, *, as_json: bool) -> None:
+    cluster, rows = _pauses(admin, data, bucket)
     if as_json:
         click.echo(json.dumps({"cluster": cluster, "buckets": rows}, indent=2))
     elif cluster is None and not rows:

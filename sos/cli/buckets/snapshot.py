@@ -18,15 +18,17 @@ from sos.admin.client import for_terminal
 from sos.admin.messages import JsonObject
 from sos.base.durations import format_duration
 from sos.base.units import format_bytes
+from sos.cli.buckets import losses
 from sos.cli.buckets.arguments import BUCKET, KEY_TEXT, SNAPSHOT
 from sos.cli.buckets.snapshot_api import SnapshotApi, connect, describe_task
-from sos.cli.confirmation import confirm
+from sos.cli.confirmation import confirm, yes_option
 from sos.cli.options import warn
 from sos.cli.progress import LiveLine
 from sos.cli.quantities import COUNT_LIMIT, DURATION_S, PAST_TIME_S
 from sos.cli.target.flags import endpoint_options
 from sos.cli.target.s3_port import s3_settings
 from sos.cli.text import columns
+from sos.tools.transfer.s3_replies import S3Refused
 
 
 class _Output(NamedTuple):
@@ -125,8 +127,10 @@ def find(api: SnapshotApi, key: str) -> _Output:
 @snapshot.command()
 @_on_bucket
 @click.argument("name", type=SNAPSHOT)
+@yes_option
 def delete(api: SnapshotApi, name: str) -> _Output:
     """Delete the snapshot NAME of BUCKET. Objects that only this snapshot holds are lost."""
+    confirm(lambda: _deletion_question(api, name))
     api.change("DELETE", "snapshots", {"name": name})
     return _Output({"name": name}, [f"deleted the snapshot {name} of {api.bucket}"])
 
@@ -180,10 +184,13 @@ def rollback(api: SnapshotApi, name: str, prefix: str | None, yes: bool) -> _Out
 @click.option("--every", "every_s", type=DURATION_S, help="The interval, such as 1h or 1d.")
 @click.option("--keep", type=COUNT_LIMIT, help="How many scheduled snapshots to keep.")
 @click.option("--off", is_flag=True, help="End the schedule. Its snapshots stay.")
+@yes_option
 def schedule(api: SnapshotApi, every_s: int | None, keep: int | None, off: bool) -> _Output:
     """Set or show the schedule of regular snapshots of BUCKET."""
     if (every_s is None) != (keep is None) or (off and every_s):
         raise click.UsageError("give both --every and --keep, or only --off")
+    if every_s and keep:
+        confirm(lambda: losses.shorter_schedule(api.bucket, _readable_listing(api), every_s, keep))
     if off or every_s:
         api.change("PUT", "schedule", {"every-s": every_s or 0, "keep": keep})
         plan = None if off else {"every_s": every_s, "keep": keep}
@@ -196,11 +203,13 @@ def schedule(api: SnapshotApi, every_s: int | None, keep: int | None, off: bool)
 @_on_bucket
 @click.option("--keep", "keep_s", type=DURATION_S, help="How long to keep each state, such as 7d.")
 @click.option("--off", is_flag=True, help="Discard the states that no snapshot holds.")
+@yes_option
 def history(api: SnapshotApi, keep_s: int | None, off: bool) -> _Output:
     """Set or show how long BUCKET keeps every past state, for `sos snapshot create --at`."""
     if off and keep_s:
         raise click.UsageError("--off contradicts --keep: give one or the other")
     if off or keep_s:
+        confirm(lambda: losses.shorter_history(api.bucket, _readable_listing(api), keep_s or 0))
         api.change("PUT", "history", {"keep-s": keep_s or 0})
     window = api.overview()["history"]
     return _Output({"history": window}, [f"history of {api.bucket}: {_window(window)}"])
@@ -222,6 +231,29 @@ def _listing(api: SnapshotApi, key: str | None = None) -> JsonObject:
     listing["snapshots"] += [row for page in rest for row in page["snapshots"]]
     del listing["next"]
     return listing
+
+
+def _readable_listing(api: SnapshotApi) -> JsonObject | None:
+    """Return None for a key that may change snapshots without reading them."""
+    try:
+        return _listing(api)
+    except S3Refused as error:
+        if error.code != "AccessDenied":
+            raise
+        return None
+
+
+def _deletion_question(api: SnapshotApi, name: str) -> str | None:
+    question = f"Permanently delete the snapshot {name} of {api.bucket}?"
+    if (listing := _readable_listing(api)) is None:
+        return question
+    for row in listing["snapshots"]:
+        if row["name"] == name:
+            return (
+                f"The state of {_local_time(row['time_ms'])} is lost, with up to "
+                f"{format_bytes(listing['retained_bytes'])} of past objects. {question}"
+            )
+    return None
 
 
 def _changes(

@@ -10,6 +10,7 @@ import click
 
 from sos.base.durations import approximate_duration
 from sos.base.text_input import decode_text, trim
+from sos.cli.confirmation import confirm, yes_option
 from sos.cli.credentials import data_option, request_as_root, seal_for_node
 from sos.cli.options import TRIMMED, UserPath, fail
 from sos.cli.target.flags import admin_option
@@ -142,12 +143,14 @@ def _cells(row: dict[str, Any]) -> tuple[str, ...]:
 @click.option("--force", is_flag=True, help="Remove the webhook although buckets use it.")
 @click.option("--json", "as_json", is_flag=True, help="Print a JSON object.")
 @click.argument("name", type=TRIMMED)
+@yes_option
 def remove(admin: Address, data: str | None, force: bool, as_json: bool, name: str) -> None:
     """Remove the webhook NAME.
 
     After --force, buckets keep their configuration. Their events wait, as for a target that is
     down, until a webhook of the same name is added.
     """
+    confirm(f"Permanently remove the webhook {name} with its signing secret?")
     removed = request_as_root(
         admin, data, "POST", "/webhooks/remove", {"name": name, "force": force}
     )

@@ -9,6 +9,7 @@ import click
 
 from sos.admin.messages import JsonObject
 from sos.base.text_input import trim
+from sos.cli.confirmation import confirm, yes_option
 from sos.cli.credentials import from_environment, seal_for_node
 from sos.cli.identity.client import Client, action, pass_client, pass_cluster_client
 from sos.cli.options import TRIMMED, fail
@@ -130,8 +131,10 @@ def show(client: Client, url: str) -> None:
 @issuer.command()
 @pass_cluster_client
 @_url_argument
+@yes_option
 def remove(client: Client, url: str) -> None:
     """Remove the issuer URL, which ends the sessions that began with its tokens."""
+    confirm(f"Remove the issuer {url}, and permanently end all of its sessions?")
     client.run("DeleteOpenIDConnectProvider", OpenIDConnectProviderArn=url)
     client.report_change(f"removed issuer {url}")
 

@@ -6,6 +6,7 @@ import json
 
 import click
 
+from sos.cli.confirmation import confirm, yes_option
 from sos.cli.identity.client import (
     Client,
     action,
@@ -95,8 +96,10 @@ def update(client: Client, name: str, file: str) -> None:
 @pass_client
 @click.option("--force", is_flag=True, help="Delete it even if it is attached.")
 @name_argument
+@yes_option
 def delete(client: Client, force: bool, name: str) -> None:
     """Delete the policy NAME."""
+    confirm(f"Permanently delete the policy {name} of the account {client.account}?")
     client.delete("Policy", force, PolicyArn=name)
     client.report_change(f"deleted policy {name}")
 

@@ -6,6 +6,7 @@ from functools import partial
 
 import click
 
+from sos.cli.confirmation import confirm, yes_option
 from sos.cli.identity.client import (
     Client,
     action,
@@ -106,7 +107,10 @@ def session() -> None:
 @session.command("rotate-seal")
 @pass_cluster_client
 @click.option("--end-sessions", is_flag=True, help="Also invalidate all temporary credentials.")
+@yes_option
 def rotate_seal(client: Client, end_sessions: bool) -> None:
     """Replace the cluster's secret that seals the session tokens of every account."""
+    if end_sessions:
+        confirm("Permanently end all sessions of every account?")
     client.run("RotateTokenSeal", EndSessions=end_sessions)
     client.report_change("rotated the seal" + (" and ended all sessions" if end_sessions else ""))

@@ -12,6 +12,7 @@ import click
 
 from sos.admin.messages import JsonObject
 from sos.base.durations import format_duration
+from sos.cli.confirmation import confirm, yes_option
 from sos.cli.identity.client import (
     Client,
     action,
@@ -140,8 +141,10 @@ def _facts(kind: Kind, details: JsonObject) -> Iterator[tuple[str, str]]:
 @pass_client
 @click.option("--force", is_flag=True, help="Also remove what belongs to it or is attached to it.")
 @name_argument
+@yes_option
 def delete(client: Client, kind: Kind, force: bool, name: str) -> None:
     """Delete the {kind} NAME. A new {kind} of the same name inherits nothing."""
+    confirm(f"Permanently delete the {kind} {name} of the account {client.account}?")
     client.delete(kind.title, force, **{kind.name_field: name})
     client.report_change(f"deleted {kind} {name}")
 
@@ -208,7 +211,9 @@ def put_policy(client: Client, kind: Kind, name: str, policy: str, file: str) ->
 @pass_client
 @name_argument
 @click.argument("policy", type=TRIMMED)
+@yes_option
 def delete_policy(client: Client, kind: Kind, name: str, policy: str) -> None:
     """Delete the inline policy POLICY of the {kind} NAME."""
+    confirm(f"Permanently delete the inline policy {policy} of the {kind} {name}?")
     client.run_all([kind.action("Delete{}Policy", name, PolicyName=policy)])
     client.report_change(f"deleted inline policy {policy} of {kind} {name}")

@@ -7,6 +7,7 @@ from datetime import UTC, datetime, timedelta
 import click
 
 from sos.admin.messages import JsonObject
+from sos.cli.confirmation import confirm, yes_option
 from sos.cli.identity.client import Client, action, name_argument, pass_client
 from sos.cli.identity.shared_commands import USER, add_shared_commands, policy_options
 from sos.cli.options import TRIMMED
@@ -136,7 +137,9 @@ def enable_key(client: Client, name: str, access_key: str) -> None:
 @pass_client
 @name_argument
 @click.argument("access_key", type=TRIMMED)
+@yes_option
 def delete_key(client: Client, name: str, access_key: str) -> None:
     """Delete ACCESS_KEY of the user NAME, which also ends its sessions."""
+    confirm(f"Permanently delete the key {access_key} of the user {name}?")
     client.run("DeleteAccessKey", UserName=name, AccessKeyId=access_key)
     client.report_change(f"deleted {access_key}")

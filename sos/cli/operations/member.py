@@ -25,6 +25,7 @@ from sos.admin.messages import JsonObject
 from sos.base.features import LEVEL_TRANSACTIONS
 from sos.base.node_id import name_of
 from sos.base.roles import Role
+from sos.cli.confirmation import confirm, yes_option
 from sos.cli.credentials import data_option, root_secret
 from sos.cli.operations.status import fetch, s3_address
 from sos.cli.options import TRIMMED, CommandFailed, fail
@@ -191,8 +192,11 @@ def add(
 @data_option
 @lost_option
 @click.argument("name", metavar="NAME", type=TRIMMED)
+@yes_option
 def remove(admin: Address, data: str | None, lost: int, name: str) -> None:
     """Remove a member, once enough other members have replicas of its data."""
+    if lost:
+        confirm(f"Remove {name}, and permanently lose up to {lost:,} blob(s)?")
     _change(admin, data, {"action": "remove", "name": name, "lost": lost})
 
 
@@ -203,9 +207,12 @@ def remove(admin: Address, data: str | None, lost: int, name: str) -> None:
 @wait_option
 @click.argument("old", metavar="OLD", type=TRIMMED)
 @click.argument("node", metavar="NEW=HOST:PORT", type=TRIMMED)
+@yes_option
 def replace(admin: Address, data: str | None, lost: int, wait_s: int, old: str, node: str) -> None:
     """Add NEW with the role of OLD, then remove OLD."""
     new, address = _named_address(node)
+    if lost:
+        confirm(f"Replace {old}, and permanently lose up to {lost:,} blob(s)?")
     change = {"action": "replace", "name": old, "new": new, "address": address, "lost": lost}
     _change(admin, data, change, wait_s)
 

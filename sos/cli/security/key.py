@@ -24,6 +24,7 @@ from sos.admin.directory_proof import placed_secret
 from sos.admin.messages import ACCESS_LEVELS, JsonObject
 from sos.base.bucket_names import is_bucket_name
 from sos.base.errors import SosError
+from sos.cli.confirmation import confirm, yes_option
 from sos.cli.credentials import (
     cluster_key,
     data_option,
@@ -265,8 +266,11 @@ def limit(
 @click.option("--revoke", is_flag=True, help="Also revoke ACCESS_KEY.")
 @click.option("--json", "as_json", is_flag=True, help="Print a JSON object.")
 @click.argument("access_key", type=TRIMMED)
+@yes_option
 def rotate(admin: Address, data: str | None, revoke: bool, as_json: bool, access_key: str) -> None:
     """Create a key with the limits of ACCESS_KEY, which stays valid until it is revoked."""
+    if revoke:
+        confirm(f"Replace the key {access_key}, and permanently revoke it?")
     body = {"access_key": access_key}
     print_pair(request_as_root(admin, data, "POST", "/keys/rotate", body), as_json)
     # The old key is revoked last, because the response with the new secret could have been lost.
@@ -291,6 +295,7 @@ def rotate(admin: Address, data: str | None, revoke: bool, as_json: bool, access
     help="Read the cluster key from this file instead of SOS_CLUSTER_KEY.",
 )
 @click.option("--json", "as_json", is_flag=True, help="Print a JSON object.")
+@yes_option
 def rotate_root(
     admin: Address, data: str | None, cluster_key_file: str | None, as_json: bool
 ) -> None:
@@ -298,6 +303,7 @@ def rotate_root(
 
     If the root key is revoked or lost, give the cluster key, or --data of the node at --admin.
     """
+    confirm("Replace the root key, and permanently revoke the old one?")
     if data is None and (directory := default_directory()) and os.access(directory, os.W_OK):
         data = directory
     print_pair(rotate_root_key(admin, data, cluster_key_file), as_json)
@@ -332,8 +338,10 @@ def print_pair(body: JsonObject, as_json: bool) -> None:
 @admin_option
 @data_option
 @click.argument("access_key", type=TRIMMED)
+@yes_option
 def revoke(admin: Address, data: str | None, access_key: str) -> None:
     """Revoke ACCESS_KEY on every node, with immediate effect."""
+    confirm(f"Permanently revoke the key {access_key}?")
     result = request_as_root(admin, data, "POST", "/keys/revoke", {"access_key": access_key})
     click.echo(f"revoked {access_key}")
     if result.get("root"):

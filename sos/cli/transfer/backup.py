@@ -14,11 +14,12 @@ import click
 from sos.base.log_text import printable
 from sos.base.snapshot_names import history_note
 from sos.base.units import format_bytes
+from sos.cli.confirmation import confirm, yes_option
 from sos.cli.options import TRIMMED, fail
 from sos.cli.progress import TransferProgress
 from sos.cli.tool_runner import run_tool
 from sos.cli.transfer.backup_create import create
-from sos.cli.transfer.backup_options import destination_options, open_repository
+from sos.cli.transfer.backup_options import destination_options, open_repository, read_passphrase
 from sos.s3.protocol.dates import format_iso_ms
 from sos.tools.backup.damaged_objects import DamagedObject
 from sos.tools.backup.errors import DamagedFile
@@ -81,7 +82,7 @@ def list_backups(
 
 
 async def _read(location: str, endpoint: str | None, passphrase_file: str | None) -> Manifests:
-    async with open_repository(location, endpoint, passphrase_file) as repository:
+    async with open_repository(location, endpoint, read_passphrase(passphrase_file)) as repository:
         manifests = await read_manifests(repository, await repository.backup_ids())
         if damaged := [file async for file in repository.files(DAMAGED)]:
             click.echo(
@@ -146,7 +147,9 @@ def verify(
     async def run() -> None:
         async with AsyncExitStack() as stack:
             enter = stack.enter_async_context
-            repository = await enter(open_repository(location, endpoint, passphrase_file))
+            repository = await enter(
+                open_repository(location, endpoint, read_passphrase(passphrase_file))
+            )
             on_wait = partial(click.echo, err=True)
             lock = await enter(hold_lock(repository.destination, LockKind.READ, on_wait=on_wait))
             with TransferProgress() as meter:
@@ -241,6 +244,7 @@ def _advice(result: Verification) -> str:
 )
 @destination_options
 @click.option("--json", "as_json", is_flag=True, help="Print the result as JSON.")
+@yes_option
 def prune(
     location: str,
     keep_last: int | None,
@@ -260,18 +264,34 @@ def prune(
     if not keep_last and not keep_daily:
         raise click.UsageError("give --keep-last or --keep-daily with a number above 0")
     retention = Retention(last=keep_last or 0, daily=keep_daily or 0)
-    kind = LockKind.READ if dry_run else LockKind.PRUNE
+    passphrase = read_passphrase(passphrase_file)  # The file may be a pipe, so it is read once.
 
-    async def run() -> PruneSummary:
+    async def run(*, is_dry_run: bool) -> PruneSummary:
+        kind = LockKind.READ if is_dry_run else LockKind.PRUNE
         on_wait = partial(click.echo, err=True)
         async with (
-            open_repository(location, endpoint, passphrase_file) as repository,
+            open_repository(location, endpoint, passphrase) as repository,
             hold_lock(repository.destination, kind, wait_s=wait_s, on_wait=on_wait) as lock,
         ):
             with TransferProgress() as meter:
-                return await prune_backups(repository, lock, retention, meter, is_dry_run=dry_run)
+                return await prune_backups(
+                    repository, lock, retention, meter, is_dry_run=is_dry_run
+                )
 
-    summary = run_tool(run(), interrupted="interrupted: the next prune frees the remaining space")
+    def question() -> str | None:
+        plan = run_tool(run(is_dry_run=True))
+        if not plan.removed:
+            return None
+        return (
+            f"Permanently delete {len(plan.removed):,} backup(s) with "
+            f"{format_bytes(plan.freed_bytes + plan.retained_bytes)}, and keep {len(plan.kept):,}?"
+        )
+
+    if not dry_run:
+        confirm(question, place=f"the backups in {location}")
+    summary = run_tool(
+        run(is_dry_run=dry_run), interrupted="interrupted: the next prune frees the remaining space"
+    )
     for warning in summary.warnings:
         click.echo(f"sos: warning: {warning}", err=True)
     if as_json:

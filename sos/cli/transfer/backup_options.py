@@ -56,9 +56,8 @@ def read_passphrase(path: str | None) -> str | None:
 
 @asynccontextmanager
 async def open_repository(
-    location: str, endpoint: str | None, passphrase_file: str | None
+    location: str, endpoint: str | None, passphrase: str | None
 ) -> AsyncIterator[Repository]:
     """Open the existing backups that a command's arguments name."""
-    passphrase = read_passphrase(passphrase_file)
     async with open_destination(location, endpoint=endpoint) as destination:
         yield await Repository.open(destination, passphrase)

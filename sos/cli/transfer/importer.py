@@ -9,6 +9,7 @@ from typing import Final
 import click
 
 from sos.base.bucket_names import is_bucket_name
+from sos.cli.confirmation import confirm, yes_option
 from sos.cli.credentials import data_option, list_as_root, root_secret
 from sos.cli.options import TRIMMED, CommandFailed
 from sos.cli.progress import TransferProgress
@@ -74,6 +75,7 @@ _COMPARISON_INTERRUPTED: Final = "the comparison was interrupted"
 @admin_option
 @data_option
 @click.option("--json", "as_json", is_flag=True, help="Print the report as a JSON object.")
+@yes_option
 def import_buckets(
     *,
     url: str,
@@ -126,6 +128,11 @@ def import_buckets(
     )
     secret = root_secret(data)
     accounts = list_as_root(admin, data, "accounts", by="number")
+    if delete and not dry_run:
+        confirm(
+            f"Permanently delete each imported version in {', '.join(buckets) or 'any bucket'} "
+            f"that {settings.endpoint} no longer has (--dry-run counts them)?"
+        )
     show = print_json if as_json else print_text
     with closing(Report()) as report:
         try:
