@@ -16,6 +16,7 @@ from sos.base.errors import Corruption
 from sos.base.packing import PackingError, unpack
 from sos.catalog.integrity.identity_audit import IDENTITY_TABLES
 from sos.catalog.schema import keys, records
+from sos.catalog.schema.all_tables import ALL_TABLES, CREDENTIAL_TABLES
 from sos.catalog.schema.tables import ACCOUNTS
 from sos.catalog.store.environment import (
     begin,
@@ -24,10 +25,8 @@ from sos.catalog.store.environment import (
     open_reader,
     read_pointer,
 )
-from sos.catalog.store.wrapped_keys import SECRET_TABLES
 
 NUMBER_AND_BYTES = (keys.REQUEST[0], keys.DIGEST[0])
-SECRET_PREFIXES = tuple(table.prefix for table in SECRET_TABLES)
 SECRET_ROWS = (keys.FORMATION_KEY,)
 BYTES_SHOWN = 48
 
@@ -65,7 +64,7 @@ def content(row_key: bytes, value: bytes) -> object:
     fields = unpack(body)
     if row_key.startswith(keys.ACCESS_KEY):
         fields[2] = "left out"
-    return plain(fields, hides_bytes=row_key.startswith(SECRET_PREFIXES))
+    return plain(fields, hides_bytes=row_key.startswith(CREDENTIAL_TABLES))
 
 
 def rows(path: Path) -> Iterator[tuple[bytes, bytes]]:
@@ -87,11 +86,13 @@ def main() -> int:
     """Run the script and return the exit code."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("path", type=Path, help="data directory, catalog directory or snapshot")
-    parser.add_argument("--table", choices=sorted(keys.TABLES.values()), help="only this table")
+    parser.add_argument(
+        "--table", choices=sorted(table.name for table in ALL_TABLES), help="only this table"
+    )
     arguments = parser.parse_args()
     damaged = 0
     for row_key, value in rows(arguments.path):
-        table = keys.TABLES.get(row_key[0], "unknown")
+        table = keys.table_name(row_key)
         if arguments.table not in (None, table):
             continue
         line: dict[str, object] = {"table": table, "key": readable_key(row_key)}

@@ -15,10 +15,10 @@ from sos.catalog.schema.history_tables import (
     SNAPSHOT_ORDER,
     SNAPSHOTS,
 )
+from sos.catalog.schema.keys import is_pointer
 from sos.catalog.schema.mirror_tables import LEFTOVERS, MIRRORS
 from sos.catalog.schema.mirrors import ALL_BUCKETS, destination_of, is_staging
 from sos.catalog.schema.model import BucketRecord, History, ObjectRecord
-from sos.catalog.schema.object_rows import is_pointer
 from sos.catalog.schema.tables import RUNNING_TASKS
 from sos.catalog.store.row_reader import RowReader
 
@@ -108,7 +108,7 @@ class HistoryAudit:
         """Yield the differences between the rows and the counters."""
         for table, count in self._surplus.items():
             if count:
-                yield f"{keys.TABLES[table[0]]}: {count} rows refer to nothing"
+                yield f"{keys.table_name(table)}: {count} rows refer to nothing"
         for bucket_id, history in self._kept.items():
             for name in ("snapshot_count", "image_count", "retained_bytes"):
                 if (found := self._found[bucket_id, name]) != (kept := getattr(history, name)):

@@ -27,9 +27,10 @@ from sos.base.errors import EXIT_DAMAGE, EXIT_DISK, Corruption
 from sos.catalog.integrity.audit import audit
 from sos.catalog.rules.view import AddBlob, AddInline, AddMissingReplica, SetInlineCount
 from sos.catalog.schema import keys, records, upload_records
+from sos.catalog.schema.all_tables import OBJECT_TABLES
 from sos.catalog.schema.encryption import body_size
+from sos.catalog.schema.keys import is_pointer
 from sos.catalog.schema.model import BlobId, BlobRecord, ObjectRecord, PartRecord
-from sos.catalog.schema.object_rows import OBJECT_TABLES, is_pointer
 from sos.catalog.schema.records import CHECKSUM_BYTES, SUM_MODULUS, bad_row, is_sealed, record_hash
 from sos.catalog.schema.results import CatalogRepairResult
 from sos.catalog.store.blob_writer import BlobRowWriter

@@ -23,8 +23,9 @@ from sos.catalog.rules.view import (
     RemoveBucket,
     Write,
 )
+from sos.catalog.schema.all_tables import REMOVED_WITH_BUCKET
 from sos.catalog.schema.backups import PauseReason
-from sos.catalog.schema.bucket_aspects import ACCESS_SETTINGS
+from sos.catalog.schema.bucket_aspects import ACCESS_SETTINGS, Owner
 from sos.catalog.schema.commands import (
     AbortUpload,
     CreateBucket,
@@ -47,10 +48,9 @@ from sos.catalog.schema.model import (
     History,
     Versioning,
 )
-from sos.catalog.schema.replicas.erasure_tables import EXEMPT_BUCKETS
 from sos.catalog.schema.results import Done, Rejection
 from sos.catalog.schema.signers import operator_account
-from sos.catalog.schema.tables import LIFECYCLE_PAUSES, RUNNING_TASKS, SCHEDULES
+from sos.catalog.schema.tables import LIFECYCLE_PAUSES, RUNNING_TASKS
 
 
 class AuthorizedCommand(Protocol):
@@ -157,17 +157,11 @@ def decide_delete_bucket(view: CatalogView, command: DeleteBucket, position: Pos
         return Decision(Rejection.BUCKET_NOT_EMPTY)
     if has_own_history(view, bucket):
         return Decision(Rejection.BUCKET_HAS_HISTORY)
-    writes = removal_writes(bucket)
-    if (row := view.get(MIRROR_LEASES, bucket.bucket_id)) is not None:
-        writes.append(DeleteRow(MIRROR_LEASES, bucket.bucket_id))
-        for snapshot in leased(view, bucket, row.leases):
-            writes += snapshot_removal(view, bucket.bucket_id, snapshot, position.number)
-    if view.get(SCHEDULES, bucket.name) is not None:
-        writes.append(DeleteRow(SCHEDULES, bucket.name))
-    if view.get(EXEMPT_BUCKETS, bucket.name) is not None:
-        writes.append(DeleteRow(EXEMPT_BUCKETS, bucket.name))
-    if view.get(LIFECYCLE_PAUSES, bucket.name) is not None:
-        writes.append(DeleteRow(LIFECYCLE_PAUSES, bucket.name))
+    writes = removal_writes(bucket) + _end_leases(view, bucket, position)
+    for table in REMOVED_WITH_BUCKET:
+        key = bucket.name if table.life.owner is Owner.BUCKET_NAME else bucket.bucket_id
+        if view.get(table, key) is not None:
+            writes.append(DeleteRow(table, key))
     if is_recording(bucket):
         writes.append(expire_events(bucket, position))
         writes += delivery_writes(view, bucket.name, None, position)
@@ -175,6 +169,16 @@ def decide_delete_bucket(view: CatalogView, command: DeleteBucket, position: Pos
         ending = AbandonUploads if command.abandons_uploads else DropUploads
         writes.append(ending(bucket.bucket_id))
     return Decision(Done(), writes)
+
+
+def _end_leases(view: CatalogView, bucket: BucketRecord, position: Position) -> list[Write]:
+    """Return the writes that remove the leases of a bucket's mirrors, and their snapshots."""
+    if (row := view.get(MIRROR_LEASES, bucket.bucket_id)) is None:
+        return []
+    writes: list[Write] = [DeleteRow(MIRROR_LEASES, bucket.bucket_id)]
+    for snapshot in leased(view, bucket, row.leases):
+        writes += snapshot_removal(view, bucket.bucket_id, snapshot, position.number)
+    return writes
 
 
 @rule_for(SetVersioning)

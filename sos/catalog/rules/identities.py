@@ -23,9 +23,14 @@ from sos.catalog.schema.identities import (
     IdentityState,
     IndexEntry,
     id_of,
+)
+from sos.catalog.schema.identity_tables import (
+    IDENTITY_INDEX,
+    IDENTITY_STATE,
+    TABLE_OF,
+    index_keys,
     secret_of,
 )
-from sos.catalog.schema.identity_tables import IDENTITY_INDEX, IDENTITY_STATE, TABLE_OF, index_keys
 from sos.catalog.schema.keys import PREFIX_BYTES
 from sos.catalog.schema.model import NOBODY, AccessKeyRecord, account_number
 from sos.catalog.schema.records import CHECKSUM_BYTES, unseal

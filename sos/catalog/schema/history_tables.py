@@ -7,10 +7,11 @@ import struct
 from typing import Final
 
 from sos.base.packing import pack
-from sos.catalog.schema import keys, records
+from sos.catalog.schema import keys, lives, records
 from sos.catalog.schema.history import BucketSnapshot, HistoryOwner, ImageSpan, TimeMark, TrimRange
 from sos.catalog.schema.mirror_leases import MirrorLeases
 from sos.catalog.schema.model import ObjectRecord
+from sos.catalog.schema.secret_fields import DATA_KEY
 from sos.catalog.schema.tables import Table, declare_table
 
 _U64: Final = struct.Struct(">Q")
@@ -37,18 +38,25 @@ def image_id(row_key: bytes) -> ImageId:
 
 # The before-images by key. A delete marker stands for an absent key.
 IMAGES: Final[Table[ImageId, ObjectRecord]] = Table(
-    keys.table_prefix(0xA0, "history_images"),
+    keys.table_prefix(0xA0, "history_images", lives.HISTORY, secret=DATA_KEY),
     lambda image: _U64.pack(image[0]) + image[1] + _U64.pack(image[2]),
     records.encode_object,
     records.decode_object,
 )
 # One row for each before-image, in the order of the changes.
 IMAGE_LOG: Final[Table[ImageId, ImageSpan]] = declare_table(
-    0xA1, "history_log", ImageSpan, tag=220, key=lambda image: packed(image[0], image[2]) + image[1]
+    0xA1,
+    "history_log",
+    ImageSpan,
+    lives.HISTORY,
+    secret=None,
+    tag=220,
+    key=lambda image: packed(image[0], image[2]) + image[1],
 )
 # The keys that have before-images. A row holds ``ImageSpan.until`` of the newest.
 IMAGE_KEYS: Final = keys.Tree(
-    keys.table_prefix(0xA2, "history_keys"), keys.table_prefix(0xA3, "history_keys_deep")
+    keys.table_prefix(0xA2, "history_keys", lives.HISTORY, secret=None),
+    keys.table_prefix(0xA3, "history_keys_deep", lives.HISTORY, secret=None),
 )
 
 
@@ -63,28 +71,42 @@ def decode_newest_image(row_key: bytes, value: bytes) -> int:
 
 # Each snapshot is stored under its alias, and under its bucket id, number and name.
 SNAPSHOTS: Final[Table[str, BucketSnapshot]] = declare_table(
-    0xA4, "bucket_snapshots", BucketSnapshot, tag=222, key=str.encode
+    0xA4, "bucket_snapshots", BucketSnapshot, lives.HISTORY, secret=None, tag=222, key=str.encode
 )
 SNAPSHOT_ORDER: Final[Table[tuple[int, int, str], BucketSnapshot]] = declare_table(
     0xA5,
     "bucket_snapshot_order",
     BucketSnapshot,
+    lives.HISTORY,
+    secret=None,
     tag=223,
     key=lambda key: packed(key[0], key[1]) + key[2].encode(),
 )
 # The key is the bucket id, ``opened`` and ``time_s``.
 TIME_MARKS: Final[Table[tuple[int, int, int], TimeMark]] = declare_table(
-    0xA6, "history_marks", TimeMark, tag=224, key=lambda key: packed(*key)
+    0xA6,
+    "history_marks",
+    TimeMark,
+    lives.HISTORY,
+    secret=None,
+    tag=224,
+    key=lambda key: packed(*key),
 )
 # The key is the bucket id and ``start``.
 TRIM_RANGES: Final[Table[tuple[int, int], TrimRange]] = declare_table(
-    0xA7, "history_trims", TrimRange, tag=225, key=lambda key: packed(*key)
+    0xA7,
+    "history_trims",
+    TrimRange,
+    lives.HISTORY,
+    secret=None,
+    tag=225,
+    key=lambda key: packed(*key),
 )
 # The key is the bucket id. The row is the first of a bucket's history, and the last to be deleted.
 HISTORIES: Final[Table[int, HistoryOwner]] = declare_table(
-    0xA8, "histories", HistoryOwner, tag=226, key=packed
+    0xA8, "histories", HistoryOwner, lives.HISTORY, secret=None, tag=226, key=packed
 )
 # The key is the id of a bucket that is, or has been, the source of a mirror.
 MIRROR_LEASES: Final[Table[int, MirrorLeases]] = declare_table(
-    0xBF, "mirror_leases", MirrorLeases, tag=239, key=packed
+    0xBF, "mirror_leases", MirrorLeases, lives.LEASES, secret=None, tag=239, key=packed
 )

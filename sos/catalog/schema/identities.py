@@ -166,19 +166,6 @@ def id_of(record: AnyRecord) -> str:
     return record.access_key if isinstance(record, AccessKeyRecord) else record.unique_id
 
 
-def secret_of(record: AnyRecord | None) -> WrappedKey | None:
-    """Return the secret that a record holds, if it has one."""
-    match record:
-        case AccessKeyRecord() if record.sealed_secret or record.secret_key:
-            return record.sealed_secret or WrappedKey("", record.secret_key.encode())
-        case TokenSeal():
-            return record.secret
-        case ProviderRecord(sign_in=SignInSettings() as sign_in):
-            return sign_in.client_secret
-        case _:
-            return None
-
-
 # --- the command ----------------------------------------------------------------------------------
 def _key_id(item: object) -> str:
     if _id(item).startswith("!"):  # ``signers`` reserves these ids.

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from typing import Any, Final
 
-from sos.catalog.schema import keys, records
+from sos.base.key_wrapping import WrappedKey
+from sos.catalog.schema import keys, lives, records
 from sos.catalog.schema.identities import (
     AnyRecord,
     IdentityKind,
@@ -16,24 +17,31 @@ from sos.catalog.schema.identities import (
     TokenSeal,
 )
 from sos.catalog.schema.model import AccessKeyRecord, AccountId
-from sos.catalog.schema.tables import Table, declare_table
+from sos.catalog.schema.secret_fields import Secret
+from sos.catalog.schema.tables import Table, declare_table, state_key
 
 # This table has one row once the epoch is above 0.
 IDENTITY_STATE: Final[Table[None, IdentityState]] = declare_table(
-    0x90, "identity_state", IdentityState, tag=210, key=lambda _: b"state"
+    0x90, "identity_state", IdentityState, lives.IDENTITIES, secret=None, tag=210, key=state_key
 )
 # The key of these tables is ``id_of`` the record.
 IDENTITIES: Final[Table[str, IdentityRecord]] = declare_table(
-    0x91, "identities", IdentityRecord, tag=211, key=str.encode
+    0x91, "identities", IdentityRecord, lives.IDENTITIES, secret=None, tag=211, key=str.encode
 )
 POLICIES: Final[Table[str, PolicyRecord]] = declare_table(
-    0x92, "policies", PolicyRecord, tag=212, key=str.encode
+    0x92, "policies", PolicyRecord, lives.IDENTITIES, secret=None, tag=212, key=str.encode
 )
 PROVIDERS: Final[Table[str, ProviderRecord]] = declare_table(
-    0x93, "oidc_providers", ProviderRecord, tag=213, key=str.encode
+    0x93,
+    "oidc_providers",
+    ProviderRecord,
+    lives.IDENTITIES,
+    secret=Secret("sign_in.client_secret"),
+    tag=213,
+    key=str.encode,
 )
 TOKEN_SEALS: Final[Table[str, TokenSeal]] = declare_table(
-    0x94, "token_seals", TokenSeal, tag=214, key=str.encode
+    0x94, "token_seals", TokenSeal, lives.SESSIONS, secret=Secret("secret"), tag=214, key=str.encode
 )
 ACCESS_KEYS: Final[Table[str, AccessKeyRecord]] = Table(
     keys.ACCESS_KEY, str.encode, records.encode_access_key, records.decode_access_key
@@ -48,10 +56,16 @@ TABLE_OF: Final[dict[type, Table[str, Any]]] = {
 
 # The key is one of the scopes below, followed by a name or an id.
 IDENTITY_INDEX: Final[Table[bytes, IndexEntry]] = declare_table(
-    0x95, "identity_index", IndexEntry, tag=215, key=bytes
+    0x95, "identity_index", IndexEntry, lives.IDENTITIES, secret=None, tag=215, key=bytes
 )
 PROVIDER_NAMES: Final = b"provider "
 SEAL_NUMBERS: Final = b"seal "
+
+
+def secret_of(record: AnyRecord | None) -> WrappedKey | None:
+    """Return the secret that a record holds, if it has one."""
+    secret = None if record is None else TABLE_OF[type(record)].secret
+    return None if secret is None else secret.read(record)
 
 
 def identity_names(account: AccountId, kind: IdentityKind) -> bytes:

@@ -22,7 +22,9 @@ import hashlib
 import struct
 from typing import Final, NamedTuple
 
+from sos.catalog.schema import lives
 from sos.catalog.schema.model import AccessKeyId, BlobId, BucketSetting, NodeId, RequestId, UploadId
+from sos.catalog.schema.secret_fields import DATA_KEY, SECRET_KEY, Secret
 
 PIECE: Final = 400
 POINTER_BYTES: Final = PIECE + 1
@@ -33,43 +35,51 @@ _POINTER_END: Final = b"\x00"
 # With 24 bytes, finding two long keys whose nodes collide takes 2 ** 96 attempts.
 NODE_BYTES: Final = 24
 
-# The name of each table by its first key byte. The module ``tables`` declares more tables.
-TABLES: Final[dict[int, str]] = {}
+
+class TableDeclaration(NamedTuple):
+    prefix: bytes
+    name: str
+    life: lives.Life
+    secret: Secret | None
 
 
-def table_prefix(number: int, name: str) -> bytes:
-    """Register a table's number and name, and return the prefix of its keys."""
+# The tables by their first key byte. It is complete once ``all_tables`` has been imported.
+TABLES: Final[dict[int, TableDeclaration]] = {}
+
+
+def table_prefix(number: int, name: str, life: lives.Life, *, secret: Secret | None) -> bytes:
+    """Register a table, and return the prefix of its keys."""
     assert number not in TABLES, f"table number {number:#x} is already in use"
-    TABLES[number] = name
-    return bytes([number]) + _SCOPE
+    TABLES[number] = TableDeclaration(bytes([number]) + _SCOPE, name, life, secret)
+    return TABLES[number].prefix
 
 
-META: Final = table_prefix(0x01, "meta")
-BUCKET: Final = table_prefix(0x10, "buckets")
-SETTING: Final = table_prefix(0x11, "bucket_settings")
-OBJECT: Final = table_prefix(0x20, "objects")
-OBJECT_DEEP: Final = table_prefix(0x21, "objects_deep")
-VERSION: Final = table_prefix(0x22, "versions")
-BLOB: Final = table_prefix(0x30, "blobs")
-INLINE: Final = table_prefix(0x31, "inline_bodies")
-MISSING_REPLICA: Final = table_prefix(0x32, "owed")
-FORGOTTEN: Final = table_prefix(0x33, "forgotten")
-TOMBSTONE: Final = table_prefix(0x34, "tombstones")
-MEMBER: Final = table_prefix(0x40, "members")
-ACCESS_KEY: Final = table_prefix(0x41, "access_keys")
-REQUEST: Final = table_prefix(0x50, "requests")
-REQUESTS_OF: Final = table_prefix(0x51, "requests_of_entry")
-DIGEST: Final = table_prefix(0x52, "digests")
-INVOCATION: Final = table_prefix(0x53, "invocations")
-INVOCATION_EXPIRY: Final = table_prefix(0x54, "invocations_by_expiry")
-UPLOAD: Final = table_prefix(0x60, "uploads")
-UPLOADS_OF: Final = table_prefix(0x61, "uploads_of")
-UPLOADS_OF_DEEP: Final = table_prefix(0x62, "uploads_of_deep")
-PART: Final = table_prefix(0x63, "parts")
-MANIFEST: Final = table_prefix(0x64, "manifests")
-FINISHED_UPLOAD: Final = table_prefix(0x65, "finished_uploads")
-RELEASING: Final = table_prefix(0x66, "releasing")
-ABANDONED: Final = table_prefix(0x67, "abandoned")
+META: Final = table_prefix(0x01, "meta", lives.BOOKKEEPING, secret=None)
+BUCKET: Final = table_prefix(0x10, "buckets", lives.BUCKET, secret=None)
+SETTING: Final = table_prefix(0x11, "bucket_settings", lives.SETTINGS, secret=None)
+OBJECT: Final = table_prefix(0x20, "objects", lives.OBJECTS, secret=DATA_KEY)
+OBJECT_DEEP: Final = table_prefix(0x21, "objects_deep", lives.OBJECTS, secret=DATA_KEY)
+VERSION: Final = table_prefix(0x22, "versions", lives.VERSIONS, secret=DATA_KEY)
+BLOB: Final = table_prefix(0x30, "blobs", lives.BODIES, secret=None)
+INLINE: Final = table_prefix(0x31, "inline_bodies", lives.BODIES, secret=None)
+MISSING_REPLICA: Final = table_prefix(0x32, "owed", lives.LOCAL, secret=None)
+FORGOTTEN: Final = table_prefix(0x33, "forgotten", lives.LOCAL, secret=None)
+TOMBSTONE: Final = table_prefix(0x34, "tombstones", lives.LOCAL, secret=None)
+MEMBER: Final = table_prefix(0x40, "members", lives.LOCAL, secret=None)
+ACCESS_KEY: Final = table_prefix(0x41, "access_keys", lives.IDENTITIES, secret=SECRET_KEY)
+REQUEST: Final = table_prefix(0x50, "requests", lives.LOCAL, secret=None)
+REQUESTS_OF: Final = table_prefix(0x51, "requests_of_entry", lives.LOCAL, secret=None)
+DIGEST: Final = table_prefix(0x52, "digests", lives.LOCAL, secret=None)
+INVOCATION: Final = table_prefix(0x53, "invocations", lives.LOCAL, secret=None)
+INVOCATION_EXPIRY: Final = table_prefix(0x54, "invocations_by_expiry", lives.LOCAL, secret=None)
+UPLOAD: Final = table_prefix(0x60, "uploads", lives.UPLOADS, secret=DATA_KEY)
+UPLOADS_OF: Final = table_prefix(0x61, "uploads_of", lives.UPLOADS, secret=None)
+UPLOADS_OF_DEEP: Final = table_prefix(0x62, "uploads_of_deep", lives.UPLOADS, secret=None)
+PART: Final = table_prefix(0x63, "parts", lives.BODIES, secret=None)
+MANIFEST: Final = table_prefix(0x64, "manifests", lives.BODIES, secret=None)
+FINISHED_UPLOAD: Final = table_prefix(0x65, "finished_uploads", lives.BOOKKEEPING, secret=None)
+RELEASING: Final = table_prefix(0x66, "releasing", lives.BOOKKEEPING, secret=None)
+ABANDONED: Final = table_prefix(0x67, "abandoned", lives.BOOKKEEPING, secret=None)
 PREFIX_BYTES: Final = len(META)
 # In the key of an inline body, any further bytes are the end of the body.
 INLINE_KEY_BYTES: Final = PREFIX_BYTES + 16
@@ -98,12 +108,15 @@ ROOT_KEY: Final = META + b"root"  # Names the root access key after a rotation.
 COUNTING_KEY: Final = META + b"counting"
 
 
+def table_name(row_key: bytes) -> str:
+    return TABLES[row_key[0]].name if row_key and row_key[0] in TABLES else "unknown"
+
+
 def describe(row_key: bytes) -> str:
     """Return the table and key of a row for an error message."""
-    table = TABLES.get(row_key[0], "unknown") if row_key else "unknown"
     if row_key.startswith(INLINE):
         row_key = row_key[:INLINE_KEY_BYTES]  # The rest is client data.
-    return f"catalog table {table}, key {row_key[PREFIX_BYTES:].hex()}"
+    return f"catalog table {table_name(row_key)}, key {row_key[PREFIX_BYTES:].hex()}"
 
 
 def successor(prefix: bytes) -> bytes | None:
@@ -146,6 +159,12 @@ def pointer_keys(bucket_id: int, key: bytes, tree: Tree = OBJECTS) -> list[bytes
         node = deep_node(bucket_id, key[:start], tree) if start else root_node(bucket_id, tree)
         pointers.append(node + key[start:cut] + _POINTER_END)
     return pointers
+
+
+def is_pointer(row_key: bytes, tree: Tree = OBJECTS) -> bool:
+    """Return whether a row belongs to ``tree``, and points to a deeper node."""
+    node_bytes = 8 if row_key.startswith(tree.root) else NODE_BYTES
+    return len(row_key) - PREFIX_BYTES - node_bytes > PIECE and row_key.startswith(tree)
 
 
 def version_prefix(bucket_id: int, key: bytes) -> bytes:

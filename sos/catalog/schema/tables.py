@@ -13,7 +13,7 @@ from typing import Any, Final, Generic, TypeVar
 from sos.base.errors import Corruption
 from sos.base.packing import pack
 from sos.base.values import value
-from sos.catalog.schema import keys, upload_records
+from sos.catalog.schema import keys, lives, upload_records
 from sos.catalog.schema.backups import BackupState, LifecyclePause
 from sos.catalog.schema.bucket_tasks import BucketTask, SnapshotSchedule
 from sos.catalog.schema.encryption_default import ClusterEncryption
@@ -22,8 +22,9 @@ from sos.catalog.schema.layout import Layout
 from sos.catalog.schema.master_keys import MasterKeyState
 from sos.catalog.schema.model import AccountRecord, Manifest, PartRecord, UploadId
 from sos.catalog.schema.node_tls import NodeTlsRecord
-from sos.catalog.schema.records import unseal_fields
+from sos.catalog.schema.records import decode_object, encode_object, unseal_fields
 from sos.catalog.schema.replicas.placement import PlacementPolicy, RebalancePass
+from sos.catalog.schema.secret_fields import Secret
 
 Key = TypeVar("Key")
 Record = TypeVar("Record")
@@ -47,6 +48,8 @@ class Table(Generic[Key, Record]):
     ) -> None:
         assert prefix not in TABLES_BY_PREFIX, "the prefix is already in use"
         self.prefix = prefix
+        self.life = keys.TABLES[prefix[0]].life
+        self.secret = keys.TABLES[prefix[0]].secret
         self._key = key
         self.encode = encode
         self.decode = decode
@@ -58,7 +61,14 @@ class Table(Generic[Key, Record]):
 
 
 def declare_table(
-    number: int, name: str, record_type: type[Record], *, tag: int, key: Callable[[Key], bytes]
+    number: int,
+    name: str,
+    record_type: type[Record],
+    life: lives.Life,
+    *,
+    secret: Secret | None,
+    tag: int,
+    key: Callable[[Key], bytes],
 ) -> Table[Key, Record]:
     """Declare a table whose rows are ``[tag, version, fields of record_type...]``."""
     layout = Layout(record_type)
@@ -71,12 +81,22 @@ def declare_table(
         except (ValueError, TypeError, LookupError) as error:
             raise Corruption(f"{keys.describe(row_key)}: {error}") from error
 
-    return Table(keys.table_prefix(number, name), key, lambda record: pack(encode(record)), decode)
+    prefix = keys.table_prefix(number, name, life, secret=secret)
+    return Table(prefix, key, lambda record: pack(encode(record)), decode)
+
+
+def id_key(number: int) -> bytes:
+    return number.to_bytes(8, "big")
+
+
+def state_key(_: None) -> bytes:
+    """Return the key of a table's only row."""
+    return b"state"
 
 
 # The key is the 12-digit ``account_number``, so no two accounts can have the same number.
 ACCOUNTS: Final[Table[str, AccountRecord]] = declare_table(
-    0x42, "accounts", AccountRecord, tag=73, key=str.encode
+    0x42, "accounts", AccountRecord, lives.IDENTITIES, secret=None, tag=73, key=str.encode
 )
 
 
@@ -89,10 +109,10 @@ class PartBytes:
 
 # The counters of ``sos.catalog.store.part_counter``, by upload id and by bucket id.
 UPLOAD_PART_BYTES: Final[Table[UploadId, PartBytes]] = declare_table(
-    0x68, "upload_part_bytes", PartBytes, tag=76, key=bytes
+    0x68, "upload_part_bytes", PartBytes, lives.UPLOADS, secret=None, tag=76, key=bytes
 )
 BUCKET_PART_BYTES: Final[Table[int, PartBytes]] = declare_table(
-    0x69, "bucket_part_bytes", PartBytes, tag=77, key=lambda bucket_id: bucket_id.to_bytes(8, "big")
+    0x69, "bucket_part_bytes", PartBytes, lives.UPLOADS, secret=None, tag=77, key=id_key
 )
 
 
@@ -104,65 +124,89 @@ class ManifestReferences:
 
 
 MANIFEST_REFERENCES: Final[Table[UploadId, ManifestReferences]] = declare_table(
-    0x70, "manifest_references", ManifestReferences, tag=110, key=bytes
+    0x70, "manifest_references", ManifestReferences, lives.BODIES, secret=None, tag=110, key=bytes
 )
 
 # This table has at most one row.
 BACKUPS: Final[Table[None, BackupState]] = declare_table(
-    0x44, "backups", BackupState, tag=80, key=lambda _: b"state"
+    0x44, "backups", BackupState, lives.LOCAL, secret=None, tag=80, key=state_key
 )
 # The key is the name of a bucket, or ``WHOLE_CLUSTER``.
 LIFECYCLE_PAUSES: Final[Table[str, LifecyclePause]] = declare_table(
-    0x45, "lifecycle_pauses", LifecyclePause, tag=81, key=str.encode
+    0x45, "lifecycle_pauses", LifecyclePause, lives.PAUSE, secret=None, tag=81, key=str.encode
 )
 WHOLE_CLUSTER: Final = ""
 # This table has a row while SSE-S3 is the default in every bucket.
 CLUSTER_ENCRYPTION: Final[Table[None, ClusterEncryption]] = declare_table(
-    0x56, "cluster_encryption", ClusterEncryption, tag=97, key=lambda _: b"default"
+    0x56,
+    "cluster_encryption",
+    ClusterEncryption,
+    lives.ENCRYPTION,
+    secret=None,
+    tag=97,
+    key=lambda _: b"default",
 )
 
 # This table has one row once the cluster has adopted a master key.
 MASTER_KEYS: Final[Table[None, MasterKeyState]] = declare_table(
-    0x4B, "master_keys", MasterKeyState, tag=91, key=lambda _: b"state"
+    0x4B, "master_keys", MasterKeyState, lives.BOOKKEEPING, secret=None, tag=91, key=state_key
 )
 
 # This table has one row once the cluster requires TLS between nodes.
 NODE_TLS: Final[Table[None, NodeTlsRecord]] = declare_table(
-    0x4E, "node_tls", NodeTlsRecord, tag=94, key=lambda _: b"state"
+    0x4E, "node_tls", NodeTlsRecord, lives.LOCAL, secret=None, tag=94, key=state_key
 )
 
 # The key is the webhook's name. The one row of the second table lists the keys of the first.
 WEBHOOKS: Final[Table[str, WebhookRecord]] = declare_table(
-    0x78, "webhooks", WebhookRecord, tag=150, key=str.encode
+    0x78,
+    "webhooks",
+    WebhookRecord,
+    lives.WEBHOOKS,
+    secret=Secret("target"),
+    tag=150,
+    key=str.encode,
 )
 WEBHOOK_NAMES: Final[Table[None, WebhookNames]] = declare_table(
-    0x79, "webhook_names", WebhookNames, tag=151, key=lambda _: b"names"
+    0x79, "webhook_names", WebhookNames, lives.LOCAL, secret=None, tag=151, key=lambda _: b"names"
 )
 
 # The key is the name of a bucket. A bucket without notification rules has no row.
 DELIVERIES: Final[Table[str, BucketDeliveries]] = declare_table(
-    0x7C, "deliveries", BucketDeliveries, tag=160, key=str.encode
+    0x7C, "deliveries", BucketDeliveries, lives.DELIVERIES, secret=None, tag=160, key=str.encode
 )
 
 # This table has one row once the operator has changed the policy.
 PLACEMENT: Final[Table[None, PlacementPolicy]] = declare_table(
-    0x80, "placement", PlacementPolicy, tag=170, key=lambda _: b"policy"
+    0x80,
+    "placement",
+    PlacementPolicy,
+    lives.PLACEMENT,
+    secret=None,
+    tag=170,
+    key=lambda _: b"policy",
 )
 # This table has one row once the first rebalancing pass has begun.
 REBALANCE_PASS: Final[Table[None, RebalancePass]] = declare_table(
-    0x8C, "rebalance_pass", RebalancePass, tag=200, key=lambda _: b"state"
+    0x8C, "rebalance_pass", RebalancePass, lives.LOCAL, secret=None, tag=200, key=state_key
 )
 
 # The key is the name of the task's target, which reserves the name of a fork.
 RUNNING_TASKS: Final[Table[str, BucketTask]] = declare_table(
-    0xB0, "running_tasks", BucketTask, tag=230, key=str.encode
+    0xB0, "running_tasks", BucketTask, lives.TASK, secret=None, tag=230, key=str.encode
 )
 FINISHED_TASKS: Final[Table[int, BucketTask]] = declare_table(
-    0xB1, "finished_tasks", BucketTask, tag=231, key=lambda task_id: task_id.to_bytes(8, "big")
+    0xB1, "finished_tasks", BucketTask, lives.BOOKKEEPING, secret=None, tag=231, key=id_key
 )
 # The key is the name of a bucket.
 SCHEDULES: Final[Table[str, SnapshotSchedule]] = declare_table(
-    0xB2, "snapshot_schedules", SnapshotSchedule, tag=232, key=str.encode
+    0xB2,
+    "snapshot_schedules",
+    SnapshotSchedule,
+    lives.SCHEDULE,
+    secret=None,
+    tag=232,
+    key=str.encode,
 )
 
 # These two tables have compact released encodings that cannot be derived from the record type.
@@ -175,3 +219,7 @@ PARTS: Final[Table[tuple[UploadId, int], PartRecord]] = Table(
 MANIFESTS: Final[Table[UploadId, Manifest]] = Table(
     keys.MANIFEST, bytes, upload_records.encode_manifest, upload_records.decode_manifest
 )
+# Rules have write classes for these tables. The codecs serve the code that visits every record.
+Table(keys.UPLOAD, bytes, upload_records.encode_upload, upload_records.decode_upload)
+for _prefix in (*keys.OBJECTS, keys.VERSION):
+    Table(_prefix, bytes, encode_object, decode_object)

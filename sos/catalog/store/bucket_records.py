@@ -7,12 +7,13 @@ from itertools import islice
 from typing import Final
 
 from sos.catalog.schema import keys, records
-from sos.catalog.schema.history_tables import IMAGES
+from sos.catalog.schema.all_tables import OBJECT_TABLES
 from sos.catalog.schema.model import ObjectRecord
 from sos.catalog.store.list_objects import rows_from
 from sos.catalog.store.views import View
 
-RECORD_TABLES: Final = (keys.OBJECT, keys.VERSION, IMAGES.prefix)
+# The walk of ``keys.OBJECT`` includes the rows of long keys.
+RECORD_TABLES: Final = tuple(table for table in OBJECT_TABLES if table != keys.OBJECT_DEEP)
 
 
 def records_after(

@@ -5,54 +5,31 @@ See docs/internals/catalog.md, "Master keys".
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import replace
-from typing import Any, Final, NamedTuple
+from typing import Any, Final
 
 from sos.base.key_wrapping import KeyWrapper, WrappedKey
 from sos.catalog.rules import view as writes
-from sos.catalog.schema import keys, records, upload_records
+from sos.catalog.schema import keys
+from sos.catalog.schema.all_tables import CREDENTIAL_TABLES, SECRETS
 from sos.catalog.schema.commands import RewrapKeys
-from sos.catalog.schema.feed.webhooks import WebhookRecord
-from sos.catalog.schema.identities import ProviderRecord, TokenSeal, secret_of
-from sos.catalog.schema.identity_tables import ACCESS_KEYS, PROVIDERS, TOKEN_SEALS
 from sos.catalog.schema.master_keys import MasterKeyState, RewrappedRow, plain_secret
-from sos.catalog.schema.mirror_tables import MIRRORS
-from sos.catalog.schema.mirrors import MirrorRecord
-from sos.catalog.schema.model import AccessKeyRecord, ObjectRecord, UploadRecord
-from sos.catalog.schema.object_rows import OBJECT_TABLES, is_pointer
-from sos.catalog.schema.tables import MASTER_KEYS, WEBHOOKS
+from sos.catalog.schema.secret_fields import DATA_KEY, SECRET_KEY, Secret
+from sos.catalog.schema.tables import MASTER_KEYS, TABLES_BY_PREFIX
 from sos.catalog.store.row_reader import RowReader
 from sos.catalog.store.writer import Handlers, RowWriter
 
 # A batch is computed and applied on Raft's event loop, and takes a few milliseconds there.
 _SCANNED_ROWS_MAX: Final = 1000
 _REWRAPPED_ROWS_MAX: Final = 200
-# These tables hold secrets, which are unencrypted if they predate the master key.
-SECRET_TABLES: Final = (ACCESS_KEYS, WEBHOOKS, PROVIDERS, TOKEN_SEALS, MIRRORS)
-
-_Secret = AccessKeyRecord | WebhookRecord | ProviderRecord | TokenSeal | MirrorRecord
-_Record = _Secret | ObjectRecord | UploadRecord
-# Apply accepts the new secret of a webhook, a mirror or an identity only under the current key, so
-# those writes are not listed.
-_RECORD_WRITES: Final = (
-    writes.PutObjectRow,
-    writes.AddVersionRow,
-    writes.AddImage,
-    writes.AddUpload,
-    writes.PutAccessKey,
-)
-
-
-class _Table(NamedTuple):
-    decode: Callable[[bytes, bytes], _Record]
-    encode: Callable[[Any], bytes]
-
-
-_TABLES: Final = {
-    **dict.fromkeys(OBJECT_TABLES, _Table(records.decode_object, records.encode_object)),
-    keys.UPLOAD: _Table(upload_records.decode_upload, upload_records.encode_upload),
-    **{table.prefix: _Table(table.decode, table.encode) for table in SECRET_TABLES},
+# A rule accepts the secret of a ``PutRow`` only under the current key (see ``secret_refusal``).
+SECRET_OF_WRITE: Final[dict[type, Secret]] = {
+    writes.PutObjectRow: DATA_KEY,
+    writes.AddVersionRow: DATA_KEY,
+    writes.AddImage: DATA_KEY,
+    writes.AddUpload: DATA_KEY,
+    writes.PutAccessKey: SECRET_KEY,
 }
 
 
@@ -66,7 +43,7 @@ def next_batch(reader: RowReader, state: MasterKeyState, wrapper: KeyWrapper) ->
             break
         scanned += 1
         record = _decode(row_key, value)
-        old = None if record is None else _wrapped_key(record)
+        old = None if record is None else SECRETS[row_key[: keys.PREFIX_BYTES]].read(record)
         if old is None or old.key_id == state.current:
             continue
         new = wrapper.wrap(state.current, plain_secret(old, wrapper))
@@ -77,7 +54,7 @@ def next_batch(reader: RowReader, state: MasterKeyState, wrapper: KeyWrapper) ->
 def _remaining_rows(reader: RowReader, state: MasterKeyState) -> Iterator[tuple[bytes, bytes]]:
     assert state.position is not None
     # Without a previous key, only unencrypted secrets can need wrapping.
-    for table in sorted(_TABLES if state.previous else [one.prefix for one in SECRET_TABLES]):
+    for table in SECRETS if state.previous else CREDENTIAL_TABLES:
         if state.position < keys.behind(table):
             yield from reader.scan_rows(table, max(table, state.position))
 
@@ -95,7 +72,7 @@ class KeyRewrapper:
             writes.RewrapRows: self._rewrap,
         }
 
-    def note_writes(self, performed: Iterable[writes.Write]) -> None:
+    def note_writes(self, performed: Iterable[Any]) -> None:
         """Demand another pass if a row was written with a key that is not the current one.
 
         A copy, a completed upload, a new version or a rollback can move such a key behind the pass.
@@ -104,7 +81,8 @@ class KeyRewrapper:
         if state is None or state.is_dirty:
             return
         for write in performed:
-            wrapped = _wrapped_key(write.record) if isinstance(write, _RECORD_WRITES) else None
+            secret = SECRET_OF_WRITE.get(type(write))
+            wrapped = None if secret is None else secret.read(write.record)
             if wrapped is not None and wrapped.key_id != state.current:
                 if state.position is None:
                     self._store(replace(state, position=b"", rows_scanned=0))
@@ -118,54 +96,23 @@ class KeyRewrapper:
 
     def _rewrap(self, write: writes.RewrapRows) -> None:
         for row_key, old, new in write.rows:
-            table = _TABLES.get(row_key[: keys.PREFIX_BYTES])
-            record = None if table is None else self._rows.read_row(row_key, _decode)
-            wrapped = None if record is None else _wrapped_key(record)
-            if table is None or record is None or wrapped is None or _logged(wrapped) != old:
+            prefix = row_key[: keys.PREFIX_BYTES]
+            record = self._rows.read_row(row_key, _decode) if prefix in SECRETS else None
+            wrapped = None if record is None else SECRETS[prefix].read(record)
+            if wrapped is None or _logged(wrapped) != old:
                 continue
-            record = _with_wrapped_key(record, WrappedKey(write.key_id, new))
-            if isinstance(record, AccessKeyRecord):
-                self._rows.write_access_key(writes.PutAccessKey(record))  # This updates a cache.
+            rewrapped = SECRETS[prefix].replaced(record, WrappedKey(write.key_id, new))
+            if prefix == keys.ACCESS_KEY:
+                self._rows.write_access_key(writes.PutAccessKey(rewrapped))  # This updates a cache.
             else:
-                self._rows.replace(row_key, table.encode(record))
+                self._rows.replace(row_key, TABLES_BY_PREFIX[prefix].encode(rewrapped))
 
 
-def _decode(row_key: bytes, value: bytes) -> _Record | None:
-    table = _TABLES[row_key[: keys.PREFIX_BYTES]]
-    return None if is_pointer(row_key) else table.decode(row_key, value)
+def _decode(row_key: bytes, value: bytes) -> object:
+    table = TABLES_BY_PREFIX[row_key[: keys.PREFIX_BYTES]]
+    return None if keys.is_pointer(row_key) else table.decode(row_key, value)
 
 
 def _logged(wrapped: WrappedKey) -> bytes:
     """Return ``RewrappedRow.old``, which must not put an unencrypted secret into the log."""
     return wrapped.ciphertext if wrapped.key_id else b""
-
-
-def _wrapped_key(record: _Record) -> WrappedKey | None:
-    """Return the part of ``record`` that belongs under a master key, if it has one."""
-    if isinstance(record, WebhookRecord):
-        return record.target
-    if isinstance(record, MirrorRecord):
-        return record.source.secret
-    if not isinstance(record, (ObjectRecord, UploadRecord)):
-        return secret_of(record)
-    encryption = record.encryption
-    if encryption is None or not encryption.key_id:  # A customer's key has no id.
-        return None
-    return WrappedKey(encryption.key_id, encryption.wrapped_key)
-
-
-def _with_wrapped_key(record: _Record, wrapped: WrappedKey) -> _Record:
-    if isinstance(record, AccessKeyRecord):
-        return replace(record, secret_key="", sealed_secret=wrapped)
-    if isinstance(record, WebhookRecord):
-        return replace(record, target=wrapped)
-    if isinstance(record, MirrorRecord):
-        return replace(record, source=replace(record.source, secret=wrapped))
-    if isinstance(record, TokenSeal):
-        return replace(record, secret=wrapped)
-    if isinstance(record, ProviderRecord):
-        assert record.sign_in is not None
-        return replace(record, sign_in=replace(record.sign_in, client_secret=wrapped))
-    assert record.encryption is not None
-    encryption = record.encryption._replace(key_id=wrapped.key_id, wrapped_key=wrapped.ciphertext)
-    return replace(record, encryption=encryption)

@@ -1,7 +1,6 @@
 """Turns a backup's rows into the catalog of a new cluster with one member.
 
-Rows about the old cluster's members, log, replicas, webhooks and token seals are dropped. All other
-rows are copied, even those of tables that this module does not know.
+The declaration of each table says whether its rows are copied (see ``sos.catalog.schema.lives``).
 """
 
 from __future__ import annotations
@@ -21,6 +20,7 @@ from sos.catalog.integrity.repair import BodyRepair
 from sos.catalog.rules.mirror.reads import mirrors
 from sos.catalog.rules.view import AddMissingReplica
 from sos.catalog.schema import keys, records
+from sos.catalog.schema.all_tables import NOT_RESTORED
 from sos.catalog.schema.backups import LifecyclePause, PauseReason
 from sos.catalog.schema.bucket_tasks import HIDDEN_PREFIX
 from sos.catalog.schema.codec import (
@@ -31,7 +31,7 @@ from sos.catalog.schema.codec import (
 )
 from sos.catalog.schema.commands import Position
 from sos.catalog.schema.feed.notifications import unpack_notifications, webhooks_of
-from sos.catalog.schema.identity_tables import IDENTITY_INDEX, SEAL_NUMBERS, TOKEN_SEALS
+from sos.catalog.schema.identity_tables import IDENTITY_INDEX, SEAL_NUMBERS
 from sos.catalog.schema.mirror_tables import MIRRORS
 from sos.catalog.schema.mirrors import destination_of
 from sos.catalog.schema.model import (
@@ -43,18 +43,10 @@ from sos.catalog.schema.model import (
     PartRecord,
 )
 from sos.catalog.schema.records import CatalogState
-from sos.catalog.schema.replicas.drop_tables import DROP_PROGRESS, DROPPED
-from sos.catalog.schema.replicas.erasure_tables import AGE_MARKS, ENCODABLE, ENCODABLE_BLOBS
-from sos.catalog.schema.replicas.holder_sets import BLOBS_BY_HOLDERS, HOLDER_INDEX, HOLDER_SETS
 from sos.catalog.schema.replicas.placement import FULL_REPLICATION, PlacementPolicy
 from sos.catalog.schema.tables import (
-    BACKUPS,
     LIFECYCLE_PAUSES,
-    NODE_TLS,
     PLACEMENT,
-    REBALANCE_PASS,
-    WEBHOOK_NAMES,
-    WEBHOOKS,
     WHOLE_CLUSTER,
 )
 from sos.catalog.store.apply import CHAIN_BYTES, FORMAT_VERSION
@@ -80,20 +72,8 @@ from sos.tools.restore.staging import (
     parts_of,
 )
 
-_DROPPED_PREFIXES: Final = (
-    *(keys.MEMBER, keys.MISSING_REPLICA, keys.FORGOTTEN, keys.TOMBSTONE, keys.DIGEST),
-    *(keys.REQUEST, keys.REQUESTS_OF, keys.INVOCATION, keys.INVOCATION_EXPIRY),
-    *(DROPPED.prefix, DROP_PROGRESS.prefix),
-    # One member holds every blob, so the new cluster starts with full replication.
-    *(PLACEMENT.prefix, HOLDER_INDEX.prefix, HOLDER_SETS.prefix, BLOBS_BY_HOLDERS),
-    *(REBALANCE_PASS.prefix, AGE_MARKS.prefix, ENCODABLE.prefix, ENCODABLE_BLOBS),
-    BACKUPS.prefix,
-    NODE_TLS.prefix,
-    # A restored copy must not call the webhooks of a cluster that may still run.
-    *(WEBHOOKS.prefix, WEBHOOK_NAMES.prefix),
-    # Neither cluster may accept the other's session tokens. The first token creates a new seal.
-    *(TOKEN_SEALS.prefix, IDENTITY_INDEX.row_key(SEAL_NUMBERS)),
-)
+# The index entries of the token seals go with the seals.
+_DROPPED_PREFIXES: Final = (*NOT_RESTORED, IDENTITY_INDEX.row_key(SEAL_NUMBERS))
 _DROPPED_ROWS: Final = frozenset(
     {keys.STATE_KEY, keys.FORMATION_KEY, keys.MEMBERS_KEY, keys.REMOVED_KEY, keys.DROPPING_KEY}
 )

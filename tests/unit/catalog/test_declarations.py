@@ -8,7 +8,7 @@ from sos.base.packing import PackingError, pack, unpack
 from sos.base.values import value
 from sos.catalog.integrity.audit import audit
 from sos.catalog.rules.view import DeleteRow, PutRow
-from sos.catalog.schema import keys, tables
+from sos.catalog.schema import keys, lives, tables
 from sos.catalog.schema.commands import SetVersioning
 from sos.catalog.schema.fields import BucketName
 from sos.catalog.schema.layout import Registry, Version
@@ -62,7 +62,9 @@ def test_declaration_errors_are_found_at_import(registry):
 
 @pytest.fixture
 def quotas():
-    table = tables.declare_table(0x7F, "quotas", Quota, tag=127, key=str.encode)
+    table = tables.declare_table(
+        0x7F, "quotas", Quota, lives.BOOKKEEPING, secret=None, tag=127, key=str.encode
+    )
     yield table
     del keys.TABLES[0x7F], tables.TABLES_BY_PREFIX[table.prefix]
 

@@ -16,8 +16,8 @@ from sos.catalog.schema.commands import (
     RotateRootKey,
     SetKeyLimits,
 )
-from sos.catalog.schema.identities import IdentityKind, secret_of
-from sos.catalog.schema.identity_tables import IDENTITIES, IDENTITY_INDEX, index_keys
+from sos.catalog.schema.identities import IdentityKind
+from sos.catalog.schema.identity_tables import IDENTITIES, IDENTITY_INDEX, index_keys, secret_of
 from sos.catalog.schema.master_keys import plain_secret
 from sos.catalog.schema.results import Done, Rejection, Stored
 from sos.catalog.schema.signers import identity_id, operator_id, revised_id

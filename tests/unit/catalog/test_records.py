@@ -392,7 +392,7 @@ def test_rows_are_pinned(name: str) -> None:
 def test_every_declared_table_has_a_pinned_row() -> None:
     pinned = {row_key[0] for row_key, *_ in CASES.values()}
 
-    assert not [keys.TABLES[prefix[0]] for prefix in TABLES_BY_PREFIX if prefix[0] not in pinned]
+    assert not [keys.table_name(prefix) for prefix in TABLES_BY_PREFIX if prefix[0] not in pinned]
 
 
 @pytest.mark.parametrize("name", sorted(CASES))

@@ -5,17 +5,24 @@ from __future__ import annotations
 import struct
 from typing import Final
 
+from sos.catalog.schema import lives
 from sos.catalog.schema.feed.changes import Event, EventPosition, FeedRange
-from sos.catalog.schema.tables import Table, declare_table
+from sos.catalog.schema.tables import Table, declare_table, id_key
 
 _EVENT_KEY: Final = struct.Struct(">QQI")
 
 # Both tables are keyed by bucket id.
 FEEDS: Final[Table[int, FeedRange]] = declare_table(
-    0x74, "feeds", FeedRange, tag=130, key=lambda bucket_id: bucket_id.to_bytes(8, "big")
+    0x74, "feeds", FeedRange, lives.EVENTS, secret=None, tag=130, key=id_key
 )
 EVENTS: Final[Table[tuple[int, EventPosition], Event]] = declare_table(
-    0x75, "events", Event, tag=131, key=lambda key: _EVENT_KEY.pack(key[0], *key[1])
+    0x75,
+    "events",
+    Event,
+    lives.EVENTS,
+    secret=None,
+    tag=131,
+    key=lambda key: _EVENT_KEY.pack(key[0], *key[1]),
 )
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from sos.base.values import value
+from sos.catalog.schema import lives
 from sos.catalog.schema.model import BlobId, NodeId
 from sos.catalog.schema.tables import Table, declare_table
 
@@ -25,10 +26,16 @@ class DropProgress:
 
 
 DROPPED: Final[Table[tuple[NodeId, BlobId], Dropped]] = declare_table(
-    0x88, "dropped", Dropped, tag=190, key=lambda key: key[0].encode() + b"\x00" + key[1]
+    0x88,
+    "dropped",
+    Dropped,
+    lives.LOCAL,
+    secret=None,
+    tag=190,
+    key=lambda key: key[0].encode() + b"\x00" + key[1],
 )
 DROP_PROGRESS: Final[Table[NodeId, DropProgress]] = declare_table(
-    0x89, "drop_progress", DropProgress, tag=191, key=str.encode
+    0x89, "drop_progress", DropProgress, lives.LOCAL, secret=None, tag=191, key=str.encode
 )
 
 

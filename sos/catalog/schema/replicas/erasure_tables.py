@@ -5,10 +5,10 @@ from __future__ import annotations
 from typing import Final
 
 from sos.base.values import value
-from sos.catalog.schema import keys
+from sos.catalog.schema import keys, lives
 from sos.catalog.schema.model import BlobRecord
 from sos.catalog.schema.replicas.erasure import ENCODED_BYTES_MIN, AgeMarks
-from sos.catalog.schema.tables import Table, declare_table
+from sos.catalog.schema.tables import Table, declare_table, state_key
 
 
 @value()
@@ -35,14 +35,14 @@ class Exemption:
 
 # This table has one row from feature level 13 on.
 ENCODABLE: Final[Table[None, Encodable]] = declare_table(
-    0x8D, "encodable", Encodable, tag=201, key=lambda _: b"state"
+    0x8D, "encodable", Encodable, lives.LOCAL, secret=None, tag=201, key=state_key
 )
 # The key is the blob id. The rows have no body.
-ENCODABLE_BLOBS: Final = keys.table_prefix(0x8E, "encodable_blobs")
+ENCODABLE_BLOBS: Final = keys.table_prefix(0x8E, "encodable_blobs", lives.LOCAL, secret=None)
 AGE_MARKS: Final[Table[None, AgeMarks]] = declare_table(
-    0x8B, "age_marks", AgeMarks, tag=203, key=lambda _: b"state"
+    0x8B, "age_marks", AgeMarks, lives.LOCAL, secret=None, tag=203, key=state_key
 )
 # The key is the name of a bucket.
 EXEMPT_BUCKETS: Final[Table[str, Exemption]] = declare_table(
-    0x8F, "exempt_buckets", Exemption, tag=202, key=str.encode
+    0x8F, "exempt_buckets", Exemption, lives.EXEMPTION, secret=None, tag=202, key=str.encode
 )

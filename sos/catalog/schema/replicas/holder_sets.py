@@ -16,10 +16,10 @@ from typing import Final
 
 from sos.base.features import LEVEL_HOLDER_INDEX
 from sos.base.values import value
-from sos.catalog.schema import keys
+from sos.catalog.schema import keys, lives
 from sos.catalog.schema.fields import SINCE_V2
 from sos.catalog.schema.model import BlobId, NodeId, Scheme
-from sos.catalog.schema.tables import Table, declare_table
+from sos.catalog.schema.tables import Table, declare_table, state_key
 
 _DIGEST_BYTES: Final = 16
 
@@ -80,13 +80,13 @@ def _digest(holders: tuple[str, ...]) -> bytes:
 
 # This table has one row once the index exists.
 HOLDER_INDEX: Final[Table[None, HolderIndexState]] = declare_table(
-    0x84, "holder_index", HolderIndexState, tag=180, key=lambda _: b"state"
+    0x84, "holder_index", HolderIndexState, lives.LOCAL, secret=None, tag=180, key=state_key
 )
 HOLDER_SETS: Final[Table[Sequence[str], HolderSet]] = declare_table(
-    0x85, "holder_sets", HolderSet, tag=181, key=holders_digest
+    0x85, "holder_sets", HolderSet, lives.LOCAL, secret=None, tag=181, key=holders_digest
 )
 # The key is the digest of the holders and the blob id. The rows have no body.
-BLOBS_BY_HOLDERS: Final = keys.table_prefix(0x86, "blobs_by_holders")
+BLOBS_BY_HOLDERS: Final = keys.table_prefix(0x86, "blobs_by_holders", lives.LOCAL, secret=None)
 
 
 def indexed_prefix(holders: Sequence[NodeId], scheme: Scheme | None = None) -> bytes:

@@ -1,0 +1,95 @@
+"""The life of a table: who owns its rows, and what each move does with them. Pure.
+
+Each table names one of these lives, and ``all_tables`` derives the lists that follow from them.
+"""
+
+from __future__ import annotations
+
+from typing import Final, NamedTuple
+
+from sos.catalog.schema.bucket_aspects import (
+    ASPECTS,
+    CARRIED,
+    Deletion,
+    Owner,
+    Treatment,
+    carried,
+    omitted,
+)
+from sos.catalog.schema.differences import Consequence
+
+
+class Life(NamedTuple):
+    """What happens to the rows of a table. ``restore`` is the restore of a cluster."""
+
+    aspect: str  # The name in reports, or "" for rows that need no report of their own.
+    owner: Owner
+    deletion: Deletion
+    restore: Treatment
+    bucket_restore: Treatment
+    imports: Treatment
+    fork: Treatment
+    mirror: Treatment
+    # What removes a deleted bucket's rows, unless there is just one, under its name or id.
+    removed_by: str = ""
+    if_missing: Consequence = Consequence.OTHER  # What it means that a restore omits the rows.
+
+
+def _of_aspect(name: str, restore: Treatment = CARRIED, *, removed_by: str = "") -> Life:
+    """Return the life of the rows that store an aspect of a bucket."""
+    aspect = ASPECTS[name]
+    moves = aspect.bucket_restore, aspect.imports, aspect.fork, aspect.mirror
+    return Life(name, aspect.owner, aspect.deletion, restore, *moves, removed_by)
+
+
+def _everywhere(name: str, owner: Owner, deletion: Deletion, *, removed_by: str = "") -> Life:
+    """Return the life of rows that every move carries."""
+    return Life(name, owner, deletion, CARRIED, CARRIED, CARRIED, CARRIED, CARRIED, removed_by)
+
+
+def _of_cluster(name: str, restore: Treatment) -> Life:
+    """Return the life of rows that no move of a single bucket carries."""
+    stays = omitted("They stay with the original.")
+    return Life(name, Owner.CLUSTER, Deletion.KEPT, restore, stays, stays, stays, stays)
+
+
+# --- buckets --------------------------------------------------------------------------------------
+# Each setting, and each part of a bucket's row, has its own declaration in ``bucket_aspects``.
+BUCKET: Final = _everywhere("", Owner.BUCKET_NAME, Deletion.REMOVED, removed_by="RemoveBucket")
+SETTINGS: Final = _everywhere("", Owner.BUCKET_ID, Deletion.REMOVED, removed_by="PutSetting")
+OBJECTS: Final = _everywhere("objects", Owner.BUCKET_ID, Deletion.REFUSED)
+BODIES: Final = _everywhere("", Owner.CLUSTER, Deletion.KEPT)  # They end with their last reference.
+VERSIONS: Final = _of_aspect("versions")
+UPLOADS: Final = _of_aspect("uploads", removed_by="AbandonUploads")
+PAUSE: Final = _of_aspect("lifecycle_pause", ASPECTS["lifecycle_pause"].bucket_restore)
+EXEMPTION: Final = _of_aspect("erasure")
+HISTORY: Final = _of_aspect("history")
+SCHEDULE: Final = HISTORY._replace(
+    aspect="snapshot_schedule", owner=Owner.BUCKET_NAME, deletion=Deletion.REMOVED
+)
+TASK: Final = HISTORY._replace(aspect="running_tasks", owner=Owner.BUCKET_NAME)
+LEASES: Final = HISTORY._replace(aspect="", deletion=Deletion.REMOVED, removed_by="_end_leases")
+EVENTS: Final = _of_aspect("changes", carried("Old cursors get 410."), removed_by="TrimFeed")
+DELIVERIES: Final = _of_aspect("notification", removed_by="delivery_writes")._replace(
+    owner=Owner.BUCKET_NAME
+)
+MIRROR: Final = _of_cluster("mirroring", carried("Mirrors are paused."))._replace(
+    owner=Owner.BUCKET_NAME, deletion=Deletion.REFUSED
+)
+
+# --- the cluster ----------------------------------------------------------------------------------
+IDENTITIES: Final = _of_aspect("identities")
+ENCRYPTION: Final = _everywhere("", Owner.CLUSTER, Deletion.KEPT)  # It moves as a bucket's default.
+BOOKKEEPING: Final = _of_cluster("", CARRIED)
+LOCAL: Final = _of_cluster("", omitted("The new cluster has its own members, log and replicas."))
+# Neither cluster may accept the other's session tokens. The first token creates a new seal.
+SESSIONS: Final = _of_cluster(
+    "sessions", omitted("Temporary credentials end, and clients must renew them.")
+)._replace(if_missing=Consequence.STRICTER)
+# A restored copy must not call the webhooks of a cluster that may still run.
+WEBHOOKS: Final = _of_cluster(
+    "webhooks", omitted("Events wait until `sos webhook add` adds each webhook again.")
+)
+PLACEMENT: Final = _of_cluster(
+    "placement", omitted("The one node starts with the defaults of `sos cluster set`.")
+)
