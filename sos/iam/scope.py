@@ -23,6 +23,9 @@ from sos.catalog.schema.model import AccountId, account_number
 from sos.iam.actors import Actor, Operator, SignedCaller
 from sos.iam.errors import InvalidInput, LimitExceeded, MalformedPolicyDocument, NoSuchEntity
 from sos.s3.access.policy.builtin import BUILTIN_POLICIES
+from sos.s3.access.policy.ineffective import refuse_mistakes
+from sos.s3.access.policy.model import PolicyKind
+from sos.s3.access.policy.parser import parse_policy
 from sos.s3.errors import MalformedPolicy, PolicyTooLarge
 
 if TYPE_CHECKING:
@@ -67,6 +70,7 @@ class Scope:
     now_ms: int
     ids: IdSource
     master_keys: KeyWrapper
+    is_import: bool = False  # An imported policy keeps its mistakes, which the import reports.
 
     @property
     def account(self) -> AccountId:
@@ -84,6 +88,14 @@ class Scope:
         """Check that the actor may perform the IAM ``action``. Raises: AccessDenied."""
         if isinstance(self.actor, SignedCaller):
             self.actor.require(f"iam:{action}", resource, context or {})
+
+    def checked_policy(self, document: str, previous: str = "") -> str:
+        """Validate and return an identity policy that replaces ``previous``. Raises: S3Error."""
+        with policy_errors():
+            policy = parse_policy(document, PolicyKind.IDENTITY)
+            if not self.is_import:
+                refuse_mistakes(policy, document, previous)
+        return document
 
     def new_id(self, prefix: str) -> str:
         """Return a unique id in AWS's format, with 85 random bits."""

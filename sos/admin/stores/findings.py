@@ -9,16 +9,19 @@ import asyncio
 from collections import defaultdict
 from collections.abc import Callable, Iterator
 from dataclasses import replace
+from functools import partial
 from typing import Final
 
 from sos.base.log_text import printable
 from sos.catalog.rules.mirror.reads import mirrors
+from sos.catalog.rules.stored_policies import StoredPolicy
 from sos.catalog.schema.mirror_tables import MIRRORS
 from sos.catalog.schema.mirrors import ALL_BUCKETS
 from sos.catalog.store.views import View
 from sos.cluster.doctor.findings import Finding, strict_note
 from sos.cluster.doctor.runbooks import Runbook
 from sos.mirror.skipped import skipped_buckets
+from sos.s3.protection.mistyped_denies import mistyped_denies, policies_to_check
 
 _Check = Callable[[View], Iterator[Finding]]
 _SHOWN_MAX: Final = 10  # For each runbook.
@@ -41,6 +44,7 @@ def _checks(view: View) -> Iterator[_Check]:
     """Each check must be short, because it runs on Raft's event loop."""
     yield _check_skipped
     yield _check_secrets
+    yield from (partial(_check_denies, policy) for policy in policies_to_check(view))
 
 
 def _shortened(alike: list[Finding]) -> Iterator[Finding]:
@@ -57,6 +61,11 @@ def _check_skipped(view: View) -> Iterator[Finding]:
         do = "a failover would lack what is skipped: include it, unless that is intended"
         note = strict_note(Runbook.MIRROR_SKIPS, f"sos mirror {one.describe()}", do)
         yield replace(note, fails_strict=not one.is_excluded)
+
+
+def _check_denies(policy: StoredPolicy, _: View) -> Iterator[Finding]:
+    for what in mistyped_denies(policy):
+        yield strict_note(Runbook.MISTYPED_DENY, what, "correct the policy, and store it again")
 
 
 def _check_secrets(view: View) -> Iterator[Finding]:

@@ -9,10 +9,8 @@ from sos.base.limits import KIB
 from sos.catalog.schema.identities import IdentityKind, IdentityRecord, PolicyRecord
 from sos.iam.declaration import GROUP, ROLE, USER, On, action
 from sos.iam.errors import LimitExceeded, NoSuchEntity
-from sos.iam.scope import Scope, noun, policy_errors
+from sos.iam.scope import Scope, noun
 from sos.iam.shapes import Arn, Name, Page, Paging, PolicyName, Shape, Text, named
-from sos.s3.access.policy.model import PolicyKind
-from sos.s3.access.policy.parser import parse_policy
 
 ATTACHED_POLICIES_MAX: Final = 20
 INLINE_POLICY_BYTES_MAX: Final = 40 * KIB  # All names and documents of one identity.
@@ -43,8 +41,8 @@ def put_inline_policy(
 ) -> None:
     """Add or replace an inline policy of a {}."""
     record = scope.identity(kind, name)
-    with policy_errors():
-        parse_policy(policy_document, PolicyKind.IDENTITY)
+    stored = {label.lower(): text for label, text in record.inline_policies}
+    scope.checked_policy(policy_document, stored.get(policy_name.lower(), ""))
     policies = sorted([*_other_policies(record, policy_name), (policy_name, policy_document)])
     if sum(len(label) + len(text.encode()) for label, text in policies) > INLINE_POLICY_BYTES_MAX:
         raise LimitExceeded(

@@ -12,10 +12,8 @@ from sos.catalog.schema.master_keys import with_plain_secret
 from sos.catalog.schema.model import AccessKeyId, AccessKeyRecord
 from sos.iam.declaration import USER, On, action
 from sos.iam.errors import EntityAlreadyExists, InvalidInput, LimitExceeded, NoSuchEntity
-from sos.iam.scope import Scope, policy_errors
+from sos.iam.scope import Scope
 from sos.iam.shapes import Name, Page, Paging, Shape, Single, Text, date_of, single
-from sos.s3.access.policy.model import PolicyKind
-from sos.s3.access.policy.parser import parse_policy
 
 KEYS_PER_USER_MAX: Final = 100
 _LIFETIME_MS_MAX: Final = 100 * 365 * 86400 * 1000
@@ -120,7 +118,7 @@ def issue_key(
         account=scope.account,
         user=owner,
         expires_ms=_expiry_ms(scope, expiration),
-        policy=_checked_policy(policy_document),
+        policy=policy_document and scope.checked_policy(policy_document),
         description=description,
     )
     if scope.draft.access_key(key.access_key) is not None:
@@ -149,7 +147,8 @@ def edit_key(
     if expiration is not UNSET:
         key = replace(key, expires_ms=_expiry_ms(scope, expiration))
     if policy_document is not None:
-        key = replace(key, policy=_checked_policy(policy_document))
+        policy = policy_document and scope.checked_policy(policy_document, key.policy)
+        key = replace(key, policy=policy)
     if description is not None:
         key = replace(key, description=description)
     scope.draft.put(key)
@@ -171,10 +170,3 @@ def _expiry_ms(scope: Scope, expiration: datetime | None) -> int:
     if not 0 < expires_ms - scope.now_ms <= _LIFETIME_MS_MAX:
         raise InvalidInput(message="The expiry time must be within the next 100 years.")
     return expires_ms
-
-
-def _checked_policy(document: str) -> str:
-    if document:
-        with policy_errors():
-            parse_policy(document, PolicyKind.IDENTITY)
-    return document

@@ -6,7 +6,6 @@ In a dry run, the policies, groups and user that an entry refers to need not exi
 
 from __future__ import annotations
 
-import json
 from dataclasses import replace
 
 from sos.catalog.rules.identity_draft import IdentityDraft
@@ -18,7 +17,7 @@ from sos.iam.declaration import GROUP, USER, On, action
 from sos.iam.errors import EntityAlreadyExists, InvalidInput
 from sos.iam.scope import BUILTIN_RECORDS, Scope, policy_errors
 from sos.iam.shapes import Name, PolicyName, Shape, Text
-from sos.s3.access.policy.text import in_minio_dialect
+from sos.s3.access.policy.text import in_minio_dialect, is_same_policy
 
 
 class Imported(Shape, frozen=True):
@@ -34,8 +33,9 @@ def import_policy(
     if old and old.unique_id not in BUILTIN_RECORDS:
         with policy_errors():
             document = in_minio_dialect(policy_document)
-        return _existing(statements=_is_same_policy(old.document, document))
+        return _existing(statements=is_same_policy(old.document, document))
     scope = _rehearsal(scope) if dry_run else scope
+    scope = replace(scope, is_import=True)
     minio.put_policy(scope, policy_name=policy_name, policy_document=policy_document)
     return Imported(is_new=True)
 
@@ -113,7 +113,7 @@ def import_service_account(
             owner=old.account == scope.account and (owner.name if owner else "") == name,
             secret=_secret(scope, old) == secret_access_key,
             status=old.is_usable == enabled,
-            policy=_is_same_policy(old.policy, minio.key_policy(policy_document)),
+            policy=is_same_policy(old.policy, minio.key_policy(policy_document)),
             expiry=old.expires_ms == expires_ms,
         )
     if 0 < expires_ms <= scope.now_ms:
@@ -122,7 +122,7 @@ def import_service_account(
     if dry_run and name and not minio.find_identity(scope, USER, name):
         identities.add_identity(scope, USER, name, "/")
     minio.put_service_account(
-        scope,
+        replace(scope, is_import=True),
         name=name,
         access_key_id=access_key_id,
         secret_access_key=secret_access_key,
@@ -158,16 +158,3 @@ def _secret(scope: Scope, key: AccessKeyRecord) -> str:
 def _has_only(scope: Scope, holder: IdentityRecord, policies: tuple[str, ...]) -> bool:
     wanted = {minio.find_policy(scope, name) for name in policies}
     return set(scope.policies_of(holder)) == wanted and not holder.inline_policies
-
-
-def _is_same_policy(first: str, second: str) -> bool:
-    return _canonical(json.loads(first or "{}")) == _canonical(json.loads(second or "{}"))
-
-
-def _canonical(value: object) -> frozenset[object]:
-    """MinIO exports single values as lists, and lists in a random order."""
-    if isinstance(value, list):
-        return frozenset().union(*map(_canonical, value))
-    if isinstance(value, dict):
-        value = frozenset((name, _canonical(field)) for name, field in value.items())
-    return frozenset([value])

@@ -9,7 +9,7 @@ from typing import Final, Literal
 from sos.catalog.schema.identities import IdentityKind, PolicyRecord, PolicyVersion
 from sos.iam.declaration import GROUP, ROLE, USER, On, action
 from sos.iam.errors import DeleteConflict, EntityAlreadyExists, LimitExceeded, NoSuchEntity
-from sos.iam.scope import BUILTIN_RECORDS, Scope, noun, policy_errors
+from sos.iam.scope import BUILTIN_RECORDS, Scope, noun
 from sos.iam.shapes import (
     Arn,
     Page,
@@ -31,8 +31,6 @@ from sos.iam.shapes import (
     with_tags,
     without_tags,
 )
-from sos.s3.access.policy.model import PolicyKind
-from sos.s3.access.policy.parser import parse_policy
 
 VERSIONS_MAX: Final = 5
 _Usage = Literal["PermissionsPolicy", "PermissionsBoundary"]
@@ -227,9 +225,8 @@ def _shown_version(
     return Version(f"v{version.number}", is_default, date_of(version.created_ms), document)
 
 
-def _new_version(scope: Scope, number: int, document: str) -> PolicyVersion:
-    with policy_errors():
-        parse_policy(document, PolicyKind.IDENTITY)
+def _new_version(scope: Scope, number: int, document: str, previous: str = "") -> PolicyVersion:
+    scope.checked_policy(document, previous)
     return PolicyVersion(number=number, document=document, created_ms=scope.now_ms)
 
 
@@ -250,7 +247,7 @@ def create_version(
         raise LimitExceeded(
             message=f"A policy has at most {VERSIONS_MAX} versions. Delete one first."
         )
-    version = _new_version(scope, record.last_version + 1, policy_document)
+    version = _new_version(scope, record.last_version + 1, policy_document, record.document)
     record = replace(
         record,
         versions=(*record.versions, version),
@@ -305,7 +302,7 @@ def put_policy(
         create_policy(scope, policy_name=policy_name, policy_document=policy_document)
     record = scope.own_policy(policy_name)
     if record.document != policy_document:
-        version = _new_version(scope, record.last_version + 1, policy_document)
+        version = _new_version(scope, record.last_version + 1, policy_document, record.document)
         record = replace(
             record,
             versions=(*record.versions, version)[-VERSIONS_MAX:],

@@ -12,6 +12,9 @@ from sos.iam.declaration import ROLE, On, action
 from sos.iam.scope import Scope, policy_errors
 from sos.iam.shapes import Name, Path, Single, Tags, Text
 from sos.s3.access.policy.binding import bind_trust_policy
+from sos.s3.access.policy.ineffective import refuse_mistakes
+from sos.s3.access.policy.model import PolicyKind
+from sos.s3.access.policy.parser import parse_policy
 
 _SessionSeconds = Annotated[int, Meta(ge=3600, le=12 * 3600)]
 
@@ -70,4 +73,7 @@ def update_trust_policy(scope: Scope, *, name: Name, policy_document: str) -> No
     role = scope.identity(ROLE, name)
     with policy_errors():
         trust_policy = bind_trust_policy(scope.view, policy_document)
+        refuse_mistakes(
+            parse_policy(trust_policy, PolicyKind.TRUST), trust_policy, role.trust_policy
+        )
     scope.draft.put(replace(role, trust_policy=trust_policy))

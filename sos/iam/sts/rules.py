@@ -22,6 +22,7 @@ from sos.s3.access.policy.context import (
     context_of_claims,
     context_of_web_session,
 )
+from sos.s3.access.policy.ineffective import refuse_mistakes
 from sos.s3.access.policy.keys import PRINCIPAL_TAG_PREFIX
 from sos.s3.access.policy.model import PolicyKind
 from sos.s3.access.policy.parser import parse_policy
@@ -42,6 +43,7 @@ if TYPE_CHECKING:
     from sos.s3.auth.caller import Caller
 
 _DEFAULT_SESSION_S: Final = 3600
+_ACCOUNT_NUMBER: Final = re.compile(r"[0-9]{12}")
 _ARN: Final = re.compile(
     r"arn:aws:iam::(?P<account>[0-9]{12}|aws|):(?P<kind>role|policy)/(.*/)?(?P<name>[^/]+)"
 )
@@ -78,7 +80,7 @@ class SessionRules:
             request.role_session_name, request.external_id, tags
         )
         arn = request.role_arn
-        if arn is None or (minio_compat and self._role_named(arn) is None):
+        if arn is None or (minio_compat and self._is_placeholder(arn)):
             claims = self._own_session(caller, request, context)
         else:
             claims = self._role_session(caller, arn, request, context)
@@ -169,6 +171,15 @@ class SessionRules:
         wanted_ms = (self._now_ms // 1000 + duration_s) * 1000  # Clients see whole seconds.
         return min(wanted_ms, limit_ms or wanted_ms)
 
+    def _is_placeholder(self, arn: str) -> bool:
+        """Whether a client made the ARN up, because its SDK requires one and MinIO ignores it.
+
+        With the number of a real account, the ARN means a role, even a misspelt or deleted one.
+        """
+        numbers = _ACCOUNT_NUMBER.findall(arn)
+        has_real_account = any(find_account(self._view, each) is not None for each in numbers)
+        return not has_real_account and self._role_named(arn) is None
+
     def _role_named(self, arn: str) -> IdentityRecord | None:
         """Find a role by its account and its name, which is unique whatever its path."""
         parts = _ARN.fullmatch(arn)
@@ -196,7 +207,8 @@ class SessionRules:
             try:
                 if minio_compat:
                     policy = in_minio_dialect(policy)
-                parse_policy(policy, PolicyKind.SESSION, "the session policy")
+                parsed = parse_policy(policy, PolicyKind.SESSION, "the session policy")
+                refuse_mistakes(parsed, policy)
             except PolicyTooLarge as error:
                 raise PackedPolicyTooLarge(message=error.message) from error
             except MalformedPolicy as error:

@@ -32,7 +32,8 @@ from sos.s3.access.bucket_settings import (
     render_ownership,
 )
 from sos.s3.access.policy.binding import bind_principals, shown_policy
-from sos.s3.access.policy.parser import parse_bucket_policy
+from sos.s3.access.policy.ineffective import refuse_mistakes
+from sos.s3.access.policy.parser import parse_bucket_policy, split_bindings
 from sos.s3.access.policy.text import normalize_policy
 from sos.s3.documents.cors import (
     CorsRule,
@@ -262,7 +263,7 @@ def _has_bindings(setting: BucketSetting, stored: bytes) -> bool:
 
 
 async def _bound_policy(exchange: Exchange, bucket: str, document: bytes) -> bytes:
-    """Bind the principals of a bucket policy, which must exist. Raises: MalformedPolicy."""
+    """Check a bucket policy for mistakes, and bind its principals. Raises: MalformedPolicy."""
     policy = parse_bucket_policy(document, bucket)
 
     def query(view: View) -> bytes:
@@ -270,6 +271,8 @@ async def _bound_policy(exchange: Exchange, bucket: str, document: bytes) -> byt
             raise rejected(Rejection.INVALID_ACCESS_KEY, exchange, bucket)
         record = view.bucket(bucket)
         previous = view.setting(record.bucket_id, BucketSetting.POLICY) if record else None
+        shown = previous and shown_policy(view, previous.decode())
+        refuse_mistakes(policy, split_bindings(document)[1], shown)
         return bind_principals(view, document, policy, previous)
 
     return await exchange.session.read(query)

@@ -17,6 +17,9 @@ from sos.admin.client import AdminRefused
 from sos.admin.messages import JsonObject
 from sos.admin.signing import RANDOM_BYTES, seal_secret
 from sos.base.errors import SosError
+from sos.s3.access.policy.ineffective import ineffective_denies
+from sos.s3.access.policy.model import PolicyKind
+from sos.s3.access.policy.text import in_minio_dialect
 from sos.tools.importer.bucket import Job
 from sos.tools.importer.minio_source import Attachment, Export, ServiceAccount, read_quota
 from sos.tools.importer.report import BucketReport, IdentityCounts, Kind, Problem, Report, Sample
@@ -130,6 +133,11 @@ class IdentityImport:
             return
         self._carried_over.add(entry)
         self._counts(entry).count(is_new=result["IsNew"])
+        if document := arguments.get("PolicyDocument"):
+            for mistake in ineffective_denies(in_minio_dialect(document), PolicyKind.IDENTITY):
+                self._report.notes.append(
+                    f"The {entry[0]} {entry[1]!r} is kept as it is. {mistake}"
+                )
 
     async def _call(self, action: str, arguments: JsonObject, secret: str = "") -> JsonObject:
         step = {"action": action, "arguments": arguments}

@@ -8,6 +8,7 @@ import pytest
 from sos.base.clock import SystemIds
 from sos.config.master_key import MasterKeys
 from sos.iam.actors import SignedCaller
+from sos.iam.errors import MalformedPolicyDocument
 from sos.iam.sessions import SessionIssuer
 from sos.iam.sts.messages import AssumeRole
 from sos.iam.sts.rules import SessionRules
@@ -28,11 +29,11 @@ def admin_role(iam):
     iam("PutRolePolicy", RoleName="admin", PolicyName="p", PolicyDocument=EVERYTHING)
 
 
-def assume(iam, actor, **arguments):
+def assume(iam, actor, *, minio_compat=False, **arguments):
     def claims(view):
         rules = SessionRules(view, {}, iam.clock.wall_ms())
         request = msgspec.convert(arguments, AssumeRole)
-        return rules.assume_role(actor.caller, request, minio_compat=False)
+        return rules.assume_role(actor.caller, request, minio_compat=minio_compat)
 
     _, issued = asyncio.run(SessionIssuer(iam, MasterKeys(), SystemIds()).issue(claims))
     with iam.store.view() as view:
@@ -95,3 +96,19 @@ def test_narrowed_session_and_session_of_a_key_change_nothing(iam):
     ):
         assert len(iam("ListUsers", session)["Users"]) == 2
         assert iam.error("CreateUser", session, UserName="new") == "AccessDenied"
+
+
+def test_minio_mode_ignores_only_a_made_up_role(iam):
+    ann = iam.user("ann", allow("*"))
+    for arn in ("arn:xxx:xxx:xxx:xxxx", "arn:aws:iam::123456789012:role/any"):
+        assert assume(iam, ann, minio_compat=True, RoleArn=arn).caller.role is None
+    assert assume(iam, ann, minio_compat=True, **AS_ADMIN).caller.role.name == "admin"
+    for arn in (f"{ARN}role/admni", f"{ARN}roles/admin"):
+        with pytest.raises(AccessDenied):
+            assume(iam, ann, minio_compat=True, RoleArn=arn)
+
+
+def test_session_policy_with_a_mistyped_deny_is_refused(iam):
+    document = policy(allow("*"), allow("s3:DeleteObject", "arn:aws:s3:::logs", Effect="Deny"))
+    with pytest.raises(MalformedPolicyDocument):
+        assume(iam, iam.user("ann", allow("*")), Policy=document)

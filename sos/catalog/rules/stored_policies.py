@@ -1,0 +1,54 @@
+"""Lists the policies that a catalog holds, of every kind. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import NamedTuple
+
+from sos.catalog.rules.view import CatalogView
+from sos.catalog.schema import keys, records
+from sos.catalog.schema.identity_tables import ACCESS_KEYS, IDENTITIES, POLICIES
+from sos.catalog.schema.model import AccountId, BucketSetting
+from sos.catalog.schema.tables import Record, Table
+
+
+class StoredPolicy(NamedTuple):
+    """A policy in its stored form. ``title`` is such as "the policy p of the user ann"."""
+
+    title: str
+    account: AccountId
+    text: str
+    bucket: str = ""  # Set for a bucket policy.
+    is_trust: bool = False
+
+
+def bucket_policies(view: CatalogView) -> Iterator[StoredPolicy]:
+    for row in view.scan_rows(keys.BUCKET, keys.BUCKET):
+        bucket = records.decode_bucket(*row)
+        if text := view.setting(bucket.bucket_id, BucketSetting.POLICY):
+            title = f"the policy of the bucket {bucket.name}"
+            yield StoredPolicy(title, bucket.owner, text.decode(), bucket.name)
+
+
+def identity_policies(view: CatalogView, word: bytes) -> Iterator[StoredPolicy]:
+    """Yield the managed, inline, trust and key policies that may contain a lower-case ``word``."""
+
+    def mentioning(table: Table[str, Record]) -> Iterator[Record]:
+        for row_key, stored in view.scan_rows(table.prefix, table.prefix):
+            text = bytes(stored).lower()
+            if word in text or b"\\u00" in text:  # JSON can spell a word with escapes.
+                yield table.decode(row_key, stored)
+
+    for policy in mentioning(POLICIES):
+        yield StoredPolicy(f"the policy {policy.name}", policy.account, policy.document)
+    for record in mentioning(IDENTITIES):
+        holder = f"the {record.kind.name.lower()} {record.name}"
+        for name, document in record.inline_policies:
+            yield StoredPolicy(f"the policy {name} of {holder}", record.account, document)
+        if trust := record.trust_policy:
+            yield StoredPolicy(
+                f"the trust policy of {holder}", record.account, trust, is_trust=True
+            )
+    for key in mentioning(ACCESS_KEYS):
+        if key.policy and key.enabled:
+            yield StoredPolicy(f"the policy of the key {key.access_key}", key.account, key.policy)

@@ -1,0 +1,25 @@
+"""Reports the stored policies that have a Deny which can never match."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from sos.catalog.rules.stored_policies import StoredPolicy, bucket_policies, identity_policies
+from sos.catalog.rules.view import CatalogView
+from sos.catalog.schema.model import account_number
+from sos.s3.access.policy.ineffective import ineffective_denies
+from sos.s3.access.policy.model import PolicyKind
+
+
+def policies_to_check(view: CatalogView) -> list[StoredPolicy]:
+    return [*bucket_policies(view), *identity_policies(view, b"deny")]
+
+
+def mistyped_denies(policy: StoredPolicy) -> Iterator[str]:
+    """Yield the policy's name with each of its mistakes."""
+    kind = PolicyKind.TRUST if policy.is_trust else PolicyKind.IDENTITY
+    if policy.bucket:
+        kind = PolicyKind.BUCKET
+    account = f" in the account {account_number(policy.account)}" if policy.account else ""
+    for mistake in ineffective_denies(policy.text, kind, bucket=policy.bucket):
+        yield f"{policy.title}{account} has a mistake. {mistake}"
