@@ -21,7 +21,14 @@ from sos.client._errors import (
     TaskRefused,
     UnexpectedResponse,
 )
-from sos.client._snapshots import Difference, HistoryStatus, Snapshot, Snapshots, Task
+from sos.client._snapshots import (
+    Difference,
+    HistoryStatus,
+    ProtectionDifference,
+    Snapshot,
+    Snapshots,
+    Task,
+)
 from sos.client._transactions import (
     Condition,
     Copy,
@@ -51,6 +58,7 @@ __all__ = [
     "Move",
     "Operation",
     "OperationRefused",
+    "ProtectionDifference",
     "Put",
     "Result",
     "Snapshot",

@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 import time
 from collections.abc import Callable, Iterator, Mapping
+from contextlib import suppress
 from dataclasses import dataclass, fields
 from datetime import UTC, datetime, timedelta
 from typing import Any, Final, Literal, TypeAlias
@@ -21,6 +22,7 @@ _MILLISECOND: Final = timedelta(milliseconds=1)
 _POLL_S: Final = 0.1
 _RECONNECT_S: Final = 300.0
 _ROUTES: Final = {
+    "CancelBucketTask": ("POST", "sos-cancel"),
     "CreateSnapshot": ("PUT", "sos-snapshots"),
     "DeleteSnapshot": ("DELETE", "sos-snapshots"),
     "DiffSnapshots": ("GET", "sos-diff"),
@@ -53,16 +55,28 @@ class Difference:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class ProtectionDifference:
+    """One way in which the result of a task is protected differently from its snapshot."""
+
+    bucket: str
+    aspect: str  # Such as "policy" or "object_locks".
+    consequence: Literal["more_open", "more_deletable", "stricter", "other"]
+    message: str
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class Task:
     """The progress of a rollback or a fork, counted in keys."""
 
     kind: Literal["rollback", "fork"]
-    state: Literal["checking", "applying", "done"]
+    state: Literal["checking", "applying", "cancelling", "done"]
     target: str  # The bucket that the task writes to.
     undo_snapshot: str | None  # The state before a rollback.
     total: int
     restored: int
     deleted: int
+    id: str = ""
+    protection_differences: tuple[ProtectionDifference, ...] = ()  # Known once the task is done.
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -112,13 +126,39 @@ class Snapshots:
         for row in self._rows("DiffSnapshots", arguments, "changes"):
             yield Difference(key=row["key"], change=row["change"], size=row["size"])
 
-    def rollback(self, name: str, *, prefix: str = "", progress: _Progress = None) -> Task:
-        """Return the keys under ``prefix`` to a snapshot, and wait. Raises: TaskRefused."""
-        return self._run_task("RollbackBucket", {"snapshot": name, "prefix": prefix}, progress)
+    def rollback(
+        self,
+        name: str,
+        *,
+        prefix: str = "",
+        keep_encryption: bool = False,
+        progress: _Progress = None,
+    ) -> Task:
+        """Return the keys under ``prefix`` to a snapshot, and wait. Raises: TaskRefused.
 
-    def fork(self, new: str, *, snapshot: str | None = None, progress: _Progress = None) -> Task:
+        ``keep_encryption`` accepts objects that are older than the default encryption.
+        """
+        keeps = "true" if keep_encryption else None
+        arguments = {"snapshot": name, "prefix": prefix, "keep-encryption": keeps}
+        return self._run_task("RollbackBucket", arguments, progress)
+
+    def fork(
+        self,
+        new: str,
+        *,
+        snapshot: str | None = None,
+        keep_encryption: bool = False,
+        progress: _Progress = None,
+    ) -> Task:
         """Create the bucket ``new`` from a snapshot or the present. Raises: TaskRefused."""
-        return self._run_task("ForkBucket", {"target": new, "snapshot": snapshot}, progress)
+        keeps = "true" if keep_encryption else None
+        arguments = {"target": new, "snapshot": snapshot, "keep-encryption": keeps}
+        return self._run_task("ForkBucket", arguments, progress)
+
+    def cancel(self, task_id: str) -> None:
+        """Cancel a running rollback or fork, and wait until nothing is left of it."""
+        with suppress(TaskRefused):  # A cancelled task ends as refused.
+            self._run_task("CancelBucketTask", {"id": task_id}, None)
 
     def set_history(self, *, keep_s: int) -> None:
         """Keep every state for ``keep_s``. 0 discards the states that no snapshot holds."""
@@ -168,8 +208,9 @@ class Snapshots:
         method, resource = _ROUTES[operation]
         given = {name: str(value) for name, value in arguments.items() if value is not None}
         query = {resource: "", **given}
+        release = "0.7.0" if operation == "CancelBucketTask" else "0.6.0"
         return Request(
-            name=operation, method=method, bucket=self._bucket, query=query, release="0.6.0"
+            name=operation, method=method, bucket=self._bucket, query=query, release=release
         )
 
 
@@ -179,6 +220,13 @@ def _parse_snapshot(row: _Json) -> Snapshot:
 
 
 def _parse_task(row: _Json) -> Task:
+    differences = tuple(
+        ProtectionDifference(
+            **{field.name: item[field.name] for field in fields(ProtectionDifference)}
+        )
+        for item in row.get("protection_differences", ())
+    )
+    row = {**row, "protection_differences": differences}
     return Task(**{field.name: row[field.name] for field in fields(Task)})
 
 

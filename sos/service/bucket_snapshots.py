@@ -1,24 +1,27 @@
-"""Creates, lists, compares and deletes bucket snapshots, and starts rollbacks and forks."""
+"""Creates, lists, compares and deletes bucket snapshots, and runs rollbacks and forks."""
 
 from __future__ import annotations
 
 import asyncio
 from contextlib import contextmanager, suppress
+from dataclasses import replace
 from datetime import UTC, datetime
 from itertools import islice
 from typing import TYPE_CHECKING, Final, NamedTuple, TypeVar
 
-from sos.base.errors import OutcomeUnknown, Unavailable
+from sos.base.errors import FeatureNotEnabled, OutcomeUnknown, Unavailable
+from sos.base.features import LEVEL_PROTECTION
 from sos.base.snapshot_names import alias_of
 from sos.catalog.rules.history import reads
 from sos.catalog.rules.task_state import find_task, running_tasks
+from sos.catalog.rules.versions import has_lock, lifecycle
 from sos.catalog.schema import bucket_tasks, history
 from sos.catalog.schema.bucket_tasks import (
     AdvanceTask,
     BucketTask,
     SnapshotSchedule,
     TaskKind,
-    TaskPhase,
+    TaskOptions,
 )
 from sos.catalog.schema.results import Done, Rejection, TaskStarted
 from sos.catalog.schema.tables import SCHEDULES
@@ -37,6 +40,7 @@ if TYPE_CHECKING:
     from sos.service.session import CatalogSession, SessionFactory
 
 T = TypeVar("T")
+_Start = bucket_tasks.StartRollback | bucket_tasks.StartFork
 _FIRST_STEPS: Final = 3  # These finish a small task within its request. The leader does the rest.
 _POLL_S: Final = 0.1
 
@@ -157,7 +161,9 @@ class SnapshotService:
         )
         return await call.session.propose(command)
 
-    async def rollback(self, call: BucketCall, name: str, prefix: str) -> BucketTask | Rejection:
+    async def rollback(
+        self, call: BucketCall, name: str, prefix: str, options: TaskOptions
+    ) -> BucketTask | Rejection:
         self._bodies.check_space()
         command = bucket_tasks.StartRollback(
             access_key=call.access_key,
@@ -167,7 +173,9 @@ class SnapshotService:
             now_ms=self._clock.wall_ms(),
             prefix=prefix,
         )
-        started = await call.session.propose(command, self._attempt(call, "rollback", name, prefix))
+        started = await self._start(
+            call, command, options, self._attempt(call, "rollback", name, prefix)
+        )
         return await self._take_first_steps(started, call.bucket)
 
     async def fork(
@@ -176,6 +184,7 @@ class SnapshotService:
         target: str,
         name: str | None,
         settings: tuple[tuple[BucketSetting, bytes], ...],
+        options: TaskOptions,
     ) -> BucketTask | Rejection:
         self._bodies.check_space()
         command = bucket_tasks.StartFork(
@@ -186,8 +195,39 @@ class SnapshotService:
             snapshot=name,
             settings=settings,
         )
-        started = await call.session.propose(command, self._attempt(call, "fork", target, name))
+        started = await self._start(
+            call, command, options, self._attempt(call, "fork", target, name)
+        )
         return await self._take_first_steps(started, target)
+
+    async def _start(
+        self,
+        call: BucketCall,
+        command: _Start,
+        options: TaskOptions,
+        attempt: invocations.Attempt | None,
+    ) -> Result:
+        """Propose a task. Below level 15, it gets options only if they change its result."""
+        with_options = replace(command, options=options)
+        level = await call.session.read_unauthorized(lambda view: view.level())
+        if level >= LEVEL_PROTECTION or options.keeps_encryption:
+            return await call.session.propose(with_options, attempt)
+        is_supported = self._sessions.catalog.link.state.reported_level >= LEVEL_PROTECTION
+        if is_supported and call.session.peek(lambda view: _needs_options(view, command)):
+            with suppress(FeatureNotEnabled):
+                return await call.session.propose(with_options, attempt)
+        return await call.session.propose(command, attempt)
+
+    async def cancel(self, call: BucketCall, task: BucketTask) -> BucketTask | Rejection:
+        """Start to revert a rollback or fork."""
+        if not task.is_running and not task.cancelled_at:
+            return Rejection.TASK_ENDED  # A command would raise the feature level for nothing.
+        result = await call.session.propose(
+            bucket_tasks.CancelTask(
+                access_key=call.access_key, bucket=call.bucket, task_id=task.task_id
+            )
+        )
+        return result if isinstance(result, Rejection) else await self._started_task(task.task_id)
 
     async def find_task(self, call: BucketCall, task_id: int) -> BucketTask | Rejection | None:
         """Return a rollback or fork of the call's bucket."""
@@ -200,7 +240,7 @@ class SnapshotService:
 
     async def wait_for(self, task: BucketTask) -> BucketTask:
         """Return the final state of a task that this request has started."""
-        while task.phase in (TaskPhase.CHECKING, TaskPhase.APPLYING):
+        while task.is_running:
             await asyncio.sleep(_POLL_S)
             task = await self._started_task(task.task_id)
         return task
@@ -230,6 +270,14 @@ class SnapshotService:
     def _new_name(self, kind: str) -> str:
         now = datetime.fromtimestamp(self._clock.wall_ms() // 1000, UTC)
         return f"{kind}-{now:%Y%m%d-%H%M%S}-{self._ids.random_bytes(3).hex()}"
+
+
+def _needs_options(view: View, command: _Start) -> bool:
+    """Return whether the task may have to restore locks, pause rules or correct time marks."""
+    bucket = view.bucket(command.bucket)
+    if bucket is None or isinstance(command, bucket_tasks.StartFork):
+        return False
+    return bool(has_lock(bucket) or lifecycle(view, bucket) or (command.prefix and bucket.window))
 
 
 @contextmanager

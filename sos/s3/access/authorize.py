@@ -333,6 +333,23 @@ class RequestAuthorization:
         part.authorize(view, lookups)
         return evaluator.token(part._epoch)
 
+    @property
+    def caller(self) -> Caller:
+        """The caller, with the rights that the last ``authorize`` found."""
+        return self._caller
+
+    def context_for(self, rules: BucketRules) -> Mapping[str, str]:
+        """Return the request's condition keys, for a ``Check``."""
+        return self._evaluation().context_for(rules)
+
+    def allows(self, action: str) -> bool:
+        """Whether the rules of the last ``authorize`` also allow ``action`` on the bucket."""
+        assert self.is_authorized
+        if (rules := self._rules) is None:
+            return True
+        permission = Permission(action, rules.name)
+        return may(self._evaluation().principal, rules, permission, self.context_for(rules))
+
     def may_disclose(self, action: str, record: ObjectRecord) -> bool:
         """Whether the response may include data about ``record`` that requires ``action``."""
         if self._rules is None:

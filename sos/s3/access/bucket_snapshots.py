@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final, NoReturn
 
 from sos.base.errors import NotAllowed
+from sos.catalog.schema.bucket_tasks import BucketTask, TaskKind
 from sos.s3.access.actions import DELETE, GET, LIST, PUT, PUT_TAGGING, Permission
 from sos.s3.access.decisions import decide
 from sos.s3.access.permissions import BucketRules, is_denied, may, may_list_key
@@ -25,6 +26,7 @@ _ON_EVERY_KEY: Final[dict[type, tuple[str, ...]]] = {
     ops.RollbackBucket: (*_READ, PUT, PUT_TAGGING, DELETE),
 }
 _TAKE_OWNERSHIP: Final = "s3:putbucketownershipcontrols"
+PAUSE_LIFECYCLE: Final = "s3:putlifecycleconfiguration"  # Its holder could disable the rules.
 
 
 def check_snapshot_operation(
@@ -50,9 +52,30 @@ def check_snapshot_operation(
         principal, rules, Permission(_TAKE_OWNERSHIP, rules.name), context
     ):
         _deny(f"{_TAKE_OWNERSHIP}, because the bucket has ACLs enabled")
+    if getattr(operation, "keeps_encryption", False):
+        check_bucket_action("s3:putencryptionconfiguration", principal, rules, context)
     key = operation.holding if isinstance(operation, ops.ListSnapshots) else ""
     if key and not may_list_key(principal, rules, key, context):
         _deny("s3:listbucket for the key")
+
+
+def check_cancellation(
+    task: BucketTask, principal: Principal, rules: BucketRules, context: Mapping[str, str]
+) -> None:
+    """Check that the caller could have started ``task``. Raises: NotAllowed."""
+    start: ops.SnapshotOperation = ops.ForkBucket(bucket=task.bucket, target=task.target)
+    if task.kind is TaskKind.ROLLBACK:
+        check_bucket_action("sos:createsnapshot", principal, rules, context)
+        start = ops.RollbackBucket(bucket=task.bucket, snapshot=task.snapshot, prefix=task.prefix)
+    check_snapshot_operation(principal, rules, start, context)
+
+
+def check_bucket_action(
+    action: str, principal: Principal, rules: BucketRules, context: Mapping[str, str]
+) -> None:
+    """Check that the caller has ``action`` on the bucket. Raises: NotAllowed."""
+    if not may(principal, rules, Permission(action, rules.name), context):
+        _deny(action)
 
 
 def _check_no_read_is_denied(

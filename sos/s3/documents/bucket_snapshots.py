@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 
 from sos.catalog.rules.history.reads import CURSOR_BYTES, DiffPage, window_start_ms
+from sos.catalog.schema.differences import ProtectionDifference
+from sos.catalog.schema.results import Rejection
 from sos.s3.error_map import Subject, s3_error_for
-from sos.s3.errors import InvalidArgument
+from sos.s3.errors import AccessDenied, InvalidArgument, InvalidRequest, S3Error
 from sos.s3.protocol.dates import format_iso
 from sos.s3.protocol.xml import document, element, render_owner
 
@@ -17,6 +20,9 @@ if TYPE_CHECKING:
     from sos.service.bucket_snapshots import SnapshotPage
 
 Json = dict[str, object]
+_KEEP_ENCRYPTION: Final = (
+    "To accept such objects as they are, add --keep-encryption (in the API, keep-encryption=true)."
+)
 _LIST_CURSOR: Final = re.compile(r"([0-9a-f]{16}[a-z0-9.-]{1,63})?")
 _DIFF_CURSOR: Final = re.compile(rf"([0-9a-f]{{{2 * CURSOR_BYTES}}})?")
 
@@ -69,10 +75,24 @@ def diff_json(page: DiffPage) -> Json:
     return {"changes": changes, "next": None if page.cursor is None else page.cursor.hex()}
 
 
-def task_json(task: BucketTask) -> Json:
+def task_error(task: BucketTask) -> S3Error | None:
+    """Return why a task was refused, or None."""
+    if task.refusal is None:
+        return None
+    if task.refusal is Rejection.SOURCE_IN_CLEAR:
+        return InvalidRequest(
+            message=f"An object is not encrypted, which a default now requires. {_KEEP_ENCRYPTION}"
+        )
+    if task.refusal is Rejection.CUSTOMER_KEYS_BLOCKED:
+        return AccessDenied(
+            message=f"An object uses SSE-C, which the bucket now blocks. {_KEEP_ENCRYPTION}"
+        )
+    return s3_error_for(task.refusal, Subject(bucket=task.target, key=task.refused_key))
+
+
+def task_json(task: BucketTask, differences: Sequence[ProtectionDifference] = ()) -> Json:
     error = None
-    if task.refusal is not None:
-        cause = s3_error_for(task.refusal, Subject(bucket=task.target, key=task.refused_key))
+    if cause := task_error(task):
         error = {"code": cause.code, "message": cause.message, "key": task.refused_key}
     return {
         "id": str(task.task_id),
@@ -81,6 +101,7 @@ def task_json(task: BucketTask) -> Json:
         **_fields(task, "bucket", "target", "snapshot", "undo_snapshot", "prefix"),
         **_fields(task, "total", "restored", "deleted"),
         "error": error,
+        "protection_differences": [each.as_json() for each in differences],
     }
 
 

@@ -5,12 +5,16 @@ from __future__ import annotations
 import json
 from typing import TYPE_CHECKING, Final, TypeVar
 
+from sos.catalog.schema.bucket_tasks import BucketTask, TaskKind, TaskOptions, TaskPhase
 from sos.catalog.schema.results import Rejection
+from sos.s3.access.bucket_snapshots import PAUSE_LIFECYCLE, check_bucket_action, check_cancellation
+from sos.s3.access.limited_keys import check_bucket
 from sos.s3.documents import bucket_snapshots as documents
 from sos.s3.documents.create_bucket import check_location, initial_settings, parse_create_bucket
 from sos.s3.errors import FeatureNotImplemented, InvalidArgument, NoSuchSnapshot, NoSuchTask
 from sos.s3.exchange import Response, xml_response
 from sos.s3.handlers.common import handles, rejected
+from sos.s3.protection.tasks import task_differences
 from sos.s3.protocol.body import read_document
 from sos.s3.protocol.retries import parse_invocation
 from sos.s3.routing import operations as ops
@@ -80,20 +84,33 @@ class SnapshotHandlers:
     @handles(ops.RollbackBucket)
     async def rollback(self, exchange: Exchange, operation: ops.RollbackBucket) -> Response:
         call, name = await self._call(exchange, operation), operation.snapshot
-        result = await self._service.rollback(call, name, operation.prefix)
-        return _json(documents.task_json(_accepted(result, exchange, operation.bucket, name)))
+        access = exchange.authorization
+        may_pause = await call.session.read(lambda _: access.allows(PAUSE_LIFECYCLE))
+        if may_pause:  # The right must still hold when the command is applied.
+            access.require(
+                lambda principal, rules: check_bucket_action(
+                    PAUSE_LIFECYCLE, principal, rules, access.context_for(rules)
+                )
+            )
+        options = TaskOptions(
+            pauses_lifecycle=may_pause, keeps_encryption=operation.keeps_encryption
+        )
+        result = await self._service.rollback(call, name, operation.prefix, options)
+        return _task_response(exchange, _accepted(result, exchange, operation.bucket, name))
 
     @handles(ops.ForkBucket)
     async def fork(self, exchange: Exchange, operation: ops.ForkBucket) -> Response:
         call, target = await self._call(exchange, operation), operation.target
         settings = initial_settings("", "", is_open=self._settings.opens_new_buckets)
-        result = await self._service.fork(call, target, operation.snapshot, settings)
+        options = TaskOptions(keeps_encryption=operation.keeps_encryption)
+        result = await self._service.fork(call, target, operation.snapshot, settings, options)
         if result in (Rejection.BUCKET_ALREADY_EXISTS, Rejection.BUCKET_ALREADY_OWNED_BY_YOU):
             raise rejected(result, exchange, target)
         task = _accepted(result, exchange, operation.bucket, operation.snapshot)
         if not operation.is_tigris:
-            return _json(documents.task_json(task))
-        _accepted((await self._service.wait_for(task)).refusal, exchange, target)
+            return _task_response(exchange, task)
+        if error := documents.task_error(await self._service.wait_for(task)):
+            raise error
         return Response(headers=[("Location", f"/{target}")])
 
     @handles(ops.GetBucketTask)
@@ -102,7 +119,23 @@ class SnapshotHandlers:
         result = await self._service.find_task(call, operation.task_id)
         if result is None:
             raise NoSuchTask
-        return _json(documents.task_json(_accepted(result, exchange, operation.bucket)))
+        return _task_response(exchange, _accepted(result, exchange, operation.bucket))
+
+    @handles(ops.CancelBucketTask)
+    async def cancel_task(self, exchange: Exchange, operation: ops.CancelBucketTask) -> Response:
+        call, access = await self._call(exchange, operation), exchange.authorization
+        found = await self._service.find_task(call, operation.task_id)
+        task = _accepted(found, exchange, operation.bucket)
+        if task is None or task.kind is TaskKind.MIRROR:
+            raise NoSuchTask
+        check_bucket(access.caller.key, task.target)
+        access.require(
+            lambda principal, rules: check_cancellation(
+                task, principal, rules, access.context_for(rules)
+            )
+        )
+        result = await self._service.cancel(call, task)
+        return _task_response(exchange, _accepted(result, exchange, operation.bucket))
 
     @handles(ops.PutBucketHistory)
     async def put_history(self, exchange: Exchange, operation: ops.PutBucketHistory) -> Response:
@@ -138,6 +171,14 @@ def _accepted(result: T | Rejection, exchange: Exchange, bucket: str, *names: st
     if isinstance(result, Rejection):
         raise rejected(result, exchange, bucket)
     return result
+
+
+def _task_response(exchange: Exchange, task: BucketTask) -> Response:
+    if task.phase is not TaskPhase.DONE:
+        return _json(documents.task_json(task))
+    caller = exchange.authorization.caller
+    differences = exchange.session.peek(lambda view: task_differences(view, task, caller))
+    return _json(documents.task_json(task, differences))
 
 
 def _json(document: documents.Json) -> Response:

@@ -7,6 +7,7 @@ from typing import Final
 
 from sos.catalog.rules.versions import has_lock, lifecycle
 from sos.catalog.schema.backups import PauseReason
+from sos.catalog.schema.bucket_aspects import ASPECTS
 from sos.catalog.schema.bucket_tasks import BucketTask, TaskEffect, TaskKind
 from sos.catalog.schema.differences import Consequence, ProtectionDifference
 from sos.catalog.schema.model import BucketRecord
@@ -14,8 +15,11 @@ from sos.catalog.schema.tables import LIFECYCLE_PAUSES
 from sos.catalog.store.views import View
 from sos.s3.access.rules_cache import read_rules
 from sos.s3.auth.caller import Caller
+from sos.s3.protection.comparison import compare
+from sos.s3.protection.description import describe
 
-# The aspect, the consequence, and the text after the number of objects.
+_Finding = tuple[str, Consequence, str]  # The aspect, the consequence and the message.
+# Each message follows the number of objects.
 _EFFECTS: Final = {
     TaskEffect.ACL_DROPPED: (
         "object_acls",
@@ -65,25 +69,55 @@ def task_differences(view: View, task: BucketTask, caller: Caller) -> list[Prote
     source = view.bucket(task.bucket)
     if source is None or source.bucket_id != task.bucket_id:
         return []
+    found = list(_of_objects(view, task, source))
+    if task.kind is TaskKind.FORK:
+        found = [*_of_fork(view, task, source, caller), *found]
+    return [
+        ProtectionDifference(
+            bucket=task.target, aspect=aspect, consequence=consequence, message=text
+        )
+        for aspect, consequence, text in dict.fromkeys(found)
+    ]
+
+
+def _of_fork(
+    view: View, task: BucketTask, source: BucketRecord, caller: Caller
+) -> Iterator[_Finding]:
+    """Compare the two buckets as they are now. Only the source's administrators get details."""
+    fork = view.bucket(task.target)
+    if fork is None or fork.bucket_id != task.task_id or fork.owner != caller.account:
+        return
+    is_unlimited = not (caller.is_restricted or caller.key.buckets)
+    has_details = is_unlimited and caller.account == source.owner
+    for each in compare(describe(view, source), describe(view, fork)):
+        title = ASPECTS[each.aspect].title
+        summary = (
+            f"The fork differs in: {title}. Ask an administrator of {source.name} for details."
+        )
+        yield each.aspect, each.consequence, each.message if has_details else summary
+    for aspect, count in (("versions", source.version_count), ("uploads", source.upload_count)):
+        if count:
+            message = f"The original's {ASPECTS[aspect].title} are missing."
+            yield aspect, Consequence.MORE_DELETABLE, message
+
+
+def _of_objects(view: View, task: BucketTask, source: BucketRecord) -> Iterator[_Finding]:
     amounts = {effect: f"{count:,}" for effect, count in task.effects}
     if task.options is None and task.restored:
         amounts = dict.fromkeys(_possible_effects(view, task, source), "Possibly some")
-    found = []
     if TaskEffect.EXPIRES_AGAIN in amounts and (pause := view.get(LIFECYCLE_PAUSES, task.bucket)):
         amount = amounts.pop(TaskEffect.EXPIRES_AGAIN)
-        if pause.reason is PauseReason.ROLLBACK:
-            found.append(_paused(task.bucket, amount))
+        message = (
+            f"Lifecycle rules are paused. {amount} restored object(s) would expire again: correct "
+            f"the rules before you run `sos lifecycle resume {task.bucket}`, or delete the rules."
+        )
+        is_new = pause.reason is PauseReason.ROLLBACK
+        yield "lifecycle_pause", Consequence.STRICTER if is_new else Consequence.OTHER, message
     has_acls = read_rules(view, source).has_acls
     for effect, amount in amounts.items():
         aspect, consequence, text = _EFFECTS[effect]
         if has_acls or aspect != "object_acls":
-            message = f"{amount} object(s) {text}"
-            found.append(
-                ProtectionDifference(
-                    bucket=task.target, aspect=aspect, consequence=consequence, message=message
-                )
-            )
-    return found
+            yield aspect, consequence, f"{amount} object(s) {text}"
 
 
 def _possible_effects(view: View, task: BucketTask, source: BucketRecord) -> Iterator[TaskEffect]:
@@ -93,13 +127,3 @@ def _possible_effects(view: View, task: BucketTask, source: BucketRecord) -> Ite
         yield TaskEffect.LOCK_DROPPED
     if task.kind is TaskKind.ROLLBACK and lifecycle(view, source):
         yield TaskEffect.EXPIRES_AGAIN
-
-
-def _paused(bucket: str, amount: str) -> ProtectionDifference:
-    return ProtectionDifference(
-        bucket=bucket,
-        aspect="lifecycle_pause",
-        consequence=Consequence.STRICTER,
-        message=f"Lifecycle rules are paused, because they would delete {amount} restored object(s) "
-        f"again. Correct the rules and run `sos lifecycle resume {bucket}`, or delete the rules.",
-    )

@@ -9,8 +9,10 @@ from urllib.parse import parse_qsl
 
 import pytest
 
+from sos.catalog.rules.lifecycle import is_paused
 from sos.catalog.schema.identities import IdentityKind
 from sos.s3.access.explain import explain
+from sos.service import bucket_snapshots
 from tests.integration.access.test_access_races import add_guest
 from tests.integration.access.test_cross_account import OWNED_BY_WRITERS, Bucket
 from tests.support.cluster.identity import allow, policy
@@ -302,11 +304,78 @@ def test_rollback_and_fork_need_the_permissions_of_their_writes(past, ids):
     for line, action in (
         (rollback, "s3:putobject"),
         (rollback, "s3:deleteobject"),
+        (f"{rollback}&keep-encryption=true", "s3:putencryptionconfiguration"),
         (fork, "s3:createbucket"),
         (fork, "s3:putbucketownershipcontrols"),
     ):
         user = ids.user(EVERYTHING, allow(action, Effect="Deny"))
         assert f"needs {action}" in element(past.ask(line, user), "Message")
+
+
+def differences(task):
+    assert task["state"] == "done"
+    return {(one["aspect"], one["consequence"]) for one in task["protection_differences"]}
+
+
+@pytest.mark.parametrize("may_pause", [True, False])
+def test_rollback_pauses_lifecycle_only_for_a_caller_who_may_change_it(
+    past, ids, endpoint, may_pause
+):
+    rules = (
+        b"<LifecycleConfiguration><Rule><Status>Enabled</Status><Filter/><Expiration>"
+        b"<Date>2001-01-01T00:00:00Z</Date></Expiration></Rule></LifecycleConfiguration>"
+    )
+    assert past.set("lifecycle", rules) == 200
+    denied = "s3:PutBucketCors" if may_pause else "s3:PutLifecycleConfiguration"
+    user = ids.user(EVERYTHING, allow(denied, Effect="Deny"))
+
+    task = past.json("POST /BUCKET?sos-rollback&snapshot=s", client=user)
+
+    expected = ("lifecycle_pause", "stricter") if may_pause else ("lifecycle", "more_deletable")
+    assert differences(task) == {expected}
+    with endpoint.store.view() as view:
+        assert is_paused(view, past.name) == may_pause
+
+
+def test_fork_names_a_lost_deny_and_shows_its_holder_only_to_an_administrator(past, ids):
+    deny = allow("s3:GetObject", f"{past.arn}/in/*", Effect="Deny")
+    holder = ids.identity(IdentityKind.USER, EVERYTHING, deny)
+    past.allow("s3:*", READ)
+    limited = ids.client(ids.key(buckets=(past.name, f"{past.name}-0")))
+    for number, client in enumerate((limited, ids.user(EVERYTHING), past.owner, past.guest)):
+        task = past.json(f"POST /BUCKET?sos-fork&target=BUCKET-{number}", client=client)
+        assert differences(task) >= {("identities", "more_open"), ("policy", "stricter")}
+        assert (f"user {holder.name}" in json.dumps(task)) == (client is past.owner)
+    assert differences(past.json(f"GET /BUCKET?sos-task&id={task['id']}")) == set()
+
+
+def test_cancelling_needs_the_right_to_start_the_task(past, ids, monkeypatch):
+    def cancellation(query, client=None):
+        task = past.json(f"POST /BUCKET?{query}", client=client)
+        return f"POST /BUCKET?sos-cancel&id={task['id']}"
+
+    past.allow("s3:*", READ)
+    assert past.ask(cancellation("sos-fork&target=BUCKET-done")).code == "TaskNotCancellable"
+    monkeypatch.setattr(bucket_snapshots, "_FIRST_STEPS", 0)  # This endpoint has no leader.
+    fork = cancellation("sos-fork&target=BUCKET-f")
+    guests = [cancellation(f"sos-fork&target=BUCKET-{n}", past.guest) for n in range(2)]
+    rollback = cancellation("sos-rollback&snapshot=s")
+    for line, client in (
+        (fork, past.guest),
+        (fork, ids.client(ids.key(buckets=(past.name,)))),
+        (fork, ids.user(EVERYTHING, allow("s3:CreateBucket", Effect="Deny"))),
+        (rollback, past.guest),
+        (rollback, ids.user(EVERYTHING, allow("s3:DeleteObject", Effect="Deny"))),
+    ):
+        assert past.ask(line, client).code == "AccessDenied"
+    user = ids.user(EVERYTHING)
+    for line, client in (
+        (fork, user),
+        (rollback, user),
+        (guests[0], past.guest),
+        (guests[1], None),
+    ):
+        assert past.json(line, client=client)["state"] == "cancelling"
 
 
 def test_explain_knows_the_actions(past, ids, endpoint):

@@ -89,6 +89,7 @@ SNAPSHOT_ROUTES = {
     "RollbackBucket": _snapshots("POST", "sos-rollback&snapshot=s"),
     "ForkBucket": _snapshots("POST", "sos-fork&snapshot=s&target=buk"),
     "GetBucketTask": _snapshots("GET", "sos-task&id=1", 404, "NoSuchTask"),
+    "CancelBucketTask": _snapshots("POST", "sos-cancel&id=1", 404, "NoSuchTask"),
     "PutBucketHistory": _snapshots("PUT", "sos-history&keep-s=0", 204, ""),
     "PutSnapshotSchedule": _snapshots("PUT", "sos-schedule&every-s=0", 204, ""),
 }

@@ -39,6 +39,7 @@ from sos.catalog.rules.view import (
     Write,
 )
 from sos.catalog.schema.backups import LifecyclePause, PauseReason
+from sos.catalog.schema.bucket_aspects import FORKED_SETTINGS
 from sos.catalog.schema.bucket_tasks import (
     HIDDEN_PREFIX,
     TASK_KEPT_MS,
@@ -56,7 +57,7 @@ from sos.catalog.schema.commands import CreateBucket, PauseLifecycle, Position
 from sos.catalog.schema.feed.change_tables import FEEDS
 from sos.catalog.schema.feed.changes import is_recording
 from sos.catalog.schema.history import BucketSnapshot
-from sos.catalog.schema.model import BucketRecord, BucketSetting, Switch
+from sos.catalog.schema.model import BucketRecord, Switch
 from sos.catalog.schema.results import Done, Rejection, TaskStarted
 from sos.catalog.schema.signers import shown_key
 from sos.catalog.schema.tables import FINISHED_TASKS, RUNNING_TASKS
@@ -100,14 +101,13 @@ def decide_start_fork(view: CatalogView, command: StartFork, position: Position)
     source, task = found
     if refusal := name_refusal(view, command.target, account_of(view, command.access_key)):
         return Decision(refusal)
-    settings = command.settings
-    if (encryption := view.setting(source.bucket_id, BucketSetting.ENCRYPTION)) is not None:
-        settings = ((BucketSetting.ENCRYPTION, encryption), *settings)
+    documents = ((one, view.setting(source.bucket_id, one)) for one in FORKED_SETTINGS)
+    inherited = tuple((one, document) for one, document in documents if document is not None)
     creation = CreateBucket(
         access_key=command.access_key,
         bucket=HIDDEN_PREFIX + command.target,
         created_ms=command.now_ms,
-        settings=settings,
+        settings=inherited + command.settings,
     )
     created = decide_create_bucket(view, creation, position)
     if isinstance(created.result, Rejection):

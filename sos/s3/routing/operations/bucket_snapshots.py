@@ -70,16 +70,23 @@ class DiffSnapshots(SnapshotOperation):
 class RollbackBucket(SnapshotOperation):
     snapshot: str
     prefix: str = ""
+    keeps_encryption: bool = False
 
 
 @value()
 class ForkBucket(SnapshotOperation):
     target: str
     snapshot: str | None = None
+    keeps_encryption: bool = False
 
 
 @value()
 class GetBucketTask(SnapshotOperation):
+    task_id: int
+
+
+@value()
+class CancelBucketTask(SnapshotOperation):
     task_id: int
 
 
@@ -113,6 +120,12 @@ def _bucket(argument: str, text: str) -> str:
     return text
 
 
+def _flag(argument: str, text: str) -> bool:
+    if text not in ("true", "false"):
+        raise InvalidArgument(argument, text, message=f"{argument} must be true or false.")
+    return text == "true"
+
+
 def number_parser(least: int = 0, most: int = _NUMBER_MAX) -> Callable[[str, str], int]:
     def parse(argument: str, text: str) -> int:
         if not _NUMBER.fullmatch(text) or not least <= int(text) <= most:
@@ -133,6 +146,7 @@ _ARGUMENTS: Final[Arguments] = {
     "from": ("old", parse_snapshot_name),
     "id": ("task_id", number_parser()),
     "keep": ("keep", number_parser(most=SCHEDULE_KEEP_MAX)),
+    "keep-encryption": ("keeps_encryption", _flag),
     "keep-s": ("keep_s", number_parser(most=_KEEP_S_MAX)),
     "key": ("holding", parse_key_argument),
     "limit": ("limit", number_parser(1, LIST_KEYS_MAX)),
@@ -194,8 +208,15 @@ _declare(ListSnapshots, "GET sos-snapshots [key] [after] [limit]", READ_SNAPSHOT
 _declare(CreateSnapshot, "PUT sos-snapshots name [at-ms] [ago-s]", _CREATE)
 _declare(DeleteSnapshot, "DELETE sos-snapshots name", _DELETE)
 _declare(DiffSnapshots, "GET sos-diff from [to] [prefix] [after] [limit]", READ_SNAPSHOT, _LIST)
-_declare(RollbackBucket, "POST sos-rollback snapshot [prefix]", READ_SNAPSHOT, _CREATE, _LIST)
-_declare(ForkBucket, "POST sos-fork target [snapshot]", READ_SNAPSHOT, _LIST)
+_declare(
+    RollbackBucket,
+    "POST sos-rollback snapshot [prefix] [keep-encryption]",
+    READ_SNAPSHOT,
+    _CREATE,
+    _LIST,
+)
+_declare(ForkBucket, "POST sos-fork target [snapshot] [keep-encryption]", READ_SNAPSHOT, _LIST)
 _declare(GetBucketTask, "GET sos-task id", READ_SNAPSHOT)
+_declare(CancelBucketTask, "POST sos-cancel id", READ_SNAPSHOT, _LIST)
 _declare(PutBucketHistory, "PUT sos-history keep-s", _CREATE, _DELETE)
 _declare(PutSnapshotSchedule, "PUT sos-schedule every-s [keep]", _CREATE, _DELETE)
