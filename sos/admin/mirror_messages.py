@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Annotated
+from typing import Annotated, Literal
 
 from msgspec import Meta, Struct
 
@@ -27,6 +27,16 @@ class Listing(Selection, frozen=True):
     bucket: Annotated[str, Meta(description="A bucket, or `*` for all.")] = ALL_BUCKETS
 
 
+class Promotion(Selection, frozen=True):
+    allow_namesakes: Annotated[bool, Meta(description="Map the source's Allows by name.")] = False
+
+
+class Preview(Promotion, frozen=True):
+    command: Annotated[
+        Literal["add", "verify", "promote", "remove"], Meta(description="The command to report on.")
+    ] = "verify"
+
+
 class Connection(Selection, frozen=True):
     url: Annotated[str | None, Meta(description="The source's S3 endpoint.")] = None
     access_key: Annotated[_AccessKey | None, Meta(description="A key of the source.")] = None
@@ -34,6 +44,9 @@ class Connection(Selection, frozen=True):
     sealed_secret_key: Annotated[_Secret | None, Meta(description="As in `POST /keys`.")] = None
     ca: Annotated[_Pem | None, Meta(description="Trusted PEM certificates, or empty.")] = None
     bandwidth_bytes_per_s: Annotated[_Rate | None, Meta(description="0 means no limit.")] = None
+    access: Annotated[
+        Literal["source", "own"] | None, Meta(description="As `--access` of `sos mirror add`.")
+    ] = None
 
 
 class NewMirror(Connection, frozen=True):

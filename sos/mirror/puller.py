@@ -27,13 +27,13 @@ from sos.catalog.schema.mirrors import (
 )
 from sos.catalog.schema.results import TaskStarted
 from sos.catalog.store.views import View
-from sos.mirror.client import MirrorError, mirror_name, quoted
+from sos.mirror.client import MirrorError, mirror_name
 from sos.mirror.findings import CAUSED_BY_OBJECTS, Finding, finding_of, require_accepted
 from sos.mirror.link import Link
 from sos.mirror.skipped import discovered_state
+from sos.mirror.source_state import state_of
 from sos.mirror.transfer import Transfer
-from sos.s3.errors import S3Error
-from sos.s3.imports import check_time, stored_form
+from sos.s3.protection.mirrors import description_of
 from sos.service.mirror.messages import WAIT_S_MAX, Page, Round
 from sos.service.mirror.source import cluster_name
 
@@ -44,7 +44,6 @@ _IDLE_REPORT_S: Final = 60.0
 _SILENT_FAILURES: Final = 2  # A single lost connection is no finding.
 _RECOVERED_S: Final = 60.0  # A transfer that has run for this long clears the finding.
 _BLOCKED_FACTOR: Final = 5  # A blocked round ends at this multiple of its age at the failure.
-_SETTINGS_BYTES_MAX: Final = 1_500_000  # They must fit into one command.
 
 
 class Puller:
@@ -57,6 +56,7 @@ class Puller:
         self._mirror = mirror
         self._backoff = Backoff(0.25, 10.0)
         self._report_at_s = 0.0  # When an idle mirror next records the time that it has reached.
+        self._describe_at_s = 0.0  # When to ask again who uses the source's bucket.
         self._replace_at_ms: int | None = None  # When the open round is given up.
 
     async def run(self) -> None:
@@ -119,9 +119,12 @@ class Puller:
             "lineage": None if known is None else known.lineage.decode(),
             "base": None if base is None else base.position,
             "wait-s": int(max(0, min(due_s, WAIT_S_MAX))),
+            "x-revision": self._known_revision(known) or "none",
         }
         offer = await self._link.client.call(Round, "POST", mirror.bucket, arguments)
-        state = _state_of(offer, mirror, self._clock.wall_ms())
+        state = state_of(offer, mirror, self._clock.wall_ms())
+        if offer.description is not None:
+            self._describe_at_s = self._clock.monotonic() + _IDLE_REPORT_S
         if base is not None and mirror.round is None and base.is_same_snapshot(state):
             has_news = base.versioning != state.versioning or base.settings != state.settings
             if has_news or self._clock.monotonic() >= self._report_at_s:
@@ -144,6 +147,14 @@ class Puller:
         self._mirror, self._replace_at_ms = replace(mirror, round=opened), None
         self._report_at_s = self._clock.monotonic() + _IDLE_REPORT_S
         return None if is_full else offer.changes
+
+    def _known_revision(self, known: SourceState | None) -> str | None:
+        """Return None to get a new description, whose users can change under the same revision."""
+        is_due = self._clock.monotonic() >= self._describe_at_s
+        if known is None or is_due or known.revision < self._mirror.revision:
+            return None
+        description = description_of(known)
+        return description.revision if description else None
 
     async def _transfer(self, opened: MirrorRound, first_page: Page | None) -> None:
         async def note_recovery() -> None:
@@ -236,24 +247,3 @@ class Puller:
         with suppress(Unavailable, OutcomeUnknown):
             await self._catalog.propose(report)
             self._mirror = replace(mirror, finding=finding, detail=detail)
-
-
-def _state_of(offer: Round, mirror: MirrorRecord, now_ms: int) -> SourceState:
-    """Validate the source's reply. Raises: MirrorError."""
-    size_bytes = len(offer.lineage.encode()) + sum(len(one.document) for one in offer.settings)
-    if size_bytes > _SETTINGS_BYTES_MAX:
-        raise MirrorError("the settings of the source's bucket are too large")
-    try:
-        check_time(offer.time_ms)
-        settings = {one.setting: stored_form(one, mirror.bucket) for one in offer.settings}
-    except (ValueError, S3Error) as error:
-        raise MirrorError(f"the source sent an invalid round: {quoted(str(error))}") from error
-    return SourceState(
-        lineage=offer.lineage.encode(),
-        position=offer.snapshot,
-        time_ms=offer.time_ms,
-        seen_ms=now_ms,
-        versioning=offer.versioning,
-        settings=tuple(settings.items()),
-        revision=mirror.revision,
-    )

@@ -8,7 +8,7 @@ from msgspec import structs
 
 from sos.admin.audit import Audit
 from sos.admin.messages import Response, json_response
-from sos.admin.mirror_messages import Connection, Listing, NewMirror, Selection
+from sos.admin.mirror_messages import Connection, Listing, NewMirror, Preview, Promotion, Selection
 from sos.admin.routes.table import ROUTES
 from sos.admin.routes.webhooks import origin_of
 from sos.admin.routing import Call
@@ -48,7 +48,18 @@ async def list_mirrors(call: Call, chosen: Listing) -> Response:
     return json_response(await mirrors.describe(chosen.bucket))
 
 
-@ROUTES.route("POST", "/mirrors", body=NewMirror, audit=_audit("add", "url", "access_key", "adopt"))
+@ROUTES.route(
+    "GET", "/mirrors/protection", body=Preview, audit=Audit("mirror.preview", is_polled=True)
+)
+async def preview_protection(call: Call, chosen: Preview) -> Response:
+    """Return `mirrors`, each with its `protection_differences` and the `changes` at its end."""
+    mirrors = await call.stores.mirrors()
+    return json_response(await mirrors.preview(chosen))
+
+
+@ROUTES.route(
+    "POST", "/mirrors", body=NewMirror, audit=_audit("add", "url", "access_key", "adopt", "access")
+)
 async def add_mirror(call: Call, new: NewMirror) -> Response:
     """Check the required `url` and key at the source, and create the mirror."""
     if new.url is None or new.access_key is None:
@@ -62,7 +73,9 @@ async def add_mirror(call: Call, new: NewMirror) -> Response:
     return json_response(added)
 
 
-@ROUTES.route("POST", "/mirrors/set", body=Connection, audit=_audit("set", "url", "access_key"))
+@ROUTES.route(
+    "POST", "/mirrors/set", body=Connection, audit=_audit("set", "url", "access_key", "access")
+)
 async def set_source(call: Call, new: Connection) -> Response:
     """Change the fields that are not null. Here, `*` selects only the mirrors that `*` added."""
     mirrors = await call.stores.mirrors()
@@ -90,15 +103,18 @@ async def sync_mirror(call: Call, chosen: Selection) -> Response:
     return json_response(await mirrors.revise(chosen.bucket))
 
 
-@ROUTES.route("POST", "/mirrors/promote", body=Selection, audit=_audit("promote"))
-async def promote_mirror(call: Call, chosen: Selection) -> Response:
+@ROUTES.route(
+    "POST", "/mirrors/promote", body=Promotion, audit=_audit("promote", "allow_namesakes")
+)
+async def promote_mirror(call: Call, chosen: Promotion) -> Response:
     """Make the bucket writable with the source's settings. `*` can leave some `refused`."""
     mirrors = await call.stores.mirrors()
-    return json_response(await mirrors.end(chosen.bucket, promotes=True))
+    asked = Preview(chosen.bucket, chosen.allow_namesakes, "promote")
+    return json_response(await mirrors.end(asked))
 
 
 @ROUTES.route("POST", "/mirrors/remove", body=Selection, audit=_audit("remove"))
 async def remove_mirror(call: Call, chosen: Selection) -> Response:
     """Like a promotion, but without the source's settings, and also during the first copy."""
     mirrors = await call.stores.mirrors()
-    return json_response(await mirrors.end(chosen.bucket, promotes=False))
+    return json_response(await mirrors.end(Preview(chosen.bucket, command="remove")))

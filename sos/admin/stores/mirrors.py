@@ -7,22 +7,26 @@ from __future__ import annotations
 
 import asyncio
 import ssl
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from contextlib import AbstractAsyncContextManager, suppress
 from dataclasses import replace
+from functools import partial
 from typing import Final
 
 import msgspec
 
 from sos.admin.messages import JsonObject
-from sos.admin.mirror_messages import Connection
+from sos.admin.mirror_messages import Connection, Preview
 from sos.admin.stores.catalog import OperatorCatalog
+from sos.admin.stores.mirror_plans import plan_for, promotion_warnings
 from sos.base.bucket_names import is_bucket_name
 from sos.base.clock import Clock
-from sos.base.errors import Conflict, NotFound, Unavailable
+from sos.base.errors import Conflict, FeatureNotEnabled, NotFound, Unavailable
+from sos.base.features import LEVEL_PROTECTION
 from sos.base.key_wrapping import WrappedKey
-from sos.catalog.rules.mirror.management import keeps_own_access
 from sos.catalog.rules.mirror.reads import mirrors
+from sos.catalog.schema.backups import LifecyclePause, PauseReason
+from sos.catalog.schema.commands import PauseLifecycle
 from sos.catalog.schema.mirror_tables import MIRRORS
 from sos.catalog.schema.mirrors import (
     ALL_BUCKETS,
@@ -30,13 +34,13 @@ from sos.catalog.schema.mirrors import (
     AddMirror,
     ChangeMirror,
     EndMirror,
+    Handover,
+    MirrorAccess,
     MirrorRecord,
     MirrorSource,
     ReportMirror,
 )
-from sos.catalog.schema.model import BucketSetting
 from sos.catalog.schema.results import Rejection
-from sos.catalog.schema.tables import MASTER_KEYS
 from sos.catalog.store.views import View
 from sos.cluster.local_member import LocalMember
 from sos.cluster.monitors.mirrors import mirror_status
@@ -52,6 +56,7 @@ _RELEASE_S_MAX: Final = 3.0
 _PROPOSALS_MAX: Final = 100  # In flight.
 _NO_SOURCE: Final = MirrorSource(url="", access_key="", secret=WrappedKey("", b""))
 _URL_ADVICE: Final = "check the S3 port, http:// or https://, and for a private authority --ca-file"
+_TRANSIENT: Final = (Rejection.BUCKET_SWITCHING, Rejection.ROUND_OUTDATED)
 _REASONS: Final = {
     Rejection.MIRROR_EXISTS: "the mirror exists: `sos mirror set` changes its source",
     Rejection.MIRRORS_TOO_MANY: f"a cluster has at most {MIRRORS_MAX:,} mirrors",
@@ -74,6 +79,8 @@ class Mirrors:
     def __init__(self, member: LocalMember, clock: Clock) -> None:
         self._master_keys = member.master_keys
         self._catalog = OperatorCatalog(member)
+        self._store = member.store
+        self._gate = member.consensus.feature_gate
         self._clock = clock
 
     async def describe(self, name: str) -> JsonObject:
@@ -100,8 +107,20 @@ class Mirrors:
                 f"the bucket {existing[0]} exists in this cluster: --adopt replaces its objects "
                 "with the source's, and keeps the old ones in a snapshot"
             )
-        first = AddMirror(bucket=name, source=source, now_ms=self._clock.wall_ms(), adopts=adopts)
-        refused = await self._propose([first])
+        first = AddMirror(
+            bucket=name,
+            source=source,
+            now_ms=self._clock.wall_ms(),
+            adopts=adopts,
+            access=_access(change) or MirrorAccess.SOURCE,
+        )
+        try:
+            refused = await self._propose([first])
+        except FeatureNotEnabled:
+            if change.access == "source":
+                raise
+            first = replace(first, access=None)  # The differences show what that leaves open.
+            refused = await self._propose([first])
         if refused.get(name) is Rejection.MASTER_KEY_NOT_IN_USE:
             # Another key became current after the secret was sealed. The view waits for that key.
             with await self._catalog.view():
@@ -126,13 +145,21 @@ class Mirrors:
 
     async def set_source(self, name: str, change: Connection) -> JsonObject:
         with await self._catalog.view() as view:
-            old = _find(view, name).source
-            chosen = [one for one in _select(view, name) if one.is_from_all or one.bucket == name]
-        sources = {each: self._changed(each, change) for each in {one.source for one in chosen}}
+            source = self._changed(_find(view, name).source, change)
         if change.url or change.access_key or change.ca is not None:
-            await self._check(name, sources[old])
-        commands = [ChangeMirror(bucket=one.bucket, source=sources[one.source]) for one in chosen]
-        refused = await self._propose(commands)
+            await self._check(name, source)
+        for _ in range(2):  # Another master key can become current after the secret is sealed.
+            with await self._catalog.view() as view:
+                selected = _select(view, name)
+            chosen = [one for one in selected if one.is_from_all or one.bucket == name]
+            sources = {each: self._changed(each, change) for each in {one.source for one in chosen}}
+            commands = [
+                ChangeMirror(bucket=one.bucket, source=sources[one.source], access=_access(change))
+                for one in chosen
+            ]
+            refused = await self._propose(commands)
+            if Rejection.MASTER_KEY_NOT_IN_USE not in refused.values():
+                break
         return await self._outcome(name, {one.bucket for one in chosen}, refused)
 
     async def revise(self, name: str, *, is_paused: bool | None = None) -> JsonObject:
@@ -142,16 +169,47 @@ class Mirrors:
         commands = [ChangeMirror(bucket=each, is_paused=is_paused) for each in names]
         return await self._outcome(name, set(names), await self._propose(commands))
 
-    async def end(self, name: str, *, promotes: bool) -> JsonObject:
-        """The mirrors that are applying a round are listed in ``busy``, for another attempt."""
+    async def preview(self, asked: Preview) -> JsonObject:
+        has_level = self._gate.supported_level() >= LEVEL_PROTECTION
+        rows, _ = await self._plan(asked, has_level=has_level)
+        return {"mirrors": [*rows.values()]}
+
+    async def _plan(
+        self, asked: Preview, *, has_level: bool
+    ) -> tuple[dict[MirrorRecord, JsonObject], dict[str, Handover | None]]:
+        """Return the row of each mirror with its report, and the handovers by bucket."""
+        rows, handovers = {}, {}
         with await self._catalog.view() as view:
-            rows = {one: self._row(view, one) for one in _select(view, name)}
-            ids = {one: mirror_name(view, one) for one in rows}
-        commands = [EndMirror(bucket=one.bucket, promotes=promotes) for one in rows]
-        refused = await self._propose(commands)
+            names = [one.bucket for one in _select(view, asked.bucket)]
+        for name in names:
+            await asyncio.sleep(0)  # Each plan scans the identities, and Raft shares this loop.
+            with self._store.view() as view:
+                if mirror := view.get(MIRRORS, name):
+                    report, handovers[name] = plan_for(view, mirror, asked, has_level=has_level)
+                    rows[mirror] = self._row(view, mirror) | report
+        return rows, handovers
+
+    async def end(self, asked: Preview) -> JsonObject:
+        """The mirrors that are changing just now are listed in ``busy``, for another attempt."""
+        name, now_ms = asked.bucket, self._clock.wall_ms()
+        end = partial(EndMirror, promotes=asked.command == "promote")
+        rows, handovers = await self._plan(asked, has_level=True)
+        try:
+            refused = await self._propose(
+                [end(bucket=each, handover=handovers[each], now_ms=now_ms) for each in handovers]
+            )
+        except FeatureNotEnabled:
+            rows, handovers = await self._plan(asked, has_level=False)
+            pause = LifecyclePause(reason=PauseReason.OPERATOR, since_ms=now_ms)
+            for each, handover in handovers.items():
+                if handover and handover.pauses_lifecycle:
+                    await self._catalog.propose(each, PauseLifecycle(bucket=each, pause=pause))
+            refused = await self._propose([end(bucket=each) for each in handovers])
         ended = [one for one in rows if one.bucket not in refused]
-        await self._release({one: ids[one] for one in ended if one.bucket != ALL_BUCKETS})
-        busy = [each for each, why in refused.items() if why is Rejection.BUCKET_SWITCHING]
+        with self._store.view() as view:
+            ids = {one: mirror_name(view, one) for one in ended if one.bucket != ALL_BUCKETS}
+        await self._release(ids)
+        busy = [each for each, why in refused.items() if why in _TRANSIENT]
         final = {each: why for each, why in refused.items() if each not in busy}
         return _document(name, [rows[one] for one in ended], final) | {"busy": busy}
 
@@ -238,7 +296,9 @@ class Mirrors:
             "access_key": mirror.source.access_key,
             "bandwidth_bytes_per_s": mirror.source.bandwidth_bytes_per_s,
             "adopted_snapshot": mirror.adopted_snapshot or None,
-            "promotion_warnings": [*_promotion_warnings(view, mirror)],
+            "promotion_warnings": [*promotion_warnings(view, mirror)],
+            "access": (mirror.access or MirrorAccess.OWN).name.lower(),
+            "has_source_settings": bool(mirror.states),
             "skipped": msgspec.to_builtins(skipped),
             "revision": mirror.revision,
             "reached_revision": 0 if mirror.base is None else mirror.base.revision,
@@ -256,20 +316,8 @@ def _check_direction(adopted: list[str], offered: Buckets) -> None:
         )
 
 
-def _promotion_warnings(view: View, mirror: MirrorRecord) -> Iterator[str]:
-    name, policy = mirror.bucket, mirror.settings.get(BucketSetting.POLICY)
-    if mirror.base is None or (bucket := view.bucket(name)) is None:
-        return
-    if keeps_own_access(bucket, mirror):
-        yield f"{name} keeps its own policy, ACL and public access block: " + (
-            "the source's policy names users or roles, so not even its Deny statements are carried"
-            if policy
-            else "they were changed on the mirror, and the source has no policy"
-        )
-    elif view.setting(bucket.bucket_id, BucketSetting.POLICY) not in (None, policy):
-        yield f"{name} loses its own policy, and gets the access settings of the source"
-    if BucketSetting.ENCRYPTION in mirror.settings and view.get(MASTER_KEYS, None) is None:
-        yield f"{name} encrypts by default, so writes fail until this cluster has a master key"
+def _access(change: Connection) -> MirrorAccess | None:
+    return MirrorAccess[change.access.upper()] if change.access else None
 
 
 def _check_ca(pem: str, url: str) -> None:

@@ -15,6 +15,7 @@ from rich.console import Console
 from sos.admin.client import AdminUnavailable, AdminUnreachable
 from sos.admin.messages import JsonObject
 from sos.base.backoff import Backoff
+from sos.catalog.schema.differences import Consequence, ProtectionDifference
 from sos.catalog.schema.mirrors import ALL_BUCKETS
 from sos.cli.credentials import request_as_root
 from sos.cli.options import fail
@@ -25,6 +26,7 @@ from sos.net.address import Address
 _T = TypeVar("_T")
 _POLL_S_MIN: Final = 0.05
 _POLL_S_MAX: Final = 0.5
+_SETTINGS_S_MAX: Final = 30.0
 _OUTAGE_S_MAX: Final = 60.0  # Covers an election, or the restart of the node.
 
 
@@ -43,6 +45,25 @@ class MirrorClient:
     def post(self, path: str, **fields: object) -> JsonObject:
         body = {"bucket": self.bucket, **fields}
         return request_as_root(self.admin, self.data, "POST", f"/mirrors{path}", body)
+
+    def protection(self, command: str = "verify", **fields: object) -> list[JsonObject]:
+        """Return the rows, each with the ``protection_differences`` that ``command`` reports."""
+        rows = self.rows()
+        if not all("access" in row for row in rows):
+            return [_of_older_node(row) for row in rows]
+        body = {"bucket": self.bucket, "command": command, **fields}
+        found = request_as_root(self.admin, self.data, "GET", "/mirrors/protection", body)
+        return [*found["mirrors"]]
+
+    def await_settings(self, ids: set[str]) -> None:
+        """Wait a short time for new mirrors to receive their source's settings."""
+        deadline_s, backoff = time.monotonic() + _SETTINGS_S_MAX, Backoff(_POLL_S_MIN, _POLL_S_MAX)
+        while time.monotonic() < deadline_s:
+            rows = _retrying(self.rows, deadline_s, AdminUnavailable, AdminUnreachable)
+            new = (row for row in rows if row["id"] in ids)
+            if all(row.get("has_source_settings", True) or row["error"] for row in new):
+                return
+            time.sleep(backoff.next_pause_s())
 
     def catch_up(self, timeout_s: float | None) -> list[JsonObject]:
         """Wait for the source's earlier writes, and return each mirror's row with ``caught_up``.
@@ -73,17 +94,29 @@ class MirrorClient:
                     return [row for row in rows if not _has_found_all(row)]
                 line.show(describe(awaited[0]))
 
-    def end(self, path: str) -> JsonObject:
+    def end(self, path: str, **fields: object) -> JsonObject:
         """Promote or remove. A round that is being applied has to finish first."""
         ended, backoff = [], Backoff(_POLL_S_MIN, _POLL_S_MAX)
         with LiveLine(Console(stderr=True)) as line:
             while True:
-                result = self.post(path)
-                ended += result["mirrors"]
+                result = self.post(path, **fields)
+                ended += [
+                    row if "access" in row else _of_older_node(row) for row in result["mirrors"]
+                ]
                 if not result["busy"]:
                     return {"mirrors": ended, "refused": result["refused"]}
                 line.show(f"{result['busy'][0]} is applying a round")
                 time.sleep(backoff.next_pause_s())
+
+
+def _of_older_node(row: JsonObject) -> JsonObject:
+    unknown = ProtectionDifference(
+        bucket=row["bucket"],
+        aspect="policy",
+        consequence=Consequence.OTHER,
+        message="This node runs 0.6.0, which compares no settings and carries only some of them.",
+    )
+    return row | {"protection_differences": [unknown.as_json()], "changes": []}
 
 
 def _has_found_all(row: JsonObject) -> bool:

@@ -7,6 +7,7 @@ import json
 import re
 from collections.abc import Callable, Iterable
 from dataclasses import replace
+from typing import Final
 
 import click
 import msgspec
@@ -16,6 +17,7 @@ from sos.admin.messages import JsonObject
 from sos.base.durations import approximate_duration
 from sos.base.text_input import trim
 from sos.base.units import format_bytes
+from sos.catalog.schema.differences import ProtectionDifference
 from sos.catalog.schema.mirrors import ALL_BUCKETS, CA_CHARS_MAX
 from sos.cli.buckets.arguments import BUCKET
 from sos.cli.confirmation import confirm
@@ -24,14 +26,22 @@ from sos.cli.mirror.client import MirrorClient, describe
 from sos.cli.mirror.skipped import fail_if_strict_and_skipped, warn_of_skipped
 from sos.cli.mirror.verification import verify_mirror
 from sos.cli.options import TRIMMED, Function, fail, warn
+from sos.cli.protection import namesakes_option, report_differences, strict_option
 from sos.cli.quantities import DURATION_S, SIZE_LIMIT
 from sos.cli.target.flags import admin_option
 from sos.cli.text import TEXT_FILE, columns, read_text
 from sos.cluster.health.mirror_types import RemoteMirror, describe_reached
 from sos.net.address import Address
 
+_REFRESH_S_MAX: Final = 10
 _json_option = click.option("--json", "as_json", is_flag=True, help="Print JSON.")
 _yes_option = click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
+_access_option = click.option(
+    "--access",
+    type=click.Choice(["source", "own"]),
+    help="With source, as for a new mirror, the source's Denies apply, and the bucket's earlier "
+    "grants are set aside. With own, only the bucket's own settings apply.",
+)
 
 
 def _on_mirrors(
@@ -51,11 +61,12 @@ def _on_mirrors(
         ) -> None:
             if is_all == (bucket is not None):
                 raise click.UsageError("give either BUCKET or --all")
-            if flags.pop("as_json") and flags.get("yes") is False:
+            if flags.pop("as_json") and flags.get("yes") is False and not flags.get("dry_run"):
                 raise click.UsageError("--json needs --yes")
             client = MirrorClient(admin, data, bucket or ALL_BUCKETS)
             if is_all and not creates and not client.rows():
                 fail("this cluster has no mirrors: give --admin or --data of the second cluster")
+            flags.pop("strict", None)  # ``_report`` reads it.
             function(client, **flags)
             fail_if_strict_and_skipped()
 
@@ -93,6 +104,8 @@ def mirror() -> None:
     "--force", is_flag=True, help="Adopt even if the source's bucket is empty or is a mirror."
 )
 @_link_options
+@_access_option
+@strict_option
 def add(
     client: MirrorClient,
     url: str,
@@ -100,13 +113,16 @@ def add(
     force: bool,
     ca_file: str | None,
     bandwidth: int | None,
+    access: str | None,
 ) -> None:
     """Create BUCKET as a read-only mirror of the source's bucket with the same name.
 
     The source's key comes from AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.
     """
     fields = _link(url, ca_file, bandwidth) | _source_key(client)
-    result = client.post("", adopt=adopt, force=force, **fields)
+    result = client.post("", adopt=adopt, force=force, **fields, **_given(access=access))
+    client.await_settings({row["id"] for row in result["mirrors"]})
+    _add_differences(result["mirrors"], client.protection("add"))
     warn_of_skipped(result["mirrors"])
     for name in result["chained"]:
         warn(f"the source's {name} is itself a mirror, and its own lag is not reported here")
@@ -125,13 +141,20 @@ def add(
 @click.option("--from", "url", metavar="URL", type=TRIMMED, help="A new URL of the same source.")
 @click.option("--new-key", is_flag=True, help="Use AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.")
 @_link_options
+@_access_option
 def set_source(
-    client: MirrorClient, url: str | None, new_key: bool, ca_file: str | None, bandwidth: int | None
+    client: MirrorClient,
+    url: str | None,
+    new_key: bool,
+    ca_file: str | None,
+    bandwidth: int | None,
+    access: str | None,
 ) -> None:
-    """Change how a mirror reaches its source. The mirror continues where it was."""
+    """Change a mirror's access, or how it reaches its source. The mirror continues where it was."""
     fields = _link(url, ca_file, bandwidth) | (_source_key(client) if new_key else {})
+    fields |= _given(access=access)
     if all(value is None for value in fields.values()):
-        raise click.UsageError("give --from, --new-key, --ca-file or --bandwidth")
+        raise click.UsageError("give --from, --new-key, --ca-file, --bandwidth or --access")
     _report(client.post("/set", **fields))
 
 
@@ -201,11 +224,14 @@ def wait(client: MirrorClient, timeout_s: int | None) -> None:
     default="5m",
     help="How long to wait for the mirror before a difference counts. [default: 5m]",
 )
+@strict_option
 def verify(client: MirrorClient, deep: bool, timeout_s: int) -> None:
     """Compare every current object on both sides, and fail if any differs.
 
     Each cluster lists its own bucket, so the result does not depend on what the mirror believes it
     has copied. The source may be in use. No object crosses the link.
+
+    It also lists where the mirror is more open, and what a promotion would not carry.
     """
     rows = client.rows()
     warn_of_skipped(rows)
@@ -214,7 +240,11 @@ def verify(client: MirrorClient, deep: bool, timeout_s: int) -> None:
         fail("nothing was compared, because no bucket is mirrored yet")
     reports = [verify_mirror(replace(client, bucket=name), deep, timeout_s) for name in names]
     lines = [line for report in reports for line in report.lines()]
-    _report({"mirrors": [vars(report) for report in reports]}, lines)
+    if not any(report.error or report.behind for report in reports):
+        client.catch_up(min(timeout_s, _REFRESH_S_MAX))  # For the source's present settings.
+    verified = [vars(report).copy() for report in reports]
+    _add_differences(verified, client.protection())
+    _report({"mirrors": verified}, lines)
     if changing := sum(report.changing for report in reports):
         warn(f"{changing:,} key(s) were not verified: stop their writers, and verify again")
     if failed := [report.bucket for report in reports if report.different or report.error]:
@@ -233,7 +263,12 @@ def verify(client: MirrorClient, deep: bool, timeout_s: int) -> None:
     default="10s",
     help="How long to wait for the source's last writes. [default: 10s]",
 )
-def promote(client: MirrorClient, yes: bool, timeout_s: int) -> None:
+@click.option("--dry-run", is_flag=True, help="Only list what would change, and what is missing.")
+@namesakes_option
+@strict_option
+def promote(
+    client: MirrorClient, yes: bool, timeout_s: int, dry_run: bool, allow_namesakes: bool
+) -> None:
     """Make a mirror writable, and put the source's settings, rules and locks into effect.
 
     The source may be up or gone. It is not made read-only, so stop its writers first.
@@ -243,36 +278,79 @@ def promote(client: MirrorClient, yes: bool, timeout_s: int) -> None:
     if rows and rows[0]["bucket"] == ALL_BUCKETS:
         warn(f"the source may have buckets without a mirror ({describe(rows.pop(0))})")
     for row in rows:
-        for warning in row["promotion_warnings"]:
+        for warning in () if allow_namesakes else row["promotion_warnings"]:
             warn(warning)
+    fields = _given(allow_namesakes=allow_namesakes)
+    if dry_run:
+        _add_differences(rows, client.protection("promote", **fields))
+        incomplete = [row["bucket"] for row in rows if row["reached_ms"] is None]
+        refused = dict.fromkeys(incomplete, "there is nothing to promote yet")
+        lines = _with_changes(rows, lambda row: f"{row['bucket']} {_possible_loss(row)}")
+        _report({"mirrors": rows, "refused": refused}, [*lines, "This dry run changed nothing."])
+        return
     if any(row["caught_up"] for row in rows):
         warn("the source is up and stays writable, but its later writes will not be mirrored")
     if not yes:
         click.echo("\n".join(f"{row['bucket']} {_possible_loss(row)}" for row in rows))
         if any(row["staged_objects"] and not (row["caught_up"] or row["error"]) for row in rows):
             click.echo("A promotion discards the unfinished round. `sos mirror wait` waits for it.")
+        report_differences(_differences(client.protection("promote", **fields)))
         confirm("Stop mirroring, and make each complete copy writable?", is_required=True)
     complete = {row["id"] for row in rows if row["caught_up"]}
-    result = client.end("/promote")
+    result = client.end("/promote", **fields)
     promoted = [row for row in result["mirrors"] if row["bucket"] != ALL_BUCKETS]
     for row in promoted:
         row["caught_up"] = row["id"] in complete
-    _report(result, (f"promoted {row['bucket']}: it {_possible_loss(row)}" for row in promoted))
+    _report(
+        result,
+        _with_changes(promoted, lambda row: f"promoted {row['bucket']}: it {_possible_loss(row)}"),
+    )
 
 
 @mirror.command()
 @_on_mirrors()
 @_yes_option
+@strict_option
 def remove(client: MirrorClient, yes: bool) -> None:
-    """End a mirror. Its bucket stays, and becomes writable without the source's settings."""
+    """End a mirror. Its bucket stays, and becomes writable without the source's settings.
+
+    The Denies that applied to the mirror become the bucket's policy.
+    """
     if not yes:
         click.echo("\n".join(map(describe, client.rows())))
+        report_differences(_differences(client.protection("remove")))
         confirm(
             "Stop mirroring, and keep the objects without the source's settings and locks?",
             is_required=True,
         )
     result = client.end("/remove")
-    _report(result, (f"removed the mirror of {row['bucket']}" for row in result["mirrors"]))
+    _report(
+        result,
+        _with_changes(result["mirrors"], lambda row: f"removed the mirror of {row['bucket']}"),
+    )
+
+
+def _given(**fields: object) -> JsonObject:
+    """Omit the fields that are not set, because a node of 0.6.0 refuses their names."""
+    return {name: value for name, value in fields.items() if value}
+
+
+def _add_differences(rows: list[JsonObject], previews: list[JsonObject]) -> None:
+    by_bucket = {one["bucket"]: one for one in previews}
+    for row in rows:
+        for field in ("protection_differences", "changes"):
+            row[field] = by_bucket.get(row["bucket"], {}).get(field, [])
+
+
+def _differences(rows: list[JsonObject]) -> list[ProtectionDifference]:
+    found = (one for row in rows for one in row.get("protection_differences", ()))
+    return [*map(ProtectionDifference.from_json, found)]
+
+
+def _with_changes(rows: list[JsonObject], headline: Callable[[JsonObject], str]) -> Iterable[str]:
+    for row in rows:
+        yield headline(row)
+        yield from (f"  change: {change}" for change in row["changes"])
 
 
 def _link(url: str | None, ca_file: str | None, bandwidth: int | None) -> JsonObject:
@@ -296,12 +374,16 @@ def _source_key(client: MirrorClient) -> JsonObject:
 
 def _report(result: JsonObject, lines: Iterable[str] | None = None) -> None:
     """Print the mirrors of a result, and fail if the node refused to change others."""
-    if click.get_current_context().params["as_json"]:
+    flags = click.get_current_context().params
+    if flags["as_json"]:
         click.echo(json.dumps(result["mirrors"], indent=2))
     else:
         for line in map(describe, result["mirrors"]) if lines is None else lines:
             click.echo(for_terminal(line))
-    if refused := result.get("refused"):
+    refused = result.get("refused")
+    is_strict = bool(flags.get("strict")) and not refused
+    report_differences(_differences(result["mirrors"]), strict=is_strict, as_json=flags["as_json"])
+    if refused:
         fail("; ".join(f"{bucket}: {reason}" for bucket, reason in refused.items()))
 
 

@@ -58,6 +58,7 @@ class BucketRules(NamedTuple):
     ownership: Ownership
     block: PublicAccessBlock
     acl: str
+    has_mirrored_denies: bool = False  # Whether ``policy`` has more than the bucket stores.
 
     @property
     def has_acls(self) -> bool:
@@ -193,6 +194,11 @@ def denial_error(
         return AccessDenied(
             message=f"Access Denied: {principal.arn} is not authorized to perform"
             f" {permission.action}: {reason}."
+        )
+    if effect is Effect.DENY and rules.has_mirrored_denies:
+        return AccessDenied(
+            message="Access Denied: the policy of this mirror or of its source denies this request."
+            " After `sos mirror set --access own`, only the mirror's policy applies."
         )
     if effect is Effect.DENY:
         return AccessDenied(

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
+from sos.catalog.schema.mirror_tables import MIRRORS
 from sos.catalog.schema.model import BucketSetting
 from sos.s3.access.bucket_settings import block_of, ownership_of
 from sos.s3.access.permissions import BucketRules
 from sos.s3.access.policy.parser import parse_bucket_policy
+from sos.s3.protection.mirrors import MirrorProtection
 
 if TYPE_CHECKING:
     from sos.catalog.schema.model import BucketRecord
@@ -39,7 +41,10 @@ def read_rules(view: View, bucket: BucketRecord) -> BucketRules:
             return None
         return view.setting(bucket.bucket_id, setting)
 
-    policy = stored(BucketSetting.POLICY)
+    own = policy = stored(BucketSetting.POLICY)
+    if bucket.is_mirror and (mirror := view.get(MIRRORS, bucket.name)):
+        current = MirrorProtection(view, bucket, mirror).current()
+        policy = current.documents.get(BucketSetting.POLICY)
     return BucketRules(
         name=bucket.name,
         owner=bucket.owner,
@@ -47,4 +52,5 @@ def read_rules(view: View, bucket: BucketRecord) -> BucketRules:
         ownership=ownership_of(stored(BucketSetting.OWNERSHIP)),
         block=block_of(stored(BucketSetting.PUBLIC_ACCESS_BLOCK)),
         acl=(stored(BucketSetting.ACL) or b"").decode(),
+        has_mirrored_denies=policy != own,
     )

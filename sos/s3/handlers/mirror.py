@@ -12,6 +12,7 @@ from sos.s3.documents.bucket_snapshots import parse_diff_cursor
 from sos.s3.errors import InvalidArgument, MirrorSourceChanged, TooManySnapshots
 from sos.s3.exchange import Response
 from sos.s3.handlers.common import handles, rejected
+from sos.s3.protection.mirror_source import describe_source
 from sos.s3.routing import operations as ops
 from sos.service.bucket_snapshots import BucketCall
 from sos.service.ingest.messages import encode
@@ -61,7 +62,7 @@ class MirrorHandlers:
     async def open_round(self, exchange: Exchange, operation: ops.OpenMirrorRound) -> Response:
         source = await self._source(exchange, operation)
         opened = await _accepted(source.open_round(operation.lease_s), exchange)
-        if operation.wait_s and opened.snapshot == operation.base:
+        if operation.wait_s and opened.snapshot == operation.base and not opened.description:
             await source.wait_for_change(operation.wait_s, exchange.client.start_waiting())
             exchange.authorization.renew_time()
             # A mirror that was removed during the wait must not get another snapshot.
@@ -128,6 +129,8 @@ class MirrorHandlers:
             mirror=operation.mirror,
             lineage=operation.lineage,
             base=operation.base,
+            revision=operation.revision,
+            describe=partial(describe_source, exchange.caller),
             secret_key=exchange.caller.secret_key,
             keys=self._services.keys,
             clock=self._clock,

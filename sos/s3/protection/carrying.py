@@ -58,7 +58,7 @@ def carry(
     return in_cluster(rows, carried, owner)
 
 
-def _closed_policy(bucket: str) -> bytes:
+def closed_policy(bucket: str) -> bytes:
     """Return the stand-in for a policy that cannot be evaluated. The owner can replace it."""
     arns = [f"{ARN_PREFIX}{bucket}", f"{ARN_PREFIX}{bucket}/*"]
     deny = {"Effect": "Deny", "Principal": "*", "Action": "s3:*", "Resource": arns}
@@ -84,7 +84,7 @@ class _Mapper:
     def policy(self, stored: bytes, bucket: str, *, has_level: bool) -> bytes:
         old = self._old
         if old.error:
-            return _closed_policy(bucket)
+            return closed_policy(bucket)
         rows = [renamed(rewritten(row, self._map), self._source.bucket, bucket) for row in old.rows]
         text = with_statements(split_bindings(stored)[1], rows)
         bindings = {
@@ -97,7 +97,7 @@ class _Mapper:
                 return normalize_policy(text, bucket, minio_compat=False)
             parse_bucket_policy(with_bindings(text, bindings), bucket)
         except S3Error:  # The new names exceed a limit.
-            return _closed_policy(bucket)
+            return closed_policy(bucket)
         return with_bindings(text, bindings)
 
     def acl(self, acl: str) -> str:

@@ -66,6 +66,12 @@ def lacking_restriction(original: BucketProtection, copy: BucketProtection) -> s
     return ""
 
 
+def missing_statements(original: BucketProtection, copy: BucketProtection) -> list[Row]:
+    """Return the statements of the original that the copy does not make about the same names."""
+    old, new = _Side(original, copy, copy.bucket), _Side(copy, original, copy.bucket)
+    return [row for key, (_, row) in old.statements.items() if key not in new.statements]
+
+
 class _Side:
     """One of the two buckets, in terms that depend neither on its cluster nor on its name."""
 

@@ -141,7 +141,7 @@ def _denies_on(document: str, bucket: str) -> tuple[str, ...]:
     for statement in parse_policy(document, PolicyKind.IDENTITY).statements:
         if statement.effect is not Effect.DENY:
             continue
-        paths = {path for each in statement.resources for path in _paths_in(each, bucket)}
+        paths = {path for each in statement.resources for path in paths_in(each, bucket)}
         if statement.is_not_resources:
             paths = set() if paths >= {"", "/*"} else {f"not {sorted(paths)}"}
         if paths and (actions := sorted(filter(statement.covers, WITH_SOS_ACTIONS))):
@@ -150,7 +150,7 @@ def _denies_on(document: str, bucket: str) -> tuple[str, ...]:
     return tuple(found)
 
 
-def _paths_in(resource: Resource, bucket: str) -> list[str]:
+def paths_in(resource: Resource, bucket: str) -> list[str]:
     """Return the patterns that follow the name of ``bucket``, if ``resource`` may match it."""
     name, slash, key = re.sub(r"\$\{[^}]*\}", "*", resource.path.text).partition("/")
     if not (resource.scope.matches(S3_SCOPE) and Pattern(name).matches(bucket)):

@@ -40,6 +40,16 @@ class Page:
 
 
 @value()
+class Description:
+    """What a source says about a bucket besides its objects."""
+
+    protection: bytes  # A packed ``BucketProtection``.
+    users: tuple[str, ...] | None  # Such as "user alice". None if the caller may not know them.
+    omitted: tuple[str, ...]  # The aspects that the bucket has, and that no round carries.
+    revision: str = ""  # ``Round.revision`` at the time of this description.
+
+
+@value()
 class Round:
     """A snapshot that holds every write that the source acknowledged before ``time_ms``."""
 
@@ -49,6 +59,10 @@ class Round:
     changes: Page | None  # The first page of differences, or None if the source lacks the base.
     versioning: Versioning
     settings: tuple[Setting, ...]
+    # These replace the two fields above if the request has the argument x-revision.
+    revision: str = field(default="", metadata=SINCE_V2)  # A digest of the bucket's protection.
+    # None if the revision is the request's.
+    description: Description | None = field(default=None, metadata=SINCE_V2)
 
 
 @value()

@@ -4,21 +4,25 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import partial
+from itertools import count
 from typing import TYPE_CHECKING, Final, TypeVar
 
 from sos.base.errors import OutcomeUnknown, SosError, Unavailable
 from sos.base.features import LEVEL_PROTECTION
+from sos.catalog.rules.encryption_default import has_cluster_default
 from sos.catalog.rules.history.leased_snapshots import is_confirmed, leased, leases_of
 from sos.catalog.rules.history.reads import spans_after
+from sos.catalog.rules.lifecycle import is_paused
+from sos.catalog.rules.mirror.settings import basis_of
 from sos.catalog.schema.mirror_leases import RENEWAL_S_MAX, MirrorLease, SetMirrorLease
 from sos.catalog.schema.mirror_tables import MIRRORS
 from sos.catalog.schema.results import Rejection
 from sos.service.ingest.messages import origin_of
 from sos.service.ingest.records import settings_of
 from sos.service.mirror.inventory import stored_segments
-from sos.service.mirror.messages import Buckets, Page, Round, sealing_key
+from sos.service.mirror.messages import Buckets, Description, Page, Round, sealing_key
 from sos.service.mirror.pages import PageQuery, PageReader
 from sos.service.parts import Segment
 
@@ -33,6 +37,7 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 _POLL_S: Final = 0.1
+_POLLS_PER_REVISION: Final = 10  # One poll in this many checks the protection, not the objects.
 _RENEWALS: Final = 24  # A lease is renewed at least this often within its duration.
 
 
@@ -47,6 +52,17 @@ def cluster_name(view: View) -> str:
 
 def lineage_of(view: View, bucket: BucketRecord) -> str:
     return f"{cluster_name(view)}-{view.member_list().epoch}-{bucket.bucket_id}"
+
+
+def _revision_of(view: View, bucket: BucketRecord) -> str:
+    """Return a digest of what a promotion applies. Unlike a description, it needs no scan."""
+    mirror = view.get(MIRRORS, bucket.name) if bucket.is_mirror else None
+    flags = is_paused(view, bucket.name), has_cluster_default(view), bucket.version_count > 0
+    return origin_of(
+        repr((bucket.versioning, bucket.configured, bucket.access_epoch, bucket.quota, flags)),
+        basis_of(bucket, mirror) if mirror else b"",
+        *(one.document for one in settings_of(view, bucket)),
+    ).hex()
 
 
 def describe_buckets(view: View, names: tuple[str, ...]) -> Buckets:
@@ -72,6 +88,8 @@ class MirrorSource:
     mirror: str
     lineage: str  # Empty before the first round.
     base: int
+    revision: str  # Of the description that the mirror has. Empty if it runs 0.6.0.
+    describe: Callable[[View, BucketRecord], Description]
     secret_key: str = field(repr=False)
     keys: DataKeys
     clock: Clock
@@ -96,8 +114,11 @@ class MirrorSource:
 
     async def wait_for_change(self, wait_s: int, interrupt: asyncio.Future[None]) -> None:
         deadline_s = self.clock.monotonic() + wait_s
-        while not interrupt.done() and self.clock.monotonic() < deadline_s:
-            if self.call.session.peek(self._has_changed):
+        for poll in count(1):
+            if interrupt.done() or self.clock.monotonic() >= deadline_s:
+                return
+            has_news = self._has_changed if poll % _POLLS_PER_REVISION else self._is_revised
+            if self.call.session.peek(has_news):
                 return
             await asyncio.wait([interrupt], timeout=_POLL_S)
 
@@ -205,6 +226,10 @@ class MirrorSource:
         is_held = any(one.number == self.base for one in leased(view, bucket, [lease]))
         return not is_held or any(spans_after(view, bucket.bucket_id, self.base))
 
+    def _is_revised(self, view: View) -> bool:
+        bucket = view.bucket(self.call.bucket)
+        return bucket is not None and self.revision not in ("", _revision_of(view, bucket))
+
     def _round(
         self, time_ms: int, view: View, bucket: BucketRecord, *, is_new: bool = False
     ) -> Round | Rejection:
@@ -212,13 +237,18 @@ class MirrorSource:
         query = PageQuery(lease.newest if lease and is_new else self.base, self.base)
         if query.snapshot not in readable:
             return Rejection.NO_SUCH_SNAPSHOT
+        revision, description = self.revision and _revision_of(view, bucket), None
+        if revision != self.revision:
+            description = replace(self.describe(view, bucket), revision=revision)
         return Round(
             lineage=lineage_of(view, bucket),
             snapshot=query.snapshot,
             time_ms=time_ms,
             changes=self._page(query, view, bucket) if self.base in readable else None,
             versioning=bucket.versioning,
-            settings=settings_of(view, bucket),
+            settings=() if revision else settings_of(view, bucket),
+            revision=revision,
+            description=description,
         )
 
     def _page(self, query: PageQuery, view: View, bucket: BucketRecord) -> Page:

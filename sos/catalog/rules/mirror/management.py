@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from dataclasses import replace
-from typing import Final
 
 from sos.base.features import LEVEL_PROTECTION
 from sos.catalog.rules.bucket import name_refusal
@@ -44,7 +43,6 @@ from sos.catalog.schema.mirrors import (
     is_staging,
 )
 from sos.catalog.schema.model import (
-    BOUND_POLICY_START,
     MIRROR_BIT,
     AccountId,
     BucketRecord,
@@ -55,10 +53,6 @@ from sos.catalog.schema.model import (
 )
 from sos.catalog.schema.results import Done, Rejection
 from sos.catalog.schema.tables import LIFECYCLE_PAUSES
-
-# Only an adopted bucket can have these settings, and the source may have removed them since.
-_DORMANT_SETTINGS: Final = (BucketSetting.LIFECYCLE, BucketSetting.ENCRYPTION)
-_NAMES_IDENTITIES: Final = BOUND_POLICY_START + b'{"'  # Other stored policies have no bindings.
 
 
 @rule_for(AddMirror)
@@ -181,16 +175,6 @@ def decide_end_mirror(view: CatalogView, command: EndMirror, position: Position)
         writes.append(PutRow(MIRRORS, ALL_BUCKETS, replace(parent, excluded=excluded)))
     writes.append(PutRow(LEFTOVERS, mirror.mirror_id, Leftover(mirror.mirror_id)))
     return Decision(Done(), writes)
-
-
-def keeps_own_access(bucket: BucketRecord, mirror: MirrorRecord) -> bool:
-    """Return whether a promotion leaves the bucket's access settings as they are.
-
-    They all come from one side, because a mixture could grant what neither side does.
-    """
-    if policy := mirror.settings.get(BucketSetting.POLICY):
-        return policy.startswith(_NAMES_IDENTITIES)
-    return bucket.access_epoch > mirror.mirror_id  # They were changed on the mirror.
 
 
 def _hand_over(bucket: BucketRecord, handover: Handover, position: Position) -> list[Write]:

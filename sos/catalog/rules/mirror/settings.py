@@ -3,20 +3,20 @@
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
 from dataclasses import replace
 from typing import Final
 
 from sos.base.packing import pack
-from sos.catalog.rules.bucket import ACCESS_SETTINGS
 from sos.catalog.rules.view import CatalogView, PutSetting, Write
+from sos.catalog.schema.bucket_aspects import ACCESS_SETTINGS
 from sos.catalog.schema.commands import Position
 from sos.catalog.schema.feed.changes import RECORDING_BITS
 from sos.catalog.schema.mirrors import Handover, MirrorAccess, MirrorRecord
 from sos.catalog.schema.model import BOUND_POLICY_START, BucketRecord, BucketSetting
 
 # Only an adopted bucket can have these settings, and the source may have removed them since.
-DORMANT_SETTINGS: Final = (BucketSetting.LIFECYCLE, BucketSetting.ENCRYPTION)
+_DORMANT_AT_LEVEL_14: Final = (BucketSetting.LIFECYCLE, BucketSetting.ENCRYPTION)
 
 
 def with_settings(
@@ -33,19 +33,14 @@ def with_settings(
     return replace(bucket, configured=configured, access_epoch=position.number), writes
 
 
-def stored_settings(
-    view: CatalogView, bucket: BucketRecord, settings: Iterable[BucketSetting]
-) -> dict[BucketSetting, bytes]:
-    ordered = sorted(settings, key=lambda setting: setting.value)
-    found = ((setting, view.setting(bucket.bucket_id, setting)) for setting in ordered)
-    return {setting: document for setting, document in found if document is not None}
-
-
 def switch_access(
     view: CatalogView, bucket: BucketRecord, mirror: MirrorRecord, position: Position
 ) -> tuple[BucketRecord, MirrorRecord, list[Write]]:
     """Set the bucket's access settings aside, or put them back, as the new ``access`` requires."""
-    own = stored_settings(view, bucket, ACCESS_SETTINGS)
+    stored = {
+        one: view.setting(bucket.bucket_id, one) for one in BucketSetting if one in ACCESS_SETTINGS
+    }
+    own = {setting: document for setting, document in stored.items() if document is not None}
     is_guarded = mirror.access is MirrorAccess.SOURCE
     changes = dict.fromkeys(own) if is_guarded else dict(mirror.former_access) | own
     writes: list[Write] = []
@@ -88,10 +83,10 @@ def released_handover(bucket: BucketRecord, mirror: MirrorRecord) -> Handover:
     """
     assert mirror.base is not None
     documents = mirror.settings
-    taken = {*documents, *DORMANT_SETTINGS, *ACCESS_SETTINGS}
+    taken = {*documents, *_DORMANT_AT_LEVEL_14, *ACCESS_SETTINGS}
     policy = documents.get(BucketSetting.POLICY)
     if names_identities(policy) if policy else bucket.access_epoch > mirror.mirror_id:
-        taken -= {*ACCESS_SETTINGS}
+        taken -= ACCESS_SETTINGS
     settings = tuple((one, documents.get(one)) for one in BucketSetting if one in taken)
     return Handover(
         basis=basis_of(bucket, mirror), settings=settings, versioning=mirror.base.versioning

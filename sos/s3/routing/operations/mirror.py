@@ -35,6 +35,7 @@ class MirrorOperation(SnapshotOperation):
     mirror: str = ""
     lineage: str = ""
     base: int = 0
+    revision: str = ""
 
 
 @value()
@@ -84,6 +85,7 @@ _ARGUMENTS: Final[Arguments] = {
     "snapshot": ("snapshot", number_parser(1)),
     "start": ("start", number_parser()),
     "wait-s": ("wait_s", number_parser(most=WAIT_S_MAX)),
+    "x-revision": ("revision", parse_key_argument),  # 0.6.0 ignores only names with this prefix.
 }
 
 
@@ -91,7 +93,7 @@ def _declare(operation: type[MirrorOperation], route: str) -> None:
     declare_route(_ARGUMENTS, operation, route, MIRROR_BUCKET, task="mirror a bucket")
 
 
-_declare(OpenMirrorRound, "POST sos-mirror mirror [lineage] [base] [wait-s] [lease-s]")
+_declare(OpenMirrorRound, "POST sos-mirror mirror [lineage] [base] [wait-s] [lease-s] [x-revision]")
 _declare(GetMirrorPage, "GET sos-mirror mirror lineage snapshot [base] [cursor] [limit] [bodies]")
 _declare(GetMirrorBody, "GET sos-mirror-body mirror lineage snapshot key [start]")
 _declare(GetMirrorDigest, "GET sos-mirror-digest mirror lineage snapshot key [start]")

@@ -1,0 +1,49 @@
+"""What the rows of the mirror routes say about protection."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from sos.admin.messages import JsonObject
+from sos.admin.mirror_messages import Preview
+from sos.catalog.rules.mirror.settings import names_identities
+from sos.catalog.schema.mirrors import ALL_BUCKETS, Handover, MirrorRecord
+from sos.catalog.schema.model import BucketSetting
+from sos.catalog.schema.tables import MASTER_KEYS
+from sos.catalog.store.views import View
+from sos.mirror import protection
+from sos.s3.protection.mirrors import keeps_own_grants
+
+
+def plan_for(
+    view: View, mirror: MirrorRecord, asked: Preview, *, has_level: bool
+) -> tuple[JsonObject, Handover | None]:
+    """Return the fields for the mirror's row, and the handover that they describe."""
+    if mirror.bucket == ALL_BUCKETS:
+        return {"protection_differences": [], "changes": []}, None
+    if asked.command == "remove":
+        plan = protection.plan_removal(view, mirror, has_level=has_level)
+    else:
+        plan = protection.plan_promotion(
+            view, mirror, allows_namesakes=asked.allow_namesakes, has_level=has_level
+        )
+    found = protection.adoption_differences(view, mirror) if asked.command == "add" else []
+    if asked.command in ("add", "verify"):
+        found += protection.current_differences(view, mirror)
+    differences = [one.as_json() for one in found + plan.differences]
+    return {"protection_differences": differences, "changes": plan.changes}, plan.handover
+
+
+def promotion_warnings(view: View, mirror: MirrorRecord) -> Iterator[str]:
+    """Yield what needs no plan, for the rows that are polled and for the commands of 0.6.0."""
+    name, policy = mirror.bucket, mirror.settings.get(BucketSetting.POLICY)
+    if mirror.base is None or (bucket := view.bucket(name)) is None:
+        return
+    if keeps_own_grants(bucket, mirror):
+        yield f"{name} keeps its own policy, ACL and public access block, which were set here"
+    elif policy and names_identities(policy):
+        yield f"the policy of {name} names users or roles, whose namesakes gain no access by it"
+    elif view.setting(bucket.bucket_id, BucketSetting.POLICY) not in (None, policy):
+        yield f"{name} loses its own policy's Allows, and gets the access settings of the source"
+    if BucketSetting.ENCRYPTION in mirror.settings and view.get(MASTER_KEYS, None) is None:
+        yield f"{name} encrypts by default, so writes fail until this cluster has a master key"

@@ -1,0 +1,181 @@
+"""Says how a mirror's protection differs from its source's, and plans the end of a mirror."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from dataclasses import replace
+from typing import Final, NamedTuple
+
+from sos.catalog.rules.mirror.settings import basis_of
+from sos.catalog.schema.bucket_aspects import MIRRORED_SETTINGS, SETTINGS
+from sos.catalog.schema.differences import Consequence, ProtectionDifference
+from sos.catalog.schema.mirrors import Handover, MirrorAccess, MirrorRecord
+from sos.catalog.schema.model import BucketSetting
+from sos.catalog.schema.protection import BucketProtection
+from sos.catalog.schema.tables import MASTER_KEYS
+from sos.catalog.store.row_reader import RowReader
+from sos.s3.protection.comparison import compare, missing_statements
+from sos.s3.protection.merging import with_denies
+from sos.s3.protection.mirror_source import USERS_MAX, may_have_object_acls, users_of
+from sos.s3.protection.mirrors import ACCESS_ASPECTS, MirrorProtection, description_of
+
+_Note = tuple[str, Consequence, str]  # An aspect, and the rest of its difference.
+_UNHEARD: Final = ("policy", Consequence.OTHER, "The source has not sent its settings yet.")
+_OMITTED: Final = (
+    ("versions", Consequence.MORE_DELETABLE, "Older versions and delete markers are not mirrored."),
+    ("uploads", Consequence.OTHER, "The source's unfinished uploads are not mirrored."),
+    ("history", Consequence.OTHER, "The source's snapshots, schedule and window are not mirrored."),
+    ("object_acls", Consequence.STRICTER, "The ACLs and owners of objects are not mirrored."),
+)
+
+
+class Plan(NamedTuple):
+    """What becomes of a bucket when its mirror ends."""
+
+    protection: BucketProtection  # In this cluster's ids.
+    differences: list[ProtectionDifference]  # From the source.
+    changes: list[str]  # To the bucket as it is stored now.
+    handover: Handover
+
+
+def mirror_differences(view: RowReader, mirror: MirrorRecord) -> list[ProtectionDifference]:
+    """Return where the mirror is more open now, and what a promotion would not carry."""
+    if not mirror.states or view.bucket(mirror.bucket) is None:
+        return []
+    return current_differences(view, mirror) + plan_promotion(view, mirror).differences
+
+
+def current_differences(view: RowReader, mirror: MirrorRecord) -> list[ProtectionDifference]:
+    """Return where the mirror's access settings are more open than those of its source."""
+    if not mirror.states or view.bucket(mirror.bucket) is None:
+        return []
+    sides = _sides(view, mirror)
+    advice = f" Or follow the source: sos mirror set {mirror.bucket} --access source"
+    if mirror.access is MirrorAccess.SOURCE:
+        advice = ""
+    return [
+        replace(one, message=f"The mirror is more open now. {one.message}{advice}")
+        for one in compare(sides.sources[-1], sides.completed(sides.current()))
+        if one.consequence is Consequence.MORE_OPEN and one.aspect in ACCESS_ASPECTS
+    ]
+
+
+def adoption_differences(view: RowReader, mirror: MirrorRecord) -> list[ProtectionDifference]:
+    """Return the access settings that an adoption has taken out of effect."""
+    sides = _sides(view, mirror)
+    message = (
+        "The adopted bucket's own setting is set aside, and grants nothing. To put it back: "
+        f"sos mirror set {mirror.bucket} --access own"
+    )
+    found = compare(sides.former, sides.completed(with_denies(sides.own, sides.former)))
+    lost = (one for one in found if one.consequence is Consequence.STRICTER)
+    return [
+        *dict.fromkeys(
+            replace(one, message=message) for one in lost if one.aspect in ACCESS_ASPECTS
+        )
+    ]
+
+
+def plan_promotion(
+    view: RowReader, mirror: MirrorRecord, *, allows_namesakes: bool = False, has_level: bool = True
+) -> Plan:
+    """``has_level`` says that every member supports feature level 15."""
+    sides = _sides(view, mirror)
+    if has_level and sides.sources:
+        return _plan(sides, sides.promoted(allows_namesakes=allows_namesakes))
+    return _plan(sides, sides.at_level_14(promotes=True))
+
+
+def plan_removal(view: RowReader, mirror: MirrorRecord, *, has_level: bool = True) -> Plan:
+    sides = _sides(view, mirror)
+    plan = _plan(sides, sides.removed() if has_level else sides.at_level_14(promotes=False))
+    return plan if mirror.base else plan._replace(differences=[])  # No object has arrived.
+
+
+def _sides(view: RowReader, mirror: MirrorRecord) -> MirrorProtection:
+    bucket = view.bucket(mirror.bucket)
+    assert bucket is not None, "a bucket of a mirror was deleted"
+    return MirrorProtection(view, bucket, mirror)
+
+
+def _plan(sides: MirrorProtection, result: BucketProtection) -> Plan:
+    own, before, after = sides.own, sides.own.documents, result.documents
+    changed = [each for each in MIRRORED_SETTINGS if before.get(each) != after.get(each)]
+    handover = Handover(
+        basis=basis_of(sides.bucket, sides.mirror),
+        settings=tuple((each, after.get(each)) for each in changed),
+        versioning=result.versioning,
+        quota=None if result.quota == own.quota else result.quota,
+        pauses_lifecycle=result.is_lifecycle_paused and not own.is_lifecycle_paused,
+    )
+    result = sides.completed(result)
+    differences = compare(sides.sources[-1], result) if sides.sources else []
+    notes = (
+        [*_bucket_notes(sides, result), *_source_notes(sides, result)]
+        if sides.sources
+        else [_UNHEARD]
+    )
+    differences += [
+        ProtectionDifference(bucket=own.bucket, aspect=aspect, consequence=effect, message=text)
+        for aspect, effect, text in notes
+    ]
+    return Plan(result, differences, [*_changes(own, handover)], handover)
+
+
+def _changes(own: BucketProtection, handover: Handover) -> Iterator[str]:
+    for setting, document in handover.settings:
+        verb = "replace" if setting in own.documents else "add"
+        yield f"{'remove' if document is None else verb} the {SETTINGS[setting].title}"
+    if handover.versioning is not own.versioning:
+        yield f"set versioning to {handover.versioning.name.lower()}"
+    if handover.quota is not None:
+        yield "take the source's quota"
+    if handover.pauses_lifecycle:
+        yield f"pause the lifecycle rules until `sos lifecycle resume --bucket {own.bucket}`"
+
+
+def _bucket_notes(sides: MirrorProtection, result: BucketProtection) -> Iterator[_Note]:
+    """Yield the effects on this cluster's bucket that a comparison of settings does not show."""
+    documents = result.documents
+    for row in (*missing_statements(sides.own, result), *missing_statements(sides.former, result)):
+        effect = Consequence.STRICTER if row["Effect"] == "Allow" else Consequence.MORE_OPEN
+        yield "policy", effect, f"The bucket loses its own policy's statement {json.dumps(row)}"
+    if BucketSetting.ENCRYPTION in documents and sides.rows.get(MASTER_KEYS, None) is None:
+        text = "The bucket encrypts by default, so writes fail until this cluster has a master key."
+        yield "encryption", Consequence.STRICTER, text
+    if BucketSetting.OBJECT_LOCK in sides.sources[-1].documents.keys() - documents.keys():
+        text = "Retention and legal holds are hidden and not enforced until object lock is enabled."
+        yield "object_locks", Consequence.MORE_DELETABLE, text
+    if sides.mirror.adopted_snapshot and may_have_object_acls(sides.rows, sides.bucket, result):
+        text = "Objects from before the adoption keep any ACLs that they had in this cluster."
+        yield "object_acls", Consequence.MORE_OPEN, text
+
+
+def _source_notes(sides: MirrorProtection, result: BucketProtection) -> Iterator[_Note]:
+    """Yield what the source has besides its settings, and what it did not say."""
+    description = description_of(sides.mirror.states[-1])
+    if description is None:
+        unknown = {"quota": "whether it has a quota", "identities": "who uses the bucket"}
+        if BucketSetting.ENCRYPTION not in result.documents:
+            unknown["encryption"] = "whether its cluster encrypts by default"
+        if BucketSetting.LIFECYCLE in result.documents:
+            unknown["lifecycle_pause"] = "whether its lifecycle rules are paused, so they are here"
+        for aspect, fact in unknown.items():
+            yield aspect, Consequence.OTHER, f"Under release 0.6.0, the source did not say {fact}."
+        return
+    yield from (note for note in _OMITTED if note[0] in description.omitted)
+    if description.users is None:
+        text = "The source did not say who uses the bucket, as the mirror's key may not know that."
+        yield "identities", Consequence.OTHER, text
+    elif description.users:
+        present = set(users_of(sides.rows, sides.bucket, result))
+        if lacking := ", ".join(one for one in description.users if one not in present):
+            text = f"These use the source, but are missing here or have no access: {lacking}."
+            yield "identities", Consequence.STRICTER, text
+        if len(description.users) >= USERS_MAX:
+            yield (
+                "identities",
+                Consequence.OTHER,
+                f"Only {USERS_MAX:,} users and keys are compared.",
+            )

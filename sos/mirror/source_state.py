@@ -1,0 +1,62 @@
+"""Validates the source's answer that opens a round, and converts it to a stored state. Pure."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import Final
+
+from sos.catalog.schema.bucket_aspects import MIRRORED_SETTINGS
+from sos.catalog.schema.mirrors import DESCRIPTION_SLOT, MirrorRecord, SourceState
+from sos.catalog.schema.model import BucketSetting, Versioning
+from sos.catalog.schema.protection import BucketProtection
+from sos.mirror.client import MirrorError, quoted
+from sos.s3.errors import S3Error
+from sos.s3.imports import check_time, stored_form
+from sos.service.ingest.messages import Setting, encode
+from sos.service.mirror.messages import Round
+
+_SETTINGS_BYTES_MAX: Final = 1_500_000  # They must fit into one command.
+
+
+def state_of(offer: Round, mirror: MirrorRecord, now_ms: int) -> SourceState:
+    """Raises: MirrorError."""
+    size_bytes = len(encode(replace(offer, changes=None)))
+    if size_bytes > _SETTINGS_BYTES_MAX:
+        raise MirrorError("the settings of the source's bucket are too large")
+    try:
+        check_time(offer.time_ms)
+        versioning, settings = _settings_of(offer, mirror)
+    except (ValueError, S3Error) as error:
+        raise MirrorError(f"the source sent an invalid round: {quoted(str(error))}") from error
+    return SourceState(
+        lineage=offer.lineage.encode(),
+        position=offer.snapshot,
+        time_ms=offer.time_ms,
+        seen_ms=now_ms,
+        versioning=versioning,
+        settings=tuple(settings.items()),
+        revision=mirror.revision,
+    )
+
+
+def _settings_of(
+    offer: Round, mirror: MirrorRecord
+) -> tuple[Versioning, dict[BucketSetting, bytes]]:
+    name = mirror.bucket
+    if not offer.revision:  # The source runs 0.6.0.
+        return offer.versioning, {one.setting: stored_form(one, name) for one in offer.settings}
+    if offer.description is None:
+        if not mirror.states:
+            raise ValueError("the first round has no description")
+        return mirror.states[-1].versioning, dict(mirror.states[-1].settings)
+    protection = BucketProtection.unpack(offer.description.protection)
+    settings = {
+        setting: stored_form(Setting(setting=setting, document=document, is_stored=True), name)
+        for setting, document in protection.documents.items()
+        if setting in MIRRORED_SETTINGS
+    }
+    numbers = {setting.value for setting in settings}
+    others = tuple(each for each in protection.settings if each[0] not in numbers)
+    rest = replace(protection, bucket=name, settings=others)
+    settings[DESCRIPTION_SLOT] = encode(replace(offer.description, protection=rest.pack()))
+    return protection.versioning, settings

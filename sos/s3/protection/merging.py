@@ -1,0 +1,52 @@
+"""Adds the Denies of one bucket policy to another. Both are in the ids of one cluster. Pure."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+
+from sos.catalog.schema.model import BucketSetting
+from sos.catalog.schema.protection import BucketProtection
+from sos.s3.access.policy.namesakes import BY_NAME, names_of
+from sos.s3.access.policy.parser import WITH_VARIABLES, parse_bucket_policy, with_bindings
+from sos.s3.access.policy.text import serialize_policy
+from sos.s3.errors import S3Error
+from sos.s3.protection.carrying import closed_policy
+from sos.s3.protection.comparison import missing_statements
+from sos.s3.protection.named_policy import NamedPolicy
+
+
+def with_denies(protection: BucketProtection, *others: BucketProtection) -> BucketProtection:
+    """Return ``protection`` with those Deny statements of ``others`` that its policy lacks."""
+    for other in others:
+        if policy := _merged(protection, other):
+            documents = protection.documents | {BucketSetting.POLICY: policy}
+            protection = protection.with_documents(documents)
+    return protection
+
+
+def _merged(protection: BucketProtection, other: BucketProtection) -> bytes | None:
+    """Return None if nothing changes. Statements that fit into no one policy deny everything."""
+    own, theirs = NamedPolicy(protection), NamedPolicy(other)
+    if all(row["Effect"] == "Allow" for row in theirs.rows):
+        return None
+    added = [row for row in missing_statements(other, protection) if row["Effect"] == "Deny"]
+    bindings = theirs.bindings | own.bindings
+    for arn, unique_id in theirs.bindings.items():
+        if bindings[arn] != unique_id and (names := names_of(arn)):  # The name had two holders.
+            bindings.setdefault(BY_NAME + arn, names[0])
+    if not added and bindings == own.bindings:
+        return None
+    # The version decides whether "${" starts a variable.
+    versions = {
+        policy.document.get("Version", "2008-10-17")
+        for policy, rows in ((own, own.rows), (theirs, added))
+        if "${" in str(rows)
+    }
+    if len(versions) <= 1:
+        fields = {"Version": min(versions, default=WITH_VARIABLES), "Statement": own.rows + added}
+        document = own.document | fields if added else own.document
+        merged = with_bindings(serialize_policy(document), bindings)
+        with suppress(S3Error):
+            parse_bucket_policy(merged, protection.bucket)
+            return merged
+    return closed_policy(protection.bucket)

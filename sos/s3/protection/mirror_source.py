@@ -1,0 +1,113 @@
+"""What a source says about a bucket besides its objects: its protection, and who uses it."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import replace
+from itertools import islice
+from typing import TYPE_CHECKING, Final
+
+from sos.catalog.rules.identity_reader import IdentityReader
+from sos.catalog.schema.fields import NUMBER_MAX
+from sos.catalog.schema.identities import IdentityKind
+from sos.catalog.schema.identity_tables import ACCESS_KEYS
+from sos.catalog.schema.mirror_tables import MIRRORS
+from sos.catalog.schema.model import BucketRecord, BucketSetting
+from sos.s3.access.actions import DELETE, GET, LIST, PUT
+from sos.s3.access.bucket_settings import Ownership, ownership_of
+from sos.s3.access.decisions import decide
+from sos.s3.access.policy.model import Effect, Policy
+from sos.s3.access.policy.references import references
+from sos.s3.access.principal import principal_of
+from sos.s3.access.stored_principals import as_user, narrowed_by_key
+from sos.s3.protection.description import describe, paths_in
+from sos.s3.protection.mirrors import MirrorProtection
+from sos.s3.protection.named_policy import NamedPolicy
+from sos.service.mirror.messages import Description
+
+if TYPE_CHECKING:
+    from sos.catalog.schema.protection import BucketProtection
+    from sos.catalog.store.row_reader import RowReader
+    from sos.s3.auth.caller import Caller
+
+USERS_MAX: Final = 1000
+_OBJECTS_MAX: Final = 500  # Read on the event loop, in search of an ACL.
+
+
+def describe_source(caller: Caller, rows: RowReader, bucket: BucketRecord) -> Description:
+    """Describe ``bucket`` to a mirror. A source that is a mirror passes on what it has received."""
+    mirror = rows.get(MIRRORS, bucket.name)
+    if mirror is not None and mirror.states:
+        sides = MirrorProtection(rows, bucket, mirror)
+        protection = sides.completed(sides.promoted())
+    else:
+        protection = describe(rows, bucket)
+    users = None
+    if _may_know_users(caller, bucket):
+        others = (
+            one for one in users_of(rows, bucket, protection) if one != f"key {caller.access_key}"
+        )
+        users = tuple(islice(others, USERS_MAX))
+    else:
+        nameless = tuple(("an identity", digest) for _, digest in protection.identity_denies)
+        protection = replace(protection, identity_denies=nameless)
+    present = {
+        "versions": bucket.version_count,
+        "uploads": bucket.upload_count,
+        "history": protection.keeps_history,
+        "object_acls": may_have_object_acls(rows, bucket, protection),
+    }
+    omitted = tuple(aspect for aspect, is_present in present.items() if is_present)
+    return Description(protection=protection.pack(), users=users, omitted=omitted)
+
+
+def _may_know_users(caller: Caller, bucket: BucketRecord) -> bool:
+    if caller.principal.account != bucket.owner or caller.key.buckets:
+        return False
+    listings = ("iam:ListUsers", "iam:ListRoles", "iam:ListAccessKeys")
+    return not any(decide(caller.principal, one, "*", {}).is_explicit_deny for one in listings)
+
+
+def users_of(rows: RowReader, bucket: BucketRecord, protection: BucketProtection) -> Iterator[str]:
+    """Name the owner's users, roles and keys that some Allow lets use the bucket, but not root."""
+    reader, users = IdentityReader(rows), {""}  # A key without a user acts for the account.
+    account = principal_of(bucket.owner, rows.formation().owner_id)
+    policy = NamedPolicy(protection)
+    named = {policy.unique_id(each) for each in references(policy.rows) if each.is_grant}
+    for kind in (IdentityKind.USER, IdentityKind.ROLE):
+        for record in reader.identities(bucket.owner, kind):
+            policies = as_user(account, reader, record).policies or ()
+            is_allowed = any(_allows(each, bucket.name) for each in policies)
+            if record.enabled and (is_allowed or record.unique_id in named):
+                users.add(record.unique_id)
+                yield f"{kind.name.lower()} {record.name}"
+    for row in rows.scan_rows(ACCESS_KEYS.prefix, ACCESS_KEYS.prefix):
+        key = ACCESS_KEYS.decode(*row)
+        if key.root or not key.is_usable or key.account != bucket.owner or key.user not in users:
+            continue
+        is_allowed = all(
+            _allows(one, bucket.name) for one in narrowed_by_key(account, key).narrowing
+        )
+        if is_allowed and (not key.buckets or bucket.name in key.buckets):
+            yield f"key {key.access_key}"
+
+
+def _allows(policy: Policy, bucket: str) -> bool:
+    return any(
+        statement.is_not_resources or any(paths_in(each, bucket) for each in statement.resources)
+        for action in (GET, PUT, DELETE, LIST)
+        for statement in policy.covering(action)
+        if statement.effect is Effect.ALLOW
+    )
+
+
+def may_have_object_acls(
+    rows: RowReader, bucket: BucketRecord, protection: BucketProtection
+) -> bool:
+    """Return False if ``protection`` disables ACLs, or if a short search finds that none exists."""
+    if ownership_of(protection.documents.get(BucketSetting.OWNERSHIP)) is Ownership.ENFORCED:
+        return False
+    if bucket.object_count + bucket.version_count > _OBJECTS_MAX:
+        return True
+    objects = rows.objects_at(bucket.bucket_id, NUMBER_MAX)
+    return any(record and (record.acl or record.owner) for _, record in objects)

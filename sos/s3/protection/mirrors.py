@@ -1,0 +1,157 @@
+"""The protection that a mirror's bucket has now, after a promotion, and after a removal."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import replace
+from typing import TYPE_CHECKING, Final
+
+from sos.catalog.rules.mirror.settings import names_identities, released_handover
+from sos.catalog.schema.bucket_aspects import (
+    ACCESS_SETTINGS,
+    DORMANT_SETTINGS,
+    MIRRORED_SETTINGS,
+    SETTINGS,
+)
+from sos.catalog.schema.differences import Consequence
+from sos.catalog.schema.mirrors import DESCRIPTION_SLOT, MirrorAccess, MirrorRecord, SourceState
+from sos.catalog.schema.model import BucketRecord, BucketSetting, Versioning
+from sos.catalog.schema.protection import BucketProtection
+from sos.s3.protection.carrying import carry
+from sos.s3.protection.comparison import compare
+from sos.s3.protection.description import describe, in_cluster
+from sos.s3.protection.merging import with_denies
+from sos.service.ingest.messages import decode
+from sos.service.mirror.messages import Description
+
+if TYPE_CHECKING:
+    from sos.catalog.store.row_reader import RowReader
+
+ACCESS_ASPECTS: Final = frozenset(SETTINGS[setting].name for setting in ACCESS_SETTINGS)
+
+
+def description_of(state: SourceState) -> Description | None:
+    """Return None for a state of a source that runs 0.6.0, or one that 0.6.0 has stored."""
+    stored = dict(state.settings).get(DESCRIPTION_SLOT)
+    return None if stored is None else decode(Description, stored)
+
+
+def _protection_of(state: SourceState, bucket: str) -> BucketProtection:
+    described = BucketProtection.of_settings(bucket, state.versioning, state.documents)
+    if (description := description_of(state)) is None:
+        return described
+    rest = BucketProtection.unpack(description.protection)
+    return replace(rest, settings=tuple(sorted(rest.settings + described.settings)))
+
+
+def keeps_own_grants(bucket: BucketRecord, mirror: MirrorRecord) -> bool:
+    """Return whether the access settings that were put on the mirror outlast a promotion.
+
+    They do if the source has no policy, or one whose Allows may need a confirmation.
+    """
+    policy = mirror.settings.get(BucketSetting.POLICY)
+    has_own = any(bucket.configured >> setting.value & 1 for setting in ACCESS_SETTINGS)
+    is_explicit = has_own and bucket.access_epoch > mirror.mirror_id
+    return is_explicit and (not policy or names_identities(policy))
+
+
+class MirrorProtection:
+    """``sources`` has the mirror's states, oldest first. All else is in this cluster's ids."""
+
+    def __init__(self, rows: RowReader, bucket: BucketRecord, mirror: MirrorRecord) -> None:
+        self.rows, self.bucket, self.mirror = rows, bucket, mirror
+        self.sources = [_protection_of(state, bucket.name) for state in mirror.states]
+        # Without the cluster's default, ``documents`` has only what the bucket stores.
+        self.own = replace(describe(rows, bucket), has_cluster_encryption=False)
+        self.former = self.completed(self.own.with_documents(dict(mirror.former_access)))
+
+    def completed(self, protection: BucketProtection) -> BucketProtection:
+        """Add what this cluster contributes to a result of the other methods."""
+        return in_cluster(self.rows, protection, self.bucket.owner)
+
+    def current(self) -> BucketProtection:
+        """A new Deny applies from the start of its round, and a deleted one until the end."""
+        if self.mirror.access is not MirrorAccess.SOURCE:
+            return self.own
+        return with_denies(self.own, *self._carried(allows_namesakes=False), self.former)
+
+    def removed(self) -> BucketProtection:
+        """Keep the access, and start no lifecycle rule that the source does not run."""
+        if self.mirror.base is None:  # The bucket has only its own objects.
+            return self.own.with_documents(dict(self.mirror.former_access) | self.own.documents)
+        return self._paused(self.current())
+
+    def promoted(self, *, allows_namesakes: bool = False) -> BucketProtection:
+        """Take the source's settings, and the safer side wherever two of its states disagree."""
+        own, carried = self.own, self._carried(allows_namesakes=allows_namesakes)
+        documents = {key: data for key, data in own.documents.items() if not self._is_stale(key)}
+        for source in self.sources:
+            documents |= {k: data for k, data in source.documents.items() if k in MIRRORED_SETTINGS}
+        keeps_own = keeps_own_grants(self.bucket, self.mirror) and not (
+            allows_namesakes and self.mirror.has_source_policy
+        )
+        # All grants come from one side, because a mixture could allow what neither side does.
+        grants = own.documents if keeps_own else _narrowest(carried)
+        access = {setting: grants.get(setting) for setting in ACCESS_SETTINGS}
+        chosen = self.completed(self._with({**documents, **access}, self.sources[-1].versioning))
+        # The quota of a new mirror was set on purpose, but an adopted bucket's may be outdated.
+        theirs = self.sources[-1].quota
+        quota = (theirs or own.quota) if self.mirror.adopted_snapshot else (own.quota or theirs)
+        chosen = replace(chosen, quota=quota, has_cluster_encryption=False)
+        return self._paused(with_denies(chosen, *carried, own, self.former))
+
+    def at_level_14(self, *, promotes: bool) -> BucketProtection:
+        """Return the outcome in a cluster that has a member of 0.6.0."""
+        if self.mirror.base is None:
+            return self.own
+        if not promotes:
+            return self._paused(self.own)
+        handover = released_handover(self.bucket, self.mirror)
+        documents = {**self.own.documents, **dict(handover.settings)}
+        return self._paused(self._with(documents, handover.versioning))
+
+    def _carried(self, *, allows_namesakes: bool) -> list[BucketProtection]:
+        name, owner = self.bucket.name, self.bucket.owner
+        return [
+            carry(self.rows, source, bucket=name, owner=owner, allows_namesakes=allows_namesakes)
+            for source in dict.fromkeys(self.sources)
+        ]
+
+    def _is_stale(self, setting: BucketSetting) -> bool:
+        """Whether an adopted bucket loses this setting if the source does not have it."""
+        if setting is BucketSetting.ENCRYPTION and self.sources[-1].unknown:
+            return False  # The source's cluster may encrypt by default.
+        return bool(self.mirror.adopted_snapshot) and setting in DORMANT_SETTINGS
+
+    def _with(
+        self, documents: Mapping[BucketSetting, bytes | None], versioning: Versioning
+    ) -> BucketProtection:
+        if documents.get(BucketSetting.OBJECT_LOCK):
+            versioning = Versioning.ENABLED
+        elif versioning is Versioning.NEVER:
+            versioning = self.own.versioning
+        return replace(self.own.with_documents(documents), versioning=versioning)
+
+    def _paused(self, protection: BucketProtection) -> BucketProtection:
+        """Pause the lifecycle rules, unless the source is known to run the same rules."""
+        rules = protection.documents.get(BucketSetting.LIFECYCLE)
+        needs_pause = rules is not None and any(
+            source.is_lifecycle_paused
+            or "lifecycle_pause" in source.unknown
+            or source.documents.get(BucketSetting.LIFECYCLE) != rules
+            for source in self.sources
+        )
+        return replace(protection, is_lifecycle_paused=self.own.is_lifecycle_paused or needs_pause)
+
+
+def _narrowest(states: list[BucketProtection]) -> dict[BucketSetting, bytes]:
+    """Return the settings of a state that grants no more than any other, or else no settings."""
+    for state in reversed(states):
+        others = [other for other in states if other is not state]
+        found = (one for other in others for one in compare(other, with_denies(state, other)))
+        if all(
+            one.aspect not in ACCESS_ASPECTS or one.consequence is not Consequence.MORE_OPEN
+            for one in found
+        ):
+            return state.documents
+    return {}

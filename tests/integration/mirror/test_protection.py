@@ -1,0 +1,272 @@
+"""A bucket keeps its protection on its mirror, after a promotion, and on the way back."""
+
+import json
+import uuid
+from datetime import UTC, datetime
+from functools import partial
+
+import pytest
+
+from sos.cli.mirror.client import MirrorClient
+from sos.net.address import Address
+from tests.integration.mirror.test_commands import failure, follow, put, rows
+from tests.integration.mirror.test_pull import put_public_acl
+from tests.support.cluster.encryption import encrypt_by_default
+from tests.support.cluster.mirrors import listing, two_sites
+from tests.support.cluster.nodes import ROOT_ACCESS_KEY, ROOT_SECRET_KEY
+from tests.support.cluster.operator import error_code, http_status, run, run_json, s3_client
+
+EXPIRY = {"Rules": [{"ID": "r", "Status": "Enabled", "Filter": {}, "Expiration": {"Days": 1}}]}
+
+
+@pytest.fixture(scope="module")
+def sites(tmp_path_factory):
+    with two_sites(tmp_path_factory.mktemp("sites")) as started:
+        yield started
+
+
+@pytest.fixture
+def bucket(sites):
+    name = f"b-{uuid.uuid4().hex[:8]}"
+    sites.source_s3.create_bucket(Bucket=name)
+    put(sites, name, "key")
+    yield name
+    sites.link.heal()
+    sites.mirror("remove", "--all", "--yes")
+
+
+class User:
+    """A user with a key, who may read ``bucket``."""
+
+    def __init__(self, cluster, name, bucket="another"):
+        (node,) = cluster.nodes
+        file = node.data.parent / "policy.json"
+        allowed = {"Effect": "Allow", "Action": "s3:*", "Resource": f"arn:aws:s3:::{bucket}/*"}
+        file.write_text(json.dumps({"Version": "2012-10-17", "Statement": [allowed]}))
+        made = run_json(node, "user", "create", name, "--policy-file", str(file))
+        self.arn, self.key = made["User"]["Arn"], (made["access_key"], made["secret_key"])
+        self.s3 = s3_client(node, *self.key)
+
+    def reads(self, bucket):
+        return reads(self.s3, bucket)
+
+
+def reads(s3, bucket):
+    try:
+        return s3.get_object(Bucket=bucket, Key="key")["Body"].read() == b"x"
+    except s3.exceptions.ClientError as error:
+        if error.response["Error"]["Code"] != "AccessDenied":
+            raise
+        return False
+
+
+def statement(effect, arn="*", **more):
+    return {"Effect": effect, "Principal": {"AWS": arn}, "Action": "s3:GetObject", **more}
+
+
+def put_policy(s3, bucket, *statements):
+    scoped = [one | {"Resource": f"arn:aws:s3:::{bucket}/*"} for one in statements]
+    policy = {"Version": "2012-10-17", "Statement": scoped}
+    s3.put_bucket_policy(Bucket=bucket, Policy=json.dumps(policy))
+
+
+def differences(sites, *words, **options):
+    """Return the messages by aspect and consequence."""
+    (row,), found = rows(sites, *words, **options), {}
+    for one in row["protection_differences"]:
+        kind = one["aspect"], one["consequence"]
+        found[kind] = found.get(kind, "") + one["message"]
+    return found
+
+
+def promote_without_source(sites, bucket, *flags):
+    sites.link.cut()
+    return differences(sites, "promote", bucket, "--yes", "--timeout", "1s", *flags)
+
+
+def switch_back(sites, bucket):
+    (source,), (target,) = sites.source.nodes, sites.target.nodes
+    root = ROOT_ACCESS_KEY, ROOT_SECRET_KEY
+    rows(sites, "add", bucket, "--adopt", "--from", target.endpoint, node=source, key=root)
+    rows(sites, "wait", bucket, node=source)
+    return differences(sites, "promote", bucket, "--yes", node=source)
+
+
+def info(cluster, bucket):
+    return run_json(cluster.nodes[0], "bucket", "info", bucket)
+
+
+def test_a_plain_bucket_passes_every_strict_command(sites, bucket):
+    assert differences(sites, "add", bucket, "--from", sites.link.url, "--strict") == {}
+    rows(sites, "wait", bucket)
+    for words in ("verify", "promote --dry-run", "promote --yes"):
+        assert differences(sites, *words.split(), bucket, "--strict") == {}
+
+
+def test_a_promotion_without_the_source_keeps_pause_quota_and_encryption(sites, bucket, request):
+    (source,), s3 = sites.source.nodes, sites.target_s3
+    sites.source_s3.put_bucket_lifecycle_configuration(Bucket=bucket, LifecycleConfiguration=EXPIRY)
+    follow(sites, bucket)
+    for change, undo in (("lifecycle pause", "resume"), ("encryption enable", "disable")):
+        assert run(source, *change.split()).exit_code == 0
+        request.addfinalizer(partial(run, source, change.split()[0], undo))
+    run_json(source, "bucket", "quota", bucket, "--objects", "2")
+
+    def changes():  # This request does not make the mirror ask its source.
+        return " ".join(planned(sites, bucket)["changes"])
+
+    sites.target.wait(lambda: "quota" in changes(), "the idle mirror learns of the quota")
+    assert promote_without_source(sites, bucket) == {}
+    assert info(sites.target, bucket)["lifecycle_paused"]
+    assert s3.put_object(Bucket=bucket, Key="new")["ServerSideEncryption"] == "AES256"
+    assert error_code(s3.put_object, Bucket=bucket, Key="third") == "QuotaExceeded"
+
+
+def planned(sites, bucket):
+    (node,) = sites.target.nodes
+    return MirrorClient(Address(node.host, node.admin_port), str(node.data), bucket).protection()[0]
+
+
+def test_the_denies_of_the_source_apply_on_the_mirror_as_they_change(sites, bucket):
+    denial = statement("Deny", User(sites.source, bucket, bucket).arn)
+    put_policy(sites.source_s3, bucket, denial)
+    follow(sites, bucket)
+    assert reads(sites.target_s3, bucket)
+    namesake = User(sites.target, bucket, bucket)
+    assert not namesake.reads(bucket)
+
+    sites.source_s3.delete_bucket_policy(Bucket=bucket)
+    sites.target.wait(lambda: namesake.reads(bucket), "the Deny ends")
+    put_policy(sites.source_s3, bucket, denial)
+    sites.target.wait(lambda: not namesake.reads(bucket), "the Deny returns")
+    put_policy(sites.target_s3, bucket, statement("Allow", namesake.arn))
+    assert not namesake.reads(bucket)
+
+    rows(sites, "set", bucket, "--access", "own")
+    assert namesake.reads(bucket)
+    assert ("policy", "more_open") in differences(sites, "verify", bucket)
+    rows(sites, "verify", bucket, "--strict", exit_code=1)
+    rows(sites, "set", bucket, "--access", "source")
+    assert not namesake.reads(bucket)
+    assert ("policy", "more_open") not in differences(sites, "remove", bucket, "--yes")
+    assert not namesake.reads(bucket)
+
+
+@pytest.mark.parametrize("confirms", [False, True])
+def test_failing_over_and_back_keeps_the_policy(sites, bucket, confirms):
+    (denied, guest), (far_denied, far_guest) = (
+        (User(site, f"{bucket}-denied", bucket), User(site, f"{bucket}-guest"))
+        for site in (sites.source, sites.target)
+    )
+    outside = {"StringNotEquals": {"aws:PrincipalAccount": denied.arn.split(":")[4]}}
+    named = statement("Deny", denied.arn), statement("Allow", guest.arn)
+    put_policy(sites.source_s3, bucket, *named, statement("Deny", Condition=outside))
+    before = json.loads(sites.source_s3.get_bucket_policy(Bucket=bucket)["Policy"])
+    follow(sites, bucket)
+    assert not far_guest.reads(bucket)
+
+    found = promote_without_source(sites, bucket, *["--allow-namesakes"] * confirms)
+    assert (("policy", "stricter") in found) != confirms
+    assert (far_denied.reads(bucket), far_guest.reads(bucket)) == (False, confirms)
+    assert reads(sites.target_s3, bucket)
+
+    switch_back(sites, bucket)
+    assert (denied.reads(bucket), guest.reads(bucket)) == (False, True)
+    assert json.loads(sites.source_s3.get_bucket_policy(Bucket=bucket)["Policy"]) == before
+
+
+def test_a_grant_that_was_revoked_meanwhile_does_not_return(sites, bucket):
+    guest = User(sites.source, bucket)
+    put_policy(sites.source_s3, bucket, statement("Allow", guest.arn))
+    follow(sites, bucket)
+    promote_without_source(sites, bucket)
+    sites.target_s3.delete_bucket_policy(Bucket=bucket)
+    switch_back(sites, bucket)
+    assert not guest.reads(bucket)
+
+
+def test_a_dry_run_names_the_missing_users_and_keys_and_changes_nothing(sites, bucket):
+    user, stranger = User(sites.source, f"{bucket}-app", bucket), User(sites.source, f"{bucket}-no")
+    sites.source_s3.put_bucket_lifecycle_configuration(Bucket=bucket, LifecycleConfiguration=EXPIRY)
+    early = differences(sites, "add", bucket, "--from", sites.link.url)
+    assert user.key[0] in early["identities", "stricter"]
+    rows(sites, "wait", bucket)
+    sites.link.cut()
+
+    text = failure(sites, "promote", bucket, "--dry-run", "--strict", "--timeout", "1s")
+    assert all(word in text for word in (f"{bucket}-app", user.key[0], "lifecycle"))
+    assert not any(word in text for word in (user.key[1], f"{bucket}-no", stranger.key[0]))
+    assert error_code(sites.target_s3.put_object, Bucket=bucket, Key="k") == "AccessDenied"
+    rows(sites, "promote", bucket, "--yes", "--strict", "--timeout", "1s", exit_code=1)
+    sites.target_s3.put_object(Bucket=bucket, Key="k")
+
+
+def test_a_key_that_is_limited_to_the_bucket_learns_of_no_other_key(sites, bucket):
+    user = User(sites.source, f"{bucket}-app", bucket)
+    made = run_json(sites.source.nodes[0], "key", "create", "--bucket", bucket)
+    received = []
+    sites.link.alter = lambda data: received.append(data) or data
+    follow(sites, bucket, key=(made["access_key"], made["secret_key"]))
+    sites.link.alter = bytes
+    assert user.key[0].encode() not in b"".join(received)
+    assert "did not say" in differences(sites, "verify", bucket)["identities", "other"]
+
+
+def test_an_adopted_bucket_is_private_until_its_access_is_restored(sites, bucket):
+    s3, url = sites.target_s3, f"{sites.target.nodes[0].endpoint}/{bucket}"
+    s3.create_bucket(Bucket=bucket)
+    put_public_acl(s3, bucket)
+    put_policy(s3, bucket, statement("Allow"))
+    added = differences(sites, "add", bucket, "--adopt", "--from", sites.link.url)
+    assert "--access own" in added["policy", "stricter"]
+    rows(sites, "wait", bucket)
+    assert (http_status(url), http_status(f"{url}/key")) == (403, 403)
+
+    rows(sites, "set", bucket, "--access", "own")
+    assert (http_status(url), http_status(f"{url}/key")) == (200, 200)
+    found = differences(sites, "verify", bucket)
+    assert {("policy", "more_open"), ("acl", "more_open")} <= found.keys()
+
+
+def test_an_adopted_bucket_encrypts_by_its_default(sites, bucket):
+    sites.target_s3.create_bucket(Bucket=bucket)
+    for s3 in (sites.source_s3, sites.target_s3):
+        s3.put_object(Bucket=bucket, Key="old", Body=bytes(100_000))
+    encrypt_by_default(sites.target_s3, bucket)
+    sites.add(bucket, "--adopt")
+    rows(sites, "wait", bucket)
+    sites.source_s3.copy_object(Bucket=bucket, Key="copy", CopySource=f"{bucket}/old")
+    assert rows(sites, "verify", bucket)[0]["equal"] == 3
+    for key in ("key", "copy"):
+        head = sites.target_s3.head_object(Bucket=bucket, Key=key)
+        assert head["ServerSideEncryption"] == "AES256"
+
+
+def test_a_removal_shows_no_idle_lock_and_starts_no_old_rule(sites, bucket):
+    s3, name = sites.target_s3, f"{bucket}-locked"
+    sites.source_s3.create_bucket(Bucket=name, ObjectLockEnabledForBucket=True)
+    until = datetime(2999, 1, 1, tzinfo=UTC)
+    put(sites, name, "key", ObjectLockMode="COMPLIANCE", ObjectLockRetainUntilDate=until)
+    s3.create_bucket(Bucket=name)
+    s3.put_bucket_lifecycle_configuration(Bucket=name, LifecycleConfiguration=EXPIRY)
+    sites.add(name, "--adopt")
+    rows(sites, "wait", name)
+
+    assert ("object_locks", "more_deletable") in differences(sites, "remove", name, "--yes")
+    assert "ObjectLockMode" not in s3.head_object(Bucket=name, Key="key")
+    assert info(sites.target, name)["lifecycle_paused"]
+
+
+def test_a_deny_does_not_wait_for_the_objects_of_its_round(sites, bucket):
+    user, namesake = (User(site, bucket, bucket) for site in (sites.source, sites.target))
+    follow(sites, bucket)
+    rows(sites, "pause", bucket)
+    run_json(sites.target.nodes[0], "bucket", "quota", bucket, "--objects", "1")
+    put(sites, bucket, "over-the-quota")
+    put_policy(sites.source_s3, bucket, statement("Deny", user.arn))
+    rows(sites, "resume", bucket)
+    sites.target.wait(lambda: not namesake.reads(bucket), "the Deny arrives")
+
+    promote_without_source(sites, bucket)
+    assert list(listing(sites.target_s3, bucket)) == ["key"]
+    assert not namesake.reads(bucket)
