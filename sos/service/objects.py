@@ -27,6 +27,7 @@ from sos.catalog.schema.model import ALWAYS, WriteCondition
 from sos.catalog.schema.results import Rejection
 from sos.service import invocations
 from sos.service.requests import ObjectRef
+from sos.service.tag_history import TagHistory
 from sos.service.unless_etag import UnlessETag
 
 if TYPE_CHECKING:
@@ -62,6 +63,7 @@ class ObjectService:
         self._keys = keys
         self._encryption = encryption
         self._clock = clock
+        self._tag_history = TagHistory(clock)
         # The access key and bucket of recent writes that succeeded.
         self._recent_writers: set[tuple[AccessKeyId, str]] = set()
         self._timed_buckets: set[str] = set()  # known to need the time of a delete
@@ -163,6 +165,7 @@ class ObjectService:
         """Replace the tags of the target's version. Returns ``Stored`` or a rejection."""
         if tags:
             self._bodies.check_space()
+        await self._tag_history.prepare(session, target.bucket)
         command = PutObjectTags(
             access_key=target.access_key,
             bucket=target.bucket,

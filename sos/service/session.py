@@ -28,6 +28,7 @@ from sos.catalog.schema.commands import (
     ImportVersion,
     PutBucketSetting,
     PutObject,
+    RaiseLevel,
     RetriedWrite,
 )
 from sos.catalog.schema.model import STANDARD_CLASS, Stored
@@ -243,6 +244,12 @@ class CatalogSession:
         # Only these results carry their log index.
         self.served_index = result.commit_index if isinstance(result, (Stored, Transacted)) else 0
         return result
+
+    async def raise_level(self, level: int) -> None:
+        """Raise the feature level, unless a member runs an older release."""
+        if self._catalog.link.state.reported_level >= level:
+            with suppress(FeatureNotEnabled):
+                await self._catalog.link.propose(RaiseLevel(level=level))
 
     async def _propose_unless(
         self, command: _ObjectWrite, condition: UnlessETag, attempt: Attempt | None

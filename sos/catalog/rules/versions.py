@@ -325,6 +325,8 @@ class BucketChange:
             self._keep_image(key, current)
             self._put_row(key, current, record)
             return
+        if self._images and (old := self._older(key, record.order)) and old.tags != record.tags:
+            self._images.keep_tags(key, record)
         self._rows.append(RemoveVersionRow(self._bucket.bucket_id, key, record.order))
         self._rows.append(AddVersionRow(self._bucket.bucket_id, key, record))
 
@@ -389,6 +391,8 @@ class BucketChange:
     # --- the rows of a key ------------------------------------------------------------------------
     def _put_row(self, key: str, before: ObjectRecord | None, record: ObjectRecord) -> None:
         self._rows.append(PutObjectRow(self._bucket.bucket_id, key, record, before is not None))
+        if self._images and before and before.etag == record.etag and before.tags != record.tags:
+            self._images.keep_tags(key, record)
         self._seen[key] = record
 
     def _remove_row(self, key: str) -> None:

@@ -10,7 +10,7 @@ from typing import Annotated, Final, NamedTuple
 
 from sos.base.snapshot_names import alias_of, is_snapshot_name
 from sos.base.values import value
-from sos.catalog.schema.fields import SINCE_V2, BucketName, Codec, refuse, text
+from sos.catalog.schema.fields import SINCE_V2, BucketName, Codec, Tags, refuse, text
 from sos.catalog.schema.model import AccessKeyId
 
 SNAPSHOTS_MAX: Final = 10_000  # In one bucket.
@@ -62,6 +62,12 @@ class TimeMark:
     number: int
     # During the rollback of a prefix, ``number`` lacks the writes to other keys since this time.
     frozen_ms: int | None = field(default=None, metadata=SINCE_V2)
+
+
+class LastTags(NamedTuple):
+    """The tags that the object in a before-image was given afterwards."""
+
+    tags: Tags
 
 
 class TrimRange(NamedTuple):

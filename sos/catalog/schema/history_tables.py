@@ -8,7 +8,14 @@ from typing import Final
 
 from sos.base.packing import pack
 from sos.catalog.schema import keys, lives, records
-from sos.catalog.schema.history import BucketSnapshot, HistoryOwner, ImageSpan, TimeMark, TrimRange
+from sos.catalog.schema.history import (
+    BucketSnapshot,
+    HistoryOwner,
+    ImageSpan,
+    LastTags,
+    TimeMark,
+    TrimRange,
+)
 from sos.catalog.schema.mirror_leases import MirrorLeases
 from sos.catalog.schema.model import ObjectRecord
 from sos.catalog.schema.secret_fields import DATA_KEY
@@ -28,6 +35,11 @@ def packed(*numbers: int) -> bytes:
 def key_digest(key: bytes) -> bytes:
     """Return what stands for an object's key in an ``ImageId``."""
     return hashlib.blake2b(key, digest_size=keys.NODE_BYTES).digest()
+
+
+def _last_tags_key(image: ImageId, etag: str) -> bytes:
+    bucket_id, digest, until = image
+    return packed(bucket_id) + digest + key_digest(etag.encode()) + packed(until)
 
 
 def image_id(row_key: bytes) -> ImageId:
@@ -52,6 +64,16 @@ IMAGE_LOG: Final[Table[ImageId, ImageSpan]] = declare_table(
     secret=None,
     tag=220,
     key=lambda image: packed(image[0], image[2]) + image[1],
+)
+# The key is a before-image and its ETag. The rows of one object are adjacent, oldest first.
+LAST_TAGS: Final[Table[tuple[ImageId, str], LastTags]] = declare_table(
+    0xAF,
+    "history_last_tags",
+    LastTags,
+    lives.HISTORY,
+    secret=None,
+    tag=250,
+    key=lambda key: _last_tags_key(*key),
 )
 # The keys that have before-images. A row holds ``ImageSpan.until`` of the newest.
 IMAGE_KEYS: Final = keys.Tree(

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+from sos.catalog.rules.history.last_tags import image_before
 from sos.catalog.rules.view import AddImage, RemoveImage
 from sos.catalog.schema.history_tables import (
     IMAGE_KEYS,
     IMAGE_LOG,
     IMAGES,
+    LAST_TAGS,
+    ImageId,
     encode_newest_image,
     image_id,
     key_digest,
@@ -36,10 +39,22 @@ class HistoryWriter:
         if not span.since and len(key) > PIECE:
             rows.count_pointers(write.bucket_id, key, 1, IMAGE_KEYS)
 
+    def _pass_on_last_tags(self, image: ImageId) -> None:
+        rows = self._rows
+        record = rows.get(IMAGES, image)
+        assert record is not None, "the rule has read the before-image"
+        if (tags := rows.get(LAST_TAGS, (image, record.etag))) is None:
+            return
+        rows.take(LAST_TAGS.row_key((image, record.etag)))
+        if older := image_before(rows, image, record.etag):
+            rows.replace(LAST_TAGS.row_key((older, record.etag)), LAST_TAGS.encode(tags))
+
     def _remove(self, write: RemoveImage) -> None:
         rows, span, key = self._rows, write.span, write.span.key.encode()
         bucket_id, digest = write.bucket_id, key_digest(key)
         image = (bucket_id, digest, span.until)
+        if rows.has_rows(LAST_TAGS.prefix + packed(bucket_id) + digest):
+            self._pass_on_last_tags(image)
         rows.take(IMAGES.row_key(image))
         rows.take(IMAGE_LOG.row_key(image))
         if rows.newest_image(bucket_id, span.key) != span.until:

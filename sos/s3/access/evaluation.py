@@ -5,7 +5,6 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
 from enum import Enum, auto
 from typing import TYPE_CHECKING, Final, NamedTuple
 
@@ -41,6 +40,7 @@ from sos.s3.access.bucket_snapshots import check_snapshot_operation
 from sos.s3.access.decisions import Grant
 from sos.s3.access.fencing import FencingToken
 from sos.s3.access.limited_keys import check_bucket
+from sos.s3.access.past_objects import later_states, without_old_acl
 from sos.s3.access.permissions import (
     CONTENT_ACTIONS,
     BucketRules,
@@ -332,7 +332,7 @@ class Evaluator:
         is_past = permission.bucket != bucket.name
         if is_past:
             permission = permission._replace(bucket=bucket.name)
-            self._check_current_object(view, bucket, permission)
+            self._check_later_states(view, bucket, permission)
         if self._awaits_document and (
             principal.uses_document_keys or (policy is not None and policy.uses_document_keys)
         ):
@@ -354,8 +354,7 @@ class Evaluator:
             self.depends_on_object = True
             context = {**context, **context_of_object(() if record is None else record.tags)}
         is_owner = principal.account == bucket.owner and not principal.is_restricted
-        # An old ACL may have been revoked. It still lets the bucket's owner read others' objects.
-        judged = replace(record, acl="") if is_past and record and not is_owner else record
+        judged = without_old_acl(principal, rules, record) if is_past and record else record
         grant = find_grant(principal, rules, permission, context, judged)
         if permission.action in (PUT, DELETE):
             self._grant = grant
@@ -379,16 +378,15 @@ class Evaluator:
             self._client.note_authenticated()
         return record
 
-    def _check_current_object(self, view: View, past: BucketRecord, permission: Permission) -> None:
-        """Deny the past of a key whose current tags or ACL deny it. Raises: NotAllowed."""
-        rules = self.rules_of(view, past)
-        uses_tags = self.principal.uses_object_tags or (
-            rules.policy and rules.policy.uses_object_tags
-        )
-        if permission.key and (uses_tags or rules.has_acls):
-            bucket = view.bucket(past.name)
-            if bucket is not None and self._find(view, bucket, permission) is not None:
-                self._check_permission(view, bucket, permission)
+    def _check_later_states(self, view: View, past: BucketRecord, permission: Permission) -> None:
+        """Deny the past of a key whose later tags or ACL deny it. Raises: NotAllowed."""
+        rules, principal = self.rules_of(view, past), self.principal
+        for record in later_states(view, principal, rules, past, permission.key):
+            self.depends_on_object = True
+            context = {**self.context_for(rules), **context_of_object(record.tags)}
+            if not may(principal, rules, permission, context, record):
+                error = denial_error(principal, rules, permission, context, self._head.method)
+                raise NotAllowed(error)
 
     def _with_upload_encryption(
         self, view: View, rules: BucketRules, permission: Permission, context: Mapping[str, str]

@@ -6,12 +6,16 @@ import re
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from sos.base.limits import KEY_BYTES_MAX
+from sos.base.snapshot_names import is_alias
+from sos.catalog.rules.history.reads import snapshot_as_bucket
 from sos.catalog.rules.identity_reader import IdentityReader
 from sos.catalog.schema.identities import IdentityKind, IdentityRecord
+from sos.catalog.schema.model import BucketRecord, ObjectRecord
 from sos.s3.access import stored_principals
 from sos.s3.access.actions import BUCKET, IDENTITY_ACTIONS, OBJECT, WITH_SOS_ACTIONS, Permission
 from sos.s3.access.decisions import Decision, decide, decide_trust
-from sos.s3.access.permissions import decide_s3
+from sos.s3.access.past_objects import later_states, without_old_acl
+from sos.s3.access.permissions import BucketRules, decide_s3
 from sos.s3.access.policy.binding import unique_id_of
 from sos.s3.access.policy.conditions import check_value
 from sos.s3.access.policy.context import context_of_object, context_of_time, has_existing_tag_keys
@@ -26,6 +30,9 @@ from sos.s3.access.policy.parser import parse_policy
 from sos.s3.access.policy.trust import TRUST_ACTIONS
 from sos.s3.access.principal import Principal, principal_of
 from sos.s3.access.rules_cache import RulesCache
+from sos.s3.routing.operations import READ_SNAPSHOT
+from sos.s3.routing.parsing import SNAPSHOT_READS
+from sos.s3.routing.registry import DECLARATIONS
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -34,6 +41,9 @@ if TYPE_CHECKING:
 
 _OTHER_ACTION: Final = re.compile(r"(?:iam|sts|admin):[a-z]{1,100}")
 _BUCKET_NAME: Final = re.compile(r"[\w.-]{1,255}", re.ASCII)
+_SNAPSHOT_ACTIONS: Final = {READ_SNAPSHOT}.union(
+    *(each.actions for each in DECLARATIONS if each.operation in SNAPSHOT_READS)
+)
 
 
 class Explanation(NamedTuple):
@@ -100,6 +110,7 @@ class _Question:
         self._view = view
         self._principal = principal
         self._action = action
+        self._actions = [action]  # with those that the request needs besides
         self._policies = list(principal.policies or ())
         self._notes: list[str] = []
 
@@ -114,19 +125,47 @@ class _Question:
             raise ValueError(f"{action} needs the resource as {form}")
         if len(key.encode()) > KEY_BYTES_MAX:
             raise ValueError(f"a key has at most {KEY_BYTES_MAX} bytes")
+        if is_alias(name):
+            return self._about_snapshot(name, key)
         bucket = self._view.bucket(name)
         if bucket is None:
             self._notes.append(f"the bucket {name} does not exist")
         if bucket is None or action not in WITH_SOS_ACTIONS:
             return decide(self._principal, action, ARN_PREFIX + (path if key else name), {})
-        rules, permission = RulesCache().of(self._view, bucket), Permission(action, name, key)
+        rules = self._rules_of(bucket)
+        return self._decide(rules, key, self._find(bucket, key))
+
+    def _about_snapshot(self, alias: str, key: str) -> Decision:
+        past = snapshot_as_bucket(self._view, alias)
+        if past is None:
+            return Decision(None, cause=f"no snapshot has the alias {alias}")
+        if self._action not in _SNAPSHOT_ACTIONS:
+            return Decision(None, cause="an alias serves only reads and listings of its objects")
+        self._notes.append(f"this snapshot also needs sos:ReadSnapshot on the bucket {past.name}")
+        self._actions.append(READ_SNAPSHOT)
+        principal, rules = self._principal, self._rules_of(past)
+        decisions = [decide_s3(principal, rules, Permission(READ_SNAPSHOT, past.name), {})]
+        later = later_states(self._view, principal, rules, past, key)
+        decisions += [self._decide(rules, key, record) for record in later]
+        old = self._find(past, key)
+        decisions.append(self._decide(rules, key, old and without_old_acl(principal, rules, old)))
+        return next((each for each in decisions if not each.is_allowed), decisions[-1])
+
+    def _rules_of(self, bucket: BucketRecord) -> BucketRules:
+        rules = RulesCache().of(self._view, bucket)
         if rules.policy is not None:
             self._policies.append(rules.policy)
-        uses_object = has_existing_tag_keys(permission)
+        return rules
+
+    def _find(self, bucket: BucketRecord, key: str) -> ObjectRecord | None:
+        uses_object = has_existing_tag_keys(Permission(self._action, bucket.name, key))
         record = self._view.visible_object(bucket, key) if uses_object else None
-        if record is None or record.is_marker:
-            return decide_s3(self._principal, rules, permission, {})
-        return decide_s3(self._principal, rules, permission, context_of_object(record.tags), record)
+        return None if record is None or record.is_marker else record
+
+    def _decide(self, rules: BucketRules, key: str, record: ObjectRecord | None) -> Decision:
+        permission = Permission(self._action, rules.name, key)
+        context = context_of_object(record.tags if record else ())
+        return decide_s3(self._principal, rules, permission, context, record)
 
     def about_arn(self, arn: str) -> Decision:
         action, path = self._action, split_arn(arn)[1]
@@ -146,7 +185,8 @@ class _Question:
 
     def notes(self) -> tuple[str, ...]:
         statements = (one for each in self._policies for one in each.statements)
-        used = {key for one in statements if one.covers(self._action) for key in one.condition_keys}
+        covering = (one for one in statements if any(map(one.covers, self._actions)))
+        used = {key for one in covering for key in one.condition_keys}
         absent = [
             f"a policy uses {key}, which was not given and counts as absent"
             for key in sorted(used - self._principal.context.keys())

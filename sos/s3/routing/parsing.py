@@ -57,7 +57,7 @@ _OPTIONAL_IN_READS: Final = frozenset(
         *("response-content-language", "response-content-type", "response-expires"),
     }
 )
-_SNAPSHOT_READS: Final = (
+SNAPSHOT_READS: Final = (
     *(ops.GetObject, ops.HeadObject, ops.GetObjectTagging, ops.GetObjectAttributes),
     *(ops.ListObjects, ops.ListObjectsV2),
     *(ops.HeadBucket, ops.GetBucketLocation, ops.GetBucketVersioning),
@@ -92,7 +92,7 @@ def parse_operation(
     accepted = declaration.headers
     if settings.minio_compat and headers.get(SSE_HEADER) == AES256 and _stores_nothing(declaration):
         accepted |= {SSE_HEADER}  # Some clients add this header to every request.
-    if ops.TIGRIS_VERSION in headers and declaration.operation in _SNAPSHOT_READS:
+    if ops.TIGRIS_VERSION in headers and declaration.operation in SNAPSHOT_READS:
         accepted |= {ops.TIGRIS_VERSION}
         if not is_bucket_name(bucket):
             raise declaration.invalid_name_error(bucket)
@@ -128,7 +128,7 @@ def _check_snapshot_read(declaration: Declaration[Any], operation: Operation, na
         raise declaration.invalid_name_error(name)
     if declaration.method not in ("GET", "HEAD"):
         raise AccessDenied(message="Access Denied: a snapshot is read-only.")
-    if declaration.operation not in _SNAPSHOT_READS:
+    if declaration.operation not in SNAPSHOT_READS:
         raise FeatureNotImplemented(declaration.selector, f"{declaration.label} on a snapshot")
     ops.check_readable(name, getattr(operation, "version_id", None))
 

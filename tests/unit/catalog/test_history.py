@@ -6,14 +6,17 @@ from dataclasses import replace
 import pytest
 
 from sos.base.errors import Corruption
+from sos.base.features import LEVEL_PROTECTION
 from sos.base.snapshot_names import alias_of, is_snapshot_name
 from sos.catalog.rules.history import reads, snapshots, trimming
+from sos.catalog.rules.history.last_tags import last_tags
 from sos.catalog.schema import keys
 from sos.catalog.schema.backups import LifecyclePause, PauseReason
 from sos.catalog.schema.commands import (
     DeleteBucket,
     PauseLifecycle,
     PutObjectTags,
+    RaiseLevel,
     ResumeLifecycle,
     SetVersioning,
 )
@@ -88,7 +91,9 @@ def trim(catalog, now_ms=NOW):
 def assert_no_history(catalog):
     assert catalog.bucket().history is None
     with catalog.store.view() as view:
-        assert [keys.TABLES[n] for n in range(0xA0, 0xA9) if view.has_rows(bytes([n]))] == []
+        assert [
+            keys.TABLES[n] for n in (*range(0xA0, 0xA9), 0xAF) if view.has_rows(bytes([n]))
+        ] == []
 
 
 def put_at(catalog, offset_ms, size):
@@ -104,6 +109,37 @@ def sizes_at(catalog, offset_s, now_s=20):
     found = sizes(catalog, "past")
     catalog.do(delete_snapshot("past"))
     return found
+
+
+@pytest.mark.parametrize("has_window", [False, True])
+@pytest.mark.parametrize("raised_before", ["tagging", "deletion", None])
+def test_last_tags_last_as_long_as_the_object_is_in_history(catalog, has_window, raised_before):
+    def retag(value):
+        catalog.do(PutObjectTags(access_key=ROOT, bucket="bucket", key="a", tags=(("is", value),)))
+
+    catalog.put("a", 5)
+    catalog.do(create_snapshot("first"))
+    if raised_before == "tagging":
+        catalog.do(RaiseLevel(level=LEVEL_PROTECTION))
+    retag("draft")
+    catalog.do(create_snapshot("second"))
+    retag("secret")
+    if has_window:
+        catalog.do(set_window(60))
+    if raised_before == "deletion":
+        catalog.do(RaiseLevel(level=LEVEL_PROTECTION))
+    catalog.do(timed_delete("a"))
+    catalog.do(delete_snapshot("second"))
+    catalog.do(set_window(0))
+    trim(catalog)
+    with catalog.store.view() as view:
+        assert view.object(BUCKET_ID, "a") is None
+        number = number_of(view, "first")
+        found = last_tags(view, BUCKET_ID, "a", view.object_at(BUCKET_ID, "a", number).etag, number)
+    assert found == ((("is", "secret"),) if raised_before else None)
+    catalog.do(delete_snapshot("first"))
+    trim(catalog)
+    assert_no_history(catalog)
 
 
 def test_only_the_first_change_after_a_snapshot_is_retained(catalog):

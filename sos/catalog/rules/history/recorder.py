@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+from sos.base.features import LEVEL_PROTECTION
+from sos.catalog.rules.history.last_tags import image_before
 from sos.catalog.rules.view import AddImage, CatalogView, PutRow, Write
-from sos.catalog.schema.history import ImageSpan, TimeMark
-from sos.catalog.schema.history_tables import TIME_MARKS
+from sos.catalog.schema.history import ImageSpan, LastTags, TimeMark
+from sos.catalog.schema.history_tables import IMAGES, LAST_TAGS, TIME_MARKS, key_digest
 from sos.catalog.schema.model import BucketRecord, History, ObjectRecord, Window
 from sos.catalog.schema.tables import RUNNING_TASKS
 
@@ -12,7 +14,16 @@ from sos.catalog.schema.tables import RUNNING_TASKS
 class ImageRecorder:
     """Collects the before-images of one command. ``history`` is for the bucket's new row."""
 
-    __slots__ = ("_bucket", "_keys", "_now_ms", "_number", "_view", "history", "writes")
+    __slots__ = (
+        "_bucket",
+        "_kept_etags",
+        "_keys",
+        "_now_ms",
+        "_number",
+        "_view",
+        "history",
+        "writes",
+    )
 
     def __init__(self, view: CatalogView, bucket: BucketRecord, number: int, now_ms: int) -> None:
         assert bucket.history is not None
@@ -23,6 +34,7 @@ class ImageRecorder:
         self._number = number
         self._now_ms = now_ms
         self._keys: set[str] = set()
+        self._kept_etags: dict[str, str] = {}  # Of this command's before-images, by key.
 
     def keep(self, key: str, record: ObjectRecord) -> bool:
         """Keep ``record`` if a snapshot or the window shows it, and return whether it is kept."""
@@ -31,15 +43,33 @@ class ImageRecorder:
         self._keys.add(key)
         snapshot_count, newest, image_count, retained_bytes, window = self.history
         since = self._view.newest_image(self._bucket.bucket_id, key)
+        if record.tags and since:
+            self._keep_earlier_tags(key, record, since)
         if window is not None:
             window = self._mark_time(window)
         elif since > newest:
             return False
         span = ImageSpan(key, since, self._number)
         self.writes.append(AddImage(self._bucket.bucket_id, span, record))
+        self._kept_etags[key] = record.etag
         retained_bytes += record.size_bytes
         self.history = History(snapshot_count, newest, image_count + 1, retained_bytes, window)
         return True
+
+    def keep_tags(self, key: str, record: ObjectRecord) -> None:
+        """Record the changed tags of an object, if it has a before-image. Call ``keep`` first."""
+        if self._view.level() < LEVEL_PROTECTION:
+            return
+        own = (self._bucket.bucket_id, key_digest(key.encode()), self._number)
+        is_kept_now = self._kept_etags.get(key) == record.etag
+        if image := own if is_kept_now else image_before(self._view, own, record.etag):
+            self.writes.append(PutRow(LAST_TAGS, (image, record.etag), LastTags(record.tags)))
+
+    def _keep_earlier_tags(self, key: str, record: ObjectRecord, until: int) -> None:
+        """Record tags that were changed below ``LEVEL_PROTECTION``, before they are lost."""
+        old = self._view.get(IMAGES, (self._bucket.bucket_id, key_digest(key.encode()), until))
+        if old is not None and old.etag == record.etag and old.tags != record.tags:
+            self.keep_tags(key, record)
 
     def _mark_time(self, window: Window) -> Window:
         """Write a mark before the first change of a second. The marks never go back in time."""
