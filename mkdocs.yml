@@ -93,6 +93,7 @@ nav:
       - Exit codes: reference/exit-codes.md
       - S3 compatibility: reference/s3-compatibility.md
       - Policies: reference/policies.md
+      - What each move carries: reference/moves.md
       - Consistency: reference/consistency.md
       - Limits: reference/limits.md
       - Benchmarks: reference/benchmarks.md

@@ -15,6 +15,7 @@ import click
 import msgspec
 from _environment import fail
 from _reference_levels import actions_by_level
+from _reference_moves import MOVE_COLUMNS, move_rows
 from _reference_source import declared_exit_codes, declared_metrics
 
 from sos.admin.authentication import AuthPolicy, DirectoryAccess
@@ -219,6 +220,12 @@ def _feature_levels() -> str:
     return _table(("Level", "Raised by"), rows)
 
 
+def _moves() -> str:
+    rows, notes = move_rows()
+    listed = "\n".join(f"{number}. {note}" for number, note in enumerate(notes, 1))
+    return f"{_table(MOVE_COLUMNS, rows)}\n\n{listed}"
+
+
 SECTIONS = {
     "reference/configuration.md": _settings,
     "reference/command-line.md": _commands,
@@ -226,5 +233,6 @@ SECTIONS = {
     "reference/iam-api.md": _iam_actions,
     "reference/metrics.md": _metrics,
     "reference/exit-codes.md": _exit_codes,
+    "reference/moves.md": _moves,
     "operating/upgrades.md": _feature_levels,
 }
