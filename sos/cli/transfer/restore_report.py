@@ -120,7 +120,8 @@ def _describe_node(manifest: Manifest, node: RestoredNode, minio_user: str | Non
         yield "The keys are those of the backup. Without the master key, root-keys was not written."
     yield "Keys that were revoked or rotated after the backup are valid again: revoke them again."
     yield "Users and policies are as in the backup too. Temporary credentials must be renewed."
-    yield "Lifecycle rules are paused. Check them, then run `sos lifecycle resume`."
+    resume = f"sos lifecycle resume --data {shlex.quote(node.data)}"
+    yield f"Lifecycle rules are paused. Check them, then run `{resume}`."
     if manifest.feature_level >= LEVEL_SNAPSHOTS:
         yield "Until then, snapshot schedules and history windows delete nothing either."
     yield "Before you add nodes with --join, choose another cluster key than the old cluster's."
@@ -142,7 +143,7 @@ def _describe_minio_start(node: RestoredNode, user: str) -> Iterator[str]:
     disks = f"SOS_BLOB_DIR={shlex.quote(','.join(node.blob_dirs))} " if node.blob_dirs else ""
     yield f"\n  {disks}sos minio server {shlex.quote(node.data)}\n"
     if user != node.root_access_key:
-        yield f"Set MINIO_ROOT_USER to the backup's {node.root_access_key}, with its password."
+        yield f"MINIO_ROOT_USER will replace the backup's root user, {node.root_access_key}."
     yield "For a rehearsal, unset MINIO_NOTIFY_WEBHOOK_*, or the original's receivers get events."
 
 

@@ -19,6 +19,7 @@ from sos.catalog.rules.mirror.settings import basis_of
 from sos.catalog.schema.mirror_leases import RENEWAL_S_MAX, MirrorLease, SetMirrorLease
 from sos.catalog.schema.mirror_tables import MIRRORS
 from sos.catalog.schema.results import Rejection
+from sos.service.cluster_names import public_name
 from sos.service.ingest.messages import origin_of
 from sos.service.ingest.records import settings_of
 from sos.service.mirror.inventory import stored_segments
@@ -46,8 +47,7 @@ class SourceChanged(SosError):
 
 
 def cluster_name(view: View) -> str:
-    """Return a name for the cluster that does not reveal its id."""
-    return origin_of("mirror", view.formation().cluster_id).hex()
+    return public_name(view.formation().cluster_id)
 
 
 def lineage_of(view: View, bucket: BucketRecord) -> str:
