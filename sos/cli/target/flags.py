@@ -74,6 +74,8 @@ def _with_target(
     @functools.wraps(function)
     def command(*args: object, **flags: Any) -> object:  # noqa: ANN401
         given = flags.pop(name)
+        if flags.get("data") == "" and not given:  # An unset shell variable names no cluster.
+            raise click.UsageError("--data is empty: give --data DIR, or leave it out")
         target = click.get_current_context().obj = Target(
             admin_flags=(given,) if isinstance(given, str) else given or (),
             data_flag=flags.get("data") if parameter else flags.pop("data"),

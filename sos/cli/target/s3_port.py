@@ -45,7 +45,7 @@ def s3_settings(endpoint: str | None) -> S3Settings:
     if others := _other_clusters(target, source):
         name = _public(cluster_id) if cluster_id else _name_at(settings)
         for other, other_id in others.items():
-            if name is None:
+            if name is None or other_id is None:
                 warn(f"{source} is used, and its cluster cannot be compared with that of {other}")
             elif name == _public(other_id):
                 cluster_id = other_id
@@ -78,8 +78,8 @@ def _select(target: Target, endpoint: str | None) -> tuple[str, S3Settings, str 
     return "SOS_DATA", *_through_directory(target)
 
 
-def _other_clusters(target: Target, source: str) -> dict[str, str]:
-    """Return the cluster id of each flag or variable that must agree with ``source``.
+def _other_clusters(target: Target, source: str) -> dict[str, str | None]:
+    """Return the cluster id, if known, of each flag or variable that must agree with ``source``.
 
     A flag overrides the variables. The exception is ``--data``, which SOS_ADMIN overrides in the
     admin commands of the same shell.
@@ -90,9 +90,10 @@ def _other_clusters(target: Target, source: str) -> dict[str, str]:
     if source in ("--data", "AWS_ENDPOINT_URL") and os.environ.get("SOS_ADMIN"):
         with suppress(SosError):  # A variable that reaches no cluster contradicts nothing.
             found["SOS_ADMIN"] = cluster_at(replace(target.admins[0], check=None))
-    if source in ("AWS_ENDPOINT_URL", "SOS_ADMIN") and os.environ.get("SOS_DATA"):
-        found["SOS_DATA"] = target.directory and cluster_of(target.directory)
-    return {name: cluster_id for name, cluster_id in found.items() if cluster_id}
+    data = os.environ.get("SOS_DATA") and target.directory
+    if source in ("AWS_ENDPOINT_URL", "SOS_ADMIN") and data and (own := cluster_of(data)):
+        found["SOS_DATA"] = own
+    return found
 
 
 def _through_directory(target: Target) -> tuple[S3Settings, str | None]:

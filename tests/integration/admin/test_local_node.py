@@ -80,6 +80,15 @@ def test_the_directory_provides_the_address_the_certificate_and_the_keys(other):
     run("watch photos --no-follow", SOS_DATA=other.data)
 
 
+def test_the_s3_port_is_found_through_an_admin_port_with_https(other):
+    node = read_addresses(other.data)
+    run(f"snapshot list photos --admin :{other.admin_port}", SOS_DATA=other.data)
+    run(
+        f"snapshot list photos --admin {node.admin_url} --admin-ca {node.admin_certificate}",
+        SOS_ROOT_SECRET_KEY="another-root-secret",
+    )
+
+
 def test_flags_and_more_specific_variables_override_the_directory(usual, other):
     admin = f"{usual.host}:{usual.admin_port}"
     variables = {"SOS_DATA": other.data, "SOS_ROOT_SECRET_KEY": ROOT_SECRET_KEY}
