@@ -33,7 +33,8 @@ def later_states(
     if not key or not (uses_tags or rules.has_acls):
         return
     bucket = view.bucket(past.name)
-    assert bucket is not None and past.switch is not None, "an alias shows an existing bucket"
+    assert bucket is not None, "an alias shows an existing bucket"
+    assert past.switch is not None
     current = view.visible_object(bucket, key)
     if current is not None and not current.is_marker:
         yield current

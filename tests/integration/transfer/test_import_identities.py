@@ -137,6 +137,14 @@ def test_each_key_has_the_rights_that_it_had_in_minio(node, minio, reports):
         assert {name: rights(root, port, name) for name in expected} == expected
 
 
+def test_mistyped_deny_is_imported_and_reported(rerun):
+    mistyped = json.loads(policy(allow("s3:DeleteObject", "arn:aws:s3:::shop", Effect="Deny")))
+    report = rerun(lambda files: files["policies"].update(mistyped=mistyped))
+    assert report["identities"]["policy"]["created"] == 1
+    (note,) = (each for each in report["notes"] if "can never match" in each)
+    assert "policy 'mistyped'" in note
+
+
 def test_second_run_creates_nothing_and_shows_no_secret(node, minio, reports):
     done = run_import(node, minio.endpoint, minio.variables, "--identities")
     assert done.returncode == 1

@@ -28,7 +28,7 @@ from sos.s3.access.policy.model import (
     Statement,
 )
 from sos.s3.access.policy.parser import parse_policy, split_bindings, with_bindings
-from sos.s3.access.policy.patterns import Pattern, Template
+from sos.s3.access.policy.patterns import Pattern
 from sos.s3.access.policy.spelling import (
     IDENTITY,
     RESOURCE_TYPES,
@@ -52,7 +52,6 @@ _REGIONAL: Final = re.compile(
 )
 _BUCKET_START: Final = re.compile(r"[*?]|[a-z0-9][a-z0-9.-]*(?:[*?/]|\Z)")
 _ACCOUNT: Final = re.compile(r"[0-9]{12}|aws|.*[*?].*")
-_VARIABLE: Final = re.compile(r"\$\{[^}]*\}")
 _IAM_TYPES: Final = ("user", "group", "role", "policy", "oidc-provider")
 _POSSIBLE_VALUES: Final = {
     "s3:object-lock-legal-hold": ("ON", "OFF"),
@@ -122,7 +121,7 @@ def _misspelt_names(row: dict[str, Any], parsed: list[Statement]) -> list[_Mista
 
 
 def _fault_of_resource(resource: Resource) -> str | None:
-    scope, path = resource.scope, _outline(resource.path)
+    scope, path = resource.scope, resource.path.text
     first_segment = path.partition("/")[0]
     if _may_be_iam(scope):
         is_literal = first_segment.replace("-", "").isalpha()
@@ -139,11 +138,6 @@ def _fault_of_resource(resource: Resource) -> str | None:
     elif ":iam:" in scope.text:
         return "an IAM ARN has no region and an account of 12 digits"
     return None
-
-
-def _outline(path: Pattern | Template) -> str:
-    """Return the pattern with a wildcard in place of each variable."""
-    return _VARIABLE.sub("*", path.text) if isinstance(path, Template) else path.text
 
 
 def _may_be_iam(scope: Pattern) -> bool:
@@ -190,7 +184,7 @@ def _resource_types(statement: Statement) -> set[str]:
         if _may_be_iam(scope):
             types.add(IDENTITY)
         if scope.matches(S3_SCOPE):
-            bucket, slash, key = _outline(path).partition("/")
+            bucket, slash, key = path.text.partition("/")
             if not slash:
                 types.add(BUCKET)
             if key or "*" in bucket or "?" in bucket:
