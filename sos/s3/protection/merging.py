@@ -2,13 +2,19 @@
 
 from __future__ import annotations
 
-from contextlib import suppress
+import json
 
 from sos.catalog.schema.model import BucketSetting
 from sos.catalog.schema.protection import BucketProtection
 from sos.s3.access.policy.namesakes import BY_NAME, names_of
-from sos.s3.access.policy.parser import WITH_VARIABLES, parse_bucket_policy, with_bindings
-from sos.s3.access.policy.text import serialize_policy
+from sos.s3.access.policy.parser import (
+    WITH_VARIABLES,
+    parse_bucket_policy,
+    split_bindings,
+    with_bindings,
+)
+from sos.s3.access.policy.references import Row
+from sos.s3.access.policy.text import normalize_policy, serialize_policy
 from sos.s3.errors import S3Error
 from sos.s3.protection.carrying import closed_policy
 from sos.s3.protection.comparison import missing_statements
@@ -36,17 +42,23 @@ def _merged(protection: BucketProtection, other: BucketProtection) -> bytes | No
             bindings.setdefault(BY_NAME + arn, names[0])
     if not added and bindings == own.bindings:
         return None
-    # The version decides whether "${" starts a variable.
-    versions = {
-        policy.document.get("Version", "2008-10-17")
-        for policy, rows in ((own, own.rows), (theirs, added))
-        if "${" in str(rows)
-    }
-    if len(versions) <= 1:
-        fields = {"Version": min(versions, default=WITH_VARIABLES), "Statement": own.rows + added}
-        document = own.document | fields if added else own.document
-        merged = with_bindings(serialize_policy(document), bindings)
-        with suppress(S3Error):
-            parse_bucket_policy(merged, protection.bucket)
-            return merged
-    return closed_policy(protection.bucket)
+    # A policy's version decides whether "${" starts a variable.
+    parts = [(protection, own.rows), (other, added)]
+    deciding = [_document(each) for each, rows in parts if "${" in str(rows)]
+    if len({each.get("Version") == WITH_VARIABLES for each in deciding}) > 1:
+        return closed_policy(protection.bucket)
+    document = deciding[0] if deciding else _document(protection if own.rows else other)
+    text = serialize_policy(document | {"Statement": own.rows + added} if added else document)
+    try:
+        if not bindings:
+            return normalize_policy(text, protection.bucket, minio_compat=False)
+        parse_bucket_policy(with_bindings(text, bindings), protection.bucket)
+    except S3Error:
+        return closed_policy(protection.bucket)
+    return with_bindings(text, bindings)
+
+
+def _document(protection: BucketProtection) -> Row:
+    _, text = split_bindings(protection.documents[BucketSetting.POLICY])
+    document: Row = json.loads(text)
+    return document
