@@ -25,6 +25,7 @@ if TYPE_CHECKING:
     from sos.admin.stores.logins import ConsoleLogins
     from sos.admin.stores.mirrors import Mirrors
     from sos.admin.stores.replication import ReplicationSettings
+    from sos.admin.stores.tasks import Tasks
     from sos.admin.stores.webhooks import Webhooks
     from sos.base.errors import FatalStop
     from sos.cluster.disks.requests import NodeDisks
@@ -55,6 +56,7 @@ class Stores:
     holds: GcHolds
     pauses: LifecyclePauses
     replication: ReplicationSettings
+    tasks: Tasks
     webhooks: Webhooks
 
 

@@ -114,6 +114,9 @@ _LAZY: Final = {
         "buckets.snapshot", "snapshot", "Keep, compare and return to past states of a bucket."
     ),
     "status": _Lazy("operations.status", "status", "Show the cluster as one node sees it."),
+    "task": _Lazy(
+        "operations.task", "task", "List background work, and cancel a rollback or fork."
+    ),
     "trace": _Lazy("trace.command", "trace", "Print the S3 requests of all nodes as they finish."),
     "user": _Lazy("identity.user", "user", "Manage users, their policies and their access keys."),
     "verify": _Lazy("offline.verify", "verify", "Check the directory of a stopped node."),
@@ -128,7 +131,7 @@ _LAZY: Final = {
 # The sections of `sos --help`.
 _TASKS: Final = {
     "Run a node": ("serve", "demo", "minio", "config"),
-    "Monitor": ("status", "doctor", "trace", "scrub"),
+    "Monitor": ("status", "doctor", "trace", "task", "scrub"),
     "Manage buckets": ("bucket", "snapshot", "lifecycle", "watch", "webhook"),
     "Control access": ("key", "user", "group", "policy", "role", "session", "issuer", "account"),
     "Encrypt": ("encryption", "master-key"),

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import importlib
 import traceback
 from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack
@@ -19,20 +18,21 @@ from sos.blob.store.disk_threads import DiskThreads
 from sos.blob.store.verify import ReplicaChecker
 from sos.cluster.bootstrap.quarantine import has_only_copy
 from sos.cluster.monitors.blob_probes import ProbeBlobPort
-from sos.cluster.schedulers.leader_jobs import LEADER_JOBS
 from sos.config.disk_sizes import disk_sizes
 from sos.link.jobs import JobHandlers
 from sos.node.disk_errors import SCRUB_NAME
 from sos.node.gateway_services import Gateway, memory_sizes
+from sos.node.leader_jobs import PullMirrors
 from sos.s3.documents.webhook_bodies import webhook_body
 from sos.s3.protocol.version_ids import version_id
 from sos.service.erasure_exemption import MarkBlobs, mark_blobs
 from sos.service.services import Services
 from sos.workers.census import TakeCensus
+from sos.workers.delivery import DeliverEvents, WebhookDelivery
 from sos.workers.disk_moves import DiskMover, MoveBlobs
 from sos.workers.gc import GarbageCollector
 from sos.workers.inline_repair import restore_inline_bodies
-from sos.workers.leader_job import JobServices
+from sos.workers.lifecycle import ExpireDue, LifecycleScan
 from sos.workers.repair.messages import ResyncMember, WatchReplicas
 from sos.workers.repair.resync import Resync
 from sos.workers.repair.survey import Surveyor
@@ -78,6 +78,14 @@ def open_jobs(
         throttle=resync_throttle(rate, gateway.files.is_behind),
         on_lost=gateway.notices.lost,
     )
+    lifecycle = LifecycleScan(gateway.access, gateway.clock)
+    delivery = WebhookDelivery(
+        gateway.access,
+        clock=gateway.clock,
+        master_keys=gateway.master_keys,
+        metrics=metrics,
+        render_event=webhook_body,
+    )
 
     handlers = JobHandlers()
     handlers.register(ProbeBlobPort, lambda job, _: job.run(gateway.peers, gateway.members))
@@ -89,16 +97,9 @@ def open_jobs(
     handlers.register(ResyncMember, Resync(gateway.access, gateway.orders, metrics).run)
     handlers.register(MoveBlobs, mover.step)
     handlers.register(FetchSnapshot, lambda job, report: fetcher.fetch(job.peer, report))
-    services = JobServices(
-        access=gateway.access,
-        clock=gateway.clock,
-        master_keys=gateway.master_keys,
-        metrics=metrics,
-        render_event=webhook_body,
-        pull_mirrors=lambda: _pull_mirrors(gateway, serving),
-    )
-    for declared in LEADER_JOBS:
-        handlers.register(declared.job, declared.open_handler(services))
+    handlers.register(ExpireDue, lambda job, _: job.run(gateway.access, lifecycle))
+    handlers.register(DeliverEvents, delivery.run)
+    handlers.register(PullMirrors, lambda *_: _pull_mirrors(gateway, serving))
 
     gateway.link.on_job(handlers.run)
     stack.push_async_callback(gateway.link.end_jobs)
@@ -109,9 +110,17 @@ def open_jobs(
 
 async def _pull_mirrors(gateway: Gateway, serving: asyncio.Future[Services]) -> None:
     services, upload_bytes = await asyncio.shield(serving), memory_sizes(gateway.config).uploads
-    # Importing aiohttp would stall the event loop.
-    job = await asyncio.to_thread(importlib.import_module, "sos.mirror.job")
-    await job.pull_mirrors(job.Target(services, gateway.master_keys, gateway.clock, upload_bytes))
+
+    def load() -> Callable[[], Awaitable[None]]:
+        from sos.mirror.job import pull_mirrors  # Only mirrors need aiohttp.
+        from sos.mirror.link import Target
+
+        return lambda: pull_mirrors(
+            Target(services, gateway.master_keys, gateway.clock, upload_bytes)
+        )
+
+    pull = await asyncio.to_thread(load)  # The import would stall the event loop.
+    await pull()
 
 
 def _open_scrub(gateway: Gateway, stack: AsyncExitStack) -> Scrub:

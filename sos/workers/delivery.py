@@ -8,13 +8,15 @@ import traceback
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
-from sos.base.key_wrapping import MasterKeyUnavailable
+from sos.base.clock import Clock
+from sos.base.key_wrapping import KeyWrapper, MasterKeyUnavailable
+from sos.base.metrics import Metrics
 from sos.base.telemetry import log
 from sos.catalog.schema.feed.webhooks import WebhookRecord
 from sos.catalog.store.changes import list_deliveries
 from sos.link.jobs import Job, Report
-from sos.workers.leader_job import JobServices, LeaderJob
-from sos.workers.subscription import Failure, Message, Subscription
+from sos.service.catalog_client import CatalogClient
+from sos.workers.subscription import Failure, Message, RenderEvent, Subscription
 
 if TYPE_CHECKING:
     from sos.workers.webhook_sender import WebhookSender
@@ -33,14 +35,22 @@ class DeliverEvents(Job[None, None], frozen=True):
 class WebhookDelivery:
     """Starts the subscriptions that the catalog lists, and owns their connections."""
 
-    def __init__(self, services: JobServices) -> None:
-        self._access = services.access
-        self._master_keys = services.master_keys
-        self._render = services.render_event
-        self._clock = services.clock
+    def __init__(
+        self,
+        access: CatalogClient,
+        *,
+        clock: Clock,
+        master_keys: KeyWrapper,
+        metrics: Metrics,
+        render_event: RenderEvent,
+    ) -> None:
+        self._access = access
+        self._master_keys = master_keys
+        self._render = render_event
+        self._clock = clock
         self._senders: dict[str, WebhookSender] = {}
         self._sender_type: type[WebhookSender] | None = None
-        self._attempts = services.metrics.counter(
+        self._attempts = metrics.counter(
             "sos_webhook_requests",
             "Requests that this node sent to the webhook as the leader: delivered or failed",
             "webhook",
@@ -113,12 +123,3 @@ class WebhookDelivery:
         error = await self._senders[webhook.name].post(target, message.message_id, message.body)
         self._attempts.add(1, webhook.name, "delivered" if error is None else "failed")
         return error
-
-
-JOB: Final = LeaderJob(
-    job=DeliverEvents,
-    next_job=lambda view, _: DeliverEvents() if list_deliveries(view, limit=1) else None,
-    pause_s=lambda _: 0.0,
-    open_handler=lambda services: WebhookDelivery(services).run,
-    failure_event="core.delivery.stopped",
-)

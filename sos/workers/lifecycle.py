@@ -18,9 +18,8 @@ from sos.catalog.schema.commands import DueUpload, DueVersion, Expire
 from sos.catalog.schema.lifecycle import DAY_MS, LifecycleRule, is_due
 from sos.catalog.schema.model import BucketSetting
 from sos.catalog.schema.results import Rejection, VersionPosition
-from sos.link.jobs import Handler, Job, Report
+from sos.link.jobs import Job
 from sos.service.ingest.uploads import abort_idle_uploads
-from sos.workers.leader_job import JobServices, LeaderJob
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -36,9 +35,6 @@ PAGE_ROWS_MAX: Final = 1000  # Rows per page, which take about 3 ms.
 # The limit on rows times rules per page, which takes up to another 5 ms.
 _CHECKS_MAX: Final = 20_000
 _SLEEP_FACTOR: Final = 4  # The scan sleeps this many times as long as it has worked.
-# Lifecycle rules are evaluated once in this many GC periods, which is hourly by default. So a new
-# rule takes effect within an hour, and so does an expiration that falls due at midnight.
-_GC_PERIODS_PER_SCAN: Final = 60
 
 
 class ExpireDue(Job[None, None], frozen=True):
@@ -48,24 +44,9 @@ class ExpireDue(Job[None, None], frozen=True):
     # of the members have passed this time.
     now_ms: int
 
-
-def _open_handler(services: JobServices) -> Handler[ExpireDue]:
-    scan = LifecycleScan(services.access, services.clock)
-
-    async def expire(job: ExpireDue, _: Report[None]) -> None:
-        await abort_idle_uploads(services.access, job.now_ms)
-        await scan.run(job.now_ms)
-
-    return expire
-
-
-JOB: Final = LeaderJob(
-    job=ExpireDue,
-    next_job=lambda _, now_ms: None if now_ms is None else ExpireDue(now_ms),
-    pause_s=lambda config: config.test.sweep_period_s * _GC_PERIODS_PER_SCAN,
-    open_handler=_open_handler,
-    failure_event="core.expiry.later",
-)
+    async def run(self, access: CatalogClient, scan: LifecycleScan) -> None:
+        await abort_idle_uploads(access, self.now_ms)
+        await scan.run(self.now_ms)
 
 
 class _Cursor(NamedTuple):

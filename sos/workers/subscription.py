@@ -14,7 +14,7 @@ import json
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from itertools import islice
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from sos.base.backoff import Backoff
 from sos.base.clock import Clock
@@ -34,7 +34,9 @@ from sos.catalog.schema.tables import DELIVERIES, WEBHOOKS
 from sos.catalog.store.changes import events_after, oldest_position
 from sos.catalog.store.views import View
 from sos.service.catalog_client import CatalogClient
-from sos.workers.leader_job import RenderEvent
+
+# Renders the body that a rule sends for an event (``sos.s3.documents.webhook_bodies``).
+RenderEvent = Callable[[FeedEntry, EventSource, NotificationRule], dict[str, Any]]
 
 COMMIT_PERIOD_S: Final = 1.0  # A new leader repeats the events of about this much time.
 BACK_OFF_S_MIN: Final = 0.25

@@ -110,6 +110,7 @@ def test_snapshots_are_created_compared_forked_and_deleted(page, s3, spoiled):
     page.get_by_label("New bucket").fill(f"{spoiled}-fork")
     confirm(page, "Fork")
     shows(page, "is ready")
+    shows(page, "Differences in protection")
     assert contents(s3, f"{spoiled}-fork") == BEFORE
 
     visit(page, f"/buckets/{spoiled}/objects?object=top.txt")
@@ -184,3 +185,20 @@ def test_deleting_an_empty_bucket_with_a_snapshot_needs_consent(page, s3, spoile
     page.get_by_label("Also delete everything").check()
     confirm(page, "Delete")
     shows(page, f"Deleted the bucket {spoiled}.")
+
+
+def test_a_running_task_can_be_stopped(page, spoiled):
+    task = {"id": "7", "kind": "fork", "target": "copy", "prefix": "", "state": "checking"}
+    task |= {"restored": 0, "deleted": 0, "total": 0}
+
+    def cancel(route):
+        task.update(state="refused", error={"code": "TaskCancelled"})
+        route.fulfill(json=task)
+
+    page.route(lambda url: "sos-task" in url, lambda route: route.fulfill(json=task))
+    page.route(lambda url: "sos-cancel" in url and "id=7" in url, cancel)
+    visit(page, f"/buckets/{spoiled}/snapshots?task=7")
+    click(page, "Stop")
+    confirm(page, "Stop")
+    shows(page, "The fork copy was cancelled.")
+    expect(page.get_by_role("button", name="Stop")).to_have_count(0)

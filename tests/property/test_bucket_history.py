@@ -20,7 +20,14 @@ from sos.base.snapshot_names import alias_of
 from sos.catalog.rules.history import reads
 from sos.catalog.rules.task_state import find_task
 from sos.catalog.schema import commands
-from sos.catalog.schema.bucket_tasks import AdvanceTask, StartFork, StartRollback, TaskPhase
+from sos.catalog.schema.bucket_tasks import (
+    AdvanceTask,
+    CancelTask,
+    StartFork,
+    StartRollback,
+    TaskOptions,
+    TaskPhase,
+)
 from sos.catalog.schema.encryption import plain_size
 from sos.catalog.schema.history import CreateSnapshot, DeleteSnapshot, SetHistoryWindow, TrimHistory
 from sos.catalog.schema.model import (
@@ -65,6 +72,7 @@ WEIGHTS = {
     "roll_back": 2,
     "fork": 1,
     "advance": 8,
+    "cancel": 2,
     "trim": 3,
     "rotate": 2,
     "delete_bucket": 0.3,
@@ -118,6 +126,8 @@ class History:
         self.buckets = {"bucket": self.bucket}
         self.tasks = {}  # the id of each running task, by its target
         self.forks = {}  # the source, snapshot and state of each running fork, by its target
+        self.cancelled = set()  # the ids of tasks
+        self.has_feed = True
         self.blobs = set()  # all that were ever written
         self.cursor, self.replay = None, {}  # of the first bucket's feed
         self.master_key, *self.next_master_keys = MASTER.key_ids()
@@ -286,7 +296,10 @@ class History:
         if bucket.snapshots:
             name = self.draw.choice(list(bucket.snapshots))
             rollback = Rollback(name, self.new_name(), self.draw.choice(PREFIXES))
-            result = self.do(StartRollback, **rollback._asdict(), now_ms=self.now_ms)
+            options = self.draw.choice([None, TaskOptions()])
+            result = self.do(
+                StartRollback, **rollback._asdict(), options=options, now_ms=self.now_ms
+            )
             if bucket.rollback:
                 assert result in BUSY, "P30: two rollbacks run at once"
             else:
@@ -306,12 +319,46 @@ class History:
             self.catalog.do(AdvanceTask(target=target, now_ms=self.now_ms))
             with self.catalog.store.view() as view:
                 phase = find_task(view, task_id).phase
-            assert phase is not TaskPhase.REFUSED
-            if phase is TaskPhase.DONE:
+            is_cancelled = phase in (TaskPhase.CANCELLING, TaskPhase.REFUSED)
+            assert is_cancelled == (task_id in self.cancelled)
+            if phase is TaskPhase.REFUSED:
+                self.forget_task(target)
+            elif phase is TaskPhase.DONE:
                 self.end_task(target)
         if self.tasks and self.draw.random() < 0.6:
             self.compare()
             self.advance()
+
+    def end_feed(self):
+        """Without a feed, a rollback can also be cancelled after its first writes."""
+        self.catalog.do(set_feed(0))
+        self.has_feed = False
+
+    def cancel(self):
+        """Cancel a task, in most cases after it has written something."""
+        if not self.tasks:
+            self.draw.choice([self.roll_back, self.fork])()
+        is_early = self.draw.random() < 0.3
+        while self.tasks:
+            task = self.read(lambda view: find_task(view, min(self.tasks.values())))
+            has_written = task.restored + task.deleted > 0
+            if is_early or has_written:
+                result = self.catalog.do(
+                    CancelTask(access_key=ROOT, bucket=task.bucket, task_id=task.task_id)
+                )
+                if has_written and self.has_feed and task.target == "bucket":
+                    assert result is Rejection.TASK_HAS_EVENTS
+                else:
+                    self.cancelled.add(task.task_id)
+                return
+            self.advance()
+
+    def forget_task(self, target):
+        del self.tasks[target]
+        if self.forks.pop(target, None) is None:
+            bucket = self.buckets[target]
+            del bucket.snapshots[bucket.rollback.undo_snapshot]
+            bucket.rollback = None
 
     def end_task(self, target):
         del self.tasks[target]
@@ -399,7 +446,7 @@ class History:
                 self.compare_versions(view, bucket)
                 if bucket.snapshots:
                     self.compare_diff(view, bucket)
-            if "bucket" in self.buckets:
+            if "bucket" in self.buckets and self.has_feed:
                 self.compare_feed(view)
 
     def compare_listing(self, view, row, state, promise):
@@ -464,7 +511,7 @@ def run_history(first, seeds):
 
 
 histories = given(
-    first=st.lists(st.sampled_from(["set_versioning", "set_window"]), unique=True),
+    first=st.lists(st.sampled_from(["set_versioning", "set_window", "end_feed"]), unique=True),
     seeds=st.lists(st.integers(0, 9999), min_size=50, max_size=90),
 )
 

@@ -14,6 +14,7 @@ _FAILOVERS = (
 _EXPECTED = (
     "bucket_rolled_back",
     "bucket_forked",
+    "task_cancelled",
     "read_during_task",
     "past_read",
     "leader_change",

@@ -21,6 +21,7 @@ from sos.admin.routes import (
     mirrors,
     monitoring,
     scrub,
+    tasks,
     trace,
     webhooks,
 )
@@ -39,6 +40,7 @@ __all__ = [
     "mirrors",
     "monitoring",
     "scrub",
+    "tasks",
     "trace",
     "webhooks",
 ]

@@ -83,7 +83,7 @@ class BucketDeletion:
                 if pinned_snapshots(view, bucket):
                     raise Conflict(
                         f"a rollback or fork of {name} is running: try again when "
-                        f"`sos snapshot list {name}` no longer shows it"
+                        f"`sos snapshot list {name}` no longer shows it, or use `sos task cancel`"
                     )
                 if (left or has_own_history(view, bucket)) and not force:
                     raise Conflict(f"{name} holds {_contents(bucket)}: --force also deletes them")

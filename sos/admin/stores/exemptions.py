@@ -12,6 +12,7 @@ from sos.catalog.schema.replicas.erasure import SetBucketErasure
 from sos.catalog.schema.replicas.erasure_tables import EXEMPT_BUCKETS
 from sos.cluster.jobs import JobSlot
 from sos.cluster.local_member import LocalMember
+from sos.cluster.schedulers.steps import Pending
 from sos.link.jobs import JobFailed
 from sos.service.erasure_exemption import MarkBlobs
 
@@ -51,6 +52,11 @@ class Exemptions:
         if (failure := outcome.result()) is not None:
             raise Unavailable(f"not all blobs of {name} have the setting ({failure}): try again")
         return True
+
+    def pending(self) -> list[Pending]:
+        """Return the jobs that run on this node."""
+        buckets = (job.bucket for job, outcome in self._outcomes.items() if not outcome.done())
+        return [Pending(f"erasure-marks-{name}", "backfill", name) for name in buckets]
 
     def _start(self, job: MarkBlobs) -> asyncio.Future[JobFailed | None]:
         outcome: asyncio.Future[JobFailed | None] = asyncio.get_running_loop().create_future()

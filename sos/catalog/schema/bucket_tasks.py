@@ -53,6 +53,7 @@ class TaskEffect(Enum):
     DEFAULT_RETENTION = 6
     OLD_ENCRYPTION = 7
     EXPIRES_AGAIN = 8
+    LOCK_ADDED = 9
 
 
 @value()

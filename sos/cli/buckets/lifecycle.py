@@ -15,7 +15,13 @@ from sos.cli.options import TRIMMED
 from sos.cli.target.flags import admin_option
 from sos.net.address import Address
 
-_CAUSES: Final = {"operator": "an operator", "restore": "a restore", "import": "an import"}
+_CAUSES: Final = {
+    "operator": "an operator",
+    "restore": "a restore",
+    "import": "an import",
+    "rollback": "a rollback",
+    "mirror": "the end of a mirror",
+}
 
 _json_option = click.option("--json", "as_json", is_flag=True, help="Print a JSON object.")
 _bucket_argument = click.argument("bucket", type=TRIMMED, required=False)

@@ -4,9 +4,8 @@ from __future__ import annotations
 
 import functools
 import json
-import shlex
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from datetime import UTC, datetime
 from operator import itemgetter
 from typing import NamedTuple
@@ -18,12 +17,14 @@ from sos.admin.client import for_terminal
 from sos.admin.messages import JsonObject
 from sos.base.durations import format_duration
 from sos.base.units import format_bytes
+from sos.catalog.schema.differences import ProtectionDifference
 from sos.cli.buckets import losses
 from sos.cli.buckets.arguments import BUCKET, KEY_TEXT, SNAPSHOT
-from sos.cli.buckets.snapshot_api import SnapshotApi, connect, describe_task
+from sos.cli.buckets.snapshot_api import SnapshotApi, command_line, connect, describe_task
 from sos.cli.confirmation import confirm, yes_option
-from sos.cli.options import warn
+from sos.cli.options import fail, warn
 from sos.cli.progress import LiveLine
+from sos.cli.protection import report_differences, strict_option
 from sos.cli.quantities import COUNT_LIMIT, DURATION_S, PAST_TIME_S
 from sos.cli.target.flags import endpoint_options
 from sos.cli.target.s3_port import s3_settings
@@ -36,6 +37,7 @@ class _Output(NamedTuple):
 
     document: object
     lines: list[str]
+    differences: Sequence[JsonObject] | None = ()  # None if the node is too old to report them.
 
 
 def _on_bucket(function: Callable[..., _Output]) -> Callable[..., None]:
@@ -45,11 +47,17 @@ def _on_bucket(function: Callable[..., _Output]) -> Callable[..., None]:
     @endpoint_options
     @click.option("--json", "as_json", is_flag=True, help="Print JSON.")
     @functools.wraps(function)
-    def command(bucket: str, endpoint: str | None, as_json: bool, **flags: object) -> None:
+    def command(
+        bucket: str, endpoint: str | None, as_json: bool, strict: bool = False, **flags: object
+    ) -> None:
         with connect(s3_settings(endpoint), bucket) as api:
-            document, lines = function(api, **flags)
+            document, lines, differences = function(api, **flags)
         text = json.dumps(document, indent=2) if as_json else "\n".join(map(for_terminal, lines))
         click.echo(text)
+        if differences is None:
+            (fail if strict else warn)("the node's release cannot report differences in protection")
+        found = map(ProtectionDifference.from_json, differences or ())
+        report_differences(found, strict=strict, as_json=as_json)
 
     return command
 
@@ -65,6 +73,11 @@ _prefix_option = click.option(
     type=KEY_TEXT,
     callback=_check_prefix,
     help="Only keys that start with this text. It has no wildcards.",
+)
+_keep_encryption_option = click.option(
+    "--keep-encryption",
+    is_flag=True,
+    help="Accept objects that are older than the encryption settings. Unencrypted ones stay so.",
 )
 
 
@@ -93,6 +106,10 @@ def create(api: SnapshotApi, name: str, at_s: int | None) -> _Output:
     if at_s is not None:
         arguments |= {"ago-s": -at_s} if at_s < 0 else {"at-ms": at_s * 1000}
     row = api.change("PUT", "snapshots", arguments)
+    if at_s is not None:
+        asked_s = row["created_ms"] // 1000 + at_s if at_s < 0 else at_s
+        if row["time_ms"] < asked_s * 1000:
+            warn("a rollback was running at that time: the snapshot has the state before it began")
     created = f"created the snapshot {name} of {api.bucket} as of {_local_time(row['time_ms'])}"
     return _Output(row, [created, f"any S3 client reads it at s3://{row['alias']}/"])
 
@@ -107,7 +124,7 @@ def list_snapshots(api: SnapshotApi) -> _Output:
         ("retained", format_bytes(listing["retained_bytes"])),
         ("history", _window(listing["history"])),
         ("schedule", _schedule(listing["schedule"])),
-        *(("running", describe_task(task)) for task in listing["tasks"]),
+        *(("running", f"{describe_task(task)} (task {task['id']})") for task in listing["tasks"]),
     ]
     return _Output(listing, [*lines, "", *columns(facts)])
 
@@ -152,11 +169,16 @@ def diff(api: SnapshotApi, old: str, new: str | None, prefix: str | None) -> _Ou
 @click.argument("name", type=SNAPSHOT)
 @_prefix_option
 @click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
-def rollback(api: SnapshotApi, name: str, prefix: str | None, yes: bool) -> _Output:
+@_keep_encryption_option
+@strict_option
+def rollback(
+    api: SnapshotApi, name: str, prefix: str | None, yes: bool, keep_encryption: bool
+) -> _Output:
     """Return BUCKET to the snapshot NAME. This also deletes the objects that were added since.
 
     SOS first takes a snapshot with which the rollback can be undone. Readers see the old state or
-    the new one, and writes to the affected range get 503 meanwhile.
+    the new one, and writes to the affected range get 503 meanwhile. Lifecycle rules that would
+    delete restored objects again are paused, if the caller may change them.
     """
     scope = f"{api.bucket}{_under(prefix)}"
     if not yes:
@@ -170,13 +192,16 @@ def rollback(api: SnapshotApi, name: str, prefix: str | None, yes: bool) -> _Out
             f"object(s), and deletes {counts['added']:,} added since. Roll back {scope} to {name}?",
             is_required=True,
         )
-    task = api.run_task("rollback", {"snapshot": name, "prefix": prefix})
-    undo = ["sos", "snapshot", "rollback", api.bucket, task["undo_snapshot"]]
-    for flag in ("prefix", "endpoint", "admin", "admin_ca", "data"):
-        if value := click.get_current_context().params[flag]:
-            undo += [f"--{flag.replace('_', '-')}", value]
+    keeps = "true" if keep_encryption else None
+    task = api.run_task("rollback", {"snapshot": name, "prefix": prefix, "keep-encryption": keeps})
+    flags = (["--prefix", prefix] if prefix else []) + (["--keep-encryption"] if keeps else [])
+    undo = command_line("snapshot", "rollback", api.bucket, task["undo_snapshot"], *flags)
     effect = f"restored {task['restored']:,} and deleted {task['deleted']:,} object(s)"
-    return _Output(task, [f"rolled back {scope} to {name}: {effect}", f"undo: {shlex.join(undo)}"])
+    return _Output(
+        task,
+        [f"rolled back {scope} to {name}: {effect}", f"undo: {undo}"],
+        task.get("protection_differences"),
+    )
 
 
 @snapshot.command()
@@ -219,11 +244,18 @@ def history(api: SnapshotApi, keep_s: int | None, off: bool) -> _Output:
 @_on_bucket
 @click.argument("new", type=BUCKET)
 @click.option("--snapshot", "name", type=SNAPSHOT, help="Fork this snapshot, not the present.")
-def fork(api: SnapshotApi, new: str, name: str | None) -> _Output:
+@_keep_encryption_option
+@strict_option
+def fork(api: SnapshotApi, new: str, name: str | None, keep_encryption: bool) -> _Output:
     """Create the private, independent bucket NEW with the objects of BUCKET, copying no data."""
-    task = api.run_task("fork", {"target": new, "snapshot": name})
+    keeps = "true" if keep_encryption else None
+    task = api.run_task("fork", {"target": new, "snapshot": name, "keep-encryption": keeps})
     source = f"the snapshot {name} of {api.bucket}" if name else api.bucket
-    return _Output(task, [f"created {new} with {task['restored']:,} object(s) from {source}"])
+    return _Output(
+        task,
+        [f"created {new} with {task['restored']:,} object(s) from {source}"],
+        task.get("protection_differences"),
+    )
 
 
 def _listing(api: SnapshotApi, key: str | None = None) -> JsonObject:

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import asyncio
 import json
+import shlex
 import time
 import uuid
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Final
 
+import click
 from rich.console import Console
 
 from sos.admin.client import for_terminal
@@ -29,7 +31,7 @@ _POLL_S_MAX: Final = 0.5
 _USE_S3_PORT: Final = "use the S3 port of SOS 0.6.0 or later"
 _NEXT_STEPS: Final = {
     "": _USE_S3_PORT,  # The reply is not an S3 error, as from the admin port.
-    "NotImplemented": "every node must run SOS 0.6.0 or later",
+    "NotImplemented": "every node must run SOS 0.6.0 or later, and this release for new options",
     "NoSuchBucket": "the first argument is the bucket, and `sos bucket list` shows the buckets",
     "NoSuchSnapshot": "`sos snapshot list {bucket}` shows the snapshots",
     "TimeOutsideHistory": "`sos bucket history {bucket}` shows the times that are kept",
@@ -66,25 +68,33 @@ class SnapshotApi:
     def run_task(self, kind: str, arguments: JsonObject) -> JsonObject:
         """Start a rollback or a fork, show its progress, and return the finished task."""
         unfinished = f"a {kind} that has started continues: see `sos snapshot list {self.bucket}`"
-        backoff = Backoff(_FIRST_POLL_S, _POLL_S_MAX)
         task: JsonObject = {}
         try:
             task = self.change("POST", kind, arguments)
-            with LiveLine(Console(stderr=True)) as line:
-                while task["state"] not in ("done", "refused"):
-                    line.show(describe_task(task))
-                    time.sleep(backoff.next_pause_s())
-                    task = self._send("GET", "task", {"id": task["id"]})
+            task = self.wait_for(task)
         except KeyboardInterrupt:
-            fail(f"interrupted, but {unfinished}", 130)
+            cancel = command_line("task", "cancel", task.get("id", "ID"), "--bucket", self.bucket)
+            fail(f"interrupted, but {unfinished}, or stop it with `{cancel}`", 130)
         except SosError as error:
             if not task:
                 raise
             fail(f"{error} ({unfinished})")
         if refusal := task["error"]:
+            if refusal["code"] == "TaskCancelled":
+                fail(f"the {kind} was cancelled, and changed nothing")
             key = f" (key {refusal['key']!r})" if refusal["key"] else ""
             cause = for_terminal(f"{refusal['code']}: {refusal['message'].rstrip('.')}{key}")
             fail(f"the {kind} was refused, and changed nothing: {cause}")
+        return task
+
+    def wait_for(self, task: JsonObject) -> JsonObject:
+        """Show a task's progress, and return its final state."""
+        backoff = Backoff(_FIRST_POLL_S, _POLL_S_MAX)
+        with LiveLine(Console(stderr=True)) as line:
+            while task["state"] not in ("done", "refused"):
+                line.show(describe_task(task))
+                time.sleep(backoff.next_pause_s())
+                task = self._send("GET", "task", {"id": task["id"]})
         return task
 
     def _send(self, method: str, resource: str, arguments: JsonObject) -> JsonObject:
@@ -117,8 +127,17 @@ def connect(settings: S3Settings, bucket: str) -> Iterator[SnapshotApi]:
             runner.run(client.__aexit__())
 
 
+def command_line(*words: str) -> str:
+    """Return a command with the flags by which the running one has selected its cluster."""
+    line = ["sos", *words]
+    for flag in ("endpoint", "admin", "admin_ca", "data"):
+        if value := click.get_current_context().params[flag]:
+            line += [f"--{flag.replace('_', '-')}", value]
+    return shlex.join(line)
+
+
 def describe_task(task: JsonObject) -> str:
     """Describe the progress of a running rollback or fork."""
     goal = task["target"] if task["kind"] == "fork" else task["snapshot"]
     progress = f"{task['restored'] + task['deleted']:,} of about {task['total']:,} keys"
-    return f"{task['kind']} to {goal}: {'checking' if task['state'] == 'checking' else progress}"
+    return f"{task['kind']} to {goal}: {progress if task['state'] == 'applying' else task['state']}"

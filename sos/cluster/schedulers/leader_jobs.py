@@ -1,24 +1,34 @@
-"""Lists and schedules the jobs that the leader repeats."""
+"""Schedules the jobs that the leader repeats."""
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Any, Final
 
 from sos.base.clock import Clock
 from sos.base.telemetry import log
+from sos.base.values import value
 from sos.catalog.store.views import View
 from sos.cluster.jobs import Jobs, JobSlot
-from sos.link.jobs import JobFailed
-from sos.workers import delivery, lifecycle, mirrors
-from sos.workers.leader_job import LeaderJob
-
-LEADER_JOBS: Final = (
-    lifecycle.JOB,
-    delivery.JOB,
-    mirrors.JOB,
-)
+from sos.config.model import Config
+from sos.link.jobs import Job, JobFailed
 
 _RETRY_S: Final = 30.0
+
+
+@value()
+class LeaderJob:
+    """When the leader's core starts a job in its gateway 0.
+
+    A change of leader cancels the job, and the new leader starts it at once. So the job must be
+    safe to interrupt, and to overlap with its predecessor.
+    """
+
+    # Returns the job to start, if any. It gets the time that a majority of the clocks has passed,
+    # or None if that is unknown. It runs on the core's event loop, so it must be quick.
+    next_job: Callable[[View, int | None], Job[Any, Any] | None]
+    pause_s: Callable[[Config], float]  # From the end of a job to the next call of ``next_job``.
+    failure_event: str  # The name under which the core logs a failure.
 
 
 class LeaderJobScheduler:

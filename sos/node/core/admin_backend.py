@@ -15,6 +15,7 @@ from sos.admin.stores.compactions import Compactions
 from sos.admin.stores.exemptions import Exemptions
 from sos.admin.stores.keys import AccessKeys
 from sos.admin.stores.replication import ReplicationSettings
+from sos.admin.stores.tasks import Tasks
 from sos.admin.stores.webhooks import Webhooks
 from sos.base.clock import Clock, IdSource
 from sos.base.errors import Corruption
@@ -85,6 +86,7 @@ class CoreAdminBackend:
         member, clock = replica.member, self._clock
         keys = AccessKeys(member, replica.root_key, ids=ids, clock=clock)
         is_open = self._config.s3.new_bucket_acl == "open"
+        exemptions = Exemptions(member)
         self._stores = Stores(
             member=member,
             master_key=replica.master_key,
@@ -95,10 +97,11 @@ class CoreAdminBackend:
             mirrors=partial(_open_mirrors, member, clock),
             buckets=Buckets(member, keys, clock=clock, opens_new_buckets=is_open),
             compactions=Compactions(member),
-            exemptions=Exemptions(member),
+            exemptions=exemptions,
             holds=GcHolds(member, clock),
             pauses=LifecyclePauses(member, clock),
             replication=ReplicationSettings(member),
+            tasks=Tasks(member, replica.leader_tasks.pending, lambda _: exemptions.pending()),
             webhooks=Webhooks(member, clock),
         )
 

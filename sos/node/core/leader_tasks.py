@@ -2,32 +2,33 @@
 
 from __future__ import annotations
 
-import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Iterator, Sequence
+from functools import partial
 
 from sos.base import features
 from sos.base.clock import Clock
-from sos.base.errors import OutcomeUnknown, Unavailable
 from sos.base.telemetry import log
 from sos.catalog.rules.placement import placement_policy
 from sos.catalog.schema.commands import EndHold, RaiseGcWatermark, RaiseLevel
 from sos.catalog.schema.model import NodeId
 from sos.catalog.schema.replicas.placement import RecordCapacities, SetNodeOut
+from sos.catalog.store.views import View
 from sos.cluster import messages
 from sos.cluster.leader_transfer import DiskReport, LeaderTransferPolicy, Successor, fastest
 from sos.cluster.local_member import LocalMember
 from sos.cluster.reporting.member_status import leader_table, member_views, reporting_members
 from sos.cluster.schedulers.capacities import changed_capacities
+from sos.cluster.schedulers.deferred_work import DEFERRED_PARTS, INDEX_BACKFILLS
 from sos.cluster.schedulers.feed_expiry import FeedExpiry
 from sos.cluster.schedulers.gc_watermark import HoldLeases, WatermarkSamples
 from sos.cluster.schedulers.history_steps import HistorySteps
-from sos.cluster.schedulers.leader_jobs import LEADER_JOBS, LeaderJobScheduler
+from sos.cluster.schedulers.leader_jobs import LeaderJobScheduler
 from sos.cluster.schedulers.resync import MemberView
+from sos.cluster.schedulers.steps import Pending, StepRunner, StepWork
 from sos.config.model import Config
+from sos.node.leader_jobs import LEADER_JOBS
 from sos.raft.epochs import count_of
 from sos.raft.messages import encode_members
-
-_Proposal = RaiseLevel | RaiseGcWatermark | EndHold | SetNodeOut | RecordCapacities
 
 
 class LeaderTasks:
@@ -48,19 +49,31 @@ class LeaderTasks:
         self._jobs = [
             LeaderJobScheduler(job, member.jobs, clock, job.pause_s(config)) for job in LEADER_JOBS
         ]
-        self._feed_expiry = FeedExpiry(
-            clock=clock,
+        # What the last reports of the members call for.
+        self._wanted_level: int | None = None
+        self._wanted_mark: SetNodeOut | None = None
+        runner = partial(
+            StepRunner,
             open_view=member.store.view,
             propose=member.propose,
             majority_time_ms=member.consensus.cluster_clock.majority_time_ms,
         )
-        self._history_steps = HistorySteps(
-            open_view=member.store.view,
-            propose=member.propose,
-            majority_time_ms=member.consensus.cluster_clock.majority_time_ms,
-        )
-        self._proposals: dict[type, asyncio.Task[None]] = {}  # Keyed by the command's type.
-        self._loop = asyncio.get_running_loop()
+        self._after_report = [
+            runner(StepWork(due=self._due_level)),
+            runner(INDEX_BACKFILLS),
+            runner(StepWork(due=self._due_mark)),
+            runner(StepWork(due=self._due_hold, reset=self._hold_leases.reset)),
+            runner(StepWork(due=self._due_capacities)),
+            runner(FeedExpiry(clock).work),
+            runner(HistorySteps().work),
+        ]
+        self._watermark = runner(StepWork(due=self._due_watermark))
+        self._deferred_parts = runner(DEFERRED_PARTS)
+        self._runners = [*self._after_report, self._watermark, self._deferred_parts]
+
+    def pending(self, view: View) -> list[Pending]:
+        """Return the unfinished stepwise work of the cluster. This also works on a follower."""
+        return [each for runner in self._runners for each in runner.work.pending(view)]
 
     def on_step_down(self) -> None:
         self._transfer_policy.stepped_down()
@@ -75,19 +88,19 @@ class LeaderTasks:
         member.replication.under_replication.reset()
         member.membership.reconciler.reset()
         member.membership.partitions.reset()
-        self._hold_leases.reset()
-        self._feed_expiry.reset()
-        self._history_steps.reset()
+        for runner in self._runners:
+            runner.reset()
         self._upgraded_at_s = None
 
     def run(self, own_disk: DiskReport, peers: Sequence[str]) -> None:
         """Run the tasks that follow each report, then send the status table to ``peers``."""
         member = self._member
-        self._record_recovery()
-        if (level := member.consensus.feature_gate.level_to_adopt()) is not None:
-            self._propose(RaiseLevel(level=level))
-        self._activate_part_counters()
-        self._follow_holder_index()
+        levels = (
+            self._record_recovery(),
+            member.consensus.feature_gate.level_to_adopt(),
+            self._level_for_part_counters(),
+        )
+        self._wanted_level = next(filter(None, levels), None)
         member.membership.reconciler.update(member_views(member))
         views = member_views(member)  # Read again, because the reconciler may have added learners.
         self._transfer_if_disk_is_bad(own_disk, views)
@@ -96,11 +109,7 @@ class LeaderTasks:
         with member.store.view() as view:
             for job in self._jobs:
                 job.update(view, member.consensus.cluster_clock.majority_time_ms())
-        self._expire_holds()
-        self._record_capacities()
-        if not member.consensus.proposer.is_blocked_by_full_disks:
-            self._feed_expiry.update()
-            self._history_steps.update()
+        self._start_steps(*self._after_report)
         to_remove = member.membership.changes.member_to_remove
         member.replication.under_replication.update(views, to_remove)
         member.membership.partitions.update(reporting_members(member), member.peers.unreached())
@@ -111,27 +120,13 @@ class LeaderTasks:
 
         Followers sample too, so that a new leader can raise the watermark at once.
         """
-        member = self._member
-        self._gc_samples.sample(member.raft.applied_index)
-        watermark = self._gc_samples.floor()
-        if not member.raft.is_leader or watermark is None:
-            return
-        with member.store.view() as view:
-            if watermark <= view.gc_watermark():
-                return
-        self._propose(RaiseGcWatermark(watermark_index=watermark))
+        self._gc_samples.sample(self._member.raft.applied_index)
+        if self._gc_samples.floor() is not None:  # This also discards older samples.
+            self._start_steps(self._watermark)
 
     def continue_deferred_releases(self) -> None:
-        """On the leader, propose an entry without effect while the catalog has deferred work.
-
-        Each applied entry releases or counts another batch of parts. An idle cluster has no other
-        entries, and clients write none while disks are full.
-        """
-        member = self._member
-        if member.raft.is_leader:
-            with member.store.view() as view:
-                if view.is_releasing() or view.backfill_position() is not None:
-                    self._propose(RaiseGcWatermark(watermark_index=view.gc_watermark()))
+        """On the leader, have another batch of parts released or counted."""
+        self._start_steps(self._deferred_parts)
 
     def transfer_before_compaction(self) -> bool:
         """Transfer leadership to a member with free space, which will keep applying entries.
@@ -148,27 +143,42 @@ class LeaderTasks:
         log.info("core.leader.hands_over", to=target, why="the leader is compacting its catalog")
         return True
 
-    def _expire_holds(self) -> None:
-        """End a hold whose backup has stopped renewing it. The next run ends the next one."""
-        with self._member.store.view() as view:
-            expired = self._hold_leases.expired(view.backups().holds)
-        if expired and self._propose(
-            EndHold(hold=expired[0].hold, if_renewals=expired[0].renewals)
-        ):
-            log.warning("backup.hold.expired", hold=expired[0].hold.hex(), index=expired[0].index)
+    def _start_steps(self, *runners: StepRunner) -> None:
+        member = self._member
+        if member.raft.is_leader and not member.consensus.proposer.is_blocked_by_full_disks:
+            now_ms = member.consensus.cluster_clock.majority_time_ms()
+            with member.store.view() as view:
+                for runner in runners:
+                    runner.update(view, now_ms)
 
-    def _record_capacities(self) -> None:
+    def _due_level(self, view: View, now_ms: int | None) -> Iterator[RaiseLevel]:
+        if self._wanted_level is not None:
+            yield RaiseLevel(level=self._wanted_level)
+
+    def _due_mark(self, view: View, now_ms: int | None) -> Iterator[SetNodeOut]:
+        if (mark := self._wanted_mark) is not None:
+            log.warning("core.member.out" if mark.is_out else "core.member.back", member=mark.name)
+            yield mark
+
+    def _due_watermark(self, view: View, now_ms: int | None) -> Iterator[RaiseGcWatermark]:
+        watermark = self._gc_samples.floor()
+        if watermark is not None and watermark > view.gc_watermark():
+            yield RaiseGcWatermark(watermark_index=watermark)
+
+    def _due_hold(self, view: View, now_ms: int | None) -> Iterator[EndHold]:
+        """End the holds whose backups have stopped renewing them."""
+        for expired in self._hold_leases.expired(view.backups().holds):
+            log.warning("backup.hold.expired", hold=expired.hold.hex(), index=expired.index)
+            yield EndHold(hold=expired.hold, if_renewals=expired.renewals)
+
+    def _due_capacities(self, view: View, now_ms: int | None) -> Iterator[RecordCapacities]:
         """If placement uses them, commit the zones and capacities that have changed."""
-        with self._member.store.view() as view:
-            policy = placement_policy(view)
-            if not policy.is_placed:
-                return
-            nodes = changed_capacities(policy, view.members(), self._member.peers.storage)
-        if nodes:
-            self._propose(RecordCapacities(nodes=nodes))
+        policy, storage = placement_policy(view), self._member.peers.storage
+        if policy.is_placed and (nodes := changed_capacities(policy, view.members(), storage)):
+            yield RecordCapacities(nodes=nodes)
 
-    def _activate_part_counters(self) -> None:
-        """Raise an upgraded cluster to level 8 if it has parts to count.
+    def _level_for_part_counters(self) -> int | None:
+        """Return level 8 if an upgraded cluster has parts to count.
 
         This rules out a downgrade, so it waits until the upgrade has been complete for a while.
         Without unfinished uploads, all counters are exact at any level.
@@ -181,17 +191,8 @@ class LeaderTasks:
         elif now_s - self._upgraded_at_s >= self._downgrade_window_s:
             with member.store.view() as view:
                 if view.has_uploads():
-                    self._propose(RaiseLevel(level=features.LEVEL_QUOTAS))
-
-    def _follow_holder_index(self) -> None:
-        """Drive the backfills of the indexes of blobs, and the deletion of discarded lists."""
-        with self._member.store.view() as view:
-            if (state := view.holder_index()) is None:
-                return
-            positions = [one.position for one in (state, view.encodable()) if one is not None]
-            if any(position is not None for position in positions) or view.discarded_lists():
-                no_op = RaiseGcWatermark(watermark_index=view.gc_watermark())
-                self._propose(no_op, then=self._follow_holder_index)
+                    return features.LEVEL_QUOTAS
+        return None
 
     def _transfer_if_disk_is_bad(self, own: DiskReport, views: list[MemberView]) -> None:
         """Transfer leadership if the local disk is slow, full or rolled back."""
@@ -239,9 +240,7 @@ class LeaderTasks:
         member = self._member
         storage = filter(None, (member.peers.storage(view.node) for view in views))
         away_s = member.membership.discovery.away_s()
-        mark = member.replication.balance.update(views, away_s, storage)
-        if mark is not None and self._propose(mark):
-            log.warning("core.member.out" if mark.is_out else "core.member.back", member=mark.name)
+        self._wanted_mark = member.replication.balance.update(views, away_s, storage)
 
     def _send_table(self, views: list[MemberView], peers: Sequence[str]) -> None:
         member = self._member
@@ -253,44 +252,21 @@ class LeaderTasks:
                 frames[is_released] = table.encode_for_released() if is_released else table.encode()
             member.raft.send_app(peer, frames[is_released])
 
-    def _record_recovery(self) -> None:
+    def _record_recovery(self) -> int | None:
         """After `sos recover`, commit the list of survivors before any other member list.
 
         If every survivor supports it, the feature level that makes version ids unique across
-        epochs is committed first. See docs/internals/recovery.md.
+        epochs is returned, to be committed first. See docs/internals/recovery.md.
         """
         raft, gate = self._member.raft, self._member.consensus.feature_gate
         survivors = raft.list_to_record
         if survivors is None or gate.awaits_reports():
-            return
+            return None
         if gate.applied_level() < features.LEVEL_RECOVERY_EPOCH:
             if gate.supported_level() >= features.LEVEL_RECOVERY_EPOCH:
-                self._propose(RaiseLevel(level=features.LEVEL_RECOVERY_EPOCH))
-                return
+                return features.LEVEL_RECOVERY_EPOCH
             log.warning("core.recovered.ids_may_repeat", why="a survivor runs an older release")
         nodes = [row.node for row in survivors.members]
         log.warning("core.recovered", members=nodes, epoch=count_of(survivors.epoch))
         raft.propose(encode_members(survivors), lambda _: None)
-
-    def _propose(self, command: _Proposal, then: Callable[[], None] | None = None) -> bool:
-        """Propose in the background, unless one of this type is in flight or disks are full.
-
-        Return whether the command was proposed. A skipped or failed proposal is not retried here,
-        because the next run repeats it. ``then`` is called after the commit, on the leader.
-        """
-        kind = type(command)
-        if kind in self._proposals or self._member.consensus.proposer.is_blocked_by_full_disks:
-            return False
-        self._proposals[kind] = self._loop.create_task(self._commit(command, then))
-        return True
-
-    async def _commit(self, command: _Proposal, then: Callable[[], None] | None) -> None:
-        try:
-            await self._member.propose(command)
-        except (Unavailable, OutcomeUnknown) as error:
-            log.info("core.propose.later", command=type(command).__name__, why=str(error))
-            return
-        finally:
-            del self._proposals[type(command)]
-        if then is not None and self._member.raft.is_leader:
-            then()
+        return None

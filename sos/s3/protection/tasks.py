@@ -46,6 +46,11 @@ _EFFECTS: Final = {
         Consequence.MORE_DELETABLE,
         "with unchanged content no longer have the snapshot's retention or legal hold.",
     ),
+    TaskEffect.LOCK_ADDED: (
+        "object_locks",
+        Consequence.STRICTER,
+        "with unchanged content keep a lock that was set after the snapshot.",
+    ),
     TaskEffect.DEFAULT_RETENTION: (
         "object_locks",
         Consequence.STRICTER,
@@ -113,10 +118,14 @@ def _of_objects(view: View, task: BucketTask, source: BucketRecord) -> Iterator[
         )
         is_new = pause.reason is PauseReason.ROLLBACK
         yield "lifecycle_pause", Consequence.STRICTER if is_new else Consequence.OTHER, message
-    has_acls = read_rules(view, source).has_acls
+    rules = read_rules(view, source)
+    uses_tags = rules.policy is not None and rules.policy.uses_object_tags
+    if uses_tags and task.kind is TaskKind.ROLLBACK and task.restored:
+        message = "The policy depends on tags, and restored objects have those of the snapshot."
+        yield "policy", Consequence.OTHER, message
     for effect, amount in amounts.items():
         aspect, consequence, text = _EFFECTS[effect]
-        if has_acls or aspect != "object_acls":
+        if rules.has_acls or aspect != "object_acls":
             yield aspect, consequence, f"{amount} object(s) {text}"
 
 

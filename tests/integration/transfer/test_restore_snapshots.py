@@ -128,7 +128,7 @@ def stalling_program(directory):
     shutil.copytree(REPOSITORY / "sos", directory / "sos")
     for module, line in (
         ("catalog/rules/history/task_steps.py", "STEP_ROWS_MAX = 2"),
-        ("cluster/schedulers/history_steps.py", "HistorySteps.update = lambda self: None"),
+        ("cluster/schedulers/history_steps.py", "HistorySteps._due = lambda *_: []"),
     ):
         path = directory / "sos" / module
         path.write_text(f"{path.read_text()}{line}\n")

@@ -129,7 +129,7 @@ HISTORY_ROWS = {
             _TASK,
             phase=TaskPhase.CANCELLING,
             options=TaskOptions(),
-            effects=tuple((effect, 3) for effect in TaskEffect),
+            effects=tuple((TaskEffect(number), 3) for number in range(1, 9)),
             cancelled_at=11,
         ),
     ),

@@ -353,7 +353,11 @@ def test_tasks_count_the_protection_that_differs_from_the_snapshot(catalog):
     catalog.do(replace(put("opened"), lock=LOCK))
     snapshot(catalog, "good")
     remove(catalog, "deleted")
-    catalog.do(replace(put("opened"), acl="public-read"))
+    catalog.do(
+        replace(
+            put("opened"), acl="public-read", lock=ObjectLock(LockMode.COMPLIANCE, NOW + DAY_MS)
+        )
+    )
     default = DefaultRetention(LockMode.GOVERNANCE, days=1, years=0)
     configure(catalog, BucketSetting.OBJECT_LOCK, pack_retention(default))
 
@@ -362,6 +366,7 @@ def test_tasks_count_the_protection_that_differs_from_the_snapshot(catalog):
         TaskEffect.ACL_NOT_REVERTED: 1,
         TaskEffect.LOCK_ON_OLD_VERSION: 1,
         TaskEffect.LOCK_NOT_REVERTED: 1,
+        TaskEffect.LOCK_ADDED: 1,
         TaskEffect.DEFAULT_RETENTION: 1,
     }
     fork = finish(catalog, replace(FORK, options=TaskOptions()))

@@ -87,6 +87,9 @@ def _effects(
             yield TaskEffect.ACL_NOT_REVERTED if old.acl or old.owner else TaskEffect.ACL_DROPPED
         if lock is not None and not _is_locked_by(old, lock, task.started_ms):
             yield TaskEffect.LOCK_NOT_REVERTED
+        present = _active_lock(old, task.started_ms) if has_lock(target) else None
+        if present is not None and not _is_locked_by(new, present, task.started_ms):
+            yield TaskEffect.LOCK_ADDED
         return
     if new.acl or new.owner:
         yield TaskEffect.ACL_DROPPED

@@ -5,7 +5,7 @@ import { fill, h } from "../lib/dom.js";
 import { plural, visible } from "../lib/format.js";
 import { bucketHref, navigate } from "../lib/router.js";
 import { button, field, notice } from "../lib/ui.js";
-import { meter, textInput } from "../pages/shared/widgets.js";
+import { checkbox, meter, textInput } from "../pages/shared/widgets.js";
 import { pause } from "../uploads/retry.js";
 import { changeList } from "./diff.js";
 import { request } from "./requests.js";
@@ -14,41 +14,53 @@ const POLL_MS = 500;
 const ROLLBACK_EFFECT =
   "All changes since the snapshot are undone, whatever the filter shows, so added objects are " +
   "deleted. Writes are refused meanwhile. SOS first takes a snapshot, so you can undo this.";
+const FORK_EFFECT =
+  "A fork is private and writable, and copies no data. It has no policy, locks or old versions, " +
+  "and a Deny that names this bucket does not cover it. The result lists what differs.";
+const KEEP_ENCRYPTION = "Accept objects older than the default encryption (--keep-encryption)";
 
 export function rollbackDialog({ bucket, name }, prefix = "") {
+  const [keeps, keepsLabel] = checkbox(KEEP_ENCRYPTION);
   return formDialog({
     title: `Roll back ${visible(prefix) || bucket} to ${name}?`,
     kind: "wide",
-    content: [h("p", {}, ROLLBACK_EFFECT), changeList(bucket, { from: name, prefix })],
+    content: [h("p", {}, ROLLBACK_EFFECT), changeList(bucket, { from: name, prefix }), keepsLabel],
     submitLabel: "Roll back",
     isDanger: true,
-    submit: () => start(bucket, "rollback", { snapshot: name, prefix }),
+    submit: () => start(bucket, "rollback", { snapshot: name, prefix }, keeps),
   });
 }
 
 /** Without `snapshot`, the fork gets the current objects. */
 export function forkDialog(bucket, snapshot) {
   const name = textInput({ required: true, maxlength: 63 });
+  const [keeps, keepsLabel] = checkbox(KEEP_ENCRYPTION);
   return formDialog({
     title: `Fork ${snapshot ?? bucket}`,
-    content: field("New bucket", name, "A fork is private and independent, and copies no data."),
+    content: [field("New bucket", name, FORK_EFFECT), keepsLabel],
     submitLabel: "Fork",
-    submit: () => start(bucket, "fork", { target: name.value.trim(), snapshot }),
+    submit: () => start(bucket, "fork", { target: name.value.trim(), snapshot }, keeps),
   });
 }
 
 /** The address holds the task, so that its outcome survives a reload. */
-async function start(bucket, kind, parameters) {
-  const { id } = await request("POST", bucket, kind, parameters);
+async function start(bucket, kind, parameters, keeps) {
+  const query = { ...parameters, "keep-encryption": keeps.checked ? "true" : null };
+  const { id } = await request("POST", bucket, kind, query);
   navigate(bucketHref(bucket, "snapshots", { task: id }));
 }
 
 /** Shows a task in `element` until it ends. */
 export async function followTask(element, bucket, id, signal) {
+  const progress = h("div", { class: "stack" });
+  const cancel = button("Stop", { kind: "small", onclick: () => cancelDialog(bucket, id) });
+  fill(element, progress);
   try {
     for (;;) {
       const task = await request("GET", bucket, "task", { id }, signal);
-      fill(element, taskState(task));
+      fill(progress, taskState(task), differences(task.protection_differences ?? []));
+      if (task.state !== "checking" && task.state !== "applying") cancel.remove();
+      else if (!cancel.isConnected) element.append(cancel);
       if (task.state === "done" || task.state === "refused") return;
       await pause(POLL_MS);
     }
@@ -57,10 +69,28 @@ export async function followTask(element, bucket, id, signal) {
   }
 }
 
+function cancelDialog(bucket, id) {
+  return formDialog({
+    title: "Stop the operation?",
+    content: h("p", {}, "SOS reverts what it has written so far, which no reader has seen."),
+    submitLabel: "Stop",
+    submit: () => request("POST", bucket, "cancel", { id }),
+  });
+}
+
+function differences(found) {
+  const items = found.map(({ consequence, message }) =>
+    h("li", {}, `${visible(message)} (${consequence.replace("_", " ")})`),
+  );
+  return items.length ? notice("warning", "Differences in protection:", h("ul", {}, items)) : null;
+}
+
 function taskState(task) {
   const { bucket, target, prefix, state, error, restored, deleted } = task;
   const rollback = `The rollback of ${visible(prefix) || bucket} to ${task.snapshot}`;
   const label = task.kind === "fork" ? `The fork ${target}` : rollback;
+  if (state === "cancelling") return notice("info", `${label} is being cancelled.`);
+  if (error?.code === "TaskCancelled") return notice("info", `${label} was cancelled.`);
   if (state === "refused") {
     const cause = error.key ? `${visible(error.key)}: ${error.message}` : error.message;
     return notice("danger", `${label} was refused, and changed no object. ${cause}`);

@@ -14,14 +14,16 @@ from random import Random
 from typing import Final
 
 from sos.base.errors import Corruption
-from sos.base.features import LEVEL_SNAPSHOTS
+from sos.base.features import LEVEL_PROTECTION, LEVEL_SNAPSHOTS
 from sos.base.snapshot_names import alias_of
-from sos.catalog.rules.task_state import running_tasks
+from sos.catalog.rules.task_state import find_task, running_tasks
 from sos.catalog.schema.bucket_tasks import (
     AdvanceTask,
+    CancelTask,
     SetSnapshotSchedule,
     StartFork,
     StartRollback,
+    TaskOptions,
 )
 from sos.catalog.schema.history import CreateSnapshot, DeleteSnapshot, SetHistoryWindow
 from sos.catalog.schema.model import AccessKeyId
@@ -84,6 +86,7 @@ class BucketHistory:
             steps = [self._write, self._write, self._snapshot, self._roll_back, self._fork]
             steps += [self._delete_snapshot, self._configure]
             self._plan = self._draw.sample(steps, len(steps))
+            self._plan.append(self._cancel)
         await self._plan.pop(0)(cases)
 
     async def _wait_for_tasks(self, cases):
@@ -161,6 +164,37 @@ class BucketHistory:
         self._unpublished.add(target)
         self._saved[target] = generations
         self._world.count("bucket_forked")
+
+    async def _cancel(self, cases):
+        """Start a fork and a rollback, and cancel each after a few steps, unless it has ended."""
+        level = cases.sessions.internal().peek(lambda view: view.level())
+        if level < LEVEL_PROTECTION or not self._snapshots:
+            return
+        name, new = self._snapshots[0], f"cancelled{next(self._numbers)}"
+        fields = {"snapshot": name, "options": TaskOptions()}
+        fork = await self._propose(cases, StartFork, target=new, **fields)
+        if await self._is_cancelled(cases, fork, new):
+            self._saved[new] = {None}
+        generations, late = self._saved[alias_of(PAST, name)], self._late
+        self._late = late | generations
+        rollback = await self._propose(cases, StartRollback, undo_snapshot=new, **fields)
+        if not await self._is_cancelled(cases, rollback, PAST):
+            self._current = set(generations)
+        self._late = late
+
+    async def _is_cancelled(self, cases, started, target):
+        session, wanted = cases.sessions.internal(), self._draw.randrange(3)
+        while True:
+            task = await session.read(lambda view: find_task(view, started.task_id))
+            if not task.is_running or task.restored >= wanted:
+                break
+            await session.propose(AdvanceTask(target=target, now_ms=0))
+        cancel = CancelTask(access_key=_KEY, bucket=PAST, task_id=started.task_id)
+        if (result := await session.propose(cancel)) is Rejection.TASK_ENDED:
+            return False
+        accepted(result)
+        self._world.count("task_cancelled")
+        return True
 
     async def _configure(self, cases):
         """Change the window and the schedule, whose expiry must not harm the other snapshots."""

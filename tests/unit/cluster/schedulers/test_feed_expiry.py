@@ -17,6 +17,7 @@ from sos.catalog.schema.feed.changes import (
 )
 from sos.catalog.schema.feed.cursors import CursorExpired
 from sos.cluster.schedulers.feed_expiry import FEEDS_EXAMINED_MAX, FeedExpiry
+from sos.cluster.schedulers.steps import StepRunner
 from tests.support.clock import ManualClock
 from tests.support.samples.catalog import ROOT, create_bucket, put, put_key, run, transact
 from tests.support.samples.feed import keys_of, read, set_feed, set_notification, timed_delete
@@ -35,8 +36,8 @@ class Leader:
         self.is_available = True
         self.row_counts = []
         self.kept_keys = []
-        self.expiry = FeedExpiry(
-            clock=self.clock,
+        self.expiry = StepRunner(
+            FeedExpiry(self.clock).work,
             open_view=catalog.store.view,
             propose=self.propose,
             majority_time_ms=lambda: self.clock.wall_ms() - self.ahead_ms,
@@ -56,7 +57,13 @@ class Leader:
 
     def run_after(self, seconds):
         self.clock.advance(seconds)
-        asyncio.run(self.expiry.run())
+        asyncio.run(self.update())
+
+    async def update(self):
+        with self.catalog.store.view() as view:
+            self.expiry.update(view, self.clock.wall_ms() - self.ahead_ms)
+        if self.expiry.running is not None:
+            await self.expiry.running
 
     def rows(self, table):
         with self.catalog.store.view() as view:

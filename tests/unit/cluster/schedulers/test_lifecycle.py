@@ -8,7 +8,8 @@ from sos.catalog.schema.model import NodeId
 from sos.cluster.clocks import time_of_majority
 from sos.cluster.peer_state import PeerState
 from sos.cluster.schedulers.leader_jobs import LeaderJobScheduler
-from sos.workers.lifecycle import JOB, ExpireDue
+from sos.node.leader_jobs import LIFECYCLE_JOB
+from sos.workers.lifecycle import ExpireDue
 from tests.support.clock import ManualClock
 from tests.support.job_gateway import JobGateway
 
@@ -38,7 +39,7 @@ def test_one_lifecycle_scan_runs_at_a_time() -> None:
     clock = ManualClock()
     gateway = JobGateway()
     started = gateway.started
-    expiry = LeaderJobScheduler(JOB, gateway.jobs, clock, pause_s=3600)
+    expiry = LeaderJobScheduler(LIFECYCLE_JOB, gateway.jobs, clock, pause_s=3600)
     expiry.update(None, None)
     assert started == [], "no majority of clocks"
     expiry.update(None, 5)

@@ -1,0 +1,92 @@
+"""`sos task`: lists the cluster's stepwise work, and cancels rollbacks and forks."""
+
+from __future__ import annotations
+
+import json
+import time
+from functools import partial
+from typing import Final
+
+import click
+
+from sos.admin.client import for_terminal
+from sos.admin.messages import JsonObject
+from sos.cli.buckets.arguments import BUCKET
+from sos.cli.buckets.snapshot_api import connect
+from sos.cli.credentials import data_option, request_as_root
+from sos.cli.options import TRIMMED, fail
+from sos.cli.target.flags import admin_option, endpoint_options
+from sos.cli.target.resolver import current_target
+from sos.cli.target.s3_port import s3_settings
+from sos.cli.text import columns
+from sos.net.address import Address
+
+_POLL_S: Final = 0.2
+_COLUMNS: Final = ("id", "kind", "bucket", "target", "state")
+
+_json_option = click.option("--json", "as_json", is_flag=True, help="Print JSON.")
+
+
+@click.group()
+def task() -> None:
+    """List background work, and cancel a rollback or fork."""
+
+
+@task.command("list")
+@admin_option
+@data_option
+@_json_option
+def list_tasks(admin: Address, data: str | None, as_json: bool) -> None:
+    """Show the unfinished rollbacks, forks, mirror rounds, backfills and cleanups.
+
+    Without the root key, `sos snapshot list` shows the rollbacks and forks of one bucket.
+    """
+    rows = request_as_root(admin, data, "GET", "/tasks", {})["tasks"]
+    if as_json:
+        click.echo(json.dumps(rows, indent=2))
+    elif not rows:
+        click.echo("no tasks are running")
+    else:
+        click.echo("\n".join(columns([(*_COLUMNS, "keys"), *map(_cells, rows)])))
+
+
+def _cells(row: JsonObject) -> tuple[str, ...]:
+    keys = f"{row['done']:,} of about {row['total']:,}" if row["state"] == "applying" else "-"
+    return *(for_terminal(row[name] or "-") for name in _COLUMNS), keys
+
+
+@task.command()
+@click.argument("task_id", metavar="ID", type=TRIMMED)
+@click.option(
+    "--bucket",
+    type=BUCKET,
+    help="The bucket that is rolled back or forked. The command then uses the S3 port, with any "
+    "key that could start the task.",
+)
+@endpoint_options
+@_json_option
+def cancel(task_id: str, bucket: str | None, endpoint: str | None, as_json: bool) -> None:
+    """Cancel a rollback or fork whose result is not visible yet, and wait until it is reverted.
+
+    In a bucket with a change feed or webhooks, a rollback can be cancelled only before it writes.
+    """
+    if endpoint is not None and bucket is None:
+        raise click.UsageError("--endpoint needs --bucket")
+    try:
+        if bucket is None:
+            _cancel_as_operator(task_id)
+        else:
+            with connect(s3_settings(endpoint), bucket) as api:
+                api.wait_for(api.change("POST", "cancel", {"id": task_id}))
+    except KeyboardInterrupt:
+        fail("interrupted, but a cancellation that has started continues", 130)
+    document = json.dumps({"id": task_id, "state": "cancelled"}, indent=2)
+    click.echo(document if as_json else f"cancelled the task {task_id}: it changed nothing")
+
+
+def _cancel_as_operator(task_id: str) -> None:
+    data = click.get_current_context().params["data"]
+    request = partial(request_as_root, current_target().admins[0], data)
+    request("POST", "/tasks/cancel", {"id": task_id})
+    while any(row["id"] == task_id for row in request("GET", "/tasks", {})["tasks"]):
+        time.sleep(_POLL_S)

@@ -1,0 +1,47 @@
+"""Keeps the log moving while the catalog has work of which each applied entry does one batch.
+
+An idle cluster has no other entries, and clients write none while disks are full.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from typing import Final
+
+from sos.catalog.schema.commands import RaiseGcWatermark
+from sos.catalog.store.views import View
+from sos.cluster.schedulers.steps import Pending, StepWork
+
+
+def _indexes(view: View) -> Iterator[Pending]:
+    if (holders := view.holder_index()) is None:
+        return
+    if holders.position is not None:
+        yield Pending("replica-index", "backfill")
+    if (encodable := view.encodable()) is not None and encodable.position is not None:
+        yield Pending("erasure-index", "backfill")
+    if view.discarded_lists():
+        yield Pending("missing-replica-lists", "cleanup")
+
+
+def _parts(view: View) -> Iterator[Pending]:
+    if view.is_releasing():
+        yield Pending("released-parts", "cleanup")
+    if view.backfill_position() is not None:
+        yield Pending("part-counters", "backfill")
+
+
+def _empty_entry(view: View, pending: Iterable[Pending]) -> Iterator[RaiseGcWatermark]:
+    """Yield a command without effect. A new command for this would rule out a downgrade."""
+    if any(pending):
+        yield RaiseGcWatermark(watermark_index=view.gc_watermark())
+
+
+INDEX_BACKFILLS: Final = StepWork(
+    due=lambda view, _: _empty_entry(view, _indexes(view)),
+    following=lambda view, *_: next(_empty_entry(view, _indexes(view)), None),
+    pending=_indexes,
+)
+DEFERRED_PARTS: Final = StepWork(
+    due=lambda view, _: _empty_entry(view, _parts(view)), pending=_parts
+)

@@ -1,0 +1,97 @@
+"""Runs the work that the leader does by proposing commands, one bounded step at a time."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Iterable
+from typing import NamedTuple
+
+from sos.base.errors import OutcomeUnknown, Unavailable
+from sos.base.telemetry import log
+from sos.base.values import value
+from sos.catalog.schema.commands import Command
+from sos.catalog.schema.results import Result
+from sos.catalog.store.views import View
+
+
+class Pending(NamedTuple):
+    """Unfinished work, as `sos task list` shows it."""
+
+    id: str
+    kind: str
+    bucket: str = ""
+    state: str = "running"
+    target: str = ""
+    done: int | None = None  # In keys, if the work counts them.
+    total: int | None = None
+
+
+@value()
+class StepWork:
+    """One kind of stepwise work. Its progress is in the catalog, so a new leader continues it.
+
+    The functions run on Raft's event loop, and must be quick. Their time is one that the clocks of
+    a majority have passed, or None if that is unknown. A command must be safe to repeat.
+    """
+
+    due: Callable[[View, int | None], Iterable[Command]]
+    # Returns the step that follows a committed one at once, without a search by ``due``.
+    following: Callable[[View, int | None, Command, Result], Command | None] = lambda *_: None
+    pending: Callable[[View], Iterable[Pending]] = lambda _: ()  # Any node may call this.
+    reset: Callable[[], None] = lambda: None  # Forgets what was observed in the last term.
+    failure_event: str = "core.propose.later"
+
+
+class StepRunner:
+    """Proposes the steps of a ``StepWork`` one at a time, so that clients' writes get between."""
+
+    def __init__(
+        self,
+        work: StepWork,
+        *,
+        open_view: Callable[[], View],
+        propose: Callable[[Command], Awaitable[Result]],
+        majority_time_ms: Callable[[], int | None],
+    ) -> None:
+        self.work = work
+        self.running: asyncio.Task[None] | None = None
+        self._open_view = open_view
+        self._propose = propose
+        self._majority_time_ms = majority_time_ms
+        self._is_search_due = False
+
+    def reset(self) -> None:
+        """Stop, because this node has gained or lost leadership."""
+        if self.running is not None:
+            self.running.cancel()
+        self.running = None
+        self.work.reset()
+
+    def update(self, view: View, now_ms: int | None) -> None:
+        """Start the steps that are due, or let them join the next turn of the running ones."""
+        self._is_search_due = self.running is not None and not self.running.done()
+        if not self._is_search_due and (steps := list(self.work.due(view, now_ms))):
+            self.running = asyncio.get_running_loop().create_task(self._run(steps))
+            # A bug or corruption reaches the event loop's handler, which stops the process.
+            self.running.add_done_callback(lambda task: task.cancelled() or task.result())
+
+    async def _run(self, steps: list[Command]) -> None:
+        while steps:
+            committed = []
+            for step in steps:
+                try:
+                    committed.append((step, await self._propose(step)))
+                except (Unavailable, OutcomeUnknown) as error:  # A later update finds it again.
+                    log.info(self.work.failure_event, command=type(step).__name__, why=str(error))
+                    return
+            steps = self._next_turn(committed)
+
+    def _next_turn(self, committed: list[tuple[Command, Result]]) -> list[Command]:
+        now_ms = self._majority_time_ms()
+        with self._open_view() as view:
+            following = (self.work.following(view, now_ms, *each) for each in committed)
+            steps = [step for step in following if step is not None]
+            if steps and self._is_search_due:
+                self._is_search_due = False
+                return list(dict.fromkeys([*self.work.due(view, now_ms), *steps]))
+        return steps

@@ -1,0 +1,105 @@
+"""`sos task`, and the options of rollbacks and forks, against a node whose tasks stall halfway."""
+
+import re
+import shutil
+
+import pytest
+
+from sos.cli.buckets.snapshot_api import SnapshotApi
+from sos.client import Client, Put
+from tests.integration.tools.test_snapshot_commands import contents, names, output, refusal
+from tests.support.cluster import operator
+from tests.support.cluster.nodes import REPOSITORY, Cluster
+from tests.support.cluster.objects import until
+
+OLD = dict.fromkeys("abcde", b"old")
+NEW = dict.fromkeys("abcde", b"new")
+_PATCHES = {
+    "catalog/rules/history/task_steps.py": "STEP_ROWS_MAX = 1",
+    "catalog/rules/history/tasks.py": """
+def _write_step(view, task, target, position, original=_write_step):
+    if task.bucket == "stalled" and task.restored > 1 and not task.cancelled_at:
+        return task, target, []
+    return original(view, task, target, position)
+""",
+}
+
+
+@pytest.fixture(scope="module")
+def node(tmp_path_factory):
+    with Cluster(
+        tmp_path_factory.mktemp("tasks"), count=1, environment={"SOS_MASTER_KEY": "ab" * 32}
+    ) as cluster:
+        (node,) = cluster.nodes
+        node.program = tmp_path_factory.mktemp("program")
+        shutil.copytree(REPOSITORY / "sos", node.program / "sos")
+        for module, text in _PATCHES.items():
+            path = node.program / "sos" / module
+            path.write_text(f"{path.read_text()}{text}\n")
+        cluster.start()
+        yield node
+
+
+def spoil(node, bucket):
+    s3 = operator.s3_client(node)
+    s3.create_bucket(Bucket=bucket)
+    Client(s3).transaction(bucket, [Put(*pair) for pair in OLD.items()])
+    Client(s3).snapshots(bucket).create("old")
+    Client(s3).transaction(bucket, [Put(*pair) for pair in NEW.items()])
+    return s3
+
+
+def interrupt(*_):
+    raise KeyboardInterrupt
+
+
+def test_interrupted_tasks_are_listed_and_cancelled(node, monkeypatch):
+    s3, at = spoil(node, "stalled"), f"--data {node.data}"
+    snapshots = Client(s3).snapshots("stalled")
+    with monkeypatch.context() as patch:
+        patch.setattr(SnapshotApi, "wait_for", interrupt)
+        for name in ("fork-1", "fork-2"):
+            refusal(f"bucket fork stalled {name} {at}")
+        hint = refusal(f"snapshot rollback stalled old --yes {at}")
+    until(lambda: all(task.restored == 2 for task in snapshots.status().tasks), "tasks stall", 60)
+    ids = {row["target"]: row["id"] for row in output(f"task list --json {at}")}
+    assert re.search(
+        r"rollback +stalled +stalled +applying +2 of about 5", output(f"task list {at}")
+    )
+
+    output(re.search("`sos (task cancel .*)`", hint)[1])
+    assert output(f"task cancel {ids['fork-1']} --json {at}")["state"] == "cancelled"
+    snapshots.cancel(ids["fork-2"])
+
+    assert (contents(s3, "stalled"), names(f"snapshot list stalled {at}")) == (NEW, ["old"])
+    s3.put_object(Bucket="stalled", Key="a", Body=b"")
+    for name in ("fork-1", "fork-2"):
+        s3.create_bucket(Bucket=name)
+        assert contents(s3, name) == {}
+    until(lambda: "no tasks" in output(f"task list {at}"), "the cleanup ends", 60)
+
+
+def test_only_a_running_task_can_be_cancelled(node):
+    at = f"--data {node.data}"
+    output(f"bucket create plain {at}")
+    task = output(f"bucket fork plain plain-2 --strict --json {at}")
+    assert task["protection_differences"] == []
+    for way in ("", "--bucket plain"):
+        assert "already ended" in refusal(f"task cancel {task['id']} {way} {at}")
+    for unknown in ("7", "x", "9" * 19, "9" * 30):
+        assert "there is no task" in refusal(f"task cancel {unknown} {at}")
+
+
+def test_refusal_of_unencrypted_objects_names_the_way_around_it(node):
+    s3, at = spoil(node, "clear"), f"--data {node.data}"
+    rule = {"ApplyServerSideEncryptionByDefault": {"SSEAlgorithm": "AES256"}}
+    s3.put_bucket_encryption(Bucket="clear", ServerSideEncryptionConfiguration={"Rules": [rule]})
+    rollback = f"snapshot rollback clear old --yes {at}"
+    assert "--keep-encryption" in refusal(rollback)
+
+    undo = output(f"{rollback} --keep-encryption").partition("undo: sos ")[2]
+    assert contents(s3, "clear") == OLD
+    assert "object_encryption (more open): 5 object" in refusal(f"{undo} --yes --strict")
+    assert contents(s3, "clear") == NEW
+    task = Client(s3).snapshots("clear").rollback("old", keep_encryption=True)
+    assert [each.aspect for each in task.protection_differences] == ["object_encryption"]
