@@ -11,13 +11,17 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from sos.base.errors import Conflict, FeatureNotEnabled, NotFound, StorageFull
+from sos.base.features import LEVEL_PROTECTION
 from sos.base.limits import KEY_BYTES_MAX
 from sos.catalog.schema.fields import bucket_name
 from sos.catalog.schema.model import AccessKeyId, VersionNumber
+from sos.catalog.schema.protection import BucketProtection
 from sos.catalog.schema.results import VersionPosition
 from sos.node.bulk_changes import BodyStream, changes_of, invalid
 from sos.s3.errors import S3Error
 from sos.s3.imports import check_revision, check_target, check_version
+from sos.s3.protection.carrying import carry
+from sos.s3.protection.description import describe
 from sos.service.ingest.bodies import sha256_of
 from sos.service.ingest.messages import (
     ImportedVersion,
@@ -55,7 +59,10 @@ class IngestRoutes:
         for name, handler in {
             "find_bucket": self._find_bucket,
             "create_bucket": self._create_bucket,
-            "put_setting": self._put_setting,
+            "put_setting": partial(self._put_setting, is_carried=False),
+            "put_carried_setting": partial(self._put_setting, is_carried=True),
+            "protection": self._protection,
+            "carry": self._carry,
             "list": self._list,
             "sha256": self._sha256,
             "store": self._store,
@@ -76,11 +83,34 @@ class IngestRoutes:
         creating = self._buckets.create(self._session(bucket_name(new.name)), new)
         await call.send_message([encode(await _or_invalid(creating))])
 
-    async def _put_setting(self, call: BulkCall) -> None:
+    async def _put_setting(self, call: BulkCall, *, is_carried: bool) -> None:
         name, data, replaces = call.arguments
         session, setting = self._session(bucket_name(name)), decode(Setting, data)
-        storing = self._buckets.put_setting(session, name, setting, replaces=replaces is True)
+        storing = self._buckets.put_setting(
+            session, name, setting, replaces=replaces is True, is_carried=is_carried
+        )
         await call.send_message([encode(await _or_invalid(storing))])
+
+    async def _protection(self, call: BulkCall) -> None:
+        session, bucket = await self._open(call)
+        await call.send_message([await session.read(lambda view: describe(view, bucket).pack())])
+
+    async def _carry(self, call: BulkCall) -> None:
+        _, data, allows_namesakes = call.arguments
+        source = BucketProtection.unpack(data)
+        session, bucket = await self._open(call)
+        reported_level = self._sessions.catalog.link.state.reported_level
+        carried = await session.read(
+            lambda view: carry(
+                view,
+                source,
+                bucket=bucket.name,
+                owner=bucket.owner,
+                allows_namesakes=allows_namesakes is True,
+                has_level=max(reported_level, view.level()) >= LEVEL_PROTECTION,
+            )
+        )
+        await call.send_message([carried.pack()])
 
     def _session(self, bucket: str) -> CatalogSession:
         return self._sessions.for_request(OperatorAuthorization(bucket))

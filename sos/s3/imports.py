@@ -227,18 +227,18 @@ class BucketImports:
         return DONE if isinstance(created, Done) else UNCHANGED
 
     async def put_setting(
-        self, session: CatalogSession, name: str, new: Setting, *, replaces: bool
+        self, session: CatalogSession, name: str, new: Setting, *, replaces: bool, is_carried: bool
     ) -> Outcome:
         """Validate a document as a PUT of it does, and store it. Raises: ValueError, S3Error."""
         _require(len(new.document) <= XML_CONFIG_BYTES_MAX, "the document is larger than 1 MiB")
         document = stored_form(new, name)
-        found = (await self.find(session, name)).bucket
+        found = await session.read(lambda view: _stored_settings(view, name))
         if found is None:
             return outcome_of(Rejection.NO_SUCH_BUCKET)
-        if new.setting is BucketSetting.POLICY:
+        owner, present = found
+        if new.setting is BucketSetting.POLICY and not is_carried:
             policy = parse_bucket_policy(document, name)
             document = await session.read(lambda view: bind_principals(view, document, policy))
-        present = {one.setting: one.document for one in found.settings}
         if present.get(new.setting) == document:
             return UNCHANGED
         # Object lock without a default retention is what ``create`` stores.
@@ -251,9 +251,17 @@ class BucketImports:
         if new.setting is BucketSetting.ENCRYPTION:
             master_keys = await session.read(lambda view: view.get(MASTER_KEYS, None))
             _require(master_keys, f"the cluster has no master key: set {MASTER_KEY_SETTING}")
-        operator = operator_id(AccountId(found.owner))
+        operator = operator_id(owner)
         result = await self._buckets.put_setting(session, operator, name, new.setting, document)
         return DONE if isinstance(result, Done) else outcome_of(result)
+
+
+def _stored_settings(view: View, name: str) -> tuple[AccountId, dict[BucketSetting, bytes]] | None:
+    """Return the owner and the settings of a bucket, if it exists."""
+    if (bucket := view.bucket(name)) is None:
+        return None
+    found = {setting: view.setting(bucket.bucket_id, setting) for setting in BucketSetting}
+    return bucket.owner, {each: stored for each, stored in found.items() if stored is not None}
 
 
 def _info(view: View, bucket: BucketRecord) -> BucketInfo:

@@ -144,6 +144,18 @@ async def make_private(call: Call, bucket: ExistingBucket) -> Response:
 
 @ROUTES.route(
     "POST",
+    "/buckets/allow-namesakes",
+    body=ExistingBucket,
+    audit=Audit("bucket.allow_namesakes", arguments=("name",), result=("allowed",)),
+)
+async def allow_namesakes(call: Call, bucket: ExistingBucket) -> Response:
+    """Apply the Allows and exemptions of a policy from another cluster to the same names here."""
+    allowed, missing = await call.stores.buckets.allow_namesakes(bucket.name)
+    return json_response({"allowed": allowed, "missing": missing})
+
+
+@ROUTES.route(
+    "POST",
     "/buckets/quota",
     body=NewQuota,
     audit=Audit("bucket.quota", arguments=NewQuota.__struct_fields__),

@@ -31,7 +31,7 @@ from sos.catalog.schema.encryption_default import DEFAULT_WAIT_S
 from sos.catalog.schema.feed.changes import KEEP_DEFAULT_S, SetFeed, is_recording
 from sos.catalog.schema.model import BucketRecord, BucketSetting, Quota, UploadId, account_number
 from sos.catalog.schema.replicas.erasure_tables import EXEMPT_BUCKETS
-from sos.catalog.schema.results import Rejection
+from sos.catalog.schema.results import Done, Rejection
 from sos.catalog.schema.tables import LIFECYCLE_PAUSES, MASTER_KEYS, WHOLE_CLUSTER
 from sos.catalog.store.changes import event_times_ms
 from sos.catalog.store.views import View
@@ -46,6 +46,9 @@ from sos.s3.access.bucket_settings import (
     pack_block,
 )
 from sos.s3.documents.create_bucket import initial_settings
+from sos.s3.protection.carrying import carry
+from sos.s3.protection.comparison import has_same_statements, unconfirmed_names
+from sos.s3.protection.description import describe
 from sos.s3.protocol.dates import format_iso_ms
 from sos.service.session import conflict_attempts
 
@@ -222,10 +225,10 @@ class Buckets:
         """Let everyone read the keys that start with ``prefix``. Raises: ValueError."""
 
         def opened(access: _Access) -> _Access:
-            policy = public_read.with_public_read(access.policy.model, name, prefix, access.block)
+            policy = public_read.with_public_read(access.policy, name, prefix, access.block)
             block = public_read.allowing_public_policy(access.block)
             # The block is lifted first, because it would also suspend grants to other accounts.
-            return _Access(policy if block == access.block else access.policy.model, block)
+            return _Access(policy if block == access.block else access.policy, block)
 
         async with self._catalog.bucket(name) as (view, bucket):
             before = _access(view, bucket)
@@ -239,10 +242,33 @@ class Buckets:
         """Undo ``make_public`` for every prefix."""
 
         def closed(access: _Access) -> _Access:
-            policy = public_read.without_public_read(access.policy.model)
+            policy = public_read.without_public_read(access.policy)
             return _Access(policy, public_read.restored_block(access.block, policy, name))
 
         await self._change_access(name, closed)
+
+    async def allow_namesakes(self, name: str) -> tuple[list[str], list[str]]:
+        """Confirm the grants of a carried policy. Return the confirmed names, and those left."""
+        for _ in conflict_attempts():
+            async with self._catalog.bucket(name) as (view, bucket):
+                old, signer = describe(view, bucket), signer_for(view, bucket.owner)
+                new = carry(view, old, bucket=name, owner=bucket.owner, allows_namesakes=True)
+            if bucket.is_mirror:
+                raise Conflict(f"{name} is a mirror: use `sos mirror promote --allow-namesakes`")
+            if not has_same_statements(old, new):
+                raise Conflict(f"the policy of {name} would exceed its limits: shorten it first")
+            left = unconfirmed_names(new)
+            confirmed = [each for each in unconfirmed_names(old) if each not in left]
+            command = PutBucketSetting(
+                access_key=signer,
+                bucket=name,
+                setting=BucketSetting.POLICY,
+                document=new.documents.get(BucketSetting.POLICY),
+                access_epoch=bucket.access_epoch,
+            )
+            if not confirmed or isinstance(await self._catalog.propose(name, command), Done):
+                return confirmed, left
+        raise Conflict(f"other clients keep changing the access settings of {name}: try again")
 
     def has_master_key(self) -> bool:
         """Return whether SSE-S3 is available, according to this node's catalog."""

@@ -29,13 +29,16 @@ class BucketProtection:
     is_lifecycle_paused: bool = False  # For the bucket or for its cluster.
     quota: Quota | None = None
     is_erasure_exempt: bool = False
-    keeps_history: bool = False
+    window_s: int = 0  # The length of the history window.
+    schedule: tuple[int, int] | None = None  # The interval of snapshots, and how many are kept.
+    snapshots_of: int = 0  # The bucket's id if it has snapshots, which no copy shares.
     accounts: tuple[tuple[str, str], ...] = ()  # The canonical ids that occur, and their names.
     identities: tuple[tuple[str, str], ...] = ()  # Unique ids, and their ARNs or "" if deleted.
     # The policy's references that match no caller of this cluster, and whether each is a grant.
     inactive: tuple[tuple[str, bool], ...] = ()
     # The holder and a digest of each Deny on the bucket in the policy of an identity or a key.
     identity_denies: tuple[tuple[str, bytes], ...] = ()
+    identity_grants: tuple[bytes, ...] = ()  # Digests of the Allows and key limits that name it.
     unknown: tuple[str, ...] = ()  # The names of the aspects that could not be read.
 
     @classmethod
@@ -72,6 +75,10 @@ class BucketProtection:
         """Return the description with these settings and no others."""
         stored = [(each.value, data) for each, data in documents.items() if data is not None]
         return replace(self, settings=tuple(sorted(stored)))
+
+    @property
+    def keeps_history(self) -> bool:
+        return bool(self.window_s or self.schedule or self.snapshots_of)
 
     @property
     def owner_name(self) -> str:

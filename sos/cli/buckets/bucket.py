@@ -212,6 +212,22 @@ def private(admin: Address, data: str | None, as_json: bool, name: str) -> None:
         )
 
 
+@bucket.command("allow-namesakes")
+@_common_options
+@_name_argument
+def allow_namesakes(admin: Address, data: str | None, as_json: bool, name: str) -> None:
+    """Confirm the grants of a policy that came from another cluster.
+
+    The existing users, roles and accounts of this cluster get the Allows, and the exemptions from
+    Denies, that the policy of NAME has for those of the same name.
+    """
+    reply = request_as_root(admin, data, "POST", "/buckets/allow-namesakes", {"name": name})
+    lines = [f"allowed: {each}" for each in reply["allowed"]]
+    lines += [f"no namesake: {each}" for each in reply["missing"]]
+    text = "\n".join(map(for_terminal, lines))
+    _print(reply, as_json, text or f"the policy of {name} has nothing to confirm")
+
+
 @bucket.command()
 @_common_options
 @click.option(

@@ -66,7 +66,7 @@ def _notes(report: Report, options: Options) -> list[str]:
     if options.dry_run:
         notes.append(
             "This was a dry run. It finds archived objects, but not other unreadable ones or"
-            " documents that SOS refuses."
+            " documents that SOS refuses, and does not compare the protection."
         )
     return notes
 
@@ -85,6 +85,7 @@ def print_json(report: Report, options: Options, *, is_finished: bool) -> None:
             "buckets": {name: asdict(counts) for name, counts in report.comparisons.items()},
         },
         "identities": {kind: asdict(counts) for kind, counts in report.identities.items()},
+        "protection_differences": [each.as_json() for each in report.differences],
         "notes": _notes(report, options),
     }
     click.echo(json.dumps(summary, indent=2).removesuffix("\n}") + ',\n  "problems": [', nl=False)
@@ -127,12 +128,13 @@ def _conclusion(report: Report, options: Options) -> str:
         verb = "that would not be" if options.dry_run else "not"
         return f"Items {verb} carried over, as listed above: {report.problem_count:,}."
     if options.verify:
-        return "No difference was found."
+        return "Only the protection differs." if report.differences else "No difference was found."
     if not report.buckets and not report.identities:
         return "Nothing was imported, because the source lists no bucket for these keys."
     if any(counts.changed_during_run for counts in report.comparisons.values()):
         return "The source changed during the run. Import again to carry over the changes."
-    return "Everything was carried over, as far as the source's listings show."
+    subject = "Every object" if report.differences else "Everything"
+    return f"{subject} was carried over, as far as the source's listings show."
 
 
 def _describe_comparison(counts: ComparisonCounts) -> str:

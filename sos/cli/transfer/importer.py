@@ -13,6 +13,7 @@ from sos.cli.confirmation import confirm, yes_option
 from sos.cli.credentials import data_option, list_as_root, root_secret
 from sos.cli.options import TRIMMED, CommandFailed
 from sos.cli.progress import TransferProgress
+from sos.cli.protection import namesakes_option, report_differences, strict_option
 from sos.cli.target.flags import admin_option
 from sos.cli.tool_runner import run_tool
 from sos.cli.transfer.import_report import print_json, print_text
@@ -72,6 +73,8 @@ _COMPARISON_INTERRUPTED: Final = "the comparison was interrupted"
     show_default=True,
     help="The number of objects that are read from the source at once.",
 )
+@namesakes_option
+@strict_option
 @admin_option
 @data_option
 @click.option("--json", "as_json", is_flag=True, help="Print the report as a JSON object.")
@@ -89,6 +92,8 @@ def import_buckets(
     verify: bool,
     deep: bool,
     parallel: int,
+    allow_namesakes: bool,
+    strict: bool,
     admin: Address,
     data: str | None,
     as_json: bool,
@@ -110,6 +115,10 @@ def import_buckets(
         raise click.UsageError("--verify compares only objects: use --identities with --dry-run")
     if deep and dry_run:
         raise click.UsageError("--dry-run makes no comparison: use --verify --deep")
+    if strict and dry_run:
+        raise click.UsageError("--dry-run makes no comparison: use --verify --strict")
+    if verify and allow_namesakes:
+        raise click.UsageError("--verify only compares: leave out --allow-namesakes")
     for name in buckets:
         if not is_bucket_name(name):
             raise click.UsageError(f"--bucket {name!r} is not a valid bucket name")
@@ -117,6 +126,7 @@ def import_buckets(
     options = Options(
         buckets=buckets,
         account=account,
+        allow_namesakes=allow_namesakes,
         decrypt=decrypt,
         delete=delete,
         dry_run=dry_run,
@@ -144,7 +154,9 @@ def import_buckets(
         except CommandFailed:
             # The next run skips the copied versions, and would not report their lost attributes.
             show(report, options, is_finished=False)
+            report_differences(report.differences, as_json=as_json)
             raise
         show(report, options, is_finished=True)
+        report_differences(report.differences, strict=strict, as_json=as_json)
         if report.problem_count:
             raise SystemExit(1)

@@ -81,6 +81,7 @@ from sos.s3.errors import (
 )
 from sos.s3.exchange import Response
 from sos.s3.handlers.common import handles, rejected
+from sos.s3.protection.description import describe, for_policy_reader
 from sos.s3.protocol.body import read_document
 from sos.s3.routing.operations import DeleteBucketSetting, GetBucketSetting, PutBucketSetting
 
@@ -278,6 +279,16 @@ async def _bound_policy(exchange: Exchange, bucket: str, document: bytes) -> byt
     return await exchange.session.read(query)
 
 
+async def _protection(exchange: Exchange, bucket: str) -> Response:
+    def query(view: View) -> bytes:
+        if (record := view.bucket(bucket)) is None:
+            raise rejected(Rejection.NO_SUCH_BUCKET, exchange, bucket)
+        return for_policy_reader(describe(view, record)).pack()
+
+    headers = [("Content-Type", "application/octet-stream")]
+    return Response(headers=headers, body=await exchange.session.read(query))
+
+
 class SettingHandlers:
     """Handles configuration documents, and applies a bucket's CORS rules to requests."""
 
@@ -304,6 +315,8 @@ class SettingHandlers:
         )
         if isinstance(found, Rejection):
             raise rejected(found, exchange, operation.bucket)
+        if operation.wants_protection:
+            return await _protection(exchange, operation.bucket)
         kind = _DOCUMENT_TYPES[operation.setting]
         stored = kind.default if found is None else found
         is_encryption = operation.setting is BucketSetting.ENCRYPTION

@@ -24,6 +24,7 @@ from sos.s3.access.policy.references import (
     Reference,
     in_account,
     number_in,
+    references,
     rewritten,
 )
 from sos.s3.access.policy.text import normalize_policy, serialize_policy
@@ -56,6 +57,24 @@ def carry(
         documents[BucketSetting.ACL] = mapper.acl(acl.decode()).encode()
     carried = replace(source.with_documents(documents), bucket=bucket, unknown=())
     return in_cluster(rows, carried, owner)
+
+
+def unmapped(source: BucketProtection, target: BucketProtection) -> BucketProtection:
+    """Only rename ``source``, for a node of release 0.6.0. Unknown accounts count as foreign."""
+    documents, policy = source.documents, NamedPolicy(source)
+    if policy.rows:
+        rows = [renamed(row, source.bucket, target.bucket) for row in policy.rows]
+        documents[BucketSetting.POLICY] = with_statements(documents[BucketSetting.POLICY], rows)
+    local = {"", number_in(target.root_id), number_in(target.owner_id)}
+    # That release checks the accounts in a Principal, but neither bound users nor conditions.
+    unchecked = [each for each in references(policy.rows) if each.key or "/" in each.text]
+    foreign = [(each.text, each.is_grant) for each in unchecked if policy.number(each) not in local]
+    return replace(
+        source.with_documents(documents),
+        bucket=target.bucket,
+        accounts=target.accounts,
+        inactive=tuple(foreign),
+    )
 
 
 def closed_policy(bucket: str) -> bytes:

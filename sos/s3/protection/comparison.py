@@ -6,6 +6,7 @@ import json
 from collections.abc import Iterator
 from typing import Final
 
+from sos.base.durations import describe_duration
 from sos.catalog.schema.bucket_aspects import ASPECTS, SETTINGS
 from sos.catalog.schema.differences import Consequence, ProtectionDifference
 from sos.catalog.schema.encryption_default import BucketEncryption
@@ -16,6 +17,7 @@ from sos.s3.access.acl import BUCKET_OWNER, grants_of
 from sos.s3.access.bucket_settings import Ownership, block_of, ownership_of
 from sos.s3.access.policy.ineffective import ineffective_denies
 from sos.s3.access.policy.model import PolicyKind
+from sos.s3.access.policy.namesakes import FIRST_OWNER
 from sos.s3.access.policy.references import Reference, Row, number_in, references, rewritten
 from sos.s3.protection.named_policy import NamedPolicy, renamed
 
@@ -51,11 +53,23 @@ def has_same_statements(original: BucketProtection, copy: BucketProtection) -> b
     return old.statements.keys() == new.statements.keys()
 
 
+def unconfirmed_names(protection: BucketProtection) -> list[str]:
+    """Name those for whom the policy has Allows or exemptions that match nobody."""
+    side = _Side(protection, protection, protection.bucket)
+    return [name for name, is_active in side.names(is_grant=True).items() if not is_active]
+
+
+def lacks_a_deny(original: BucketProtection, copy: BucketProtection) -> bool:
+    """Whether a restriction of the original's policy is missing in the copy, or matches nobody."""
+    old, new = _Side(original, copy, copy.bucket), _Side(copy, original, copy.bucket)
+    is_missing = any(row["Effect"] == "Deny" for row in missing_statements(original, copy))
+    return is_missing or bool(_disabled(old, new, is_grant=False))
+
+
 def lacking_restriction(original: BucketProtection, copy: BucketProtection) -> str:
     """Return why ACLs could grant more in ``copy`` than they do in ``original``, or ""."""
     old, new = _Side(original, copy, copy.bucket), _Side(copy, original, copy.bucket)
-    lost = [row for key, (_, row) in old.statements.items() if key not in new.statements]
-    if any(row["Effect"] == "Deny" for row in lost) or _disabled(old, new, is_grant=False):
+    if lacks_a_deny(original, copy):
         return f"{copy.bucket} lacks a Deny statement of the original's policy"
     if new.ownership is Ownership.ENFORCED:
         return ""
@@ -85,14 +99,19 @@ class _Side:
         for unique_id, arn in others.identities.items():
             self.policy.identities[unique_id] = self.policy.identities.get(unique_id) or arn
         self._owners = {each.owner_name or number_in(each.owner_id) for each in (own, other)}
+        first_owners = (each.bindings.get(FIRST_OWNER, "") for each in (self.policy, others))
+        self._owners.update(self._account_name(number_in(each)) for each in first_owners)
         self.statements: dict[str, tuple[str, Row]] = {}  # The label and the row, by meaning.
         for position, row in enumerate(self.policy.rows, 1):
             named = rewritten(renamed(row, own.bucket, bucket), lambda each: [self._name(each)])
             label = f"statement {row.get('Sid') or position!r}"
             self.statements[json.dumps(_ordered(named | {"Sid": ""}))] = (label, row)
 
+    def _account_name(self, number: str) -> str:
+        return self.policy.accounts.get(number, ("", number))[1]
+
     def _account(self, number: str) -> str:
-        _, name = self.policy.accounts.get(number, ("", number))
+        name = self._account_name(number)
         return _OWNER if name in self._owners else f"account {name}"
 
     def _name(self, reference: Reference) -> str:
@@ -110,10 +129,16 @@ class _Side:
     def names(self, *, is_grant: bool) -> dict[str, bool]:
         """Return whom the policy favours or restricts, and whether that can take effect."""
         found: dict[str, bool] = {}
-        for each in references(self.policy.rows):
-            if each.is_grant is is_grant:
-                is_active = (each.text, is_grant) not in self.protection.inactive
-                found[self._name(each)] = found.get(self._name(each)) or is_active
+        for row in self.policy.rows:
+            # A list can have several values for one name. One of them must match in each list.
+            in_lists: dict[tuple[str, str], bool] = {}
+            for each in references([row]):
+                if each.is_grant is is_grant:
+                    is_active = (each.text, is_grant) not in self.protection.inactive
+                    place = (self._name(each), each.key)
+                    in_lists[place] = in_lists.get(place) or is_active
+            for (name, _), is_active in in_lists.items():
+                found[name] = found.get(name, True) and is_active
         return found
 
     def grants(self) -> Iterator[str]:
@@ -245,12 +270,19 @@ def _owner(old: _Side, new: _Side) -> Iterator[_Finding]:
     before, after = old.protection.owner_name, new.protection.owner_name
     if before and after and before != after:
         yield _OPEN, f"The bucket belongs to the account {after}, and the original to {before}."
+        yield _STRICTER, f"The keys of the account {before} have no owner's rights here."
 
 
 def _history(old: _Side, new: _Side) -> Iterator[_Finding]:
-    if old.protection.keeps_history and not new.protection.keeps_history:
-        message = "The original's snapshots, schedule and history window are missing."
-        yield Consequence.MORE_DELETABLE, f"{message} {ASPECTS['history'].remedy}"
+    before, after = old.protection, new.protection
+    parts = {
+        "snapshots": before.snapshots_of not in (0, after.snapshots_of),
+        "snapshot schedule": before.schedule not in (None, after.schedule),
+        f"history window of {describe_duration(before.window_s)}": after.window_s < before.window_s,
+    }
+    if lost := ", ".join(part for part, is_lost in parts.items() if is_lost):
+        message = f"This bucket lacks the original's {lost}. {ASPECTS['history'].remedy}"
+        yield Consequence.MORE_DELETABLE, message
 
 
 def _identities(old: _Side, new: _Side) -> Iterator[_Finding]:
@@ -258,6 +290,14 @@ def _identities(old: _Side, new: _Side) -> Iterator[_Finding]:
     if lost := {holder for holder, digest in old.protection.identity_denies if digest not in kept}:
         deny = f"A Deny on {old.protection.bucket} in the policies of {', '.join(sorted(lost))}"
         yield _OPEN, f"{deny} does not protect this bucket. {ASPECTS['identities'].remedy}"
+    before, after = old.protection, new.protection
+    if before.bucket == after.bucket:
+        return
+    grants = "The Allows of some users, or the limits of some keys, name"
+    if set(before.identity_grants) - set(after.identity_grants):
+        yield _STRICTER, f"{grants} {before.bucket} and not this bucket."
+    if set(after.identity_grants) - set(before.identity_grants):
+        yield _OPEN, f"{grants} this bucket and not {before.bucket}."
 
 
 # The other aspects, and so every new setting, are compared as a whole.

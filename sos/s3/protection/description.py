@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import hashlib
-import re
 from collections.abc import Iterator
 from dataclasses import replace
 from functools import lru_cache
@@ -13,6 +12,7 @@ from sos.catalog.rules.encryption_default import has_cluster_default
 from sos.catalog.rules.history.leased_snapshots import has_own_history
 from sos.catalog.rules.identity_reader import IdentityReader
 from sos.catalog.rules.lifecycle import is_paused
+from sos.catalog.schema.bucket_aspects import SETTINGS
 from sos.catalog.schema.feed.changes import FeedSetting
 from sos.catalog.schema.identity_tables import ACCESS_KEYS, IDENTITIES, POLICIES
 from sos.catalog.schema.model import (
@@ -28,7 +28,7 @@ from sos.catalog.schema.tables import SCHEDULES, Record, Table
 from sos.s3.access.acl import accounts_in
 from sos.s3.access.actions import WITH_SOS_ACTIONS
 from sos.s3.access.policy.binding import find_account
-from sos.s3.access.policy.model import S3_SCOPE, Effect, PolicyKind, Resource
+from sos.s3.access.policy.model import ARN_PREFIX, S3_SCOPE, Effect, PolicyKind, Resource
 from sos.s3.access.policy.namesakes import BY_NAME, names_of
 from sos.s3.access.policy.parser import parse_policy
 from sos.s3.access.policy.patterns import Pattern
@@ -38,21 +38,44 @@ from sos.s3.protection.named_policy import UNCONFIRMED, NamedPolicy
 if TYPE_CHECKING:
     from sos.catalog.store.row_reader import RowReader
 
+_Rules = tuple[tuple[bool, str], ...]  # Whether each rule denies, and what it covers.
+
 
 def describe(rows: RowReader, bucket: BucketRecord) -> BucketProtection:
     """Return the protection of ``bucket``. This scans the cluster's identities and keys."""
     documents = {setting: rows.setting(bucket.bucket_id, setting) for setting in BucketSetting}
     feed = FeedSetting.unpack(documents[BucketSetting.CHANGES])
     documents[BucketSetting.CHANGES] = feed._replace(lease=0).pack()  # Listeners come and go.
+    schedule = rows.get(SCHEDULES, bucket.name)
     protection = BucketProtection(
         bucket=bucket.name,
         versioning=bucket.versioning,
         is_lifecycle_paused=is_paused(rows, bucket.name),
         quota=bucket.quota,
         is_erasure_exempt=rows.get(EXEMPT_BUCKETS, bucket.name) is not None,
-        keeps_history=has_own_history(rows, bucket) or rows.get(SCHEDULES, bucket.name) is not None,
+        window_s=bucket.window.keep_s if bucket.window else 0,
+        schedule=(schedule.every_s, schedule.keep) if schedule else None,
+        snapshots_of=bucket.bucket_id if _has_snapshots(rows, bucket) else 0,
     )
     return in_cluster(rows, protection.with_documents(documents), bucket.owner)
+
+
+def _has_snapshots(rows: RowReader, bucket: BucketRecord) -> bool:
+    history = bucket.history._replace(window=None) if bucket.history else None
+    return has_own_history(rows, replace(bucket, history=history))
+
+
+def for_policy_reader(protection: BucketProtection) -> BucketProtection:
+    """Leave out the names of identities, and the settings that have their own S3 permission.
+
+    An empty document tells an older importer that a setting exists which it does not know.
+    """
+    settings = tuple(
+        (each.value, stored if each is BucketSetting.POLICY or not SETTINGS[each].selector else b"")
+        for each, stored in protection.documents.items()
+    )
+    denies = tuple(("users or keys", digest) for _, digest in protection.identity_denies)
+    return replace(protection, settings=settings, identity_denies=denies)
 
 
 def in_cluster(rows: RowReader, protection: BucketProtection, owner: AccountId) -> BucketProtection:
@@ -70,6 +93,7 @@ def in_cluster(rows: RowReader, protection: BucketProtection, owner: AccountId) 
     foreign = {
         policy.unique_id(each) for each in found if find_account(rows, number_in(each.text)) is None
     }
+    rules = sorted(set(_identity_rules(rows, protection.bucket, owner)))
     return replace(
         protection,
         root_id=root_id,
@@ -78,7 +102,8 @@ def in_cluster(rows: RowReader, protection: BucketProtection, owner: AccountId) 
         accounts=tuple(sorted(accounts)),
         identities=tuple(sorted(each for each in identities.items() if each[0] not in foreign)),
         inactive=tuple(sorted(inactive)),
-        identity_denies=tuple(sorted(set(_identity_denies(rows, protection.bucket, owner)))),
+        identity_denies=tuple((holder, digest) for is_deny, holder, digest in rules if is_deny),
+        identity_grants=tuple(digest for is_deny, _, digest in rules if not is_deny),
     )
 
 
@@ -105,54 +130,61 @@ def _can_match(rows: RowReader, policy: NamedPolicy, reference: Reference) -> bo
     return not number or find_account(rows, number) is not None
 
 
-# --- Denies outside the bucket's policy -----------------------------------------------------------
-def _identity_denies(rows: RowReader, bucket: str, owner: AccountId) -> Iterator[tuple[str, bytes]]:
-    for account, holder, document in _denying_policies(rows):
+# --- the policies of identities and keys ----------------------------------------------------------
+def _identity_rules(
+    rows: RowReader, bucket: str, owner: AccountId
+) -> Iterator[tuple[bool, str, bytes]]:
+    """Yield for each rule about ``bucket`` whether it denies, its holder and a digest."""
+    for account, holder, rules in _holders(rows, bucket):
         # The bucket's owner can read a description, and must not learn others' names from it.
         shown = holder if account == owner else "an identity of another account"
-        for deny in _denies_on(document, bucket):
-            yield shown, hashlib.blake2b(f"{holder} {deny}".encode(), digest_size=8).digest()
+        for is_deny, rule in rules:
+            digest = hashlib.blake2b(ascii((holder, rule)).encode(), digest_size=8).digest()
+            yield is_deny, shown, digest
 
 
-def _denying_policies(rows: RowReader) -> Iterator[tuple[AccountId, str, str]]:
-    """Yield the account, the holder and the text of each policy in use that may have a Deny."""
-    managed = {each.unique_id: each.document for each in _mentioning(rows, POLICIES)}
-    for record in _mentioning(rows, IDENTITIES, *managed):
+def _holders(rows: RowReader, bucket: str) -> Iterator[tuple[AccountId, str, _Rules]]:
+    managed = {each.unique_id: each.document for each in _mentioning(rows, POLICIES, bucket)}
+    for record in _mentioning(rows, IDENTITIES, bucket, *managed):
+        holder = f"{record.kind.name.lower()} {record.name}"
         attached = filter(None, map(managed.get, record.attached_policies))
         for document in (*dict(record.inline_policies).values(), *attached):
-            yield record.account, f"{record.kind.name.lower()} {record.name}", document
-    for key in _mentioning(rows, ACCESS_KEYS):
+            yield record.account, holder, _rules_on(document, bucket)
+    for key in _mentioning(rows, ACCESS_KEYS, bucket):
         if key.policy:
-            yield key.account, f"key {key.access_key}", key.policy
+            yield key.account, f"key {key.access_key}", _rules_on(key.policy, bucket)
+        if key.enabled and bucket in key.buckets:
+            yield key.account, f"key {key.access_key}", ((False, "limit"),)
 
 
-def _mentioning(rows: RowReader, table: Table[str, Record], *unique_ids: str) -> Iterator[Record]:
-    """Decode only the rows with a Deny, a JSON escape that could spell it, or one of the ids."""
-    wanted = [b"Deny", b"\\u", *map(str.encode, unique_ids)]
+def _mentioning(rows: RowReader, table: Table[str, Record], *texts: str) -> Iterator[Record]:
+    """Decode only the rows with a Deny, a JSON escape that could spell it, or one of the texts."""
+    wanted = [b"Deny", b"\\u", *map(str.encode, texts)]
     for row_key, stored in rows.scan_rows(table.prefix, table.prefix):
         if any(map(bytes(stored).__contains__, wanted)):
             yield table.decode(row_key, stored)
 
 
 @lru_cache(maxsize=1024)
-def _denies_on(document: str, bucket: str) -> tuple[str, ...]:
-    """Describe what an identity policy denies in ``bucket``, without the bucket's name."""
+def _rules_on(document: str, bucket: str) -> _Rules:
+    """Describe the Denies on ``bucket`` and the Allows that name it, without the bucket's name."""
     found = []
     for statement in parse_policy(document, PolicyKind.IDENTITY).statements:
-        if statement.effect is not Effect.DENY:
+        is_deny = statement.effect is Effect.DENY
+        if not is_deny and ARN_PREFIX + bucket not in statement.text:
             continue
         paths = {path for each in statement.resources for path in paths_in(each, bucket)}
         if statement.is_not_resources:
             paths = set() if paths >= {"", "/*"} else {f"not {sorted(paths)}"}
         if paths and (actions := sorted(filter(statement.covers, WITH_SOS_ACTIONS))):
             conditions = sorted((one.operator, one.key, one.values) for one in statement.conditions)
-            found += [f"{path} {actions} {conditions}" for path in paths]
+            found += [(is_deny, f"{path} {actions} {conditions}") for path in paths]
     return tuple(found)
 
 
 def paths_in(resource: Resource, bucket: str) -> list[str]:
     """Return the patterns that follow the name of ``bucket``, if ``resource`` may match it."""
-    name, slash, key = re.sub(r"\$\{[^}]*\}", "*", resource.path.text).partition("/")
+    name, slash, key = resource.path.text.partition("/")
     if not (resource.scope.matches(S3_SCOPE) and Pattern(name).matches(bucket)):
         return []
     return ["", "/*"] if name.endswith("*") and not slash else [slash + key]

@@ -12,13 +12,12 @@ from sos.s3.access.policy.model import ARN_PREFIX
 from sos.s3.access.policy.namesakes import ACCOUNT, IDENTITY
 from sos.s3.access.policy.parser import parse_bucket_policy, split_bindings
 from sos.s3.access.policy.patterns import Pattern
-from sos.s3.access.policy.references import USER_ID, USER_NAME, Reference, Row, number_in
+from sos.s3.access.policy.references import UNIQUE_ID, USER_ID, USER_NAME, Reference, Row, number_in
 from sos.s3.access.policy.text import statements_of
 from sos.s3.errors import S3Error
 
 # Disables a grant that has a name but no account. The number is its cluster's root account.
 UNCONFIRMED: Final = re.compile(r"^unconfirmed:(\d*):")
-_UNIQUE_ID: Final = re.compile(r"A(?:IDA|ROA)[A-Z0-9]{17}")
 
 
 class NamedPolicy:
@@ -48,7 +47,7 @@ class NamedPolicy:
     def unique_id(self, reference: Reference) -> str:
         """Return the id of the one user or role that ``reference`` is tied to, or ""."""
         if reference.key:
-            found = _UNIQUE_ID.match(reference.text) if reference.key == USER_ID else None
+            found = UNIQUE_ID.match(reference.text) if reference.key == USER_ID else None
             return found[0] if found else ""
         bound = self.bindings.get(reference.text, "")
         return "" if bound == reference.text else bound

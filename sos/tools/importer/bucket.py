@@ -14,15 +14,19 @@ from sos.base import failpoints
 from sos.base.concurrency import for_each
 from sos.base.errors import SosError
 from sos.base.values import value
+from sos.catalog.schema.differences import Consequence
 from sos.catalog.schema.model import BucketSetting, Versioning
+from sos.catalog.schema.protection import BucketProtection
+from sos.s3.protection.comparison import compare
 from sos.service.ingest.messages import CHANGES_MAX, BucketInfo, NewBucket
 from sos.tools.importer.comparison import Comparison
 from sos.tools.importer.copier import VersionImport, kind_of
 from sos.tools.importer.inventory import Inventory, State
 from sos.tools.importer.listing import is_outage
+from sos.tools.importer.protection import SourceProtection, read_protection
 from sos.tools.importer.report import BucketReport, Kind, Report
 from sos.tools.importer.scan import Scan
-from sos.tools.importer.settings import SourceSettings, read_settings, store_settings
+from sos.tools.importer.settings import SettingsImport, SourceSettings, read_settings
 from sos.tools.importer.source import SourceBucket
 from sos.tools.transfer.ingest_client import IngestClient
 from sos.tools.transfer.meter import Meter
@@ -49,6 +53,7 @@ class Options:
 
     buckets: tuple[str, ...]
     account: str | None
+    allow_namesakes: bool
     decrypt: bool
     delete: bool
     dry_run: bool
@@ -89,12 +94,14 @@ class BucketImport:
         before = (await job.ingest.find_bucket(self._name)).bucket
         if before is not None and options.account is not None and before.owner != job.owner:
             raise SosError(f"the bucket exists in SOS, and {options.account} does not own it")
-        source = await self._open_source(self._report)
+        source, protection = await self._open_source(self._report)
         with closing(Inventory()) as inventory:
             scan = await self._list(source, inventory, has_target=before is not None)
             count, size_bytes = await self._plan(inventory)
             if not options.dry_run:
-                source.may_be_public = await self._prepare(source.settings, before, scan)
+                source.may_be_public = await self._prepare(
+                    source.settings, protection, before, scan
+                )
             copier = VersionImport(
                 source,
                 job.ingest,
@@ -114,6 +121,8 @@ class BucketImport:
                 return
             # Lifecycle rules are still paused, so they cannot remove what is compared.
             is_confirmed = await self._compare(source, scan)
+            if not inventory.has_client_objects:
+                await self._set_quota(protection.description)
         has_rules = BucketSetting.LIFECYCLE in source.settings.documents
         if has_rules and not (copier.is_complete and scan.is_complete and is_confirmed):
             self._report.note(
@@ -123,21 +132,48 @@ class BucketImport:
         else:
             failpoints.hit("import.before_resume")
             await self._set_lifecycle("resume")
+        await self._compare_protection(source, protection.description)
 
     async def _verify(self) -> None:
-        with closing(Report()) as discarded:  # Settings are no part of the comparison.
-            source = await self._open_source(BucketReport(discarded, self._name))
+        with closing(Report()) as settings:  # A setting that differs is no problem of this run.
+            source, protection = await self._open_source(BucketReport(settings, self._name))
+        for each in settings.differences:
+            self._report.differs(each.aspect, each.consequence, each.message)
         await self._compare(source, None)
+        if (await self._job.ingest.find_bucket(self._name)).bucket is not None:
+            await self._compare_protection(source, protection.description)
 
-    async def _open_source(self, settings_report: BucketReport) -> SourceBucket:
+    async def _open_source(self, report: BucketReport) -> tuple[SourceBucket, SourceProtection]:
         client, keeps_encryption = self._job.source, not self._job.options.decrypt
         self._job.meter.begin(f"reading the settings of {self._name}")
-        settings = await read_settings(
-            client, self._name, settings_report, keeps_encryption=keeps_encryption
-        )
-        return SourceBucket(
+        settings = await read_settings(client, self._name, report)
+        source = SourceBucket(
             client, self._name, settings, self._report, keeps_encryption=keeps_encryption
         )
+        return source, await read_protection(client, self._name, settings, report)
+
+    async def _set_quota(self, original: BucketProtection) -> None:
+        """Set the quota unless the bucket has one. It follows the copy, which it could refuse."""
+        if (quota := original.quota) is None:
+            return
+        info = await self._job.admin("GET", "/buckets/info", {"name": self._name})
+        if info["quota"] == {"bytes": None, "objects": None}:
+            body = {"name": self._name, "bytes": quota.size_bytes, "objects": quota.object_count}
+            await self._job.admin("POST", "/buckets/quota", body)
+
+    async def _compare_protection(self, source: SourceBucket, original: BucketProtection) -> None:
+        copy, differs = await self._job.ingest.protection(self._name), self._report.differs
+        for each in compare(original, copy):
+            differs(each.aspect, each.consequence, each.message)
+        is_running = BucketSetting.LIFECYCLE in copy.documents and not copy.is_lifecycle_paused
+        if is_running and source.settings.is_sos and "lifecycle_pause" in original.unknown:
+            message = "The source does not show whether it has paused the rules, which run here."
+            differs("lifecycle_pause", Consequence.MORE_DELETABLE, message)
+        encrypts = BucketSetting.ENCRYPTION in copy.documents
+        if encrypts and source.has_clear_objects:
+            differs("object_encryption", Consequence.STRICTER, "Clear objects were encrypted.")
+        elif not encrypts and source.has_decrypted_objects:
+            differs("object_encryption", Consequence.MORE_OPEN, "Objects were decrypted.")
 
     async def _list(
         self,
@@ -207,7 +243,11 @@ class BucketImport:
         return count, size_bytes
 
     async def _prepare(
-        self, settings: SourceSettings, before: BucketInfo | None, scan: Scan
+        self,
+        settings: SourceSettings,
+        protection: SourceProtection,
+        before: BucketInfo | None,
+        scan: Scan,
     ) -> bool:
         """Create and configure the bucket. Return whether public ACLs may be stored."""
         job = self._job
@@ -235,17 +275,27 @@ class BucketImport:
                     f" {now.versioning.name.lower()} in SOS",
                 )
         await self._set_lifecycle("pause")
-        return await store_settings(
-            job.ingest,
-            self._name,
-            settings,
-            before,
-            self._report,
+        has_rules = BucketSetting.LIFECYCLE in settings.documents
+        if has_rules and protection.description.is_lifecycle_paused:
+            await self._set_lifecycle("pause", reason="operator")  # This outlasts the import.
+            self._report.note(
+                "its lifecycle rules are paused as at the source, until"
+                f" `sos lifecycle resume {self._name}`"
+            )
+        return await SettingsImport(
+            ingest=job.ingest,
+            source=settings,
+            protection=protection,
+            before=before,
+            present=await job.ingest.protection(self._name),
+            report=self._report,
             has_client_objects=scan.inventory.has_client_objects,
-        )
+            keeps_encryption=not job.options.decrypt,
+            allows_namesakes=job.options.allow_namesakes,
+        ).run()
 
-    async def _set_lifecycle(self, action: str) -> None:
-        body = {"bucket": self._name, "reason": "import"}
+    async def _set_lifecycle(self, action: str, reason: str = "import") -> None:
+        body = {"bucket": self._name, "reason": reason}
         await self._job.admin("POST", f"/lifecycle/{action}", body)
 
     async def _delete(self, source: SourceBucket, scan: Scan) -> None:

@@ -10,6 +10,8 @@ from dataclasses import dataclass
 from enum import StrEnum
 from typing import Final, NamedTuple
 
+from sos.catalog.schema.differences import Consequence, ProtectionDifference
+
 _EXAMPLES_MAX: Final = 3
 
 
@@ -112,6 +114,7 @@ class Report:
         self.comparisons: dict[str, ComparisonCounts] = {}  # Only those that finished.
         self.identities: defaultdict[str, IdentityCounts] = defaultdict(IdentityCounts)
         self.notes: list[str] = []
+        self.differences: dict[ProtectionDifference, None] = {}  # An ordered set.
         self.problem_count = 0
         self._file = tempfile.TemporaryFile("w+", encoding="ascii")  # noqa: SIM115 - see close()
 
@@ -149,6 +152,13 @@ class BucketReport:
         if message not in self._reported:
             self._reported.add(message)
             self.problem(kind, message)
+
+    def differs(self, aspect: str, consequence: Consequence, message: str) -> None:
+        """Report a difference in protection once. It fails the command only under --strict."""
+        difference = ProtectionDifference(
+            bucket=self._bucket, aspect=aspect, consequence=consequence, message=message
+        )
+        self._report.differences[difference] = None
 
     def compared(self, counts: ComparisonCounts) -> None:
         self._report.comparisons[self._bucket] = counts

@@ -76,6 +76,8 @@ async def run_import(
         )
         if options.identities:
             await _import_identities(job, found, report, root_secret)
+            if not report.problem_count:  # Each of MinIO's users is here, with the same secret.
+                job = replace(job, options=replace(options, allow_namesakes=True))
         await _import_buckets(job, found, report)
 
 

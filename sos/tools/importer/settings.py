@@ -1,7 +1,7 @@
 """Reads a bucket's configuration from the source, and stores it in the cluster.
 
-A document is stored whole or not at all. Leaving out a part of a policy could widen it, and leaving
-out a part of a lifecycle rule could expire more objects.
+A document other than the policy is stored whole or not at all: leaving out a part of a lifecycle
+rule could expire more objects. A policy that loses a Deny also loses its Allows.
 """
 
 from __future__ import annotations
@@ -13,41 +13,34 @@ from dataclasses import dataclass
 from typing import Final
 
 from sos.base.clock import SystemClock
+from sos.catalog.schema.bucket_aspects import IMPORTED_SETTINGS, SETTINGS
+from sos.catalog.schema.differences import Consequence
 from sos.catalog.schema.model import BucketSetting, Versioning
-from sos.s3.access.acl import is_public
+from sos.catalog.schema.protection import BucketProtection
+from sos.s3.access.acl import accounts_in, is_public
+from sos.s3.protection.comparison import compare, has_same_statements, lacks_a_deny
 from sos.service.ingest.messages import BucketInfo, Setting, Status
 from sos.tools.importer.acls import translate_acl
 from sos.tools.importer.listing import header_time_ms, is_object_listing, is_unsupported
+from sos.tools.importer.policy import without_allows
+from sos.tools.importer.protection import SourceProtection
 from sos.tools.importer.report import BucketReport, Kind
 from sos.tools.transfer.ingest_client import IngestClient
 from sos.tools.transfer.s3_client import S3Client
 from sos.tools.transfer.s3_replies import Reply, S3ClientError, S3Refused
 
-# In the order in which they are stored: the first two decide whether a public policy is accepted.
 _SELECTORS: Final = {
-    BucketSetting.PUBLIC_ACCESS_BLOCK: "publicAccessBlock",
-    BucketSetting.OWNERSHIP: "ownershipControls",
-    BucketSetting.POLICY: "policy",
-    BucketSetting.OBJECT_LOCK: "object-lock",
-    BucketSetting.CORS: "cors",
-    BucketSetting.TAGGING: "tagging",
-    BucketSetting.LIFECYCLE: "lifecycle",
-    BucketSetting.ENCRYPTION: "encryption",
+    each: SETTINGS[each].selector for each in IMPORTED_SETTINGS if each is not BucketSetting.ACL
 }
 # The configurations that cannot expire objects or grant access to them.
-_HARMLESS: Final = frozenset(
-    {BucketSetting.OBJECT_LOCK, BucketSetting.CORS, BucketSetting.TAGGING, BucketSetting.ENCRYPTION}
-)
+_HARMLESS: Final = {
+    each
+    for each, aspect in SETTINGS.items()
+    if aspect.if_added in (Consequence.STRICTER, Consequence.OTHER) and not aspect.controls_access
+}
 # The configurations that only protect a bucket, so SOS may have them where the source has none.
-_GUARDS: Final = frozenset(
-    {
-        BucketSetting.PUBLIC_ACCESS_BLOCK,
-        BucketSetting.OWNERSHIP,
-        BucketSetting.OBJECT_LOCK,
-        BucketSetting.ENCRYPTION,
-    }
-)
-# The configurations that are not copied, each with a pattern that shows that it is in use.
+_GUARDS: Final = {each for each in SETTINGS if SETTINGS[each].if_added is Consequence.STRICTER}
+# Other configurations of S3, each with a pattern that shows that it is in use.
 _LACKING: Final = {
     "notification": rb"<Event>|<EventBridgeConfiguration",
     "replication": rb"<Rule>",
@@ -77,6 +70,8 @@ class SourceSettings:
     documents: Mapping[BucketSetting, bytes]
     unreadable: frozenset[str]  # The selectors that the source's keys may not read.
     acl: Reply | None  # None if ACLs have no effect at the source.
+    owner_id: str
+    is_sos: bool
     read_ms: int  # When this was read, on the source's clock and rounded down to a second.
     uploading_keys: frozenset[str]  # From the first page of unfinished multipart uploads.
 
@@ -84,20 +79,21 @@ class SourceSettings:
     def has_lock(self) -> bool:
         return BucketSetting.OBJECT_LOCK in self.documents
 
-    @property
-    def owner_id(self) -> str:
-        return "" if self.acl is None else _owner_id(self.acl)
+    def needs_removal_of(self, setting: BucketSetting) -> bool:
+        """Whether SOS's default would block access that the source, without it, may grant."""
+        if setting is BucketSetting.PUBLIC_ACCESS_BLOCK:
+            return self.is_sos or self.acl is not None or BucketSetting.POLICY in self.documents
+        return setting is BucketSetting.OWNERSHIP and self.acl is not None
 
 
 def _owner_id(acl: Reply) -> str:
     return acl.xml("AccessControlPolicy").findtext("Owner/ID") or ""
 
 
-async def read_settings(
-    client: S3Client, bucket: str, report: BucketReport, *, keeps_encryption: bool
-) -> SourceSettings:
+async def read_settings(client: S3Client, bucket: str, report: BucketReport) -> SourceSettings:
     """Read the configuration, and report the parts that SOS lacks. Raises: S3ClientError."""
-    selectors = ["versioning", "acl", "uploads", *_SELECTORS.values(), *_LACKING]
+    others = {name: used for name, used in _LACKING.items() if name not in _SELECTORS.values()}
+    selectors = ["versioning", "acl", "uploads", *_SELECTORS.values(), *others]
     results = await asyncio.gather(
         *(_read(client, bucket, selector) for selector in selectors), return_exceptions=True
     )
@@ -113,13 +109,15 @@ async def read_settings(
     if denied := [selector for selector in unreadable if selector != "uploads"]:
         message = f"the source's keys may not read these configurations: {', '.join(denied)}"
         report.problem(Kind.SETTING, message)
-    for selector, pattern in _LACKING.items():
+    for selector, pattern in others.items():
         if selector in replies and re.search(pattern, _COMMENT.sub(b"", replies[selector].body)):
             lacking = f"SOS has no {selector} configuration"
             report.problem(Kind.SETTING, _NOT_NOTIFIED if selector == "notification" else lacking)
+            report.differs(selector, Consequence.OTHER, "The configuration was not copied.")
     uploads = _parse_uploads(replies.get("uploads"))
     if await _has_upload(client, bucket, uploads):
         report.note("the source has unfinished multipart uploads, which are not objects yet")
+        report.differs("uploads", Consequence.OTHER, "Unfinished uploads were not copied.")
     documents = {
         setting: replies[selector].body
         for setting, selector in _SELECTORS.items()
@@ -127,7 +125,7 @@ async def read_settings(
     }
     if b">Enabled<" not in documents.get(BucketSetting.OBJECT_LOCK, b""):
         documents.pop(BucketSetting.OBJECT_LOCK, None)
-    if not keeps_encryption or b"<Rule>" not in documents.get(BucketSetting.ENCRYPTION, b""):
+    if b"<Rule>" not in documents.get(BucketSetting.ENCRYPTION, b""):
         documents.pop(BucketSetting.ENCRYPTION, None)
     if not _OWNERSHIP.search(documents.get(BucketSetting.OWNERSHIP, b"")):
         documents.pop(BucketSetting.OWNERSHIP, None)
@@ -140,6 +138,8 @@ async def read_settings(
         unreadable=frozenset(unreadable),
         # A store without ACLs, such as MinIO, answers with a constant document that has no owner.
         acl=None if acl is None or are_acls_disabled or not _owner_id(acl) else acl,
+        owner_id="" if acl is None else _owner_id(acl),
+        is_sos=any(each.headers.get("server") == "SOS" for each in replies.values()),
         read_ms=_source_time_ms(replies.values()),
         uploading_keys=frozenset(key for key, _ in uploads),
     )
@@ -195,89 +195,137 @@ def _parse_versioning(reply: Reply | None, report: BucketReport) -> Versioning:
     return _VERSIONING.get(document.findtext("Status") or "", Versioning.NEVER)
 
 
-async def store_settings(
-    ingest: IngestClient,
-    bucket: str,
-    source: SourceSettings,
-    before: BucketInfo | None,
-    report: BucketReport,
-    *,
-    has_client_objects: bool,
-) -> bool:
-    """Store the configuration. ``before`` is the bucket as it was, or None if it is new.
+@dataclass(frozen=True, slots=True, kw_only=True)
+class SettingsImport:
+    """Stores the configuration. ``before`` is the bucket as it was, or None if it is new."""
 
-    Returns whether public ACLs may be stored. They may not without the source's policy and public
-    access block, because either can restrict them.
-    """
+    ingest: IngestClient
+    source: SourceSettings
+    protection: SourceProtection
+    before: BucketInfo | None
+    present: BucketProtection  # Of the bucket in SOS, before any setting is stored.
+    report: BucketReport
+    has_client_objects: bool
+    keeps_encryption: bool
+    allows_namesakes: bool
 
-    async def put(setting: Setting, name: str) -> bool:
-        is_new = before is None or setting.setting not in {one.setting for one in before.settings}
-        if has_client_objects and is_new and setting.setting not in _HARMLESS:
-            report.problem(
+    async def run(self) -> bool:
+        """Return whether public ACLs may be stored.
+
+        They may not without the source's policy and public access block, because either can
+        restrict them.
+        """
+        source = self.source
+        carried = await self.ingest.carry(
+            self.protection.description, self.present.bucket, allows_namesakes=self.allows_namesakes
+        )
+        missing = set(source.unreadable)
+        for setting, selector in _SELECTORS.items():
+            is_wanted = self.keeps_encryption or setting is not BucketSetting.ENCRYPTION
+            if setting not in source.documents or not is_wanted:
+                await self._handle_absent(setting)
+                continue
+            if setting is BucketSetting.POLICY:
+                is_stored = await self._put_policy(carried)
+            else:
+                is_stored = await self._put(setting, source.documents[setting], is_xml=True)
+            if not is_stored:
+                missing.add(selector)
+        may_be_public = missing.isdisjoint({"policy", "publicAccessBlock", "ownershipControls"})
+        await self._put_acl(carried, may_be_public=may_be_public)
+        return may_be_public
+
+    async def _handle_absent(self, setting: BucketSetting) -> None:
+        selector, before = _SELECTORS[setting], self.before
+        if selector in self.source.unreadable:
+            return
+        is_present = before is not None and dict(self.present.settings).get(setting.value)
+        if is_present and setting in _GUARDS:
+            self.report.note(
+                f"SOS keeps its {selector} configuration, although the source has none"
+            )
+        elif is_present:
+            self.report.problem(
+                Kind.CONFLICT,
+                f"the source has no {selector} configuration, and the one in SOS was kept:"
+                " delete it in SOS if the source has removed it",
+            )
+        elif self.source.needs_removal_of(setting) and (before is None or before.is_empty):
+            await self._put(setting, b"")
+
+    async def _put_policy(self, carried: BucketProtection) -> bool:
+        """Return whether the bucket then has every Deny of the source."""
+        setting, (original, lacks_deny) = BucketSetting.POLICY, self.protection
+        policy = carried.documents.get(setting)
+        if lacks_a_deny(original, carried):
+            lacks_deny = True
+            self.report.problem(
+                Kind.SETTING,
+                "SOS cannot map a restriction of the policy by name, and omits every Allow:"
+                " correct the policy with PutBucketPolicy",
+            )
+        if policy and lacks_deny:
+            policy = without_allows(policy)
+        # An earlier run's policy may have other ids, or grants that were confirmed since.
+        is_same = has_same_statements(carried.with_documents({setting: policy}), self.present)
+        is_weaker = is_same and lacks_a_deny(carried, self.present)
+        if policy is None or (is_same and not is_weaker and not self.allows_namesakes):
+            return not lacks_deny
+        return await self._put(setting, policy, replaces=is_same) and not lacks_deny
+
+    async def _put_acl(self, carried: BucketProtection, *, may_be_public: bool) -> None:
+        if self.source.acl is None:
+            return
+        setting, document = BucketSetting.ACL, self.source.acl.xml("AccessControlPolicy")
+        canned, lost = translate_acl(document, self.source.owner_id, may_be_public=may_be_public)
+        old = self.present.documents.get(setting, b"").decode()
+        if lost and self._has_all_grants(self.present):
+            return
+        if lost and may_be_public and self.allows_namesakes and self._has_all_grants(carried):
+            await self._put(setting, carried.documents[setting], replaces=old == canned)
+            return
+        if lost:
+            self.report.problem(Kind.ACL, f"the bucket's grants were not stored: {lost}")
+        if canned:
+            await self._put(setting, canned.encode())
+        elif may_be_public and is_public(old):
+            self.report.problem(
+                Kind.CONFLICT,
+                "the source's bucket has no public ACL, and the one in SOS was kept:"
+                " make it private in SOS if the source has removed it",
+            )
+
+    def _has_all_grants(self, copy: BucketProtection) -> bool:
+        """Whether ``copy`` has the grants of the source's ACL, for accounts that it knows."""
+        acl = copy.documents.get(BucketSetting.ACL)
+        if not acl or not accounts_in(acl.decode()) <= dict(copy.accounts).keys():
+            return False
+        return all(each.aspect != "acl" for each in compare(self.protection.description, copy))
+
+    async def _put(
+        self, setting: BucketSetting, data: bytes, *, is_xml: bool = False, replaces: bool = False
+    ) -> bool:
+        name, is_new = SETTINGS[setting].selector, setting.value not in dict(self.present.settings)
+        if self.has_client_objects and is_new and setting not in _HARMLESS:
+            self.report.problem(
                 Kind.CONFLICT,
                 f"the {name} configuration was not stored, because it would also apply to objects"
                 " that clients wrote to SOS: set it by hand if it should",
             )
             return False
-        outcome = await ingest.put_setting(bucket, setting, replaces=before is None)
+        outcome = await self.ingest.put_setting(
+            self.present.bucket,
+            Setting(setting=setting, document=data, is_stored=not is_xml),
+            replaces=replaces or self.before is None,
+            is_carried=True,
+        )
         if outcome.status is Status.CLIENT_WROTE:
-            report.problem(
+            self.report.problem(
                 Kind.CONFLICT,
                 f"the {name} configuration in SOS differs from the source's, and was kept:"
                 " delete it and import again to take the source's",
             )
         elif not outcome.is_ok:
             message = f"no part of the {name} configuration was stored: {outcome.reason}"
-            report.problem(Kind.SETTING, message)
+            self.report.problem(Kind.SETTING, message)
         return outcome.is_ok
-
-    missing = set(source.unreadable)
-    present = {each.setting for each in before.settings if each.document} if before else set()
-    for setting, selector in _SELECTORS.items():
-        if setting in source.documents:
-            if not await put(
-                Setting(setting=setting, document=source.documents[setting]), selector
-            ):
-                missing.add(selector)
-        elif selector in source.unreadable:
-            continue
-        elif setting in present and setting in _GUARDS:
-            report.note(f"SOS keeps its {selector} configuration, although the source has none")
-        elif setting in present:
-            report.problem(
-                Kind.CONFLICT,
-                f"the source has no {selector} configuration, and the one in SOS was kept:"
-                " delete it in SOS if the source has removed it",
-            )
-        elif _is_default_too_strict(setting, source) and (before is None or before.is_empty):
-            await put(Setting(setting=setting, document=b"", is_stored=True), selector)
-    may_be_public = missing.isdisjoint({"policy", "publicAccessBlock", "ownershipControls"})
-    if source.acl is not None:
-        document = source.acl.xml("AccessControlPolicy")
-        acl = translate_acl(document, source.owner_id, may_be_public=may_be_public)
-        if acl.lost:
-            report.problem(Kind.ACL, f"the bucket's grants were not stored: {acl.lost}")
-        if acl.canned:
-            stored = acl.canned.encode()
-            await put(Setting(setting=BucketSetting.ACL, document=stored, is_stored=True), "acl")
-        elif may_be_public and _has_public_acl(before):
-            report.problem(
-                Kind.CONFLICT,
-                "the source's bucket has no public ACL, and the one in SOS was kept:"
-                " make it private in SOS if the source has removed it",
-            )
-    return may_be_public
-
-
-def _has_public_acl(bucket: BucketInfo | None) -> bool:
-    return bucket is not None and any(
-        each.setting is BucketSetting.ACL and is_public(each.document.decode())
-        for each in bucket.settings
-    )
-
-
-def _is_default_too_strict(setting: BucketSetting, source: SourceSettings) -> bool:
-    """Return whether SOS's default would block access that the source, without it, may grant."""
-    if setting is BucketSetting.PUBLIC_ACCESS_BLOCK:
-        return source.acl is not None or BucketSetting.POLICY in source.documents
-    return setting is BucketSetting.OWNERSHIP and source.acl is not None

@@ -13,6 +13,7 @@ from functools import partial
 from typing import Final
 
 from sos.base.limits import PARTS_MAX
+from sos.catalog.schema.differences import Consequence
 from sos.catalog.schema.fields import Tags
 from sos.catalog.schema.model import ObjectLock, StoredHeaders, Versioning
 from sos.s3.documents.object_lock import LOCK_HEADERS, parse_lock_headers
@@ -76,6 +77,7 @@ class SourceBucket:
         self._owner_id = settings.owner_id
         self._report = report
         self._keeps_encryption = keeps_encryption
+        self.has_clear_objects = self.has_decrypted_objects = False  # Among those read so far.
         self._has_checked_permissions = False
 
     # --- listings ---------------------------------------------------------------------------------
@@ -213,6 +215,8 @@ class SourceBucket:
             self._lost(version, "the checksum was replaced, because the part sizes are unknown")
             digests = replace(digests, checksum=None, is_composite=False)
         encryption = headers.get(ENCRYPTION_HEADER) if self._keeps_encryption else None
+        self.has_clear_objects |= ENCRYPTION_HEADER not in headers
+        self.has_decrypted_objects |= ENCRYPTION_HEADER in headers and encryption is None
         if encryption not in (None, "AES256"):
             message = "SOS has no SSE-KMS, so objects that use it are encrypted with SSE-S3"
             self._report.problem_once(Kind.ATTRIBUTE, message)
@@ -296,6 +300,7 @@ class SourceBucket:
         if acl.lost:
             message = f"these grants were not stored: {acl.lost}"
             self._report.problem(Kind.ACL, message, version.key, version.version_id)
+            self._report.differs("object_acls", Consequence.STRICTER, "Some grants are missing.")
         return acl.canned
 
     async def _check_permissions(self, version: SourceVersion) -> None:
@@ -315,6 +320,9 @@ class SourceBucket:
             if error.code == "AccessDenied":
                 message = f"the source's keys may not read the {selector} of some or all objects"
                 self._report.problem_once(Kind.ATTRIBUTE, message)
+                if selector in ("retention", "legal-hold"):
+                    lost = "The source's keys may not read the locks of objects."
+                    self._report.differs("object_locks", Consequence.MORE_DELETABLE, lost)
             elif not is_unsupported(error) and error.code not in _NO_LOCK_CODES:
                 raise
             return None

@@ -14,6 +14,8 @@ from typing import TYPE_CHECKING, Final, TypeVar
 
 from sos.base.errors import SosError
 from sos.base.limits import BLOCK_BYTES
+from sos.catalog.schema.protection import BucketProtection
+from sos.s3.protection.carrying import unmapped
 from sos.service.ingest.messages import (
     CHANGES_MAX,
     WHOLE_BYTES_MAX,
@@ -29,6 +31,7 @@ from sos.service.ingest.messages import (
     decode,
     encode,
 )
+from sos.tools.transfer.bulk_client import BulkRefused
 
 if TYPE_CHECKING:
     from sos.tools.transfer.bulk_client import BulkClient, ClientCall
@@ -69,16 +72,50 @@ class IngestClient:
         return decode(Outcome, outcome)
 
     async def put_setting(
-        self, bucket: str, setting: Setting, *, replaces: bool = False
+        self, bucket: str, setting: Setting, *, replaces: bool = False, is_carried: bool = False
     ) -> Outcome:
         """Validate a configuration document as S3 does, and store it.
 
         Without ``replaces``, a different document that the bucket already has gives CLIENT_WROTE.
-        Set the public access block and the ownership controls before a policy or an ACL.
+        Set the public access block and the ownership controls before a policy or an ACL. A policy
+        that ``is_carried`` comes from ``carry``, and its principals need not exist.
         """
-        arguments = [bucket, encode(setting), replaces]
-        (outcome,) = await self._bulk.request("ingest.put_setting", arguments)
+        arguments: list[object] = [bucket, encode(setting), replaces]
+        outcome = await self._if_offered("put_carried_setting", arguments) if is_carried else None
+        if outcome is None:
+            (outcome,) = await self._bulk.request("ingest.put_setting", arguments)
         return decode(Outcome, outcome)
+
+    async def protection(self, bucket: str) -> BucketProtection:
+        """Describe an existing bucket. A node of release 0.6.0 shows only its settings."""
+        if described := await self._if_offered("protection", [bucket]):
+            return BucketProtection.unpack(described)
+        found = await self.find_bucket(bucket)
+        if (info := found.bucket) is None:
+            raise BulkRefused(f"the bucket {bucket} does not exist", 404)
+        documents = {each.setting: each.document for each in info.settings}
+        protection = BucketProtection.of_settings(
+            bucket, info.versioning, documents, info.owner or found.root_id, found.root_id
+        )
+        return unmapped(protection, protection)
+
+    async def carry(
+        self, source: BucketProtection, bucket: str, *, allows_namesakes: bool = False
+    ) -> BucketProtection:
+        """Translate ``source`` for an existing bucket. This stores nothing."""
+        if carried := await self._if_offered("carry", [bucket, source.pack(), allows_namesakes]):
+            return BucketProtection.unpack(carried)
+        return unmapped(source, await self.protection(bucket))
+
+    async def _if_offered(self, route: str, arguments: list[object]) -> bytes | None:
+        """Return the response, or None if the node lacks the route or the bucket."""
+        try:
+            (response,) = await self._bulk.request(f"ingest.{route}", arguments)
+        except BulkRefused as error:
+            if error.status != 404:
+                raise
+            return None
+        return bytes(response)
 
     # --- versions ---------------------------------------------------------------------------------
     async def list_versions(self, bucket: str, prefix: str = "") -> AsyncIterator[ListedVersion]:

@@ -4,6 +4,7 @@ import json
 import os
 
 import pytest
+from botocore.exceptions import ClientError
 
 from tests.support.cluster.nodes import ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster
 from tests.support.cluster.operator import http_status, run_json, s3_client
@@ -47,7 +48,9 @@ def test_histories_checksums_and_cors_are_carried_over(source, node):
     rules = [{"AllowedMethods": ["GET"], "AllowedOrigins": ["*"]}]
     old.put_bucket_cors(Bucket="data", CORSConfiguration={"CORSRules": rules})
 
-    assert import_report(node, source.endpoint, KEYS, "data", "--deep")["problems"] == []
+    report = import_report(node, source.endpoint, KEYS, "data", "--deep", "--strict")
+
+    assert report["problems"] == report["protection_differences"] == []
 
     assert histories(new, "data") == histories(old, "data")
     assert new.get_bucket_cors(Bucket="data")["CORSRules"] == rules
@@ -117,6 +120,97 @@ def test_settings_that_the_source_has_removed_are_reported(source, node):
         assert name in str(report["problems"])
     remove_settings(s3_client(node))
     assert import_report(node, source.endpoint, KEYS, "removed")["problems"] == []
+
+
+def client_of_account(node, name):
+    account = run_json(node, "account", "create", name)
+    key = run_json(node, "key", "create", "--account", name)
+    return account, s3_client(node, key["access_key"], key["secret_key"])
+
+
+def may_read(s3, bucket):
+    try:
+        s3.head_object(Bucket=bucket, Key="k")
+    except ClientError as error:
+        if error.response["Error"]["Code"] != "403":
+            raise
+        return False
+    return True
+
+
+def put_policy(s3, bucket, *statements):
+    arns = [f"arn:aws:s3:::{bucket}", f"arn:aws:s3:::{bucket}/*"]
+    rows = [{"Action": "s3:*", "Resource": arns} | each for each in statements]
+    s3.put_bucket_policy(Bucket=bucket, Policy=json.dumps({"Statement": rows}))
+
+
+def differences(report):
+    return [(each["aspect"], each["consequence"]) for each in report["protection_differences"]]
+
+
+def test_deny_pause_and_quota_are_carried_over(source, node):
+    old, new, bucket = s3_client(source), s3_client(node), {"Bucket": "guarded"}
+    old.create_bucket(**bucket)
+    old.delete_public_access_block(**bucket)
+    old.put_object(**bucket, Key="k")
+    rival = run_json(source, "account", "create", "rival")["number"]
+    denial = {"Effect": "Deny", "Principal": {"AWS": rival}}
+    put_policy(old, "guarded", {"Effect": "Allow", "Principal": "*"}, denial)
+    rule = {"ID": "old", "Status": "Enabled", "Filter": {}, "Expiration": {"Days": 9}}
+    old.put_bucket_lifecycle_configuration(**bucket, LifecycleConfiguration={"Rules": [rule]})
+    run_json(source, "lifecycle", "pause", "guarded")
+    run_json(source, "bucket", "quota", "guarded", "--objects", "1")
+
+    assert import_report(node, source.endpoint, KEYS, "guarded", "--strict")["problems"] == []
+
+    new.put_bucket_policy(**bucket, Policy=new.get_bucket_policy(**bucket)["Policy"])
+    assert http_status(f"{node.endpoint}/guarded/k") == 200
+    assert not may_read(client_of_account(node, "rival")[1], "guarded")
+    assert run_json(node, "bucket", "info", "guarded")["quota"]["objects"] == 1
+    assert import_report(node, source.endpoint, KEYS, "guarded", "--strict")["problems"] == []
+    run_json(node, "lifecycle", "resume", "guarded")
+    report = import_report(node, source.endpoint, KEYS, "guarded", "--verify")
+    assert differences(report) == [("lifecycle_pause", "more_deletable")]
+    assert http_status(f"{source.endpoint}/guarded?policy&x-protection=1") in (403, 405)
+
+
+def test_allow_reaches_a_namesake_after_the_confirmation(source, node):
+    old = s3_client(source)
+    old.create_bucket(Bucket="shared", ObjectOwnership="ObjectWriter")
+    old.put_object(Bucket="shared", Key="k")
+    partner = run_json(source, "account", "create", "partner")
+    put_policy(old, "shared", {"Effect": "Allow", "Principal": {"AWS": partner["number"]}})
+    account, namesake = client_of_account(node, "partner")
+
+    done = run_import(node, source.endpoint, KEYS, "--bucket", "shared", "--strict")
+
+    assert done.returncode == 1
+    assert "sos bucket allow-namesakes shared" in done.stderr
+    assert not may_read(namesake, "shared")
+    assert run_json(node, "bucket", "allow-namesakes", "shared")["allowed"] == ["account partner"]
+    assert import_report(node, source.endpoint, KEYS, "shared", "--strict")["problems"] == []
+    assert may_read(namesake, "shared")
+
+    old.put_bucket_acl(Bucket="shared", GrantRead=f"id={partner['canonical_id']}")
+    report = import_report(node, source.endpoint, KEYS, "shared")
+    assert differences(report) == [("acl", "stricter")]
+    report = import_report(node, source.endpoint, KEYS, "shared", "--allow-namesakes")
+    assert report["problems"] == differences(report) == []
+    assert account["canonical_id"] in str(s3_client(node).get_bucket_acl(Bucket="shared")["Grants"])
+
+
+@pytest.mark.parametrize("owner", ["root", "tenant"])
+def test_root_repairs_a_policy_that_denies_everyone(node, owner):
+    s3, name = client_of_account(node, owner)[1], f"closed-{owner}"
+    s3.create_bucket(Bucket=name)
+    s3.put_object(Bucket=name, Key="k")
+    put_policy(s3, name, {"Effect": "Deny", "Principal": "*"})
+    assert not may_read(s3, name)
+
+    s3.put_bucket_policy(Bucket=name, Policy=s3.get_bucket_policy(Bucket=name)["Policy"])
+    s3.delete_bucket_policy(Bucket=name)
+
+    assert may_read(s3, name)
 
 
 def test_import_of_a_cluster_into_itself_is_refused(node):

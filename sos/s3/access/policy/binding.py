@@ -57,7 +57,9 @@ def bind_principals(
             raise MalformedPolicy(message=f"Invalid principal in policy: {name} does not exist")
         if is_arn:
             bindings[name] = found or carried[name]
-    return with_bindings(text, notes | bindings) if notes or bindings else data
+    if not (notes or bindings):
+        return data
+    return with_bindings(text, notes | bindings)
 
 
 def _inherited(text: bytes, previous: bytes) -> tuple[dict[str, str], dict[str, str]]:

@@ -13,6 +13,7 @@ USER_ID: Final = "aws:userid"
 USER_NAME: Final = "aws:username"
 _KEYS: Final = ("aws:principalaccount", "aws:principalarn", USER_ID, USER_NAME)
 _NUMBER: Final = re.compile(r"\b\d{12}\b", re.ASCII)
+UNIQUE_ID: Final = re.compile(r"A(?:IDA|ROA)[A-Z0-9]{17}")
 IDENTITY_ARN: Final = re.compile(r"arn:aws:iam::(\d{12}):(user|role)/(?:[^*?\s]*/)?([^*?\s{/]+)")
 
 Row = dict[str, Any]  # A statement as JSON.

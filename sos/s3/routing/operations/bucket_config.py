@@ -42,7 +42,7 @@ class SettingOperation(BucketOperation):
 
 @value()
 class GetBucketSetting(SettingOperation):
-    pass
+    wants_protection: bool = False  # `sos import` asks for the policy with what else protects.
 
 
 @value()
@@ -60,6 +60,7 @@ def _parse_get_setting(request: Request) -> GetBucketSetting:
         bucket=request.bucket,
         expected_owner=request.expected_owner,
         setting=_SETTINGS[request.selector][0],
+        wants_protection=request.selector == "policy" and "x-protection" in request.params,
     )
 
 

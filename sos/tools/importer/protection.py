@@ -1,0 +1,87 @@
+"""Describes the protection of a source's bucket, from S3's documents and from what SOS adds."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import TYPE_CHECKING, NamedTuple
+
+from sos.base.packing import PackingError
+from sos.catalog.schema.bucket_aspects import IMPORTED_SETTINGS, SETTINGS
+from sos.catalog.schema.differences import Consequence
+from sos.catalog.schema.model import CANONICAL_ID, BucketSetting, Versioning
+from sos.catalog.schema.protection import BucketProtection
+from sos.s3.errors import S3Error
+from sos.s3.handlers.bucket_config import stored_setting
+from sos.tools.importer.acls import stored_acl
+from sos.tools.importer.policy import readable_policy
+from sos.tools.importer.report import BucketReport, Kind
+from sos.tools.transfer.s3_replies import S3Refused
+
+if TYPE_CHECKING:
+    from sos.tools.importer.settings import SourceSettings
+    from sos.tools.transfer.s3_client import S3Client
+
+
+class SourceProtection(NamedTuple):
+    description: BucketProtection
+    lacks_deny: bool  # Whether the source's policy may have a Deny that the description lacks.
+
+
+async def read_protection(
+    client: S3Client, bucket: str, source: SourceSettings, report: BucketReport
+) -> SourceProtection:
+    """Also report the parts that a description cannot hold. Raises: S3ClientError."""
+    described = await _ask_sos(client, bucket, report) if source.is_sos else None
+    owner_id = source.owner_id if CANONICAL_ID.fullmatch(source.owner_id) else ""
+    base = described or BucketProtection.of_settings(
+        bucket, source.versioning or Versioning.NEVER, {}, owner_id
+    )
+    documents: dict[BucketSetting, bytes | None] = {
+        setting: stored for setting, stored in base.documents.items() if stored
+    }
+    unknown = {"notification", *base.unknown, *source.unreadable}
+    for setting in IMPORTED_SETTINGS:
+        aspect = SETTINGS[setting]
+        if aspect.selector in source.unreadable:
+            unknown.add(aspect.name)
+            report.differs(aspect.name, aspect.if_missing, "The source's keys may not read it.")
+        elif setting in source.documents and setting is not BucketSetting.POLICY:
+            try:
+                data = source.documents[setting]
+                documents[setting] = stored_setting(setting, data, bucket, is_stored=False)
+            except (S3Error, ValueError):
+                unknown.add(aspect.name)
+                report.differs(aspect.name, aspect.if_missing, "SOS refuses the source's document.")
+        elif source.needs_removal_of(setting):
+            documents[setting] = b""
+        elif aspect.default is not None:  # The source grants nothing that this could restrict.
+            unknown.add(aspect.name)
+    if source.acl is not None:
+        documents[BucketSetting.ACL] = stored_acl(source.acl.xml("AccessControlPolicy"))
+    lacks_deny = False
+    if described is None and (policy := source.documents.get(BucketSetting.POLICY)):
+        documents[BucketSetting.POLICY], omissions, lacks_deny = readable_policy(policy, bucket)
+        for omission in omissions:
+            message = f"SOS cannot evaluate a part of the policy, and omits {omission}"
+            report.problem(Kind.SETTING, message)
+            consequence = Consequence.MORE_OPEN if lacks_deny else Consequence.STRICTER
+            report.differs("policy", consequence, message)
+    description = replace(base.with_documents(documents), unknown=tuple(sorted(unknown)))
+    newer = set(base.settings) - set(base.with_documents(base.documents).settings)
+    settings = (*description.settings, *sorted(newer))
+    return SourceProtection(replace(description, settings=settings), lacks_deny)
+
+
+async def _ask_sos(client: S3Client, bucket: str, report: BucketReport) -> BucketProtection | None:
+    """An older release ignores the argument, and answers with the policy or with a 404."""
+    try:
+        reply = await client.request("GET", bucket, query=[("policy", ""), ("x-protection", "1")])
+        return BucketProtection.unpack(reply.body)
+    except (S3Refused, PackingError) as error:
+        if isinstance(error, S3Refused) and error.status not in (403, 404):
+            raise
+    report.note(
+        "the source does not show its lifecycle pause, quota, history or the policies of its users:"
+        " that needs a release after 0.6.0, and keys with s3:GetBucketPolicy"
+    )
+    return None
