@@ -508,7 +508,8 @@ class SnapshotAlreadyExists(
 class TimeOutsideHistory(
     S3Error,
     status=400,
-    message="The time is outside the bucket's history window, or the bucket has no window.",
+    message="The time is outside the bucket's history window, or the bucket has no window. "
+    "After a restore, a longer window reaches older states until lifecycle rules are resumed.",
 ):
     """The bucket does not keep its state at that time."""
 

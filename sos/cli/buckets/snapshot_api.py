@@ -34,7 +34,7 @@ _NEXT_STEPS: Final = {
     "NotImplemented": "every node must run SOS 0.6.0 or later, and this release for new options",
     "NoSuchBucket": "the first argument is the bucket, and `sos bucket list` shows the buckets",
     "NoSuchSnapshot": "`sos snapshot list {bucket}` shows the snapshots",
-    "TimeOutsideHistory": "`sos bucket history {bucket}` shows the times that are kept",
+    "TimeOutsideHistory": "`sos bucket history {bucket}` shows the window, and --keep changes it",
 }
 
 

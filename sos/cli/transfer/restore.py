@@ -18,6 +18,7 @@ from sos.cli.credentials import from_environment, root_secret
 from sos.cli.minio.variables import Variables, master_keys, root_login
 from sos.cli.options import DIRECTORY, TRIMMED, UserPath, fail, require_linux
 from sos.cli.progress import TransferProgress
+from sos.cli.protection import namesakes_option, report_differences, strict_option
 from sos.cli.target.directories import container_directory, default_directory
 from sos.cli.target.flags import restore_admin_option
 from sos.cli.target.resolver import current_target
@@ -53,6 +54,8 @@ _KINDS_OF_OPTION: Final = {
     "into": (_BUCKET,),
     "prefix": (_BUCKET,),
     "snapshot": (_BUCKET,),
+    "allow_namesakes": (_BUCKET,),
+    "strict": (_NODE, _BUCKET),
     "admin": (_BUCKET, _MISSING),
     "backup_id": (_NODE, _BUCKET),
     "skip_damaged": (_NODE, _BUCKET),
@@ -115,6 +118,8 @@ _KINDS_OF_OPTION: Final = {
     is_flag=True,
     help="Restore everything else if some objects are damaged in the backup.",
 )
+@namesakes_option
+@strict_option
 @destination_options
 @click.option("--json", "as_json", is_flag=True, help="Print a JSON object.")
 def restore(
@@ -134,6 +139,8 @@ def restore(
     snapshot: str | None,
     admin: Address,
     skip_damaged: bool,
+    allow_namesakes: bool,
+    strict: bool,
     endpoint: str | None,
     passphrase_file: str | None,
     as_json: bool,
@@ -193,6 +200,7 @@ def restore(
             into=into,
             prefix=prefix or "",
             snapshot=snapshot,
+            allows_namesakes=allow_namesakes,
             skips_damaged=skip_damaged,
             admin=admin,
             root_secret=_target_secret(data),
@@ -223,12 +231,20 @@ def restore(
             where = f"{error.filename}: " if error.filename else ""
             fail(f"the restore is unfinished: {where}{error.strerror or error}; run it again")
         report.show()
+    _conclude(report, skips_damaged=skip_damaged, strict=strict, as_json=as_json)
+
+
+def _conclude(report: RestoreReport, *, skips_damaged: bool, strict: bool, as_json: bool) -> None:
+    """Print the differences, and fail with the gravest reason."""
+    is_damaged = report.has_damage and not skips_damaged
+    is_complete = not is_damaged and not report.has_others
+    report_differences(report.differences, strict=strict and is_complete, as_json=as_json)
     if isinstance(report.result, RestoredBlobs) and report.result.missing_count:
         fail(
             "some blobs are still missing: start any member that is down, try another SRC, or "
             "replace or delete the objects listed"
         )
-    if report.has_damage and not skip_damaged:
+    if is_damaged:
         fail("the backup is damaged: try another --backup, or add --skip-damaged")
     if report.has_others:
         fail("not everything was restored: see the list above")

@@ -15,6 +15,7 @@ from sos.base.features import LEVEL_SNAPSHOTS
 from sos.base.key_wrapping import MASTER_KEY_SETTING
 from sos.base.snapshot_names import history_note
 from sos.base.units import format_bytes
+from sos.catalog.schema.differences import ProtectionDifference
 from sos.catalog.schema.replicas.placement import FULL_REPLICATION
 from sos.tools.backup.manifest import Manifest
 from sos.tools.restore.bucket import RestoredBucket
@@ -40,6 +41,12 @@ class RestoreReport:
         self.manifest: Manifest | None = None
         self.result: RestoredNode | RestoredBucket | RestoredBlobs | None = None
         self.has_damage = self.has_others = False
+
+    @property
+    def differences(self) -> tuple[ProtectionDifference, ...]:
+        if self.result is None or isinstance(self.result, RestoredBlobs):
+            return ()
+        return self.result.protection_differences
 
     def add(self, omission: Omission) -> None:
         self.has_damage |= omission.is_damaged
@@ -74,6 +81,7 @@ class RestoreReport:
             fields = {"is_finished": True, **asdict(self.result)}
         elif self.result is not None:
             fields |= {**asdict(self.result), "is_lifecycle_paused": True}
+        fields["protection_differences"] = [one.as_json() for one in self.differences]
         head = json.dumps(fields, indent=2).removesuffix("\n}")
         click.echo(f'{head},\n  "omitted": [', nl=False)
         for number, line in enumerate(self._spool):
@@ -124,6 +132,10 @@ def _describe_node(manifest: Manifest, node: RestoredNode, minio_user: str | Non
     yield f"Lifecycle rules are paused. Check them, then run `{resume}`."
     if manifest.feature_level >= LEVEL_SNAPSHOTS:
         yield "Until then, snapshot schedules and history windows delete nothing either."
+        yield (
+            "A history window counts back from now. To use or keep the backup's older states, "
+            "lengthen it with `sos bucket history BUCKET --keep` before you resume."
+        )
     yield "Before you add nodes with --join, choose another cluster key than the old cluster's."
     yield from _describe_replicas(node)
     if node.missing_count:

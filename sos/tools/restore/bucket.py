@@ -11,8 +11,11 @@ from pathlib import Path
 from sos.base.errors import StartRefused
 from sos.base.features import check_level
 from sos.base.values import value
-from sos.catalog.schema import keys, records
-from sos.catalog.schema.history_tables import IMAGE_KEYS, IMAGES, SNAPSHOT_ORDER
+from sos.catalog.schema import keys, lives, records
+from sos.catalog.schema.all_tables import ALL_TABLES
+from sos.catalog.schema.bucket_aspects import Owner
+from sos.catalog.schema.differences import ProtectionDifference
+from sos.catalog.schema.history_tables import IMAGE_KEYS, IMAGES, MIRROR_LEASES, SNAPSHOT_ORDER
 from sos.catalog.schema.model import BlobId, BucketRecord, ObjectRecord
 from sos.catalog.store.row_reader import RowReader
 from sos.net.address import Address
@@ -22,6 +25,7 @@ from sos.tools.backup.repository import Repository
 from sos.tools.backup.runs import read_row_batches, read_rows
 from sos.tools.restore.bucket_setup import BucketSetup
 from sos.tools.restore.missing import BlobRepair, read_status
+from sos.tools.restore.original import Original
 from sos.tools.restore.staging import (
     Omission,
     OnOmission,
@@ -50,6 +54,7 @@ class BucketRequest:
     admin: Address
     root_secret: str
     snapshot: str | None = None  # Restore this state instead of the backup's present.
+    allows_namesakes: bool = False
 
 
 @value()
@@ -65,6 +70,7 @@ class RestoredBucket:
     present_count: int  # The versions that the bucket already had.
     repaired_count: int  # The blobs of those versions that were missing, and are back.
     notes: tuple[str, ...]
+    protection_differences: tuple[ProtectionDifference, ...]
 
 
 async def restore_bucket(
@@ -90,6 +96,7 @@ async def restore_bucket(
             admin=request.admin,
             root_secret=request.root_secret,
             backup_ms=manifest.created_ms,
+            allows_namesakes=request.allows_namesakes,
         )
         await setup.check()
         with (
@@ -100,8 +107,9 @@ async def restore_bucket(
             await _stage(repository, manifest, _ranges(source, request), staging, meter)
             async with await BodyIndex.load(repository) as index:
                 with staging.reading() as rows:
+                    original = _original(rows, source, request)
                     count, size_bytes = _totals(rows, source, request)
-                    await setup.prepare(rows, on_omission)
+                    await setup.prepare(original.protection, on_omission)
                     meter.begin(
                         "restoring", total_bytes=size_bytes, total_count=count, unit="versions"
                     )
@@ -111,6 +119,7 @@ async def restore_bucket(
                         ingest,
                         rows,
                         source=source,
+                        protection=original.protection,
                         into=request.into,
                         skips_damaged=request.skips_damaged,
                         meter=meter,
@@ -123,7 +132,9 @@ async def restore_bucket(
                             repaired_count = await _repair_present(
                                 repair, bulk, rows, source, request=request, on_omission=on_omission
                             )
-        await setup.finish()
+                    await setup.finish(original.protection)
+                    copy = await ingest.protection(request.into)
+                    found = original.differences(copy, lambda: _versions(rows, source, request))
     return RestoredBucket(
         bucket=request.bucket,
         into=request.into,
@@ -134,7 +145,16 @@ async def restore_bucket(
         present_count=copier.present_count,
         repaired_count=repaired_count,
         notes=tuple(setup.notes),
+        protection_differences=tuple(found),
     )
+
+
+def _original(rows: RowReader, source: BucketRecord, request: BucketRequest) -> Original:
+    with decoding_rows():
+        original = Original(rows, source, allows_namesakes=request.allows_namesakes)
+    if request.snapshot is None:
+        original.check_complete()
+    return original
 
 
 async def _repair_present(
@@ -211,17 +231,15 @@ def _ranges(source: BucketRecord, request: BucketRequest) -> list[bytes]:
     """Return the prefixes of the rows to stage. Long keys and parts are not sorted by bucket."""
     with decoding_rows():
         own = keys.root_node(source.bucket_id)[keys.PREFIX_BYTES :]
-    past = IMAGES.prefix + own, IMAGE_KEYS.root + own, IMAGE_KEYS.deep, SNAPSHOT_ORDER.prefix + own
-    return [
-        keys.FORMATION_KEY,
-        keys.SETTING + own,
-        keys.OBJECT + own,
-        keys.OBJECT_DEEP,
-        keys.VERSION + own,
-        keys.PART,
-        keys.MANIFEST,
-        *(past if _reads_history(source, request) else ()),
-    ]
+    by_id = keys.SETTING, keys.OBJECT, keys.VERSION, SNAPSHOT_ORDER.prefix, MIRROR_LEASES.prefix
+    ranges = [keys.META, keys.OBJECT_DEEP, keys.PART, keys.MANIFEST, *(one + own for one in by_id)]
+    if _reads_history(source, request):
+        ranges += [IMAGES.prefix + own, IMAGE_KEYS.root + own, IMAGE_KEYS.deep]
+    for table in ALL_TABLES:  # The bucket's protection also depends on these small tables.
+        life = table.life
+        if life.owner is Owner.BUCKET_NAME or life is lives.IDENTITIES or life is lives.ENCRYPTION:
+            ranges.append(table.prefix)
+    return sorted(ranges)
 
 
 async def _stage(

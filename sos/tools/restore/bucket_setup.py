@@ -7,35 +7,25 @@ backup's time as the creation date, by which a repeated run recognizes the bucke
 from __future__ import annotations
 
 import asyncio
-from typing import Final
 
 from sos.admin.client import request_json
 from sos.admin.messages import JsonObject
 from sos.base.errors import SosError, StartRefused
 from sos.base.failpoints import hit
+from sos.catalog.rules.versions import has_lock
+from sos.catalog.schema.bucket_aspects import RESTORED_SETTINGS, SETTINGS
 from sos.catalog.schema.encryption_default import BucketEncryption
 from sos.catalog.schema.feed.changes import FeedSetting
-from sos.catalog.schema.model import BOUND_POLICY_START, BucketRecord, BucketSetting, Versioning
-from sos.catalog.store.row_reader import RowReader
+from sos.catalog.schema.model import BucketRecord, BucketSetting, Versioning
+from sos.catalog.schema.protection import BucketProtection
 from sos.net.address import Address
 from sos.s3.access.acl import OWNER_ONLY_ACLS
-from sos.s3.access.bucket_settings import BLOCKED, Ownership, pack_block
+from sos.s3.access.bucket_settings import block_of, pack_block
+from sos.s3.protection.comparison import lacking_restriction
 from sos.s3.protocol.dates import format_iso_ms
-from sos.service.ingest.messages import BucketInfo, NewBucket, Setting
-from sos.tools.restore.access import lacking_restriction, renamed_policy
+from sos.service.ingest.messages import BucketInfo, NewBucket, Outcome, Setting
 from sos.tools.restore.staging import Omission, OnOmission, decoding_rows
 from sos.tools.transfer.ingest_client import IngestClient
-
-# These come first, because they decide whether a public policy or an ACL is accepted.
-# The values are what their absence means. A new bucket of this cluster may be more open than that.
-_GUARDS: Final = {
-    BucketSetting.PUBLIC_ACCESS_BLOCK: pack_block(BLOCKED),
-    BucketSetting.OWNERSHIP: Ownership.ENFORCED.value.encode(),
-}
-# The ACL comes last, because it is stored only if the settings that restrict it were.
-_ORDER: Final = sorted(
-    BucketSetting, key=lambda one: (one not in _GUARDS, one is BucketSetting.ACL)
-)
 
 
 class BucketSetup:
@@ -50,6 +40,7 @@ class BucketSetup:
         admin: Address,
         root_secret: str,
         backup_ms: int,
+        allows_namesakes: bool,
     ) -> None:
         self._ingest = ingest
         self._source = source
@@ -57,11 +48,9 @@ class BucketSetup:
         self._admin = admin
         self._root_secret = root_secret
         self._backup_ms = backup_ms
-        self._has_lock = bool(source.configured >> BucketSetting.OBJECT_LOCK.value & 1)
+        self._allows_namesakes = allows_namesakes
         self._existing: BucketInfo | None = None
         self._is_own = True
-        self._encryption = BucketEncryption(has_bucket_key=False, blocks_customer_keys=False)
-        self._feed = FeedSetting()
         self.notes: list[str] = []
 
     async def check(self) -> None:
@@ -73,7 +62,7 @@ class BucketSetup:
         is_versioned = self._source.versioning is not Versioning.NEVER
         for feature, is_lacking in (
             ("versioning", is_versioned and existing.versioning is Versioning.NEVER),
-            ("object lock", self._has_lock and not existing.has_lock),
+            ("object lock", has_lock(self._source) and not existing.has_lock),
         ):
             if is_lacking and not self._is_own:
                 raise StartRefused(
@@ -81,85 +70,71 @@ class BucketSetup:
                     f"has in the backup: enable {feature} first, or give a new name to --into"
                 )
 
-    async def prepare(self, rows: RowReader, on_omission: OnOmission) -> None:
+    async def prepare(self, original: BucketProtection, on_omission: OnOmission) -> None:
         """Create the bucket, pause its lifecycle rules, and then give it its settings."""
-        with decoding_rows():
-            if stored := rows.setting(self._source.bucket_id, BucketSetting.ENCRYPTION):
-                self._encryption = BucketEncryption.unpack(stored)
-            self._feed = FeedSetting.unpack(
-                rows.setting(self._source.bucket_id, BucketSetting.CHANGES)
-            )
         # The settings precede the first version, so a bucket with versions already has them.
         is_unfinished = self._is_own and (self._existing is None or self._existing.is_empty)
         if is_unfinished:
-            await self._create()
+            await self._create(original)
             hit("restore.bucket.created")
         await self._request("POST", "/lifecycle/pause", {"bucket": self._name, "reason": "restore"})
         if is_unfinished:
             hit("restore.bucket.before_settings")
-            await self._put_settings(rows, on_omission)
+            await self._put_settings(original, on_omission)
+        elif self._allows_namesakes:
+            self.notes.append(
+                f"--allow-namesakes did not change the settings that {self._name} already had: "
+                f"`sos bucket allow-namesakes {self._name}` does."
+            )
         if not self._is_own:
             self.notes.append(f"{self._name} existed, and keeps its owner, settings and quota.")
-        if self._name != self._source.name:
+        if self._name != original.bucket:
             self.notes.append(
                 "Policies of users, groups, roles and keys were not changed: a Deny that names "
-                f"{self._source.name} does not protect {self._name}."
+                f"{original.bucket} does not protect {self._name}."
             )
         if self._source.keeps_history:
             self.notes.append(
                 f"{self._name} gets no snapshots, schedule or history window from the backup. "
                 "--snapshot NAME restores the objects of one snapshot."
             )
-        if count := self._source.upload_count:
-            self.notes.append(f"Unfinished multipart uploads ({count:,}) were not restored.")
 
-    async def finish(self) -> None:
+    async def finish(self, original: BucketProtection) -> None:
         """Block SSE-C, enable the change feed and set the quota.
 
         The backup may hold older objects that the block or the quota refuses.
         """
-        if self._is_own and self._encryption.blocks_customer_keys:
-            document = self._encryption.pack()
-            setting = Setting(setting=BucketSetting.ENCRYPTION, document=document, is_stored=True)
-            outcome = await self._ingest.put_setting(self._name, setting, replaces=True)
+        if not self._is_own:
+            return
+        encryption = original.documents.get(BucketSetting.ENCRYPTION)
+        if encryption and BucketEncryption.unpack(encryption).blocks_customer_keys:
+            outcome = await self._put(BucketSetting.ENCRYPTION, encryption)
             if not outcome.is_ok:
                 self.notes.append(f"{self._name} does not block SSE-C: {outcome.reason}")
-        if self._is_own and self._feed.keep_s:
-            await self._enable_feed()
-        quota = self._source.quota
-        if quota is None or not self._is_own:
-            return
-        if (await self._describe())["quota"] == {"bytes": None, "objects": None}:
+        if keep_s := FeedSetting.unpack(original.documents.get(BucketSetting.CHANGES)).keep_s:
+            await self._enable_feed(keep_s)
+        quota = original.quota
+        if quota and (await self._describe())["quota"] == {"bytes": None, "objects": None}:
             limits = {"bytes": quota.size_bytes, "objects": quota.object_count}
             await self._request("POST", "/buckets/quota", {"name": self._name, **limits})
-            self.notes.append(f"{self._name} has the quota that {self._source.name} had.")
+            self.notes.append(f"{self._name} has the quota that {original.bucket} had.")
 
-    async def _enable_feed(self) -> None:
+    async def _enable_feed(self, keep_s: int) -> None:
         changes = (await self._describe()).get("changes")
         if changes is None:
             self.notes.append(f"{self._name} has no change feed: this cluster's release has none.")
         elif not changes["is_enabled"]:
-            body = {"name": self._name, "keep_s": self._feed.keep_s}
+            body = {"name": self._name, "keep_s": keep_s}
             await self._request("POST", "/buckets/changes/enable", body)
             self.notes.append(f"{self._name} has a new change feed, without the old events.")
 
-    async def _create(self) -> None:
-        owner: str = self._source.owner
-        account = await self._account_name(owner) if owner else "root"
-        if account is None:
-            owner = ""
-            self.notes.append(
-                f"The account {self._source.owner} does not exist in this cluster, so "
-                f"{self._name} belongs to the root account."
-            )
-        else:
-            self.notes.append(f"{self._name} belongs to the account {account}, as in the backup.")
+    async def _create(self, original: BucketProtection) -> None:
         outcome = await self._ingest.create_bucket(
             NewBucket(
                 name=self._name,
-                account=owner if self._existing is None else self._existing.owner,
-                versioning=self._source.versioning,
-                has_lock=self._has_lock,
+                account=self._existing.owner if self._existing else await self._owner(original),
+                versioning=original.versioning,
+                has_lock=BucketSetting.OBJECT_LOCK in original.documents,
                 created_ms=self._backup_ms,
             )
         )
@@ -168,53 +143,54 @@ class BucketSetup:
         if not await self._has_backup_time():
             raise SosError(f"a client has just created the bucket {self._name}: run this again")
 
-    async def _account_name(self, canonical_id: str) -> str | None:
+    async def _owner(self, original: BucketProtection) -> str:
+        """Return the canonical id of the new bucket's owner, or "" for the root account."""
+        name = original.owner_name
+        owner = await self._find_account(original) if self._source.owner else ""
+        if owner is None:
+            self.notes.append(
+                f"The backup's account {name} does not exist in this cluster, so {self._name} "
+                "belongs to the root account. An account of that name needs --allow-namesakes."
+            )
+        else:
+            self.notes.append(f"{self._name} belongs to the account {name}, as in the backup.")
+        return owner or ""
+
+    async def _find_account(self, original: BucketProtection) -> str | None:
         after = ""
         while rows := (await self._request("GET", "/accounts", {"after": after}))["accounts"]:
             for row in rows:
-                if row["canonical_id"] == canonical_id:
-                    return str(row["name"])
+                is_namesake = self._allows_namesakes and row["name"] == original.owner_name
+                if is_namesake or row["canonical_id"] == original.owner_id:
+                    return str(row["canonical_id"])
             after = rows[-1]["number"]
         return None
 
-    async def _put_settings(self, rows: RowReader, on_omission: OnOmission) -> None:
-        source = self._source
-        for setting in _ORDER:
-            with decoding_rows():
-                document = rows.setting(source.bucket_id, setting)
-                if document and setting is BucketSetting.POLICY and source.name != self._name:
-                    document = renamed_policy(document, self._name)
-                    self.notes.append(
-                        f"The policy now names {self._name}. Access keys that are limited to "
-                        f"{source.name} were not changed."
-                    )
-            if document is None and (document := _GUARDS.get(setting)) is None:
-                continue
-            if setting is BucketSetting.POLICY and document.startswith(BOUND_POLICY_START):
-                self.notes.append(
-                    "The policy names users or roles of the backup. It neither allows nor denies "
-                    "anything to others of the same name."
-                )
-            if setting is BucketSetting.CHANGES:  # ``finish`` enables the feed.
-                continue
-            if setting is BucketSetting.NOTIFICATION:  # Each restored version would be an event.
-                self.notes.append("The notification configuration was not restored: set it again.")
-                continue
-            if setting is BucketSetting.ENCRYPTION:  # ``finish`` adds the block.
-                document = self._encryption._replace(blocks_customer_keys=False).pack()
-            if (
-                setting is BucketSetting.ACL
-                and document.decode() not in OWNER_ONLY_ACLS
-                and (lacking := await lacking_restriction(self._ingest, rows, source, self._name))
-            ):
-                reason = f"the bucket's ACL was left private, because {lacking}"
-                on_omission(Omission(bucket=source.name, reason=reason))
-                continue
-            stored = Setting(setting=setting, document=document, is_stored=True)
-            outcome = await self._ingest.put_setting(self._name, stored, replaces=True)
-            if not outcome.is_ok:
+    async def _put_settings(self, original: BucketProtection, on_omission: OnOmission) -> None:
+        carried = await self._ingest.carry(
+            original, self._name, allows_namesakes=self._allows_namesakes
+        )
+        with decoding_rows():
+            steps = _first_settings(original, carried)
+        for setting, document in steps:
+            if setting is BucketSetting.ACL and document.decode() not in OWNER_ONLY_ACLS:
+                present = await self._ingest.protection(self._name)
+                if lacking := lacking_restriction(original, present):
+                    reason = f"the bucket's ACL was left private, because {lacking}"
+                    on_omission(Omission(bucket=original.bucket, reason=reason))
+                    continue
+            outcome = await self._put(setting, document)
+            # A cluster's default that cannot be carried is only a difference.
+            if not outcome.is_ok and not _is_inherited(original, setting):
                 reason = f"the setting {setting.name.lower()} was refused: {outcome.reason}"
-                on_omission(Omission(bucket=source.name, reason=reason))
+                on_omission(Omission(bucket=original.bucket, reason=reason))
+        for setting in original.documents:
+            if setting not in RESTORED_SETTINGS:
+                self.notes.append(f"The {SETTINGS[setting].title} was not restored: set it again.")
+
+    async def _put(self, setting: BucketSetting, document: bytes) -> Outcome:
+        stored = Setting(setting=setting, document=document, is_stored=True)
+        return await self._ingest.put_setting(self._name, stored, replaces=True, is_carried=True)
 
     async def _has_backup_time(self) -> bool:
         with decoding_rows():
@@ -228,3 +204,29 @@ class BucketSetup:
         return await asyncio.to_thread(
             request_json, self._admin, method, path, body=body, root_secret_key=self._root_secret
         )
+
+
+def _is_inherited(original: BucketProtection, setting: BucketSetting) -> bool:
+    return setting is BucketSetting.ENCRYPTION and setting.value not in dict(original.settings)
+
+
+def _first_settings(
+    original: BucketProtection, carried: BucketProtection
+) -> list[tuple[BucketSetting, bytes]]:
+    """Return the documents to store before the first version, in order."""
+    steps: list[tuple[BucketSetting, bytes]] = []
+    last: list[tuple[BucketSetting, bytes]] = []
+    for setting in RESTORED_SETTINGS:
+        # An absent setting is stored too, because a new bucket of this cluster may be more open.
+        document = carried.documents.get(setting, SETTINGS[setting].default)
+        is_in_effect = carried.has_cluster_encryption and _is_inherited(original, setting)
+        if document is None or is_in_effect or setting is BucketSetting.CHANGES:
+            continue
+        if setting is BucketSetting.ENCRYPTION:  # ``finish`` adds the block.
+            document = BucketEncryption.unpack(document)._replace(blocks_customer_keys=False).pack()
+        elif setting is BucketSetting.PUBLIC_ACCESS_BLOCK:
+            # The block may be newer than a public policy, which it would refuse with its Denies.
+            last.append((setting, document))
+            document = pack_block(block_of(document)._replace(block_policy=False, block_acls=False))
+        steps.append((setting, document))
+    return steps + last

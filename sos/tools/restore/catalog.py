@@ -30,13 +30,11 @@ from sos.catalog.schema.codec import (
     encode_members,
 )
 from sos.catalog.schema.commands import Position
-from sos.catalog.schema.feed.notifications import unpack_notifications, webhooks_of
 from sos.catalog.schema.identity_tables import IDENTITY_INDEX, SEAL_NUMBERS
 from sos.catalog.schema.mirror_tables import MIRRORS
 from sos.catalog.schema.mirrors import destination_of
 from sos.catalog.schema.model import (
     BlobId,
-    BucketSetting,
     FormationRecord,
     Member,
     ObjectRecord,
@@ -72,10 +70,10 @@ from sos.tools.restore.staging import (
     parts_of,
 )
 
-# The index entries of the token seals go with the seals.
-_DROPPED_PREFIXES: Final = (*NOT_RESTORED, IDENTITY_INDEX.row_key(SEAL_NUMBERS))
+# These rows of restored tables also belong to the old cluster.
+_SEAL_INDEX: Final = IDENTITY_INDEX.row_key(SEAL_NUMBERS)
 _DROPPED_ROWS: Final = frozenset(
-    {keys.STATE_KEY, keys.FORMATION_KEY, keys.MEMBERS_KEY, keys.REMOVED_KEY, keys.DROPPING_KEY}
+    {keys.STATE_KEY, keys.MEMBERS_KEY, keys.REMOVED_KEY, keys.DROPPING_KEY}
 )
 _BATCH_ROWS: Final = 2048  # One transaction, with at most 32 MiB of inline bodies.
 # The old cluster may have issued version ids after the backup. The new log starts at least this
@@ -141,16 +139,23 @@ async def plan_cluster(
     )
 
 
-async def copy_rows(rows: AsyncIterator[Row], staging: Staging, bodies: BodyRestorer) -> None:
-    """Append the rows that the new cluster keeps, and restore the bodies that they name."""
+async def copy_rows(rows: AsyncIterator[Row], staging: Staging, bodies: BodyRestorer) -> set[bytes]:
+    """Append the rows that the new cluster keeps, and restore the bodies that they name.
+
+    Return the prefixes of the tables that had rows and were left out.
+    """
+    dropped: set[bytes] = set()
     batch: list[Row] = []
     async for row_key, stored in rows:
-        if not row_key.startswith(_DROPPED_PREFIXES) and row_key not in _DROPPED_ROWS:
+        if row_key.startswith(NOT_RESTORED):
+            dropped.add(row_key[: keys.PREFIX_BYTES])
+        elif not row_key.startswith(_SEAL_INDEX) and row_key not in _DROPPED_ROWS:
             batch.append((row_key, stored))
         if len(batch) == _BATCH_ROWS:
             await _copy_batch(batch, staging, bodies)
             batch = []
     await _copy_batch(batch, staging, bodies)
+    return dropped
 
 
 async def _copy_batch(batch: list[Row], staging: Staging, bodies: BodyRestorer) -> None:
@@ -181,7 +186,7 @@ def complete_catalog(
     index, member = cluster.state.index, cluster.member
     with staging.writing() as transaction, decoding_rows():
         rows = RowWriter(transaction, replace(cluster.state, record_sum=staging.record_sum))
-        rows.add(keys.FORMATION_KEY, encode_formation(cluster.formation))
+        rows.replace(keys.FORMATION_KEY, encode_formation(cluster.formation))
         rows.add(keys.MEMBERS_KEY, records.encode_number_and_bytes(index, encode_members([member])))
         rows.set_copies(member.node, (index, 0, 0, 0))
         pause = LifecyclePause(reason=PauseReason.RESTORE, since_ms=now_ms)
@@ -236,22 +241,3 @@ def damaged_objects(rows: RowReader, lost: Set[BlobId]) -> Iterator[Omission]:
                 yield Omission(
                     bucket=bucket.name, key=name.decode(), reason=reason, is_damaged=True
                 )
-
-
-def mirror_warnings(rows: RowReader) -> list[str]:
-    """Return a warning if the restored catalog has mirrors."""
-    warning = "all mirrors are paused: continue with `sos mirror resume` or `sos mirror promote`"
-    return [warning] if mirrors(rows) else []
-
-
-def webhook_warnings(rows: RowReader) -> list[str]:
-    """Return a warning for each webhook that a bucket of the restored catalog names."""
-    names: set[str] = set()
-    for row in rows.scan_rows(keys.BUCKET, keys.BUCKET):
-        stored = rows.setting(records.decode_bucket(*row).bucket_id, BucketSetting.NOTIFICATION)
-        names.update(webhooks_of(unpack_notifications(stored or b"")))
-    return [
-        f"the webhook {name} was not restored, so its events wait: `sos webhook add {name} URL` "
-        "resumes delivery"
-        for name in sorted(names)
-    ]

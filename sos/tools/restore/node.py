@@ -15,8 +15,11 @@ from sos.base.features import check_level
 from sos.base.key_wrapping import KeyWrapper
 from sos.base.values import value
 from sos.catalog.schema.codec import encode_formation
+from sos.catalog.schema.differences import ProtectionDifference
 from sos.catalog.schema.master_keys import with_plain_secret
 from sos.catalog.schema.model import AccessKeyRecord, Member, NodeId
+from sos.catalog.schema.replicas.placement import FULL_REPLICATION
+from sos.catalog.schema.tables import PLACEMENT
 from sos.catalog.store.environment import make_generation, write_pointer
 from sos.cluster.bootstrap.identity import (
     INCARNATION_BYTES,
@@ -44,10 +47,9 @@ from sos.tools.restore.catalog import (
     complete_catalog,
     copy_rows,
     damaged_objects,
-    mirror_warnings,
     plan_cluster,
-    webhook_warnings,
 )
+from sos.tools.restore.cluster_changes import ClusterChanges
 from sos.tools.restore.disks import BlobDisks
 from sos.tools.restore.staging import (
     BODY_OVERHEAD_BYTES,
@@ -55,6 +57,7 @@ from sos.tools.restore.staging import (
     DamagedBackup,
     OnOmission,
     Staging,
+    decoding_rows,
     open_staging,
 )
 from sos.tools.restore.target import Target
@@ -97,6 +100,7 @@ class RestoredNode:
     backup_erasure_after_s: int
     missing_count: int  # The blobs that are left for `--missing`.
     missing_bytes: int
+    protection_differences: tuple[ProtectionDifference, ...]
 
 
 async def restore_node(
@@ -149,7 +153,8 @@ async def restore_node(
                     total_count=manifest.body_count,
                     unit="bodies",
                 )
-                await copy_rows(read_rows(repository, manifest), staging, bodies)
+                dropped = await copy_rows(read_rows(repository, manifest), staging, bodies)
+                changes = _read_original(staging, cluster, dropped)
                 meter.begin("checking the catalog", total_count=manifest.row_count, unit="rows")
                 await _complete(staging, cluster, bodies, meter, on_omission)
                 if bodies.lost and not request.skips_damaged:
@@ -160,8 +165,8 @@ async def restore_node(
                     )
                 with staging.reading() as rows:
                     root = rows.root_key()
-                    warnings = webhook_warnings(rows) + mirror_warnings(rows)
-                    warnings += disks.set_aside(rows.has_blob_file)
+                    differences = changes.differences(rows)
+                    warnings = changes.warnings() + disks.set_aside(rows.has_blob_file)
             if master_keys.key_ids():
                 root = with_plain_secret(root, master_keys)
             meter.begin("syncing the disk")
@@ -184,7 +189,16 @@ async def restore_node(
         backup_erasure_after_s=cluster.old_policy.erasure_after_s,
         missing_count=bodies.deferred_count,
         missing_bytes=bodies.deferred_bytes,
+        protection_differences=tuple(differences),
     )
+
+
+def _read_original(staging: Staging, cluster: NewCluster, dropped: set[bytes]) -> ClusterChanges:
+    old = cluster.old_policy
+    if not old.replicas and not old.erasure and old.away_s == FULL_REPLICATION.away_s:
+        dropped = dropped - {PLACEMENT.prefix}  # Its row held only the defaults.
+    with staging.reading() as rows, decoding_rows():
+        return ClusterChanges(rows, dropped)
 
 
 def _check_space(

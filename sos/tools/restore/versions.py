@@ -18,11 +18,12 @@ from sos.base.concurrency import Batcher, batches
 from sos.base.errors import SosError
 from sos.base.failpoints import hit
 from sos.base.limits import KIB
-from sos.catalog.rules.versions import has_lock
 from sos.catalog.schema.encryption import body_size
-from sos.catalog.schema.model import BucketRecord, ObjectRecord
+from sos.catalog.schema.model import BucketRecord, BucketSetting, ObjectRecord
+from sos.catalog.schema.protection import BucketProtection
 from sos.catalog.store.row_reader import RowReader
 from sos.s3.access.acl import OWNER_ONLY_ACLS
+from sos.s3.protection.comparison import lacking_restriction
 from sos.service.ingest.messages import (
     WHOLE_BYTES_MAX,
     ListedVersion,
@@ -34,7 +35,6 @@ from sos.service.ingest.records import version_of
 from sos.tools.backup.body_index import BodyIndex
 from sos.tools.backup.body_reader import Unreadable, read_bodies, whole_body
 from sos.tools.backup.repository import Repository
-from sos.tools.restore.access import lacking_restriction
 from sos.tools.restore.staging import (
     DAMAGED,
     Omission,
@@ -88,6 +88,7 @@ class VersionRestore:
         rows: RowReader,
         *,
         source: BucketRecord,
+        protection: BucketProtection,
         into: str,
         skips_damaged: bool,
         meter: Meter,
@@ -100,6 +101,8 @@ class VersionRestore:
         self._ingest = ingest
         self._rows = rows
         self._source = source
+        self._protection = protection
+        self._has_lock = BucketSetting.OBJECT_LOCK in protection.documents
         self._into = into
         self._skips_damaged = skips_damaged
         self._lacking_restriction = ""
@@ -113,9 +116,8 @@ class VersionRestore:
 
     async def copy(self, prefix: str, selected: Iterator[tuple[str, ObjectRecord]]) -> None:
         """Copy the ``selected`` keys, which start with ``prefix``. Raises: SosError, OSError."""
-        self._lacking_restriction = await lacking_restriction(
-            self._ingest, self._rows, self._source, self._into
-        )
+        copy = await self._ingest.protection(self._into)
+        self._lacking_restriction = lacking_restriction(self._protection, copy)
         async with self._reader.serving(parallel=_READS_MAX, count_max=_READ_BODIES_MAX):
             await self._copier.run(
                 self._pending_keys(prefix, selected), self._copy_key, batches_max=_BATCHES_MAX
@@ -201,7 +203,7 @@ class VersionRestore:
             is_null=record.is_null,
             acl=self._acl_of(record),
             owner=record.owner,
-            lock=record.lock if has_lock(self._source) else None,  # A mirror's are not in effect.
+            lock=record.lock if self._has_lock else None,  # A removed mirror's are not in effect.
         )
 
     def _acl_of(self, record: ObjectRecord) -> str:

@@ -86,7 +86,6 @@ def test_restored_bucket_policy_names_the_same_user_and_not_a_namesake(node, tmp
     restore = ("restore", tmp_path, *backups.admin(node), "--bucket", "bob", "--into")
 
     report = json.dumps(backups.succeed(*restore, "first"))
-    assert "users or roles" in report
     assert "does not protect first" in report
     assert read(node, key, "first") == b"body"
 
@@ -95,5 +94,5 @@ def test_restored_bucket_policy_names_the_same_user_and_not_a_namesake(node, tmp
     iam.delete_user(UserName="bob")
     iam.create_user(UserName="bob")
     namesake = iam.create_access_key(UserName="bob")["AccessKey"]
-    backups.succeed(*restore, "second")
+    assert "allow-namesakes" in str(backups.succeed(*restore, "second")["protection_differences"])
     assert error_code(read, node=node, credentials=namesake, bucket="second") == "AccessDenied"

@@ -6,7 +6,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from sos.tools.restore.access import renamed_policy
+from sos.s3.protection.named_policy import renamed
 from tests.support.cluster.nodes import Cluster
 from tests.support.cluster.operator import error_code, http_status, run_json, s3_client
 from tests.support.cluster.restores import (
@@ -165,7 +165,7 @@ def test_acls_grant_nothing_without_the_policy_that_restricted_them(site, tmp_pa
         create_open_bucket(s3, "guarded")
         s3.put_bucket_acl(Bucket="guarded", ACL="public-read")
         s3.put_object(Bucket="guarded", Key="secret", Body=b"text", ACL="public-read")
-        # The other cluster lacks this account, and so refuses the policy.
+        # The other cluster lacks this account, but still gets the Deny.
         friend = run_json(original, "account", "create", "friend")["canonical_id"]
         denied = {"Action": ["s3:GetObject", "s3:ListBucket"], "Effect": "Deny", "Principal": "*"}
         allowed = denied | {"Effect": "Allow", "Principal": {"CanonicalUser": friend}}
@@ -179,16 +179,19 @@ def test_acls_grant_nothing_without_the_policy_that_restricted_them(site, tmp_pa
         assert len(s3.get_object_acl(Bucket="copy", Key="secret")["Grants"]) == 2
     create_open_bucket(site.s3, "existing")
 
-    for into in ("created", "existing"):
-        result = sos_json(*command(site, "guarded", into, backup=tmp_path / "backup"), code=1)
+    for into, code in (("created", 0), ("existing", 1)):
+        result = sos_json(*command(site, "guarded", into, backup=tmp_path / "backup"), code=code)
 
         assert http_status(f"{site.node.endpoint}/{into}/secret") == 403
         assert http_status(f"{site.node.endpoint}/{into}") == 403
-        assert site.s3.get_object(Bucket=into, Key="secret")["Body"].read() == b"text"
-        assert "ACL" in str(result["omitted"])
+        assert ("ACL" in str(result["omitted"])) == (into == "existing")
+    assert site.s3.get_object(Bucket="existing", Key="secret")["Body"].read() == b"text"
+    assert error_code(site.s3.get_object, Bucket="created", Key="secret") == "AccessDenied"
+    site.s3.delete_bucket_policy(Bucket="created")
+    assert site.s3.get_object(Bucket="created", Key="secret")["Body"].read() == b"text"
 
 
 def test_renamed_policy_covers_the_same_keys():
-    old = json.dumps(policy("old", "old/old/*", "ol*", "*/logs/*", "*ld/a")).encode()
+    (old,) = policy("old", "old/old/*", "ol*", "*/logs/*", "*ld/a")["Statement"]
     expected = policy("new", "new/old/*", "new", "new/*", "*/logs/*", "new/a")
-    assert json.loads(renamed_policy(old, "new")) == expected
+    assert [renamed(old, "old", "new")] == expected["Statement"]

@@ -17,7 +17,9 @@ from sos.s3.access.policy.parser import POLICY_BYTES_MAX, parse_bucket_policy, w
 from sos.s3.access.policy.text import normalize_policy
 from sos.s3.errors import MalformedPolicy
 from sos.s3.handlers.bucket_config import stored_setting
-from sos.tools.restore.access import _denials, renamed_policy
+from sos.s3.protection.carrying import carry
+from sos.s3.protection.comparison import lacking_restriction
+from sos.s3.protection.description import describe
 from tests.support.samples.catalog import ROOT, formation
 from tests.support.samples.identities import PROVIDER, identity
 from tests.support.samples.policies import S3, allow, deny, document
@@ -45,6 +47,9 @@ class Policies(Identities):
             )
         )
         return stored
+
+    def protection(self):
+        return self.call(lambda view: describe(view, view.bucket("bucket")))
 
     def explain(self, record, action="s3:GetObject", resource="bucket/k", context=()):
         return self.call(explain, record, action, resource, dict(context), now_ms=1)
@@ -98,22 +103,26 @@ def test_bindings_survive_public_read_and_a_restore(catalog):
     stored = catalog.put_policy(grant().ljust(POLICY_BYTES_MAX))
     opened = public_read.with_public_read(stored, "bucket", "a*", BLOCKED)
     assert public_read.public_prefixes(opened, "bucket") == ["a*"]
+    closed = {BucketSetting.POLICY: public_read.without_public_read(opened)}
+    original = catalog.protection().with_documents(closed)
     catalog.change(deleted=[ANN])
     catalog.change(replace(ANN, unique_id="id-new"))
 
-    saved = renamed_policy(public_read.without_public_read(opened), "copy")
-    data = stored_setting(BucketSetting.POLICY, saved, "copy", is_stored=True)
-    restored = catalog.call(bind_principals, data, parse_bucket_policy(data, "copy"))
+    saved = catalog.call(carry, original, bucket="copy", owner="").documents[BucketSetting.POLICY]
+    restored = stored_setting(BucketSetting.POLICY, saved, "copy", is_stored=True)
     assert parse_bucket_policy(restored, "copy").principals == {"id-ann"}
 
 
-def test_restore_compares_denials_by_the_user_that_they_bind():
-    def denials(arn, unique_id):
-        text = document(deny("s3:GetObject", f"{S3}bucket/*", Principal={"AWS": arn}))
-        return _denials(with_bindings(text, {arn: unique_id}))
+def test_restore_compares_denials_by_the_user_that_they_bind(catalog):
+    catalog.put_policy(document(deny("s3:GetObject", f"{S3}bucket/*", Principal={"AWS": ANN_ARN})))
+    original = catalog.protection()
 
-    assert denials(ANN_ARN, "id-ann") != denials(ANN_ARN, "id-namesake")
-    assert denials(ANN_ARN, "id-ann") == denials(f"{IAM}:user/renamed", "id-ann")
+    catalog.change(replace(ANN, name="renamed"))
+    assert not lacking_restriction(original, catalog.protection())
+
+    catalog.change(deleted=[ANN])
+    catalog.change(replace(ANN, unique_id="id-namesake"))
+    assert "lacks a Deny" in lacking_restriction(original, catalog.protection())
 
 
 def test_trust_policy_is_bound(catalog):

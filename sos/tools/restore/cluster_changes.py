@@ -1,0 +1,88 @@
+"""Says how a restored cluster differs from the cluster in its backup."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Set
+
+from sos.catalog.rules.mirror.reads import mirrors
+from sos.catalog.schema import keys, records
+from sos.catalog.schema.all_tables import ALL_TABLES
+from sos.catalog.schema.bucket_tasks import HIDDEN_PREFIX
+from sos.catalog.schema.differences import Consequence, ProtectionDifference
+from sos.catalog.schema.feed.notifications import unpack_notifications, webhooks_of
+from sos.catalog.schema.mirrors import ALL_BUCKETS, STAGING_PREFIX
+from sos.catalog.schema.model import BucketRecord, BucketSetting
+from sos.catalog.schema.tables import LIFECYCLE_PAUSES, SCHEDULES, WHOLE_CLUSTER
+from sos.catalog.store.row_reader import RowReader
+from sos.s3.protection.comparison import compare
+from sos.s3.protection.description import describe
+
+_Change = tuple[str, str, Consequence, str]  # The fields of a ``ProtectionDifference``.
+
+
+class ClusterChanges:
+    """Reads the copied rows before the restore changes them. ``dropped`` has table prefixes."""
+
+    def __init__(self, rows: RowReader, dropped: Set[bytes]) -> None:
+        self._dropped = [table.life for table in ALL_TABLES if table.prefix in dropped]
+        self._before = {bucket.name: describe(rows, bucket) for bucket in _buckets(rows)}
+        self._was_paused = rows.get(LIFECYCLE_PAUSES, WHOLE_CLUSTER) is not None
+        self._mirrors = mirrors(rows)
+
+    def differences(self, rows: RowReader) -> list[ProtectionDifference]:
+        """Compare the completed catalog with the backup."""
+        found: list[ProtectionDifference] = []
+        changes = list(self._of_cluster())
+        for bucket in _buckets(rows):
+            found += compare(self._before[bucket.name], describe(rows, bucket))
+            changes += self._of_bucket(rows, bucket)
+        return found + [
+            ProtectionDifference(bucket=name, aspect=aspect, consequence=effect, message=text)
+            for name, aspect, effect, text in changes
+        ]
+
+    def warnings(self) -> list[str]:
+        """Return the commands that start the webhooks and the mirrors again."""
+        found = [
+            f"the webhook {name} was not restored, so its events wait: "
+            f"`sos webhook add {name} URL` resumes delivery"
+            for name in sorted({name for bucket in self._before for name in self._webhooks(bucket)})
+        ]
+        paused = "all mirrors are paused: continue with `sos mirror resume` or `sos mirror promote`"
+        return [*found, paused] if self._mirrors else found
+
+    def _of_cluster(self) -> Iterator[_Change]:
+        for life in self._dropped:
+            if life.aspect:
+                yield "", life.aspect, life.if_missing, life.restore.reason
+        for mirror in self._mirrors:
+            name = "" if mirror.bucket == ALL_BUCKETS else mirror.bucket
+            if name and mirror.base is None:
+                text = "The first copy was unfinished, so the source's objects are missing."
+                yield name, "mirroring", Consequence.MORE_DELETABLE, text
+            if not mirror.is_paused:
+                yield (
+                    name,
+                    "mirroring",
+                    Consequence.OTHER,
+                    "Paused until `sos mirror resume`.",
+                )
+
+    def _of_bucket(self, rows: RowReader, bucket: BucketRecord) -> Iterator[_Change]:
+        if names := ", ".join(self._webhooks(bucket.name)):
+            text = f"Events wait until `sos webhook add` adds {names} again."
+            yield bucket.name, "notification", Consequence.OTHER, text
+        if not self._was_paused and (bucket.window or rows.get(SCHEDULES, bucket.name)):
+            text = "Old states and scheduled snapshots are kept until `sos lifecycle resume`."
+            yield bucket.name, "history", Consequence.STRICTER, text
+
+    def _webhooks(self, bucket: str) -> list[str]:
+        stored = self._before[bucket].documents.get(BucketSetting.NOTIFICATION, b"")
+        return webhooks_of(unpack_notifications(stored))
+
+
+def _buckets(rows: RowReader) -> Iterator[BucketRecord]:
+    for row in rows.scan_rows(keys.BUCKET, keys.BUCKET):
+        bucket = records.decode_bucket(*row)
+        if not bucket.name.startswith((HIDDEN_PREFIX, STAGING_PREFIX)):
+            yield bucket
