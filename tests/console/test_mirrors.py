@@ -7,7 +7,7 @@ from playwright.sync_api import expect
 
 from tests.console.objects_page import click
 from tests.support.browser import PHONE, overflows_sideways, visit
-from tests.support.cluster.mirrors import two_sites
+from tests.support.cluster.mirrors import put_read_policy, two_sites
 
 DEADLINE_MS = 90_000
 
@@ -54,3 +54,32 @@ def test_console_follows_a_mirror_and_shows_its_bucket_as_read_only(sites, open_
     visit(page, "/mirrors")
     expect(row).to_contain_text("Retrying")
     assert not overflows_sideways(page)
+
+
+def test_console_shows_differences_skipped_buckets_and_remote_mirrors(open_console, tmp_path):
+    with two_sites(tmp_path) as sites, ThreadPoolExecutor(1) as thread:
+        for bucket in ("photos", "guarded"):
+            sites.source_s3.create_bucket(Bucket=bucket)
+        put_read_policy(sites.source_s3, "guarded", "Deny", "quarantine/*")
+        thread.submit(sites.add, "--all").result()
+        assert thread.submit(sites.mirror, "wait", "--all").result().exit_code == 0
+        put_read_policy(sites.target_s3, "photos", "Allow", "*")
+
+        page = open_console(admin_port=sites.target.nodes[0].admin_port)
+        visit(page, "/cluster")
+        expect(page.get_by_text("--all skips guarded")).to_be_visible()
+        visit(page, "/mirrors")
+        expect(page.get_by_label("Differences from the source")).to_contain_text("More open photos")
+        expect(page.get_by_label("Buckets without a mirror")).to_contain_text("guarded: a Deny")
+        page.set_viewport_size(PHONE)
+        assert not overflows_sideways(page)
+        page.close()
+
+        page = open_console(admin_port=sites.source.nodes[0].admin_port)
+        page.set_viewport_size(PHONE)
+        visit(page, "/mirrors")
+        remote = page.get_by_label("Mirrored by other clusters")
+        expect(remote).to_contain_text("Following photos: up to date", timeout=DEADLINE_MS)
+        expect(page.get_by_text("No mirrors yet")).to_be_hidden()
+        assert not overflows_sideways(page)
+        page.close()

@@ -11,6 +11,7 @@ from sos.admin.messages import Response, json_response
 from sos.admin.routes.table import ROUTES, NoArguments
 from sos.admin.routing import Call, PublicCall, Scheduling
 from sos.admin.signing import CHALLENGE_PATH
+from sos.base.features import LEVEL_PROTECTION
 
 _PROMETHEUS_TYPE: Final = "text/plain; version=0.0.4; charset=utf-8"
 
@@ -56,5 +57,7 @@ async def list_findings(call: Call, _: NoArguments) -> Response:
     await asyncio.to_thread(import_module, "sos.admin.stores.findings")
     from sos.admin.stores.findings import protection_findings
 
-    findings = await protection_findings(call.stores.member.store.view)
+    member = call.stores.member
+    has_level = member.consensus.feature_gate.supported_level() >= LEVEL_PROTECTION
+    findings = await protection_findings(member.store.view, has_level=has_level)
     return json_response({"findings": [finding.as_json() for finding in findings]})

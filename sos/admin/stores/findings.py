@@ -16,21 +16,27 @@ from sos.base.log_text import printable
 from sos.catalog.rules.mirror.reads import mirrors
 from sos.catalog.rules.stored_policies import StoredPolicy
 from sos.catalog.schema.mirror_tables import MIRRORS
-from sos.catalog.schema.mirrors import ALL_BUCKETS
+from sos.catalog.schema.mirrors import ALL_BUCKETS, MirrorAccess
 from sos.catalog.store.views import View
 from sos.cluster.doctor.findings import Finding, strict_note
 from sos.cluster.doctor.runbooks import Runbook
+from sos.mirror.protection import current_differences, plan_promotion
 from sos.mirror.skipped import skipped_buckets
 from sos.s3.protection.mistyped_denies import mistyped_denies, policies_to_check
 
 _Check = Callable[[View], Iterator[Finding]]
+# No operator can correct these differences, so they do not fail `--strict`.
+_NEVER_MIRRORED: Final = ("versions", "uploads", "history", "object_acls")
 _SHOWN_MAX: Final = 10  # For each runbook.
 
 
-async def protection_findings(open_view: Callable[[], View]) -> list[Finding]:
-    """Examine this node's catalog. Like the status, that needs no majority."""
+async def protection_findings(open_view: Callable[[], View], *, has_level: bool) -> list[Finding]:
+    """Examine this node's catalog. Like the status, that needs no majority.
+
+    ``has_level`` says that every member supports feature level 15.
+    """
     with open_view() as view:
-        checks = [*_checks(view)]
+        checks = [*_checks(view, has_level)]
     by_runbook: dict[Runbook, list[Finding]] = defaultdict(list)
     for check in checks:
         with open_view() as view:
@@ -40,10 +46,11 @@ async def protection_findings(open_view: Callable[[], View]) -> list[Finding]:
     return [finding for alike in by_runbook.values() for finding in _shortened(alike)]
 
 
-def _checks(view: View) -> Iterator[_Check]:
+def _checks(view: View, has_level: bool) -> Iterator[_Check]:
     """Each check must be short, because it runs on Raft's event loop."""
     yield _check_skipped
     yield _check_secrets
+    yield from (partial(_check_differences, one.bucket, has_level) for one in mirrors(view))
     yield from (partial(_check_denies, policy) for policy in policies_to_check(view))
 
 
@@ -53,6 +60,24 @@ def _shortened(alike: list[Finding]) -> Iterator[Finding]:
     if rest := ordered[_SHOWN_MAX:]:
         what = f"{len(rest):,} more of this kind, such as: {rest[0].what}"
         yield replace(rest[0], what=what)
+
+
+def _check_differences(name: str, has_level: bool, view: View) -> Iterator[Finding]:
+    mirror = view.get(MIRRORS, name)
+    if mirror is None or name == ALL_BUCKETS or not mirror.states:
+        return
+    if current := current_differences(view, mirror):
+        what = f"mirror of {name}: {' '.join(one.message for one in current)}"
+        do = f"correct that, or run `sos mirror set {name} --access own` if it is intended"
+        note = strict_note(Runbook.MIRROR_OPEN, what, do)
+        if mirror.access is MirrorAccess.OWN:
+            note = replace(note, do="nothing, if `--access own` is intended", fails_strict=False)
+        yield note
+    if planned := plan_promotion(view, mirror, has_level=has_level).differences:
+        what = f"after a promotion of {name}: {' '.join(one.message for one in planned)}"
+        do = f"see `sos mirror promote {name} --dry-run`, and prepare this cluster"
+        is_avoidable = any(one.aspect not in _NEVER_MIRRORED for one in planned)
+        yield replace(strict_note(Runbook.MIRROR_PROMOTION, what, do), fails_strict=is_avoidable)
 
 
 def _check_skipped(view: View) -> Iterator[Finding]:
@@ -80,5 +105,5 @@ def _check_secrets(view: View) -> Iterator[Finding]:
             Runbook.MIRROR_SECRET,
             f"the secret of the key {access_key} of {url} is stored in clear in this cluster",
             f"start every member with a master key; then run `sos mirror set {selection} --new-key`"
-            " with a new key, and delete the old one at the source: journals and backups keep it",
+            " with a new key, and revoke the old one at the source: journals and backups keep it",
         )

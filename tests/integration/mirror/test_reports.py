@@ -101,6 +101,22 @@ def test_skipped_buckets_depend_on_the_key_and_can_be_included(tmp_path):
         assert skipped(sites) == {}
 
 
+def test_skipped_bucket_fails_strict_until_the_deny_exempts_the_key(tmp_path):
+    with two_sites(tmp_path) as sites:
+        fill(sites)
+        strict = sites.mirror("add", "--all", "--from", sites.link.url, "--strict")
+        assert (strict.exit_code, "buckets without a mirror" in strict.stderr) == (1, True)
+
+        policy = json.loads(sites.source_s3.get_bucket_policy(Bucket="guarded")["Policy"])
+        exemption = {"ArnNotLike": {"aws:PrincipalArn": "arn:aws:iam::*:user/*"}}
+        policy["Statement"][0]["Condition"] = exemption
+        sites.source_s3.put_bucket_policy(Bucket="guarded", Policy=json.dumps(policy))
+        sites.key = new_key(sites, "--policy", "SOSMirrorAccess")
+        succeed(sites, "set", "--all", "--new-key")
+        assert "mirror of guarded" in succeed(sites, "wait", "--all")
+        assert skipped(sites) == {}
+
+
 def test_source_shows_who_mirrors_it_and_how_far_behind(tmp_path):
     with two_sites(tmp_path) as sites:
         source, cluster_id = sites.source.nodes[0], sites.target.nodes[0].status()["cluster_id"]
@@ -132,6 +148,28 @@ def test_source_shows_who_mirrors_it_and_how_far_behind(tmp_path):
         assert remote() == []
 
 
+def test_doctor_reports_an_open_mirror_and_what_a_promotion_would_lose(tmp_path):
+    with two_sites(tmp_path) as sites:
+        node = sites.target.nodes[0]
+        sites.source_s3.create_bucket(Bucket="photos")
+        sites.add("photos")
+        succeed(sites, "wait", "photos")
+        sites.target.wait(lambda: run(node, "doctor", "--strict").exit_code == 0, "doctor passes")
+
+        put_read_policy(sites.target_s3, "photos", "Allow", "*")
+        assert findings(node, "mirror-is-more-open")[0]["fails_strict"]
+        assert_only_strict_fails(sites.target)
+        succeed(sites, "set", "photos", "--access", "own")
+        assert not findings(node, "mirror-is-more-open")[0]["fails_strict"]
+        succeed(sites, "set", "photos", "--access", "source")
+        assert not findings(node, "mirror-is-more-open")
+
+        run_json(sites.source.nodes[0], "user", "create", "alice", "--policy", "read-write")
+        succeed(sites, "wait", "photos")
+        assert "alice" in findings(node, "promotion-would-change-protection")[0]["what"]
+        assert "alice" not in node.admin("/status")[1]
+
+
 def test_advice_for_a_secret_in_clear_leaves_no_valid_secret_on_the_disk(tmp_path):
     with two_sites(tmp_path, target_environment={}) as sites:
         node, code = sites.target.nodes[0], "source-secret-is-stored-in-clear"
@@ -150,15 +188,15 @@ def test_advice_for_a_secret_in_clear_leaves_no_valid_secret_on_the_disk(tmp_pat
             keyless = CliRunner().invoke(sos, words)
             assert (keyless.exit_code, "were not checked" in keyless.stdout) == (exit_code, True)
 
-        node.kill()
+        sites.target.stop_node(node)
         assert is_on_disk(old)
         node.environment = {**node.environment, "SOS_MASTER_KEY": TARGET_MASTER_KEY}
         sites.target.start()
         sites.target.wait(lambda: not findings(node, code), "the secret is encrypted")
         succeed(sites, *finding["do"].split("`")[1].split()[2:])
-        run_json(sites.source.nodes[0], "key", "delete", old[0])
+        assert run(sites.source.nodes[0], "key", "revoke", old[0]).exit_code == 0
         succeed(sites, "wait", "--all", "--timeout", "60s")
-        node.kill()
+        sites.target.stop_node(node)
         assert not is_on_disk(sites.key)
 
 

@@ -7,6 +7,7 @@ import { bucketHref } from "../lib/router.js";
 import { toast } from "../lib/toast.js";
 import { badge, button, emptyState, loadingState, notice, pageHeader, table } from "../lib/ui.js";
 import { poll, refill } from "./cluster/poll.js";
+import { mirrorReports } from "./mirror-reports.js";
 import { attempt, duration, rootOnly, withCode } from "./shared/widgets.js";
 
 const INTERVAL_MS = 2000;
@@ -40,9 +41,10 @@ export function render(container, _params, signal) {
   const cell = (mirror) => pauseButton(mirror, failure);
   const columns = [...COLUMNS, { label: "Actions", class: "actions", cell }];
 
-  function show({ status: { mirrors = [] } }) {
+  function show({ status: { mirrors = [], mirrored_by: remote = [] } }) {
     const footnote = h("p", { class: "hint" }, withCode(FOOTNOTE));
-    const list = mirrors.length > 0 ? [table("mirrors", columns, mirrors), footnote] : noMirrors();
+    const empty = remote.length === 0 && noMirrors();
+    const list = mirrors.length > 0 ? [table("mirrors", columns, mirrors), footnote] : empty;
     fill(outage);
     keepingFocus(content, () => refill(content, list));
   }
@@ -50,7 +52,8 @@ export function render(container, _params, signal) {
   const showOutage = (error) =>
     refill(outage, notice("danger", `${error.message} The page keeps trying.`));
   const description = "A mirror is a read-only bucket that follows a bucket of another cluster.";
-  fill(container, pageHeader("Mirrors", { description }), outage, failure, content);
+  const reports = mirrorReports(signal);
+  fill(container, pageHeader("Mirrors", { description }), outage, failure, content, reports);
   const request = (limited) => api("GET", "cluster", { signal: limited });
   poll(request, INTERVAL_MS, signal, show, showOutage);
 }
