@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Set
 
 from sos.catalog.rules.mirror.reads import mirrors
+from sos.catalog.rules.stored_policies import identity_policies
 from sos.catalog.schema import keys, records
 from sos.catalog.schema.all_tables import ALL_TABLES
 from sos.catalog.schema.bucket_tasks import HIDDEN_PREFIX
@@ -16,6 +17,7 @@ from sos.catalog.schema.tables import LIFECYCLE_PAUSES, SCHEDULES, WHOLE_CLUSTER
 from sos.catalog.store.row_reader import RowReader
 from sos.s3.protection.comparison import compare
 from sos.s3.protection.description import describe
+from sos.s3.protection.mistyped_denies import mistyped_denies
 
 _Change = tuple[str, str, Consequence, str]  # The fields of a ``ProtectionDifference``.
 
@@ -32,7 +34,7 @@ class ClusterChanges:
     def differences(self, rows: RowReader) -> list[ProtectionDifference]:
         """Compare the completed catalog with the backup."""
         found: list[ProtectionDifference] = []
-        changes = list(self._of_cluster())
+        changes = [*self._of_cluster(), *_mistakes_of_identities(rows)]
         for bucket in _buckets(rows):
             found += compare(self._before[bucket.name], describe(rows, bucket))
             changes += self._of_bucket(rows, bucket)
@@ -79,6 +81,13 @@ class ClusterChanges:
     def _webhooks(self, bucket: str) -> list[str]:
         stored = self._before[bucket].documents.get(BucketSetting.NOTIFICATION, b"")
         return webhooks_of(unpack_notifications(stored))
+
+
+def _mistakes_of_identities(rows: RowReader) -> Iterator[_Change]:
+    """The comparison of each bucket reports the mistakes in its own policy."""
+    for policy in identity_policies(rows, b"deny"):
+        for text in mistyped_denies(policy):
+            yield "", "identities", Consequence.OTHER, f"As in the backup, {text}"
 
 
 def _buckets(rows: RowReader) -> Iterator[BucketRecord]:
