@@ -191,20 +191,8 @@ class Mirrors:
 
     async def end(self, asked: Preview) -> JsonObject:
         """The mirrors that are changing just now are listed in ``busy``, for another attempt."""
-        name, now_ms = asked.bucket, self._clock.wall_ms()
-        end = partial(EndMirror, promotes=asked.command == "promote")
-        rows, handovers = await self._plan(asked, has_level=True)
-        try:
-            refused = await self._propose(
-                [end(bucket=each, handover=handovers[each], now_ms=now_ms) for each in handovers]
-            )
-        except FeatureNotEnabled:
-            rows, handovers = await self._plan(asked, has_level=False)
-            pause = LifecyclePause(reason=PauseReason.OPERATOR, since_ms=now_ms)
-            for each, handover in handovers.items():
-                if handover and handover.pauses_lifecycle:
-                    await self._catalog.propose(each, PauseLifecycle(bucket=each, pause=pause))
-            refused = await self._propose([end(bucket=each) for each in handovers])
+        name = asked.bucket
+        rows, refused = await self._hand_over(asked)
         ended = [one for one in rows if one.bucket not in refused]
         with self._store.view() as view:
             ids = {one: mirror_name(view, one) for one in ended if one.bucket != ALL_BUCKETS}
@@ -212,6 +200,25 @@ class Mirrors:
         busy = [each for each, why in refused.items() if why in _TRANSIENT]
         final = {each: why for each, why in refused.items() if each not in busy}
         return _document(name, [rows[one] for one in ended], final) | {"busy": busy}
+
+    async def _hand_over(
+        self, asked: Preview
+    ) -> tuple[dict[MirrorRecord, JsonObject], dict[str, Rejection]]:
+        """Raise the feature level only if the outcome needs it, and every member supports it."""
+        end, now_ms = partial(EndMirror, promotes=asked.command == "promote"), self._clock.wall_ms()
+        rows, handovers = await self._plan(asked, has_level=True)
+        commands = [end(bucket=each, handover=handovers[each], now_ms=now_ms) for each in handovers]
+        if self._gate.applied_level() >= LEVEL_PROTECTION:
+            return rows, await self._propose(commands)
+        older_rows, older_handovers = await self._plan(asked, has_level=False)
+        if handovers != older_handovers:
+            with suppress(FeatureNotEnabled):
+                return rows, await self._propose(commands)
+        pause = LifecyclePause(reason=PauseReason.OPERATOR, since_ms=now_ms)
+        for each, handover in older_handovers.items():
+            if handover and handover.pauses_lifecycle:
+                await self._catalog.propose(each, PauseLifecycle(bucket=each, pause=pause))
+        return older_rows, await self._propose([end(bucket=each) for each in older_handovers])
 
     async def _release(self, ids: dict[MirrorRecord, str]) -> None:
         """Try to delete the source's snapshots, which otherwise expire."""

@@ -1,4 +1,6 @@
-"""The target's master key changes while `sos mirror add` asks the source."""
+"""The target's master key changes while `sos mirror add` or `set` asks the source."""
+
+import pytest
 
 from tests.integration.encryption.test_master_key import NEW_KEY, give_keys
 from tests.support.cluster.mirrors import two_sites
@@ -6,7 +8,8 @@ from tests.support.cluster.nodes import MASTER_KEY
 from tests.support.cluster.restores import admin_of, sos
 
 
-def test_add_seals_the_secret_with_the_key_that_became_current(tmp_path):
+@pytest.mark.parametrize("command", ["add", "set"])
+def test_the_secret_is_sealed_with_the_key_that_became_current(tmp_path, command):
     with two_sites(tmp_path, target_environment={}) as sites:
         (node,) = sites.target.nodes
         sites.target.stop_node(node)
@@ -15,6 +18,10 @@ def test_add_seals_the_secret_with_the_key_that_became_current(tmp_path):
         sites.target.wait(lambda: "master_key.adopted" in node.log_path.read_text(), "adoption")
         sites.source_s3.create_bucket(Bucket="data")
         sites.source_s3.put_object(Bucket="data", Key="key", Body=b"x")
+        if command == "set":
+            assert (
+                sites.mirror("add", "data", "--from", sites.source.nodes[0].endpoint).exit_code == 0
+            )
         give_keys(node, MASTER_KEY, NEW_KEY)
         rotations = []
 
@@ -24,7 +31,8 @@ def test_add_seals_the_secret_with_the_key_that_became_current(tmp_path):
             return data
 
         sites.link.alter = rotate_before_the_first_reply
-        sites.add("data")
+        done = sites.mirror(command, "data", "--from", sites.link.url)
 
+        assert done.exit_code == 0, (done.output, done.exception)
         assert rotations == [0]
         sites.wait_equal("data")

@@ -7,13 +7,13 @@ from functools import partial
 
 import pytest
 
-from sos.cli.mirror.client import MirrorClient
+from sos.admin.client import request_json
 from sos.net.address import Address
 from tests.integration.mirror.test_commands import failure, follow, put, rows
 from tests.integration.mirror.test_pull import put_public_acl
-from tests.support.cluster.encryption import encrypt_by_default
+from tests.support.cluster.encryption import BUCKET_DEFAULT
 from tests.support.cluster.mirrors import listing, two_sites
-from tests.support.cluster.nodes import ROOT_ACCESS_KEY, ROOT_SECRET_KEY
+from tests.support.cluster.nodes import ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster
 from tests.support.cluster.operator import error_code, http_status, run, run_json, s3_client
 
 EXPIRY = {"Rules": [{"ID": "r", "Status": "Enabled", "Filter": {}, "Expiration": {"Days": 1}}]}
@@ -39,12 +39,13 @@ class User:
     """A user with a key, who may read ``bucket``."""
 
     def __init__(self, cluster, name, bucket="another"):
-        (node,) = cluster.nodes
+        node = cluster.nodes[0]
         file = node.data.parent / "policy.json"
         allowed = {"Effect": "Allow", "Action": "s3:*", "Resource": f"arn:aws:s3:::{bucket}/*"}
         file.write_text(json.dumps({"Version": "2012-10-17", "Statement": [allowed]}))
         made = run_json(node, "user", "create", name, "--policy-file", str(file))
-        self.arn, self.key = made["User"]["Arn"], (made["access_key"], made["secret_key"])
+        self.key = made["access_key"], made["secret_key"]
+        self.arn = {one["UserName"]: one["Arn"] for one in run_json(node, "user", "list")}[name]
         self.s3 = s3_client(node, *self.key)
 
     def reads(self, bucket):
@@ -124,7 +125,11 @@ def test_a_promotion_without_the_source_keeps_pause_quota_and_encryption(sites, 
 
 def planned(sites, bucket):
     (node,) = sites.target.nodes
-    return MirrorClient(Address(node.host, node.admin_port), str(node.data), bucket).protection()[0]
+    admin, body = Address(host=node.host, port=node.admin_port), {"bucket": bucket}
+    found = request_json(
+        admin, "GET", "/mirrors/protection", body=body, root_secret_key=ROOT_SECRET_KEY
+    )
+    return found["mirrors"][0]
 
 
 def test_the_denies_of_the_source_apply_on_the_mirror_as_they_change(sites, bucket):
@@ -232,7 +237,7 @@ def test_an_adopted_bucket_encrypts_by_its_default(sites, bucket):
     sites.target_s3.create_bucket(Bucket=bucket)
     for s3 in (sites.source_s3, sites.target_s3):
         s3.put_object(Bucket=bucket, Key="old", Body=bytes(100_000))
-    encrypt_by_default(sites.target_s3, bucket)
+    sites.target_s3.put_bucket_encryption(Bucket=bucket, **BUCKET_DEFAULT)
     sites.add(bucket, "--adopt")
     rows(sites, "wait", bucket)
     sites.source_s3.copy_object(Bucket=bucket, Key="copy", CopySource=f"{bucket}/old")
@@ -270,3 +275,42 @@ def test_a_deny_does_not_wait_for_the_objects_of_its_round(sites, bucket):
     promote_without_source(sites, bucket)
     assert list(listing(sites.target_s3, bucket)) == ["key"]
     assert not namesake.reads(bucket)
+
+
+def test_a_bucket_that_became_private_during_a_round_is_promoted_as_private(sites, bucket):
+    put_public_acl(sites.source_s3, bucket)
+    follow(sites, bucket)
+    rows(sites, "pause", bucket)
+    run_json(sites.target.nodes[0], "bucket", "quota", bucket, "--objects", "1")
+    put(sites, bucket, "over-the-quota")
+    sites.source_s3.put_bucket_acl(Bucket=bucket, ACL="private")
+    rows(sites, "resume", bucket)
+    sites.target.wait(lambda: planned(sites, bucket)["staged_objects"], "the round is open")
+    promote_without_source(sites, bucket)
+    assert http_status(f"{sites.target.nodes[0].endpoint}/{bucket}") == 403
+
+
+def test_policies_that_are_too_large_together_close_the_bucket_until_it_is_repaired(sites, bucket):
+    follow(sites, bucket)
+    for s3, letter in ((sites.source_s3, "a"), (sites.target_s3, "b")):
+        agents = {"StringEquals": {"aws:UserAgent": [f"{letter * 100}{n}" for n in range(150)]}}
+        put_policy(s3, bucket, statement("Deny", Condition=agents))
+    rows(sites, "wait", bucket)
+    assert "PolicyNotCarried" in promote_without_source(sites, bucket)["policy", "stricter"]
+    assert not reads(sites.target_s3, bucket)
+    sites.target_s3.delete_bucket_policy(Bucket=bucket)
+    assert reads(sites.target_s3, bucket)
+
+
+def test_a_mirror_passes_the_protection_of_its_source_on(sites, bucket, tmp_path):
+    put_policy(sites.source_s3, bucket, statement("Deny", User(sites.source, bucket, bucket).arn))
+    sites.source_s3.put_bucket_lifecycle_configuration(Bucket=bucket, LifecycleConfiguration=EXPIRY)
+    follow(sites, bucket)
+    with Cluster(tmp_path, count=1) as third:
+        third.start()
+        (node,) = third.nodes
+        rows(sites, "add", bucket, "--from", sites.target.nodes[0].endpoint, node=node)
+        rows(sites, "wait", bucket, node=node)
+        assert not User(third, bucket, bucket).reads(bucket)
+        rows(sites, "promote", bucket, "--yes", node=node)
+        assert s3_client(node).get_bucket_lifecycle_configuration(Bucket=bucket)["Rules"]

@@ -281,8 +281,9 @@ def test_a_promotion_does_not_separate_an_acl_from_its_policy(sites, bucket, den
     user = run_json(node, "user", "create", bucket, "--no-key")["User"]["Arn"]
     put_policy(s3_client(node), bucket, "Deny", {"AWS": user})
     warnings, is_public = promote(sites, bucket)
-    assert not is_public
-    assert "keeps its own policy" in warnings
+    assert is_public == (denied_by == "source")
+    assert ("keeps its own policy" in warnings) == (denied_by == "target")
+    assert f"user/{bucket}" in sites.target_s3.get_bucket_policy(Bucket=bucket)["Policy"]
 
 
 def test_a_promotion_ends_the_public_access_of_an_adopted_bucket(sites, bucket):

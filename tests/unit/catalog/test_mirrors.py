@@ -7,6 +7,7 @@ import pytest
 
 from sos.catalog.rules.history import task_steps
 from sos.catalog.rules.history.reads import find_snapshot
+from sos.catalog.rules.mirror.settings import basis_of
 from sos.catalog.schema.bucket_tasks import StartFork, StartRollback
 from sos.catalog.schema.commands import (
     AdoptMasterKey,
@@ -29,7 +30,15 @@ from sos.catalog.schema.commands import (
 )
 from sos.catalog.schema.lifecycle import DAY_MS, LifecycleRule, pack_rules
 from sos.catalog.schema.mirror_tables import LEFTOVERS, MIRRORS
-from sos.catalog.schema.mirrors import ALL_BUCKETS, AddMirror, ChangeMirror, EndMirror, ReportMirror
+from sos.catalog.schema.mirrors import (
+    ALL_BUCKETS,
+    AddMirror,
+    ChangeMirror,
+    EndMirror,
+    Handover,
+    MirrorAccess,
+    ReportMirror,
+)
 from sos.catalog.schema.model import (
     BOUND_POLICY_START,
     BucketSetting,
@@ -406,3 +415,23 @@ def test_source_cannot_lift_a_lock_that_it_does_not_control(catalog, lock, ident
     target.finish()
     with catalog.store.view() as view:
         assert view.version(view.bucket("bucket").bucket_id, "a", locked).lock == lock
+
+
+@pytest.mark.parametrize("settings", [(), ((BucketSetting.POLICY, b"new"),)], ids=["same", "other"])
+def test_a_handover_is_outdated_by_new_settings_but_not_by_new_objects(catalog, target, settings):
+    target.copy(THREE)
+    handover = Handover(basis=basis_of(catalog.bucket(), target.record))
+    target.copy({"d": 4}, settings=settings)
+    result = catalog.do(replace(PROMOTE, handover=handover))
+    assert result == (Rejection.ROUND_OUTDATED if settings else Done())
+
+
+@pytest.mark.parametrize(
+    ("level", "chosen", "inherited"),
+    [(14, None, None), (15, None, MirrorAccess.SOURCE), (15, MirrorAccess.OWN, MirrorAccess.OWN)],
+)
+def test_a_mirror_that_all_discovers_follows_the_source_s_denies(catalog, level, chosen, inherited):
+    catalog.do(AddMirror(bucket=ALL_BUCKETS, source=SOURCE, now_ms=NOW, access=chosen))
+    catalog.do(RaiseLevel(level=level))
+    catalog.do(replace(ADOPT, source=None))
+    assert Target(catalog).record.access is inherited

@@ -166,6 +166,8 @@ def decide_end_mirror(view: CatalogView, command: EndMirror, position: Position)
     elif handover.basis != basis_of(bucket, mirror):
         return Decision(Rejection.ROUND_OUTDATED)
     else:
+        if command.promotes or mirror.has_source_policy or mirror.former_access:
+            bucket = replace(bucket, access_epoch=position.number)
         writes += _hand_over(bucket, handover, position)
         if handover.pauses_lifecycle and view.get(LIFECYCLE_PAUSES, bucket.name) is None:
             pause = LifecyclePause(reason=PauseReason.MIRROR, since_ms=command.now_ms)
@@ -181,7 +183,7 @@ def _hand_over(bucket: BucketRecord, handover: Handover, position: Position) -> 
     changes = dict(handover.settings)
     if changes.get(BucketSetting.OBJECT_LOCK) is None:  # Object lock is never removed.
         changes.pop(BucketSetting.OBJECT_LOCK, None)
-    bucket, writes = with_settings(bucket, changes, position)
+    bucket, writes = with_settings(bucket, changes, position) if changes else (bucket, [])
     versioning = Versioning.ENABLED if has_lock(bucket) else handover.versioning
     if versioning is not Versioning.NEVER:
         bucket = replace(bucket, versioning=versioning)
