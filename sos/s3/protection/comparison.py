@@ -97,7 +97,8 @@ class _Side:
         self.policy, others = NamedPolicy(own), NamedPolicy(other)
         self.policy.accounts |= others.accounts
         for unique_id, arn in others.identities.items():
-            self.policy.identities[unique_id] = self.policy.identities.get(unique_id) or arn
+            # Both sides choose the same ARN for an identity that was renamed or deleted in one.
+            self.policy.identities[unique_id] = max(self.policy.identities.get(unique_id, ""), arn)
         self._owners = {each.owner_name or number_in(each.owner_id) for each in (own, other)}
         first_owners = (each.bindings.get(FIRST_OWNER, "") for each in (self.policy, others))
         self._owners.update(self._account_name(number_in(each)) for each in first_owners)
