@@ -196,7 +196,7 @@ def test_a_running_task_can_be_stopped(page, spoiled):
         route.fulfill(json=task)
 
     page.route(lambda url: "sos-task" in url, lambda route: route.fulfill(json=task))
-    page.route(lambda url: "sos-cancel" in url and "id=7" in url, cancel)
+    page.route(lambda url: "sos-cancel" in url and "id%3D7" in url, cancel)
     visit(page, f"/buckets/{spoiled}/snapshots?task=7")
     click(page, "Stop")
     confirm(page, "Stop")

@@ -34,6 +34,7 @@ from sos.catalog.store import wrapped_keys
 from sos.cluster import ticker
 from sos.cluster.feature_gate import FeatureGate
 from sos.cluster.peer_state import REPORT_S
+from sos.node import leader_jobs
 from sos.service.services import Services
 from sos.workers import gc as collector
 from sos.workers import lifecycle as lifecycle_scan
@@ -274,7 +275,7 @@ def _adjusting_constants(chosen: Configuration) -> Iterator[None]:
     if chosen.lifecycle:
         changes += [(module, "DAY_MS", DAY_MS) for module in (lifecycle, lifecycle_scan)]
         changes += [
-            (lifecycle_scan, "_GC_PERIODS_PER_SCAN", 0.2),
+            (leader_jobs, "_GC_PERIODS_PER_SCAN", 0.2),
             (lifecycle_scan, "PAGE_ROWS_MAX", 3),
         ]
     if chosen.rotation:  # A pass then takes several entries, between which a fault can hit.

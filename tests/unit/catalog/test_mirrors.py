@@ -67,7 +67,16 @@ from tests.support.samples.mirrors import ADOPT, PROMOTE, SOURCE, Target, identi
 from tests.support.samples.uploads import CRC, NOW, open_catalog
 from tests.unit.catalog import test_master_keys as master_keys
 from tests.unit.catalog.test_audit import _audit as audit_after
-from tests.unit.catalog.test_bucket_tasks import OWN, configure, record_of, sizes, versions
+from tests.unit.catalog.test_bucket_tasks import (
+    LOCK,
+    OWN,
+    PROTECTING,
+    configure,
+    finish,
+    record_of,
+    sizes,
+    versions,
+)
 from tests.unit.catalog.test_history_integrity import last_row
 
 THREE = {"a": 1, "b": 2, "c": 3}
@@ -293,6 +302,24 @@ def test_settings_and_locks_take_effect_at_the_promotion(catalog, target):
     with catalog.store.view() as view:
         stored = {one for one in BucketSetting if view.setting(bucket.bucket_id, one)}
     assert stored == {*carried, BucketSetting.CORS}
+
+
+@pytest.mark.parametrize(("end", "lock"), [(PROMOTE, LOCK), (EndMirror(bucket="bucket"), None)])
+def test_rollback_of_an_emptied_mirror_restores_the_locks_that_it_enforces(
+    catalog, target, end, lock
+):
+    settings = ((BucketSetting.OBJECT_LOCK, pack_retention(None)),)
+    target.begin(settings=settings)
+    target.store("locked", 1, lock=LOCK)
+    target.finish()
+    catalog.do(create_snapshot("good"))
+    target.copy({"locked": None}, settings=settings)
+    catalog.do(end)
+    assert versions(catalog) == set()
+
+    finish(catalog, replace(PROTECTING, access_epoch=catalog.bucket().access_epoch))
+
+    assert record_of(catalog, "locked").lock == lock
 
 
 def test_locks_of_a_removed_mirror_do_not_hold_up_lifecycle_rules(catalog, target):
