@@ -117,7 +117,7 @@ def test_stored_mistake_can_be_stored_again_until_the_policy_changes(
     assert iam.error(action, PolicyDocument=document, **arguments) == "MalformedPolicyDocument"
     with patch("sos.s3.access.policy.ineffective._describe_mistakes", lambda *_: iter(())):
         iam(action, PolicyDocument=document, **arguments)  # as an older release did
-    (finding,) = asyncio.run(protection_findings(iam.store.view))
+    (finding,) = asyncio.run(protection_findings(iam.store.view, has_level=True))
     assert "can never match" in finding.what
     iam(action, PolicyDocument=json.dumps(json.loads(document), indent=4), **arguments)
     assert iam.error(action, PolicyDocument=changed, **arguments) == "MalformedPolicyDocument"
