@@ -19,7 +19,7 @@ from sos.catalog.schema.feed.notifications import (
     unpack_notifications,
 )
 from sos.catalog.schema.lifecycle import pack_rules, unpack_rules
-from sos.catalog.schema.model import BOUND_POLICY_START, BucketSetting
+from sos.catalog.schema.model import BOUND_POLICY_START, CARRIED_POLICY_START, BucketSetting
 from sos.catalog.schema.object_lock import pack_retention, unpack_retention
 from sos.catalog.schema.results import Done, Rejection
 from sos.s3.access.bucket_settings import (
@@ -276,7 +276,10 @@ async def _bound_policy(exchange: Exchange, bucket: str, document: bytes) -> byt
         refuse_mistakes(policy, split_bindings(document)[1], shown)
         return bind_principals(view, document, policy, previous)
 
-    return await exchange.session.read(query)
+    stored = await exchange.session.read(query)
+    if stored.startswith(CARRIED_POLICY_START):
+        parse_bucket_policy(stored, bucket)  # Inherited notes select a grammar with more limits.
+    return stored
 
 
 async def _protection(exchange: Exchange, bucket: str) -> Response:

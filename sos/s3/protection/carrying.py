@@ -10,7 +10,9 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
+from sos.base.features import LEVEL_MIRRORS
 from sos.catalog.rules.identity_reader import IdentityReader
+from sos.catalog.schema.bucket_aspects import SETTINGS
 from sos.catalog.schema.model import CANONICAL_ID, AccountId, BucketSetting, account_named
 from sos.catalog.schema.protection import BucketProtection
 from sos.s3.access.policy import namesakes as notes
@@ -61,7 +63,12 @@ def carry(
 
 def unmapped(source: BucketProtection, target: BucketProtection) -> BucketProtection:
     """Only rename ``source``, for a node of release 0.6.0. Unknown accounts count as foreign."""
-    documents, policy = source.documents, NamedPolicy(source)
+    documents = {
+        each: data
+        for each, data in source.documents.items()
+        if SETTINGS[each].level <= LEVEL_MIRRORS
+    }
+    policy = NamedPolicy(source)
     if policy.rows:
         rows = [renamed(row, source.bucket, target.bucket) for row in policy.rows]
         documents[BucketSetting.POLICY] = with_statements(documents[BucketSetting.POLICY], rows)

@@ -18,6 +18,8 @@ from sos.catalog.schema.differences import Consequence
 from sos.catalog.schema.model import BucketSetting, Versioning
 from sos.catalog.schema.protection import BucketProtection
 from sos.s3.access.acl import accounts_in, is_public
+from sos.s3.access.bucket_settings import block_of
+from sos.s3.access.policy.parser import parse_bucket_policy
 from sos.s3.protection.comparison import compare, has_same_statements, lacks_a_deny
 from sos.service.ingest.messages import BucketInfo, Setting, Status
 from sos.tools.importer.acls import translate_acl
@@ -227,6 +229,9 @@ class SettingsImport:
                 continue
             if setting is BucketSetting.POLICY:
                 is_stored = await self._put_policy(carried)
+            elif setting in self.protection.description.documents.keys() - carried.documents.keys():
+                self.report.problem(Kind.SETTING, f"the node's release has no {selector} setting")
+                is_stored = False
             else:
                 is_stored = await self._put(setting, source.documents[setting], is_xml=True)
             if not is_stored:
@@ -254,7 +259,7 @@ class SettingsImport:
             await self._put(setting, b"")
 
     async def _put_policy(self, carried: BucketProtection) -> bool:
-        """Return whether the bucket then has every Deny of the source."""
+        """Store the policy, or else its Denies. Return whether it was stored with its Allows."""
         setting, (original, lacks_deny) = BucketSetting.POLICY, self.protection
         policy = carried.documents.get(setting)
         if lacks_a_deny(original, carried):
@@ -264,14 +269,28 @@ class SettingsImport:
                 "SOS cannot map a restriction of the policy by name, and omits every Allow:"
                 " correct the policy with PutBucketPolicy",
             )
-        if policy and lacks_deny:
+        is_blocked = not lacks_deny and await self._is_blocked(carried)
+        if is_blocked:
+            message = "the bucket blocks public policies, so only the policy's Denies were stored"
+            self.report.problem(Kind.SETTING, message)
+        is_whole = not (lacks_deny or is_blocked)
+        if policy and not is_whole:
             policy = without_allows(policy)
         # An earlier run's policy may have other ids, or grants that were confirmed since.
         is_same = has_same_statements(carried.with_documents({setting: policy}), self.present)
         is_weaker = is_same and lacks_a_deny(carried, self.present)
         if policy is None or (is_same and not is_weaker and not self.allows_namesakes):
-            return not lacks_deny
-        return await self._put(setting, policy, replaces=is_same) and not lacks_deny
+            return is_whole
+        return await self._put(setting, policy, replaces=is_same) and is_whole
+
+    async def _is_blocked(self, carried: BucketProtection) -> bool:
+        """Whether the block refuses the policy, as when the source got its block afterwards."""
+        policy = carried.documents.get(BucketSetting.POLICY)
+        if not policy or self.has_client_objects or has_same_statements(carried, self.present):
+            return False
+        now = await self.ingest.protection(carried.bucket)
+        block = block_of(now.documents.get(BucketSetting.PUBLIC_ACCESS_BLOCK))
+        return block.block_policy and parse_bucket_policy(policy, carried.bucket).is_public
 
     async def _put_acl(self, carried: BucketProtection, *, may_be_public: bool) -> None:
         if self.source.acl is None:

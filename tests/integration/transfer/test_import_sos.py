@@ -8,6 +8,7 @@ from botocore.exceptions import ClientError
 
 from tests.support.cluster.nodes import ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster
 from tests.support.cluster.operator import http_status, run_json, s3_client
+from tests.support.cluster.releases import RELEASE_0_6_0, checkout
 from tests.support.s3.imports import (
     histories,
     import_report,
@@ -197,6 +198,43 @@ def test_allow_reaches_a_namesake_after_the_confirmation(source, node):
     report = import_report(node, source.endpoint, KEYS, "shared", "--allow-namesakes")
     assert report["problems"] == differences(report) == []
     assert account["canonical_id"] in str(s3_client(node).get_bucket_acl(Bucket="shared")["Grants"])
+
+
+def test_policy_that_the_block_refuses_keeps_its_deny(source, node):
+    old, bucket = s3_client(source), {"Bucket": "blocked"}
+    old.create_bucket(**bucket)
+    old.delete_public_access_block(**bucket)
+    denial = {"Effect": "Deny", "Principal": "*", "Action": "s3:DeleteObject"}
+    put_policy(old, "blocked", {"Effect": "Allow", "Principal": "*"}, denial)
+    block = {"BlockPublicPolicy": True}
+    old.put_public_access_block(**bucket, PublicAccessBlockConfiguration=block)
+
+    report = import_report(node, source.endpoint, KEYS, "blocked")
+
+    assert (problems(report), differences(report)) == ([("setting", "")], [("policy", "stricter")])
+    with pytest.raises(ClientError, match="AccessDenied"):
+        s3_client(node).delete_object(**bucket, Key="k")
+
+
+def test_import_from_and_into_0_6_0_carries_a_deny_or_reports_it(node, tmp_path):
+    (tmp_path / "release").mkdir()
+    with Cluster(tmp_path / "cluster", count=1) as cluster:
+        old = cluster.nodes[0]
+        old.program = checkout(RELEASE_0_6_0, tmp_path / "release")
+        cluster.start()
+        for site, name in ((old, "upward"), (node, "downward")):
+            root = {"aws:PrincipalAccount": run_json(site, "account", "create", "root")["number"]}
+            denial = {"Effect": "Deny", "Principal": "*", "Action": "s3:DeleteObject"}
+            s3_client(site).create_bucket(Bucket=name)
+            put_policy(s3_client(site), name, denial | {"Condition": {"StringEquals": root}})
+
+        upward = import_report(node, old.endpoint, KEYS, "upward")
+        downward = import_report(old, node.endpoint, KEYS, "downward")
+
+    assert upward["problems"] == differences(upward) == []
+    with pytest.raises(ClientError, match="AccessDenied"):
+        s3_client(node).delete_object(Bucket="upward", Key="k")
+    assert differences(downward) == [("policy", "more_open")]
 
 
 @pytest.mark.parametrize("owner", ["root", "tenant"])

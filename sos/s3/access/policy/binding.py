@@ -113,24 +113,6 @@ def with_statements(text: bytes, rows: list[Row]) -> bytes:
     return serialize_policy(document | {"Statement": rows if is_list else rows[0]})
 
 
-def with_principals_replaced(text: bytes, changed: dict[str, str]) -> bytes:
-    """Return the policy ``text``, with each principal that ``changed`` maps replaced."""
-    if not changed:
-        return text
-    document = json.loads(text)
-    for statement in statements_of(document):
-        principal = statement.get("Principal") or statement["NotPrincipal"]
-        if principal != "*":
-            principal |= {field: _replaced(given, changed) for field, given in principal.items()}
-    return serialize_policy(document)
-
-
-def _replaced(given: object, changed: dict[str, str]) -> object:
-    if isinstance(given, list):
-        return [changed.get(str(each), each) for each in given]
-    return changed.get(str(given), given)
-
-
 def find_account(view: RowReader, name: str) -> AccountId | None:
     """Return the account with this canonical id or number, where "" is the root account."""
     root = AccountId(view.formation().owner_id)

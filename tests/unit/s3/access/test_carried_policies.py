@@ -7,6 +7,8 @@ from dataclasses import replace
 import pytest
 
 from sos.base.packing import pack, unpack
+from sos.catalog.schema.bucket_aspects import SETTINGS
+from sos.catalog.schema.codec import command_level, encode_command
 from sos.catalog.schema.commands import CreateAccount, PutBucketSetting
 from sos.catalog.schema.identities import IdentityKind
 from sos.catalog.schema.model import (
@@ -263,3 +265,9 @@ def test_deny_of_another_store_survives_unknown_principals(b, name):
     assert (len(omissions), lacks_deny) == (1, False)
     assert b.take(BucketProtection(bucket="bucket").with_documents({POLICY: stored})) == []
     assert b.reads(b.user("ann"), b.user("bob")) == [False, True]
+
+
+@pytest.mark.parametrize("setting", BucketSetting)
+def test_setting_needs_the_level_that_it_declares(setting):
+    command = PutBucketSetting(access_key="KEY", bucket="bucket", setting=setting, document=b"")
+    assert command_level(encode_command(command)) == SETTINGS[setting].level
