@@ -13,6 +13,7 @@ from botocore.exceptions import ClientError
 from sos.base.errors import EXIT_DISK
 from sos.node.drives.files import write_record
 from sos.node.drives.layout import Drive, Layout, Mount, Record
+from tests.support.cluster import shell
 from tests.support.cluster.drives import WAIT_S, Machine
 from tests.support.cluster.objects import until
 
@@ -133,6 +134,11 @@ def test_minio_server_keeps_its_authority_and_changes_its_password_without_a_dri
         with pytest.raises(ClientError, match="SignatureDoesNotMatch"):
             old.list_buckets()
         assert "photos" in machine.sos("bucket", "list").stdout
+        assert "history of photos" in machine.sos("bucket", "history", "photos").stdout
+        for data in (machine.drives[2], command[2]):
+            for line in ("bucket info photos", "snapshot list photos"):
+                done = shell.run(f"{line} --data {data}", default_port=machine.s3_port + 1)
+                assert (done.code, done.err) == (0, "")
 
 
 @pytest.mark.long
