@@ -1297,7 +1297,7 @@ MUTANTS: Final = (
         name="M99",
         bug="A rollback or fork ends after its first batch.",
         promises=("P30",),
-        edits=[Edit("decide_advance_task", "if cursor: ...", "pass")],
+        edits=[Edit("_write_step", "replace(task, cursor=cursor)", 'replace(task, cursor=b"")')],
         tests={"property": [_HISTORY_MODEL], "sim": [_HISTORY_FAILOVERS]},
     ),
     Mutant(

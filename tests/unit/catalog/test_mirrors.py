@@ -313,7 +313,9 @@ def test_rollback_of_an_emptied_mirror_restores_the_locks_that_it_enforces(
     target.store("locked", 1, lock=LOCK)
     target.finish()
     catalog.do(create_snapshot("good"))
-    target.copy({"locked": None}, settings=settings)
+    target.begin(settings=settings)
+    target.stage(deleted=("locked",))
+    target.finish()
     catalog.do(end)
     assert versions(catalog) == set()
 
