@@ -1,0 +1,62 @@
+"""This build applies a log of 0.6.0 with the same digest as 0.6.0, after every entry."""
+
+import random
+import subprocess
+import sys
+
+from sos.base.features import LEVEL_MIRRORS
+from sos.catalog.schema.codec import command_level, encode_command, encode_formation
+from sos.catalog.schema.commands import RotateRootKey
+from tests.support.cluster.nodes import REPOSITORY
+from tests.support.cluster.releases import RELEASE_0_6_0, checkout
+from tests.support.samples.catalog import create_bucket, formation
+from tests.support.samples.uploads import open_catalog
+from tests.unit.catalog.test_codec import ALL_COMMANDS
+from tests.unit.catalog.test_master_keys import NEW, OLD
+from tests.unit.catalog.test_table_lives import FullBucket
+
+REPLAY = """
+import sys
+from pathlib import Path
+from types import SimpleNamespace
+import sos
+from sos.catalog.schema.codec import decode_formation
+from sos.catalog.store.catalog_store import CatalogStore
+
+assert Path(sos.__file__).parent.samefile("sos")
+formation, *payloads = map(bytes.fromhex, sys.stdin)
+store = CatalogStore.create(Path(sys.argv[1]), decode_formation(formation))
+for index, payload in enumerate(payloads, 2):
+    store.apply([SimpleNamespace(index=index, term=1, payload=payload)])
+    with store.view() as view:
+        print(index, view.state().chain.hex(), view.state().record_sum)
+"""
+
+
+def replay(program, directory, entries):
+    lines = [encode_formation(formation()), *(entry.payload for entry in entries)]
+    words, text = [sys.executable, "-c", REPLAY, directory], "\n".join(map(bytes.hex, lines))
+    return subprocess.check_output(words, input=text, cwd=program, text=True).splitlines()
+
+
+def test_released_log_gives_the_released_digests(tmp_path):
+    old = checkout(RELEASE_0_6_0, tmp_path)
+    with open_catalog(tmp_path) as catalog:
+        full = FullBucket(catalog)
+        full.rotate(OLD, NEW)
+        full.empty()
+        full.delete()
+    samples = [
+        one for one in ALL_COMMANDS.values() if command_level(encode_command(one)) <= LEVEL_MIRRORS
+    ]
+    # The root key must stay valid, or every later command would be rejected.
+    samples = [one for one in samples if not isinstance(one, RotateRootKey)]
+    for seed in range(3):
+        for command in random.Random(seed).sample(samples, len(samples)):
+            catalog.log.entry(create_bucket(), command)
+    entries = catalog.log.entries
+
+    released = replay(old, tmp_path / "released", entries)
+
+    assert len(released) == len(entries)
+    assert replay(REPOSITORY, tmp_path / "current", entries) == released

@@ -1,0 +1,238 @@
+"""Rotation, restore and bucket deletion treat every table as its declaration says."""
+
+import asyncio
+import dataclasses
+import re
+import subprocess
+import sys
+from dataclasses import replace
+from pathlib import Path
+from types import SimpleNamespace
+from typing import get_args, get_type_hints
+
+import pytest
+
+import sos
+from sos.base.features import LEVEL
+from sos.base.key_wrapping import WrappedKey
+from sos.catalog.rules import view as writes
+from sos.catalog.schema import commands, keys, records, upload_records
+from sos.catalog.schema.all_tables import ALL_TABLES
+from sos.catalog.schema.backups import LifecyclePause, PauseReason
+from sos.catalog.schema.bucket_aspects import Deletion, Owner
+from sos.catalog.schema.feed.changes import EventPosition, TrimFeed
+from sos.catalog.schema.identities import ChangeIdentities
+from sos.catalog.schema.mirrors import EndMirror
+from sos.catalog.schema.model import Encryption, StoredHeaders, Versioning
+from sos.catalog.schema.replicas.erasure import SetBucketErasure
+from sos.catalog.schema.results import Rejection
+from sos.catalog.schema.tables import MASTER_KEYS, TABLES_BY_PREFIX
+from sos.catalog.store.wrapped_keys import SECRET_OF_WRITE, next_batch
+from sos.tools.restore.catalog import copy_rows
+from tests.support.samples.catalog import ROOT, delete, put
+from tests.support.samples.history import create_snapshot, delete_snapshot, set_window
+from tests.support.samples.identities import PROVIDER, SEAL
+from tests.support.samples.mirrors import ADOPT, Target
+from tests.support.samples.uploads import NOW, open_catalog
+from tests.unit.catalog.test_codec import ALL_COMMANDS
+from tests.unit.catalog.test_master_keys import BOTH, NEW, OLD, ONLY_NEW, encrypted
+from tests.unit.catalog.test_records import CASES
+
+DELETE_BUCKET = commands.DeleteBucket(access_key=ROOT, bucket="bucket", abandons_uploads=True)
+
+
+class FullBucket:
+    """A bucket with rows in every table that a bucket owns, in a catalog with every secret."""
+
+    def __init__(self, catalog):
+        self.catalog, self.versions = catalog, []
+        webhook = ALL_COMMANDS["put_webhook"]
+        pause = LifecyclePause(reason=PauseReason.RESTORE, since_ms=NOW)
+        self.do(
+            replace(webhook, record=replace(webhook.record, target=WrappedKey("", b"hook"))),
+            ChangeIdentities(access_key=ROOT, seen=(), providers=(PROVIDER,), seals=(SEAL,)),
+            commands.SetVersioning(access_key=ROOT, bucket="bucket", versioning=Versioning.ENABLED),
+            replace(ALL_COMMANDS["notification_rule"], access_key=ROOT),
+            commands.PauseLifecycle(bucket="bucket", pause=pause),
+            SetBucketErasure(bucket="bucket", is_exempt=True),
+            ALL_COMMANDS["set_snapshot_schedule"],
+            set_window(60),
+        )
+        self.rotate("", OLD)
+        self.add_objects()
+        lease = replace(ALL_COMMANDS["set_mirror_lease"], base=0, takes_snapshot=True)
+        self.do(create_snapshot("daily"), create_snapshot("gone"), delete_snapshot("gone"), lease)
+        self.do(replace(ALL_COMMANDS["put_tags_with_time"], key="short", modified_ms=NOW))
+        self.add_objects()
+        catalog.part(catalog.create(), 1, catalog.body(5))
+        source = replace(ADOPT.source, secret=BOTH.wrap(OLD, b"secret"))
+        self.do(ALL_COMMANDS["start_fork"], replace(ADOPT, source=source))
+
+    def do(self, *steps):
+        for command in steps:
+            result = self.catalog.do(command)
+            assert not isinstance(result, Rejection), command
+        return result
+
+    def add_objects(self):
+        for key in ("short", "long" * 200):
+            encryption = encrypted(b"data key")
+            stored = self.do(replace(put(key, modified_ms=NOW), encryption=encryption))
+            self.versions.append(replace(delete(key), version=stored.version, modified_ms=NOW))
+            upload = commands.CreateUpload(
+                access_key=ROOT,
+                bucket="bucket",
+                key=key,
+                random=b"r" * 8,
+                initiated_ms=NOW,
+                headers=StoredHeaders(),
+                encryption=encryption,
+            )
+            self.do(upload)
+
+    def rotate(self, old, new):
+        self.do(commands.AdoptMasterKey(key_id=new, replaces=old))
+        while True:
+            with self.catalog.store.view() as view:
+                state = view.get(MASTER_KEYS, None)
+                if state.position is None:
+                    return
+                batch = next_batch(view, state, BOTH)
+            self.do(batch)
+
+    def rows(self):
+        with self.catalog.store.view() as view:
+            return list(view.scan_rows(b"", b"\x00"))
+
+    def tables(self, containing=b""):
+        return {keys.table_name(key) for key, stored in self.rows() if containing in key + stored}
+
+    def empty(self):
+        """Remove what prevents the deletion, and check that each part does prevent it."""
+        adopted = Target(self.catalog).record.adopted_snapshot
+        while self.do(ALL_COMMANDS["advance_task"]).existed:
+            pass
+        self.do(*(delete(key, bucket="fork") for key in {one.key for one in self.versions}))
+        self.do(replace(DELETE_BUCKET, bucket="fork"))
+        history = delete_snapshot("daily"), delete_snapshot(adopted), set_window(0)
+        for step in (EndMirror(bucket="bucket"), *self.versions, *history):
+            assert isinstance(self.catalog.do(DELETE_BUCKET), Rejection)
+            self.do(step)
+
+    def delete(self):
+        """Delete the bucket, and do the leader's later work."""
+        bucket_id = self.catalog.bucket().bucket_id
+        self.do(DELETE_BUCKET, TrimFeed(bucket_id=bucket_id, through=EventPosition(0, 0)))
+        Target(self.catalog).clean_up()
+
+
+@pytest.fixture
+def full(tmp_path):
+    with open_catalog(tmp_path) as catalog:
+        catalog.do(commands.RaiseLevel(level=LEVEL))
+        yield FullBucket(catalog)
+
+
+def declared(condition):
+    return {table.name for table in ALL_TABLES if condition(table)}
+
+
+def test_rotation_leaves_nothing_under_the_old_key_in_any_table(full):
+    def secrets(wrapper):
+        found = {}
+        for key, stored in full.rows():
+            table = TABLES_BY_PREFIX.get(key[: keys.PREFIX_BYTES])
+            if table and table.secret and not keys.is_pointer(key):
+                wrapped = table.secret.read(table.decode(key, stored))
+                found[key] = wrapped and wrapper.unwrap(wrapped)
+        return found
+
+    before = secrets(BOTH)
+    assert full.tables(OLD.encode()) == declared(lambda table: table.secret) | {"master_keys"}
+
+    full.rotate(OLD, NEW)
+
+    assert full.tables(OLD.encode()) == {"master_keys"}
+    assert secrets(ONLY_NEW) == before
+
+
+def test_deleted_bucket_leaves_no_row_in_any_table(full):
+    owned = declared(lambda table: table.life.owner is not Owner.CLUSTER)
+    assert sorted(owned - full.tables()) == [], "FullBucket needs a row in each of these tables"
+    full.empty()
+    assert not declared(lambda table: table.life.deletion is Deletion.REMOVED) - full.tables()
+
+    full.delete()
+
+    assert not owned & full.tables()
+    assert full.tables(b"bucket") == {"finished_tasks"}, "only a task's outcome outlives it"
+
+
+def test_restore_copies_every_table_but_those_of_the_old_cluster():
+    async def rows():
+        for table in ALL_TABLES:
+            yield table.prefix + b"key", b"value"
+
+    async def unchanged(rows):
+        return rows
+
+    copied = []
+    bodies = SimpleNamespace(restore_blobs=unchanged, restore_inline=unchanged)
+
+    asyncio.run(copy_rows(rows(), SimpleNamespace(append=copied.extend), bodies))
+
+    dropped = declared(bool) - {keys.table_name(key) for key, _ in copied}
+    assert dropped == declared(lambda table: not table.life.restore.is_carried)
+    assert not dropped & declared(lambda table: table.life.owner is not Owner.CLUSTER)
+    assert dropped >= {
+        *("members", "owed", "forgotten", "tombstones", "digests", "requests", "requests_of_entry"),
+        *("invocations", "invocations_by_expiry", "dropped", "drop_progress", "placement"),
+        *("holder_index", "holder_sets", "blobs_by_holders", "rebalance_pass", "age_marks"),
+        *("encodable", "encodable_blobs", "backups", "node_tls", "webhooks", "webhook_names"),
+        "token_seals",
+    }
+
+
+def wrapped_fields(annotation, path=()):
+    """Return the path of each field of a type, at any depth, that can hold a wrapped key."""
+    if annotation in (WrappedKey, Encryption):
+        return {".".join(path)}
+    if dataclasses.is_dataclass(annotation) or hasattr(annotation, "_fields"):
+        inner = [(hint, (*path, name)) for name, hint in get_type_hints(annotation).items()]
+    else:
+        inner = [(hint, path) for hint in get_args(annotation)]
+    return set().union(*(wrapped_fields(*each) for each in inner))
+
+
+def test_every_wrapped_key_of_a_record_is_declared():
+    """Each ``Table`` has a pinned row. The other tables have a decoder in one of two modules."""
+    for row_key, _, _, record in CASES.values():
+        table = keys.TABLES[row_key[0]]
+        if not keys.is_pointer(row_key):
+            expected = {table.secret.path} if table.secret else set()
+            assert wrapped_fields(type(record)) == expected, table.name
+    rewrapped = {table.decode for table in TABLES_BY_PREFIX.values() if table.secret}
+    for name, decode in (vars(records) | vars(upload_records)).items():
+        if name.startswith("decode_") and wrapped_fields(get_type_hints(decode)["return"]):
+            assert decode in rewrapped, name
+
+
+def test_rotation_watches_every_write_class_with_a_wrapped_key():
+    reading = {writes.CountPart, writes.FinishUpload}  # These do not store their upload's record.
+    classes = set(get_args(writes.Write)) - reading
+    found = {one: paths for one in classes if (paths := wrapped_fields(one))}
+
+    assert found == {one: {f"record.{secret.path}"} for one, secret in SECRET_OF_WRITE.items()}
+
+
+def test_derived_lists_cover_every_table_whatever_was_imported_before():
+    package = Path(sos.__file__).parent
+    declaration = re.compile(r'(?:declare_table|table_prefix)\(\s*\w+,\s*"(\w+)"')
+    names = {
+        name for path in package.rglob("*.py") for name in declaration.findall(path.read_text())
+    }
+    program = "from sos.catalog.schema.all_tables import *; print(*(t.name for t in ALL_TABLES))"
+
+    listed = subprocess.check_output([sys.executable, "-c", program], cwd=package.parent, text=True)
+
+    assert set(listed.split()) == names
