@@ -151,9 +151,13 @@ async def restore_bucket(
 
 def _original(rows: RowReader, source: BucketRecord, request: BucketRequest) -> Original:
     with decoding_rows():
-        original = Original(rows, source, allows_namesakes=request.allows_namesakes)
-    if request.snapshot is None:
-        original.check_complete()
+        original = Original(
+            rows,
+            source,
+            is_snapshot=request.snapshot is not None,
+            allows_namesakes=request.allows_namesakes,
+        )
+    original.check_complete()
     return original
 
 

@@ -14,8 +14,10 @@ from sos.catalog.schema.protection import BucketProtection
 from sos.catalog.store.row_reader import RowReader
 from sos.mirror.protection import plan_promotion, plan_removal
 from sos.s3.access.acl import OWNER_ONLY_ACLS
+from sos.s3.access.policy.parser import parse_bucket_policy
 from sos.s3.protection.comparison import compare, lacking_restriction
 from sos.s3.protection.description import describe
+from sos.s3.protection.mirror_source import may_have_object_acls
 from sos.s3.protection.mirrors import MirrorProtection
 from sos.tools.restore.staging import visible_versions
 
@@ -26,8 +28,10 @@ _Versions = Callable[[], Iterator[ObjectRecord]]
 class Original:
     """A bucket of a backup. A mirror has the ``protection`` that a promotion would give it."""
 
-    def __init__(self, rows: RowReader, bucket: BucketRecord, *, allows_namesakes: bool) -> None:
-        self._rows, self._bucket = rows, bucket
+    def __init__(
+        self, rows: RowReader, bucket: BucketRecord, *, is_snapshot: bool, allows_namesakes: bool
+    ) -> None:
+        self._rows, self._bucket, self._is_snapshot = rows, bucket, is_snapshot
         mirror = rows.get(MIRRORS, bucket.name)
         self._is_incomplete = mirror is not None and mirror.base is None
         self._mirrored: BucketProtection | None = None  # The mirror's source.
@@ -43,7 +47,9 @@ class Original:
 
     def check_complete(self) -> None:
         """Raise StartRefused for a mirror that has no objects yet."""
-        if self._is_incomplete and not any(visible_versions(self._rows, self._bucket, "")):
+        if self._is_snapshot or not self._is_incomplete:
+            return
+        if not any(visible_versions(self._rows, self._bucket, "")):
             raise StartRefused(
                 f"in this backup, the mirror {self._bucket.name} has not finished its first copy, "
                 "so it has no objects: choose a later --backup, or a backup of its source"
@@ -80,6 +86,8 @@ class Original:
         if self._is_incomplete:
             text = "The mirror's first copy was unfinished, so these objects predate its adoption."
             yield "mirroring", Consequence.OTHER, text
+        if self._is_snapshot:
+            yield from self._of_snapshot()
         if count := self._bucket.upload_count:
             yield "uploads", Consequence.OTHER, f"Unfinished uploads ({count:,}) were not restored."
         lacking = lacking_restriction(self.protection, copy)
@@ -91,6 +99,16 @@ class Original:
         if BucketSetting.ENCRYPTION in copy.documents and any(map(_is_clear, versions())):
             text = "Objects that the backup holds in clear are encrypted when they are restored."
             yield "object_encryption", Consequence.STRICTER, text
+
+    def _of_snapshot(self) -> Iterator[tuple[str, Consequence, str]]:
+        bucket, policy = self._bucket, self.protection.documents.get(BucketSetting.POLICY)
+        if bucket.version_count:
+            yield "versions", Consequence.MORE_DELETABLE, "A snapshot has no older versions."
+        if may_have_object_acls(self._rows, bucket, self.protection):
+            yield "object_acls", Consequence.STRICTER, "The objects of a snapshot are private."
+        if policy and parse_bucket_policy(policy, bucket.name).uses_object_tags:
+            text = "Objects have the snapshot's tags, so a Deny on later tags does not apply."
+            yield "policy", Consequence.MORE_OPEN, text
 
 
 def _names_account(record: ObjectRecord) -> bool:

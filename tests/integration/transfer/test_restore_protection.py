@@ -6,7 +6,9 @@ import pytest
 
 from tests.support.cluster.identity import aws_client
 from tests.support.cluster.mirrors import two_sites
+from tests.support.cluster.nodes import REPOSITORY, Cluster
 from tests.support.cluster.operator import error_code, run_json, s3_client
+from tests.support.cluster.releases import RELEASE_0_6_0, checkout
 from tests.support.cluster.restores import admin_of, back_up, sos, sos_json
 from tests.support.samples.policies import S3, allow, deny, document
 
@@ -180,3 +182,17 @@ def test_cluster_restore_names_what_it_changes(sites, tmp_path):
     assert differences(a, "plain") == differences(b, "") == set()
     assert differences(b, "data") == {("mirroring", "other"), ("history", "stricter")}
     assert ("mirroring", "more_deletable") in differences(b, "slow")
+    assert "--keep" in sos("restore", sites.backups / "b", "--data", tmp_path / "text").stdout
+
+
+@pytest.mark.parametrize("release", [None, RELEASE_0_6_0], ids=["this release", "0.6.0"])
+def test_cluster_that_cannot_take_a_protection_names_it(sites, tmp_path, release):
+    with Cluster(tmp_path / "bare", count=1) as cluster:  # It has no master key.
+        (node,) = cluster.nodes
+        node.program = checkout(release, tmp_path) if release else REPOSITORY
+        cluster.start()
+
+        found = differences(sos_json(*words(sites, "a", "data", "data", node)), "data")
+
+    assert ("encryption", "more_open") in found
+    assert (("policy", "more_open") in found) == bool(release)

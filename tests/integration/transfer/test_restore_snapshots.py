@@ -66,7 +66,8 @@ def test_bucket_is_restored_as_a_snapshot_shows_it(site):
 
 
 def test_snapshot_of_a_versioned_bucket_gives_one_version_of_each_object(site):
-    sos_json(*restore_words(site, "versions", "flat", "--snapshot", "one"))
+    report = sos_json(*restore_words(site, "versions", "flat", "--snapshot", "one"))
+    assert {one["aspect"] for one in report["protection_differences"]} == {"history", "versions"}
     listing = site.s3.list_object_versions(Bucket="flat")
     assert [row["Key"] for row in listing["Versions"]] == ["changed", "kept"]
     assert "DeleteMarkers" not in listing
