@@ -287,6 +287,21 @@ def test_window_does_not_expire_while_the_cluster_is_paused(catalog):
         assert catalog.blobs() == blobs
 
 
+def test_longer_window_reaches_the_states_that_a_restore_has_kept(catalog):
+    catalog.put("a", 5)
+    catalog.do(set_window(10))
+    put_at(catalog, 2000, 6)
+    pause = LifecyclePause(reason=PauseReason.RESTORE, since_ms=NOW)
+    catalog.do(PauseLifecycle(bucket=None, pause=pause))
+    trim(catalog, NOW + 20_000)
+    too_old = create_snapshot("past", at_ms=NOW + 1000, now_ms=NOW + 20_000)
+    assert catalog.do(too_old) is Rejection.TIME_OUTSIDE_WINDOW
+
+    catalog.do(set_window(60))
+
+    assert sizes_at(catalog, 1) == {"a": 5}
+
+
 def test_bucket_is_deleted_only_without_snapshots_and_window(catalog):
     catalog.put("a", 5)
     run(catalog.store, catalog.log, create_snapshot("one"), set_window(60), timed_delete("a"))
