@@ -39,13 +39,6 @@ class Plan(NamedTuple):
     handover: Handover
 
 
-def mirror_differences(view: RowReader, mirror: MirrorRecord) -> list[ProtectionDifference]:
-    """Return where the mirror is more open now, and what a promotion would not carry."""
-    if not mirror.states or view.bucket(mirror.bucket) is None:
-        return []
-    return current_differences(view, mirror) + plan_promotion(view, mirror).differences
-
-
 def current_differences(view: RowReader, mirror: MirrorRecord) -> list[ProtectionDifference]:
     """Return where the mirror's access settings are more open than those of its source."""
     if not mirror.states or view.bucket(mirror.bucket) is None:

@@ -135,6 +135,8 @@ def unique_id_of(view: RowReader, arn: str) -> str | None:
         name = name.rstrip("/")
         provider = reader.provider_named(name) or reader.provider_named(f"{name}/")
         return None if provider is None else provider.unique_id
+    if kind.upper() not in IdentityKind.__members__:  # Another cluster can send any ARN.
+        return None
     path, _, name = f"/{name}".rpartition("/")
     record = reader.identity_named(account, IdentityKind[kind.upper()], name)
     return record.unique_id if record is not None and record.path == f"{path}/" else None

@@ -1,0 +1,77 @@
+"""No description that a target accepts from its source can hold up a promotion."""
+
+import json
+from dataclasses import replace
+
+import pytest
+
+from sos.catalog.schema.mirrors import MirrorAccess
+from sos.catalog.schema.model import BucketSetting, Quota, Versioning
+from sos.catalog.schema.protection import BucketProtection
+from sos.catalog.schema.results import Done
+from sos.mirror.client import MirrorError
+from sos.mirror.protection import current_differences, plan_promotion
+from sos.mirror.source_state import state_of
+from sos.s3.access.policy.parser import with_bindings
+from sos.service.mirror.messages import Description, Round
+from tests.support.samples.mirrors import ADOPT, PROMOTE, Target
+from tests.support.samples.uploads import open_catalog
+
+ARN = "arn:aws:iam::123456789012:user/alice"
+ROW = {"Principal": {"AWS": ARN}, "Action": "s3:*", "Resource": "arn:aws:s3:::bucket/*"}
+TEXT = json.dumps({"Statement": [ROW | {"Effect": each} for each in ("Deny", "Allow")]}).encode()
+POLICY = (BucketSetting.POLICY.value, with_bindings(TEXT, {ARN: "id"}))
+
+
+@pytest.fixture
+def target(tmp_path):
+    with open_catalog(tmp_path) as catalog:
+        catalog.do(replace(ADOPT, access=MirrorAccess.SOURCE))
+        yield Target(catalog)
+
+
+def packed(**fields):
+    return BucketProtection(**{"bucket": "bucket", "settings": (POLICY,)} | fields).pack()
+
+
+def receive(target, protection):
+    offer = Round(
+        lineage="first",
+        snapshot=1,
+        time_ms=1,
+        changes=None,
+        versioning=Versioning.NEVER,
+        settings=(),
+        revision="r",
+        description=protection and Description(protection=protection, users=(), omitted=("new",)),
+    )
+    return state_of(offer, target.record, now_ms=1)
+
+
+@pytest.mark.parametrize(
+    "protection", [None, b"odd", packed(settings=((BucketSetting.LIFECYCLE.value, b"odd"),))]
+)
+def test_an_invalid_description_opens_no_round(target, protection):
+    with pytest.raises(MirrorError, match="invalid round"):
+        receive(target, protection)
+
+
+@pytest.mark.parametrize(
+    "fields",
+    [
+        {"bucket": "another", "root_id": "odd", "owner_id": "x" * 600},
+        {"accounts": (("123456789012", ""), ("", "x" * 600))},
+        {"identities": (("id", "odd"),)},
+        {"identities": (("id", "arn:aws:iam::123456789012:odd/alice"),)},
+        {"settings": (POLICY, POLICY, (10, b"odd"), (11, b"odd"), (99, b"odd"))},
+        {"quota": Quota(), "unknown": ("odd",)},
+    ],
+)
+def test_an_odd_description_can_be_promoted(target, fields):
+    target.copy({"a": 1}, settings=receive(target, packed(**fields)).settings)
+    mirror = target.record
+    with target.catalog.store.view() as view:
+        current_differences(view, mirror)
+        plan = plan_promotion(view, mirror, allows_namesakes=True)
+    assert target.do(replace(PROMOTE, handover=plan.handover)) == Done()
+    assert b"Deny" in plan.protection.documents[BucketSetting.POLICY]
