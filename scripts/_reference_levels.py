@@ -53,12 +53,12 @@ _ACTIONS = {
     "`sos mirror add`, `promote`, `remove` or `set --access`, once every member supports it": [
         (tag, 2) for tag in (13, 14, 15)
     ],
-    "`sos cluster raise-level`": [(12, 10)],
+    "`sos cluster raise-level`": [(12, 11)],
 }
 # These raise the level through the member list, which is not a command.
 _MEMBER_CHANGES = {"Adding a storage node, `sos member demote`": LEVEL_TRANSACTIONS}
 # The versions of RaiseLevel that no upgraded cluster proposes, and commands that await their level.
-_NOT_AFTER_UPGRADES = [(12, 3), (12, 5), (12, 6), (12, 7), (12, 8), (12, 9), (122, 2)]
+_NOT_AFTER_UPGRADES = [(12, 3), *((12, version) for version in range(5, 11)), (122, 2)]
 
 
 def actions_by_level() -> list[tuple[int, str]]:
