@@ -25,7 +25,6 @@ _UNHEARD: Final = ("policy", Consequence.OTHER, "The source has not sent its set
 _OMITTED: Final = (
     ("versions", Consequence.MORE_DELETABLE, "Older versions and delete markers are not mirrored."),
     ("uploads", Consequence.OTHER, "The source's unfinished uploads are not mirrored."),
-    ("history", Consequence.OTHER, "The source's snapshots, schedule and window are not mirrored."),
     ("object_acls", Consequence.STRICTER, "The ACLs and owners of objects are not mirrored."),
 )
 

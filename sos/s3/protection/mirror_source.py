@@ -54,7 +54,6 @@ def describe_source(caller: Caller, rows: RowReader, bucket: BucketRecord) -> De
     present = {
         "versions": bucket.version_count,
         "uploads": bucket.upload_count,
-        "history": protection.keeps_history,
         "object_acls": may_have_object_acls(rows, bucket, protection),
     }
     omitted = tuple(aspect for aspect, is_present in present.items() if is_present)

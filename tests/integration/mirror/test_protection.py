@@ -8,6 +8,7 @@ from functools import partial
 import pytest
 
 from sos.admin.client import request_json
+from sos.client import Client
 from sos.net.address import Address
 from tests.integration.mirror.test_commands import failure, follow, put, rows
 from tests.integration.mirror.test_pull import put_public_acl
@@ -314,3 +315,15 @@ def test_a_mirror_passes_the_protection_of_its_source_on(sites, bucket, tmp_path
         assert not User(third, bucket, bucket).reads(bucket)
         rows(sites, "promote", bucket, "--yes", node=node)
         assert s3_client(node).get_bucket_lifecycle_configuration(Bucket=bucket)["Rules"]
+
+
+def test_verify_names_what_no_round_carries(sites, bucket):
+    s3 = sites.source_s3
+    follow(sites, bucket)
+    put_public_acl(s3, bucket)
+    s3.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Enabled"})
+    put(sites, bucket, "key", ACL="public-read")
+    s3.create_multipart_upload(Bucket=bucket, Key="unfinished")
+    Client(s3).snapshots(bucket).create("own")
+    found = {aspect for aspect, _ in differences(sites, "verify", bucket)}
+    assert found == {"versions", "uploads", "object_acls", "history"}
