@@ -1,4 +1,4 @@
-"""Validates the source's answer that opens a round, and converts it to a stored state. Pure."""
+"""Validates the source's answer that opens a round, and converts it to a stored state."""
 
 from __future__ import annotations
 

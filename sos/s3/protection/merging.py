@@ -1,4 +1,4 @@
-"""Adds the Denies of one bucket policy to another. Both are in the ids of one cluster. Pure."""
+"""Adds the Denies of one bucket policy to another. Both are in the ids of one cluster."""
 
 from __future__ import annotations
 
