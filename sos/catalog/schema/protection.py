@@ -77,10 +77,6 @@ class BucketProtection:
         return replace(self, settings=tuple(sorted(stored)))
 
     @property
-    def keeps_history(self) -> bool:
-        return bool(self.window_s or self.schedule or self.snapshots_of)
-
-    @property
     def owner_name(self) -> str:
         """The name of the owner's account, or "" if it is unknown."""
         return dict(self.accounts).get(self.owner_id, "")
