@@ -9,7 +9,12 @@ from typing import Final, NamedTuple
 
 from sos.catalog.rules.mirror.settings import basis_of
 from sos.catalog.schema.bucket_aspects import MIRRORED_SETTINGS, SETTINGS
-from sos.catalog.schema.differences import Consequence, ProtectionDifference
+from sos.catalog.schema.differences import (
+    AspectDifference,
+    Consequence,
+    ProtectionDifference,
+    in_bucket,
+)
 from sos.catalog.schema.mirrors import Handover, MirrorAccess, MirrorRecord
 from sos.catalog.schema.model import BucketSetting
 from sos.catalog.schema.protection import BucketProtection
@@ -18,15 +23,15 @@ from sos.catalog.store.row_reader import RowReader
 from sos.s3.protection.comparison import compare, missing_statements
 from sos.s3.protection.merging import with_denies
 from sos.s3.protection.mirror_source import USERS_MAX, may_have_object_acls, users_of
-from sos.s3.protection.mirrors import ACCESS_ASPECTS, MirrorProtection, description_of
+from sos.s3.protection.mirrors import MirrorProtection, access_differences, description_of
 
-_Note = tuple[str, Consequence, str]  # An aspect, and the rest of its difference.
-_UNHEARD: Final = ("policy", Consequence.OTHER, "The source has not sent its settings yet.")
+_NO_SETTINGS: Final = ("policy", Consequence.OTHER, "The source has not sent its settings yet.")
 _OMITTED: Final = (
     ("versions", Consequence.MORE_DELETABLE, "Older versions and delete markers are not mirrored."),
     ("uploads", Consequence.OTHER, "The source's unfinished uploads are not mirrored."),
     ("object_acls", Consequence.STRICTER, "The ACLs and owners of objects are not mirrored."),
 )
+NEVER_MIRRORED: Final = tuple(aspect for aspect, _, _ in _OMITTED)
 
 
 class Plan(NamedTuple):
@@ -46,10 +51,10 @@ def current_differences(view: RowReader, mirror: MirrorRecord) -> list[Protectio
     advice = f" Or follow the source: sos mirror set {mirror.bucket} --access source"
     if mirror.access is MirrorAccess.SOURCE:
         advice = ""
+    current = sides.completed(sides.current())
     return [
         replace(one, message=f"The mirror is more open now. {one.message}{advice}")
-        for one in compare(sides.sources[-1], sides.completed(sides.current()))
-        if one.consequence is Consequence.MORE_OPEN and one.aspect in ACCESS_ASPECTS
+        for one in access_differences(sides.sources[-1], current, Consequence.MORE_OPEN)
     ]
 
 
@@ -60,13 +65,9 @@ def adoption_differences(view: RowReader, mirror: MirrorRecord) -> list[Protecti
         "The adopted bucket's own setting is set aside, and grants nothing. To put it back: "
         f"sos mirror set {mirror.bucket} --access own"
     )
-    found = compare(sides.former, sides.completed(with_denies(sides.own, sides.former)))
-    lost = (one for one in found if one.consequence is Consequence.STRICTER)
-    return [
-        *dict.fromkeys(
-            replace(one, message=message) for one in lost if one.aspect in ACCESS_ASPECTS
-        )
-    ]
+    adopted = sides.completed(with_denies(sides.own, sides.former))
+    lost = access_differences(sides.former, adopted, Consequence.STRICTER)
+    return [*dict.fromkeys(replace(one, message=message) for one in lost)]
 
 
 def plan_promotion(
@@ -102,16 +103,11 @@ def _plan(sides: MirrorProtection, result: BucketProtection) -> Plan:
         pauses_lifecycle=result.is_lifecycle_paused and not own.is_lifecycle_paused,
     )
     result = sides.completed(result)
-    differences = compare(sides.sources[-1], result) if sides.sources else []
-    notes = (
-        [*_bucket_notes(sides, result), *_source_notes(sides, result)]
-        if sides.sources
-        else [_UNHEARD]
-    )
-    differences += [
-        ProtectionDifference(bucket=own.bucket, aspect=aspect, consequence=effect, message=text)
-        for aspect, effect, text in notes
-    ]
+    if sides.sources:
+        notes = [*_bucket_notes(sides, result), *_source_notes(sides, result)]
+        differences = compare(sides.sources[-1], result) + in_bucket(own.bucket, notes)
+    else:
+        differences = in_bucket(own.bucket, [_NO_SETTINGS])
     return Plan(result, differences, [*_changes(own, handover)], handover)
 
 
@@ -127,7 +123,7 @@ def _changes(own: BucketProtection, handover: Handover) -> Iterator[str]:
         yield f"pause the lifecycle rules until `sos lifecycle resume --bucket {own.bucket}`"
 
 
-def _bucket_notes(sides: MirrorProtection, result: BucketProtection) -> Iterator[_Note]:
+def _bucket_notes(sides: MirrorProtection, result: BucketProtection) -> Iterator[AspectDifference]:
     """Yield the effects on this cluster's bucket that a comparison of settings does not show."""
     documents = result.documents
     for row in (*missing_statements(sides.own, result), *missing_statements(sides.former, result)):
@@ -144,7 +140,7 @@ def _bucket_notes(sides: MirrorProtection, result: BucketProtection) -> Iterator
         yield "object_acls", Consequence.MORE_OPEN, text
 
 
-def _source_notes(sides: MirrorProtection, result: BucketProtection) -> Iterator[_Note]:
+def _source_notes(sides: MirrorProtection, result: BucketProtection) -> Iterator[AspectDifference]:
     """Yield what the source has besides its settings, and what it did not say."""
     description = description_of(sides.mirror.states[-1])
     if description is None:
@@ -166,8 +162,5 @@ def _source_notes(sides: MirrorProtection, result: BucketProtection) -> Iterator
             text = f"These use the source, but are missing here or have no access: {lacking}."
             yield "identities", Consequence.STRICTER, text
         if len(description.users) >= USERS_MAX:
-            yield (
-                "identities",
-                Consequence.OTHER,
-                f"Only {USERS_MAX:,} users and keys are compared.",
-            )
+            text = f"Only {USERS_MAX:,} users and keys are compared."
+            yield "identities", Consequence.OTHER, text

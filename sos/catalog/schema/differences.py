@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from enum import Enum
 
 from sos.base.values import value
@@ -15,6 +15,9 @@ class Consequence(Enum):
     MORE_DELETABLE = "more_deletable"  # Data can be lost that the original keeps.
     STRICTER = "stricter"  # A request fails that the original accepts, or data is kept longer.
     OTHER = "other"
+
+
+AspectDifference = tuple[str, Consequence, str]  # The aspect, the consequence and the message.
 
 
 @value()
@@ -45,3 +48,11 @@ class ProtectionDifference:
             "consequence": self.consequence.value,
             "message": self.message,
         }
+
+
+def in_bucket(bucket: str, found: Iterable[AspectDifference]) -> list[ProtectionDifference]:
+    """Return ``found`` as the differences of ``bucket``."""
+    return [
+        ProtectionDifference(bucket=bucket, aspect=aspect, consequence=consequence, message=message)
+        for aspect, consequence, message in found
+    ]

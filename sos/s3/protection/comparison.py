@@ -8,7 +8,11 @@ from typing import Final
 
 from sos.base.durations import describe_duration
 from sos.catalog.schema.bucket_aspects import ASPECTS, SETTINGS
-from sos.catalog.schema.differences import Consequence, ProtectionDifference
+from sos.catalog.schema.differences import (
+    Consequence,
+    ProtectionDifference,
+    in_bucket,
+)
 from sos.catalog.schema.encryption_default import BucketEncryption
 from sos.catalog.schema.model import CANONICAL_ID, BucketSetting, Versioning
 from sos.catalog.schema.object_lock import unpack_retention
@@ -29,9 +33,9 @@ _OWNER: Final = "the owner's account"
 
 def compare(original: BucketProtection, copy: BucketProtection) -> list[ProtectionDifference]:
     """Return the differences, in the order of ``ASPECTS``. Unknown aspects are not compared."""
-    old, new = _Side(original, copy, copy.bucket), _Side(copy, original, copy.bucket)
+    old, new = _sides(original, copy)
     found = [
-        (name, finding)
+        (name, *finding)
         for name in ASPECTS
         if name not in (*original.unknown, *copy.unknown)
         for finding in _findings(name, old, new)
@@ -40,35 +44,32 @@ def compare(original: BucketProtection, copy: BucketProtection) -> list[Protecti
     for number, _ in sorted(set(original.settings) - set(copy.settings)):
         if number not in known:
             message = "The original has a setting of a newer release. Upgrade this cluster."
-            found.append((f"setting_{number}", (_OPEN, message)))
-    return [
-        ProtectionDifference(bucket=copy.bucket, aspect=name, consequence=consequence, message=text)
-        for name, (consequence, text) in found
-    ]
+            found.append((f"setting_{number}", _OPEN, message))
+    return in_bucket(copy.bucket, found)
 
 
 def has_same_statements(original: BucketProtection, copy: BucketProtection) -> bool:
     """Whether the policies say the same about the same names, confirmed or not."""
-    old, new = _Side(original, copy, copy.bucket), _Side(copy, original, copy.bucket)
+    old, new = _sides(original, copy)
     return old.statements.keys() == new.statements.keys()
 
 
 def unconfirmed_names(protection: BucketProtection) -> list[str]:
-    """Name those for whom the policy has Allows or exemptions that match nobody."""
+    """Return the names in the policy's Allows and exemptions that match no caller."""
     side = _Side(protection, protection, protection.bucket)
     return [name for name, is_active in side.names(is_grant=True).items() if not is_active]
 
 
 def lacks_a_deny(original: BucketProtection, copy: BucketProtection) -> bool:
     """Whether a restriction of the original's policy is missing in the copy, or matches nobody."""
-    old, new = _Side(original, copy, copy.bucket), _Side(copy, original, copy.bucket)
+    old, new = _sides(original, copy)
     is_missing = any(row["Effect"] == "Deny" for row in missing_statements(original, copy))
     return is_missing or bool(_disabled(old, new, is_grant=False))
 
 
 def lacking_restriction(original: BucketProtection, copy: BucketProtection) -> str:
     """Return why ACLs could grant more in ``copy`` than they do in ``original``, or ""."""
-    old, new = _Side(original, copy, copy.bucket), _Side(copy, original, copy.bucket)
+    old, new = _sides(original, copy)
     if lacks_a_deny(original, copy):
         return f"{copy.bucket} lacks a Deny statement of the original's policy"
     if new.ownership is Ownership.ENFORCED:
@@ -82,8 +83,12 @@ def lacking_restriction(original: BucketProtection, copy: BucketProtection) -> s
 
 def missing_statements(original: BucketProtection, copy: BucketProtection) -> list[Row]:
     """Return the statements of the original that the copy does not make about the same names."""
-    old, new = _Side(original, copy, copy.bucket), _Side(copy, original, copy.bucket)
+    old, new = _sides(original, copy)
     return [row for key, (_, row) in old.statements.items() if key not in new.statements]
+
+
+def _sides(original: BucketProtection, copy: BucketProtection) -> tuple[_Side, _Side]:
+    return _Side(original, copy, copy.bucket), _Side(copy, original, copy.bucket)
 
 
 class _Side:
@@ -128,7 +133,7 @@ class _Side:
         return resource if is_owners else f"{resource} of {self._account(number)}"
 
     def names(self, *, is_grant: bool) -> dict[str, bool]:
-        """Return whom the policy favours or restricts, and whether that can take effect."""
+        """Return the names in the grants or the restrictions, and whether each can match."""
         found: dict[str, bool] = {}
         for row in self.policy.rows:
             # A list can have several values for one name. One of them must match in each list.

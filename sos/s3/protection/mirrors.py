@@ -13,7 +13,7 @@ from sos.catalog.schema.bucket_aspects import (
     MIRRORED_SETTINGS,
     SETTINGS,
 )
-from sos.catalog.schema.differences import Consequence
+from sos.catalog.schema.differences import Consequence, ProtectionDifference
 from sos.catalog.schema.mirrors import DESCRIPTION_SLOT, MirrorAccess, MirrorRecord, SourceState
 from sos.catalog.schema.model import BucketRecord, BucketSetting, Versioning
 from sos.catalog.schema.protection import BucketProtection
@@ -27,7 +27,15 @@ from sos.service.mirror.messages import Description
 if TYPE_CHECKING:
     from sos.catalog.store.row_reader import RowReader
 
-ACCESS_ASPECTS: Final = frozenset(SETTINGS[setting].name for setting in ACCESS_SETTINGS)
+_ACCESS_ASPECTS: Final = frozenset(SETTINGS[setting].name for setting in ACCESS_SETTINGS)
+
+
+def access_differences(
+    original: BucketProtection, copy: BucketProtection, consequence: Consequence
+) -> list[ProtectionDifference]:
+    """Return the differences in the access settings that have ``consequence``."""
+    found = (one for one in compare(original, copy) if one.consequence is consequence)
+    return [one for one in found if one.aspect in _ACCESS_ASPECTS]
 
 
 def description_of(state: SourceState) -> Description | None:
@@ -148,10 +156,7 @@ def _narrowest(states: list[BucketProtection]) -> dict[BucketSetting, bytes]:
     """Return the settings of a state that grants no more than any other, or else no settings."""
     for state in reversed(states):
         others = [other for other in states if other is not state]
-        found = (one for other in others for one in compare(other, with_denies(state, other)))
-        if all(
-            one.aspect not in ACCESS_ASPECTS or one.consequence is not Consequence.MORE_OPEN
-            for one in found
-        ):
+        pairs = ((other, with_denies(state, other)) for other in others)
+        if not any(access_differences(*pair, Consequence.MORE_OPEN) for pair in pairs):
             return state.documents
     return {}

@@ -9,7 +9,12 @@ from sos.catalog.rules.versions import has_lock, lifecycle
 from sos.catalog.schema.backups import PauseReason
 from sos.catalog.schema.bucket_aspects import ASPECTS
 from sos.catalog.schema.bucket_tasks import BucketTask, TaskEffect, TaskKind
-from sos.catalog.schema.differences import Consequence, ProtectionDifference
+from sos.catalog.schema.differences import (
+    AspectDifference,
+    Consequence,
+    ProtectionDifference,
+    in_bucket,
+)
 from sos.catalog.schema.model import BucketRecord
 from sos.catalog.schema.tables import LIFECYCLE_PAUSES
 from sos.catalog.store.views import View
@@ -18,7 +23,6 @@ from sos.s3.auth.caller import Caller
 from sos.s3.protection.comparison import compare
 from sos.s3.protection.description import describe
 
-_Finding = tuple[str, Consequence, str]  # The aspect, the consequence and the message.
 # Each message follows the number of objects.
 _EFFECTS: Final = {
     TaskEffect.ACL_DROPPED: (
@@ -77,17 +81,12 @@ def task_differences(view: View, task: BucketTask, caller: Caller) -> list[Prote
     found = list(_of_objects(view, task, source))
     if task.kind is TaskKind.FORK:
         found = [*_of_fork(view, task, source, caller), *found]
-    return [
-        ProtectionDifference(
-            bucket=task.target, aspect=aspect, consequence=consequence, message=text
-        )
-        for aspect, consequence, text in dict.fromkeys(found)
-    ]
+    return in_bucket(task.target, dict.fromkeys(found))
 
 
 def _of_fork(
     view: View, task: BucketTask, source: BucketRecord, caller: Caller
-) -> Iterator[_Finding]:
+) -> Iterator[AspectDifference]:
     """Compare the two buckets as they are now. Only the source's administrators get details."""
     fork = view.bucket(task.target)
     if fork is None or fork.bucket_id != task.task_id or fork.owner != caller.account:
@@ -106,7 +105,7 @@ def _of_fork(
             yield aspect, Consequence.MORE_DELETABLE, message
 
 
-def _of_objects(view: View, task: BucketTask, source: BucketRecord) -> Iterator[_Finding]:
+def _of_objects(view: View, task: BucketTask, source: BucketRecord) -> Iterator[AspectDifference]:
     amounts = {effect: f"{count:,}" for effect, count in task.effects}
     if task.options is None and task.restored:
         amounts = dict.fromkeys(_possible_effects(view, task, source), "Possibly some")

@@ -9,7 +9,12 @@ from sos.catalog.rules.stored_policies import identity_policies
 from sos.catalog.schema import keys, records
 from sos.catalog.schema.all_tables import ALL_TABLES
 from sos.catalog.schema.bucket_tasks import HIDDEN_PREFIX
-from sos.catalog.schema.differences import Consequence, ProtectionDifference
+from sos.catalog.schema.differences import (
+    AspectDifference,
+    Consequence,
+    ProtectionDifference,
+    in_bucket,
+)
 from sos.catalog.schema.feed.notifications import unpack_notifications, webhooks_of
 from sos.catalog.schema.mirrors import ALL_BUCKETS, STAGING_PREFIX
 from sos.catalog.schema.model import BucketRecord, BucketSetting
@@ -18,8 +23,6 @@ from sos.catalog.store.row_reader import RowReader
 from sos.s3.protection.comparison import compare
 from sos.s3.protection.description import describe
 from sos.s3.protection.mistyped_denies import mistyped_denies
-
-_Change = tuple[str, str, Consequence, str]  # The fields of a ``ProtectionDifference``.
 
 
 class ClusterChanges:
@@ -34,14 +37,11 @@ class ClusterChanges:
     def differences(self, rows: RowReader) -> list[ProtectionDifference]:
         """Compare the completed catalog with the backup."""
         found: list[ProtectionDifference] = []
-        changes = [*self._of_cluster(), *_mistakes_of_identities(rows)]
+        changes = [*self._of_cluster(), *in_bucket("", _mistakes_of_identities(rows))]
         for bucket in _buckets(rows):
             found += compare(self._before[bucket.name], describe(rows, bucket))
-            changes += self._of_bucket(rows, bucket)
-        return found + [
-            ProtectionDifference(bucket=name, aspect=aspect, consequence=effect, message=text)
-            for name, aspect, effect, text in changes
-        ]
+            changes += in_bucket(bucket.name, self._of_bucket(rows, bucket))
+        return found + changes
 
     def warnings(self) -> list[str]:
         """Return the commands that start the webhooks and the mirrors again."""
@@ -53,41 +53,37 @@ class ClusterChanges:
         paused = "all mirrors are paused: continue with `sos mirror resume` or `sos mirror promote`"
         return [*found, paused] if self._mirrors else found
 
-    def _of_cluster(self) -> Iterator[_Change]:
+    def _of_cluster(self) -> Iterator[ProtectionDifference]:
         for life in self._dropped:
             if life.aspect:
-                yield "", life.aspect, life.if_missing, life.restore.reason
+                yield from in_bucket("", [(life.aspect, life.if_missing, life.restore.reason)])
         for mirror in self._mirrors:
             name = "" if mirror.bucket == ALL_BUCKETS else mirror.bucket
             if name and mirror.base is None:
                 text = "The first copy was unfinished, so the source's objects are missing."
-                yield name, "mirroring", Consequence.MORE_DELETABLE, text
+                yield from in_bucket(name, [("mirroring", Consequence.MORE_DELETABLE, text)])
             if not mirror.is_paused:
-                yield (
-                    name,
-                    "mirroring",
-                    Consequence.OTHER,
-                    "Paused until `sos mirror resume`.",
-                )
+                text = "Paused until `sos mirror resume`."
+                yield from in_bucket(name, [("mirroring", Consequence.OTHER, text)])
 
-    def _of_bucket(self, rows: RowReader, bucket: BucketRecord) -> Iterator[_Change]:
+    def _of_bucket(self, rows: RowReader, bucket: BucketRecord) -> Iterator[AspectDifference]:
         if names := ", ".join(self._webhooks(bucket.name)):
             text = f"Events wait until `sos webhook add` adds {names} again."
-            yield bucket.name, "notification", Consequence.OTHER, text
+            yield "notification", Consequence.OTHER, text
         if not self._was_paused and (bucket.window or rows.get(SCHEDULES, bucket.name)):
             text = "Old states and scheduled snapshots are kept until `sos lifecycle resume`."
-            yield bucket.name, "history", Consequence.STRICTER, text
+            yield "history", Consequence.STRICTER, text
 
     def _webhooks(self, bucket: str) -> list[str]:
         stored = self._before[bucket].documents.get(BucketSetting.NOTIFICATION, b"")
         return webhooks_of(unpack_notifications(stored))
 
 
-def _mistakes_of_identities(rows: RowReader) -> Iterator[_Change]:
+def _mistakes_of_identities(rows: RowReader) -> Iterator[AspectDifference]:
     """The comparison of each bucket reports the mistakes in its own policy."""
     for policy in identity_policies(rows, b"deny"):
         for text in mistyped_denies(policy):
-            yield "", "identities", Consequence.OTHER, f"As in the backup, {text}"
+            yield "identities", Consequence.OTHER, f"As in the backup, {text}"
 
 
 def _buckets(rows: RowReader) -> Iterator[BucketRecord]:

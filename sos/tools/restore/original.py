@@ -4,15 +4,19 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from dataclasses import replace
-from typing import Final
 
 from sos.base.errors import StartRefused
-from sos.catalog.schema.differences import Consequence, ProtectionDifference
+from sos.catalog.schema.differences import (
+    AspectDifference,
+    Consequence,
+    ProtectionDifference,
+    in_bucket,
+)
 from sos.catalog.schema.mirror_tables import MIRRORS
 from sos.catalog.schema.model import CANONICAL_ID, BucketRecord, BucketSetting, ObjectRecord
 from sos.catalog.schema.protection import BucketProtection
 from sos.catalog.store.row_reader import RowReader
-from sos.mirror.protection import plan_promotion, plan_removal
+from sos.mirror.protection import NEVER_MIRRORED, plan_promotion, plan_removal
 from sos.s3.access.acl import OWNER_ONLY_ACLS
 from sos.s3.access.policy.parser import parse_bucket_policy
 from sos.s3.protection.comparison import compare, lacking_restriction
@@ -21,7 +25,6 @@ from sos.s3.protection.mirror_source import may_have_object_acls
 from sos.s3.protection.mirrors import MirrorProtection
 from sos.tools.restore.staging import visible_versions
 
-_NEVER_MIRRORED: Final = ("versions", "uploads", "object_acls")
 _Versions = Callable[[], Iterator[ObjectRecord]]
 
 
@@ -59,10 +62,7 @@ class Original:
         self, copy: BucketProtection, versions: _Versions
     ) -> list[ProtectionDifference]:
         """Compare the restored bucket, which has received ``versions``, with this one."""
-        return self._of_settings(copy) + [
-            ProtectionDifference(bucket=copy.bucket, aspect=name, consequence=effect, message=text)
-            for name, effect, text in self._of_objects(copy, versions)
-        ]
+        return self._of_settings(copy) + in_bucket(copy.bucket, self._of_objects(copy, versions))
 
     def _of_settings(self, copy: BucketProtection) -> list[ProtectionDifference]:
         found = compare(self.protection, copy)
@@ -76,13 +76,13 @@ class Original:
         found += [
             replace(one, bucket=copy.bucket)
             for one in self._unmirrored
-            if one not in compared and one.aspect in (*source.unknown, *_NEVER_MIRRORED)
+            if one not in compared and one.aspect in (*source.unknown, *NEVER_MIRRORED)
         ]
         return list(dict.fromkeys(compare(source, copy) + found))
 
     def _of_objects(
         self, copy: BucketProtection, versions: _Versions
-    ) -> Iterator[tuple[str, Consequence, str]]:
+    ) -> Iterator[AspectDifference]:
         if self._is_incomplete:
             text = "The mirror's first copy was unfinished, so these objects predate its adoption."
             yield "mirroring", Consequence.OTHER, text
@@ -100,7 +100,7 @@ class Original:
             text = "Objects that the backup holds in clear are encrypted when they are restored."
             yield "object_encryption", Consequence.STRICTER, text
 
-    def _of_snapshot(self) -> Iterator[tuple[str, Consequence, str]]:
+    def _of_snapshot(self) -> Iterator[AspectDifference]:
         bucket, policy = self._bucket, self.protection.documents.get(BucketSetting.POLICY)
         if bucket.version_count:
             yield "versions", Consequence.MORE_DELETABLE, "A snapshot has no older versions."
