@@ -14,7 +14,7 @@ from typing import Final
 
 from sos.base.log_text import printable
 from sos.catalog.rules.mirror.reads import mirrors
-from sos.catalog.rules.stored_policies import StoredPolicy
+from sos.catalog.rules.stored_policies import StoredPolicy, bucket_policies, identity_policies
 from sos.catalog.schema.mirror_tables import MIRRORS
 from sos.catalog.schema.mirrors import ALL_BUCKETS, MirrorAccess
 from sos.catalog.store.views import View
@@ -22,7 +22,7 @@ from sos.cluster.doctor.findings import Finding, strict_note
 from sos.cluster.doctor.runbooks import Runbook
 from sos.mirror.protection import NEVER_MIRRORED, current_differences, plan_promotion
 from sos.mirror.skipped import skipped_buckets
-from sos.s3.protection.mistyped_denies import mistyped_denies, policies_to_check
+from sos.s3.protection.mistyped_denies import mistyped_denies
 
 _Check = Callable[[View], Iterator[Finding]]
 # No operator can correct these differences, so they do not fail `--strict`.
@@ -51,7 +51,8 @@ def _checks(view: View, has_level: bool) -> Iterator[_Check]:
     yield _check_skipped
     yield _check_secrets
     yield from (partial(_check_differences, one.bucket, has_level) for one in mirrors(view))
-    yield from (partial(_check_denies, policy) for policy in policies_to_check(view))
+    for policy in (*bucket_policies(view), *identity_policies(view, b"deny")):
+        yield partial(_check_denies, policy)
 
 
 def _shortened(alike: list[Finding]) -> Iterator[Finding]:

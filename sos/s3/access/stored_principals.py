@@ -31,7 +31,7 @@ def as_user(account: Principal, reader: IdentityReader, user: IdentityRecord) ->
         policies += attached if group.enabled else map(_only_denials, attached)
     return account.as_user(
         unique_id=user.unique_id,
-        arn=_arn(account, user),
+        arn=identity_arn(account, user),
         name=user.name,
         policies=policies,
         tags=user.tags,
@@ -43,7 +43,7 @@ def as_role(
 ) -> Principal:
     return account.as_role(
         unique_id=role.unique_id,
-        arn=_arn(account, role),
+        arn=identity_arn(account, role),
         session_name=session_name,
         policies=_policies_of(reader, role),
         tags=role.tags,
@@ -91,7 +91,7 @@ def _only_denials(policy: Policy) -> Policy:
     return Policy(name=policy.name, statements=tuple(denials))
 
 
-def _arn(account: Principal, record: IdentityRecord) -> str:
+def identity_arn(account: Principal, record: IdentityRecord) -> str:
     return f"arn:aws:iam::{account.number}:{record.kind.name.lower()}{record.path}{record.name}"
 
 

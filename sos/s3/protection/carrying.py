@@ -91,6 +91,17 @@ def closed_policy(bucket: str) -> bytes:
     return serialize_policy({"Statement": [{"Sid": "PolicyNotCarried", **deny}]})
 
 
+def stored_or_closed(text: bytes, bindings: dict[str, str], bucket: str) -> bytes:
+    """Return the stored form of a rewritten policy, or ``closed_policy`` if it exceeds a limit."""
+    try:
+        if not bindings:
+            return normalize_policy(text, bucket, minio_compat=False)
+        parse_bucket_policy(with_bindings(text, bindings), bucket)
+    except S3Error:
+        return closed_policy(bucket)
+    return with_bindings(text, bindings)
+
+
 class _Mapper:
     """Maps the references of one bucket, and collects the bindings and notes that they need."""
 
@@ -118,13 +129,7 @@ class _Mapper:
             for key, bound in self._bindings.items()
             if has_level or not key.startswith(notes.NOTE)
         }
-        try:
-            if not bindings:
-                return normalize_policy(text, bucket, minio_compat=False)
-            parse_bucket_policy(with_bindings(text, bindings), bucket)
-        except S3Error:  # The new names exceed a limit.
-            return closed_policy(bucket)
-        return with_bindings(text, bindings)
+        return stored_or_closed(text, bindings, bucket)
 
     def acl(self, acl: str) -> str:
         return CANONICAL_ID.sub(
@@ -194,10 +199,10 @@ class _Mapper:
         old = self._old
         number, subject = old.number(reference), old.subject(reference)
         is_by_name = notes.BY_NAME + reference.text in old.bindings
-        is_at_home = self._source.owner_id == self._owner_id and self._is_local(
+        is_unmoved = self._source.owner_id == self._owner_id and self._is_local(
             reference.text, old.unique_id(reference)
         )
-        if not number or (not is_by_name and (is_at_home or old.is_deleted(reference))):
+        if not number or (not is_by_name and (is_unmoved or old.is_deleted(reference))):
             return [self._keep(reference)]
         local_id = self._local_id(number)
         self._note_account(number, local_id)

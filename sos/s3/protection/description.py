@@ -33,6 +33,8 @@ from sos.s3.access.policy.namesakes import BY_NAME, names_of
 from sos.s3.access.policy.parser import parse_policy
 from sos.s3.access.policy.patterns import Pattern
 from sos.s3.access.policy.references import Reference, number_in, references
+from sos.s3.access.principal import principal_of
+from sos.s3.access.stored_principals import identity_arn
 from sos.s3.protection.named_policy import UNCONFIRMED, NamedPolicy
 
 if TYPE_CHECKING:
@@ -111,8 +113,7 @@ def _arn_of(rows: RowReader, unique_id: str) -> str:
     record = IdentityReader(rows).identity(unique_id)
     if record is None:
         return ""
-    number = number_in(record.account or rows.formation().owner_id)
-    return f"arn:aws:iam::{number}:{record.kind.name.lower()}{record.path}{record.name}"
+    return identity_arn(principal_of(record.account, rows.formation().owner_id), record)
 
 
 def _can_match(rows: RowReader, policy: NamedPolicy, reference: Reference) -> bool:

@@ -7,16 +7,10 @@ import json
 from sos.catalog.schema.model import BucketSetting
 from sos.catalog.schema.protection import BucketProtection
 from sos.s3.access.policy.namesakes import BY_NAME, names_of
-from sos.s3.access.policy.parser import (
-    WITH_VARIABLES,
-    parse_bucket_policy,
-    split_bindings,
-    with_bindings,
-)
+from sos.s3.access.policy.parser import WITH_VARIABLES, split_bindings
 from sos.s3.access.policy.references import Row
-from sos.s3.access.policy.text import normalize_policy, serialize_policy
-from sos.s3.errors import S3Error
-from sos.s3.protection.carrying import closed_policy
+from sos.s3.access.policy.text import serialize_policy
+from sos.s3.protection.carrying import closed_policy, stored_or_closed
 from sos.s3.protection.comparison import missing_statements
 from sos.s3.protection.named_policy import NamedPolicy
 
@@ -49,13 +43,7 @@ def _merged(protection: BucketProtection, other: BucketProtection) -> bytes | No
         return closed_policy(protection.bucket)
     document = deciding[0] if deciding else _document(protection if own.rows else other)
     text = serialize_policy(document | {"Statement": own.rows + added} if added else document)
-    try:
-        if not bindings:
-            return normalize_policy(text, protection.bucket, minio_compat=False)
-        parse_bucket_policy(with_bindings(text, bindings), protection.bucket)
-    except S3Error:
-        return closed_policy(protection.bucket)
-    return with_bindings(text, bindings)
+    return stored_or_closed(text, bindings, protection.bucket)
 
 
 def _document(protection: BucketProtection) -> Row:

@@ -4,15 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from sos.catalog.rules.stored_policies import StoredPolicy, bucket_policies, identity_policies
-from sos.catalog.rules.view import CatalogView
+from sos.catalog.rules.stored_policies import StoredPolicy
 from sos.catalog.schema.model import account_number
 from sos.s3.access.policy.ineffective import ineffective_denies
 from sos.s3.access.policy.model import PolicyKind
-
-
-def policies_to_check(view: CatalogView) -> list[StoredPolicy]:
-    return [*bucket_policies(view), *identity_policies(view, b"deny")]
 
 
 def mistyped_denies(policy: StoredPolicy) -> Iterator[str]:

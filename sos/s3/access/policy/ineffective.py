@@ -29,6 +29,7 @@ from sos.s3.access.policy.model import (
 )
 from sos.s3.access.policy.parser import parse_policy, split_bindings, with_bindings
 from sos.s3.access.policy.patterns import Pattern
+from sos.s3.access.policy.references import Row, values_of
 from sos.s3.access.policy.spelling import (
     IDENTITY,
     RESOURCE_TYPES,
@@ -101,20 +102,15 @@ def _describe_mistakes(policy: Policy, text: str | bytes) -> Iterator[str]:
             yield f"The Deny in statement {name!r} can never match {written!r}: {cause}."
 
 
-def _listed(row: dict[str, Any], field: str) -> list[str]:
-    value = row.get(field, [])
-    return value if isinstance(value, list) else [value]
-
-
-def _misspelt_names(row: dict[str, Any], parsed: list[Statement]) -> list[_Mistake]:
+def _misspelt_names(row: Row, parsed: list[Statement]) -> list[_Mistake]:
     """Check each action and each resource by itself."""
     mistakes = [
         (action, f"the action is spelt {intended}")
-        for action in _listed(row, "Action")
+        for action in values_of(row, "Action")
         if (intended := intended_action(action.lower()))
     ]
     if parsed and "Resource" in row:
-        for arn, resource in zip(_listed(row, "Resource"), parsed[0].resources, strict=True):
+        for arn, resource in zip(values_of(row, "Resource"), parsed[0].resources, strict=True):
             if cause := _fault_of_resource(resource):
                 mistakes.append((arn, cause))
     return mistakes
@@ -145,12 +141,12 @@ def _may_be_iam(scope: Pattern) -> bool:
     return _ACCOUNT.fullmatch(account) is not None and scope.matches(f"arn:aws:iam::{account}")
 
 
-def _mismatches(row: dict[str, Any], parsed: list[Statement]) -> Iterator[_Mistake]:
+def _mismatches(row: Row, parsed: list[Statement]) -> Iterator[_Mistake]:
     """Check that the actions fit the resources, the principals and the conditions."""
     if not parsed:
         return
     for field in ("NotAction", "NotResource"):
-        if "*" in _listed(row, field):
+        if "*" in values_of(row, field):
             yield field, "* excludes everything"
     typed = [(each, _resource_types(each)) for each in parsed]
 
@@ -159,7 +155,7 @@ def _mismatches(row: dict[str, Any], parsed: list[Statement]) -> Iterator[_Mista
         return any(RESOURCE_TYPES[action] in types and each.covers(action) for each, types in typed)
 
     actions: set[str] = set()
-    for written in dict.fromkeys(_listed(row, "Action")):
+    for written in dict.fromkeys(values_of(row, "Action")):
         named = _actions_matching(written.lower())
         actions.update(named)
         if named and not written.startswith("*") and not any(map(has_resource, named)):

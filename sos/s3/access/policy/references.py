@@ -28,6 +28,12 @@ class Reference(NamedTuple):
     is_in_deny: bool
 
 
+def values_of(row: Row, field: str) -> list[Any]:
+    """Return the values of a field, which may be absent, a single value or a list."""
+    given = row.get(field, [])
+    return given if isinstance(given, list) else [given]
+
+
 def references(rows: Iterable[Row]) -> list[Reference]:
     return [each for row in rows for _, _, found in _lists(row) for each in found]
 
@@ -50,10 +56,10 @@ def _lists(row: Row) -> Iterator[tuple[Row, str, list[Reference]]]:
         if name in ("Condition", "Null") or not isinstance(parent, dict):
             continue
         is_grant = ("Not" in name) is is_deny
-        for field, given in parent.items():
+        for field in parent:
             key = "" if name.endswith("Principal") else field.lower()
             if not key or key in _KEYS:
-                texts = map(str, given if isinstance(given, list) else [given])
+                texts = map(str, values_of(parent, field))
                 yield parent, field, [Reference(text, key, is_grant, is_deny) for text in texts]
 
 
