@@ -1,4 +1,4 @@
-"""The options and the report that all commands share which move a bucket."""
+"""The shared options and report of the commands that move a bucket."""
 
 from __future__ import annotations
 

@@ -197,11 +197,8 @@ def rollback(
     flags = (["--prefix", prefix] if prefix else []) + (["--keep-encryption"] if keeps else [])
     undo = command_line("snapshot", "rollback", api.bucket, task["undo_snapshot"], *flags)
     effect = f"restored {task['restored']:,} and deleted {task['deleted']:,} object(s)"
-    return _Output(
-        task,
-        [f"rolled back {scope} to {name}: {effect}", f"undo: {undo}"],
-        task.get("protection_differences"),
-    )
+    lines = [f"rolled back {scope} to {name}: {effect}", f"undo: {undo}"]
+    return _Output(task, lines, task.get("protection_differences"))
 
 
 @snapshot.command()
@@ -251,11 +248,8 @@ def fork(api: SnapshotApi, new: str, name: str | None, keep_encryption: bool) ->
     keeps = "true" if keep_encryption else None
     task = api.run_task("fork", {"target": new, "snapshot": name, "keep-encryption": keeps})
     source = f"the snapshot {name} of {api.bucket}" if name else api.bucket
-    return _Output(
-        task,
-        [f"created {new} with {task['restored']:,} object(s) from {source}"],
-        task.get("protection_differences"),
-    )
+    line = f"created {new} with {task['restored']:,} object(s) from {source}"
+    return _Output(task, [line], task.get("protection_differences"))
 
 
 def _listing(api: SnapshotApi, key: str | None = None) -> JsonObject:

@@ -215,7 +215,7 @@ def _history_lines(state: ClusterStatus) -> Iterator[str]:
 
 
 def _failing_mirror_lines(state: ClusterStatus) -> Iterator[str]:
-    """The word of health is about serving requests, so it does not cover mirrors."""
+    """The health summary is about serving requests, so it does not cover mirrors."""
     if failing := [one for one in state.mirrors if one.state in FAILING_STATES]:
         count = "a mirror is" if len(failing) == 1 else f"{len(failing):,} mirrors are"
         worst = max(failing, key=MirrorStatus.urgency)

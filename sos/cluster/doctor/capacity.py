@@ -84,7 +84,7 @@ def _check_progress(replication: ReplicationStatus) -> Iterator[Finding]:
         severity=Severity.AT_RISK if progress.phase == "repair" else Severity.NOTE,
         runbook=Runbook.ENCODING_STALLED if is_encoding else Runbook.REPAIR_STALLED,
         what=f"{progress.activity} has made no progress for "
-        f"{approximate_duration(round(progress.stalled_s))}"
+        f"{approximate_duration(progress.stalled_s)}"
         + (f": {progress.last_error}" if progress.last_error else ""),
         do="start the members that are down, and make room on those that are full; the leader's "
         "log names the blobs that fail",

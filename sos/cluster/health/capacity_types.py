@@ -102,7 +102,7 @@ class MoveProgress(Struct, frozen=True, kw_only=True):
             f"{self.bytes_done / _MIB:,.1f} MiB at {self.bytes_s / _MIB:.1f} MiB/s",
         ]
         if self.eta_s is not None:
-            facts.append(f"about {approximate_duration(round(self.eta_s))} left")
+            facts.append(f"about {approximate_duration(self.eta_s)} left")
         error = f" ({self.last_error})" if self.last_error else ""
         return f"{self.activity}: {', '.join(facts)}{error}"
 

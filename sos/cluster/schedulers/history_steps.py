@@ -73,11 +73,8 @@ def _following(view: View, now_ms: int | None, step: Command, result: Result) ->
 
 def _pending(view: View) -> Iterator[Pending]:
     for task in running_tasks(view):
-        kind, state, done = (
-            task.kind.name.lower(),
-            task.phase.name.lower(),
-            task.restored + task.deleted,
-        )
+        kind, state = task.kind.name.lower(), task.phase.name.lower()
+        done = task.restored + task.deleted
         yield Pending(str(task.task_id), kind, task.bucket, state, task.target, done, task.total)
     if view.has_rows(TRIM_RANGES.prefix):
         yield Pending("expired-history", "cleanup")

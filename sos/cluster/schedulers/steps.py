@@ -43,7 +43,7 @@ class StepWork:
 
 
 class StepRunner:
-    """Proposes the steps of a ``StepWork`` one at a time, so that clients' writes get between."""
+    """Proposes the steps of a ``StepWork`` one at a time, so a write waits for at most one."""
 
     def __init__(
         self,

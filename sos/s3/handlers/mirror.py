@@ -50,11 +50,9 @@ class MirrorHandlers:
             authorization = exchange.account_authorization
             names, skipped = authorization.mirrorable(view, exchange.session.lookups)
             offered = describe_buckets(view, names)
-            return (
-                replace(offered, skipped=(*skipped.items(),))
-                if operation.names_skipped
-                else offered
-            )
+            if not operation.names_skipped:
+                return offered
+            return replace(offered, skipped=(*skipped.items(),))
 
         return _message(await exchange.session.read(query))
 

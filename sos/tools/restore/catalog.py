@@ -42,11 +42,7 @@ from sos.catalog.schema.model import (
 )
 from sos.catalog.schema.records import CatalogState
 from sos.catalog.schema.replicas.placement import FULL_REPLICATION, PlacementPolicy
-from sos.catalog.schema.tables import (
-    LIFECYCLE_PAUSES,
-    PLACEMENT,
-    WHOLE_CLUSTER,
-)
+from sos.catalog.schema.tables import LIFECYCLE_PAUSES, PLACEMENT, WHOLE_CLUSTER
 from sos.catalog.store.apply import CHAIN_BYTES, FORMAT_VERSION
 from sos.catalog.store.blob_writer import BlobRowWriter
 from sos.catalog.store.row_reader import RowReader

@@ -237,9 +237,8 @@ class BulkClient:
         except AdminRefused as error:
             raise BulkRefused(str(error)) from error
         except AdminUnreachable as error:
-            raise (BulkInterrupted if self._has_answered else BulkUnreachable)(
-                str(error)
-            ) from error
+            error_type = BulkInterrupted if self._has_answered else BulkUnreachable
+            raise error_type(str(error)) from error
         except (OSError, UnicodeError, EOFError, asyncio.LimitOverrunError) as error:
             failure = _interrupted(self.address, error)
             # Only a node that has answered before is worth waiting for.

@@ -55,11 +55,9 @@ class Meter:
             total = f" of {format_bytes(self.total_bytes)}" if self.total_bytes else ""
             parts += [f"{format_bytes(self.done_bytes)}{total}", f"{format_bytes(bytes_s)}/s"]
         if self.total_bytes > self.done_bytes and bytes_s > 0:
-            parts.append(
-                f"{approximate_duration((self.total_bytes - self.done_bytes) / bytes_s)} left"
-            )
+            left_s = (self.total_bytes - self.done_bytes) / bytes_s
+            parts.append(f"{approximate_duration(left_s)} left")
         elif self.total_count > self.done_count and count_s > 0:
-            parts.append(
-                f"{approximate_duration((self.total_count - self.done_count) / count_s)} left"
-            )
+            left_s = (self.total_count - self.done_count) / count_s
+            parts.append(f"{approximate_duration(left_s)} left")
         return f"{self._phase}: {', '.join(parts)}" if parts else self._phase

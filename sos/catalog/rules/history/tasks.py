@@ -175,7 +175,7 @@ def _snapshot_at_start(task: BucketTask, name: str, owner: str = "") -> BucketSn
 
 @rule_for(CancelTask)
 def decide_cancel_task(view: CatalogView, command: CancelTask, position: Position) -> Decision:
-    """Turn a task around whose result no reader has seen. Cancelling again changes nothing."""
+    """Start to revert a task whose result no reader has seen. A repetition changes nothing."""
     bucket = None if command.is_operator else authorized_bucket(view, command)
     if isinstance(bucket, Rejection):
         return Decision(bucket)
