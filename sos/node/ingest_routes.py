@@ -56,7 +56,7 @@ class IngestRoutes:
 
     def serve(self, server: BulkServer) -> None:
         """Register the routes."""
-        for name, handler in {
+        handlers: dict[str, BulkHandler] = {
             "find_bucket": self._find_bucket,
             "create_bucket": self._create_bucket,
             "put_setting": partial(self._put_setting, is_carried=False),
@@ -68,7 +68,8 @@ class IngestRoutes:
             "store": self._store,
             "revise": self._revise,
             "delete": self._delete,
-        }.items():
+        }
+        for name, handler in handlers.items():
             server.add_route(f"ingest.{name}", partial(_with_final_errors, handler))
 
     # --- buckets ----------------------------------------------------------------------------------

@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import Final, Literal
 
 from sos.catalog.rules.registry import rule_for
-from sos.catalog.rules.view import CatalogView, Decision, DeleteRow, PutRow
+from sos.catalog.rules.view import CatalogView, Decision, DeleteRow, PutRow, Rows
 from sos.catalog.schema.commands import Position, SetDefaultEncryption
 from sos.catalog.schema.encryption_default import BucketEncryption, ClusterEncryption
 from sos.catalog.schema.model import (
@@ -38,7 +38,7 @@ def decide_set_default(
     return Decision(Done(), [PutRow(CLUSTER_ENCRYPTION, None, row)])
 
 
-def has_cluster_default(view: CatalogView) -> bool:
+def has_cluster_default(view: Rows) -> bool:
     """Return whether SSE-S3 is the default in every bucket."""
     return view.get(CLUSTER_ENCRYPTION, None) is not None
 

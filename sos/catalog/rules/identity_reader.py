@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from itertools import islice
 from typing import Final
 
-from sos.catalog.rules.view import CatalogView
+from sos.catalog.rules.view import Rows
 from sos.catalog.schema import identity_tables as tables
 from sos.catalog.schema.identities import (
     IdentityKind,
@@ -25,14 +25,14 @@ ROW_KEY_BYTES_MAX: Final = 500  # No identity row has a longer key, and LMDB ref
 _NO_CHANGES: Final = IdentityState()
 
 
-def identity_state(view: CatalogView) -> IdentityState:
+def identity_state(view: Rows) -> IdentityState:
     return view.get(tables.IDENTITY_STATE, None) or _NO_CHANGES
 
 
 class IdentityReader:
     """Reads identities. A listing begins behind ``after``, and has at most ``limit`` records."""
 
-    def __init__(self, view: CatalogView) -> None:
+    def __init__(self, view: Rows) -> None:
         self.view = view
 
     # --- by id ------------------------------------------------------------------------------------

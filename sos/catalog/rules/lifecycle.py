@@ -20,6 +20,7 @@ from sos.catalog.rules.view import (
     FinishUpload,
     PutRow,
     ReleaseParts,
+    Rows,
     Write,
 )
 from sos.catalog.schema.backups import PauseReason
@@ -40,7 +41,7 @@ from sos.catalog.schema.tables import LIFECYCLE_PAUSES, WHOLE_CLUSTER
 EXPIRED_MAX: Final = 250  # The limit per command, which takes a few milliseconds to apply.
 
 
-def is_paused(view: CatalogView, bucket: str) -> bool:
+def is_paused(view: Rows, bucket: str) -> bool:
     """Return whether lifecycle rules are paused for this bucket or for the whole cluster."""
     return any(view.get(LIFECYCLE_PAUSES, scope) is not None for scope in (WHOLE_CLUSTER, bucket))
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from sos.catalog.rules.view import CatalogView
+from sos.catalog.rules.view import CatalogView, Rows
 from sos.catalog.schema import keys, records
 from sos.catalog.schema.identity_tables import ACCESS_KEYS, IDENTITIES, POLICIES
 from sos.catalog.schema.model import AccountId, BucketSetting
@@ -30,7 +30,7 @@ def bucket_policies(view: CatalogView) -> Iterator[StoredPolicy]:
             yield StoredPolicy(title, bucket.owner, text.decode(), bucket.name)
 
 
-def identity_policies(view: CatalogView, word: bytes) -> Iterator[StoredPolicy]:
+def identity_policies(view: Rows, word: bytes) -> Iterator[StoredPolicy]:
     """Yield the managed, inline, trust and key policies that may contain a lower-case ``word``."""
 
     def mentioning(table: Table[str, Record]) -> Iterator[Record]:

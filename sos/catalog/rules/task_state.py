@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final
 
-from sos.catalog.rules.view import CatalogView
+from sos.catalog.rules.view import CatalogView, Rows
 from sos.catalog.schema import commands
 from sos.catalog.schema.bucket_tasks import BucketTask, StartRollback
 from sos.catalog.schema.model import BucketRecord, BucketSetting
@@ -22,7 +22,7 @@ _SOURCE_SETTINGS: Final = frozenset(
 )
 
 
-def running_tasks(view: CatalogView) -> list[BucketTask]:
+def running_tasks(view: Rows) -> list[BucketTask]:
     """Return the running tasks of all buckets, of which there are at most ``TASKS_MAX``."""
     rows = view.scan_rows(RUNNING_TASKS.prefix, RUNNING_TASKS.prefix)
     return [RUNNING_TASKS.decode(*row) for row in rows]
@@ -34,7 +34,7 @@ def find_task(view: CatalogView, task_id: int) -> BucketTask | None:
     return view.get(FINISHED_TASKS, task_id) or next(running, None)
 
 
-def pinned_snapshots(view: CatalogView, bucket: BucketRecord) -> set[str]:
+def pinned_snapshots(view: Rows, bucket: BucketRecord) -> set[str]:
     """Return the names of the bucket's snapshots that running tasks need."""
     return {
         name

@@ -34,18 +34,22 @@ from sos.catalog.schema.results import BucketUsage, Result, SavedResult
 from sos.catalog.schema.tables import Key, Record, Table
 
 
-class CatalogView(Protocol):
-    """The catalog at one log position."""
+class Rows(Protocol):
+    """The part of a view that reads declared tables. The rows of a backup provide it too."""
 
     def get(self, table: Table[Key, Record], key: Key) -> Record | None:
         """Return a row of a declared table."""
         ...
 
-    def has_rows(self, prefix: bytes) -> bool: ...
-
     def scan_rows(self, table: bytes, start: bytes) -> Iterator[tuple[bytes, bytes]]:
         """Yield the rows whose database keys begin with ``table``, from ``start`` on."""
         ...
+
+
+class CatalogView(Rows, Protocol):
+    """The catalog at one log position."""
+
+    def has_rows(self, prefix: bytes) -> bool: ...
 
     def row_before(self, table: bytes, end: bytes) -> tuple[bytes, bytes] | None:
         """Return the last row before ``end``, if its database key begins with ``table``."""

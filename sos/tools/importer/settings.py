@@ -31,7 +31,7 @@ from sos.tools.transfer.ingest_client import IngestClient
 from sos.tools.transfer.s3_client import S3Client
 from sos.tools.transfer.s3_replies import Reply, S3ClientError, S3Refused
 
-_SELECTORS: Final = {
+_SELECTORS: Final[dict[BucketSetting, str]] = {
     each: SETTINGS[each].selector for each in IMPORTED_SETTINGS if each is not BucketSetting.ACL
 }
 # The configurations that cannot expire objects or grant access to them.

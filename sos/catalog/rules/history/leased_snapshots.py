@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from sos.catalog.rules.task_state import pinned_snapshots
-from sos.catalog.rules.view import CatalogView
+from sos.catalog.rules.view import CatalogView, Rows
 from sos.catalog.schema.history import BucketSnapshot
 from sos.catalog.schema.history_tables import MIRROR_LEASES, SNAPSHOT_ORDER
 from sos.catalog.schema.mirror_leases import SNAPSHOT_OWNER, MirrorLease, MirrorLeases
@@ -16,13 +16,11 @@ def snapshot_name(number: int) -> str:
     return f"mirror-{number}"
 
 
-def leases_of(view: CatalogView, bucket: BucketRecord) -> MirrorLeases:
+def leases_of(view: Rows, bucket: BucketRecord) -> MirrorLeases:
     return view.get(MIRROR_LEASES, bucket.bucket_id) or MirrorLeases()
 
 
-def leased(
-    view: CatalogView, bucket: BucketRecord, leases: Iterable[MirrorLease]
-) -> list[BucketSnapshot]:
+def leased(view: Rows, bucket: BucketRecord, leases: Iterable[MirrorLease]) -> list[BucketSnapshot]:
     """Return the snapshots of ``leases``, except those that a user has deleted."""
     numbers = (number for lease in leases for number in lease.snapshots)
     found = (view.get(SNAPSHOT_ORDER, (bucket.bucket_id, n, snapshot_name(n))) for n in numbers)
@@ -36,7 +34,7 @@ def is_confirmed(view: CatalogView, bucket: BucketRecord, lease: MirrorLease) ->
 
 
 def removable(
-    view: CatalogView, bucket: BucketRecord, leases: Iterable[MirrorLease]
+    view: Rows, bucket: BucketRecord, leases: Iterable[MirrorLease]
 ) -> list[BucketSnapshot]:
     """Return the snapshots of ``leases`` that no rollback or fork is reading."""
     found = leased(view, bucket, leases)
@@ -52,7 +50,7 @@ def expired_snapshots(view: CatalogView, name: str, now_ms: int) -> list[BucketS
     return removable(view, bucket, expired)
 
 
-def has_own_history(view: CatalogView, bucket: BucketRecord) -> bool:
+def has_own_history(view: Rows, bucket: BucketRecord) -> bool:
     """Return whether history prevents the bucket's deletion. The snapshots of mirrors do not."""
     count = 0 if bucket.history is None else bucket.history.snapshot_count
     leases = leases_of(view, bucket).leases

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from dataclasses import replace
-from typing import Any, Final, NamedTuple, Protocol
+from typing import Any, Final, NamedTuple
 
 from sos.base.snapshot_names import alias_of, is_alias, is_snapshot_name
-from sos.catalog.rules.view import CatalogView
+from sos.catalog.rules.view import CatalogView, Rows
 from sos.catalog.schema.fields import NUMBER_MAX
 from sos.catalog.schema.history import BucketSnapshot, HistoryOwner, ImageSpan
 from sos.catalog.schema.history_tables import (
@@ -28,18 +28,10 @@ from sos.catalog.schema.model import (
     Versioning,
     Window,
 )
-from sos.catalog.schema.tables import Key, Record, Table
+from sos.catalog.schema.tables import Record, Table
 
 CURSOR_BYTES: Final = 8 + NODE_BYTES
 SCAN_ROWS_MAX: Final = 1000  # A page of a diff ends after this many changes, even if it is empty.
-
-
-class Rows(Protocol):
-    """The part of a view that reads declared tables."""
-
-    def get(self, table: Table[Key, Record], key: Key) -> Record | None: ...
-
-    def scan_rows(self, table: bytes, start: bytes) -> Iterator[tuple[bytes, bytes]]: ...
 
 
 def bucket_rows(
