@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from sos.catalog.store.views import View
     from sos.service.session import CatalogSession
 
-_TAG_CONDITION: Final = b"s3:existingobjecttag/"
+_TAG_CONDITION: Final = "s3:existingobjecttag/"
 
 
 class TagHistory:
@@ -37,8 +37,8 @@ class TagHistory:
         if self._is_enabled or bucket is None or not has_own_history(view, bucket):
             return False
         if (now_s := self._clock.wall_ms() // 1000) != self._scanned_s:
-            texts = (each.text.lower().encode() for each in identity_policies(view, _TAG_CONDITION))
+            texts = (each.text.lower() for each in identity_policies(view, _TAG_CONDITION))
             self._identities_use_tags = any(_TAG_CONDITION in text for text in texts)
             self._scanned_s = now_s
         policy = view.setting(bucket.bucket_id, BucketSetting.POLICY) or b""
-        return self._identities_use_tags or _TAG_CONDITION in policy.lower()
+        return self._identities_use_tags or _TAG_CONDITION.encode() in policy.lower()

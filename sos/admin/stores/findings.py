@@ -51,7 +51,7 @@ def _checks(view: View, has_level: bool) -> Iterator[_Check]:
     yield _check_skipped
     yield _check_secrets
     yield from (partial(_check_differences, one.bucket, has_level) for one in mirrors(view))
-    for policy in (*bucket_policies(view), *identity_policies(view, b"deny")):
+    for policy in (*bucket_policies(view), *identity_policies(view, "Deny")):
         yield partial(_check_denies, policy)
 
 

@@ -30,18 +30,11 @@ def bucket_policies(view: CatalogView) -> Iterator[StoredPolicy]:
             yield StoredPolicy(title, bucket.owner, text.decode(), bucket.name)
 
 
-def identity_policies(view: Rows, word: bytes) -> Iterator[StoredPolicy]:
-    """Yield the managed, inline, trust and key policies that may contain a lower-case ``word``."""
-
-    def mentioning(table: Table[str, Record]) -> Iterator[Record]:
-        for row_key, stored in view.scan_rows(table.prefix, table.prefix):
-            text = bytes(stored).lower()
-            if word in text or b"\\u00" in text:  # JSON can spell a word with escapes.
-                yield table.decode(row_key, stored)
-
-    for policy in mentioning(POLICIES):
+def identity_policies(view: Rows, word: str) -> Iterator[StoredPolicy]:
+    """Yield the managed, inline, trust and key policies that may contain ``word``."""
+    for policy in mentioning(view, POLICIES, word):
         yield StoredPolicy(f"the policy {policy.name}", policy.account, policy.document)
-    for record in mentioning(IDENTITIES):
+    for record in mentioning(view, IDENTITIES, word):
         holder = f"the {record.kind.name.lower()} {record.name}"
         for name, document in record.inline_policies:
             yield StoredPolicy(f"the policy {name} of {holder}", record.account, document)
@@ -49,6 +42,15 @@ def identity_policies(view: Rows, word: bytes) -> Iterator[StoredPolicy]:
             yield StoredPolicy(
                 f"the trust policy of {holder}", record.account, trust, is_trust=True
             )
-    for key in mentioning(ACCESS_KEYS):
+    for key in mentioning(view, ACCESS_KEYS, word):
         if key.policy and key.enabled:
             yield StoredPolicy(f"the policy of the key {key.access_key}", key.account, key.policy)
+
+
+def mentioning(view: Rows, table: Table[str, Record], *words: str) -> Iterator[Record]:
+    """Decode only the rows that may contain one of ``words``, in any case."""
+    wanted = [b"\\u00", *(word.lower().encode() for word in words)]  # An escape can spell a word.
+    for row_key, stored in view.scan_rows(table.prefix, table.prefix):
+        text = bytes(stored).lower()
+        if any(word in text for word in wanted):
+            yield table.decode(row_key, stored)

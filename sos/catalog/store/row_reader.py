@@ -13,10 +13,12 @@ from sos.base.limits import PARTS_MAX
 from sos.base.packing import PackingError
 from sos.catalog.schema import keys, records, upload_records
 from sos.catalog.schema.backups import BackupState, LifecyclePause
+from sos.catalog.schema.bucket_tasks import HIDDEN_PREFIX
 from sos.catalog.schema.codec import decode_formation, decode_member_list, decode_result
 from sos.catalog.schema.feed.change_tables import event_position, events_prefix
 from sos.catalog.schema.feed.changes import EventPosition
 from sos.catalog.schema.history_tables import IMAGE_KEYS, decode_newest_image
+from sos.catalog.schema.mirrors import STAGING_PREFIX
 from sos.catalog.schema.model import (
     AccessKeyId,
     AccessKeyRecord,
@@ -420,6 +422,13 @@ class RowReader:
         except PackingError as error:
             raise Corruption(f"{keys.describe(keys.MEMBERS_KEY)}: {error}") from error
         return MemberList(index=index, members=members, epoch=epoch)
+
+    def buckets(self, *, after: str = "", limit: int | None = None) -> list[BucketRecord]:
+        """Return the buckets after the name ``after`` in byte order, without hidden ones."""
+        rows = self.scan_rows(keys.BUCKET, keys.BUCKET + after.encode() + b"\x00")
+        hidden = (HIDDEN_PREFIX, STAGING_PREFIX)
+        buckets = (records.decode_bucket(*row) for row in rows)
+        return list(islice((one for one in buckets if not one.name.startswith(hidden)), limit))
 
     def level(self) -> int:
         """Return the highest feature level that was ever applied (``sos.base.features``)."""

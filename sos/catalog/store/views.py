@@ -13,15 +13,12 @@ from typing import Final
 
 from sos.base.errors import Corruption
 from sos.catalog.schema import keys, records
-from sos.catalog.schema.bucket_tasks import HIDDEN_PREFIX
-from sos.catalog.schema.mirrors import STAGING_PREFIX
 from sos.catalog.schema.model import (
     AccessKeyId,
     AccessKeyRecord,
     AccountRecord,
     BlobId,
     BlobRecord,
-    BucketRecord,
     NodeId,
     Scheme,
     Switch,
@@ -105,13 +102,6 @@ class View(RowReader):
         return self._state.gc_watermark
 
     # --- lists ------------------------------------------------------------------------------------
-    def buckets(self, *, after: str = "", limit: int | None = None) -> list[BucketRecord]:
-        """Return the buckets after the name ``after`` in byte order, without hidden ones."""
-        rows = self.scan_rows(keys.BUCKET, keys.BUCKET + _past(after.encode()))
-        hidden = (HIDDEN_PREFIX, STAGING_PREFIX)
-        buckets = (records.decode_bucket(*row) for row in rows)
-        return list(islice((one for one in buckets if not one.name.startswith(hidden)), limit))
-
     def access_keys(self, *, after: str = "", limit: int) -> list[AccessKeyRecord]:
         """Return access keys by id, including revoked ones."""
         rows = self.scan_rows(keys.ACCESS_KEY, keys.access_key_key(AccessKeyId(after)) + b"\0")

@@ -12,6 +12,7 @@ from sos.catalog.rules.encryption_default import has_cluster_default
 from sos.catalog.rules.history.leased_snapshots import has_own_history
 from sos.catalog.rules.identity_reader import IdentityReader
 from sos.catalog.rules.lifecycle import is_paused
+from sos.catalog.rules.stored_policies import mentioning
 from sos.catalog.schema.bucket_aspects import SETTINGS
 from sos.catalog.schema.feed.changes import FeedSetting
 from sos.catalog.schema.identity_tables import ACCESS_KEYS, IDENTITIES, POLICIES
@@ -24,7 +25,7 @@ from sos.catalog.schema.model import (
 )
 from sos.catalog.schema.protection import BucketProtection
 from sos.catalog.schema.replicas.erasure_tables import EXEMPT_BUCKETS
-from sos.catalog.schema.tables import SCHEDULES, Record, Table
+from sos.catalog.schema.tables import SCHEDULES
 from sos.s3.access.acl import accounts_in
 from sos.s3.access.actions import WITH_SOS_ACTIONS
 from sos.s3.access.policy.binding import find_account
@@ -145,25 +146,18 @@ def _identity_rules(
 
 
 def _holders(rows: RowReader, bucket: str) -> Iterator[tuple[AccountId, str, _Rules]]:
-    managed = {each.unique_id: each.document for each in _mentioning(rows, POLICIES, bucket)}
-    for record in _mentioning(rows, IDENTITIES, bucket, *managed):
+    policies = mentioning(rows, POLICIES, "Deny", bucket)
+    managed = {each.unique_id: each.document for each in policies}
+    for record in mentioning(rows, IDENTITIES, "Deny", bucket, *managed):
         holder = f"{record.kind.name.lower()} {record.name}"
         attached = filter(None, map(managed.get, record.attached_policies))
         for document in (*dict(record.inline_policies).values(), *attached):
             yield record.account, holder, _rules_on(document, bucket)
-    for key in _mentioning(rows, ACCESS_KEYS, bucket):
+    for key in mentioning(rows, ACCESS_KEYS, "Deny", bucket):
         if key.policy:
             yield key.account, f"key {key.access_key}", _rules_on(key.policy, bucket)
         if key.enabled and bucket in key.buckets:
             yield key.account, f"key {key.access_key}", ((False, "limit"),)
-
-
-def _mentioning(rows: RowReader, table: Table[str, Record], *texts: str) -> Iterator[Record]:
-    """Decode only the rows with a Deny, a JSON escape that could spell it, or one of the texts."""
-    wanted = [b"Deny", b"\\u", *map(str.encode, texts)]
-    for row_key, stored in rows.scan_rows(table.prefix, table.prefix):
-        if any(map(bytes(stored).__contains__, wanted)):
-            yield table.decode(row_key, stored)
 
 
 @lru_cache(maxsize=1024)

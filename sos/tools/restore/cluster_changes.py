@@ -6,9 +6,7 @@ from collections.abc import Iterator, Set
 
 from sos.catalog.rules.mirror.reads import mirrors
 from sos.catalog.rules.stored_policies import identity_policies
-from sos.catalog.schema import keys, records
 from sos.catalog.schema.all_tables import ALL_TABLES
-from sos.catalog.schema.bucket_tasks import HIDDEN_PREFIX
 from sos.catalog.schema.differences import (
     AspectDifference,
     Consequence,
@@ -16,7 +14,7 @@ from sos.catalog.schema.differences import (
     in_bucket,
 )
 from sos.catalog.schema.feed.notifications import unpack_notifications, webhooks_of
-from sos.catalog.schema.mirrors import ALL_BUCKETS, STAGING_PREFIX
+from sos.catalog.schema.mirrors import ALL_BUCKETS
 from sos.catalog.schema.model import BucketRecord, BucketSetting
 from sos.catalog.schema.tables import LIFECYCLE_PAUSES, SCHEDULES, WHOLE_CLUSTER
 from sos.catalog.store.row_reader import RowReader
@@ -30,7 +28,7 @@ class ClusterChanges:
 
     def __init__(self, rows: RowReader, dropped: Set[bytes]) -> None:
         self._dropped = [table.life for table in ALL_TABLES if table.prefix in dropped]
-        self._before = {bucket.name: describe(rows, bucket) for bucket in _buckets(rows)}
+        self._before = {bucket.name: describe(rows, bucket) for bucket in rows.buckets()}
         self._was_paused = rows.get(LIFECYCLE_PAUSES, WHOLE_CLUSTER) is not None
         self._mirrors = mirrors(rows)
 
@@ -38,7 +36,7 @@ class ClusterChanges:
         """Compare the completed catalog with the backup."""
         found: list[ProtectionDifference] = []
         changes = [*self._of_cluster(), *in_bucket("", _mistakes_of_identities(rows))]
-        for bucket in _buckets(rows):
+        for bucket in rows.buckets():
             found += compare(self._before[bucket.name], describe(rows, bucket))
             changes += in_bucket(bucket.name, self._of_bucket(rows, bucket))
         return found + changes
@@ -81,13 +79,6 @@ class ClusterChanges:
 
 def _mistakes_of_identities(rows: RowReader) -> Iterator[AspectDifference]:
     """The comparison of each bucket reports the mistakes in its own policy."""
-    for policy in identity_policies(rows, b"deny"):
+    for policy in identity_policies(rows, "Deny"):
         for text in mistyped_denies(policy):
             yield "identities", Consequence.OTHER, f"As in the backup, {text}"
-
-
-def _buckets(rows: RowReader) -> Iterator[BucketRecord]:
-    for row in rows.scan_rows(keys.BUCKET, keys.BUCKET):
-        bucket = records.decode_bucket(*row)
-        if not bucket.name.startswith((HIDDEN_PREFIX, STAGING_PREFIX)):
-            yield bucket
