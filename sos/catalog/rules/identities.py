@@ -13,7 +13,7 @@ from typing import Any, Final, NamedTuple
 from sos.catalog.rules.fencing import account_of, has_other_rights
 from sos.catalog.rules.identity_reader import identity_state
 from sos.catalog.rules.registry import rule_for
-from sos.catalog.rules.view import CatalogView, Decision, DeleteRow, PutRow, Write
+from sos.catalog.rules.view import CatalogView, Decision, DeleteRow, PutRow, Rows, Write
 from sos.catalog.schema.commands import Position
 from sos.catalog.schema.identities import (
     AnyRecord,
@@ -48,7 +48,7 @@ class _Change(NamedTuple):
     new: AnyRecord | None
 
 
-def digest_of_rows(view: CatalogView, start: bytes, end: bytes) -> bytes:
+def digest_of_rows(view: Rows, start: bytes, end: bytes) -> bytes:
     """Return the digest for ``SeenRows``. Raises: Corruption."""
     digest = hashlib.blake2b(digest_size=16)
     for row_key, stored in view.scan_rows(start[:PREFIX_BYTES], start):
