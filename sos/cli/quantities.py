@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import time
 from collections.abc import Callable
 from functools import partial
 from typing import Final, cast
@@ -11,11 +12,13 @@ import click
 
 from sos.base.durations import YEAR_S, parse_duration_s
 from sos.base.text_input import trim
-from sos.base.times import parse_typed_time_s
+from sos.base.times import parse_iso_time
 from sos.config.parsers import SIZE
 
 _LIMIT_MAX: Final = (1 << 63) - 1
 _AGE: Final = re.compile(r"[0-9.]+\s*(?!W[0-9])(?i:[smhdwy])")  # 2027W01 is a week's date.
+_SHORT_HOUR: Final = re.compile(r"(?<=[ T])(?=\d:\d\d)")
+_ZONE_NAME: Final = re.compile(r"(.*?)(?: ?([A-Z]{3,5}))?")
 
 
 class _Quantity(click.ParamType[int]):
@@ -52,11 +55,35 @@ def _parse_duration_s(text: str, years_max: int = 100) -> int:
     return int(seconds)
 
 
+def _parse_time_s(text: str) -> float:
+    """Return the Unix time of a local time, or of one with an offset or the name of its zone.
+
+    Zones share names, so only UTC and this machine's zone can be named. Raises: ValueError.
+    """
+    found = _ZONE_NAME.fullmatch(" ".join(text.upper().strip("[]").split()))
+    assert found is not None
+    written, zone = _SHORT_HOUR.sub("0", found[1]), found[2]
+    if zone in ("UTC", "GMT"):
+        written, zone = f"{written}Z", None
+    try:
+        moment = parse_iso_time(written)
+        readings = {moment.replace(fold=fold).timestamp() for fold in (0, 1)}
+        if zone and moment.tzinfo is None:
+            readings = {each for each in readings if time.localtime(each).tm_zone == zone}
+    except (ValueError, OverflowError, OSError):
+        raise ValueError('expected an age such as 10m, or a time as "2027-01-05 14:30"') from None
+    if not readings:
+        raise ValueError(f"{zone} is not this machine's zone, so write an offset such as +01:00")
+    if len(readings) > 1:
+        raise ValueError("the clocks changed at that time, so add an offset such as +01:00")
+    return readings.pop()
+
+
 def _parse_past_time_s(text: str) -> int:
     """Return a Unix time, or a negative age, which the node subtracts from its own clock."""
     if _AGE.match(text):
         return -_parse_duration_s(text.removesuffix(" ago"))
-    return max(0, int(parse_typed_time_s(text)))
+    return max(0, int(_parse_time_s(text)))
 
 
 SIZE_LIMIT: Final = _Quantity("size", _parse_size)
