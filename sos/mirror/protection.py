@@ -120,7 +120,7 @@ def _changes(own: BucketProtection, handover: Handover) -> Iterator[str]:
     if handover.quota is not None:
         yield "take the source's quota"
     if handover.pauses_lifecycle:
-        yield f"pause the lifecycle rules until `sos lifecycle resume --bucket {own.bucket}`"
+        yield f"pause the lifecycle rules until `sos lifecycle resume {own.bucket}`"
 
 
 def _bucket_notes(sides: MirrorProtection, result: BucketProtection) -> Iterator[AspectDifference]:

@@ -118,6 +118,7 @@ def test_a_promotion_without_the_source_keeps_pause_quota_and_encryption(sites, 
         return " ".join(planned(sites, bucket)["changes"])
 
     sites.target.wait(lambda: "quota" in changes(), "the idle mirror learns of the quota")
+    assert f"`sos lifecycle resume {bucket}`" in changes()
     assert promote_without_source(sites, bucket) == {}
     assert info(sites.target, bucket)["lifecycle_paused"]
     assert s3.put_object(Bucket=bucket, Key="new")["ServerSideEncryption"] == "AES256"
