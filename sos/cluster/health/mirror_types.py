@@ -76,7 +76,8 @@ class RemoteMirror(Struct, frozen=True, kw_only=True):
         if self.lag_s is None:
             facts.append("no complete copy yet")
         else:
-            lag = f"at most {approximate_duration(self.lag_s)} behind" if self.lag_s else "up to date"
+            behind = f"at most {approximate_duration(self.lag_s)} behind"
+            lag = behind if self.lag_s else "up to date"
             facts.append(lag if self.is_confirmed else f"{lag} if its first copy has ended")
         subject = f"{self.bucket} with the key {self.access_key}" if self.bucket else "1 bucket"
         if self.bucket_count > 1:
