@@ -46,6 +46,7 @@ _ACTIONS = {
         (105, 2),
         (37, 5),
     ],
+    "Tagging an object in a bucket with history, if a policy depends on tags": [(12, 11)],
     "Being the source of a mirror": [(122, 1), (123, 1)],
     "Any setting of erasure coding": [(tag, 1) for tag in range(111, 119)],
     "An import or a bucket restore whose policy names users or other accounts": [(30, 7)],

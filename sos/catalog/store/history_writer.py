@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from sos.catalog.rules.history.last_tags import image_before
+from sos.catalog.rules.history.last_tags import place_for_tags
 from sos.catalog.rules.view import AddImage, RemoveImage
 from sos.catalog.schema.history_tables import (
     IMAGE_KEYS,
@@ -46,14 +46,15 @@ class HistoryWriter:
         if (tags := rows.get(LAST_TAGS, (image, record.etag))) is None:
             return
         rows.take(LAST_TAGS.row_key((image, record.etag)))
-        if older := image_before(rows, image, record.etag):
+        if older := place_for_tags(rows, image, record):
             rows.replace(LAST_TAGS.row_key((older, record.etag)), LAST_TAGS.encode(tags))
 
     def _remove(self, write: RemoveImage) -> None:
         rows, span, key = self._rows, write.span, write.span.key.encode()
         bucket_id, digest = write.bucket_id, key_digest(key)
         image = (bucket_id, digest, span.until)
-        if rows.has_rows(LAST_TAGS.prefix + packed(bucket_id) + digest):
+        tags_prefix = LAST_TAGS.prefix + packed(bucket_id) + digest
+        if rows.has_rows(tags_prefix):
             self._pass_on_last_tags(image)
         rows.take(IMAGES.row_key(image))
         rows.take(IMAGE_LOG.row_key(image))
@@ -64,5 +65,7 @@ class HistoryWriter:
         if older is None:
             rows.take(row_key)
             rows.count_pointers(bucket_id, key, -1, IMAGE_KEYS)
+            while leftover := rows.first_key(tags_prefix):
+                rows.take(leftover)
         else:
             rows.replace(row_key, encode_newest_image(image_id(older[0])[2]))

@@ -142,6 +142,45 @@ def test_last_tags_last_as_long_as_the_object_is_in_history(catalog, has_window,
     assert_no_history(catalog)
 
 
+@pytest.mark.parametrize("is_current_again", [False, True])
+def test_last_tags_of_a_version_are_kept_behind_many_later_states(catalog, is_current_again):
+    def put_version(number):
+        catalog.do(replace(put("a"), etag=f"{number:032x}"))
+        catalog.do(create_snapshot(f"s{number}"))
+        with catalog.store.view() as view:
+            return view.object(BUCKET_ID, "a")
+
+    def retag(value):
+        command = PutObjectTags(access_key=ROOT, bucket="bucket", key="a", tags=(("is", value),))
+        catalog.do(replace(command, version=first.version))
+
+    def forget(numbers):
+        for number in numbers:
+            catalog.do(delete_snapshot(f"s{number}"))
+        trim(catalog)
+
+    def last_value():
+        with catalog.store.view() as view:
+            tags = last_tags(view, BUCKET_ID, "a", first.etag, number_of(view, "s0"))
+        return dict(tags or ()).get("is")
+
+    catalog.do(RaiseLevel(level=LEVEL_PROTECTION))
+    catalog.do(SetVersioning(access_key=ROOT, bucket="bucket", versioning=Versioning.ENABLED))
+    first, *later = map(put_version, range(20))
+    for record in later if is_current_again else ():
+        catalog.do(timed_delete("a", record.version))
+    catalog.do(create_snapshot("s20"))
+    retag("draft")
+    forget([20])
+    assert last_value() == "draft"
+    forget(range(1, 20))
+    retag("secret")
+    catalog.do(timed_delete("a", first.version))
+    assert last_value() == "secret"
+    forget([0])
+    assert_no_history(catalog)
+
+
 def test_only_the_first_change_after_a_snapshot_is_retained(catalog):
     catalog.put("a", 5)
     catalog.do(create_snapshot("one"))

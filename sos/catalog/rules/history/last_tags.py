@@ -2,6 +2,7 @@
 
 Policies judge an old object by these tags too. A key and an ETag identify the object. Each row
 belongs to a before-image, and passes to an older one of the same object when that is trimmed.
+If that one is too far back to search for, the row stays until the key has no before-images.
 """
 
 from __future__ import annotations
@@ -18,6 +19,7 @@ from sos.catalog.schema.history_tables import (
     key_digest,
     packed,
 )
+from sos.catalog.schema.model import ObjectRecord
 
 _SEARCHED_MAX: Final = 16  # Bounds the work of one change. The first before-image usually fits.
 _END: Final = packed(NUMBER_MAX)
@@ -25,22 +27,42 @@ _END: Final = packed(NUMBER_MAX)
 
 def last_tags(view: CatalogView, bucket_id: int, key: str, etag: str, number: int) -> Tags | None:
     """Return the last tags of the object that ``key`` had at ``number``, if they were changed."""
-    end = LAST_TAGS.row_key(((bucket_id, key_digest(key.encode()), NUMBER_MAX), etag))
-    prefix = end.removesuffix(_END)
+    digest = key_digest(key.encode())
+    until = _row_before(view, (bucket_id, digest, NUMBER_MAX), etag)
+    row = view.get(LAST_TAGS, ((bucket_id, digest, until), etag)) if until > number else None
+    return None if row is None else row.tags
+
+
+def place_for_tags(view: CatalogView, later: ImageId, record: ObjectRecord) -> ImageId | None:
+    """Return where a row covers the object's before-images that precede ``later``, if it has any.
+
+    Readers use the newest row, so the place never precedes an existing one.
+    """
+    bucket_id, digest, _ = later
+    until = max(_image_before(view, later, record), _row_before(view, later, record.etag))
+    return (bucket_id, digest, until) if until else None
+
+
+def _row_before(view: CatalogView, later: ImageId, etag: str) -> int:
+    """Return the number of the object's newest row that precedes ``later``, or 0."""
+    end = LAST_TAGS.row_key((later, etag))
+    prefix = end[: -len(_END)]
     row = view.row_before(prefix, end)
-    if row is None or row[0] <= prefix + packed(number):
-        return None
-    return LAST_TAGS.decode(*row).tags
+    return 0 if row is None else int.from_bytes(row[0][len(prefix) :])
 
 
-def image_before(view: CatalogView, later: ImageId, etag: str) -> ImageId | None:
-    """Return the key's newest before-image that has ``etag`` and precedes ``later``."""
+def _image_before(view: CatalogView, later: ImageId, record: ObjectRecord) -> int:
+    """Return the number of the object's newest before-image that precedes ``later``, or 0.
+
+    If the search ends before it reaches the object's creation, the result is an upper bound.
+    """
     end = IMAGES.row_key(later)
     prefix = end[: -len(_END)]
     for _ in range(_SEARCHED_MAX):
         if (row := view.row_before(prefix, end)) is None:
-            break
+            return 0
         end = row[0]
-        if IMAGES.decode(*row).etag == etag:
-            return image_id(end)
-    return None
+        _, _, until = image_id(end)
+        if IMAGES.decode(*row).etag == record.etag:
+            return until
+    return until if until > record.order else 0

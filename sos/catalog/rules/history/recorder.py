@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from sos.base.features import LEVEL_PROTECTION
-from sos.catalog.rules.history.last_tags import image_before
+from sos.catalog.rules.history.last_tags import place_for_tags
 from sos.catalog.rules.view import AddImage, CatalogView, PutRow, Write
 from sos.catalog.schema.history import ImageSpan, LastTags, TimeMark
 from sos.catalog.schema.history_tables import IMAGES, LAST_TAGS, TIME_MARKS, key_digest
@@ -62,7 +62,7 @@ class ImageRecorder:
             return
         own = (self._bucket.bucket_id, key_digest(key.encode()), self._number)
         is_kept_now = self._kept_etags.get(key) == record.etag
-        if image := own if is_kept_now else image_before(self._view, own, record.etag):
+        if image := own if is_kept_now else place_for_tags(self._view, own, record):
             self.writes.append(PutRow(LAST_TAGS, (image, record.etag), LastTags(record.tags)))
 
     def _keep_earlier_tags(self, key: str, record: ObjectRecord, until: int) -> None:
