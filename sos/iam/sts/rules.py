@@ -22,7 +22,6 @@ from sos.s3.access.policy.context import (
     context_of_claims,
     context_of_web_session,
 )
-from sos.s3.access.policy.ineffective import refuse_mistakes
 from sos.s3.access.policy.keys import PRINCIPAL_TAG_PREFIX
 from sos.s3.access.policy.model import PolicyKind
 from sos.s3.access.policy.parser import parse_policy
@@ -207,8 +206,7 @@ class SessionRules:
             try:
                 if minio_compat:
                     policy = in_minio_dialect(policy)
-                parsed = parse_policy(policy, PolicyKind.SESSION, "the session policy")
-                refuse_mistakes(parsed, policy)
+                parse_policy(policy, PolicyKind.SESSION, "the session policy")
             except PolicyTooLarge as error:
                 raise PackedPolicyTooLarge(message=error.message) from error
             except MalformedPolicy as error:

@@ -37,7 +37,7 @@ MISTYPED_TRUST = {
     [
         (MISTYPED, "no region"),
         (deny("s3:*", [f"{S3}logs/*", "arn:aws:s3::123456789012:more/*"]), "no account"),
-        (deny(["s3:DeleteBucket", "s3:DeleteObject"], f"{S3}logs"), "BUCKET/*"),
+        (deny("s3:DeleteObject", f"{S3}logs"), "BUCKET/*"),
         (deny("s3:GetObject*", f"{S3}logs/"), "BUCKET/*"),
         (deny("s3:ListBucket", S3 + "logs/${aws:username}/*"), ":::BUCKET."),
         (deny("s3:*", "arn:aws:s4:::logs/*"), "needs a resource"),
@@ -115,7 +115,7 @@ def test_stored_mistake_can_be_stored_again_until_the_policy_changes(
     iam.create("Role", "r")
     document, changed = policy(statement), policy(statement | {"Sid": "New"})
     assert iam.error(action, PolicyDocument=document, **arguments) == "MalformedPolicyDocument"
-    with patch("sos.s3.access.policy.ineffective._describe_mistakes", lambda *_: iter(())):
+    with patch("sos.s3.access.policy.ineffective._describe_mistakes", lambda *_, **__: iter(())):
         iam(action, PolicyDocument=document, **arguments)  # as an older release did
     (finding,) = asyncio.run(protection_findings(iam.store.view, has_level=True))
     assert "can never match" in finding.what
@@ -134,3 +134,16 @@ def test_spelling_of_every_declared_action_is_known():
     declared += [f"admin:{each.permission}" for each in ROUTES.values() if each.permission]
     assert "admin:DeleteUser" in declared
     assert {name.lower() for name in declared} <= RESOURCE_TYPES.keys()
+
+
+@pytest.mark.parametrize(
+    "statement",
+    [
+        deny(["s3:GetObject", "s3:ListBucket"], f"{S3}logs/secret/*"),
+        deny(["s3:DeleteBucket", "s3:DeleteObject"], f"{S3}logs"),
+    ],
+)
+def test_deny_that_matches_some_of_its_actions_is_stored_and_reported(iam, statement):
+    iam("PutPolicy", PolicyName="p", PolicyDocument=policy(statement))
+    (finding,) = asyncio.run(protection_findings(iam.store.view, has_level=True))
+    assert f"can never match {statement['Action'][1]!r}" in finding.what

@@ -8,7 +8,6 @@ import pytest
 from sos.base.clock import SystemIds
 from sos.config.master_key import MasterKeys
 from sos.iam.actors import SignedCaller
-from sos.iam.errors import MalformedPolicyDocument
 from sos.iam.sessions import SessionIssuer
 from sos.iam.sts.messages import AssumeRole
 from sos.iam.sts.rules import SessionRules
@@ -108,7 +107,8 @@ def test_minio_mode_ignores_only_a_made_up_role(iam):
             assume(iam, ann, minio_compat=True, RoleArn=arn)
 
 
-def test_session_policy_with_a_mistyped_deny_is_refused(iam):
+def test_session_policy_with_a_mistyped_deny_still_gets_credentials(iam):
+    """A program sends its unchanged policy at each renewal, also after an upgrade."""
     document = policy(allow("*"), allow("s3:DeleteObject", "arn:aws:s3:::logs", Effect="Deny"))
-    with pytest.raises(MalformedPolicyDocument):
-        assume(iam, iam.user("ann", allow("*")), Policy=document)
+    session = assume(iam, iam.user("ann", allow("*")), Policy=document)
+    assert len(iam("ListUsers", session)["Users"]) == 1

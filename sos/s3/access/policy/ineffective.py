@@ -76,9 +76,11 @@ def ineffective_denies(text: str | bytes, kind: PolicyKind, *, bucket: str = "")
 def refuse_mistakes(policy: Policy, text: str | bytes, previous: str | bytes | None = None) -> None:
     """Refuse an ineffective Deny or an ambiguous time, unless the policy equals ``previous``.
 
-    ``policy`` is the parsed ``text``. Raises: MalformedPolicy.
+    ``policy`` is the parsed ``text``. Many working policies list an action that does not fit the
+    resources beside one that does, so that is only reported. Raises: MalformedPolicy.
     """
-    mistake = next(_describe_mistakes(policy, text), None) or _ambiguous_time(policy)
+    mistakes = _describe_mistakes(policy, text, allows_extra_actions=True)
+    mistake = next(mistakes, None) or _ambiguous_time(policy)
     if mistake and not (previous and is_same_policy(text, previous)):
         raise MalformedPolicy(message=mistake)
 
@@ -91,14 +93,17 @@ def _ambiguous_time(policy: Policy) -> str | None:
     return None
 
 
-def _describe_mistakes(policy: Policy, text: str | bytes) -> Iterator[str]:
+def _describe_mistakes(
+    policy: Policy, text: str | bytes, *, allows_extra_actions: bool = False
+) -> Iterator[str]:
     for position, row in enumerate(statements_of(json.loads(text)), 1):
         if row["Effect"] != Effect.DENY.value:
             continue
         # The parser drops a statement for other services, and splits one in MinIO's dialect.
         parsed = [each for each in policy.statements if each.position == position]
         name = row.get("Sid") or position
-        for written, cause in _misspelt_names(row, parsed) or _mismatches(row, parsed):
+        mismatches = _mismatches(row, parsed, allows_extra_actions=allows_extra_actions)
+        for written, cause in _misspelt_names(row, parsed) or mismatches:
             yield f"The Deny in statement {name!r} can never match {written!r}: {cause}."
 
 
@@ -141,7 +146,9 @@ def _may_be_iam(scope: Pattern) -> bool:
     return _ACCOUNT.fullmatch(account) is not None and scope.matches(f"arn:aws:iam::{account}")
 
 
-def _mismatches(row: Row, parsed: list[Statement]) -> Iterator[_Mistake]:
+def _mismatches(
+    row: Row, parsed: list[Statement], *, allows_extra_actions: bool
+) -> Iterator[_Mistake]:
     """Check that the actions fit the resources, the principals and the conditions."""
     if not parsed:
         return
@@ -155,11 +162,15 @@ def _mismatches(row: Row, parsed: list[Statement]) -> Iterator[_Mistake]:
         return any(RESOURCE_TYPES[action] in types and each.covers(action) for each, types in typed)
 
     actions: set[str] = set()
+    unmatched: dict[str, str] = {}
     for written in dict.fromkeys(values_of(row, "Action")):
         named = _actions_matching(written.lower())
         actions.update(named)
         if named and not written.startswith("*") and not any(map(has_resource, named)):
-            yield written, f"it needs a resource such as {_ARN_FORMS[RESOURCE_TYPES[named[0]]]}"
+            form = _ARN_FORMS[RESOURCE_TYPES[named[0]]]
+            unmatched[written] = f"it needs a resource such as {form}"
+    if not (allows_extra_actions and any(map(has_resource, actions))):
+        yield from unmatched.items()
     if actions and parsed[0].principals:
         yield from _mismatched_principals(row.get("Principal", {}), actions)
     for condition in parsed[0].conditions:
