@@ -13,6 +13,7 @@ _ISO: Final = re.compile(
     r"""\d{4}-?(?:\d\d-?\d\d|W\d\d(?:-?\d)?)
     (?:
         (?!-(?:0\d|1[0-2]):[03]0$)[^\d+]  # any separator that cannot begin an offset
+        (?!\d\d-\d\d$)  # 14-10 is rarely meant as an hour with an offset
         \d\d(?::?\d\d(?::?\d\d(?:[.,]\d+)?)?|\.00)?
         (?:\ ?(?:Z|[+-]\d\d(?::?[0-5]\d){0,2}))?
     )?""",

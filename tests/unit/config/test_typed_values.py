@@ -67,6 +67,7 @@ def test_spellings_of_a_time_agree(text):
     "rest",
     [
         " 14.30",
+        "T14-10",
         " 14,30",
         " 14:30.5",
         "+02:00",
