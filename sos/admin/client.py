@@ -105,7 +105,7 @@ def send_request(
         source = fixed_secret(root_secret_key)
         return send_signed(address, method, path, payload, source, timeout_s=timeout_s)
     endpoint = AdminEndpoint.of(address)
-    with closing(_Connection(endpoint, timeout_s)) as connection:
+    with closing(_Connection(endpoint, method, timeout_s)) as connection:
         response = decode_response(*connection.request(method, path, payload, {}))
         if response.status != 401 or not response.field(CREDENTIAL_FIELD):
             return response
@@ -141,7 +141,7 @@ def send_signed(
 
     Raises: AdminUnreachable, AdminRefused, and what ``source`` raises.
     """
-    with closing(_Connection(address, timeout_s)) as connection:
+    with closing(_Connection(address, method, timeout_s)) as connection:
         challenge, nonce = connection.challenge(), secrets.token_hex(RANDOM_BYTES)
         with source(challenge) as secret:
             proof = RequestSignature.of(
@@ -190,13 +190,13 @@ def request_json(
 class _Connection:
     """An HTTP connection that recognizes the servers that may answer in place of a node."""
 
-    def __init__(self, address: Address, timeout_s: float) -> None:
+    def __init__(self, address: Address, method: str, timeout_s: float) -> None:
         preload(["sos.admin.http_client"])  # A command's --help must not wait for aiohttp.
         from sos.admin import http_client
 
         endpoint = AdminEndpoint.of(address)
         if endpoint.check is not None:
-            endpoint.check(timeout_s)
+            endpoint.check(method, timeout_s)
         self._address = address
         self._http = http_client.HttpConnection(endpoint, timeout_s)
         self._handshake_failed = http_client.HandshakeFailed

@@ -30,9 +30,9 @@ class AdminEndpoint(Address):
     tls: ssl.SSLContext | None = None
     token: str = field(default="", repr=False)
     secrets: tuple[str, ...] = field(default=(), repr=False)  # a root secret or a cluster key
-    # Clients call this with their timeout before they connect. It raises AdminRefused if the wrong
-    # cluster answers, and AdminUnreachable if none does.
-    check: Callable[[float], None] | None = field(default=None, repr=False, compare=False)
+    # Clients call this with their method and timeout before they connect. It raises AdminRefused if
+    # the wrong cluster answers, and AdminUnreachable if none does.
+    check: Callable[[str, float], None] | None = field(default=None, repr=False, compare=False)
 
     @classmethod
     def of(cls, address: Address) -> AdminEndpoint:

@@ -65,13 +65,21 @@ def require_terminal(risk: str) -> None:
 def _is_interactive(context: click.Context) -> bool:
     if context.params.get("force") or context.params.get("as_json"):
         return False
-    if not (_is_terminal(sys.stdin) and _is_terminal(sys.stdout)):
+    if not (_is_terminal(sys.stdin) and _is_terminal(sys.stdout)) or _is_background_job():
         return False
     setting = os.environ.get("SOS_CONFIRM") or "on"
     try:
         return bool(click.BOOL(setting))
     except click.BadParameter:
         fail(f"SOS_CONFIRM {setting!r}: expected on or off", 2)
+
+
+def _is_background_job() -> bool:
+    """Whether reading the terminal would stop this process, as under `timeout` in a script."""
+    try:
+        return os.name == "posix" and os.tcgetpgrp(sys.stdin.fileno()) != os.getpgrp()
+    except OSError:  # Job control applies only to the controlling terminal.
+        return False
 
 
 def _is_terminal(stream: TextIO | None) -> bool:

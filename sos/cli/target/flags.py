@@ -74,7 +74,8 @@ def _with_target(
     @functools.wraps(function)
     def command(*args: object, **flags: Any) -> object:  # noqa: ANN401
         given = flags.pop(name)
-        if flags.get("data") == "" and not given:  # An unset shell variable names no cluster.
+        # An unset shell variable names no S3 port. Scripts do pass one to `sos status`.
+        if flags.get("data") == "" and not given and not parameter:
             raise click.UsageError("--data is empty: give --data DIR, or leave it out")
         target = click.get_current_context().obj = Target(
             admin_flags=(given,) if isinstance(given, str) else given or (),

@@ -109,14 +109,16 @@ class Target:
         can_pin = os.access(node.admin_certificate, os.R_OK) and not _is_ca_flag_given()
         return f"https://{node.admin_address}" if can_pin else node.admin_url, ""
 
-    def _check_cluster(self, endpoint: AdminEndpoint, why_default: str, timeout_s: float) -> None:
+    def _check_cluster(
+        self, endpoint: AdminEndpoint, why_default: str, method: str, timeout_s: float
+    ) -> None:
         """Raise AdminRefused unless ``endpoint`` belongs to the directory's cluster."""
         data = self.directory
         assert data is not None
+        if method != "GET" and self.data_flag and directories.is_unused(data):
+            raise AdminRefused(f"{data!r} is no node's data directory: check the path and mounts")
         if time.monotonic() - self._checked_s < _RECHECK_S:
             return
-        if self.data_flag and directories.is_unused(data):
-            raise AdminRefused(f"{data!r} is no node's data directory: check the path and mounts")
         try:
             found = cluster_at(endpoint, timeout_s)
         except AdminUnreachable as error:
@@ -129,7 +131,7 @@ class Target:
         if found:
             self._checked_s = time.monotonic()
 
-    def _warn_of_override(self, endpoint: AdminEndpoint, timeout_s: float) -> None:
+    def _warn_of_override(self, endpoint: AdminEndpoint, _method: str, timeout_s: float) -> None:
         """Beside SOS_ADMIN, ``--data`` provides only the keys, which is easy to overlook."""
         assert self.directory is not None
         if self._checked_s == -math.inf and (own := directories.cluster_of(self.directory)):

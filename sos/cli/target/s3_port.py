@@ -10,13 +10,15 @@ from dataclasses import replace
 from itertools import product
 from typing import Final
 
+import click
+
 from sos.admin.client import request_json
 from sos.admin.endpoint import client_context
 from sos.base.errors import SosError
 from sos.base.packing import PackingError
 from sos.cli.credentials import has_root_secret, list_as_root, root_pair, root_secret
 from sos.cli.options import fail, warn
-from sos.cli.target.directories import cluster_of, is_admin_port
+from sos.cli.target.directories import cluster_of, is_admin_port, is_listening
 from sos.cli.target.resolver import (
     PROBE_S_MAX,
     Target,
@@ -88,7 +90,8 @@ def _other_clusters(target: Target, source: str) -> dict[str, str | None]:
     if source == "--endpoint" and target.admin_flags:
         found["--admin"] = cluster_at(target.admins[0])
     if source in ("--data", "AWS_ENDPOINT_URL") and os.environ.get("SOS_ADMIN"):
-        with suppress(SosError):  # A variable that reaches no cluster contradicts nothing.
+        # A variable that reaches no cluster contradicts nothing.
+        with suppress(SosError, click.ClickException):
             found["SOS_ADMIN"] = cluster_at(replace(target.admins[0], check=None))
     data = os.environ.get("SOS_DATA") and target.directory
     if source in ("AWS_ENDPOINT_URL", "SOS_ADMIN") and data and (own := cluster_of(data)):
@@ -124,9 +127,11 @@ def _through_admin(target: Target) -> tuple[S3Settings, str | None]:
     admin = target.admins[0]
     status = request_json(admin, "GET", "/status", has="cluster_id")
     cluster_id = status["cluster_id"]
-    is_local = target.node and is_admin_port(target.node, admin)
-    if is_local and target.directory and cluster_of(target.directory) == cluster_id:
-        return _through_directory(target)
+    if target.node and (data := target.directory) and cluster_of(data) == cluster_id:
+        # Only the flag insists on another member, whose S3 port may be closed to this machine.
+        prefers_local = not target.admin_flags and is_listening(data)
+        if prefers_local or is_admin_port(target.node, admin):
+            return _through_directory(target)
     own = [row["s3"] for row in status["members"] if row["node"] == status["node"]]
     if not cluster_id or not any(own):
         fail(f"the node at {admin} is not a member of a cluster: give --admin of another node")

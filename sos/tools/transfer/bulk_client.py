@@ -226,7 +226,7 @@ class BulkClient:
     async def _open_session(self) -> FrameStream:
         try:
             if self.address.check is not None:
-                await asyncio.to_thread(self.address.check, RESPONSE_S_MAX)
+                await asyncio.to_thread(self.address.check, "POST", RESPONSE_S_MAX)
             async with asyncio.timeout(RESPONSE_S_MAX):
                 reader, writer = await self._connect()
                 try:

@@ -185,3 +185,10 @@ def test_a_required_question_is_asked_in_a_script_too(run, node):
     assert json.loads(run("status --json"))["cluster_id"] in rollback(2)
     assert "deleted 1 object" in rollback(typed="y\n")
     run("cluster raise-level", 2, typed="y\n", SOS_CONFIRM="off")
+
+
+def test_a_background_job_is_not_asked(run, monkeypatch):
+    """Under `timeout` or `&`, reading the terminal would stop the process."""
+    run("snapshot create photos background")
+    monkeypatch.setattr("os.tcgetpgrp", lambda _: -1)
+    assert run("snapshot delete photos background", terminals=BOTH).startswith("deleted")

@@ -107,6 +107,20 @@ def test_a_directory_without_an_address_means_the_default_with_a_warning(usual, 
     assert f":{usual.admin_port} is used" in run("status", SOS_DATA=tmp_path).stderr
 
 
+def test_a_directory_without_a_node_allows_reads_but_no_changes(usual, tmp_path):
+    secret = {"SOS_ROOT_SECRET_KEY": ROOT_SECRET_KEY}
+    run("status --data=")
+    assert f":{usual.admin_port} is used" in run(f"status --data {tmp_path}/none").stderr
+    run(f"bucket delete usual --force --data {tmp_path}", code=1, **secret)
+    assert buckets(f"--data {tmp_path}", **secret) == ["usual"]
+
+
+def test_unusable_admin_variables_do_not_stop_a_command_for_the_s3_port(usual, tmp_path):
+    line = f"snapshot list usual --data {usual.data}"
+    run(line, SOS_ADMIN="no address")
+    run(line, SOS_ADMIN=f":{usual.admin_port}", SOS_ADMIN_TOKEN_FILE=tmp_path / "none")
+
+
 def copy_with(node, directory, **addresses):
     (directory / "root-keys").write_bytes((node.data / "root-keys").read_bytes())
     write_addresses(directory, read_addresses(node.data)._replace(**addresses))

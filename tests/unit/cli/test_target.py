@@ -1,6 +1,7 @@
 """No command of the command tree sends a request to another cluster than its directory's."""
 
 import json
+import socket
 import threading
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
@@ -10,7 +11,7 @@ import pytest
 from sos.cli.commands import sos
 from sos.cli.target.directories import container_directory, node_directory
 from sos.cluster.bootstrap.identity import IDENTITY_NAME, RESTORING_NAME
-from sos.config.addresses_file import NodeAddresses, write_addresses
+from sos.config.addresses_file import NodeAddresses, read_addresses, write_addresses
 from sos.host.atomic_file import encode_document
 from sos.node.drives.files import write_record
 from sos.node.drives.layout import Drive, Layout, Mount, Record
@@ -158,6 +159,19 @@ def test_an_empty_flag_does_not_fall_back_to_the_variables(other, tmp_path, flag
     line = f"snapshot delete abc abc {flag} ''"
     done = shell.run(line, default_port=other.server_port, SOS_DATA=tmp_path)
     assert (done.code, other.requests) == (2, set())
+
+
+def test_sos_admin_of_the_same_cluster_leaves_the_s3_port_to_the_directory(other, tmp_path):
+    """The other member's S3 port may be closed to this machine, or have a private certificate."""
+    port = other.server_port
+    make_directory(tmp_path, port)
+    (tmp_path / IDENTITY_NAME).write_bytes(encode_document({"cluster_id": OTHER}))
+    with socket.create_server(("127.0.0.1", 0)) as local:
+        address = f"127.0.0.1:{local.getsockname()[1]}"
+        write_addresses(tmp_path, read_addresses(tmp_path)._replace(admin_address=address))
+        variables = {"SOS_DATA": tmp_path, "SOS_ADMIN": f":{port}"}
+        shell.run("snapshot delete abc abc", default_port=port, **variables)
+    assert any(request.startswith("GET /abc") for request in other.requests)
 
 
 def test_a_new_drive_stands_for_its_own_store(tmp_path):
