@@ -182,11 +182,14 @@ def rollback(
     """
     scope = f"{api.bucket}{_under(prefix)}"
     if not yes:
-        if click.get_current_context().params["as_json"]:
+        given = click.get_current_context().params
+        if given["as_json"]:
             raise click.UsageError("--json needs --yes")
         counts = Counter(row["change"] for row in _changes(api, name, None, prefix))
-        if not counts:
-            return _Output(None, [f"nothing to roll back: {scope} does not differ from {name}"])
+        if not counts and not given["strict"]:
+            same = f"nothing to roll back: {scope} does not differ from {name} in content"
+            advice = "locks and ACLs were not compared: --yes restores or reports them"
+            return _Output(None, [same, advice])
         confirm(
             f"This restores {counts['deleted']:,} deleted and {counts['changed']:,} changed "
             f"object(s), and deletes {counts['added']:,} added since. Roll back {scope} to {name}?",

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from dataclasses import replace
 from typing import Final
 
 from sos.catalog.rules.versions import has_lock, lifecycle
@@ -93,7 +94,10 @@ def _of_fork(
         return
     is_unlimited = not (caller.is_restricted or caller.key.buckets)
     has_details = is_unlimited and caller.account == source.owner
-    for each in compare(describe(view, source), describe(view, fork)):
+    original = describe(view, source)
+    if task.snapshot:  # The caller chose one snapshot, so the others are not missing.
+        original = replace(original, snapshots_of=0)
+    for each in compare(original, describe(view, fork)):
         title = ASPECTS[each.aspect].title
         summary = (
             f"The fork differs in: {title}. Ask an administrator of {source.name} for details."

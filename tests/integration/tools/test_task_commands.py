@@ -8,7 +8,7 @@ import pytest
 from sos.cli.buckets.snapshot_api import SnapshotApi
 from sos.client import Client, Put
 from tests.integration.tools.test_snapshot_commands import contents, names, output, refusal
-from tests.support.cluster import operator
+from tests.support.cluster import operator, shell
 from tests.support.cluster.nodes import REPOSITORY, Cluster
 from tests.support.cluster.objects import until
 
@@ -103,3 +103,21 @@ def test_refusal_of_unencrypted_objects_names_the_way_around_it(node):
     assert contents(s3, "clear") == NEW
     task = Client(s3).snapshots("clear").rollback("old", keep_encryption=True)
     assert [each.aspect for each in task.protection_differences] == ["object_encryption"]
+
+
+def test_fork_of_a_snapshot_does_not_lack_snapshots(node):
+    spoil(node, "seed")
+    task = output(f"bucket fork seed seed-2 --snapshot old --strict --json --data {node.data}")
+    assert task["protection_differences"] == []
+
+
+def test_rollback_does_not_call_a_bucket_with_other_locks_unchanged(node):
+    s3, where = operator.s3_client(node), {"Bucket": "held", "Key": "a"}
+    s3.create_bucket(Bucket="held", ObjectLockEnabledForBucket=True)
+    s3.put_object(**where, Body=b"", ObjectLockLegalHoldStatus="ON")
+    Client(s3).snapshots("held").create("old")
+    s3.put_object_legal_hold(**where, LegalHold={"Status": "OFF"})
+    line = f"snapshot rollback held old --data {node.data}"
+    assert "locks and ACLs were not compared" in output(line)
+    done = shell.run(f"{line} --strict", default_port=node.admin_port, typed="y\n")
+    assert (done.code, "object_locks (more deletable)" in done.err) == (1, True)
