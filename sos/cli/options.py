@@ -5,7 +5,8 @@ from __future__ import annotations
 import os
 import sys
 from collections.abc import Callable, Mapping
-from typing import Any, NoReturn, TypeVar
+from importlib import import_module
+from typing import Any, NoReturn, TypeVar, cast
 
 import click
 
@@ -109,3 +110,9 @@ def require_linux(command: str) -> None:
     """Raise StartRefused on another operating system. Client commands do not need this check."""
     if sys.platform != "linux":
         raise StartRefused(f"`{command}` needs Linux: run it in a container or a virtual machine")
+
+
+def admins_option(function: Function) -> Function:
+    """The Helm chart's jobs import this name, and may run in the image of another release."""
+    flags = import_module("sos.cli.target.flags")  # That module imports this one.
+    return cast(Function, flags.admins_option(function))
