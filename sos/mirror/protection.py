@@ -113,8 +113,10 @@ def _plan(sides: MirrorProtection, result: BucketProtection) -> Plan:
 
 def _changes(own: BucketProtection, handover: Handover) -> Iterator[str]:
     for setting, document in handover.settings:
-        verb = "replace" if setting in own.documents else "add"
-        yield f"{'remove' if document is None else verb} the {SETTINGS[setting].title}"
+        aspect = SETTINGS[setting]  # An empty document turns its default off.
+        verb = "replace" if own.documents.get(setting, aspect.default) else "add"
+        remaining = aspect.default if document is None else document
+        yield f"{verb if remaining else 'remove'} the {aspect.title}"
     if handover.versioning is not own.versioning:
         yield f"set versioning to {handover.versioning.name.lower()}"
     if handover.quota is not None:

@@ -6,20 +6,32 @@ changes.
 
 from __future__ import annotations
 
+import hashlib
 from typing import TYPE_CHECKING, Final
+
+import msgspec
 
 from sos.catalog.rules.history.reads import snapshot_as_bucket
 from sos.catalog.schema.mirrors import is_staging
-from sos.catalog.schema.model import ANONYMOUS
+from sos.catalog.schema.model import ANONYMOUS, AccessKeyId
 
 if TYPE_CHECKING:
-    from sos.catalog.schema.model import AccessKeyId, AccessKeyRecord, BucketRecord, ObjectRecord
+    from sos.catalog.schema.model import AccessKeyRecord, BucketRecord, ObjectRecord
     from sos.catalog.store.views import View
 
 _ROWS_MAX: Final = 4096
 # Starts the id of a caller that is more than an access key, such as a user or a session. The
 # request's authorization validates such a caller in each view, and replaces the id in each command.
 CALLER_PREFIX: Final = "!caller:"
+
+
+def caller_id(identity: object) -> AccessKeyId:
+    digest = hashlib.blake2b(msgspec.msgpack.encode(identity), digest_size=16)
+    return AccessKeyId(CALLER_PREFIX + digest.hexdigest())
+
+
+def managed_key_id(key: AccessKeyRecord) -> AccessKeyId:
+    return caller_id((key.access_key, key.incarnation))
 
 
 class Lookups:

@@ -20,13 +20,11 @@ from sos.catalog.schema.mirrors import ALL_BUCKETS, MirrorAccess
 from sos.catalog.store.views import View
 from sos.cluster.doctor.findings import Finding, strict_note
 from sos.cluster.doctor.runbooks import Runbook
-from sos.mirror.protection import NEVER_MIRRORED, current_differences, plan_promotion
+from sos.mirror.protection import current_differences, plan_promotion
 from sos.mirror.skipped import skipped_buckets
 from sos.s3.protection.mistyped_denies import mistyped_denies
 
 _Check = Callable[[View], Iterator[Finding]]
-# No operator can correct these differences, so they do not fail `--strict`.
-_UNAVOIDABLE: Final = (*NEVER_MIRRORED, "history")
 _SHOWN_MAX: Final = 10  # For each runbook.
 
 
@@ -77,7 +75,7 @@ def _check_differences(name: str, has_level: bool, view: View) -> Iterator[Findi
     if planned := plan_promotion(view, mirror, has_level=has_level).differences:
         what = f"after a promotion of {name}: {' '.join(one.message for one in planned)}"
         do = f"see `sos mirror promote {name} --dry-run`, and prepare this cluster"
-        is_avoidable = any(one.aspect not in _UNAVOIDABLE for one in planned)
+        is_avoidable = not all(one.is_usual_for_mirror for one in planned)
         yield replace(strict_note(Runbook.MIRROR_PROMOTION, what, do), fails_strict=is_avoidable)
 
 

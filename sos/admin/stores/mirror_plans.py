@@ -42,7 +42,10 @@ def promotion_warnings(view: View, mirror: MirrorRecord) -> Iterator[str]:
     if keeps_own_grants(bucket, mirror):
         yield f"{name} keeps its own policy, ACL and public access block, which were set here"
     elif policy and names_identities(policy):
-        yield f"the policy of {name} names users or roles, whose namesakes gain no access by it"
+        yield (
+            f"the policy of {name} names users or roles: a Deny applies by name, "
+            "but an Allow only in a cluster where it was written or confirmed"
+        )
     elif view.setting(bucket.bucket_id, BucketSetting.POLICY) not in (None, policy):
         yield f"{name} loses its own policy's Allows, and gets the access settings of the source"
     if BucketSetting.ENCRYPTION in mirror.settings and view.get(MASTER_KEYS, None) is None:

@@ -40,6 +40,12 @@ class ProtectionDifference:
             message=item["message"],
         )
 
+    @property
+    def is_usual_for_mirror(self) -> bool:
+        """Whether no mirror carries this, so that it does not fail a mirror's `--strict`."""
+        is_omitted = self.aspect in ("versions", "uploads", "history", "object_acls")
+        return is_omitted and self.consequence is not Consequence.MORE_OPEN
+
     def as_json(self) -> dict[str, str]:
         """Return an item of the list ``protection_differences`` in a command's JSON output."""
         return {

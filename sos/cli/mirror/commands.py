@@ -381,8 +381,10 @@ def _report(result: JsonObject, lines: Iterable[str] | None = None) -> None:
         for line in map(describe, result["mirrors"]) if lines is None else lines:
             click.echo(for_terminal(line))
     refused = result.get("refused")
-    is_strict = bool(flags.get("strict")) and not refused
-    report_differences(_differences(result["mirrors"]), strict=is_strict, as_json=flags["as_json"])
+    differences = _differences(result["mirrors"])
+    is_avoidable = not all(one.is_usual_for_mirror for one in differences)
+    is_strict = bool(flags.get("strict")) and is_avoidable and not refused
+    report_differences(differences, strict=is_strict, as_json=flags["as_json"])
     if refused:
         fail("; ".join(f"{bucket}: {reason}" for bucket, reason in refused.items()))
 

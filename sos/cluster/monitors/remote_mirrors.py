@@ -11,15 +11,19 @@ from msgspec import structs
 from sos.base.features import LEVEL_PROTECTION
 from sos.catalog.rules.history.leased_snapshots import is_confirmed, leased, leases_of
 from sos.catalog.rules.history.reads import spans_after
+from sos.catalog.schema.identity_tables import ACCESS_KEYS
 from sos.catalog.schema.mirror_leases import RENEWAL_S_MAX, MirrorLease
 from sos.catalog.schema.mirror_tables import MIRRORS
 from sos.catalog.schema.model import AccessKeyId, BucketRecord
 from sos.catalog.schema.signers import shown_key
 from sos.catalog.store.views import View
 from sos.cluster.health.mirror_types import RemoteMirror
+from sos.service.lookups import CALLER_PREFIX, managed_key_id
 
 _LATE_S: Final = 3 * RENEWAL_S_MAX
 _FORGOTTEN_MS: Final = 7 * 86_400_000  # A mirror that ends during an outage cannot say so.
+_HOLDERS_MAX: Final = 4096
+_keys_by_holder: dict[str, str] = {}
 
 
 def remote_mirrors(view: View, buckets: Iterable[BucketRecord], now_ms: int) -> list[RemoteMirror]:
@@ -75,5 +79,19 @@ def _describe(
         contact_s=contact_s,
         is_confirmed=has_progress,
         bucket=bucket.name,
-        access_key=shown_key(AccessKeyId(lease.holder)),
+        access_key=_key_of(view, AccessKeyId(lease.holder)),
     )
+
+
+def _key_of(view: View, holder: AccessKeyId) -> str:
+    """A user's key holds its lease under a digest, which only a scan of the keys resolves."""
+    if not holder.startswith(CALLER_PREFIX):
+        return shown_key(holder)
+    if holder not in _keys_by_holder:
+        if len(_keys_by_holder) >= _HOLDERS_MAX:
+            _keys_by_holder.clear()
+        rows = view.scan_rows(ACCESS_KEYS.prefix, ACCESS_KEYS.prefix)
+        keys = (ACCESS_KEYS.decode(*row) for row in rows)
+        found = (key.access_key for key in keys if managed_key_id(key) == holder)
+        _keys_by_holder[holder] = next(found, "(unknown)")
+    return _keys_by_holder[holder]

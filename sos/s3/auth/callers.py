@@ -6,7 +6,6 @@ see a change of access at the same log position.
 
 from __future__ import annotations
 
-import hashlib
 import hmac
 from typing import TYPE_CHECKING
 
@@ -26,7 +25,7 @@ from sos.s3.access.principal import principal_of
 from sos.s3.auth.caller import Caller, unlimited_key
 from sos.s3.auth.session_token import SessionClaims, SessionKind, open_token
 from sos.s3.errors import InvalidAccessKeyId, InvalidToken, S3Error
-from sos.service.lookups import CALLER_PREFIX
+from sos.service.lookups import caller_id, managed_key_id
 
 if TYPE_CHECKING:
     from sos.base.clock import Clock
@@ -112,7 +111,7 @@ class Callers:
             principal = self.principal_of_user(view, user)
         if key.incarnation:
             signer = _signer(view, key.account, key, user)
-            service_id = _service_id((key.access_key, key.incarnation))
+            service_id = managed_key_id(key)
         return Caller(
             access_key=key.access_key,
             secret_key=secret_key,
@@ -160,7 +159,7 @@ class Callers:
             key=parent or unlimited_key(NO_KEY, claims.account),
             principal=principals.narrowed_by_session(principal, reader, claims),
             signer=_signer(view, claims.account, parent, user, role),
-            service_id=_service_id(renewable),
+            service_id=caller_id(renewable),
             user=user,
             role=role,
             session=claims,
@@ -213,8 +212,3 @@ def _signer(
     view: View, account: AccountId, key: AccessKeyRecord | None, *records: IdentityRecord | None
 ) -> AccessKeyId:
     return identity_id(account, key, filter(None, records), identity_state(view).epoch)
-
-
-def _service_id(identity: object) -> AccessKeyId:
-    digest = hashlib.blake2b(msgspec.msgpack.encode(identity), digest_size=16)
-    return AccessKeyId(CALLER_PREFIX + digest.hexdigest())

@@ -81,7 +81,8 @@ from sos.s3.errors import (
 )
 from sos.s3.exchange import Response
 from sos.s3.handlers.common import handles, rejected
-from sos.s3.protection.description import describe, for_policy_reader
+from sos.s3.protection.description import for_policy_reader
+from sos.s3.protection.mirrors import describe_original
 from sos.s3.protocol.body import read_document
 from sos.s3.routing.operations import DeleteBucketSetting, GetBucketSetting, PutBucketSetting
 
@@ -286,7 +287,7 @@ async def _protection(exchange: Exchange, bucket: str) -> Response:
     def query(view: View) -> bytes:
         if (record := view.bucket(bucket)) is None:
             raise rejected(Rejection.NO_SUCH_BUCKET, exchange, bucket)
-        return for_policy_reader(describe(view, record)).pack()
+        return for_policy_reader(describe_original(view, record)).pack()
 
     headers = [("Content-Type", "application/octet-stream")]
     return Response(headers=headers, body=await exchange.session.read(query))

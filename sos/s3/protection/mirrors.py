@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
+from sos.catalog.rules.lifecycle import is_paused
 from sos.catalog.rules.mirror.settings import names_identities, released_handover
 from sos.catalog.schema.bucket_aspects import (
     ACCESS_SETTINGS,
@@ -14,9 +15,11 @@ from sos.catalog.schema.bucket_aspects import (
     SETTINGS,
 )
 from sos.catalog.schema.differences import Consequence, ProtectionDifference
+from sos.catalog.schema.mirror_tables import MIRRORS
 from sos.catalog.schema.mirrors import DESCRIPTION_SLOT, MirrorAccess, MirrorRecord, SourceState
 from sos.catalog.schema.model import BucketRecord, BucketSetting, Versioning
 from sos.catalog.schema.protection import BucketProtection
+from sos.catalog.schema.tables import LIFECYCLE_PAUSES
 from sos.s3.protection.carrying import carry
 from sos.s3.protection.comparison import compare
 from sos.s3.protection.description import describe, in_cluster
@@ -28,6 +31,15 @@ if TYPE_CHECKING:
     from sos.catalog.store.row_reader import RowReader
 
 _ACCESS_ASPECTS: Final = frozenset(SETTINGS[setting].name for setting in ACCESS_SETTINGS)
+_WAITING_SETTINGS: Final = frozenset(MIRRORED_SETTINGS) - ACCESS_SETTINGS
+
+
+def describe_original(rows: RowReader, bucket: BucketRecord) -> BucketProtection:
+    """Describe a bucket that is forked or imported. A mirror has more than its bucket stores."""
+    if (mirror := rows.get(MIRRORS, bucket.name)) is None:
+        return describe(rows, bucket)
+    sides = MirrorProtection(rows, bucket, mirror)
+    return sides.completed(sides.as_original())
 
 
 def access_differences(
@@ -69,12 +81,18 @@ class MirrorProtection:
     def __init__(self, rows: RowReader, bucket: BucketRecord, mirror: MirrorRecord) -> None:
         self.rows, self.bucket, self.mirror = rows, bucket, mirror
         self.sources = [_protection_of(state, bucket.name) for state in mirror.states]
-        # Without the cluster's default, ``documents`` has only what the bucket stores.
-        self.own = replace(describe(rows, bucket), has_cluster_encryption=False)
+        # Only what the bucket stores, without the cluster's default encryption and pause.
+        self.own = replace(
+            describe(rows, bucket),
+            has_cluster_encryption=False,
+            is_lifecycle_paused=rows.get(LIFECYCLE_PAUSES, bucket.name) is not None,
+        )
         self.former = self.completed(self.own.with_documents(dict(mirror.former_access)))
 
     def completed(self, protection: BucketProtection) -> BucketProtection:
         """Add what this cluster contributes to a result of the other methods."""
+        if is_paused(self.rows, self.bucket.name):
+            protection = replace(protection, is_lifecycle_paused=True)
         return in_cluster(self.rows, protection, self.bucket.owner)
 
     def current(self) -> BucketProtection:
@@ -82,6 +100,13 @@ class MirrorProtection:
         if self.mirror.access is not MirrorAccess.SOURCE:
             return self.own
         return with_denies(self.own, *self._carried(allows_namesakes=False), self.former)
+
+    def as_original(self) -> BucketProtection:
+        """Return the present access, and the other settings that wait for a promotion."""
+        current = self._paused(self.current())
+        received = self.mirror.settings.items()
+        waiting = {setting: data for setting, data in received if setting in _WAITING_SETTINGS}
+        return current.with_documents(waiting | current.documents)
 
     def removed(self) -> BucketProtection:
         """Keep the access, and start no lifecycle rule that the source does not run."""

@@ -23,6 +23,7 @@ from sos.s3.access.rules_cache import read_rules
 from sos.s3.auth.caller import Caller
 from sos.s3.protection.comparison import compare
 from sos.s3.protection.description import describe
+from sos.s3.protection.mirrors import describe_original
 
 # Each message follows the number of objects.
 _EFFECTS: Final = {
@@ -94,7 +95,7 @@ def _of_fork(
         return
     is_unlimited = not (caller.is_restricted or caller.key.buckets)
     has_details = is_unlimited and caller.account == source.owner
-    original = describe(view, source)
+    original = describe_original(view, source)
     if task.snapshot:  # The caller chose one snapshot, so the others are not missing.
         original = replace(original, snapshots_of=0)
     for each in compare(original, describe(view, fork)):

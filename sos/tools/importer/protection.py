@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import replace
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from sos.base.packing import PackingError
 from sos.catalog.schema.bucket_aspects import IMPORTED_SETTINGS, SETTINGS
@@ -20,6 +20,8 @@ from sos.tools.transfer.s3_replies import S3Refused
 if TYPE_CHECKING:
     from sos.tools.importer.settings import SourceSettings
     from sos.tools.transfer.s3_client import S3Client
+
+_IN_MIRROR: Final = "Not copied: the source is a mirror, which shows this only after a promotion."
 
 
 class SourceProtection(NamedTuple):
@@ -56,6 +58,10 @@ async def read_protection(
             documents[setting] = b""
         elif aspect.default is not None:  # The source grants nothing that this could restrict.
             unknown.add(aspect.name)
+        elif setting in base.documents and not aspect.controls_access:
+            report.differs(aspect.name, aspect.if_missing, _IN_MIRROR)
+            if setting is BucketSetting.OBJECT_LOCK:
+                report.differs("object_locks", aspect.if_missing, _IN_MIRROR)
     if source.acl is not None:
         documents[BucketSetting.ACL] = stored_acl(source.acl.xml("AccessControlPolicy"))
     lacks_deny = False

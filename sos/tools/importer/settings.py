@@ -222,9 +222,11 @@ class SettingsImport:
             self.protection.description, self.present.bucket, allows_namesakes=self.allows_namesakes
         )
         missing = set(source.unreadable)
+        # GetBucketPolicy omits the Denies that a mirror has from its own source.
+        described = self.protection.description.documents.keys() & {BucketSetting.POLICY}
         for setting, selector in _SELECTORS.items():
             is_wanted = self.keeps_encryption or setting is not BucketSetting.ENCRYPTION
-            if setting not in source.documents or not is_wanted:
+            if setting not in (*source.documents, *described) or not is_wanted:
                 await self._handle_absent(setting)
                 continue
             if setting is BucketSetting.POLICY:
