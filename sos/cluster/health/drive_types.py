@@ -1,0 +1,39 @@
+"""The drives of a store on one machine, as ``GET /status`` reports them. Pure."""
+
+from __future__ import annotations
+
+from enum import StrEnum
+
+from msgspec import Struct
+
+
+class DriveState(StrEnum):
+    OK = "ok"
+    STARTING = "starting"
+    WAITING = "waiting"  # The drive is usable, but has not joined the store.
+    REBUILDING = "rebuilding"
+    RETIRING = "retiring"
+    RETIRED = "retired"
+    ABSENT = "absent"
+    NOT_MOUNTED = "not_mounted"
+    READ_ONLY = "read_only"
+    IO_ERRORS = "io_errors"
+    HUNG = "hung"
+    FOREIGN = "foreign"  # The path holds other files, another store, or a copy of another drive.
+    OMITTED = "omitted"  # The command line lacks the path.
+    FAILED = "failed"  # For any other reason.
+
+
+class DriveStatus(Struct, frozen=True, kw_only=True):
+    """One drive. The supervisor knows the fields up to ``reason``, and a node adds the others."""
+
+    name: str = ""  # Empty if the path has never been a drive of this store.
+    path: str
+    device: str = ""  # Such as /dev/sdb1. A missing drive keeps the last one that was seen.
+    state: str = DriveState.OK  # A later release may add states.
+    reason: str = ""  # Continues a sentence about the path.
+    total_bytes: int | None = None
+    free_bytes: int | None = None
+    rebuilt_percent: int | None = None
+    is_needed: bool = False  # The drive has failed, and the others may lack some of its data.
+    remedy: str = ""
