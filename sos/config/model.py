@@ -187,6 +187,14 @@ class NodeConfig:
         str,
         Option("--node-tls-key", parsers.FILE, "That certificate's unencrypted PEM private key."),
     ] = ""
+    allow_two_drives: Annotated[
+        bool,
+        Option(
+            "--allow-two-drives",
+            parsers.BOOLEAN,
+            "Let a single node grow to just two drives. If either fails, reads and writes stop.",
+        ),
+    ] = False
     https: Annotated[
         bool,
         Option(

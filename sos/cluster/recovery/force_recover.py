@@ -374,7 +374,7 @@ def _inspect(
 
 def _check_fit(disk: Disk, directory: DataDirectory) -> None:
     """Check that the journal matches the catalog, even if each is intact. Raises: StartRefused."""
-    with closing(_open_catalog(directory)) as store:
+    with closing(open_probed_catalog(directory)) as store:
         applied = store.applied()
         is_copy = is_as_installed(store.boundary, applied)
     with closing(journal_of(disk, directory)) as journal:
@@ -472,7 +472,9 @@ def _catalog_state(
 
     ``is_read`` skips the probe, because a child process has already found these rows intact.
     """
-    opened = CatalogStore.open(directory.part("catalog")) if is_read else _open_catalog(directory)
+    opened = (
+        CatalogStore.open(directory.part("catalog")) if is_read else open_probed_catalog(directory)
+    )
     with closing(opened) as store:
         listed = store.members()
         with store.view() as view:
@@ -482,7 +484,7 @@ def _catalog_state(
 
 def _blobs_left_out(disk: Disk, directory: DataDirectory, use: SalvageMode, kept: Set[str]) -> int:
     """Count the excluded blobs in the catalog and in the entries that the next start will apply."""
-    with closing(_open_catalog(directory)) as store, store.view() as view:
+    with closing(open_probed_catalog(directory)) as store, store.view() as view:
         if use is SalvageMode.CATALOG:
             return count_excluded_blobs(view, (), kept)
         with closing(journal_of(disk, directory, may_lack_vote=use is SalvageMode.VOTE)) as journal:
@@ -490,7 +492,7 @@ def _blobs_left_out(disk: Disk, directory: DataDirectory, use: SalvageMode, kept
             return count_excluded_blobs(view, unapplied, kept)
 
 
-def _open_catalog(directory: DataDirectory) -> CatalogStore:
+def open_probed_catalog(directory: DataDirectory) -> CatalogStore:
     """Probe and open the catalog. Raises: StartRefused."""
     if not has_catalog(directory):
         raise StartRefused(

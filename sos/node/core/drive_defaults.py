@@ -8,19 +8,14 @@ from typing import Final
 
 from sos.admin.stores.catalog import OperatorCatalog
 from sos.admin.stores.replication import ReplicationSettings
+from sos.base import failpoints
 from sos.base.errors import Conflict, OutcomeUnknown, Unavailable
 from sos.base.telemetry import log
 from sos.catalog.rules.placement import placement_policy
-from sos.catalog.schema.model import Scheme
+from sos.cluster.health.drive_plan import REPLICAS, default_scheme
 from sos.cluster.local_member import LocalMember
 
-_REPLICAS: Final = 3
 _RETRY_S: Final = 0.5
-
-
-def default_scheme(drive_count: int) -> Scheme:
-    """The parity equals the number of voters that may fail, which limits the catalog anyway."""
-    return Scheme(2, 1) if drive_count < 5 else Scheme(min(drive_count - 2, 4), 2)
 
 
 async def apply_drive_defaults(member: LocalMember, drive_count: int) -> None:
@@ -29,15 +24,16 @@ async def apply_drive_defaults(member: LocalMember, drive_count: int) -> None:
     They take two commits, so every node waits for the second, and a new leader completes them.
     """
     settings, scheme = ReplicationSettings(member), default_scheme(drive_count)
-    while drive_count >= _REPLICAS:
+    while drive_count >= REPLICAS:
         with suppress(Unavailable, OutcomeUnknown):
             with await OperatorCatalog(member).view() as view:
                 policy, joined = placement_policy(view), len(view.members())
-            if policy.may_have_fragments or (policy.revision and policy.replicas != _REPLICAS):
+            if policy.may_have_fragments or (policy.revision and policy.replicas != REPLICAS):
                 return
             if member.raft.is_leader and joined >= scheme.total:
                 try:
-                    await settings.set_replicas(_REPLICAS, may_lower=True, is_dry_run=False)
+                    await settings.set_replicas(REPLICAS, may_lower=True, is_dry_run=False)
+                    failpoints.hit("grow.replicas_set")
                     await settings.set_erasure(scheme, may_lower=True, is_dry_run=False)
                 except Conflict as error:
                     log.warning("config.warning", text=f"erasure {scheme} is not set: {error}")

@@ -61,20 +61,26 @@ def open_directory(config: Config, *, disk: Disk, ids: IdSource, clock: Clock) -
     if directory is None:
         directory = DataDirectory.create(disk, path, name=config.node.name, ids=ids)
     formation = directory.identity.formation
+    check_formed_settings(config, directory)
+    if directory.damage is None and (directory.is_new or isinstance(formation, Prepared)):
+        _mark_root_keys_pending(disk, path)
+    directory.raise_boot()
+    return OpenDirectory(lock=lock, directory=directory, is_new=is_new)
+
+
+def check_formed_settings(config: Config, directory: DataDirectory) -> None:
+    """Compare the root keys and the region with the cluster's. Raises: StartRefused."""
+    formation = directory.identity.formation
     if isinstance(formation, Formed):
         record = decode_formation(formation.record)
         if config.provisioning is None:  # Otherwise the configured pair replaces the stored one.
-            check_root_keys(config.secrets, record, path)
+            check_root_keys(config.secrets, record, config.node.data)
         if record.region != config.s3.region:
             setting = "--region " if config.provisioning is None else "MINIO_SITE_REGION="
             raise StartRefused(
                 f"{setting}{config.s3.region}: this cluster was formed with region "
                 f"{record.region}; start every node with {setting}{record.region}"
             )
-    if directory.damage is None and (directory.is_new or isinstance(formation, Prepared)):
-        _mark_root_keys_pending(disk, path)
-    directory.raise_boot()
-    return OpenDirectory(lock=lock, directory=directory, is_new=is_new)
 
 
 def _mark_root_keys_pending(disk: Disk, path: str) -> None:

@@ -42,10 +42,17 @@ class Layout:
     store_id: str
     cluster_key: str = field(repr=False)  # Empty if the operator supplies the key.
     listen: str  # The node address of the first drive.
-    founders: int  # This many drives, from the first, form the cluster.
+    founders: int  # This many drives, from the first, form the cluster, or join it as voters.
     drives: tuple[Drive, ...]  # A drive keeps its index for ever.
     is_formed: bool = False
     revision: int = 0
+    first_name: str = ""  # The name of the single node that the store has grown from, if any.
+
+    def name_of(self, index: int) -> str:
+        """A grown node keeps its name. The drive that would have had that name is called d1."""
+        if index == 0 and self.first_name:
+            return self.first_name
+        return "d1" if f"d{index + 1}" == self.first_name else f"d{index + 1}"
 
     def index_of(self, path: str) -> int | None:
         return next((i for i, drive in enumerate(self.drives) if drive.path == path), None)
@@ -88,10 +95,6 @@ def node_name(index: int) -> str:
     return f"d{index + 1}"
 
 
-def founder_count(drive_count: int) -> int:
-    return 5 if drive_count >= 5 else min(drive_count, 3)
-
-
 def recorded_layout(findings: Mapping[str, Finding]) -> Layout | None:
     """Return the newest layout of the store with the most drives here. Raises: ConfigProblems."""
     layouts = {path: found.record.layout for path, found in findings.items() if found.record}
@@ -107,15 +110,24 @@ def recorded_layout(findings: Mapping[str, Finding]) -> Layout | None:
     return max(own, key=lambda layout: layout.revision)
 
 
+def single_node(findings: Mapping[str, Finding]) -> str | None:
+    """Return the path that becomes the first drive of a new store, if exactly one holds a node."""
+    paths = [path for path, found in findings.items() if found.node_name]
+    return paths[0] if len(paths) == 1 else None
+
+
 def check_new_store(findings: Mapping[str, Finding]) -> None:
-    """Raise ConfigProblems unless all paths are known to be empty, or all are absent."""
+    """Raise ConfigProblems unless all paths but a single node's are empty, or all are absent."""
     if all(found.is_absent for found in findings.values()):
         return
+    first = single_node(findings)
+    rule = (
+        f"{first} grows only onto drives that are" if first else "a new store needs all its drives"
+    )
     problems = [
-        f"a new store needs all its drives mounted and empty, but {path} "
-        + (found.problem or _describe_content(found))
+        f"{rule} mounted and empty, but {path} " + (found.problem or _describe_content(found))
         for path, found in findings.items()
-        if found.problem or found.content
+        if found.problem or (found.content and path != first)
     ]
     if problems:
         raise ConfigProblems(problems)
@@ -139,7 +151,7 @@ def identify(layout: Layout, path: str, found: Finding, *, may_grow: bool) -> in
             raise UnusableDrive(OTHER_STORE)
         return found.record.index
     index = layout.index_of(path)
-    if index is not None and found.node_name == node_name(index):
+    if index is not None and found.node_name == layout.name_of(index):
         return index  # Only the record is damaged. The node checks its own cluster id.
     if found.content:
         raise UnusableDrive(_describe_content(found))

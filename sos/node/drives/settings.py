@@ -17,7 +17,7 @@ from sos.config.https_files import HttpsFiles
 from sos.config.model import SETTINGS, Config, DriveConfig
 from sos.config.parsers import Seed
 from sos.net.address import Address, is_loopback
-from sos.node.drives.layout import Finding, Layout, node_name
+from sos.node.drives.layout import Finding, Layout, single_node
 
 _PORTS_PER_DRIVE: Final = 3  # node, blob and admin
 
@@ -43,21 +43,29 @@ def check_settings(config: Config, findings: Mapping[str, Finding], layout: Layo
     """Raise ConfigProblems for settings that cannot apply to several drives."""
     _check_distinct([(path, found.real_path or path) for path, found in findings.items()])
     node = config.node
+    is_growing = layout is None and single_node(findings) is not None
+    first_name = layout.first_name if layout else findings[node.data].node_name
     is_given = {
         "--seeds": len(node.seeds) > 1,
         "--join": node.join,
         "--zone": node.zone,
-        "--name": node.name not in ("n1", findings[node.data].node_name),
-        "--blob-dir": node.blob_dirs,
+        "--name": node.name not in ("n1", first_name, findings[node.data].node_name),
+        "--blob-dir": node.blob_dirs and not first_name,
+        "--membership-admit manual": is_growing and config.membership.admit == "manual",
         "--blob-listen": node.blob_listen != _address(config, 0, 1),
         "--listen beyond loopback": not is_loopback(str(node.listen)),
     }
     problems = [
-        f"{flag} cannot be combined with several drives, which form a cluster of their own. In a "
-        "cluster of machines, give one directory, and a --blob-dir for each drive"
+        f"{flag} cannot be combined with several drives, which form a cluster of their own: leave it "
+        "out. In a cluster of machines, give one directory, and a --blob-dir for each drive"
         for flag, given in is_given.items()
         if given
     ]
+    if is_growing and len(findings) == 2 and not node.allow_two_drives:
+        problems.append(
+            "with two drives, reads and writes stop if either fails: give a third path, or accept "
+            "that with `--allow-two-drives true` (SOS_ALLOW_TWO_DRIVES=true)"
+        )
     count = len({*findings, *(drive.path for drive in (layout.drives if layout else ()))})
     ports = range(node.listen.port, node.listen.port + count * _PORTS_PER_DRIVE)
     taken = (config.s3.listen.port, config.admin.listen.port, min(EPHEMERAL_PORTS), 65536)
@@ -92,20 +100,25 @@ def _address(config: Config, index: int, offset: int = 0) -> Address:
     return Address(host=first.host, port=first.port + index * _PORTS_PER_DRIVE + offset)
 
 
+def drive_addresses(config: Config, count: int) -> list[Address]:
+    return [_address(config, 0, offset) for offset in range(count * _PORTS_PER_DRIVE)]
+
+
 def drive_config(
     config: Config, layout: Layout, index: int, phase: Phase, *, count: int, has_banner: bool
 ) -> Config:
     """Return the configuration of one of ``count`` drives."""
     path, address = layout.drives[index].path, _address(config, index)
     peers = [
-        Seed(name=node_name(i), address=_address(config, i)) for i in range(len(layout.drives))
+        Seed(name=layout.name_of(i), address=_address(config, i)) for i in range(len(layout.drives))
     ]
     # A node without seeds never forms a cluster, even if all founders have been emptied.
     is_founding = index < layout.founders and (phase is Phase.PREPARED or not layout.is_formed)
     node = replace(
         config.node,
         data=path,
-        name=node_name(index),
+        name=layout.name_of(index),
+        blob_dirs=() if index else config.node.blob_dirs,
         seeds=tuple(peers[: layout.founders]) if is_founding else (),
         join=() if is_founding else tuple(one.address for one in peers if one.address != address),
         role="voter" if index < max(layout.founders, 3) else "storage",

@@ -19,14 +19,16 @@ from sos.base.errors import EXIT_DISK, EXIT_REMOVED, FatalStop, StartRefused
 from sos.base.limits import DRAIN_S_MAX
 from sos.base.telemetry import log, make_lossy
 from sos.cluster.bootstrap.formation_rules import Phase
+from sos.cluster.health.drive_plan import voter_count
 from sos.config.model import Config
 from sos.host.memory_file import new_memory_file
 from sos.host.process.fork import Process, fork_call, share_heap
 from sos.net.binding import open_listener
 from sos.node.drives import layout as rules
 from sos.node.drives.files import Inspector, update_record, write_record
+from sos.node.drives.growth import grow
 from sos.node.drives.health import TICK_S, DriveHealth
-from sos.node.drives.layout import Drive, Finding, Layout, Record, UnusableDrive, node_name
+from sos.node.drives.layout import Drive, Finding, Layout, Record, UnusableDrive
 from sos.node.drives.settings import absolute_paths, check_settings, drive_config
 from sos.node.launcher import PORT_FLAGS, SharedPorts, preload_processes, prepare_directory
 from sos.node.supervisor import preload_node_tls, serve
@@ -54,14 +56,16 @@ def serve_drives(
         health_file=new_memory_file("sos-drives"),
     )
     os.ftruncate(ports.health_file, mmap.PAGESIZE)
+    first = None if layout else rules.single_node(findings)
     if layout is None:
         findings = inspector.inspect(findings, prepare_directory)
         rules.check_new_store(findings)
+        findings = dict(sorted(findings.items(), key=lambda item: item[0] != first))
         layout = Layout(
             store_id=secrets.token_hex(16),
             cluster_key="" if config.secrets.cluster_key else secrets.token_hex(32),
             listen=str(config.node.listen),
-            founders=rules.founder_count(len(findings)),
+            founders=voter_count(len(findings)),
             drives=tuple(Drive(path=path, mount=found.mount) for path, found in findings.items()),
         )
     for warning in (*config.warnings, *rules.redundancy_warnings(findings)):
@@ -71,6 +75,10 @@ def serve_drives(
         from sos.node import https  # Imported late: other nodes do not need it in memory.
 
         authority = https.common_authority(config, [one.authority for one in findings.values()])
+    if first is not None:
+        layout = replace(layout, is_formed=True, first_name=findings[first].node_name)
+        grow(config, layout)
+        findings = inspector.inspect(findings)
     preload_processes()
     preload_node_tls()
     share_heap()
@@ -137,7 +145,7 @@ class _Supervisor:
         self._start_usable(findings)
         for index, drive in enumerate(self._layout.drives):
             if drive.path not in findings:
-                log.warning("drive.omitted", drive=node_name(index), path=drive.path)
+                log.warning("drive.omitted", drive=self._layout.name_of(index), path=drive.path)
         while not signals and not self._start_failure():
             try:
                 self._tick()
@@ -176,7 +184,12 @@ class _Supervisor:
         if slot.process is None or slot.index is None or (code := slot.process.poll()) is None:
             return
         slot.process, slot.exit_code = None, code if code >= 0 else 128 - code
-        log.error("drive.stopped", drive=node_name(slot.index), path=path, exit_code=slot.exit_code)
+        log.error(
+            "drive.stopped",
+            drive=self._layout.name_of(slot.index),
+            path=path,
+            exit_code=slot.exit_code,
+        )
         was_stable = now - slot.started_at > _RESTART_S_MAX
         slot.delay_s = _INSPECT_S if was_stable else min(2 * slot.delay_s, _RESTART_S_MAX)
         slot.due_at = now + slot.delay_s
@@ -229,7 +242,12 @@ class _Supervisor:
         return self._has_served or 2 * len(self._running()) > len(self._layout.drives)
 
     def _start(self, index: int, path: str, found: Finding) -> None:
-        log.info("drive.starting", drive=node_name(index), path=path, is_empty=not found.content)
+        log.info(
+            "drive.starting",
+            drive=self._layout.name_of(index),
+            path=path,
+            is_empty=not found.content,
+        )
         is_first = not (self._has_served or self._running())
         count, layout, ports = len(self._slots), self._layout, self._ports
         config = drive_config(
@@ -238,7 +256,7 @@ class _Supervisor:
         slot = self._slots[path]
         slot.process = fork_call(
             partial(_run_node, config, Record(index=index, layout=layout), ports, self._authority),
-            name=f"sos.{node_name(index)}",
+            name=f"sos.{layout.name_of(index)}",
             descriptors=(ports.s3.fileno(), ports.admin.fileno(), ports.health_file),
         )
         slot.index, slot.started_at, slot.problem = index, time.monotonic(), ""

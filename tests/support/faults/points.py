@@ -15,6 +15,7 @@ from typing import Final
 
 # A failpoint that involves more than one of a node's files is tested on real nodes.
 REACHED_BY: Final = {
+    "integration/disks/test_growth.py": {"grow.checked", "grow.recorded", "grow.replicas_set"},
     "crash/test_erasure_failpoints.py": {
         "erasure.after_commit",
         "erasure.before_commit",

@@ -1,0 +1,61 @@
+"""The voters, replicas and erasure scheme that suit a number of drives. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final
+
+from sos.catalog.schema.model import Scheme
+from sos.cluster.health.status_types import ClusterStatus, MemberStatus
+
+REPLICAS: Final = 3
+
+
+def voter_count(drive_count: int) -> int:
+    return 5 if drive_count >= 5 else min(drive_count, 3)
+
+
+def default_scheme(drive_count: int) -> Scheme:
+    """The parity equals the number of voters that may fail, which limits the catalog anyway."""
+    return Scheme(2, 1) if drive_count < 5 else Scheme(min(drive_count - 2, 4), 2)
+
+
+def growth_note(status: ClusterStatus) -> str:
+    """Say whether the data is redundant, and what these or further drives would allow."""
+    staying = [one for one in status.members if one.is_listed and not one.leaving]
+    if status.replication is None or status.survives_disk_loss is None:
+        return ""
+    if status.replica_number == 1 and len(staying) > 1:
+        count = min(len(staying), REPLICAS)
+        return f"The data is not redundant: run `sos cluster set replicas {count}`."
+    if status.blobs_at_risk:
+        return f"The data is not redundant yet: {status.blobs_at_risk:,} blob(s) to go."
+    redundant = "All data is redundant. " if status.survives_disk_loss else ""
+    return redundant + (_unused(staying, status.replication.scheme) or _further(len(staying)))
+
+
+def _unused(staying: Sequence[MemberStatus], scheme: Scheme | None) -> str:
+    """Advise the commands that give these drives the protection and the space of a new store."""
+    count, best = len(staying), default_scheme(len(staying))
+    commands = [f"sos member promote {name}" for name in _promotions(staying, voter_count(count))]
+    if scheme and scheme != best and scheme.data <= best.data and scheme.parity <= best.parity:
+        commands.append(f"sos cluster set erasure {best}")
+    if not commands:
+        return ""
+    return f"These drives allow {_benefit(count)}: run `{' && '.join(commands)}`."
+
+
+def _further(count: int) -> str:
+    more = next((size for size in (3, 5, 6) if size > count), None)
+    return f"{more} drives would allow {_benefit(more)}." if more else "Further drives add space."
+
+
+def _benefit(count: int) -> str:
+    scheme = default_scheme(count)
+    share = scheme.data / scheme.total
+    return f"any {scheme.parity} to fail without downtime, with {share:.0%} of the space usable"
+
+
+def _promotions(staying: Sequence[MemberStatus], wanted: int) -> list[str]:
+    lacking = max(wanted - sum(one.voter for one in staying), 0)
+    return [one.name for one in staying if one.reachable and not one.voter][:lacking]

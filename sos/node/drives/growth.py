@@ -1,0 +1,102 @@
+"""Makes a single node's directory the first drive of a store.
+
+The only write is that directory's drive record. Before it, the directory is a single node. After
+it, the other paths are empty drives of a formed store, which join as any added drive does.
+"""
+
+from __future__ import annotations
+
+import shutil
+from collections.abc import Sequence
+from contextlib import closing
+from pathlib import Path
+
+from sos.base import failpoints
+from sos.base.clock import SystemClock
+from sos.base.errors import StartRefused
+from sos.base.units import format_bytes
+from sos.cluster.bootstrap.identity import DataDirectory, lock_stopped
+from sos.cluster.disks.enrolment import check_new_flags, load_record
+from sos.cluster.health.drive_plan import REPLICAS, default_scheme
+from sos.cluster.local_master_keys import LocalMasterKeys
+from sos.cluster.recovery.force_recover import listed_members, open_probed_catalog
+from sos.config.master_key import MasterKeys
+from sos.config.model import Config
+from sos.host.disk import SystemDisk
+from sos.net.binding import open_listener
+from sos.node.core.startup import check_formed_settings
+from sos.node.drives.files import write_record
+from sos.node.drives.layout import Layout, Record
+from sos.node.drives.settings import drive_addresses
+
+
+def grow(config: Config, layout: Layout) -> None:
+    """Check the node and the new drives, and then record ``layout``. Raises: StartRefused."""
+    failpoints.arm(config.test.failpoints, test_mode=config.test.enabled)
+    first, *others = (drive.path for drive in layout.drives)
+    assert first == config.node.data
+    with closing(lock_stopped(SystemDisk(), first)):
+        directory = _load_only_member(first, layout.first_name)
+        check_formed_settings(config, directory)
+        _check_blob_dirs(config, others)
+        _check_catalog(config, directory, others)
+        for address in drive_addresses(config, len(layout.drives)):
+            open_listener(address, purpose="a drive", flag="--listen (SOS_LISTEN)").close()
+        try:
+            failpoints.hit("grow.checked")
+            write_record(Record(index=0, layout=layout), first)
+        except OSError as error:
+            raise StartRefused(f"{first} cannot become a drive: {error.strerror}") from error
+        failpoints.hit("grow.recorded")
+
+
+def _load_only_member(path: str, name: str) -> DataDirectory:
+    disk = SystemDisk()
+    directory = DataDirectory.load(disk, path, name=name)
+    members = listed_members(disk, path, SystemClock())
+    if directory is None or members is None:
+        raise StartRefused(f"{path} holds no working node: start it alone first, to see why")
+    if members != {directory.identity.node}:
+        raise StartRefused(
+            f"{path} cannot become a drive, because its cluster has other members: give it a "
+            "--blob-dir for each new drive instead, or remove the others with `sos member remove`"
+        )
+    return directory
+
+
+def _check_blob_dirs(config: Config, others: Sequence[str]) -> None:
+    """The first drive keeps the node's blob directories, which it remembers without a flag."""
+    check_new_flags(config.node)
+    record = load_record(config.node.data)
+    remembered = [disk.path for disk in record.disks] if record else []
+    for blob_dir in (*config.node.blob_dirs, *remembered):
+        for path in others:
+            one, other = Path(blob_dir).resolve(), Path(path).resolve()
+            if one.is_relative_to(other) or other.is_relative_to(one):
+                raise StartRefused(f"{path} overlaps --blob-dir {blob_dir}: give another path")
+
+
+def _check_catalog(config: Config, directory: DataDirectory, others: Sequence[str]) -> None:
+    wrapper = MasterKeys(config.secrets.master_key, config.secrets.master_key_file)
+    with closing(open_probed_catalog(directory)) as store:
+        if (keys := LocalMasterKeys(wrapper, store)).missing():
+            raise StartRefused(keys.describe_missing())
+        with store.view() as view:
+            blob_bytes = view.counters().blob_bytes
+    files = Path(directory.part("catalog")).rglob("*")
+    catalog_bytes = sum(file.stat().st_blocks * 512 for file in files)
+    rooms = [shutil.disk_usage(path).free - catalog_bytes for path in others]
+    if lacking := lacking_bytes(blob_bytes, rooms):
+        raise StartRefused(
+            f"the new drives lack at least {format_bytes(lacking)} for the catalog and their share "
+            f"of {format_bytes(blob_bytes)} of objects: give larger drives, or more of them"
+        )
+
+
+def lacking_bytes(blob_bytes: int, rooms: Sequence[int]) -> int:
+    """Return the space that new drives lack. A negative room is too small for the catalog."""
+    files, file_bytes = 1, blob_bytes  # What the new drives hold together, one file each at most.
+    if len(rooms) + 1 >= REPLICAS:
+        scheme = default_scheme(len(rooms) + 1)
+        files, file_bytes = scheme.total - 1, blob_bytes // scheme.data
+    return max(files * file_bytes - sum(min(room, file_bytes) for room in rooms), -min(rooms), 0)
