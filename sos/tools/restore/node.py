@@ -6,6 +6,7 @@ import asyncio
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
+from dataclasses import replace
 from typing import Final
 
 from sos.base.clock import SystemClock, SystemIds
@@ -195,7 +196,7 @@ async def restore_node(
 
 def _read_original(staging: Staging, cluster: NewCluster, dropped: set[bytes]) -> ClusterChanges:
     old = cluster.old_policy
-    if not old.replicas and not old.erasure and old.away_s == FULL_REPLICATION.away_s:
+    if replace(old, revision=0, nodes=(), may_have_fragments=False) == FULL_REPLICATION:
         dropped = dropped - {PLACEMENT.prefix}  # Its row held only the defaults.
     with staging.reading() as rows, decoding_rows():
         return ClusterChanges(rows, dropped)
