@@ -155,6 +155,10 @@ def _source_notes(sides: MirrorProtection, result: BucketProtection) -> Iterator
             yield aspect, Consequence.OTHER, f"Under release 0.6.0, the source did not say {fact}."
         return
     yield from (note for note in _OMITTED if note[0] in description.omitted)
+    in_effect = sides.completed(sides.own).documents  # With this cluster's default encryption.
+    if description.has_clear_objects and BucketSetting.ENCRYPTION in in_effect:
+        text = "The source has unencrypted objects, which the default here encrypts as they arrive."
+        yield "object_encryption", Consequence.STRICTER, text
     if description.users is None:
         text = "The source did not say who uses the bucket, as the mirror's key may not know that."
         yield "identities", Consequence.OTHER, text

@@ -31,7 +31,7 @@ if TYPE_CHECKING:
     from sos.s3.auth.caller import Caller
 
 USERS_MAX: Final = 1000
-_OBJECTS_MAX: Final = 500  # Read on the event loop, in search of an ACL.
+_OBJECTS_MAX: Final = 500  # Read on the event loop, in search of an ACL or a clear object.
 
 
 def describe_source(caller: Caller, rows: RowReader, bucket: BucketRecord) -> Description:
@@ -57,7 +57,17 @@ def describe_source(caller: Caller, rows: RowReader, bucket: BucketRecord) -> De
         "object_acls": may_have_object_acls(rows, bucket, protection),
     }
     omitted = tuple(aspect for aspect, is_present in present.items() if is_present)
-    return Description(protection=protection.pack(), users=users, omitted=omitted)
+    return Description(
+        protection=protection.pack(),
+        users=users,
+        omitted=omitted,
+        has_clear_objects=_has_clear_objects(rows, bucket),
+    )
+
+
+def _has_clear_objects(rows: RowReader, bucket: BucketRecord) -> bool:
+    objects = islice(rows.objects_at(bucket.bucket_id, NUMBER_MAX), _OBJECTS_MAX)
+    return any(record and record.encryption is None for _, record in objects)
 
 
 def _may_know_users(caller: Caller, bucket: BucketRecord) -> bool:

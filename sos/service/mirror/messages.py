@@ -46,6 +46,7 @@ class Description:
     protection: bytes  # A packed ``BucketProtection``.
     users: tuple[str, ...] | None  # Such as "user alice". None if the caller may not know them.
     omitted: tuple[str, ...]  # The aspects that the bucket has, and that no round carries.
+    has_clear_objects: bool = False  # A short search has found an unencrypted object.
     revision: str = ""  # ``Round.revision`` at the time of this description.
 
 
