@@ -42,13 +42,14 @@ _REQUIRED_LAYERS = {
     range(116, 120): [_CLUSTER],
     range(120, 121): [_UNIT],
     range(121, 128): [_SIM],
+    range(128, 131): [_CLUSTER],
 }
 
 each_mutant = pytest.mark.parametrize("mutant", MUTANTS, ids=lambda mutant: mutant.name)
 
 
 def test_mutants_are_numbered_without_gaps():
-    assert [mutant.name for mutant in MUTANTS] == [f"M{number}" for number in range(1, 128)]
+    assert [mutant.name for mutant in MUTANTS] == [f"M{number}" for number in range(1, 131)]
 
 
 @each_mutant

@@ -1520,4 +1520,44 @@ MUTANTS: Final = (
         edits=[Edit("master_key_refusal", "encryption.key_id not in state.key_ids", "False")],
         tests={"sim": [_KEY_ROTATION]},
     ),
+    Mutant(
+        name="M128",
+        bug="A carried Deny misses a namesake who is created later.",
+        promises=("P38",),
+        edits=[
+            Edit(
+                "_Mapper.policy",
+                "has_level or not key.startswith(notes.NOTE)",
+                "not key.startswith(notes.BY_NAME)",
+            )
+        ],
+        tests={"integration": ["test_move_reports_every_difference[import]"]},
+    ),
+    Mutant(
+        name="M129",
+        bug="A promotion starts the lifecycle rules that the source had paused.",
+        promises=("P38",),
+        edits=[
+            Edit(
+                "plan_promotion",
+                "_plan(sides, sides.promoted(...))",
+                "(plan := ORIGINAL)._replace("
+                "handover=replace(plan.handover, pauses_lifecycle=False))",
+            )
+        ],
+        tests={"integration": ["test_move_reports_every_difference[promotion]"]},
+    ),
+    Mutant(
+        name="M130",
+        bug="A fork does not report where it is more open than its source.",
+        promises=("P38",),
+        edits=[
+            Edit(
+                "_of_fork",
+                "compare(...)",
+                "[one for one in ORIGINAL if one.consequence is not Consequence.MORE_OPEN]",
+            )
+        ],
+        tests={"integration": ["test_move_reports_every_difference[fork]"]},
+    ),
 )

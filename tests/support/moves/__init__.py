@@ -1,0 +1,1 @@
+"""Moves a store that uses every feature, and compares what changed with what was reported."""
