@@ -15,6 +15,7 @@ class WarningCode(StrEnum):
 
     BLOBS_DAMAGED = "blobs_damaged"
     DATA_IN_QUARANTINE = "data_in_quarantine"
+    DRIVES_SHARE_DISK = "drives_share_disk"
     NODE_REMOVED = "node_removed"
     PEER_DOWN = "peer_down"
     PEER_WITHOUT_DATA = "peer_without_data"

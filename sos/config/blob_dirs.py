@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import re
 from collections.abc import Iterable, Sequence
 from pathlib import Path
 from typing import Final
@@ -46,34 +45,3 @@ def overlap(path: str, others: Iterable[str], data: str) -> str | None:
             f"{home!r} to keep blobs there too"
         )
     return None
-
-
-def unmounted_parent(path: str, fstab: str = "/etc/fstab") -> str | None:
-    """Return a mount point at or above ``path`` that fstab(5) lists and that is not mounted."""
-    own = Path(os.path.realpath(path))
-    listed = (os.path.realpath(point) for point in _mount_points(fstab))
-    return next((one for one in listed if own.is_relative_to(one) and not is_mounted(one)), None)
-
-
-def is_mounted(path: str) -> bool:
-    """Unlike ``os.path.ismount``, this also sees a bind mount from the same file system."""
-    return os.path.ismount(path) or path in _mount_points("/proc/self/mounts")
-
-
-def mount_point_of(path: str) -> str:
-    """Return the mount point of the file system that holds ``path``."""
-    real = Path(os.path.realpath(path))
-    return next(str(one) for one in (real, *real.parents) if is_mounted(str(one)))
-
-
-def _mount_points(table: str) -> list[str]:
-    try:
-        lines = os.fsdecode(Path(table).read_bytes()).splitlines()
-    except OSError:
-        return []
-    rows = (line.split() for line in lines if not line.lstrip().startswith("#"))
-    return [
-        re.sub(r"\\([0-7]{3})", lambda escape: chr(int(escape[1], 8)), row[1])
-        for row in rows
-        if len(row) > 1 and row[1].startswith("/")
-    ]

@@ -7,6 +7,8 @@ import re
 from collections.abc import Sequence
 from typing import Final
 
+from sos.host.volumes import existing_parent, missing_mount, volume_of
+
 ONE_DIRECTORY: Final = (
     "a node has one data directory; for several drives, run `sos serve DIR1 DIR2 DIR3`, or in a "
     "cluster give a --blob-dir for each"
@@ -43,7 +45,6 @@ def check_data_path(
     ``given`` has every value of ``--data``. A directory that already belongs to a node gets
     warnings only, because that node must keep starting.
     """
-    parent = _existing_parent(path)
     findings = []
     if len(set(given)) > 1:
         findings.append(f"--data is given {len(given)} times, but {ONE_DIRECTORY}")
@@ -53,12 +54,14 @@ def check_data_path(
             "a directory of its own, run MinIO beside it, and copy the data with `sos import "
             "--from URL` (docs/guides/minio.md). MinIO's files are unchanged"
         )
+    if problem := missing_mount(path):
+        findings.append(f"--data {path!r} {problem}")
     findings += _mistyped("--data", path)
     is_new = not os.path.isfile(os.path.join(path, "identity"))
     for directory in blob_dirs if is_new else ():
         findings += _mistyped("--blob-dir", directory)
     warnings = []
-    if (kind := file_system_type(parent)) in _NETWORK_FILE_SYSTEMS:
+    if (kind := _file_system_type(path)) in _NETWORK_FILE_SYSTEMS:
         warnings.append(
             f"--data {path!r} is on a network file system ({kind}), where the catalog's locks "
             "and memory map are not safe; use a local disk or a block volume"
@@ -70,28 +73,15 @@ def check_data_path(
 
 def _mistyped(flag: str, path: str) -> list[str]:
     """Describe the first mistake in the part of ``path`` that does not exist yet."""
-    new_part = path[len(_existing_parent(path)) :].lstrip("/")
+    new_part = path[len(existing_parent(path)) :].lstrip("/")
     for pattern, cause in _MISTAKES:
         if pattern.search(new_part):
             return [f"{flag} {path!r} {cause} (if the name is right, create the directory first)"]
     return []
 
 
-def _existing_parent(path: str) -> str:
-    while not os.path.exists(path) and path != os.path.dirname(path):
-        path = os.path.dirname(path)
-    return path
-
-
-def file_system_type(path: str, mount_table: str = "/proc/self/mountinfo") -> str:
-    """The type of the file system at ``path`` (proc_pid_mountinfo(5)); "" if it is unknown."""
+def _file_system_type(path: str) -> str:
     try:
-        device = os.stat(path).st_dev
-        with open(mount_table, encoding="utf-8", errors="replace") as lines:
-            for line in lines:
-                mount, _, source = line.partition(" - ")
-                if mount.split(" ")[2:3] == [f"{os.major(device)}:{os.minor(device)}"]:
-                    return source.partition(" ")[0]
+        return volume_of(path).kind
     except OSError:
         return ""
-    return ""

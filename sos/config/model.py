@@ -195,6 +195,15 @@ class NodeConfig:
             "Let a single node grow to just two drives. If either fails, reads and writes stop.",
         ),
     ] = False
+    allow_shared_disks: Annotated[
+        bool,
+        Option(
+            "--allow-shared-disks",
+            parsers.BOOLEAN,
+            "Do not report drives that share a physical disk as a problem, as in a test set-up. "
+            "They still count as one disk.",
+        ),
+    ] = False
     https: Annotated[
         bool,
         Option(

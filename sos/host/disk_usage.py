@@ -6,6 +6,7 @@ from collections.abc import Iterable
 from enum import StrEnum
 
 from sos.base.values import value
+from sos.host.volumes import Volume
 
 
 class DiskState(StrEnum):
@@ -39,9 +40,14 @@ class DiskUsage:
     total_bytes: int
     free_bytes: int = 0
     reserve_bytes: int = 0  # Blobs leave this much free.
-    device: int = 0  # Directories on one file system have the same number. 0 means unknown.
+    volume: Volume = Volume()
     reason: str = ""  # Why the disk is lost.
     is_unflagged: bool = False  # The disk is active, although its ``--blob-dir`` was dropped.
+
+    @property
+    def device(self) -> int:
+        """Directories in one file system or pool have the same number. 0 means unknown."""
+        return self.volume.pool
 
     @property
     def used_bytes(self) -> int:

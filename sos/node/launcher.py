@@ -26,6 +26,7 @@ from sos.host.io_errors import start_refusal
 from sos.host.memory_file import new_memory_file
 from sos.host.process.child import child_command
 from sos.host.process.fork import Process, can_fork, fork_main
+from sos.host.volumes import mount_id
 from sos.link.position import PAGE_BYTES
 from sos.net.binding import open_listener, reachable_wildcard, wait_for_own_name
 from sos.net.private_socket import open_private_socket
@@ -299,16 +300,6 @@ def _is_mount_point(path: str) -> bool:
         return os.path.ismount(path) or mount_id(path) != mount_id(os.path.dirname(path))
     except OSError:  # The path does not exist yet, or /proc is not mounted.
         return False
-
-
-def mount_id(path: str) -> str:
-    """The mount id of ``path``, from proc_pid_fdinfo(5). Raises: OSError."""
-    descriptor = os.open(path, os.O_PATH)
-    try:
-        with open(f"/proc/self/fdinfo/{descriptor}", encoding="ascii") as lines:
-            return next((line.split()[1] for line in lines if line.startswith("mnt_id:")), "")
-    finally:
-        os.close(descriptor)
 
 
 def _secret_variables() -> tuple[str, ...]:

@@ -21,10 +21,11 @@ from sos.blob.disks.record import (
     read_record,
     write_marker,
 )
-from sos.config.blob_dirs import home_directory, is_same_path, overlap, unmounted_parent
+from sos.config.blob_dirs import home_directory, is_same_path, overlap
 from sos.config.model import NodeConfig
 from sos.host.disk import DIRECTORY_MODE, SystemDisk
 from sos.host.disk_usage import DiskState
+from sos.host.volumes import missing_mount
 
 READ_ONLY: Final = "its file system is read-only (under systemd, list it in ReadWritePaths)"
 _HARMLESS_NAMES: Final = frozenset({"lost+found", f"{MARKER_NAME}.tmp"})
@@ -48,8 +49,8 @@ def inspect(path: str, *, node: str, cluster: str | None) -> Marker | None:
                     "right data directory are mounted, or name another directory"
                 )
             return marker
-        if (mount_point := unmounted_parent(path)) is not None:
-            raise DiskRefused(f"is not mounted, though /etc/fstab lists {mount_point}: mount it")
+        if problem := missing_mount(path):
+            raise DiskRefused(problem)
         if os.path.lexists(path) and set(os.listdir(path)) - _HARMLESS_NAMES:
             raise DiskRefused("is not empty and is not a disk of SOS: give an empty directory")
     except (OSError, Corruption) as error:

@@ -7,7 +7,6 @@ inventory comparison, which finds exactly the replicas that were lost or have re
 from __future__ import annotations
 
 import asyncio
-import os
 from collections import defaultdict
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
@@ -24,13 +23,14 @@ from sos.blob.disks.record import DiskRecord, KnownDisk, failure_note, remove_re
 from sos.cluster.disks.enrolment import apply_flags, is_flagged, load_record, with_disk
 from sos.cluster.disks.lock import DiskLock
 from sos.cluster.disks.ownership import Owner, disk_ids, load_owner, new_owner, write_owner
-from sos.cluster.disks.probe import Claim, in_thread, measure, probe
+from sos.cluster.disks.probe import Claim, in_thread, known_volume, measure, probe
 from sos.cluster.disks.survey import follow_swapped_mounts, read_markers
-from sos.config.blob_dirs import home_directory, mount_point_of
+from sos.config.blob_dirs import home_directory
 from sos.config.disk_sizes import disk_sizes
 from sos.config.model import Config
 from sos.host.disk import SystemDisk
 from sos.host.disk_usage import DiskState, DiskUsage
+from sos.host.volumes import mount_point_of
 
 PROBE_S: Final = 0.5
 _WRITE_TEST_S: Final = 5.0
@@ -218,7 +218,7 @@ class DiskMonitor:
             return
         if disk.disk_id in self.owner.claimable:
             self._store_owner(replace(self.owner, claimable=self.owner.claimable - {disk.disk_id}))
-        if usage.device == os.stat(self.data).st_dev:  # The journal and the catalog need more.
+        if usage.device == known_volume(self.data).pool:  # The journal and the catalog need more.
             usage = replace(usage, reserve_bytes=self._home_reserve_bytes)
         changed = replace(disk, total_bytes=usage.total_bytes, reserve_bytes=usage.reserve_bytes)
         if disk.fault is not None or watch.usage is None:

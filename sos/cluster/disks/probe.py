@@ -9,6 +9,7 @@ from collections.abc import Callable
 from concurrent.futures import Future
 from contextlib import suppress
 from dataclasses import replace
+from functools import lru_cache
 from typing import Final, TypeVar
 
 from sos.base.errors import Corruption, FatalStop, Shortage, is_shortage
@@ -22,6 +23,7 @@ from sos.cluster.disks.ownership import Owner, Ownership
 from sos.host.disk import FILE_MODE, free_bytes
 from sos.host.disk_usage import DiskState, DiskUsage
 from sos.host.io_errors import is_caused_by_full_disk, is_no_space
+from sos.host.volumes import Volume, volume_of
 
 _T = TypeVar("_T")
 _RESERVE_SHARE: Final = 32  # A small disk reserves this share of its size.
@@ -63,6 +65,17 @@ def in_thread(work: Callable[[], _T]) -> asyncio.Future[_T]:
     return asyncio.wrap_future(result)
 
 
+def known_volume(path: str) -> Volume:
+    """Like ``volume_of``, but costs one call while the directory is the same. Raises: OSError."""
+    status = os.stat(path)
+    return _cached_volume(path, (status.st_dev, status.st_ctime_ns))
+
+
+@lru_cache
+def _cached_volume(path: str, _version: tuple[int, int]) -> Volume:
+    return volume_of(path)
+
+
 def measure(path: str, state: DiskState, reserve_bytes: int | None = None) -> DiskUsage:
     """Return the figures of the file system at ``path``. Raises: OSError."""
     space = os.statvfs(path)
@@ -73,7 +86,7 @@ def measure(path: str, state: DiskState, reserve_bytes: int | None = None) -> Di
         total_bytes=total_bytes,
         free_bytes=free_bytes(path),
         reserve_bytes=reserve_bytes or min(BLOB_RESERVE_BYTES, total_bytes // _RESERVE_SHARE),
-        device=os.stat(path).st_dev,
+        volume=known_volume(path),
     )
 
 

@@ -24,8 +24,9 @@ from sos.cluster.disks.probe import TAKEN_OVER, in_thread
 from sos.cluster.disks.survey import follow_swapped_mounts, read_markers
 from sos.cluster.feature_gate import FeatureGate
 from sos.cluster.jobs import Jobs
-from sos.config.blob_dirs import BLOB_DIRS_MAX, is_mounted, is_same_path
+from sos.config.blob_dirs import BLOB_DIRS_MAX, is_same_path
 from sos.host.disk_usage import DiskState, DiskUsage, one_per_file_system
+from sos.host.volumes import is_mounted
 
 _T = TypeVar("_T")
 _ANSWER_S: Final = 8.0  # A request waits this long for a disk.

@@ -10,6 +10,7 @@ from sos import __version__
 from sos.base.status_warnings import WarningCode
 from sos.cluster.doctor.capacity import check_capacity, repair_advice
 from sos.cluster.doctor.disks import check_disks
+from sos.cluster.doctor.drives import for_drives
 from sos.cluster.doctor.encryption import check_master_keys, check_node_tls
 from sos.cluster.doctor.findings import Finding, Severity
 from sos.cluster.doctor.members import check_cluster_size, check_members, own_name
@@ -34,6 +35,12 @@ _BY_WARNING_CODE: Final[dict[str, tuple[Severity, Runbook, str]]] = {
         Severity.NOTE,
         Runbook.QUARANTINE,
         "delete it when nobody needs it any more",
+    ),
+    WarningCode.DRIVES_SHARE_DISK: (
+        Severity.AT_RISK,
+        Runbook.NO_REDUNDANCY,
+        "check that every drive is mounted, and give each a disk of its own "
+        "(docs/operating/drives.md#shared-disks); for a test set-up, set SOS_ALLOW_SHARED_DISKS=1",
     ),
     WarningCode.WRITES_STALLED: (
         Severity.BROKEN,
@@ -65,15 +72,16 @@ def diagnose(document: dict[str, Any]) -> list[Finding]:
     """Return the findings for the JSON of /status, the most severe first."""
     status = parse_status(document)
     if isinstance(status, ClusterStatus) and not status.is_member:
-        return [_not_a_member(status)]
+        return for_drives(status, [_not_a_member(status)])
     removed = [one.text for one in warnings_of(status) if one.code == WarningCode.NODE_REMOVED]
-    if removed:  # A removed node is about to exit, and its view of the others is outdated.
+    # A removed node is about to exit, and its view of the others is outdated.
+    if removed and not status.drives:
         rejoin = "if the node is to come back, run the command in the warning when it has ended"
         do = _SPLIT_CLUSTER_ADVICE if status.ready else rejoin
         return [Finding(severity=Severity.BROKEN, runbook=Runbook.REMOVED, what=removed[0], do=do)]
     if isinstance(status, UnformedStatus):
-        return [_unformed(status), *_check_versions(status)]
-    findings = [
+        return [*for_drives(status, [_unformed(status)]), *_check_versions(status)]
+    about_members = [
         *_check_availability(status),
         *_check_warnings(status),
         *check_members(status),
@@ -81,6 +89,9 @@ def diagnose(document: dict[str, Any]) -> list[Finding]:
         *_check_replicas(status),
         *check_disks(status),
         *check_capacity(status),
+    ]
+    findings = [
+        *for_drives(status, about_members),
         *_check_versions(status),
         *_check_settings(status),
         *check_master_keys(status.master_key),
@@ -92,7 +103,8 @@ def diagnose(document: dict[str, Any]) -> list[Finding]:
         *check_webhooks(status.webhooks),
     ]
     if all(finding.severity is Severity.NOTE for finding in findings):
-        findings += _pending_checks(status)
+        pending = for_drives(status, _pending_checks(status))
+        findings += [finding for finding in pending if finding not in findings]
     order = list(Severity)
     return sorted(findings, key=lambda finding: order.index(finding.severity))
 

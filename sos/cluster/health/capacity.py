@@ -7,6 +7,7 @@ from collections.abc import Mapping, Sequence
 
 from sos.catalog.schema.model import Scheme
 from sos.cluster.health.capacity_types import BlobDisk
+from sos.cluster.health.shared_disks import room_by_member
 from sos.cluster.health.status_types import MemberStatus
 
 
@@ -15,13 +16,16 @@ def raw_space(members: Sequence[MemberStatus]) -> tuple[int, int] | tuple[None, 
 
     Both are None while a reachable member reports no disks, as releases before 0.5.0 do.
     """
-    disks: list[BlobDisk] = []
+    pools: dict[tuple[str, int | str], BlobDisk] = {}
     for row in members:
         if row.is_listed and row.reachable:
             if row.storage is None:
                 return None, None
-            disks += row.storage.file_systems
-    if not disks:
+            machine = "" if row.storage.is_drive else row.name
+            pools |= {
+                (machine, disk.device or disk.path): disk for disk in row.storage.file_systems
+            }
+    if not (disks := pools.values()):
         return None, None
     return sum(disk.total_bytes for disk in disks), sum(disk.used_bytes for disk in disks)
 
@@ -40,11 +44,12 @@ def usable_bytes(
     ``scheme`` and enough members for it, the result is for blobs that will be encoded.
     """
     zones: defaultdict[str, list[int]] = defaultdict(list)
+    if replicas or scheme:
+        members = [row for row in members if row.is_listed and not row.leaving]
+    reported = room_by_member(members)
     for row in members:
-        if (replicas or scheme) and (row.leaving or not row.is_listed):
-            continue
-        if row.storage is not None:
-            zones[row.failure_zone].append(row.storage.room_bytes)
+        if row.name in reported:
+            zones[row.failure_zone].append(reported[row.name])
         elif row.free_bytes is not None:
             zones[row.failure_zone].append(max(row.free_bytes - reserve_bytes, 0))
     if not zones:

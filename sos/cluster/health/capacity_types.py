@@ -28,7 +28,9 @@ class BlobDisk(Struct, frozen=True, kw_only=True):
     used_bytes: int = 0
     free_bytes: int = 0
     reserve_bytes: int = 0  # The part of the free space that takes no blobs.
-    device: int = 0  # Equal for the directories of a node that share a file system, or 0.
+    device: int = 0  # Equal for the directories of a node that share a pool of space, or 0.
+    device_name: str = ""
+    physical_disks: tuple[str, ...] = ()
     error: str = ""
     is_unflagged: bool = False  # The disk is active, although its ``--blob-dir`` was dropped.
 
@@ -59,12 +61,15 @@ class StorageReport(Struct, frozen=True, kw_only=True):
     catalog_bytes: int = 0
     journal_bytes: int = 0  # The retained log entries.
     preallocated_bytes: int = 0  # Reserves: files that are allocated but hold no data yet.
+    is_drive: bool = False  # All members with this flag run on one machine.
+    allows_shared_disks: bool = False
 
     @property
     def file_systems(self) -> list[BlobDisk]:
         """One disk for each file system that accepts new blobs."""
         active = (disk for disk in self.disks if disk.state == "active")
-        return list({disk.device or disk.path: disk for disk in active}.values())
+        by_room = sorted(active, key=lambda disk: disk.room_bytes)  # A quota may limit some.
+        return list({disk.device or disk.path: disk for disk in by_room}.values())
 
     @property
     def room_bytes(self) -> int:
@@ -182,6 +187,11 @@ class FailureTolerance(Struct, frozen=True, kw_only=True):
             f"the data survives {_failures(min(self.blobs, self.catalog), 'node')} "
             f"(blobs: {self.blobs}, catalog: {self.catalog}){zones}"
         )
+
+    def describe_for_drives(self) -> str:
+        if self.catalog is None or self.blobs is None:
+            return "it is not known now how many drives may fail"
+        return f"the store tolerates {_failures(min(self.blobs, self.catalog), 'drive')}"
 
 
 def _failures(count: int, noun: str) -> str:

@@ -12,6 +12,7 @@ from sos.base.errors import is_shortage
 from sos.config.disk_sizes import DiskSizes
 from sos.host.disk import free_bytes
 from sos.host.disk_usage import DiskState, DiskUsage, one_per_file_system
+from sos.host.volumes import volume_of
 
 # Hysteresis: the disk stays low until it is clearly above the reserve.
 _RELEASE_FACTOR: Final = 1.25
@@ -34,6 +35,7 @@ class DiskSpaceMonitor:
     ) -> None:
         """``blob_disks`` returns nothing for a node that has only its data directory."""
         self._path = path
+        self._volume = volume_of(path)
         self._blob_disks = blob_disks
         self._is_data_low = False
         self.reserve_bytes: Final = sizes.reserve
@@ -67,6 +69,7 @@ class DiskSpaceMonitor:
                 state=DiskState.ACTIVE,
                 total_bytes=self.total_bytes,
                 free_bytes=self.free_bytes,
+                volume=self._volume,
                 reserve_bytes=self.reserve_bytes,
             ),
         )

@@ -31,7 +31,7 @@ def reasons_not_to_stop(status: ClusterStatus | UnformedStatus, name: str) -> li
     # The census does not say which member has a blob's last replica, so it could be this one.
     if tolerance.blobs is None:
         reasons.append("the leader has not finished counting the replicas")
-    elif tolerance.blobs < 1:
+    elif tolerance.blobs < 1 and (replication.fewest_replicas or 0) < 2:  # Not for a shared disk.
         reasons.append(replication.describe_no_spare())
     return reasons
 

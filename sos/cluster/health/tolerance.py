@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from itertools import accumulate
 
 from sos.cluster.health.capacity_types import FailureTolerance, ReplicationStatus
+from sos.cluster.health.shared_disks import members_per_disk
 from sos.cluster.health.status_types import ClusterStatus, MemberStatus
 
 
@@ -23,9 +24,29 @@ def failure_tolerance(
         spare_zones = sum(lost <= spare for lost in accumulate(largest_first))
         zones = min(spare_zones, max(replication.fewest_zones - 1, 0))
     fewest = replication.fewest_replicas
+    holders = [row for row in members if row.reachable]
     return FailureTolerance(
-        blobs=None if fewest is None else max(fewest - 1, 0), catalog=spare, zones=zones
+        blobs=None if fewest is None else _spare_disks(max(fewest - 1, 0), holders),
+        catalog=_spare_disks(spare, able),
+        zones=zones,
     )
+
+
+def _spare_disks(spare_members: int, members: Sequence[MemberStatus]) -> int:
+    """Return how many failures take at most ``spare_members``, if shared disks fail first."""
+    losses = members_per_disk(members) + [1] * spare_members
+    return sum(lost <= spare_members for lost in accumulate(losses))
+
+
+def _depends_on_shared_disk(
+    members: Sequence[MemberStatus], replication: ReplicationStatus
+) -> bool:
+    """Whether one disk may hold too much of a blob, or all voters that have the latest writes."""
+    voters = [row for row in members if row.voter]
+    if any(2 * count > len(voters) for count in members_per_disk(voters)):
+        return True
+    fewest = replication.fewest_replicas
+    return fewest is not None and any(count >= fewest for count in members_per_disk(members))
 
 
 def survives_disk_loss(
@@ -37,7 +58,7 @@ def survives_disk_loss(
     """
     if replication is None or not members:
         return None
-    if _is_unreplicated(members, replication):
+    if _is_unreplicated(members, replication) or _depends_on_shared_disk(members, replication):
         return False
     if replication.fewest_replicas is None:
         return None
@@ -59,4 +80,6 @@ def describe_disk_loss(status: ClusterStatus) -> str:
     if _is_unreplicated(members, replication):
         blob = "small or new blob" if replication.uses_erasure else "blob"
         return f"the loss of one disk would lose data: each {blob} is stored on one disk only"
+    if _depends_on_shared_disk(members, replication):
+        return "the loss of one disk can lose data: several drives share a disk"
     return f"the loss of one disk can lose data: {replication.describe_no_spare()}"

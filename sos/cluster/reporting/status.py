@@ -18,6 +18,9 @@ from sos.catalog.schema.model import NodeId
 from sos.catalog.schema.tables import LIFECYCLE_PAUSES, WHOLE_CLUSTER
 from sos.cluster.health.capacity import raw_space, usable_bytes
 from sos.cluster.health.capacity_types import FailureTolerance, ReplicationStatus
+from sos.cluster.health.drive_types import DriveStatus
+from sos.cluster.health.drives import with_drives
+from sos.cluster.health.shared_disks import shared_disk_warnings
 from sos.cluster.health.status_types import (
     BackupStatus,
     ClusterStatus,
@@ -151,11 +154,19 @@ def formed_status(
         survives_disk_loss=capacity.survives_disk_loss,
         storage=member.peers.storage(member.node),
     )
+    if drives := member.drives():
+        retired = {name for name, was_leaving in _removals(member).items() if was_leaving}
+        status = with_drives(status, drives, retired)
     return to_document(replace(status, health=health_of(status)))
 
 
 def waiting_status(
-    *, node: str, waiting: Sequence[str], is_damaged: bool, warnings: Sequence[StatusWarning] = ()
+    *,
+    node: str,
+    waiting: Sequence[str],
+    is_damaged: bool,
+    warnings: Sequence[StatusWarning] = (),
+    drives: Sequence[DriveStatus] = (),
 ) -> dict[str, Any]:
     """Return the status JSON of a node that has no cluster yet, or a damaged data directory."""
     status = UnformedStatus(
@@ -166,7 +177,7 @@ def waiting_status(
         warnings=[one.text for one in warnings],
         coded_warnings=list(warnings),
     )
-    return to_document(status)
+    return to_document(with_drives(status, drives))
 
 
 def leader_rows(member: LocalMember) -> list[MemberStatus] | None:
@@ -232,8 +243,10 @@ def all_warnings(member: LocalMember, process_warnings: list[StatusWarning]) -> 
         *_unreadable_replica_warnings(member),
         *_deleted_file_warnings(member),
     ]
+    own = member.peers.storage(member.node)
     return [
         *process_warnings,
+        *shared_disk_warnings(_shown_rows(member) if own and own.is_drive else ()),
         *_cluster_warnings(member),
         *coded(WarningCode.BLOBS_DAMAGED, _damaged_blob_warnings(member)),
         *coded(WarningCode.OTHER, others),
@@ -284,10 +297,15 @@ def _expected_back(
     """
     if not rows or sum(row.voter for row in rows) % 2:
         return []
-    with member.store.view() as view:
-        was_leaving = {name_of(row.node): row.leaving for row in view.removals()}
+    was_leaving = _removals(member)
     shown = {row.name for row in rows} | {node.name for node in waiting}
     return sorted(name for name in was_leaving.keys() - shown if not was_leaving[name])
+
+
+def _removals(member: LocalMember) -> dict[str, bool]:
+    """Return for each name whether an operator asked for its last removal."""
+    with member.store.view() as view:
+        return {name_of(row.node): row.leaving for row in view.removals()}
 
 
 def _cluster_warnings(member: LocalMember) -> list[StatusWarning]:

@@ -4,14 +4,17 @@ from __future__ import annotations
 
 from sos.cluster.health.capacity_types import BlobDisk, StorageReport
 from sos.cluster.local_member import LocalMember
+from sos.config.model import Config
 from sos.host.disk_usage import DiskUsage
 
 
-def own_storage(member: LocalMember, zone: str) -> StorageReport:
+def own_storage(member: LocalMember, config: Config) -> StorageReport:
     """Return this node's report. It runs twice a second on Raft's event loop."""
     space, journal = member.store.space(), member.consensus.journal  # Counters, so there is no I/O.
     return StorageReport(
-        zone=zone,
+        zone=config.node.zone,
+        is_drive=config.drive is not None,
+        allows_shared_disks=config.node.allow_shared_disks,
         disks=[_blob_disk(disk) for disk in member.storage.disk.disks()],
         capacity_bytes=member.storage.disk.capacity_bytes,
         catalog_bytes=space.live_bytes + space.free_bytes,
@@ -30,6 +33,8 @@ def _blob_disk(disk: DiskUsage) -> BlobDisk:
         free_bytes=disk.free_bytes,
         reserve_bytes=disk.reserve_bytes,
         device=disk.device,
+        device_name=disk.volume.device,
+        physical_disks=disk.volume.disks,
         is_unflagged=disk.is_unflagged,
         error=disk.reason.encode(errors="backslashreplace").decode(),
     )

@@ -75,7 +75,7 @@ class Reporter:
         *,
         clock: Clock,
         settings: dict[str, str],
-        zone: str = "",
+        config: Config,
     ) -> None:
         """``settings``: the settings that should be equal on all members, by flag."""
         self.member = member
@@ -84,7 +84,7 @@ class Reporter:
         self._gateway_state = gateway_state
         self._clock = clock
         self._settings = settings
-        self._zone = zone
+        self._config = config
 
     def report(self) -> None:
         """Send one round of reports. Runs twice a second, and when an apply backlog clears."""
@@ -177,7 +177,7 @@ class Reporter:
             blob_ports=probes.failing_ports(),
             tried=probes.confirmed_members(),
         )
-        storage = own_storage(member, zone=self._zone)
+        storage = own_storage(member, self._config)
         member.peers.take_storage(member.node, storage)
         if member.raft.is_leader:
             member.peers.take_unreached(member.node, unreached)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from pathlib import Path
 from typing import Final
@@ -18,10 +18,12 @@ from sos.catalog.schema.model import BlobId, NodeId
 from sos.catalog.store.catalog_store import CatalogStore
 from sos.cluster.bootstrap.identity import DataDirectory, Formed
 from sos.cluster.clocks import ClusterClock
+from sos.cluster.drive_scrape import DriveScrape
 from sos.cluster.feature_gate import FeatureGate
 from sos.cluster.feed_notifier import FeedNotifier
 from sos.cluster.health.disk_latency import MeasuredDisk
 from sos.cluster.health.disk_space import DiskSpaceMonitor
+from sos.cluster.health.drive_types import DriveStatus
 from sos.cluster.inbox import Inbox
 from sos.cluster.jobs import Jobs
 from sos.cluster.local_master_keys import LocalMasterKeys
@@ -108,6 +110,8 @@ class CoreResources:
     ids: IdSource
     disk: MeasuredDisk
     blob_disks: Callable[[], Sequence[DiskUsage]]
+    drives: Callable[[], list[DriveStatus]]
+    scrape: Callable[[], Awaitable[bytes]]
     is_new_cluster: bool
     stop: Callable[[BaseException], None]
 
@@ -145,6 +149,8 @@ def _build_member(given: CoreResources, events: _Events) -> LocalMember:
         ),
         webhooks=WebhookMonitor(given.store.view, given.clock),
         mirrors=MirrorMonitor(given.store.view, given.clock),
+        drives=given.drives,
+        drive_scrape=DriveScrape(consensus.raft, given.scrape),
         traces=TraceRelay(
             node=consensus.node, raft=consensus.raft, peers=consensus.peers, link=given.link
         ),
@@ -390,7 +396,7 @@ def _build_drivers(given: CoreResources, member: LocalMember) -> Replica:
         gateway_state,
         clock=clock,
         settings=compared_settings(config.s3),
-        zone=config.node.zone,
+        config=config,
     )
     buckets = Buckets(
         member,
@@ -431,6 +437,7 @@ def _build_drivers(given: CoreResources, member: LocalMember) -> Replica:
             feeds=member.consensus.feeds,
             compaction_turns=member.storage.compaction_turns,
             traces=member.traces,
+            drive_scrape=member.drive_scrape,
         ),
         member_list=member_list,
         gateway_state=gateway_state,

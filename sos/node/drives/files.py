@@ -2,33 +2,38 @@
 
 from __future__ import annotations
 
+import errno
 import os
 import time
 from collections.abc import Callable, Iterable
 from contextlib import ExitStack, suppress
 from functools import partial
 from pathlib import Path
-from typing import Final
+from typing import Final, TypeVar
 
 import msgspec
 
 from sos.base.errors import FatalStop, StartRefused
+from sos.base.node_id import name_of
 from sos.cluster.bootstrap.formation_rules import Phase
 from sos.cluster.bootstrap.identity import IDENTITY_NAME, Empty, Prepared
 from sos.cluster.bootstrap.identity_file import parse_identity
+from sos.cluster.health.drive_types import DriveState
 from sos.config.drive_paths import RECORD_NAME
 from sos.config.https_files import HttpsFiles
 from sos.host.atomic_file import decode_document, encode_document, read_file, write_file
 from sos.host.disk import SystemDisk
 from sos.host.memory_file import new_memory_file
 from sos.host.process.fork import Process, fork_call
+from sos.host.volumes import missing_mount, volume_of
 from sos.node.drives.layout import CONFIRMATION_NAME, Finding, Layout, Mount, Record
-from sos.node.launcher import mount_id
 
 _ANSWER_S_MAX: Final = 10.0
 _POLL_S: Final = 0.01
 _NOT_DATA: Final = ("lost+found", CONFIRMATION_NAME, f"{RECORD_NAME}.tmp")
-_NO_ANSWER: Final = Finding(problem="does not respond (see `dmesg`)")
+_NO_ANSWER: Final = Finding(problem="does not respond (see `dmesg`)", state=DriveState.HUNG)
+_IO_ERRORS: Final = (errno.EIO, errno.EUCLEAN, errno.ENOTCONN)
+_Answer = TypeVar("_Answer")
 
 
 class Inspector:
@@ -41,13 +46,19 @@ class Inspector:
         self, paths: Iterable[str], first: Callable[[str], object] = lambda _: None
     ) -> dict[str, Finding]:
         """Call ``first`` with each path, and then report what is there. Raises: OSError."""
-        findings = dict.fromkeys(paths, _NO_ANSWER)
+        return self.ask(paths, partial(_find, first), _NO_ANSWER)
+
+    def ask(
+        self, paths: Iterable[str], read: Callable[[str], _Answer], default: _Answer
+    ) -> dict[str, _Answer]:
+        """Return ``read(path)`` for each path, or ``default`` if that hangs. Raises: OSError."""
+        findings = dict.fromkeys(paths, default)
         with ExitStack() as stack:
             answers = {}
             for path in filter(self._is_idle, findings):
                 answer = answers[path] = new_memory_file("sos-finding")
                 stack.callback(os.close, answer)
-                work = partial(_answer, path, first, answer)
+                work = partial(_answer, path, read, answer)
                 self._children[path] = fork_call(work, name="sos.inspect", descriptors=[answer])
             deadline = time.monotonic() + _ANSWER_S_MAX
             while not all(map(self._is_idle, answers)) and time.monotonic() < deadline:
@@ -55,7 +66,7 @@ class Inspector:
             for path, answer in answers.items():
                 if self._children[path].poll() == 0:
                     content = os.pread(answer, os.fstat(answer).st_size, 0)
-                    findings[path] = msgspec.json.decode(content, type=Finding)
+                    findings[path] = msgspec.json.decode(content, type=type(default))
         return findings
 
     def running_ids(self) -> set[int]:
@@ -65,28 +76,42 @@ class Inspector:
         return path not in self._children or self._children[path].poll() is not None
 
 
-def _answer(path: str, first: Callable[[str], object], answer: int) -> None:
+def _answer(path: str, read: Callable[[str], object], answer: int) -> None:
+    os.write(answer, msgspec.json.encode(read(path)))
+
+
+def _find(first: Callable[[str], object], path: str) -> Finding:
     try:
         first(path)
         found = _inspect(path)
     except FileNotFoundError:
-        found = Finding(problem="does not exist: mount or create it", is_absent=True)
+        found = Finding(
+            problem="does not exist: mount or create it", is_absent=True, state=DriveState.ABSENT
+        )
     except (OSError, FatalStop, StartRefused) as error:
-        found = Finding(problem=f"cannot be used: {getattr(error, 'strerror', error)}")
-    os.write(answer, msgspec.json.encode(found))
+        is_io_error = getattr(error.__cause__ or error, "errno", None) in _IO_ERRORS
+        found = Finding(
+            problem=f"cannot be used: {getattr(error, 'strerror', error)}",
+            state=DriveState.IO_ERRORS if is_io_error else DriveState.FAILED,
+        )
+    if not (found.content or found.is_confirmed) and (problem := missing_mount(path)):
+        found = Finding(problem=problem, state=DriveState.NOT_MOUNTED)
+    return found
 
 
 def _inspect(path: str) -> Finding:
     content = next((entry.name for entry in sorted(Path(path).iterdir()) if _is_data(entry)), "")
-    mount, device = _mount_of(path)
-    name, phase = _read_identity(path)
+    volume = volume_of(path)
+    node, phase = _read_identity(path)
     return Finding(
         real_path=os.path.realpath(path),
-        mount=mount,
-        device=device,
+        state=DriveState.READ_ONLY if os.statvfs(path).f_flag & os.ST_RDONLY else DriveState.OK,
+        mount=Mount(point=volume.mount_point, root=volume.mount_root),
+        volume=volume,
         record=_read_record(path),
         content=content.encode(errors="replace").decode(),
-        node_name=name,
+        node=node,
+        node_name=name_of(node),
         phase=phase,
         is_confirmed=Path(path, CONFIRMATION_NAME).exists(),
         authority=read_file(SystemDisk(), HttpsFiles.of(path).ca_key) or b"",
@@ -97,26 +122,16 @@ def _is_data(entry: Path) -> bool:
     return entry.name not in _NOT_DATA and (not entry.is_dir() or any(entry.iterdir()))
 
 
-def _mount_of(path: str) -> tuple[Mount, str]:
-    """Return the mount that contains ``path``, and its device (proc_pid_mountinfo(5))."""
-    wanted = mount_id(path)
-    for line in Path("/proc/self/mountinfo").read_text("utf-8", "replace").strip().split("\n"):
-        number, _, device, root, point, *_ = line.split(" ")
-        if number == wanted:
-            return Mount(point=point, root=root), device
-    return Mount(), str(os.stat(path).st_dev)
-
-
 def _read_identity(path: str) -> tuple[str, Phase]:
-    """Return the node's name and phase. A damaged or rebuilding node counts as formed."""
+    """Return the node's id and phase. A damaged or rebuilding node counts as formed."""
     if (content := read_file(SystemDisk(), os.path.join(path, IDENTITY_NAME))) is None:
         return "", Phase.EMPTY
     if (parsed := parse_identity(content)) is None:
         return "", Phase.FORMED
     identity, _ = parsed
     if isinstance(identity.formation, Prepared):
-        return identity.name, Phase.PREPARED
-    return identity.name, Phase.EMPTY if identity.formation == Empty() else Phase.FORMED
+        return identity.node, Phase.PREPARED
+    return identity.node, Phase.EMPTY if identity.formation == Empty() else Phase.FORMED
 
 
 def _read_record(path: str) -> Record | None:

@@ -11,7 +11,10 @@ from typing import Final
 from sos.base.errors import ConfigProblems
 from sos.base.values import value
 from sos.cluster.bootstrap.formation_rules import Phase
+from sos.cluster.health.drive_types import DriveState
+from sos.cluster.health.shared_disks import describe_sharing
 from sos.config.drive_paths import DRIVES_MAX
+from sos.host.volumes import Volume
 
 CONFIRMATION_NAME: Final = "use-this-drive"
 OTHER_STORE: Final = "is a drive of another store than the running one: check the mounts"
@@ -19,6 +22,10 @@ OTHER_STORE: Final = "is a drive of another store than the running one: check th
 
 class UnusableDrive(Exception):
     """No node may start on a path now. The message continues a sentence about the path."""
+
+    def __init__(self, message: str, state: DriveState = DriveState.FAILED) -> None:
+        super().__init__(message)
+        self.state = state
 
 
 @value()
@@ -79,12 +86,14 @@ class Finding:
     """What is at a path. With a ``problem``, the fields after ``is_absent`` are unknown."""
 
     problem: str = ""
+    state: DriveState = DriveState.OK  # READ_ONLY is no ``problem``: the drive can be inspected.
     is_absent: bool = False
     real_path: str = ""
     mount: Mount = Mount()
-    device: str = ""
+    volume: Volume = Volume()
     record: Record | None = None
     content: str = ""  # The name of one entry that holds data, if there is any.
+    node: str = ""  # With the incarnation.
     node_name: str = ""
     phase: Phase = Phase.EMPTY
     is_confirmed: bool = False
@@ -101,7 +110,7 @@ def recorded_layout(findings: Mapping[str, Finding]) -> Layout | None:
     if not layouts:
         return None
     # A file system counts once, so that a store on bare mount points cannot outvote a real drive.
-    votes = {(one.store_id, findings[path].device or path) for path, one in layouts.items()}
+    votes = {(one.store_id, findings[path].volume.pool or path) for path, one in layouts.items()}
     ((store_id, count),) = Counter(store_id for store_id, _ in votes).most_common(1)
     if count * 2 <= len(votes):
         paths = ", ".join(layouts)
@@ -184,15 +193,7 @@ def _is_mounted_like(drives: tuple[Drive, ...], path: str, mount: Mount) -> bool
 
 def redundancy_warnings(findings: Mapping[str, Finding]) -> list[str]:
     """Explain which losses these paths cannot survive."""
-    by_device: dict[str, list[str]] = {}
-    for path, found in findings.items():
-        by_device.setdefault(found.device or path, []).append(path)
-    warnings = [
-        f"{', '.join(paths)} share a file system, so one failure loses all of them, and their "
-        "space is counted more than once: check that every drive is mounted"
-        for paths in by_device.values()
-        if len(paths) > 1
-    ]
+    warnings = describe_sharing({path: found.volume.disks for path, found in findings.items()})
     if len(findings) == 2:
         warnings.append(
             "two drives each hold all data, but one of two is no majority: if either fails, reads "

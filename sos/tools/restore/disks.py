@@ -20,9 +20,10 @@ from sos.blob.store.layout import FAN_OUT, blob_id_of_name, prepare_directories
 from sos.catalog.schema.model import BlobId
 from sos.cluster.disks.enrolment import DiskRefused, enrol, inspect, marker_if_readable, with_disk
 from sos.cluster.disks.lock import IN_USE, DiskLock, is_locked
-from sos.cluster.disks.probe import measure
+from sos.cluster.disks.probe import known_volume, measure
 from sos.config.blob_dirs import check_blob_dirs, home_directory, is_same_path
 from sos.host.disk_usage import DiskState
+from sos.host.volumes import volume_of
 from sos.tools.restore.staging import TooLittleSpace
 from sos.tools.restore.target import Target, nearest_existing, syncing_file_system, used_bytes
 
@@ -72,7 +73,7 @@ class BlobDisks:
     def check_space(self, *, catalog_bytes: int, blob_bytes: int) -> None:
         """Check that the catalog and the blobs fit. Raises: TooLittleSpace."""
         beside_catalog = self._target.check_space(catalog_bytes)
-        data_device = nearest_existing(self._target.path).stat().st_dev
+        data_device = volume_of(self._data).pool
         rooms = {}  # Directories on one file system share its space.
         for path in self._writable:
             usage = measure(str(nearest_existing(Path(path))), DiskState.ACTIVE)
@@ -145,7 +146,7 @@ class BlobDisks:
 
     def _room_bytes(self, path: str) -> int:
         usage = measure(path, DiskState.ACTIVE)
-        if usage.device == self._target.path.stat().st_dev:
+        if usage.device == known_volume(self._data).pool:
             return usage.free_bytes - self._target.kept_free_bytes
         return usage.free_bytes - usage.reserve_bytes
 

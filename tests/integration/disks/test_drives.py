@@ -53,7 +53,7 @@ def test_store_starts_without_its_first_drive_and_rebuilds_it(tmp_path):
     first = machine.drives[0]
     with machine.running():
         machine.wait_ready(3)
-        machine.wait_for("share a file system")
+        machine.wait_for("share a disk")
         write(machine)
         wait_for_replication(machine, replicas=3, erasure="2+1")
     keys = (first / "root-keys").read_text()

@@ -29,6 +29,7 @@ class Machine:
             "SOS_S3": f"127.0.0.1:{self.s3_port}",
             "SOS_ADMIN": f"127.0.0.1:{self.s3_port + 1}",
             "SOS_LISTEN": f"127.0.0.1:{self.s3_port + 2}",
+            "SOS_ALLOW_SHARED_DISKS": "1",
             "SOS_GATEWAYS": "1",
             "SOS_TEST_MODE": "1",
             "SOS_TEST_ALONE_S": "0.2",

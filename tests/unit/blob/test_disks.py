@@ -14,10 +14,10 @@ from sos.blob.disks.record import DiskRecord, write_record
 from sos.blob.store.disk_threads import DiskLost
 from sos.blob.store.files import BlobFiles, prepare_directories
 from sos.cluster.disks.enrolment import DiskRefused, enrol, with_disk
-from sos.config.blob_dirs import unmounted_parent
 from sos.config.loader import load
 from sos.host.disk_usage import DiskState
 from sos.host.io_errors import sync_failed
+from sos.host.volumes import unmounted_parent
 
 RECORD = DiskRecord(cluster="ab", node="n1")
 

@@ -14,6 +14,7 @@ from sos.catalog.schema.replicas.placement import PlacementPolicy
 from sos.cluster.bootstrap.formation_rules import Phase
 from sos.config.drive_paths import expand_paths
 from sos.config.loader import load
+from sos.host.volumes import Volume
 from sos.node.core import drive_defaults
 from sos.node.drives import layout as rules
 from sos.node.drives.health import DriveHealth, GatewayHealth
@@ -122,11 +123,11 @@ def test_drive_may_lag_more_while_a_running_drive_is_short_of_cpu(health):
 
 
 def test_store_on_bare_mount_points_does_not_outvote_a_mounted_drive():
-    findings = dict.fromkeys(("/b", "/c", "/d"), replace(FOREIGN, device="system"))
-    findings["/a"] = Finding(record=Record(index=0, layout=LAYOUT), device="a")
+    findings = dict.fromkeys(("/b", "/c", "/d"), replace(FOREIGN, volume=Volume(pool=1)))
+    findings["/a"] = Finding(record=Record(index=0, layout=LAYOUT), volume=Volume(pool=2))
     with pytest.raises(ConfigProblems, match="different stores"):
         rules.recorded_layout(findings)
-    findings["/b"] = Finding(record=Record(index=1, layout=LAYOUT), device="b")
+    findings["/b"] = Finding(record=Record(index=1, layout=LAYOUT), volume=Volume(pool=3))
     assert rules.recorded_layout(findings) == LAYOUT
 
 

@@ -17,11 +17,11 @@ from sos.cli.trials.demo_examples import show_endpoints
 from sos.cluster.bootstrap.identity import IDENTITY_NAME
 from sos.cluster.doctor.diagnosis import diagnose
 from sos.config.cluster_key import plain_key
-from sos.config.data_path import file_system_type
 from sos.config.loader import load
 from sos.config.model import compared_settings
 from sos.config.rendering import describe
 from sos.host.cpu_count import usable_cpus
+from sos.host.volumes import mount_id
 from sos.net.tls import tls_context
 from tests.support.s3.tls import make_certificate
 
@@ -277,11 +277,8 @@ def test_cpu_count_heeds_affinity_and_quotas(monkeypatch):
 
 def test_network_file_system_gets_a_warning(monkeypatch):
     assert config().warnings == ()
-    device = os.stat(".").st_dev
-    table = save("mounts", f"36 1 {os.major(device)}:{os.minor(device)} / /m rw - nfs4 h:/m rw\n")
-    monkeypatch.setattr(
-        "sos.config.data_path.file_system_type", lambda p: file_system_type(p, table)
-    )
+    table = save("mounts", f"{mount_id('.')} 1 0:99 / /m rw - nfs4 h:/m rw\n")
+    monkeypatch.setattr("sos.host.volumes._MOUNTS", Path(table))
     assert "network file system (nfs4)" in config().warnings[0]
 
 
