@@ -40,6 +40,8 @@ WHY_NAME: Final = "why"
 KEPT: Final = 2
 # A directory whose reason starts with this text is never deleted automatically.
 ONLY_COPY: Final = "the only copy"
+# A directory with this reason has nothing to inspect, and is deleted once the node is a member.
+SUPERSEDED: Final = "the drive returned after another had replaced it"
 _ONLY_COPY_NAME: Final = "only-copy"
 _EARLIER_NAME: Final = "earlier"
 _VERSION: Final = 1
@@ -197,7 +199,7 @@ def drop_oldest(disk: Disk, path: str) -> None:
     asides = [one for one in list_entries(disk, path) if _is_deletable(disk, one)]
     later = Counter(name for one in asides for name in _earlier(disk, one))
     for aside in asides:
-        if later[os.path.basename(aside.path)] >= KEPT:
+        if aside.why == SUPERSEDED or later[os.path.basename(aside.path)] >= KEPT:
             remove_content(disk, aside.path)
             disk.rmdir(aside.path)
 

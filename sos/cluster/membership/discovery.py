@@ -124,6 +124,8 @@ class PeerDiscovery:
         with self._store.view() as view:
             self.removed = frozenset(one.node for one in view.removals()) - set(nodes)
         if self._is_removed():
+            if self._config.drive:  # The supervisor of the drives knows what comes next.
+                raise NodeRemoved(f"this node ({self._node}) was removed from the cluster")
             raise NodeRemoved(
                 f"this node ({self._node}) was removed from the cluster; to add it again: `sos "
                 "rejoin "
@@ -141,7 +143,8 @@ class PeerDiscovery:
         self._check_duplicate(names)
         self._log_role()
         known = [member.node for member in self._known_members()]
-        self._transport.set_membership(members=known, removed=self.removed)
+        is_blank = not (self.is_listed or self._received_members or self._raft.term)
+        self._transport.set_membership(members=known, removed=self.removed, is_blank=is_blank)
         self._transport.is_serving = self.is_listed and self._follows_majority()
         self._dial()
         self._track_unreachable(nodes)

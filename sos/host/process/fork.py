@@ -142,6 +142,8 @@ def fork_call(
             _become(name, argument, {*descriptors}, output, without)
             signal.pthread_sigmask(signal.SIG_SETMASK, former)
             code = _run(main)
+        except SystemExit:
+            pass  # The parent has ended, so nobody reads the exit code.
         except BaseException:  # noqa: BLE001 - nothing may rise into the parent's frames
             traceback.print_exc()
         finally:

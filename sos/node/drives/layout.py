@@ -154,21 +154,25 @@ def _describe_content(found: Finding) -> str:
 def identify(layout: Layout, path: str, found: Finding, *, may_grow: bool) -> int:
     """Return the index of the drive that may run at ``path``. Raises: UnusableDrive."""
     if found.problem:
-        raise UnusableDrive(found.problem)
+        raise UnusableDrive(found.problem, found.state)
+    if found.state is DriveState.READ_ONLY:
+        raise UnusableDrive("is mounted read-only", found.state)
     if found.record is not None:
         if found.record.layout.store_id != layout.store_id:
-            raise UnusableDrive(OTHER_STORE)
+            raise UnusableDrive(OTHER_STORE, DriveState.FOREIGN)
         return found.record.index
     index = layout.index_of(path)
     if index is not None and found.node_name == layout.name_of(index):
         return index  # Only the record is damaged. The node checks its own cluster id.
     if found.content:
-        raise UnusableDrive(_describe_content(found))
+        raise UnusableDrive(_describe_content(found), DriveState.FOREIGN)
     if index is None:
         if len(layout.drives) >= DRIVES_MAX:
             raise UnusableDrive(f"exceeds {DRIVES_MAX} drives: reuse the path of a retired drive")
         if not may_grow:  # A missing drive may have a newer layout that uses the next index.
-            raise UnusableDrive("is new, and is added once the other drives serve requests")
+            raise UnusableDrive(
+                "is new, and is added once the other drives serve requests", DriveState.WAITING
+            )
         index = len(layout.drives)
         is_mounted = _is_mounted_like(layout.drives, found.real_path or path, found.mount)
     else:
@@ -176,7 +180,8 @@ def identify(layout: Layout, path: str, found: Finding, *, may_grow: bool) -> in
     if not (is_mounted or found.is_confirmed):
         raise UnusableDrive(
             "is empty and is not mounted as expected: mount the drive, or confirm this directory "
-            f"with `touch {shlex.quote(f'{path}/{CONFIRMATION_NAME}')}`"
+            f"with `touch {shlex.quote(f'{path}/{CONFIRMATION_NAME}')}`",
+            DriveState.NOT_MOUNTED,
         )
     return index
 

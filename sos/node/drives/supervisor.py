@@ -9,31 +9,36 @@ import signal
 import socket
 import sys
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
 from typing import Final
 
-from sos.base.errors import EXIT_DISK, EXIT_REMOVED, FatalStop, StartRefused
+from sos.base.errors import EXIT_DISK, FatalStop, StartRefused
 from sos.base.limits import DRAIN_S_MAX
 from sos.base.telemetry import log, make_lossy
 from sos.cluster.bootstrap.formation_rules import Phase
 from sos.cluster.health.drive_plan import voter_count
+from sos.cluster.health.drive_types import DriveState
 from sos.config.model import Config
 from sos.host.memory_file import new_memory_file
 from sos.host.process.fork import Process, fork_call, share_heap
 from sos.net.binding import open_listener
 from sos.node.drives import layout as rules
+from sos.node.drives import returning
 from sos.node.drives.files import Inspector, update_record, write_record
 from sos.node.drives.growth import grow
 from sos.node.drives.health import TICK_S, DriveHealth
 from sos.node.drives.layout import Drive, Finding, Layout, Record, UnusableDrive
+from sos.node.drives.report import DriveReport
+from sos.node.drives.returning import Placement, StoredNode
 from sos.node.drives.settings import absolute_paths, check_settings, drive_config
 from sos.node.launcher import PORT_FLAGS, SharedPorts, preload_processes, prepare_directory
 from sos.node.supervisor import preload_node_tls, serve
 
 _INSPECT_S: Final = 2.0
+_SERVING_S: Final = 5.0  # A majority serves if a drive has passed a health check this recently.
 _RESTART_S_MAX: Final = 60.0
 
 
@@ -114,6 +119,7 @@ class _Slot:
     delay_s: float = _INSPECT_S
     exit_code: int = 0
     problem: str = ""  # The last one that was logged.
+    retired: str = ""  # The node here, once it is known to be retired.
 
 
 class _Supervisor:
@@ -133,6 +139,7 @@ class _Supervisor:
         self._inspector = inspector
         self._authority = authority
         self._health = DriveHealth(ports.health_file)
+        self._report = DriveReport(self._health)
         self._slots: dict[str, _Slot] = {}
         self._has_served = False
 
@@ -194,6 +201,7 @@ class _Supervisor:
         slot.delay_s = _INSPECT_S if was_stable else min(2 * slot.delay_s, _RESTART_S_MAX)
         slot.due_at = now + slot.delay_s
         self._health.healthy_at[slot.index] = 0
+        self._report.stopped(path, slot.exit_code)
 
     def _reap_orphan(self) -> None:
         """The first process of a container inherits the guards of stopped gateways."""
@@ -205,43 +213,87 @@ class _Supervisor:
                 os.waitpid(ended.si_pid, 0)
 
     def _start_usable(self, findings: Mapping[str, Finding]) -> None:
-        layout, usable = self._layout, dict[int, str]()
+        layout, usable = self._layout, dict[str, Placement]()
         for record in (found.record for found in findings.values() if found.record):
             if record.layout.store_id == layout.store_id:
                 layout = max(layout, record.layout, key=lambda one: one.revision)
-        # Drives with data come first, and of two copies the one at the recorded path.
-        for path in sorted(
-            findings, key=lambda one: (not findings[one].record, layout.index_of(one) is None)
-        ):
+        nodes = self._read_nodes(findings)
+        if not any(slot.started_at for slot in self._slots.values()):
+            returning.check_not_copies(nodes)
+        members = returning.newest_roster(nodes.values()).members
+
+        def precedence(path: str) -> tuple[bool, bool, bool]:
+            """Drives with data come first, and of two copies the one at the recorded path."""
+            found = findings[path]
+            return not found.record, found.node not in members, layout.index_of(path) is None
+
+        for path in sorted(findings, key=precedence):
             slot, found = self._slots[path], findings[path]
             slot.due_at = time.monotonic() + _INSPECT_S
+            if found.node and found.node == slot.retired:
+                continue
+            slot.retired = ""
             try:
-                index = rules.identify(layout, path, found, may_grow=self._has_majority())
-                if slot.exit_code == EXIT_REMOVED and found.content:
-                    raise UnusableDrive("is no longer a member: leave it out at the next start")
-                if index in (*usable, *self._running()):
-                    other = layout.drives[index].path
-                    raise UnusableDrive(f"is a copy or a second mount of {other}: check the mounts")
+                placed = self._place(layout, path, found, nodes, starting=usable.values())
             except UnusableDrive as error:
                 if slot.problem != str(error):
                     log.error("drive.unusable", why=f"{path} {error}")
                 slot.problem = str(error)
+                self._report.unusable(path, found, error)
+                if error.state is DriveState.RETIRED:
+                    slot.retired = found.node
             else:
-                usable[index] = path
-                layout = layout.with_drive(index, Drive(path=path, mount=found.mount))
+                usable[path] = placed
+                layout = layout.with_drive(placed.index, Drive(path=path, mount=found.mount))
         if self._has_served or any(found.phase is Phase.FORMED for found in findings.values()):
             layout = replace(layout, is_formed=True)
         if layout != self._layout:
             self._layout = replace(layout, revision=layout.revision + 1)
             self._inspector.inspect(self._slots, partial(update_record, self._layout))
-        for index, path in usable.items():
-            self._start(index, path, findings[path])
+        for path, placed in usable.items():
+            self._start(placed, path, findings[path])
+            self._report.running(path, findings[path])
+        self._report.publish(self._layout)
+
+    def _read_nodes(self, findings: Mapping[str, Finding]) -> dict[str, StoredNode]:
+        """Read the nodes of all usable drives, if a drive with data is about to start."""
+        paths = [
+            path
+            for path, found in findings.items()
+            if found.node not in ("", self._slots[path].retired)
+            and found.record
+            and found.record.layout.store_id == self._layout.store_id
+        ]
+        if paths:
+            paths += (path for path, slot in self._slots.items() if slot.process)
+        return self._inspector.ask(paths, returning.read_node, StoredNode())
+
+    def _place(
+        self,
+        layout: Layout,
+        path: str,
+        found: Finding,
+        nodes: Mapping[str, StoredNode],
+        starting: Iterable[Placement],
+    ) -> Placement:
+        """Decide how the drive at ``path`` starts now. Raises: UnusableDrive."""
+        index = rules.identify(layout, path, found, may_grow=self._has_majority())
+        taken = [*self._running(), *(one.index for one in starting)]
+        is_serving = time.monotonic() - max(self._health.healthy_at) < _SERVING_S
+        placed = returning.place(layout, path, index, nodes, taken=taken, is_serving=is_serving)
+        if placed.displaces:
+            if process := self._slots[placed.displaces].process:
+                process.terminate()
+            why = f"takes its name back from {placed.displaces}: keep both mounted"
+            raise UnusableDrive(why, DriveState.WAITING)
+        return placed
 
     def _has_majority(self) -> bool:
         """Completely full drives may never serve, and that is when a new drive is needed most."""
         return self._has_served or 2 * len(self._running()) > len(self._layout.drives)
 
-    def _start(self, index: int, path: str, found: Finding) -> None:
+    def _start(self, placed: Placement, path: str, found: Finding) -> None:
+        index, superseded = placed.index, found.node if placed.is_renewed else ""
         log.info(
             "drive.starting",
             drive=self._layout.name_of(index),
@@ -253,9 +305,9 @@ class _Supervisor:
         config = drive_config(
             self._config, layout, index, found.phase, count=count, has_banner=is_first
         )
-        slot = self._slots[path]
+        slot, record = self._slots[path], Record(index=index, layout=layout)
         slot.process = fork_call(
-            partial(_run_node, config, Record(index=index, layout=layout), ports, self._authority),
+            partial(_run_node, config, record, ports, self._authority, superseded),
             name=f"sos.{layout.name_of(index)}",
             descriptors=(ports.s3.fileno(), ports.admin.fileno(), ports.health_file),
         )
@@ -273,9 +325,14 @@ class _Supervisor:
             listener.shutdown(socket.SHUT_RDWR)
 
 
-def _run_node(config: Config, record: Record, ports: SharedPorts, authority: bytes) -> int:
+def _run_node(
+    config: Config, record: Record, ports: SharedPorts, authority: bytes, superseded: str
+) -> int:
     path = config.node.data
     try:
+        if superseded:
+            returning.renew(path, old=superseded, name=config.node.name)
+            log.info("drive.returned", drive=config.node.name, path=path, was=superseded)
         write_record(record, path)
         if authority:
             from sos.node import https

@@ -15,7 +15,6 @@ from sos.base.clock import Clock, IdSource
 from sos.base.limits import PEER_CONFLICT_S_MAX
 from sos.peer.handshake import ANY_NAME, Claim
 from sos.peer.refusals import Refusal, RefusalCode
-from sos.raft import epochs
 from sos.raft.api import NodeId
 from sos.raft.transport.boot_numbers import PeerBoots
 from sos.raft.transport.connection import Ended
@@ -44,6 +43,7 @@ class IdentityPolicy:
         self.members: frozenset[NodeId] = frozenset()
         self.removed: frozenset[NodeId] = frozenset()
         self.is_serving = False
+        self.is_blank = False
         self.dialed_by: Claim | None = None
         self.duplicate_seen_by: set[str] = set()
         self.superseded_by: dict[NodeId, RefusalCode] = {}
@@ -126,7 +126,7 @@ class IdentityPolicy:
 
     def is_left_behind(self, epoch: int, by: NodeId) -> bool:
         """Whether peer ``by``, in ``epoch``, proves that a recovery excluded this node."""
-        return epochs.leaves_behind(epoch, by, own=self.identity.epoch, members=self.members)
+        return self._known_peers(()).proves_recovery(epoch, by, own=self.identity.epoch)
 
     def refused_as_duplicate(self, name: str, *, dialed_at: float, now: float) -> None:
         """Record that peer ``name`` is connected to another process with this node's identity.
@@ -147,7 +147,13 @@ class IdentityPolicy:
         # not made to it, and its numbers may predate a recovery.
         is_outsider = self.members and self.identity.node not in self.members
         boots = {} if is_outsider else self._boots.highest
-        return KnownPeers(members=self.members, removed=self.removed, boots=boots, live=live)
+        return KnownPeers(
+            members=self.members,
+            removed=self.removed,
+            boots=boots,
+            live=live,
+            is_blank=self.is_blank,
+        )
 
     def _report_new_epoch(self, refusal: Refusal, by: NodeId) -> None:
         if refusal.code is RefusalCode.NEW_EPOCH and self._left_behind is not None:

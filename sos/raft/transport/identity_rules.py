@@ -62,6 +62,13 @@ class KnownPeers:
     # The highest boot number seen from each peer.
     boots: Mapping[NodeId, int] = field(default_factory=dict)
     live: Collection[LiveLink] = ()
+    # This node has no entries or votes, and ``members`` are only the founders, who may all be gone.
+    is_blank: bool = False
+
+    def proves_recovery(self, epoch: int, by: NodeId, *, own: int) -> bool:
+        """Whether peer ``by``, in ``epoch``, proves that a recovery excluded this node."""
+        members = (by,) if self.is_blank else self.members
+        return epochs.leaves_behind(epoch, by, own=own, members=members)
 
 
 def skew_ms(claim: Claim, wall_ms: int) -> int:
@@ -127,7 +134,7 @@ def _check_epoch(own: int, claim: Claim, known: KnownPeers) -> RefusalCode:
     count, own_count = epochs.count_of(claim.epoch), epochs.count_of(own)
     if count < own_count:
         return RefusalCode.OLD_EPOCH
-    if epochs.leaves_behind(claim.epoch, claim.node, own=own, members=known.members):
+    if known.proves_recovery(claim.epoch, claim.node, own=own):
         return RefusalCode.NEW_EPOCH
     is_removed = count > own_count and claim.node in known.removed
     return RefusalCode.REMOVED if is_removed else RefusalCode.OTHER_EPOCH

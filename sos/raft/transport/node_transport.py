@@ -234,12 +234,15 @@ class NodeTransport:
         """
         return not self._policy.members.isdisjoint(self.connections.links)
 
-    def set_membership(self, *, members: Collection[NodeId], removed: Collection[NodeId]) -> None:
+    def set_membership(
+        self, *, members: Collection[NodeId], removed: Collection[NodeId], is_blank: bool = False
+    ) -> None:
         """Set the current members and the removed incarnations, whose connections are closed."""
         if self._policy.members != frozenset(members):
             self._joins.lost()  # A connected peer may no longer be a member.
         self._policy.members = frozenset(members)
         self._policy.removed = frozenset(removed)
+        self._policy.is_blank = is_blank
         for peer in self._policy.removed & self.connections.links.keys():
             refusal = Refusal(code=RefusalCode.REMOVED)
             self.connections.links[peer].close(Ended(refusal.text, refusal=refusal.code))

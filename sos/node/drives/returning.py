@@ -1,0 +1,180 @@
+"""Decides what becomes of a drive with data, which another drive may have replaced.
+
+The newest catalog on any drive says who the members are. A member starts with its Raft state. A
+replaced drive never does, because several of them could be a majority of their outdated list. It
+gets a new incarnation instead, and repair verifies and reports the blobs that it has kept.
+"""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Collection, Iterable, Mapping
+from contextlib import closing, suppress
+from dataclasses import replace
+from pathlib import Path
+
+from sos.base.clock import SystemClock, SystemIds
+from sos.base.errors import SosError, StartRefused
+from sos.base.node_id import name_of
+from sos.base.values import value
+from sos.catalog.redundancy import Redundancy
+from sos.catalog.rules.placement import placement_policy
+from sos.catalog.store.environment import LmdbError
+from sos.catalog.store.reader import CatalogReader
+from sos.catalog.store.views import View
+from sos.cluster.bootstrap import quarantine
+from sos.cluster.bootstrap.identity import DataDirectory, Formed, lock_stopped, read_identity
+from sos.cluster.health.drive_types import DriveState
+from sos.config.drive_paths import DRIVES_MAX
+from sos.host.disk import SystemDisk
+from sos.node.drives.layout import Layout, UnusableDrive
+
+
+@value()
+class Roster:
+    """The present and former members according to one drive's catalog."""
+
+    epoch: int = 0
+    applied_index: int = 0
+    members: frozenset[str] = frozenset()
+    removed: frozenset[str] = frozenset()
+    retired: frozenset[str] = frozenset()  # Those of ``removed`` that an operator removed.
+    has_lost_blobs: bool = False
+
+
+@value()
+class StoredNode:
+    """The node on a drive. ``node`` is empty if the drive has no readable identity."""
+
+    node: str = ""
+    epoch: int | None = None  # None until the node belongs to a cluster.
+    is_copy: bool = False
+    knows_more: bool = False
+    roster: Roster = Roster()
+
+
+def read_node(path: str) -> StoredNode:
+    """Read as much as is intact. Use a child process, because LMDB can crash on corrupt data."""
+    stored = StoredNode()
+    with suppress(OSError, SosError, LmdbError):
+        if found := read_identity(SystemDisk(), path):
+            identity = found.identity
+            stored = StoredNode(
+                node=identity.node,
+                epoch=identity.epoch if isinstance(identity.formation, Formed) else None,
+                is_copy=found.is_copy,
+                knows_more=identity.knows_more,
+            )
+            with closing(CatalogReader(Path(path, "catalog"))) as reader, reader.view() as view:
+                stored = replace(stored, roster=_roster_of(view, identity.epoch))
+    return stored
+
+
+def _roster_of(view: View, epoch: int) -> Roster:
+    members = frozenset(one.node for one in view.members())
+    removals = [one for one in view.removals() if one.node not in members]
+    redundancy = Redundancy(placement_policy(view), view.members())
+    sets = view.holder_sets() if view.has_holder_index() else ()
+    return Roster(
+        epoch=epoch,
+        applied_index=view.applied_index,
+        members=members,
+        removed=frozenset(one.node for one in removals),
+        retired=frozenset(one.node for one in removals if one.leaving),
+        has_lost_blobs=any(redundancy.of(one.scheme).is_lost(one.holders) for one in sets),
+    )
+
+
+def newest_roster(nodes: Iterable[StoredNode]) -> Roster:
+    rosters = (one.roster for one in nodes)
+    return max(rosters, key=lambda one: (one.epoch, one.applied_index), default=Roster())
+
+
+@value()
+class Placement:
+    """How a drive starts."""
+
+    index: int
+    is_renewed: bool = False  # It gets a new incarnation first.
+    displaces: str = ""  # The path of a non-member with the same name, which must stop first.
+
+
+def place(
+    layout: Layout,
+    path: str,
+    index: int,
+    nodes: Mapping[str, StoredNode],
+    *,
+    taken: Collection[int],
+    is_serving: bool,
+) -> Placement:
+    """Place the drive at ``path`` that last ran as drive ``index``. Raises: UnusableDrive.
+
+    ``taken`` has the drives that run. A drive that is no member takes the name of the missing drive
+    at whose path it is, so a drive and its replacement can both supply their blobs.
+    """
+    stored, roster = nodes.get(path, StoredNode()), newest_roster(nodes.values())
+    if index in taken:
+        other = layout.drives[index].path
+        if not stored.node or nodes.get(other, StoredNode()).node in ("", stored.node):
+            raise UnusableDrive(f"is a copy or a second mount of {other}: check the mounts")
+        if stored.node in roster.members:
+            return Placement(index=index, displaces=other)
+    else:
+        # A crash can fall between a renewal under another name and the update of the record.
+        is_renamed = stored.epoch is None and name_of(stored.node) not in (
+            "",
+            layout.name_of(index),
+        )
+        if stored.node not in roster.removed and not is_renamed:
+            return Placement(index=index)
+    _check_renewal(path, stored, roster, is_serving=is_serving)
+    for vacant in (layout.index_of(path), index, len(layout.drives)):
+        if vacant is not None and vacant not in taken and vacant < DRIVES_MAX:
+            return Placement(index=vacant, is_renewed=True)
+    raise UnusableDrive(f"exceeds {DRIVES_MAX} drives: mount it at the path of a missing drive")
+
+
+def check_not_copies(nodes: Mapping[str, StoredNode]) -> None:
+    """Raise StartRefused if all drives are copies. Only an operator knows if they are current."""
+    paths = [path for path, one in nodes.items() if one.node]
+    if paths and all(nodes[path].is_copy for path in paths):
+        raise StartRefused(
+            "these drives are copies. If they were copied while the store was stopped, and the "
+            f"originals will not run again, run `sos rejoin --moved {shlex.join(paths)}`"
+        )
+
+
+def _check_renewal(path: str, stored: StoredNode, roster: Roster, *, is_serving: bool) -> None:
+    """Raise UnusableDrive unless this non-member may give up its log and catalog now."""
+    rejoin = f"`sos rejoin --force {shlex.quote(path)}`"
+    if stored.node in roster.retired and not roster.has_lost_blobs:
+        why = "is no longer a member: leave it out at the next start"
+        raise UnusableDrive(why, DriveState.RETIRED)
+    if not is_serving:
+        why = (
+            "is not a member, and rejoins with its blobs once a majority serves: keep it mounted, "
+            "and put back the other drives, including any that replaced it"
+        )
+    elif stored.node in roster.retired:
+        why = f"was retired, but may hold blobs that are missing: add it again with {rejoin}"
+    elif stored.knows_more or stored.epoch not in (None, roster.epoch):
+        why = (
+            "was left out of a recovery, or has writes that the others lack: to give up such "
+            f"writes and use its blobs, run {rejoin}"
+        )
+    else:
+        return
+    raise UnusableDrive(why, DriveState.WAITING)
+
+
+def renew(path: str, *, old: str, name: str) -> None:
+    """Turn node ``old`` into the empty node ``name``, with its blobs. Raises: StartRefused."""
+    disk = SystemDisk()
+    with closing(lock_stopped(disk, path)):
+        found = read_identity(disk, path)
+        if found is None or found.identity.node != old:
+            raise StartRefused("the drive was exchanged while it was starting")
+        DataDirectory(disk, path, found.identity).finish_renewal()
+        wall_ms, why = SystemClock().wall_ms(), quarantine.SUPERSEDED
+        DataDirectory.renew(disk, path, name=name, ids=SystemIds(), wall_ms=wall_ms, why=why)
