@@ -73,6 +73,7 @@ class ErasureChange:
     raw_before_bytes: int
     raw_after_bytes: int
     is_upper_bound: bool  # the sizes include small blobs, because the large ones are not indexed
+    obstacle: str  # why no blob can be encoded now, if that is so
 
 
 class ReplicationSettings:
@@ -158,6 +159,18 @@ class ReplicationSettings:
             raw_before_bytes=conversion.raw_before_bytes,
             raw_after_bytes=conversion.raw_after_bytes,
             is_upper_bound=encodable is None and scheme is not None,
+            obstacle=self._obstacle(scheme),
+        )
+
+    def _obstacle(self, scheme: Scheme | None) -> str:
+        rows = [row for row in leader_rows(self._member) or () if row.is_listed and not row.leaving]
+        paths = {drive.name: drive.path for drive in self._member.drives()}
+        away = [paths.get(row.name, row.name) for row in rows if not row.reachable]
+        if scheme is None or not away or len(rows) - len(away) >= scheme.total:
+            return ""
+        return (
+            f"{scheme} needs {scheme.total} working {'drives' if paths else 'members'}, but has "
+            f"{len(rows) - len(away)}; bring back {', '.join(away)}, or choose a smaller scheme"
         )
 
     async def set_erasure_age(self, age_s: int) -> Replication:

@@ -106,10 +106,7 @@ def set_erasure(
     replicas. Blobs are encoded or converted in the background, and `sos status` shows the progress.
     The default, off, turns fragments back into replicas.
     """
-    try:
-        erasure = str(parse_scheme(trim(" ".join(scheme)).lower()) or "off")
-    except ValueError as error:
-        raise click.BadParameter(str(error), param_hint="K+M|off") from error
+    erasure = parse_erasure(" ".join(scheme))
 
     def request(**flags: bool) -> JsonObject:
         body = {"erasure": erasure, **flags}
@@ -158,6 +155,13 @@ def set_repair_after(delay_s: int, admin: AdminEndpoint, data: str | None, as_js
     is_unused = settings["replicas"] == "all" and settings.get("erasure", "off") == "off"
     note = " (no effect while replicas is all)" if is_unused else ""
     _print(settings, as_json, f"repair-after: {format_duration(delay_s)}{note}")
+
+
+def parse_erasure(text: str) -> str:
+    try:
+        return str(parse_scheme(trim(text).lower()) or "off")
+    except ValueError as error:
+        raise click.BadParameter(str(error), param_hint="K+M|off") from error
 
 
 def _parse_replicas(text: str) -> int | str:
@@ -234,6 +238,8 @@ def _comparison(change: JsonObject) -> list[str]:
         )
     if (scheme := parse_scheme(after["erasure"])) and scheme.total == after["members"]:
         lines.append("No node is spare: while one is down, nothing is encoded or rebuilt.")
+    if obstacle := change.get("obstacle"):
+        lines.append(f"Encoding cannot begin yet: {for_terminal(obstacle)}.")
     if change["raises_level"]:
         lines.append("This raises the feature level, which rules out a downgrade.")
     return lines

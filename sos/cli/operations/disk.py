@@ -13,9 +13,13 @@ from sos.admin.messages import JsonObject
 from sos.base.durations import approximate_duration
 from sos.base.units import format_bytes
 from sos.cli.credentials import data_option, request_as_root
+from sos.cli.operations.drive_table import disk_row, drive_table
+from sos.cli.operations.status import fetch, wide_console
+from sos.cli.operations.retire import retire
 from sos.cli.options import TRIMMED, CommandFailed, fail
 from sos.cli.progress import LiveLine
 from sos.cli.target.flags import admin_option
+from sos.cluster.health.status_types import parse_status
 from sos.net.address import Address
 
 _POLL_S: Final = 0.5
@@ -31,13 +35,20 @@ def disk() -> None:
     """
 
 
+disk.add_command(retire)
+
+
 @disk.command("list")
 @admin_option
 @data_option
 @_json_option
 def list_disks(admin: Address, data: str | None, as_json: bool) -> None:
-    """Show each disk of the node, with its state and space."""
-    rows = _list(admin, data)
+    """Show each disk of the node, or each drive of the store, with its state and space."""
+    drives = parse_status(fetch(admin)).drives
+    if drives and not as_json:
+        wide_console().print(drive_table(drives))
+        return
+    rows = [disk_row(drive) for drive in drives] or _list(admin, data)
     if as_json:
         click.echo(json.dumps(rows, indent=2))
         return

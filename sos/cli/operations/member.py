@@ -274,13 +274,13 @@ def _change(
     secret = root_secret(data)
     try:
         with LiveLine(Console(stderr=True)) as line:
-            state, reason = _poll(admin, secret, data, change, wait_s, line)
+            state, reason = poll_change(admin, secret, data, change, wait_s, line)
     except KeyboardInterrupt:
         raise CommandFailed(_INTERRUPTED, 130) from None
     click.echo(json.dumps({"state": state, "reason": reason}) if as_json else f"{state}: {reason}")
 
 
-def _poll(
+def poll_change(
     admin: Address, secret: str, data: str | None, change: JsonObject, wait_s: int, line: LiveLine
 ) -> tuple[str, str]:
     """Repeat the request until the change is done, and return its final state and the reason.

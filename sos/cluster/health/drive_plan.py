@@ -37,7 +37,7 @@ def growth_note(status: ClusterStatus) -> str:
 def _unused(staying: Sequence[MemberStatus], scheme: Scheme | None) -> str:
     """Advise the commands that give these drives the protection and the space of a new store."""
     count, best = len(staying), default_scheme(len(staying))
-    commands = [f"sos member promote {name}" for name in _promotions(staying, voter_count(count))]
+    commands = [f"sos member promote {name}" for name in promotions(staying, voter_count(count))]
     if scheme and scheme != best and scheme.data <= best.data and scheme.parity <= best.parity:
         commands.append(f"sos cluster set erasure {best}")
     if not commands:
@@ -56,6 +56,7 @@ def _benefit(count: int) -> str:
     return f"any {scheme.parity} to fail without downtime, with {share:.0%} of the space usable"
 
 
-def _promotions(staying: Sequence[MemberStatus], wanted: int) -> list[str]:
+def promotions(staying: Sequence[MemberStatus], wanted: int) -> list[str]:
+    """Return the names of the drives that bring the number of voters up to ``wanted``."""
     lacking = max(wanted - sum(one.voter for one in staying), 0)
     return [one.name for one in staying if one.reachable and not one.voter][:lacking]

@@ -100,10 +100,6 @@ class Finding:
     authority: bytes = field(default=b"", repr=False)  # The certificate and key behind --https.
 
 
-def node_name(index: int) -> str:
-    return f"d{index + 1}"
-
-
 def recorded_layout(findings: Mapping[str, Finding]) -> Layout | None:
     """Return the newest layout of the store with the most drives here. Raises: ConfigProblems."""
     layouts = {path: found.record.layout for path, found in findings.items() if found.record}

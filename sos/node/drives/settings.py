@@ -56,8 +56,8 @@ def check_settings(config: Config, findings: Mapping[str, Finding], layout: Layo
         "--listen beyond loopback": not is_loopback(str(node.listen)),
     }
     problems = [
-        f"{flag} cannot be combined with several drives, which form a cluster of their own: leave it "
-        "out. In a cluster of machines, give one directory, and a --blob-dir for each drive"
+        f"{flag} cannot be combined with several drives, which form a cluster of their own: "
+        "leave it out. In a cluster of machines, give one directory, and a --blob-dir for each drive"
         for flag, given in is_given.items()
         if given
     ]

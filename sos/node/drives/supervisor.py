@@ -15,8 +15,9 @@ from dataclasses import dataclass, replace
 from functools import partial
 from typing import Final
 
-from sos.base.errors import EXIT_DISK, FatalStop, StartRefused
+from sos.base.errors import EXIT_DISK, EXIT_REMOVED, FatalStop, StartRefused
 from sos.base.limits import DRAIN_S_MAX
+from sos.base.node_id import name_of
 from sos.base.telemetry import log, make_lossy
 from sos.cluster.bootstrap.formation_rules import Phase
 from sos.cluster.health.drive_plan import voter_count
@@ -142,6 +143,7 @@ class _Supervisor:
         self._report = DriveReport(self._health)
         self._slots: dict[str, _Slot] = {}
         self._has_served = False
+        self._retired: set[str] = set()  # The names that an operator removed, until reused.
 
     def run(self, findings: Mapping[str, Finding]) -> int:
         signals: list[int] = []
@@ -151,7 +153,7 @@ class _Supervisor:
         self._slots = {path: _Slot() for path in findings}
         self._start_usable(findings)
         for index, drive in enumerate(self._layout.drives):
-            if drive.path not in findings:
+            if drive.path not in findings and not self._is_retired(drive.path):
                 log.warning("drive.omitted", drive=self._layout.name_of(index), path=drive.path)
         while not signals and not self._start_failure():
             try:
@@ -177,6 +179,10 @@ class _Supervisor:
     def _running(self) -> list[int]:
         return [one.index for one in self._slots.values() if one.process and one.index is not None]
 
+    def _is_retired(self, path: str) -> bool:
+        index = self._layout.index_of(path)
+        return index is not None and self._layout.name_of(index) in self._retired
+
     def _tick(self) -> None:
         self._has_served |= any(self._health.healthy_at)
         now = time.monotonic()
@@ -191,15 +197,15 @@ class _Supervisor:
         if slot.process is None or slot.index is None or (code := slot.process.poll()) is None:
             return
         slot.process, slot.exit_code = None, code if code >= 0 else 128 - code
-        log.error(
-            "drive.stopped",
-            drive=self._layout.name_of(slot.index),
-            path=path,
-            exit_code=slot.exit_code,
-        )
+        if code == EXIT_REMOVED:
+            self._ask_nodes([path])
+        is_retired = code == EXIT_REMOVED and self._is_retired(path)
+        if not is_retired:
+            name = self._layout.name_of(slot.index)
+            log.error("drive.stopped", drive=name, path=path, exit_code=slot.exit_code)
         was_stable = now - slot.started_at > _RESTART_S_MAX
         slot.delay_s = _INSPECT_S if was_stable else min(2 * slot.delay_s, _RESTART_S_MAX)
-        slot.due_at = now + slot.delay_s
+        slot.due_at = now if is_retired else now + slot.delay_s
         self._health.healthy_at[slot.index] = 0
         self._report.stopped(path, slot.exit_code)
 
@@ -237,7 +243,7 @@ class _Supervisor:
                 placed = self._place(layout, path, found, nodes, starting=usable.values())
             except UnusableDrive as error:
                 if slot.problem != str(error):
-                    log.error("drive.unusable", why=f"{path} {error}")
+                    self._log_unusable(path, error)
                 slot.problem = str(error)
                 self._report.unusable(path, found, error)
                 if error.state is DriveState.RETIRED:
@@ -252,8 +258,15 @@ class _Supervisor:
             self._inspector.inspect(self._slots, partial(update_record, self._layout))
         for path, placed in usable.items():
             self._start(placed, path, findings[path])
+            self._retired.discard(layout.name_of(placed.index))
             self._report.running(path, findings[path])
         self._report.publish(self._layout)
+
+    def _log_unusable(self, path: str, error: UnusableDrive) -> None:
+        if error.state is not DriveState.WAITING and self._is_retired(path):
+            log.info("drive.retired", why=f"{path} {error}")
+        else:
+            log.error("drive.unusable", why=f"{path} {error}")
 
     def _read_nodes(self, findings: Mapping[str, Finding]) -> dict[str, StoredNode]:
         """Read the nodes of all usable drives, if a drive with data is about to start."""
@@ -264,9 +277,15 @@ class _Supervisor:
             and found.record
             and found.record.layout.store_id == self._layout.store_id
         ]
-        if paths:
-            paths += (path for path, slot in self._slots.items() if slot.process)
-        return self._inspector.ask(paths, returning.read_node, StoredNode())
+        return self._ask_nodes(paths) if paths else {}
+
+    def _ask_nodes(self, paths: Sequence[str]) -> dict[str, StoredNode]:
+        """Read the nodes at ``paths`` and those that run, and note which drives are retired."""
+        running = (path for path, slot in self._slots.items() if slot.process)
+        nodes = self._inspector.ask([*paths, *running], returning.read_node, StoredNode())
+        roster = returning.newest_roster(nodes.values())
+        self._retired = set(map(name_of, roster.retired)) - set(map(name_of, roster.members))
+        return nodes
 
     def _place(
         self,
@@ -290,7 +309,8 @@ class _Supervisor:
 
     def _has_majority(self) -> bool:
         """Completely full drives may never serve, and that is when a new drive is needed most."""
-        return self._has_served or 2 * len(self._running()) > len(self._layout.drives)
+        count = sum(not self._is_retired(drive.path) for drive in self._layout.drives)
+        return self._has_served or 2 * len(self._running()) > count
 
     def _start(self, placed: Placement, path: str, found: Finding) -> None:
         index, superseded = placed.index, found.node if placed.is_renewed else ""

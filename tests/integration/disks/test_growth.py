@@ -54,8 +54,7 @@ def test_growth_survives_a_crash_at_each_step_and_then_the_loss_of_the_first_dri
         until(told.exists, "the crash between the two settings", WAIT_S)
     del machine.variables["SOS_FAILPOINTS"]
     with machine.running():
-        wait_for_replication(machine, replicas=3, erasure="2+1")
-        wait_in_sync(machine, 3)
+        wait_for_replication(machine, replicas=3, erasure="2+1", under_replicated_blobs=0)
         assert voters(machine) == ["d2", "d3", "n1"]
     shutil.rmtree(first)
     with machine.running():

@@ -1,0 +1,154 @@
+"""`sos disk retire`: takes one of a machine's drives out of its store."""
+
+from __future__ import annotations
+
+import os
+import time
+from collections.abc import Callable
+from typing import Final
+
+import click
+from rich.console import Console
+
+from sos.admin.client import AdminUnavailable, AdminUnreachable, for_terminal
+from sos.admin.messages import JsonObject
+from sos.cli.confirmation import confirm, yes_option
+from sos.cli.credentials import data_option, request_as_root, root_secret
+from sos.cli.operations.cluster_settings import parse_erasure
+from sos.cli.operations.member import lost_option, poll_change
+from sos.cli.operations.status import fetch
+from sos.cli.options import TRIMMED, CommandFailed, fail
+from sos.cli.progress import LiveLine
+from sos.cli.target.flags import admin_option
+from sos.cluster.health.drive_types import DriveState, DriveStatus
+from sos.cluster.health.retirement import Retirement, plan_retirement
+from sos.cluster.health.status_types import ClusterStatus, parse_status
+from sos.net.address import Address
+
+_POLL_S: Final = 0.5
+_PATIENCE_S: Final = 60
+_RESUMES: Final = "keep the drive in place, and repeat this command to go on"
+
+
+@click.command(short_help="Take one of several drives out of the store.")
+@admin_option
+@data_option
+@click.option(
+    "--erasure",
+    metavar="K+M|off",
+    help="The scheme for the remaining drives.  [default: the present one, if it fits]",
+)
+@lost_option
+@click.argument("which", metavar="PATH|NAME", type=TRIMMED)
+@yes_option
+def retire(admin: Address, data: str | None, erasure: str | None, lost: int, which: str) -> None:
+    """Move the data and the vote of a drive, also a dead one, to the store's other drives.
+
+    The command checks the space first, and asks if the scheme or the replicas must shrink. It can
+    be interrupted and repeated. The exit code is 0 once the drive can be pulled.
+    """
+    erasure = None if erasure is None else parse_erasure(erasure)
+    drive = _find(parse_status(fetch(admin)).drives, which)
+    try:
+        status = _wait(admin, _counting)
+        row = next((one for one in status.members if one.name == drive.name), None)
+        if lost:
+            confirm(f"Retire {drive.path}, and permanently lose up to {lost:,} blob(s)?")
+        if row is not None and not row.leaving:
+            if (unreadable := status.unreachable_blobs or 0) > lost:
+                fail(
+                    f"{unreadable:,} blob(s) cannot be read now: put back the missing drives, or "
+                    f"give up those blobs with `--lost {unreadable}`"
+                )
+            plan = plan_retirement(status, row, erasure)
+            _confirm(plan, drive, is_scheme_chosen=erasure is not None)
+            _prepare(admin, data, plan)
+            _wait(admin, lambda now: _converting(now, lost))
+        _change(admin, data, {"action": "remove", "name": drive.name, "lost": lost})
+        _wait(admin, lambda now: _stopping(now, drive))
+    except KeyboardInterrupt:
+        raise CommandFailed(f"interrupted: {_RESUMES}", 130) from None
+    path = for_terminal(drive.path)
+    click.echo(f"{path} is retired and can be pulled: leave its path out at the next start")
+
+
+def _find(drives: list[DriveStatus], which: str) -> DriveStatus:
+    if not drives:
+        fail("this node reports no drives: see `sos disk drain` and `sos member remove`", 2)
+    path, named = os.path.abspath(os.path.expanduser(which)), [one for one in drives if one.name]
+    found = [one for one in named if which and (one.name == which or one.path == path)]
+    if len(found) != 1:
+        listed = ", ".join(f"{one.path} ({one.name})" for one in named)
+        fail(f"{which!r} names {'two drives' if found else 'no drive'}: give one of {listed}", 2)
+    return found[0]
+
+
+def _confirm(plan: Retirement, drive: DriveStatus, *, is_scheme_chosen: bool) -> None:
+    effects = [
+        f"{name} becomes {new}"
+        for name, new in plan.settings.items()
+        if not (name == "erasure" and is_scheme_chosen)
+    ]
+    if plan.drives_left == 2:
+        effects.append("reads and writes stop if either of the last two drives fails")
+    elif plan.drives_left == 4 and effects:
+        effects.append("only one drive may fail")
+    if effects:
+        confirm(f"Without {drive.path}, {', and '.join(effects)}. Retire it?", is_required=True)
+
+
+def _prepare(admin: Address, data: str | None, plan: Retirement) -> None:
+    for name, new in plan.settings.items():
+        request_as_root(admin, data, "POST", f"/cluster/{name}", {name: new, "confirm": True})
+        click.echo(f"{name} is now {new}")
+    for action, name in plan.roles:
+        click.echo(_change(admin, data, {"action": action, "name": name}))
+
+
+def _change(admin: Address, data: str | None, change: JsonObject) -> str:
+    with LiveLine(Console(stderr=True, highlight=False)) as line:
+        _, outcome = poll_change(admin, root_secret(data), data, change, _PATIENCE_S, line)
+    return outcome
+
+
+def _wait(admin: Address, pending: Callable[[ClusterStatus], str]) -> ClusterStatus:
+    """Show what is ``pending`` until nothing is. Give up once no data has moved for a while."""
+    moved_at = time.monotonic()
+    with LiveLine(Console(stderr=True, highlight=False)) as line:
+        while True:
+            try:
+                status = parse_status(fetch(admin))
+            except (AdminUnreachable, AdminUnavailable) as error:
+                text = str(error)  # The admin address may be moving to another drive.
+            else:
+                text = status.advice or "the drives have no leader"
+                if isinstance(status, ClusterStatus) and status.leader and status.replication:
+                    if not (text := pending(status)):
+                        return status
+                    if (moving := status.replication.progress) and not moving.last_error:
+                        moved_at = time.monotonic()
+            if time.monotonic() - moved_at > _PATIENCE_S:
+                fail(f"{text}; see `sos doctor`, {_RESUMES}")
+            line.show(text)
+            time.sleep(_POLL_S)
+
+
+def _counting(status: ClusterStatus) -> str:
+    rows = [one for one in status.members if one.reachable and one.is_listed]
+    is_known = status.unreachable_blobs is not None and all(one.storage for one in rows)
+    return "" if is_known else "the data and the free space are being counted"
+
+
+def _converting(status: ClusterStatus, lost: int) -> str:
+    assert status.replication is not None
+    left, progress = status.replication.blobs_to_convert, status.replication.progress
+    given_up = min(lost, status.unreachable_blobs or 0)
+    if not status.replication.may_have_fragments or (left is not None and left <= given_up):
+        return ""
+    return progress.describe() if progress else "the blobs wait for their conversion"
+
+
+def _stopping(status: ClusterStatus, drive: DriveStatus) -> str:
+    """The status no longer lists a retired drive whose path was left out."""
+    now = next((one for one in status.drives if one.path == drive.path), None)
+    return "" if now is None or now.state == DriveState.RETIRED else now.describe()

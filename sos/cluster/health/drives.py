@@ -1,0 +1,183 @@
+"""Combines what the supervisor sees at each path with what the members know. Pure."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Collection, Sequence
+from typing import Final, TypeVar
+
+from msgspec.structs import replace
+
+from sos.base.log_text import printable
+from sos.cluster.health.drive_types import DriveState, DriveStatus
+from sos.cluster.health.status_types import ClusterStatus, MemberStatus, UnformedStatus
+
+_Status = TypeVar("_Status", ClusterStatus, UnformedStatus)
+
+_WAIT: Final = "wait, and take out no drive until `sos doctor` exits with 0"
+# How to get a failed drive back with its data.
+_REVIVALS: Final[dict[str, str]] = {
+    DriveState.ABSENT: "mount the drive at {path} again",
+    DriveState.NOT_MOUNTED: "mount the drive at {path} again",
+    DriveState.FOREIGN: "mount this store's drive at {path} again",
+    DriveState.READ_ONLY: "check `dmesg`, and mount {path} writable again",
+    DriveState.IO_ERRORS: "check `dmesg` and the cable of {path}",
+    DriveState.HUNG: "check `dmesg` and the cable of {path}",
+    DriveState.OMITTED: "restart SOS with {path} among its paths",
+    DriveState.FAILED: "correct the error that the log gives for {path}",
+}
+
+
+def with_drives(
+    status: _Status, seen: Sequence[DriveStatus], retired: Collection[str] = ()
+) -> _Status:
+    """Add the drives that the supervisor has ``seen``. An operator removed the ``retired`` ones."""
+    # A rebuilt member is listed twice for a while. The reachable incarnation counts.
+    rows = {row.name: row for row in sorted(status.members, key=lambda row: row.reachable)}
+    drives = []
+    for drive in seen:
+        if row := rows.get(drive.name):
+            assert isinstance(status, ClusterStatus)
+            drives.append(_as_member(drive, row, status))
+        elif drive.state != DriveState.OMITTED or not rows:
+            drives.append(
+                _as_outsider(drive, is_retired=drive.name in retired, is_known=bool(rows))
+            )
+    drives = [_with_remedy(drive, drives, status) for drive in drives]
+    urgent = max((drive for drive in drives if drive.remedy), key=urgency, default=None)
+    advice = "" if urgent is None else f"{urgent.describe()}: {urgent.remedy}"
+    return replace(status, drives=drives, advice=advice)
+
+
+def urgency(drive: DriveStatus) -> tuple[bool, bool, bool]:
+    return drive.is_needed, drive.has_failed and bool(drive.name), not drive.is_settled
+
+
+def _as_outsider(drive: DriveStatus, *, is_retired: bool, is_known: bool) -> DriveStatus:
+    """Describe a drive without a member row. Only a member knows the member list."""
+    if is_retired and drive.state == DriveState.OK:  # Its node still has files open.
+        return replace(drive, state=DriveState.RETIRING, reason="is stopping")
+    if is_retired and drive.state != DriveState.WAITING:
+        return replace(drive, state=DriveState.RETIRED, reason="is retired")
+    if is_known and drive.state in (DriveState.OK, DriveState.STARTING):
+        return replace(drive, state=DriveState.WAITING, reason="waits to join")
+    return drive
+
+
+def _as_member(drive: DriveStatus, row: MemberStatus, status: ClusterStatus) -> DriveStatus:
+    # A drive that is full or catching up fails its health checks too.
+    is_explained = row.disk_full or row.catalog_copy or row.name in status.without_data
+    if drive.has_failed and not (drive.state == DriveState.HUNG and is_explained):
+        return drive
+    if not row.reachable:
+        if row.name in status.without_data:
+            return replace(drive, state=DriveState.WAITING, reason="waits to join")
+        if drive.state == DriveState.OK:
+            return replace(drive, state=DriveState.HUNG, reason="does not respond")
+        return drive
+    state, reason, percent = _activity(row, status)
+    return replace(
+        drive,
+        state=state,
+        reason=reason,
+        rebuilt_percent=percent,
+        total_bytes=row.disks[0].total_bytes if row.disks else None,
+        free_bytes=row.free_bytes,
+    )
+
+
+def _activity(row: MemberStatus, status: ClusterStatus) -> tuple[DriveState, str, int | None]:
+    """Return the state, the reason and the rebuild progress of a reachable member."""
+    if row.broken_disks:
+        return DriveState.IO_ERRORS, f"cannot store blobs ({row.broken_disks[0].error})", None
+    if row.leaving:
+        return DriveState.RETIRING, "is moving its data to the other drives", None
+    if row.catalog_copy is not None:
+        return DriveState.REBUILDING, f"is being rebuilt ({row.catalog_copy.describe()})", 0
+    is_repairing = status.replication is not None and status.replication.needs_repair
+    # Only a leader knows what a member lacks.
+    if status.leader is None or (row.in_sync and not (is_repairing and row.rebuild_bytes)):
+        return DriveState.OK, "", None
+    done, left = row.replica_bytes or 0, row.rebuild_bytes + (row.bytes_missing or 0)
+    if not left and row.resync is not None:
+        done, left = row.resync.bytes_done, row.resync.bytes_total - row.resync.bytes_done
+    if left <= 0:
+        return DriveState.STARTING, "is being compared with the other drives", None
+    percent = 100 * done // (done + left)
+    return DriveState.REBUILDING, f"is being rebuilt ({percent}% done)", percent
+
+
+def _with_remedy(
+    drive: DriveStatus, drives: Sequence[DriveStatus], status: ClusterStatus | UnformedStatus
+) -> DriveStatus:
+    is_needed, path = False, drive.path
+    if drive.state == DriveState.OK:
+        remedy = ""
+    elif drive.state == DriveState.RETIRED:
+        remedy = f"leave {path} out at the next start"
+    elif drive.has_failed and not drive.name:
+        remedy = drive.remedy or f"mount an empty drive at {path}, or restart SOS without that path"
+    elif drive.has_failed:
+        is_needed = not _do_others_have_all(drives, status)
+        revival = _REVIVALS[drive.state].format(path=path)
+        remedy = _keep(revival, drives, status) if is_needed else _renew(revival, drive)
+    elif drive.state == DriveState.WAITING and _is_predecessor_needed(drive, status):
+        is_needed = True
+        remedy = _keep(f"put back the drive that was at {path}", drives, status)
+    elif any(row.name == drive.name and row.is_short_of_space for row in status.members):
+        remedy = _WAIT if drive.state == DriveState.RETIRING else f"make room on {path}; {_WAIT}"
+    else:
+        remedy = _WAIT
+    return replace(drive, is_needed=is_needed, remedy=printable(remedy))
+
+
+def _do_others_have_all(
+    drives: Sequence[DriveStatus], status: ClusterStatus | UnformedStatus
+) -> bool:
+    """Whether the working drives are known to have a majority and every blob."""
+    if isinstance(status, UnformedStatus) or status.unreachable_blobs != 0:
+        return False
+    if _lacks_majority(drives, status):
+        return False
+    # The leader's count includes a failed drive for as long as its node is connected.
+    failed = {drive.name for drive in drives if drive.has_failed}
+    counted = sum(row.reachable and row.name in failed for row in status.members)
+    fewest = status.replication.fewest_replicas if status.replication else None
+    return not counted or counted < (fewest or 0)
+
+
+def _lacks_majority(drives: Sequence[DriveStatus], status: ClusterStatus | UnformedStatus) -> bool:
+    """Whether a majority is missing even once the drives that are starting have started."""
+    able = {one.name for one in drives if not one.has_failed and one.state != DriveState.WAITING}
+    voters = {row.name for row in status.members if row.voter}
+    voters = voters or {drive.name for drive in drives if drive.name}
+    return 2 * len(voters & able) <= len(voters)
+
+
+def _is_predecessor_needed(drive: DriveStatus, status: ClusterStatus | UnformedStatus) -> bool:
+    """Whether an empty drive has taken the place of one that the store cannot do without."""
+    is_replacement = any(row.name == drive.name and not row.reachable for row in status.members)
+    return is_replacement and bool(status.quorum_impossible or status.unreachable_blobs)
+
+
+def _renew(revival: str, drive: DriveStatus) -> str:
+    if drive.state == DriveState.OMITTED:
+        return f"{revival}, or run `sos disk retire {shlex.quote(drive.path)}`"
+    return f"{revival}, or mount an empty drive there, which SOS rebuilds from the others"
+
+
+def _keep(
+    revival: str, drives: Sequence[DriveStatus], status: ClusterStatus | UnformedStatus
+) -> str:
+    if _lacks_majority(drives, status):
+        paths = shlex.join(one.path for one in drives if one.state != DriveState.OMITTED)
+        return (
+            f"{revival}, and erase nothing, because too few drives are left to serve; only if no "
+            f"drive can return, stop SOS and run `sos recover {paths}`"
+        )
+    if status.unreachable_blobs:
+        return (
+            f"{revival}, and put back any other drive that was taken out, because "
+            f"{status.unreachable_blobs:,} blobs cannot be read without them; erase nothing"
+        )
+    return f"{revival}, and keep its data: it is not known yet whether the others have all of it"
