@@ -90,6 +90,18 @@ def scrub(admin: Address, data: str | None, now: bool, as_json: bool) -> None:
         raise SystemExit(1)
 
 
+def scrub_reachable(admin: Address, secret: str) -> list[str]:
+    """Run a scrub, and return the names of the reachable members that left some file unread."""
+    request = _start(admin, secret)
+    unread = []
+    for row in follow_scrub(Console(stderr=True), admin, request, secret):
+        is_down = row["age_s"] is None or row["age_s"] > SILENT_S_MAX
+        has_finished = _has_request(row, request) and row.get("is_done") and not row.get("error")
+        if not is_down and (not has_finished or row.get("last_unreadable")):
+            unread.append(row["name"])
+    return unread
+
+
 def _start(admin: Address, secret: str) -> str:
     """Start a scrub and return its id. Authentication needs a leader, so wait for an election."""
     deadline_s = time.monotonic() + _LEADERLESS_S_MAX

@@ -6,7 +6,7 @@ import os
 import tempfile
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, TypeAlias
 
 import click
 from click.core import ParameterSource
@@ -16,6 +16,7 @@ from sos.base.errors import ConfigProblems
 from sos.base.limits import KEY_BYTES_MAX
 from sos.cli.credentials import from_environment, root_secret
 from sos.cli.minio.variables import Variables, master_keys, root_login
+from sos.cli.operations.scrub import scrub_reachable
 from sos.cli.options import DIRECTORY, TRIMMED, UserPath, fail, require_linux
 from sos.cli.progress import TransferProgress
 from sos.cli.protection import namesakes_option, report_differences, strict_option
@@ -32,7 +33,7 @@ from sos.net.address import Address
 from sos.tools.backup.repository import Repository
 from sos.tools.restore.bucket import BucketRequest, RestoredBucket, restore_bucket
 from sos.tools.restore.missing import RestoredBlobs, restore_missing
-from sos.tools.restore.staging import DamagedBackup
+from sos.tools.restore.staging import DamagedBackup, OnOmission
 from sos.tools.transfer.locations import open_destination
 from sos.tools.transfer.locks import LockKind, hold_lock
 
@@ -40,7 +41,8 @@ if TYPE_CHECKING:
     from sos.tools.restore.node import RestoredNode
 
 _INTERRUPTED: Final = "interrupted: run the same command again to continue"
-_Restore = Callable[..., Awaitable["RestoredNode | RestoredBucket | RestoredBlobs"]]
+_Result: TypeAlias = "RestoredNode | RestoredBucket | RestoredBlobs"
+_Restore = Callable[..., Awaitable[_Result]]
 _NODE: Final = "a new node in --data DIR"
 _BUCKET: Final = "--bucket NAME"
 _MISSING: Final = "--missing"
@@ -152,7 +154,8 @@ def restore(
     backup is too large for one node, add --metadata-only.
 
     With --missing, send the running cluster at --admin the blobs that it has lost, or that
-    --metadata-only left out. No key, version id or time changes.
+    --metadata-only left out. Then scrub the cluster, and replace the corrupt blobs too. No key,
+    version id or time changes.
 
     With --bucket and --into, copy one bucket into the running cluster at --admin. The versions get
     new ids. Nothing that a client wrote is replaced.
@@ -167,7 +170,8 @@ def restore(
         if bucket is not None:
             raise click.UsageError("--missing covers all buckets: leave out --bucket")
         _refuse_other_options(_MISSING)
-        work = partial(restore_missing, admin=admin, root_secret=_target_secret(data))
+        secret = _target_secret(data)
+        work = partial(restore_missing, admin=admin, root_secret=secret)
     elif bucket is None:
         _refuse_other_options(_NODE)
         if not data:
@@ -208,7 +212,7 @@ def restore(
         work = partial(restore_bucket, request=request)
     passphrase = read_passphrase(passphrase_file)
 
-    async def run(report: RestoreReport) -> None:
+    async def run(on_omission: OnOmission | None) -> _Result:
         async with (
             open_destination(source, endpoint=endpoint) as destination,
             hold_lock(destination, LockKind.READ, on_wait=partial(click.echo, err=True)),
@@ -216,14 +220,18 @@ def restore(
             repository = await Repository.open(destination, passphrase)
             report.manifest = manifest = await repository.manifest(backup_id)
             with TransferProgress() as meter:
-                report.result = await work(
-                    repository, manifest, meter=meter, on_omission=report.add
-                )
+                return await work(repository, manifest, meter=meter, on_omission=on_omission)
+
+    def run_once(on_omission: OnOmission | None) -> _Result:
+        return run_tool(run(on_omission), interrupted=_INTERRUPTED)
 
     with tempfile.TemporaryFile("w+", encoding="ascii") as spool:
         report = RestoreReport(spool, as_json=as_json, minio_user=minio_user)
         try:
-            run_tool(run(report), interrupted=_INTERRUPTED)
+            if missing:
+                _restore_and_scrub(run_once, partial(scrub_reachable, admin, secret), report)
+            else:
+                report.result = run_once(report.add)
         except DamagedBackup:
             report.show()
             raise
@@ -232,6 +240,21 @@ def restore(
             fail(f"the restore is unfinished: {where}{error.strerror or error}; run it again")
         report.show()
     _conclude(report, skips_damaged=skip_damaged, strict=strict, as_json=as_json)
+
+
+def _restore_and_scrub(
+    run: Callable[[OnOmission | None], _Result],
+    scrub: Callable[[], list[str]],
+    report: RestoreReport,
+) -> None:
+    """Restore the known losses first, because the scrub that finds corrupt files can take hours."""
+    known = run(None)
+    assert isinstance(known, RestoredBlobs)
+    click.echo(f"{known.restored_count:,} blobs are back. Looking for corrupt files.", err=True)
+    report.unscrubbed = scrub()
+    corrupt = run(report.add)
+    assert isinstance(corrupt, RestoredBlobs)
+    report.result = corrupt.after(known)
 
 
 def _conclude(report: RestoreReport, *, skips_damaged: bool, strict: bool, as_json: bool) -> None:
@@ -244,6 +267,8 @@ def _conclude(report: RestoreReport, *, skips_damaged: bool, strict: bool, as_js
             "some blobs are still missing: start any member that is down, try another SRC, or "
             "replace or delete the objects listed"
         )
+    if names := ", ".join(report.unscrubbed):
+        fail(f"not all files on {names} could be checked: `sos scrub --now` shows why")
     if is_damaged:
         fail("the backup is damaged: try another --backup, or add --skip-damaged")
     if report.has_others:

@@ -7,7 +7,7 @@ import shlex
 from collections.abc import Iterator
 from dataclasses import asdict
 from datetime import UTC, datetime
-from typing import IO, TYPE_CHECKING, Any, Final
+from typing import IO, TYPE_CHECKING, Any
 
 import click
 
@@ -25,10 +25,6 @@ from sos.tools.restore.staging import Omission
 if TYPE_CHECKING:
     from sos.tools.restore.node import RestoredNode
 
-_UNSEEN_CORRUPTION: Final = (
-    "A corrupt file counts as missing only after a read or `sos scrub --now` finds it."
-)
-
 
 class RestoreReport:
     """The outcome of a restore. Omissions wait in a file, because there can be millions."""
@@ -41,6 +37,7 @@ class RestoreReport:
         self.manifest: Manifest | None = None
         self.result: RestoredNode | RestoredBucket | RestoredBlobs | None = None
         self.has_damage = self.has_others = False
+        self.unscrubbed: list[str] = []  # The members whose files may still be corrupt.
 
     @property
     def differences(self) -> tuple[ProtectionDifference, ...]:
@@ -185,7 +182,6 @@ def _describe_blobs(blobs: RestoredBlobs) -> Iterator[str]:
         yield f"{blobs.missing_count:,} of the cluster's {blobs.checked_count:,} blobs are missing."
     else:
         yield f"Each of the cluster's {blobs.checked_count:,} blobs is on a reachable member."
-    yield _UNSEEN_CORRUPTION
 
 
 def _describe_bucket(manifest: Manifest, bucket: RestoredBucket) -> Iterator[str]:
@@ -199,7 +195,7 @@ def _describe_bucket(manifest: Manifest, bucket: RestoredBucket) -> Iterator[str
     if bucket.repaired_count:
         yield f"{bucket.repaired_count:,} of their blobs were missing, and have been restored."
     if bucket.present_count:
-        yield _UNSEEN_CORRUPTION
+        yield "Their files were not read. `sos restore SRC --missing` also replaces corrupt ones."
     yield from bucket.notes
     yield "Restored versions have new version ids."
     yield f"Lifecycle rules are paused. Check them, then run `sos lifecycle resume {bucket.into}`."

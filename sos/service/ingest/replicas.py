@@ -44,6 +44,13 @@ class _Drops(NamedTuple):
     checked_index: int
 
 
+class _Stored(NamedTuple):
+    """Where a blob was written, and the ids of the fragments that it had while it was missing."""
+
+    holders: tuple[NodeId, ...]
+    old_fragments: set[BlobId]
+
+
 class ReplicaRestore:
     """Stores the blobs of one request, and then waits until the catalog lists their replicas."""
 
@@ -64,7 +71,7 @@ class ReplicaRestore:
         self._writer = writer
         self._notify = notify
         self._room_bytes = room_bytes
-        self._unlisted: dict[BlobId, tuple[NodeId, ...]] = {}
+        self._unlisted: dict[BlobId, _Stored] = {}
 
     async def store(self, blob: BlobId, chunks: AsyncIterator[bytes | memoryview]) -> Outcome:
         """Write a blob to a write quorum of its targets, if it is still missing.
@@ -99,12 +106,12 @@ class ReplicaRestore:
         if await self._catalog.read(lambda view: _is_garbage(view, blob)):
             await self._writer.drop(blob)
             return _DELETED
-        self._unlisted[blob] = written.holders
+        self._unlisted[blob] = _Stored(written.holders, {one.blob for one in record.fragments})
         self._announce(blob)
         return Outcome(status=Status.DONE)
 
     async def wait_until_listed(self) -> None:
-        """Wait until each stored blob has a write quorum of holders. Raises: Unavailable."""
+        """Wait until each blob has a quorum of holders, or new fragments. Raises: Unavailable."""
         for poll in range(1, _POLLS_MAX + 1):
             for blob in self._catalog.peek(self._settled):
                 del self._unlisted[blob]
@@ -126,7 +133,7 @@ class ReplicaRestore:
         return drops
 
     def _announce(self, blob: BlobId) -> None:
-        for node in self._unlisted[blob]:
+        for node in self._unlisted[blob].holders:
             self._notify(blob, node)
 
     def _settled(self, view: View) -> list[BlobId]:
@@ -135,8 +142,10 @@ class ReplicaRestore:
         quorum = write_quorum(members, placement_policy(view).replicas)
         return [
             blob
-            for blob in self._unlisted
-            if not view.has_blob_file(blob) or len(nodes.intersection(view.holders(blob))) >= quorum
+            for blob, stored in self._unlisted.items()
+            if (record := view.blob_file(blob)) is None
+            or len(nodes.intersection(record.holders)) >= quorum
+            or any(one.blob not in stored.old_fragments for one in record.fragments)
         ]
 
 

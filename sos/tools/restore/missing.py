@@ -9,6 +9,7 @@ import asyncio
 import sqlite3
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator
 from contextlib import closing
+from dataclasses import replace
 from enum import IntEnum
 from functools import partial
 from itertools import chain
@@ -66,6 +67,14 @@ class RestoredBlobs:
     checked_count: int
     missing_count: int
 
+    def after(self, earlier: RestoredBlobs) -> RestoredBlobs:
+        """Return this result, with what an ``earlier`` run has restored."""
+        return replace(
+            self,
+            restored_count=earlier.restored_count + self.restored_count,
+            restored_bytes=earlier.restored_bytes + self.restored_bytes,
+        )
+
 
 async def restore_missing(
     repository: Repository,
@@ -74,7 +83,7 @@ async def restore_missing(
     admin: Address,
     root_secret: str,
     meter: Meter,
-    on_omission: OnOmission,
+    on_omission: OnOmission | None,
 ) -> RestoredBlobs:
     """Restore every missing blob that any backup in ``repository`` has, and name what remains.
 
@@ -90,8 +99,9 @@ async def restore_missing(
         async with await BodyIndex.load(repository) as index:
             with closing(BlobRepair(repository, index, bulk, meter)) as repair:
                 result = await repair.run()
-                async for omission in repair.unreadable_objects():
-                    on_omission(omission)
+                if on_omission is not None:
+                    async for omission in repair.unreadable_objects():
+                        on_omission(omission)
     return result
 
 

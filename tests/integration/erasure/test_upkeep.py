@@ -10,6 +10,7 @@ import pytest
 
 from sos.tools.backup.hold import hold_garbage
 from sos.tools.transfer.export_client import open_export
+from sos.tools.transfer.missing_client import MissingClient
 from tests.support.cluster.backups import admin, restored, run, succeed
 from tests.support.cluster.bulk import all_bodies, client_of
 from tests.support.cluster.fragments import (
@@ -181,6 +182,41 @@ def test_restore_missing_brings_back_only_the_blob_with_too_few_fragments(tmp_pa
         assert (result["restored_count"], result["restored_bytes"]) == (1, SIZES["odd"])
         assert (result["checked_count"], result["missing_count"]) == (3, 0)
         check_all(cluster, OBJECTS)
+
+
+def test_restore_missing_finds_and_replaces_corrupt_fragments(cluster, backup):
+    for file in fragment_files(cluster, "odd")[:2]:
+        flip_bit(file, offset=2 * MIB - 1)  # Opening a file verifies only its first block.
+
+    result = succeed("restore", backup, "--missing", *admin(cluster.nodes[0]))
+
+    assert (result["restored_count"], result["missing_count"]) == (1, 0)
+    check_all(cluster, OBJECTS)
+
+
+def test_restored_blob_that_is_encoded_before_its_batch_ends_is_not_sent_again(cluster):
+    node, calls = cluster.nodes[0], []
+    lost = record_of(node, "least")
+    for file in fragment_files(cluster, "least")[:2]:
+        file.unlink()
+
+    def is_encoded_again():
+        fragments = record_of(node, "least").fragments
+        return fragments and fragments[0].blob != lost.fragments[0].blob
+
+    async def send(call):
+        calls.append(call)
+        await call.send_message([lost.blob, None])
+        await call.send_bytes(OBJECTS["least"])
+        await call.send_message([True])
+        await asyncio.to_thread(until, is_encoded_again, "the blob is encoded again", WAIT_S)
+
+    async def store():
+        async with client_of(node.admin_port) as bulk:
+            return await MissingClient(bulk).store(send, {})
+
+    assert [outcome.is_ok for outcome in asyncio.run(store())] == [True]
+    assert len(calls) == 1
 
 
 @pytest.mark.long
