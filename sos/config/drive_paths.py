@@ -10,6 +10,7 @@ from typing import Final
 from sos.base.errors import ConfigProblems
 
 RECORD_NAME: Final = "drives.json"
+INSIDE_RESTORE: Final = "SOS_INSIDE_RESTORE"  # Set only for the store that `sos restore` runs.
 DRIVES_MAX: Final = 32  # Their default ports end below the default admin port.
 _NUMBERS: Final = re.compile(r"\{(\d{1,9})\.\.\.?(\d{1,9})\}")
 _LETTERS: Final = re.compile(r"\{([a-z])\.\.\.?([a-z])\}")

@@ -17,6 +17,7 @@ from typing import Any, Final
 from sos.base.errors import ConfigProblems
 from sos.base.text_input import decode_text, trim
 from sos.config.assembly import Draft, build_config
+from sos.config.drive_paths import INSIDE_RESTORE
 from sos.config.model import SETTINGS, Config
 from sos.config.settings import Setting
 from sos.host.cpu_count import usable_cpus
@@ -27,6 +28,7 @@ _BY_ENV: Final = {setting.variable: setting for setting in SETTINGS}
 _BY_FLAG: Final = {one.option.flag: one for one in SETTINGS if not one.option.is_secret}
 # The file's name, and the variables of other commands that may run in the same shell.
 _OTHER_ENV: Final = (
+    INSIDE_RESTORE,
     "SOS_CONFIG",
     "SOS_ADMIN_CA",
     "SOS_CONFIRM",

@@ -30,6 +30,7 @@ from sos.cluster.bootstrap.identity_file import (
     encode_identity,
     parse_identity,
 )
+from sos.config.drive_paths import INSIDE_RESTORE
 from sos.host.atomic_file import read_file, remove_content, write_file
 from sos.host.disk_interface import Disk, Lock
 from sos.host.io_errors import misplaced_path_refusal, start_refusal
@@ -465,6 +466,11 @@ def damaged_message(why: str) -> str:
     )
 
 
+def is_unfinished_restore(disk: Disk, path: str) -> bool:
+    """Whether ``path`` is reserved for `sos restore`, and this process is no part of it."""
+    return disk.exists(os.path.join(path, RESTORING_NAME)) and INSIDE_RESTORE not in os.environ
+
+
 def unfinished_restore_message(path: str) -> str:
     """Return the message for a directory that `sos restore` has not completed."""
     return f"{path} holds an unfinished restore: wait for `sos restore`, or run it again"
@@ -473,7 +479,7 @@ def unfinished_restore_message(path: str) -> str:
 def lock_directory(disk: Disk, path: str) -> Lock:
     """Lock ``path`` against other processes. Raises: StartRefused."""
     try:
-        if disk.exists(os.path.join(path, RESTORING_NAME)):
+        if is_unfinished_restore(disk, path):
             raise StartRefused(unfinished_restore_message(path))
         return disk.lock(os.path.join(path, LOCK_NAME))
     except OSError as error:

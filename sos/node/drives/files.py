@@ -16,7 +16,13 @@ import msgspec
 from sos.base.errors import FatalStop, StartRefused
 from sos.base.node_id import name_of
 from sos.cluster.bootstrap.formation_rules import Phase
-from sos.cluster.bootstrap.identity import IDENTITY_NAME, Empty, Prepared
+from sos.cluster.bootstrap.identity import (
+    IDENTITY_NAME,
+    RESTORING_NAME,
+    Empty,
+    Prepared,
+    is_unfinished_restore,
+)
 from sos.cluster.bootstrap.identity_file import parse_identity
 from sos.cluster.health.drive_types import DriveState
 from sos.config.drive_paths import RECORD_NAME
@@ -30,7 +36,7 @@ from sos.node.drives.layout import CONFIRMATION_NAME, Finding, Layout, Mount, Re
 
 _ANSWER_S_MAX: Final = 10.0
 _POLL_S: Final = 0.01
-_NOT_DATA: Final = ("lost+found", CONFIRMATION_NAME, f"{RECORD_NAME}.tmp")
+_NOT_DATA: Final = ("lost+found", CONFIRMATION_NAME, RESTORING_NAME, f"{RECORD_NAME}.tmp")
 _NO_ANSWER: Final = Finding(problem="does not respond (see `dmesg`)", state=DriveState.HUNG)
 _IO_ERRORS: Final = (errno.EIO, errno.EUCLEAN, errno.ENOTCONN)
 _Answer = TypeVar("_Answer")
@@ -100,6 +106,9 @@ def _find(first: Callable[[str], object], path: str) -> Finding:
 
 
 def _inspect(path: str) -> Finding:
+    if is_unfinished_restore(SystemDisk(), path):
+        problem = "holds an unfinished restore: wait for `sos restore`, or run it again"
+        return Finding(problem=problem, state=DriveState.FOREIGN)
     content = next((entry.name for entry in sorted(Path(path).iterdir()) if _is_data(entry)), "")
     volume = volume_of(path)
     node, phase = _read_identity(path)
@@ -108,7 +117,7 @@ def _inspect(path: str) -> Finding:
         state=DriveState.READ_ONLY if os.statvfs(path).f_flag & os.ST_RDONLY else DriveState.OK,
         mount=Mount(point=volume.mount_point, root=volume.mount_root),
         volume=volume,
-        record=_read_record(path),
+        record=read_record(path),
         content=content.encode(errors="replace").decode(),
         node=node,
         node_name=name_of(node),
@@ -134,7 +143,7 @@ def _read_identity(path: str) -> tuple[str, Phase]:
     return identity.node, Phase.EMPTY if identity.formation == Empty() else Phase.FORMED
 
 
-def _read_record(path: str) -> Record | None:
+def read_record(path: str) -> Record | None:
     with suppress(ValueError, msgspec.ValidationError):
         content = read_file(SystemDisk(), os.path.join(path, RECORD_NAME))
         return msgspec.convert(decode_document(content or b""), Record)
@@ -143,12 +152,12 @@ def _read_record(path: str) -> Record | None:
 
 def write_record(record: Record, path: str) -> None:
     """Make ``path`` a drive, which uses up a confirmation. Raises: OSError, FatalStop."""
-    if _read_record(path) != record:
+    if read_record(path) != record:
         write_file(SystemDisk(), path, RECORD_NAME, encode_document(msgspec.to_builtins(record)))
     Path(path, CONFIRMATION_NAME).unlink(missing_ok=True)
 
 
 def update_record(layout: Layout, path: str) -> None:
     """Replace the layout at ``path`` if it is one of this store. Raises: OSError, FatalStop."""
-    if (old := _read_record(path)) and old.layout.store_id == layout.store_id:
+    if (old := read_record(path)) and old.layout.store_id == layout.store_id:
         write_record(Record(index=old.index, layout=layout), path)
