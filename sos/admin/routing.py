@@ -75,6 +75,9 @@ class AdminBackend(Protocol):
     async def scrape(self) -> bytes:
         """Return the node's metrics in the Prometheus text format."""
 
+    async def scrape_drives(self) -> bytes:
+        """Like ``scrape``, for all drives of a store on several drives."""
+
     def stop_now(self, error: FatalStop) -> NoReturn:
         """Terminate the process."""
 

@@ -9,6 +9,7 @@ from sos.base.packing import PackingError
 from sos.base.telemetry import log
 from sos.catalog.schema.model import NodeId
 from sos.cluster import messages as m
+from sos.cluster.drive_scrape import DriveScrape
 from sos.cluster.feed_notifier import FeedNotifier
 from sos.cluster.membership.discovery import PeerDiscovery
 from sos.cluster.membership.requests import ChangeRequests
@@ -48,6 +49,7 @@ class Inbox:
         feeds: FeedNotifier,
         compaction_turns: CompactionTurns,
         traces: TraceRelay,
+        drive_scrape: DriveScrape,
     ) -> None:
         self._raft = raft
         self._peers = peers
@@ -88,6 +90,8 @@ class Inbox:
         on(m.CompactionRequest, lambda _, sent: compaction_turns.take_request(sent.request))
         on(m.TracePoll, lambda peer, sent: traces.poll_gateways(peer, sent.poll))
         on(m.TraceBatch, lambda peer, sent: traces.take_batch(peer, sent.batch))
+        on(m.MetricsQuestion, drive_scrape.take_question)
+        on(m.MetricsAnswer, drive_scrape.take_answer)
         assert len(self._handlers) == len(m.KINDS), "a message has no handler"
 
     def _register(self, kind: type[_Message], handler: Callable[[NodeId, _Message], None]) -> None:

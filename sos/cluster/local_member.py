@@ -19,10 +19,12 @@ from sos.catalog.schema.model import FormationRecord, NodeId
 from sos.catalog.schema.results import Result
 from sos.catalog.store.catalog_store import CatalogStore
 from sos.cluster.clocks import ClusterClock
+from sos.cluster.drive_scrape import DriveScrape
 from sos.cluster.feature_gate import FeatureGate
 from sos.cluster.feed_notifier import FeedNotifier
 from sos.cluster.health.disk_latency import SyncTimes
 from sos.cluster.health.disk_space import DiskSpaceMonitor
+from sos.cluster.health.drive_types import DriveStatus
 from sos.cluster.jobs import Jobs
 from sos.cluster.local_master_keys import LocalMasterKeys
 from sos.cluster.membership.discovery import PeerDiscovery
@@ -170,6 +172,8 @@ class LocalMember:
     webhooks: WebhookMonitor
     mirrors: MirrorMonitor
     traces: TraceRelay
+    drives: Callable[[], list[DriveStatus]]  # As the supervisor of several drives sees them.
+    drive_scrape: DriveScrape
 
     @property
     def node(self) -> NodeId:

@@ -465,6 +465,16 @@ class TraceBatch(Message, frozen=True, tag=81):
     batch: Batch
 
 
+# --- The metrics of several drives ----------------------------------------------------------------
+class MetricsQuestion(Message, frozen=True, tag=90):
+    number: int
+
+
+class MetricsAnswer(Message, frozen=True, tag=91):
+    number: int
+    page: bytes  # Compressed with zlib.
+
+
 # --- Decoding -------------------------------------------------------------------------------------
 KINDS: Final = {kind.__struct_config__.tag: kind for kind in Message.__subclasses__()}
 assert len(KINDS) == len(Message.__subclasses__()), "two messages have the same tag"

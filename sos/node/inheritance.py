@@ -17,6 +17,7 @@ from typing import Any
 import msgspec
 
 from sos.base.telemetry import log
+from sos.cluster.health.drive_types import DriveStatus
 from sos.config.model import Config
 from sos.host.memory_file import new_memory_file
 from sos.host.process.child import die_with_parent
@@ -47,6 +48,9 @@ class Inheritance:
     addresses: dict[str, int] = field(default_factory=dict)
     position_page: Page = field(default_factory=new_page)
     drives: DriveHealth | None = None
+
+    def seen_drives(self) -> list[DriveStatus]:
+        return [] if self.drives is None else self.drives.published()
 
 
 def to_plain(config: Config) -> dict[str, Any]:

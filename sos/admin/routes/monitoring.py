@@ -45,6 +45,16 @@ async def metrics(call: PublicCall) -> Response:
     return Response(status=200, body=await call.backend.scrape(), content_type=_PROMETHEUS_TYPE)
 
 
+@ROUTES.public_get("/metrics/drives", Scheduling.COALESCED)
+async def drive_metrics(call: PublicCall) -> Response:
+    """Return the metrics of every drive that responds, with its path in the label `drive`.
+
+    A node that is not one of several drives returns the same as for `/metrics`.
+    """
+    page = await call.backend.scrape_drives()
+    return Response(status=200, body=page, content_type=_PROMETHEUS_TYPE)
+
+
 @ROUTES.public_get(CHALLENGE_PATH, reveals_state=False)
 async def challenge(call: PublicCall) -> Response:
     """Return a `challenge` with which to sign one request."""

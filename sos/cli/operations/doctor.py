@@ -59,7 +59,7 @@ def doctor(admin: Address, data: str | None, as_json: bool, strict: bool) -> Non
     if as_json:
         click.echo(json.dumps([finding.as_json() for finding in findings], indent=2))
     else:
-        _show(findings)
+        _show(findings, "drive" if status and status.drives else "member")
         if isinstance(status, ClusterStatus):
             _show_facts(status, findings)
     if any(one.severity is not Severity.NOTE or (strict and one.fails_strict) for one in findings):
@@ -78,21 +78,23 @@ def _protection_findings(admin: Address, data: str | None, *, is_expected: bool)
 
 
 def _show_facts(status: ClusterStatus, findings: list[Finding]) -> None:
-    if status.tolerance is not None and status.is_member:
+    if status.tolerance is not None and status.drives:
+        click.echo(status.tolerance.describe_for_drives())
+    elif status.tolerance is not None and status.is_member:
         click.echo(status.tolerance.describe())
     if risk := describe_disk_loss(status):
         click.echo(risk)
     if any(mirror.bucket == ALL_BUCKETS for mirror in status.mirrors):
         click.echo(f"sos mirror {OTHER_ACCOUNTS_NOTE}")
-    tls = status.node_tls if len(status.members) > 1 else None
+    tls = status.node_tls if len(status.members) > 1 and not status.drives else None
     if tls is not None and all(finding.what != tls.describe() for finding in findings):
         click.echo(tls.describe())
 
 
-def _show(findings: list[Finding]) -> None:
+def _show(findings: list[Finding], unit: str) -> None:
     console = Console(width=None if Console().is_terminal else 140)
     if not findings:
-        console.print("nothing is wrong: every member is reachable and in sync", markup=False)
+        console.print(f"nothing is wrong: every {unit} is reachable and in sync", markup=False)
     for finding in findings:
         console.print(f"{finding.severity.value}: {finding.what}", markup=False, soft_wrap=True)
         console.print(f"    {finding.do}", markup=False, soft_wrap=True)

@@ -19,11 +19,15 @@ from sos.base.durations import approximate_duration
 from sos.base.log_text import printable
 from sos.base.units import format_bytes
 from sos.cli.credentials import data_option
+from sos.cli.operations.drive_table import drive_table
 from sos.cli.progress import keep_cursor
 from sos.cli.target.directories import is_admin_port
 from sos.cli.target.flags import admin_option
 from sos.cli.target.resolver import current_target
+from sos.cluster.doctor.diagnosis import diagnose
+from sos.cluster.doctor.findings import Severity
 from sos.cluster.health.capacity_types import BlobDisk, ReplicationStatus
+from sos.cluster.health.drive_plan import growth_note
 from sos.cluster.health.mirror_types import FAILING_STATES, MIRRORS_SHOWN_MAX, MirrorStatus
 from sos.cluster.health.status_types import (
     ClusterStatus,
@@ -85,11 +89,11 @@ def fetch(admin: Address, *, timeout_s: float = RESPONSE_S_MAX) -> dict[str, Any
 
 def show(body: dict[str, Any]) -> None:
     """Print the JSON of /status in readable form."""
-    console = _console()
+    console = wide_console()
     console.print(render(body, is_narrow=_is_narrow(console)), soft_wrap=True)
 
 
-def _console() -> Console:
+def wide_console() -> Console:
     console = Console()
     return console if console.is_terminal else Console(width=_PIPE_WIDTH)
 
@@ -98,7 +102,7 @@ def _watch(admin: Address, every_s: float) -> None:
     """Refresh the status until Ctrl-C. If the node is unreachable, show the error and keep
     polling.
     """
-    console = _console()
+    console = wide_console()
     if not console.is_terminal:
         while True:
             console.print(_poll(admin, console), soft_wrap=True)
@@ -127,6 +131,8 @@ def _poll(admin: Address, console: Console) -> RenderableType:
 def render(body: dict[str, Any], *, is_narrow: bool = False) -> RenderableType:
     """Format the JSON of /status for a terminal. ``is_narrow`` leaves out some columns."""
     state = parse_status(body)
+    if state.drives:
+        return Group(*_drive_parts(state), Text(_next_step(state, body)))
     if isinstance(state, UnformedStatus):
         what = "this node takes no part" if state.is_damaged else "the cluster is not formed yet"
         reasons = Text("\n  ".join([f"{state.node}: {what}", *state.waiting]))
@@ -166,14 +172,42 @@ def render(body: dict[str, Any], *, is_narrow: bool = False) -> RenderableType:
             parts.append(Text(tls.describe()))
         if tls.outdated_key and tls.key_rotation is None:
             parts.append(Text(f"started with a former cluster key: {', '.join(tls.outdated_key)}"))
-    parts += [Text(line) for line in (_backup_line(state), state.describe_pauses()) if line]
-    parts += map(Text, _history_lines(state))
-    parts += map(Text, _mirror_lines(state.mirrors))
-    parts += [Text(one.describe()) for one in state.mirrored_by[:MIRRORS_SHOWN_MAX]]
-    if state.master_key is not None:
-        parts.append(Text(state.master_key.describe()))
+    parts += map(Text, _feature_lines(state))
     parts += [Text(f"warning: {warning}") for warning in state.warnings]
     return Group(*parts)
+
+
+def _feature_lines(state: ClusterStatus) -> Iterator[str]:
+    """Describe the optional features that are in use."""
+    yield from filter(None, (_backup_line(state), state.describe_pauses()))
+    yield from _history_lines(state)
+    yield from _mirror_lines(state.mirrors)
+    yield from (one.describe() for one in state.mirrored_by[:MIRRORS_SHOWN_MAX])
+    if state.master_key is not None:
+        yield state.master_key.describe()
+
+
+def _drive_parts(state: ClusterStatus | UnformedStatus) -> Iterator[RenderableType]:
+    if isinstance(state, UnformedStatus):
+        yield from (_health_word("unavailable"), drive_table(state.drives))
+        return
+    yield _summary_line(state)
+    yield from (Text(line, style="yellow") for line in _failing_mirror_lines(state))
+    yield drive_table(state.drives)
+    if (replication := state.replication) and state.tolerance and state.leader:
+        yield Text(f"{_erasure_line(replication)}; {state.tolerance.describe_for_drives()}")
+        if replication.progress is not None:
+            yield Text(replication.progress.describe())
+    yield from map(Text, _feature_lines(state))
+
+
+def _next_step(state: ClusterStatus | UnformedStatus, body: dict[str, Any]) -> str:
+    """Return the one sentence on what to do: the most urgent finding of `sos doctor`."""
+    for finding in diagnose(body):
+        if finding.severity is not Severity.NOTE or state.warnings:
+            return printable(f"{finding.what}: {finding.do}")
+    note = growth_note(state) if isinstance(state, ClusterStatus) else ""
+    return state.advice or note or "no drive needs attention"
 
 
 def _health_word(health: str) -> Text:

@@ -213,6 +213,8 @@ def _check_warnings(status: ClusterStatus) -> Iterator[Finding]:
     # ``check_members`` reports these problems, with better advice.
     covered = {(WarningCode.PEER_DOWN, row.name) for row in status.members if not row.reachable}
     covered |= {(WarningCode.PEER_WITHOUT_DATA, name) for name in status.without_data}
+    unsettled = [drive.name for drive in status.drives if drive.name and not drive.is_settled]
+    covered |= {(code, name) for code in WarningCode for name in unsettled}
     for warning in warnings_of(status):
         if (warning.code, warning.peer) not in covered:
             severity, runbook, do = _BY_WARNING_CODE.get(warning.code, _OTHER_WARNING)

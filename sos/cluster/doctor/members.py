@@ -157,7 +157,7 @@ def _unreachable_advice(row: MemberStatus, status: ClusterStatus) -> str:
             f"{start}, never with an empty one: too many of the others are full to rebuild or "
             "replace it"
         )
-    if status.unreachable_blobs == 0 and row.out:
+    if status.unreachable_blobs == 0 and row.out and _can_others_take_over(status):
         return (
             f"{start}; its replicas are restored on the other members meanwhile; if the machine "
             f"is gone for good: `sos member remove {name}`, or {replace}"
@@ -173,6 +173,14 @@ def _unreachable_advice(row: MemberStatus, status: ClusterStatus) -> str:
         f"{start}, never with an empty one: it may have the only copies of some blobs; if it does "
         "not start, `sos rejoin DIR` there keeps them; if its disk is lost for good: "
         f"{replace}, which reports what is lost with it"
+    )
+
+
+def _can_others_take_over(status: ClusterStatus) -> bool:
+    """Each replica or fragment of a blob needs a member of its own."""
+    scheme = None if status.replication is None else status.replication.scheme
+    return writable_members(status) >= max(
+        status.replica_number or 0, scheme.total if scheme else 0
     )
 
 
@@ -207,6 +215,8 @@ def _describe_lag(row: MemberStatus) -> str:
     if row.catalog_copy is not None:
         return row.catalog_copy.describe()
     eta = "" if row.eta_s is None else f", about {row.eta_s:.0f} s"
+    if row.awaits_fragments:
+        return f"about {format_bytes(row.rebuild_bytes)} of its fragments are to be rebuilt{eta}"
     if row.resync is not None:
         return f"it has got {row.resync.blobs_done} of about {row.resync.blobs_total} replicas{eta}"
     if row.blobs_missing is None:

@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 from enum import StrEnum
+from typing import Final
 
 from msgspec import Struct
+
+from sos.base.log_text import printable
 
 
 class DriveState(StrEnum):
@@ -24,6 +27,9 @@ class DriveState(StrEnum):
     FAILED = "failed"  # For any other reason.
 
 
+_WORKING: Final = ("ok", "starting", "waiting", "rebuilding", "retiring", "retired")
+
+
 class DriveStatus(Struct, frozen=True, kw_only=True):
     """One drive. The supervisor knows the fields up to ``reason``, and a node adds the others."""
 
@@ -37,3 +43,16 @@ class DriveStatus(Struct, frozen=True, kw_only=True):
     rebuilt_percent: int | None = None
     is_needed: bool = False  # The drive has failed, and the others may lack some of its data.
     remedy: str = ""
+
+    @property
+    def has_failed(self) -> bool:
+        return self.state not in _WORKING
+
+    @property
+    def is_settled(self) -> bool:
+        return self.state in (DriveState.OK, DriveState.RETIRED)
+
+    def describe(self) -> str:
+        """Return the drive and its state as a sentence."""
+        device = f" ({self.device})" if self.device else ""
+        return printable(f"{self.path}{device} {self.reason or 'works'}")

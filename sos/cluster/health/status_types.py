@@ -22,6 +22,7 @@ from sos.cluster.health.capacity_types import (
     ReplicationStatus,
     StorageReport,
 )
+from sos.cluster.health.drive_types import DriveStatus
 from sos.cluster.health.mirror_types import MirrorStatus, RemoteMirror
 
 _ROW_FIELDS_SINCE_0_5_0: Final = (
@@ -32,6 +33,8 @@ _ROW_FIELDS_SINCE_0_5_0: Final = (
     "replica_bytes",
     "balance",
     "storage",
+    "awaits_fragments",
+    "rebuild_bytes",
 )
 
 
@@ -96,6 +99,13 @@ class MemberStatus(Struct, frozen=True, kw_only=True):
     replica_bytes: int | None = None
     balance: float | None = None  # ``replica_bytes`` over the member's share by capacity.
     storage: StorageReport | None = None
+    awaits_fragments: bool = False  # Nothing else keeps the member from being in sync.
+    rebuild_bytes: int = 0  # An estimate of the lost files that repair will put on the member.
+
+    @property
+    def has_log_and_replicas(self) -> bool:
+        """Decisions wait for this, because fragments may need room that the member never gets."""
+        return self.in_sync or self.awaits_fragments
 
     @property
     def is_listed(self) -> bool:
@@ -347,6 +357,8 @@ class ClusterStatus(Struct, frozen=True, kw_only=True):
     survives_disk_loss: bool | None = None  # Whether any one disk can be lost without losing data.
     coded_warnings: list[StatusWarning] = []  # The same as ``warnings``, since 0.6.0.
     history: HistoryStatus = HistoryStatus()
+    drives: list[DriveStatus] = []  # Empty unless this is a store on several drives.
+    advice: str = ""  # What to do about the drive that is most urgent.
 
     @property
     def replica_number(self) -> int | None:
@@ -388,6 +400,8 @@ class UnformedStatus(Struct, frozen=True, kw_only=True):
     used_bytes: None = None
     usable_bytes: None = None
     coded_warnings: list[StatusWarning] = []  # The same as ``warnings``, since 0.6.0.
+    drives: list[DriveStatus] = []
+    advice: str = ""
 
 
 def warnings_of(value: ClusterStatus | UnformedStatus | LeaderTable) -> list[StatusWarning]:

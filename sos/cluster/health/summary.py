@@ -20,6 +20,7 @@ def health_of(status: ClusterStatus) -> Health:
         _may_lack_replicas(status),
         any(row.broken_disks for row in status.members),
         any(not row.reachable or row.is_short_of_space for row in status.members),
+        not all(drive.is_settled for drive in status.drives),
         status.blobs_at_risk,
         status.unreachable_blobs,
         status.damaged_blobs,

@@ -25,6 +25,7 @@ from sos.cluster.reporting.catalog_metrics import (
     observe_backups,
     observe_master_keys,
 )
+from sos.cluster.reporting.drive_metrics import DriveMetrics
 from sos.cluster.reporting.status import all_warnings, leader_rows, under_replication
 from sos.link.protocol import MetricsRequest
 from sos.link.server import GatewayConnection
@@ -48,6 +49,7 @@ class CoreMetrics:
         self._feeds: FeedMetrics | None = None
         self._webhooks: WebhookMonitor | None = None
         self._mirrors: MirrorMonitor | None = None
+        self._drives: DriveMetrics | None = None
         self._count = 0
         self._scraping = asyncio.Lock()
         # The last rendered page, and the number of its scrape.
@@ -75,6 +77,7 @@ class CoreMetrics:
         self._mirrors = member.mirrors
         self._mirrors.observe(self._metrics)
         self._capacity = CapacityMetrics(self._metrics, member)
+        self._drives = DriveMetrics(self._metrics, member)
         self._feeds = FeedMetrics(self._metrics, member.store.view)
         self._metrics.gauges(
             "sos_build_info",
@@ -265,7 +268,8 @@ class CoreMetrics:
             gateway.send(MetricsRequest(scrape))
         if asked:
             await asyncio.wait(asked.values(), timeout=stretched(_GATEWAY_S_MAX))
-        for group in (self._buckets, self._capacity, self._feeds, self._webhooks, self._mirrors):
+        storage = (self._buckets, self._capacity, self._drives)
+        for group in (*storage, self._feeds, self._webhooks, self._mirrors):
             if group is not None:
                 group.refresh()
         processes = {"core": self._metrics.samples()}
@@ -313,7 +317,11 @@ _Column = Callable[[MemberStatus], float | None]
 # disk flags are False for a member that has not reported, so they depend on ``free_bytes``.
 _MEMBER_GAUGES: Final[tuple[tuple[str, str, _Column], ...]] = (
     ("sos_member_reachable", "1 if the leader is connected to the member", lambda r: r.reachable),
-    ("sos_member_in_sync", "1 if the member has the log and its own replicas", lambda r: r.in_sync),
+    (
+        "sos_member_in_sync",
+        "1 if the member has its log, replicas and fragments",
+        lambda r: r.in_sync,
+    ),
     ("sos_member_applied_index", "Log index that the member applied", lambda r: r.applied_index),
     ("sos_member_blobs_owed", "Replicas that the member is missing", lambda r: r.blobs_missing),
     ("sos_member_bytes_owed", "Bytes of the member's missing replicas", lambda r: r.bytes_missing),

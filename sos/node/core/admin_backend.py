@@ -19,11 +19,13 @@ from sos.admin.stores.tasks import Tasks
 from sos.admin.stores.webhooks import Webhooks
 from sos.base.clock import Clock, IdSource
 from sos.base.errors import Corruption
+from sos.base.node_id import name_of
 from sos.base.status_warnings import StatusWarning, WarningCode, coded
 from sos.catalog.schema.model import NodeId
 from sos.cluster.bootstrap import single_node
 from sos.cluster.bootstrap.identity import DataDirectory, Empty
 from sos.cluster.disks.requests import NodeDisks
+from sos.cluster.health.drive_types import DriveStatus
 from sos.cluster.local_member import LocalMember
 from sos.cluster.recovery import rebuild
 from sos.cluster.reporting.metrics import CoreMetrics
@@ -61,6 +63,7 @@ class CoreAdminBackend:
         transport: NodeTransport,
         link: LinkServer,
         metrics: CoreMetrics,
+        drives: Callable[[], list[DriveStatus]],
         stop: Callable[[BaseException], NoReturn],
     ) -> None:
         self._state = state
@@ -72,6 +75,7 @@ class CoreAdminBackend:
         self._transport = transport
         self._link = link
         self._metrics = metrics
+        self._drives = drives
         self._stop = stop
         self._stores: Stores | None = None
         self._certificates = [
@@ -130,6 +134,13 @@ class CoreAdminBackend:
 
     async def scrape(self) -> bytes:
         return await self._metrics.scrape(self._link.connections)
+
+    async def scrape_drives(self) -> bytes:
+        member, paths = self._state.member, {one.name: one.path for one in self._drives()}
+        if member is None or not paths:
+            return await self.scrape()
+        peers: list[str] = [node for node in member.connected() if name_of(node) in paths]
+        return await member.drive_scrape.collect(member.node, peers, paths)
 
     def stores(self) -> Stores | None:
         return self._stores
@@ -200,6 +211,7 @@ class CoreAdminBackend:
         return waiting_status(
             node=self._node if directory.old is None else directory.old.node,
             waiting=waiting,
+            drives=self._drives(),
             is_damaged=directory.damage is not None,
             warnings=coded(WarningCode.DATA_IN_QUARANTINE, quarantined),
         )

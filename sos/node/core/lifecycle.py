@@ -162,6 +162,7 @@ class CoreProcess:
             transport=self._transport,
             link=self._link,
             metrics=self._metrics,
+            drives=self._inheritance.seen_drives,
             stop=self.stop_now,
         )
 
@@ -227,6 +228,8 @@ class CoreProcess:
             ids=self._ids,
             disk=self._disk,
             blob_disks=disks.usage,
+            drives=self._inheritance.seen_drives,
+            scrape=self._admin_backend.scrape,
             is_new_cluster=not was_formed and directory.identity.node in member_nodes(record),
             stop=self.stop_now,
         )

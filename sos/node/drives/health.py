@@ -12,14 +12,20 @@ from __future__ import annotations
 
 import asyncio
 import mmap
+import os
+import os
 import time
 from collections.abc import Callable
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
+import msgspec
+
 from sos.base.errors import Unavailable
 from sos.base.slowdown import slowdown, stretched
-from sos.config.drive_paths import DRIVES_MAX
+from sos.cluster.health.drive_types import DriveStatus
+from sos.config.drive_paths import DRIVES_MAX, INSIDE_RESTORE
+from sos.host.atomic_file import decode_document, encode_document
 from sos.node.drives.guard import ConnectionGuard
 
 if TYPE_CHECKING:
@@ -46,6 +52,22 @@ class DriveHealth:
         self.slowdowns = numbers[3 * DRIVES_MAX : 4 * DRIVES_MAX]  # As of ``alive_at``.
         self._admin = numbers[4 * DRIVES_MAX :]
         self._admin_kept_up_at = 0.0  # Only the supervisor uses this.
+        self._descriptor = descriptor
+        self._drives: list[DriveStatus] = []
+
+    def publish(self, drives: list[DriveStatus]) -> None:
+        """Put the supervisor's view of the drives behind the page of numbers."""
+        if drives != self._drives:
+            document = encode_document({"drives": msgspec.to_builtins(drives)})
+            os.pwrite(self._descriptor, document + b"\0", mmap.PAGESIZE)
+            self._drives = drives
+
+    def published(self) -> list[DriveStatus]:
+        """Return that view, or during a write the previous one. A hung drive could hold a lock."""
+        content = os.pread(self._descriptor, os.fstat(self._descriptor).st_size, mmap.PAGESIZE)
+        if document := decode_document(content.partition(b"\0")[0]):
+            self._drives = msgspec.convert(document["drives"], list[DriveStatus])
+        return self._drives
 
     def is_behind(self, healthy_at: float) -> bool:
         """Whether a running drive was healthy clearly later than ``healthy_at``."""
@@ -86,6 +108,8 @@ class GatewayHealth:
         self.guard = ConnectionGuard(shared.is_behind)
 
     def may_accept(self) -> bool:
+        if INSIDE_RESTORE in os.environ:
+            return False
         if not self._shared.writable_at[self._index] and self._shared.is_any_writable():
             return False
         return not self._shared.is_behind(self._healthy_at)

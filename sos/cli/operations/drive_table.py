@@ -1,0 +1,47 @@
+"""How `sos status` and `sos disk list` show a store on several drives."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+import msgspec
+from rich.table import Table
+from rich.text import Text
+
+from sos.admin.messages import JsonObject
+from sos.base.log_text import printable
+from sos.base.units import format_bytes
+from sos.cluster.health.drive_types import DriveState, DriveStatus
+
+
+def drive_table(drives: Sequence[DriveStatus]) -> Table:
+    table = Table(box=None, pad_edge=False)
+    for column in ("drive", "device", "state", "size", "free", ""):
+        table.add_column(column, overflow="fold")  # A truncated path would be useless.
+    for drive in drives:
+        state = drive.state.replace("io_", "I/O ").replace("_only", "-only").replace("_", " ")
+        sizes = (drive.total_bytes, drive.free_bytes)
+        cells = (
+            drive.path,
+            drive.device or "-",
+            state.upper() if drive.has_failed else state,
+            *("-" if size is None else format_bytes(size) for size in sizes),
+            drive.reason,
+        )
+        style = "red" if drive.has_failed else "" if drive.is_settled else "yellow"
+        table.add_row(*(Text(printable(cell)) for cell in cells), style=style)
+    return table
+
+
+def disk_row(drive: DriveStatus) -> JsonObject:
+    """Return a drive with the fields, types and states that scripts know from a blob disk."""
+    states: dict[str, str] = {DriveState.RETIRING: "draining", DriveState.RETIRED: "removed"}
+    total_bytes, free_bytes = drive.total_bytes or 0, drive.free_bytes or 0
+    return msgspec.structs.asdict(drive) | {
+        "state": states.get(drive.state, "failed" if drive.has_failed else "active"),
+        "drive_state": drive.state,
+        "total_bytes": total_bytes,
+        "used_bytes": total_bytes - free_bytes,
+        "free_bytes": free_bytes,
+        "drain": None,
+    }

@@ -1,0 +1,94 @@
+"""The findings of a store on several drives: one for each drive, in place of its consequences."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Sequence
+from dataclasses import replace
+from typing import Final
+
+from sos.base.log_text import printable
+from sos.cluster.doctor.findings import Finding, Severity
+from sos.cluster.doctor.runbooks import Runbook
+from sos.cluster.health.drive_types import DriveState, DriveStatus
+from sos.cluster.health.drives import urgency
+from sos.cluster.health.status_types import ClusterStatus, UnformedStatus
+
+_EFFECTS_OF_ANY_DRIVE: Final = {
+    Runbook.MEMBER_UNREACHABLE,
+    Runbook.NOT_IN_SYNC,
+    Runbook.LEAVING,
+    Runbook.TOO_FEW_MEMBERS,
+    Runbook.UNDER_REPLICATED,
+    Runbook.ENCODING_STALLED,
+    Runbook.CHECKS_PENDING,
+    Runbook.IMBALANCE,
+    Runbook.NOT_A_MEMBER,
+    Runbook.NOT_FORMED,
+}
+_EFFECTS_OF_FAILURE: Final = {
+    Runbook.NO_LEADER,
+    Runbook.NOT_READY,
+    Runbook.UNREACHABLE_BLOBS,
+    Runbook.REPAIR_STALLED,
+    Runbook.BLOB_DISK_FAILED,
+}
+# The advice for machines, and its equivalent for drives.
+_WORDING: Final = {
+    "add a third one: `sos member add NAME=HOST:PORT`": "restart SOS with a third drive",
+    "add a disk to it, or add a node": "or add a drive",
+    "add a node": "add a drive",
+    "adding a node": "adding a drive",
+    "stop no node": "take out no drive",
+    "; send clients to other nodes meanwhile": "",
+    "; clients can use another node": "",
+}
+# A quoted command is one word, so that it stays as it is.
+_WORD: Final = re.compile(r"`[^`]*`|[\w/.-]+")
+_NOUNS: Final = {"node": "drive", "nodes": "drives", "member": "drive", "members": "drives"}
+
+
+def for_drives(status: ClusterStatus | UnformedStatus, general: Iterable[Finding]) -> list[Finding]:
+    """Turn the findings about members and replicas into findings about drives, if there are any."""
+    if not status.drives:
+        return list(general)
+    drives = sorted(status.drives, key=urgency, reverse=True)
+    own = [_finding(drive, status) for drive in drives if drive.state != DriveState.OK]
+    return own + [_reworded(one, drives) for one in general if not _is_effect(one, drives)]
+
+
+def _finding(drive: DriveStatus, status: ClusterStatus | UnformedStatus) -> Finding:
+    severity, runbook = Severity.AT_RISK, Runbook.DRIVE_NOT_READY
+    if drive.is_needed:
+        runbook = Runbook.DRIVE_NEEDED
+    elif drive.has_failed:
+        runbook = Runbook.DRIVE_FAILED
+    if drive.is_settled:
+        severity = Severity.NOTE
+    elif not status.ready or (drive.is_needed and status.unreachable_blobs):
+        severity = Severity.BROKEN
+    return Finding(severity=severity, runbook=runbook, what=drive.describe(), do=drive.remedy)
+
+
+def _is_effect(finding: Finding, drives: Sequence[DriveStatus]) -> bool:
+    unsettled = [drive for drive in drives if drive.name and not drive.is_settled]
+    if finding.runbook is Runbook.LEAVING and finding.severity is Severity.BROKEN:
+        return False  # Uploads fail, which waiting does not end.
+    if finding.runbook in _EFFECTS_OF_ANY_DRIVE:
+        return bool(unsettled)
+    failed = {drive.name for drive in unsettled if drive.has_failed or drive.is_needed}
+    if finding.runbook is Runbook.DISK_SLOW:
+        return not failed.isdisjoint(_WORD.findall(finding.what))
+    return bool(failed) and finding.runbook in _EFFECTS_OF_FAILURE
+
+
+def _reworded(finding: Finding, drives: Sequence[DriveStatus]) -> Finding:
+    """Name drives by path, because after a swap the member d2 may be mounted at /mnt/d1."""
+    words = _NOUNS | {drive.name: printable(drive.path) for drive in drives}
+
+    def reword(text: str) -> str:
+        for old, new in _WORDING.items():
+            text = text.replace(old, new)
+        return _WORD.sub(lambda word: words.get(word[0], word[0]), text)
+
+    return replace(finding, what=reword(finding.what), do=reword(finding.do))

@@ -1,0 +1,90 @@
+"""Keeps what the supervisor knows about each path, and publishes it to the drives' nodes."""
+
+from __future__ import annotations
+
+import time
+from typing import Final
+
+from msgspec.structs import replace
+
+from sos.base.errors import EXIT_DISK, EXIT_REMOVED
+from sos.base.telemetry import log
+from sos.cluster.bootstrap.formation_rules import Phase
+from sos.cluster.health.drive_types import DriveState, DriveStatus
+from sos.node.drives.health import DriveHealth
+from sos.node.drives.layout import Finding, Layout, UnusableDrive
+
+_HUNG_S: Final = 8.0  # A drive is hung once the others have passed health checks for so long alone.
+_START_S_MAX: Final = 60.0  # After this time, a node that the others cannot reach is not starting.
+_BY_EXIT_CODE: Final = {
+    EXIT_DISK: (DriveState.IO_ERRORS, "had an I/O error, or was detached"),
+    EXIT_REMOVED: (DriveState.WAITING, "waits to join"),
+}
+
+
+class DriveReport:
+    """The supervisor reports each event, and calls ``publish`` in every tick."""
+
+    def __init__(self, health: DriveHealth) -> None:
+        self._health = health
+        self._paths: dict[str, DriveStatus] = {}
+        self._started_at: dict[str, float] = {}  # For the paths with a running node.
+        self._crashed: set[str] = set()  # Such a drive stays failed while its node tries again.
+        self._has_summary = False
+
+    def running(self, path: str, found: Finding) -> None:
+        self._started_at[path] = time.monotonic()
+        if found.phase is not Phase.FORMED and not (path in self._crashed and found.content):
+            self._note(path, DriveState.WAITING, "waits to join", found.volume.device)
+        elif path not in self._crashed:
+            self._note(path, DriveState.STARTING, "is starting", found.volume.device)
+
+    def unusable(self, path: str, found: Finding, error: UnusableDrive) -> None:
+        self._crashed.discard(path)
+        reason, _, remedy = str(error).partition(": ")
+        if error.state in (DriveState.FAILED, DriveState.IO_ERRORS, DriveState.READ_ONLY):
+            reason, remedy = str(error), ""  # The system's message follows the colon.
+        # The device under a bare mount point is the system's disk, which nobody should pull.
+        self._note(path, error.state, reason, found.volume.device if found.record else "")
+        self._paths[path] = replace(self._paths[path], remedy=remedy)
+
+    def stopped(self, path: str, exit_code: int) -> None:
+        self._started_at.pop(path, None)
+        self._crashed.add(path)
+        other = DriveState.FAILED, f"has stopped with exit code {exit_code}"
+        self._note(path, *_BY_EXIT_CODE.get(exit_code, other))
+
+    def _note(self, path: str, state: DriveState, reason: str, device: str = "") -> None:
+        known = self._paths.get(path, DriveStatus(path=path)).device
+        self._paths[path] = DriveStatus(
+            path=path, state=state, reason=reason, device=device or known
+        )
+
+    def publish(self, layout: Layout) -> None:
+        drives = dict(self._paths)
+        for index, drive in enumerate(layout.drives):
+            drives[drive.path] = replace(
+                self._current(drive.path, index), name=layout.name_of(index)
+            )
+        listed = sorted(drives.values(), key=lambda drive: (len(drive.path), drive.path))
+        self._health.publish(listed)
+        if not self._has_summary and any(self._health.healthy_at):
+            self._has_summary = True
+            failed = [one.describe() for one in self._paths.values() if one.has_failed]
+            log.info("drives.serving", running=sorted(self._started_at), failed=failed)
+
+    def _current(self, path: str, index: int) -> DriveStatus:
+        if path not in self._paths:
+            reason = "is not among the paths that SOS was started with"
+            return DriveStatus(path=path, state=DriveState.OMITTED, reason=reason)
+        drive, healthy_at = self._paths[path], self._health.healthy_at[index]
+        if path not in self._started_at:
+            # The device that was here may now be a working drive at another path.
+            in_use = {self._paths[other].device for other in self._started_at}
+            return replace(drive, device="") if drive.device in in_use else drive
+        if healthy_at and self._health.is_behind(healthy_at + _HUNG_S):
+            return replace(drive, state=DriveState.HUNG, reason="does not respond")
+        is_overdue = time.monotonic() - self._started_at[path] > _START_S_MAX
+        if healthy_at or (is_overdue and drive.state != DriveState.WAITING):
+            return replace(drive, state=DriveState.OK, reason="")
+        return drive
