@@ -12,14 +12,17 @@ import click
 
 from sos.base.clock import SystemClock
 from sos.base.limits import PEER_CONNECT_S_MAX, PEER_DEAD_S
+from sos.base.node_id import name_of
 from sos.base.roles import Role
 from sos.base.text_input import split_list
 from sos.cli.confirmation import confirm
+from sos.cli.offline.drives import choose_survivors, survey_drives
 from sos.cli.options import DIRECTORY, UserPath, fail
 from sos.cli.target.directories import cluster_of
 from sos.cli.target.resolver import describe_cluster
 from sos.cluster.recovery.force_recover import RecoveryPlan, Survey
 from sos.cluster.recovery.force_recover import recover as recover_directory
+from sos.config.drive_paths import expand_paths
 from sos.host.disk import OwnerPreservingDisk
 from sos.net.address import parse_address
 from sos.raft.epochs import count_of
@@ -35,9 +38,12 @@ class _Probe(Enum):
 
 
 @click.command()
-@click.argument("directory", metavar="DIR", type=DIRECTORY)
+@click.argument("directories", metavar="DIR...", nargs=-1, required=True, type=DIRECTORY)
 @click.option(
-    "--only", required=True, metavar="NAME,...", help="The names of all surviving members."
+    "--only",
+    default="",
+    metavar="NAME,...",
+    help="The names of all surviving members. Required, unless several drives are given.",
 )
 @click.option(
     "--epoch",
@@ -66,7 +72,7 @@ class _Probe(Enum):
 )
 @click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 def recover(
-    directory: str,
+    directories: tuple[str, ...],
     only: str,
     epoch: int,
     force: bool,
@@ -78,35 +84,54 @@ def recover(
 
     Run this on the data directory of each survivor while it is stopped. The command shows what may
     be lost and asks before it changes anything.
+
+    For a store on several drives, give the paths of `sos serve`. The command then finds the
+    surviving drives, and recovers all of them.
     """
-    names = split_list(only)
+    paths, names, waiting = expand_paths(directories), split_list(only), split_list(never_admitted)
+    if are_drives := len(paths) > 1:
+        surveys = survey_drives(paths)
+        kept = choose_survivors(surveys, names)
+        paths, names = list(kept), [one.node for one in kept.values()]
+        waiting += (name_of(one.node) for one in surveys.values() if one.node not in names)
+        if len(epochs := {one.epoch for one in kept.values()}) > 1:  # Finish an interrupted run.
+            epoch = epoch or count_of(max(epochs))
+    elif not names:
+        raise click.UsageError("Missing option '--only': name the survivors, or give all drives")
     if bodies_from and len(set(names)) > 1:
         raise click.UsageError("--bodies-from needs a single survivor: name one in --only")
     run = partial(
         recover_directory,
         OwnerPreservingDisk(),
-        directory,
-        names,
         clock=SystemClock(),
-        begun=epoch,
-        never_admitted=split_list(never_admitted),
+        never_admitted=waiting,
         bodies_from=bodies_from,
     )
-    survey, plan = run(is_sure=False)
+    first, *others = paths
+    survey, plan = run(first, names, begun=epoch, is_sure=False)
+    follow = partial(run, only=split_list(plan.others), begun=count_of(plan.survivors.epoch))
+    plans = [(survey, plan), *(follow(path, is_sure=False) for path in others)]
     if not plan.is_done:
         if not force:
             refuse_running_members(survey, plan)
-        for line in describe_plan(survey, plan):
+        for line in dict.fromkeys(line for one in plans for line in describe_plan(*one)):
             click.echo(line)
         if not yes:
             confirm(
                 "Begin a new epoch with these members alone?",
                 is_required=True,
-                place=describe_cluster(cluster_of(directory), directory),
+                place=describe_cluster(cluster_of(first), ", ".join(paths)),
             )
-        survey, plan = run(is_sure=True)
-    for line in next_steps(survey, plan):
-        click.echo(line)
+        survey, plan = run(first, names, begun=epoch, is_sure=True)
+    for path in others:
+        follow(path, is_sure=True)
+    if are_drives:
+        click.echo(
+            f"recovered {', '.join(paths)}: start SOS with all its paths, and empty drives join. "
+            "Keep the drives that were left out until `sos doctor` exits with 0"
+        )
+    else:
+        click.echo("\n".join(next_steps(survey, plan)))
 
 
 def refuse_running_members(survey: Survey, plan: RecoveryPlan) -> None:

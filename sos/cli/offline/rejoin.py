@@ -15,6 +15,7 @@ from sos.base.clock import SystemClock, SystemIds
 from sos.base.limits import READ_BARRIER_S_MAX
 from sos.catalog.schema.model import Member, NodeId
 from sos.cli.confirmation import confirm
+from sos.cli.offline.drives import stored_nodes
 from sos.cli.options import DIRECTORY, TRIMMED
 from sos.cli.target.directories import cluster_of
 from sos.cli.target.resolver import describe_cluster
@@ -22,13 +23,15 @@ from sos.cluster.bootstrap.identity import lock_stopped
 from sos.cluster.disks.ownership import disown_if_copied
 from sos.cluster.recovery.force_recover import member_list
 from sos.cluster.recovery.rebuild import declare_moved, rejoin_empty
+from sos.config.drive_paths import expand_paths
 from sos.host.disk import OwnerPreservingDisk
 from sos.net.address import parse_address, reachable_address
+from sos.node.drives.returning import newest_roster
 from sos.raft.member_list import MemberList
 
 
 @click.command()
-@click.argument("directory", metavar="DIR", type=DIRECTORY)
+@click.argument("directories", metavar="DIR...", nargs=-1, required=True, type=DIRECTORY)
 @click.option(
     "--moved",
     is_flag=True,
@@ -43,7 +46,9 @@ from sos.raft.member_list import MemberList
     help="Reset the node even if the other members may lack the majority needed to rebuild it.",
 )
 @click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
-def rejoin(directory: str, moved: bool, name: str | None, force: bool, yes: bool) -> None:
+def rejoin(
+    directories: tuple[str, ...], moved: bool, name: str | None, force: bool, yes: bool
+) -> None:
     """Rebuild a stopped node from its peers, or accept a moved directory.
 
     Without --moved, the node's log and catalog go to DIR/quarantine and its blobs stay. At its next
@@ -54,26 +59,55 @@ def rejoin(directory: str, moved: bool, name: str | None, force: bool, yes: bool
     Do not use it on an older backup.
 
     A moved or copied directory uses a blob disk only after --blob-dir or `sos disk add` names it.
+
+    For a store on several drives, give the paths of `sos serve`. With --moved, the command accepts
+    all drives. Otherwise it resets only those that `sos recover` has left out.
     """
+    paths = expand_paths(directories)
+    if len(paths) > 1:
+        if name is not None:
+            raise click.UsageError("--name is the name of one node: give only its directory")
+        paths = _choose_drives(paths, moved=moved)
+    which = paths[0] if len(paths) == 1 else f"each of {', '.join(paths)}"
     if moved:
         question = (
-            f"Is {directory} the latest state of this node? It is if the node has not run "
+            f"Is {which} the latest state of its node? It is if the node has not run "
             "since the directory was moved or copied. With an older copy, acknowledged "
             "writes may be lost"
         )
     else:
         question = (
-            f"Make {directory} an empty member? Its log and catalog move to "
-            f"{directory}/quarantine, and its blobs stay. It then rebuilds from the other "
-            "members, of which a majority must be running"
+            f"Make {which} an empty member? Its log and catalog move to its quarantine/ "
+            "directory, and its blobs stay. It then rebuilds from the other members, of which "
+            "a majority must be running"
         )
     disk = OwnerPreservingDisk()
     # Fail before prompting if the node runs or the directory is unusable.
-    lock_stopped(disk, directory).close()
+    for path in paths:
+        lock_stopped(disk, path).close()
     if not yes:
-        confirm(
-            question, is_required=True, place=describe_cluster(cluster_of(directory), directory)
+        confirm(question, is_required=True, place=describe_cluster(cluster_of(paths[0]), paths[0]))
+    for path in paths:
+        _rejoin_one(disk, path, moved=moved, name=name, force=force)
+
+
+def _choose_drives(paths: list[str], *, moved: bool) -> list[str]:
+    nodes = stored_nodes(paths)
+    roster = newest_roster(nodes.values())
+    chosen = [
+        path for path, one in nodes.items() if one.node and (moved or one.is_left_out_of(roster))
+    ]
+    if not chosen:
+        raise click.UsageError(
+            "none of these drives needs to rejoin: give --moved for copies, or a single path to "
+            "rebuild that drive"
         )
+    return chosen
+
+
+def _rejoin_one(
+    disk: OwnerPreservingDisk, directory: str, *, moved: bool, name: str | None, force: bool
+) -> None:
     with closing(lock_stopped(disk, directory)):
         blob_dirs = disown_if_copied(disk, directory, ids=SystemIds())
     click.echo(declare_moved(disk, directory) if moved else _reset(disk, directory, name, force))

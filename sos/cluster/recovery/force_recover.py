@@ -407,11 +407,16 @@ def listed_members(disk: Disk, path: str, clock: Clock) -> frozenset[NodeId] | N
     return None if listed is None else frozenset(map(NodeId, listed.nodes))
 
 
+def survey_directory(disk: Disk, path: str, clock: Clock) -> Survey:
+    """Survey a locked directory, which may be a copy. Raises: StartRefused, FatalStop."""
+    directory, damage = _own_directory(disk, path, clock, may_be_copy=True)
+    return _inspect(disk, path, directory, damage)
+
+
 def member_list(disk: Disk, path: str, clock: Clock) -> MemberList | None:
     """Return the same members as ``listed_members``, with their addresses."""
     try:
-        directory, damage = _own_directory(disk, path, clock, may_be_copy=True)
-        return _inspect(disk, path, directory, damage).members
+        return survey_directory(disk, path, clock).members
     except (StartRefused, FatalStop):  # FatalStop means an unreadable sector.
         return None
 

@@ -52,6 +52,11 @@ class StoredNode:
     knows_more: bool = False
     roster: Roster = Roster()
 
+    def is_left_out_of(self, roster: Roster) -> bool:
+        """Whether the store was recovered without this node, which may have later writes."""
+        is_accounted_for = self.node in roster.members | roster.retired
+        return self.epoch not in (None, roster.epoch) and not is_accounted_for
+
 
 def read_node(path: str) -> StoredNode:
     """Read as much as is intact. Use a child process, because LMDB can crash on corrupt data."""
@@ -158,7 +163,7 @@ def _check_renewal(path: str, stored: StoredNode, roster: Roster, *, is_serving:
         )
     elif stored.node in roster.retired:
         why = f"was retired, but may hold blobs that are missing: add it again with {rejoin}"
-    elif stored.knows_more or stored.epoch not in (None, roster.epoch):
+    elif stored.knows_more or stored.is_left_out_of(roster):
         why = (
             "was left out of a recovery, or has writes that the others lack: to give up such "
             f"writes and use its blobs, run {rejoin}"

@@ -177,7 +177,7 @@ def _verify_blobs(directory: Path, node: NodeId, view: View, reporter: Reporter)
             return False
         return node in record.holders or redundancy.of(record.scheme).is_lost(record.nodes)
 
-    for record in filter(is_read, _blob_records(view)):
+    for record in filter(is_read, blob_records(view)):
         is_lost = redundancy.of(record.scheme).is_lost(record.nodes)
         expected = Expected(blob_id=record.blob, size_bytes=record.size_bytes, crc64=record.crc64)
         root, checked = _check_on_any_disk(roots, expected)
@@ -252,7 +252,7 @@ def verify_blobs_alone(directory: Path, reporter: Reporter) -> None:
     reporter.facts(replicas=len(blobs))
 
 
-def _blob_records(view: View) -> Iterator[BlobRecord]:
+def blob_records(view: View) -> Iterator[BlobRecord]:
     after = b""
     while True:
         page = view.blobs(after, _PAGE)

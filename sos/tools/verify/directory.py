@@ -64,6 +64,7 @@ class VerifyReport:
     """The result of a verification. ``facts`` holds indexes and counts as JSON values."""
 
     node: str = ""
+    epoch: int = 0
     findings: list[Finding] = field(default_factory=list)
     facts: dict[str, Any] = field(default_factory=dict)
 
@@ -152,7 +153,7 @@ class _Verification:
         if identity is None:
             self._blobs_alone()
             return self._report
-        self._report.node = identity.node
+        self._report.node, self._report.epoch = identity.node, identity.epoch
         self._marks(identity)
         with self._reading(DAMAGE_NOTE_NAME):
             self._start_markers(disk, identity)

@@ -1,0 +1,81 @@
+"""Lets the offline commands take the paths of `sos serve`, and finds the drives to act on."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping, Sequence
+from contextlib import closing
+
+import click
+
+from sos.base.clock import SystemClock
+from sos.base.errors import FatalStop, NewerFormat, StartRefused, is_shortage
+from sos.base.node_id import name_of
+from sos.cli.options import warn
+from sos.cluster.bootstrap.identity import lock_stopped
+from sos.cluster.recovery.force_recover import Survey, survey_directory
+from sos.host.disk import OwnerPreservingDisk
+from sos.node.drives.files import Inspector
+from sos.node.drives.layout import recorded_layout
+from sos.node.drives.returning import StoredNode, read_node
+from sos.node.drives.settings import absolute_paths
+
+
+def stored_nodes(paths: Sequence[str]) -> dict[str, StoredNode]:
+    """Read the store's drives, and warn about the other paths. Raises: StartRefused."""
+    inspector, own = Inspector(), []
+    findings = inspector.inspect(absolute_paths(paths))
+    if (layout := recorded_layout(findings)) is None:
+        raise click.UsageError("several paths must be drives of one store, and none of these is")
+    for path, found in findings.items():
+        is_foreign = found.record and found.record.layout.store_id != layout.store_id
+        is_known = found.record or (found.node and layout.index_of(path) is not None)
+        if is_known and not is_foreign:
+            own.append(path)
+        else:
+            warn(f"skipping {path}, which {found.problem or 'has no data of this store'}")
+    return inspector.ask(own, read_node, StoredNode())
+
+
+def survey_drives(paths: Sequence[str]) -> dict[str, Survey]:
+    """Survey each drive from which something can be recovered. Raises: StartRefused."""
+    disk, surveys = OwnerPreservingDisk(), {}
+    for path, stored in stored_nodes(paths).items():
+        if stored.is_copy:
+            raise StartRefused(f"{path} is a copy: first run `sos rejoin --moved` on these paths")
+        with closing(lock_stopped(disk, path)):
+            try:
+                surveys[path] = survey_directory(disk, path, SystemClock())
+            except (StartRefused, FatalStop) as error:
+                if isinstance(error, NewerFormat) or is_shortage(error):
+                    raise
+                warn(f"skipping {path}: {error}")
+    return surveys
+
+
+def choose_survivors(surveys: Mapping[str, Survey], only: Collection[str]) -> dict[str, Survey]:
+    """Return the drives to recover, in order. Pure. Raises: StartRefused.
+
+    Without ``only``, these are all members of the newest list.
+    """
+    named = {path: one for path, one in surveys.items() if not only or name_of(one.node) in only}
+    listed = [one for one in named.values() if one.node in one.members.nodes]
+    if not listed:
+        raise StartRefused("none of these drives is a member: mount the store's other drives")
+    newest = max(listed, key=lambda one: (one.epoch, one.applied_index, one.last_index))
+    kept = {path: one for path, one in named.items() if one.node in newest.members.nodes}
+    if unknown := set(only) - {name_of(one.node) for one in kept.values()}:
+        raise StartRefused(f"--only: none of these drives is the member {min(unknown)!r}")
+    intact = {one.node for one in kept.values() if one.salvage is None and not one.knows_more}
+    is_interrupted = any(one.epoch != newest.epoch for one in kept.values())
+    if newest.members.is_majority(intact) and not (only or is_interrupted):
+        raise StartRefused(
+            "a majority of the drives is intact, so the store needs no recovery: start it. To "
+            "continue with certain drives anyway, name them with --only"
+        )
+
+    def precedence(path: str) -> tuple[bool, bool, bool]:
+        """The first drive needs the newest list, and must be damaged if no member is lost."""
+        one = kept[path]
+        return one.members != newest.members, one.salvage is None, one is not newest
+
+    return {path: kept[path] for path in sorted(kept, key=precedence)}
