@@ -55,10 +55,11 @@ def test_service_uses_valid_settings_and_exit_codes() -> None:
 
 
 @pytest.mark.skipif(shutil.which("systemd-analyze") is None, reason="needs systemd-analyze")
-def test_systemd_understands_the_service(tmp_path: Path) -> None:
+@pytest.mark.parametrize("name", ["sos.service", "sos-drives.service"])
+def test_systemd_understands_the_service(tmp_path: Path, name: str) -> None:
     """systemd only logs an unknown directive and then ignores it."""
     unit = tmp_path / "sos.service"
-    text = (DEPLOY / "sos.service").read_text()
+    text = (DEPLOY / name).read_text()
     unit.write_text(text.replace("ExecStart=/opt/sos/bin/sos", f"ExecStart={sys.executable}"))
 
     done = subprocess.run(
@@ -67,6 +68,24 @@ def test_systemd_understands_the_service(tmp_path: Path) -> None:
 
     assert [line for line in done.stderr.splitlines() if "sos.service" in line] == []
     assert done.returncode == 0
+
+
+def test_service_for_drives_has_the_same_sandbox_and_depends_on_no_drive() -> None:
+    node, drives = (
+        set(re.findall(r"^\w+=.*", (DEPLOY / name).read_text(), re.M))
+        for name in ("sos.service", "sos-drives.service")
+    )
+
+    differing = {line.partition("=")[0] for line in node ^ drives}
+
+    assert differing == {
+        *("Description", "After", "StartLimitIntervalSec", "StartLimitBurst"),
+        *("Environment", "ExecStart", "StateDirectory", "StateDirectoryMode"),
+    }
+    assert {line for line in drives if re.search("mnt|mount", line, re.I)} == {
+        "Environment=DRIVES=/mnt/d{1...4}",
+        "ReadWritePaths=-/mnt -/srv",
+    }
 
 
 def test_service_can_write_to_the_blob_disks_of_the_manual() -> None:
