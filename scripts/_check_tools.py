@@ -23,7 +23,9 @@ from tests.support.check.selection import Selection
 FAULT_TOOLS = {
     "ip": "iproute2",
     "iptables-legacy": "iptables",
+    "mkfs.btrfs": "btrfs-progs",
     "mkfs.ext4": "e2fsprogs",
+    "mkfs.xfs": "xfsprogs",
     "nft": "nftables",
     "strace": "strace",
 }

@@ -22,13 +22,14 @@ import time
 from collections.abc import Callable
 from contextlib import ExitStack
 from dataclasses import dataclass
-from functools import cache
+from functools import cache, partial
 from pathlib import Path
 from typing import Final
 
 import pytest
 
 from tests.support.faults.cpu_quota import cpu_quota
+from tests.support.faults.drives import FILE_SYSTEMS
 from tests.support.faults.links import between
 from tests.support.faults.tmpfs import small_disk
 from tests.support.faults.volumes import Volume
@@ -120,6 +121,10 @@ def _try_power_cut() -> None:
             volume.unmount()
 
 
+def _try_drive(kind: str) -> None:
+    _succeeds(*CHILD_JAIL, sys.executable, "-m", "tests.support.faults.drives", kind)
+
+
 def _try_strace() -> None:
     """Check that strace can make ``fsync`` fail in a traced process."""
     program = "import os; os.fsync(os.open('.', os.O_RDONLY))"
@@ -157,6 +162,11 @@ JAIL: Final = (
     *("unshare", "--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc"),
     *("sh", "-c", 'ip link set lo up; "$@"; exit $?', "sh"),
 )
+# This one also ends when its parent is killed, and runs in the repository.
+CHILD_JAIL: Final = (
+    *("setpriv", "--pdeathsig", "KILL", "env", f"--chdir={Path(__file__).parents[3]}"),
+    *JAIL,
+)
 CAPABILITIES: Final = {
     "jail": Capability(
         what="private PID, mount and network namespaces", probe=_try_jail,
@@ -172,6 +182,10 @@ CAPABILITIES: Final = {
     ),
     "tmpfs": Capability(what="a small disk that can be filled", probe=_try_tmpfs),
     "power": Capability(what="ext4 that loses power", probe=_try_power_cut),
+    **{
+        kind: Capability(what="a drive that fails or hangs", probe=partial(_try_drive, kind))
+        for kind in FILE_SYSTEMS
+    },
     "strace": Capability(what="system calls that fail or stall", probe=_try_strace),
     "clock": Capability(what="a shifted monotonic clock", probe=_try_clock),
     "cpu": Capability(what="a control group with a CPU quota", probe=_try_cpu),
