@@ -77,6 +77,7 @@ NAMES: Final = frozenset(
         "restore.rows.written",
         "restore.before_identity",
         "restore.before_complete",
+        "restore.drive.released",
         "restore.missing.sent",
         "restore.bucket.created",
         "restore.bucket.stored",

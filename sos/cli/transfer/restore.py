@@ -26,7 +26,8 @@ from sos.cli.target.resolver import current_target
 from sos.cli.tool_runner import run_tool
 from sos.cli.transfer.backup_options import destination_options, read_passphrase
 from sos.cli.transfer.restore_report import RestoreReport
-from sos.config.master_key import MasterKeys, read_master_keys
+from sos.config.drive_paths import expand_paths
+from sos.config.master_key import MasterKeys, parse_master_keys, read_master_keys
 from sos.config.parsers import DIRECTORY_LIST
 from sos.config.root_keys_file import SECRET_VARIABLE
 from sos.net.address import Address
@@ -38,18 +39,20 @@ from sos.tools.transfer.locations import open_destination
 from sos.tools.transfer.locks import LockKind, hold_lock
 
 if TYPE_CHECKING:
-    from sos.tools.restore.node import RestoredNode
+    from sos.tools.restore.node import NodeRequest, RestoredNode
 
 _INTERRUPTED: Final = "interrupted: run the same command again to continue"
 _Result: TypeAlias = "RestoredNode | RestoredBucket | RestoredBlobs"
 _Restore = Callable[..., Awaitable[_Result]]
 _NODE: Final = "a new node in --data DIR"
+_DRIVES: Final = "several drives"
 _BUCKET: Final = "--bucket NAME"
 _MISSING: Final = "--missing"
 # The options that only some kinds of restore use.
 _KINDS_OF_OPTION: Final = {
     "name": (_NODE,),
-    "master_key_file": (_NODE,),
+    "listen": (_DRIVES,),
+    "master_key_file": (_NODE, _DRIVES),
     "blob_dirs": (_NODE,),
     "reuse_disks": (_NODE,),
     "metadata_only": (_NODE,),
@@ -57,11 +60,17 @@ _KINDS_OF_OPTION: Final = {
     "prefix": (_BUCKET,),
     "snapshot": (_BUCKET,),
     "allow_namesakes": (_BUCKET,),
-    "strict": (_NODE, _BUCKET),
+    "strict": (_NODE, _DRIVES, _BUCKET),
     "admin": (_BUCKET, _MISSING),
-    "backup_id": (_NODE, _BUCKET),
-    "skip_damaged": (_NODE, _BUCKET),
+    "backup_id": (_NODE, _DRIVES, _BUCKET),
+    "skip_damaged": (_NODE, _DRIVES, _BUCKET),
 }
+
+
+def _keep_all(context: click.Context, _: click.Parameter, given: tuple[str, ...]) -> str | None:
+    """Pass every --data as ``data_flags``. One of them is enough to find a running cluster."""
+    context.params["data_flags"] = given if len(set(given)) > 1 else given[:1]
+    return given[-1] if given else None
 
 
 @click.command(short_help="Restore a cluster, one bucket or missing blobs from a backup.")
@@ -70,8 +79,18 @@ _KINDS_OF_OPTION: Final = {
     "--data",
     metavar="DIR",
     type=DIRECTORY,
-    help="The new or empty directory to fill. With --bucket or --missing, a running node's "
-    "directory, which has its address and the root keys. SOS_DATA does not replace this flag.",
+    multiple=True,
+    callback=_keep_all,
+    help="The new or empty directory to fill. For several drives, repeat the flag or give a range "
+    "such as '/mnt/d{1...4}'. With --bucket or --missing, a running node's directory, which has "
+    "its address and the root keys. SOS_DATA does not replace this flag.",
+)
+@click.option(
+    "--listen",
+    metavar="HOST:PORT",
+    type=TRIMMED,
+    help="Where the loopback ports of several drives begin. If those are in use, the restore "
+    "takes higher ones. [default: SOS_LISTEN, else 127.0.0.1:9300]",
 )
 @click.option("--name", metavar="NAME", type=TRIMMED, help="The new node's name. [default: n1]")
 @click.option(
@@ -100,8 +119,8 @@ _KINDS_OF_OPTION: Final = {
     "--master-key-file",
     metavar="FILE",
     type=UserPath(readable=False),
-    help="The backup's master keys, instead of SOS_MASTER_KEY or MINIO_KMS_SECRET_KEY. They are "
-    "checked, and used only to write the new node's root-keys.",
+    help="The backup's master keys, instead of SOS_MASTER_KEY or MINIO_KMS_SECRET_KEY. Several "
+    "drives need them. A single node uses them only to write root-keys.",
 )
 @click.option(
     "--backup",
@@ -128,6 +147,8 @@ def restore(
     source: str,
     *,
     data: str | None,
+    data_flags: tuple[str, ...],
+    listen: str | None,
     name: str | None,
     blob_dirs: tuple[str, ...],
     reuse_disks: bool,
@@ -153,6 +174,8 @@ def restore(
     cluster with the backup's keys, accounts and version ids, and it grows by --join. If the
     backup is too large for one node, add --metadata-only.
 
+    With a --data on each of several drives, build a complete, redundant store on them.
+
     With --missing, send the running cluster at --admin the blobs that it has lost, or that
     --metadata-only left out. Then scrub the cluster, and replace the corrupt blobs too. No key,
     version id or time changes.
@@ -173,7 +196,8 @@ def restore(
         secret = _target_secret(data)
         work = partial(restore_missing, admin=admin, root_secret=secret)
     elif bucket is None:
-        _refuse_other_options(_NODE)
+        paths = expand_paths(data_flags)
+        _refuse_other_options(_DRIVES if len(paths) > 1 else _NODE)
         if not data:
             raise click.UsageError("give --data DIR, --missing, or --bucket NAME with --into NEW")
         if reuse_disks and not blob_dirs:
@@ -184,16 +208,20 @@ def restore(
         minio = Variables(os.environ)
         if (user := root_login(minio)[0]) or any("KMS_SECRET_KEY" in one for one in minio.unused):
             minio_user = user
+        master_key = _read_master_keys(master_key_file, minio)
         node = NodeRequest(
-            data=data,
+            data=paths[0],
             name="n1" if name is None else name,
             blob_dirs=_parse_blob_dirs(blob_dirs),
             reuses_disks=reuse_disks,
             is_metadata_only=metadata_only,
             skips_damaged=skip_damaged,
-            master_keys=_load_master_keys(master_key_file, minio),
+            master_keys=MasterKeys(master_key),
         )
         work = partial(restore_node, request=node)
+        if len(paths) > 1:
+            work, unfinished_id = _onto_drives(paths, node, listen, master_key)
+            backup_id = unfinished_id if backup_id is None else backup_id
     else:
         _refuse_other_options(_BUCKET)
         if into is None:
@@ -240,6 +268,23 @@ def restore(
             fail(f"the restore is unfinished: {where}{error.strerror or error}; run it again")
         report.show()
     _conclude(report, skips_damaged=skip_damaged, strict=strict, as_json=as_json)
+
+
+def _onto_drives(
+    arguments: list[str], request: NodeRequest, listen: str | None, master_key: str
+) -> tuple[_Restore, str | None]:
+    """Also return the backup of an unfinished restore, which may no longer be the latest."""
+    from sos.node.drives.settings import absolute_paths
+    from sos.tools.restore.drive_targets import read_plan
+    from sos.tools.restore.drives import restore_drives
+
+    paths = tuple(absolute_paths(arguments))
+    plan = read_plan(paths[0])
+    listen = listen or os.environ.get("SOS_LISTEN")
+    work = partial(
+        restore_drives, request=request, paths=paths, listen=listen, master_key=master_key
+    )
+    return work, None if plan is None else plan.backup_id
 
 
 def _restore_and_scrub(
@@ -305,14 +350,15 @@ def _parse_blob_dirs(texts: tuple[str, ...]) -> tuple[str, ...]:
     return tuple(os.path.expanduser(path) for text in texts if text for path in text.split(","))
 
 
-def _load_master_keys(path: str | None, minio: Variables) -> MasterKeys:
+def _read_master_keys(path: str | None, minio: Variables) -> str:
     try:
         if path is not None:
-            return MasterKeys(",".join(read_master_keys(path)))
+            return ",".join(read_master_keys(path))
         keys = master_keys(minio) or from_environment("SOS_MASTER_KEY")
         if minio.problems:
             raise ConfigProblems(minio.problems)
-        return MasterKeys((keys or minio.others.get("SOS_MASTER_KEY", "")).strip().rstrip(","))
+        text = (keys or minio.others.get("SOS_MASTER_KEY", "")).strip().rstrip(",")
+        return ",".join(parse_master_keys(text)) if text else ""
     except ValueError as error:
         fail(f"{'SOS_MASTER_KEY' if path is None else f'--master-key-file {path}'}: {error}", 2)
 

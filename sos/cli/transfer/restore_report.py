@@ -109,12 +109,20 @@ def _describe_node(manifest: Manifest, node: RestoredNode, minio_user: str | Non
         f"Restored {part}{_describe_backup(manifest)}: {manifest.bucket_count:,} buckets, "
         f"{manifest.object_count:,} objects, {format_bytes(manifest.size_bytes)}."
     )
-    yield f"This is node {node.node} of the new cluster {node.cluster_id}. Start it with:"
+    if node.drives:
+        scheme = "two replicas" if node.erasure == "off" else f"erasure {node.erasure}"
+        yield f"This is a new store on {len(node.drives)} drives, with {scheme}. Start it with:"
+    else:
+        yield f"This is node {node.node} of the new cluster {node.cluster_id}. Start it with:"
     if minio_user is None:
         flags = [word for path in node.blob_dirs for word in ("--blob-dir", path)]
-        yield f"\n  sos serve {shlex.join([node.data, *flags])}\n"
+        flags += ["--listen", node.listen] if node.listen else []
+        yield f"\n  sos serve {shlex.join([*(node.drives or [node.data]), *flags])}\n"
     else:
         yield from _describe_minio_start(node, minio_user)
+    if node.drives:
+        ports = "--s3 and --admin" if minio_user is None else "--address and --console-address"
+        yield f"While the original runs on this machine, also give other ports with {ports}."
     if manifest.master_key_ids:
         needed = " and ".join(manifest.master_key_ids)
         setting = MASTER_KEY_SETTING if minio_user is None else "MINIO_KMS_SECRET_KEY"
@@ -133,8 +141,9 @@ def _describe_node(manifest: Manifest, node: RestoredNode, minio_user: str | Non
             "A history window counts back from now. To use or keep the backup's older states, "
             "lengthen it with `sos bucket history BUCKET --keep` before you resume."
         )
-    yield "Before you add nodes with --join, choose another cluster key than the old cluster's."
-    yield from _describe_replicas(node)
+    if not node.drives:
+        yield "Before you add nodes with --join, choose another cluster key than the old cluster's."
+        yield from _describe_replicas(node)
     if node.missing_count:
         yield (
             f"{node.missing_count:,} blobs ({format_bytes(node.missing_bytes)}) are not restored "
@@ -150,7 +159,8 @@ def _describe_node(manifest: Manifest, node: RestoredNode, minio_user: str | Non
 
 def _describe_minio_start(node: RestoredNode, user: str) -> Iterator[str]:
     disks = f"SOS_BLOB_DIR={shlex.quote(','.join(node.blob_dirs))} " if node.blob_dirs else ""
-    yield f"\n  {disks}sos minio server {shlex.quote(node.data)}\n"
+    listen = f"SOS_LISTEN={shlex.quote(node.listen)} " if node.listen else ""
+    yield f"\n  {disks}{listen}sos minio server {shlex.join(node.drives or [node.data])}\n"
     if user != node.root_access_key:
         yield f"MINIO_ROOT_USER will replace the backup's root user, {node.root_access_key}."
     yield "For a rehearsal, unset MINIO_NOTIFY_WEBHOOK_*, or the original's receivers get events."

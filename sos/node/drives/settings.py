@@ -19,7 +19,7 @@ from sos.config.parsers import Seed
 from sos.net.address import Address, is_loopback
 from sos.node.drives.layout import Finding, Layout, single_node
 
-_PORTS_PER_DRIVE: Final = 3  # node, blob and admin
+PORTS_PER_DRIVE: Final = 3  # node, blob and admin
 
 
 def absolute_paths(arguments: Sequence[str]) -> list[str]:
@@ -57,7 +57,7 @@ def check_settings(config: Config, findings: Mapping[str, Finding], layout: Layo
     }
     problems = [
         f"{flag} cannot be combined with several drives, which form a cluster of their own: "
-        "leave it out. In a cluster of machines, give one directory, and a --blob-dir for each drive"
+        "leave it out. In a cluster of machines, give one directory and a --blob-dir for each drive"
         for flag, given in is_given.items()
         if given
     ]
@@ -67,7 +67,7 @@ def check_settings(config: Config, findings: Mapping[str, Finding], layout: Layo
             "that with `--allow-two-drives true` (SOS_ALLOW_TWO_DRIVES=true)"
         )
     count = len({*findings, *(drive.path for drive in (layout.drives if layout else ()))})
-    ports = range(node.listen.port, node.listen.port + count * _PORTS_PER_DRIVE)
+    ports = range(node.listen.port, node.listen.port + count * PORTS_PER_DRIVE)
     taken = (config.s3.listen.port, config.admin.listen.port, min(EPHEMERAL_PORTS), 65536)
     if any(port in ports for port in taken):
         problems.append(
@@ -97,11 +97,11 @@ def _files_on_drives(config: Config, paths: Sequence[str]) -> list[str]:
 
 def _address(config: Config, index: int, offset: int = 0) -> Address:
     first = config.node.listen
-    return Address(host=first.host, port=first.port + index * _PORTS_PER_DRIVE + offset)
+    return Address(host=first.host, port=first.port + index * PORTS_PER_DRIVE + offset)
 
 
 def drive_addresses(config: Config, count: int) -> list[Address]:
-    return [_address(config, 0, offset) for offset in range(count * _PORTS_PER_DRIVE)]
+    return [_address(config, 0, offset) for offset in range(count * PORTS_PER_DRIVE)]
 
 
 def drive_config(

@@ -86,7 +86,7 @@ class BlobDisks:
             raise TooLittleSpace(
                 f"{where} has {available // MIB:,} MiB of free space for blobs, but this backup "
                 f"needs about {-(-blob_bytes // MIB):,} MiB: give more disks with --blob-dir, or "
-                "restore to several nodes with --metadata-only"
+                "a --data for each drive, or restore to several nodes with --metadata-only"
             )
 
     @contextmanager

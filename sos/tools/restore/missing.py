@@ -128,14 +128,22 @@ class BlobRepair:
     def close(self) -> None:
         self._missing.close()
 
-    async def run(self, selection: Callable[[], Iterable[BlobId]] | None = None) -> RestoredBlobs:
+    @property
+    def unkept_count(self) -> int:
+        """The blobs that are still missing after ``run``, although the backup has them."""
+        return self._missing.totals(State.WANTED)[0]
+
+    async def run(
+        self, selection: Callable[[], Iterable[BlobId]] | None = None, *, checks_room: bool = True
+    ) -> RestoredBlobs:
         """Restore the missing blobs, or only those that ``selection`` yields."""
         checked_count = await self._survey("finding the missing blobs", selection)
         for _ in range(_PASSES_MAX):
             count, size_bytes = self._missing.totals(State.WANTED)
             if not count:
                 break
-            _check_room(await self._read_status(), size_bytes + count * BODY_OVERHEAD_BYTES)
+            if checks_room:
+                _check_room(await self._read_status(), size_bytes + count * BODY_OVERHEAD_BYTES)
             self._meter.begin("restoring", total_bytes=size_bytes, total_count=count, unit="blobs")
             await self._sender.send(chain.from_iterable(self._missing.pages(State.WANTED)))
             checked_count = await self._survey("checking the result", selection)

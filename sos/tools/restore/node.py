@@ -79,6 +79,7 @@ class NodeRequest:
     is_metadata_only: bool
     skips_damaged: bool
     master_keys: KeyWrapper
+    stays_unfinished: bool = False  # The node is the first of several drives.
 
 
 @value()
@@ -102,6 +103,9 @@ class RestoredNode:
     missing_count: int  # The blobs that are left for `--missing`.
     missing_bytes: int
     protection_differences: tuple[ProtectionDifference, ...]
+    drives: tuple[str, ...] = ()
+    listen: str | None = None  # The `--listen` that the drives need.
+    erasure: str = "off"
 
 
 async def restore_node(
@@ -118,9 +122,7 @@ async def restore_node(
     SosError, OSError.
     """
     name, master_keys = request.name, request.master_keys
-    check_name(name)
-    check_level(f"the backup {manifest.backup_id}", manifest.feature_level)
-    _check_master_keys(manifest, master_keys)
+    check_request(manifest, request)
     target = Target(request.data, manifest.backup_id)
     disks = BlobDisks(target, request.blob_dirs, node=name, reuses=request.reuses_disks)
     ids = SystemIds()
@@ -136,7 +138,7 @@ async def restore_node(
     _check_space(disks, manifest, cluster, is_metadata_only=request.is_metadata_only)
     meter.begin("reading the backup's index")
     async with await BodyIndex.load(repository) as index:
-        with target.filling(), disks.filling():
+        with target.filling(keeps_marker=request.stays_unfinished), disks.filling():
             catalog = target.path / "catalog"
             bodies = BodyRestorer(
                 repository,
@@ -213,8 +215,11 @@ def _check_space(
     )
 
 
-def _check_master_keys(manifest: Manifest, master_keys: KeyWrapper) -> None:
-    given = master_keys.key_ids()
+def check_request(manifest: Manifest, request: NodeRequest) -> None:
+    """Raise StartRefused unless the name, this release and the master keys suit the backup."""
+    check_name(request.name)
+    check_level(f"the backup {manifest.backup_id}", manifest.feature_level)
+    given = request.master_keys.key_ids()
     missing = [key_id for key_id in manifest.master_key_ids if key_id not in given]
     if given and missing:
         raise StartRefused(

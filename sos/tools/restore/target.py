@@ -47,7 +47,8 @@ _HARMLESS: Final = frozenset({"lost+found", LOCK_NAME, f"{RESTORING_NAME}.tmp"})
 class Target:
     """The directory ``path``. Creating this object changes nothing. Raises: StartRefused."""
 
-    def __init__(self, path: str, backup_id: str) -> None:
+    def __init__(self, path: str, backup_id: str, *, may_resume: bool = True) -> None:
+        self._may_resume = may_resume
         self.path = Path(path).absolute()
         self.disk = OwnerPreservingDisk()
         self._backup_line = f"{backup_id}\n".encode()
@@ -66,7 +67,7 @@ class Target:
             return
         except OSError as error:
             raise StartRefused(f"--data {self.path}: {error.strerror}") from error
-        if RESTORING_NAME in names:
+        if RESTORING_NAME in names and self._may_resume:
             names -= {RESTORING_NAME, *_WRITTEN}
         if names:
             raise StartRefused(
@@ -86,13 +87,17 @@ class Target:
         space = os.statvfs(nearest_existing(self.path))
         return sizes_for(space.f_blocks * space.f_frsize, TestConfig())
 
-    def check_space(self, needed_bytes: int) -> int:
-        """Return the space beside ``needed_bytes`` and the reserve. Raises: TooLittleSpace."""
+    def check_space(self, needed_bytes: int, *, sharers: int = 1) -> int:
+        """Return the space beside ``needed_bytes`` and the reserve. Raises: TooLittleSpace.
+
+        ``sharers`` is the number of drives that take their space from this directory's pool.
+        """
         sizes = self.sizes()
         needed_bytes += sizes.reserve + sizes.segment
         # The files of an earlier attempt are either kept or deleted.
         available = free_bytes(nearest_existing(self.path))
         available += sum(used_bytes(self.path / part) for part in PARTS)
+        available //= sharers
         if available < needed_bytes:
             raise TooLittleSpace(
                 f"--data {self.path} has {available // MIB:,} MiB of free space, but this backup "
@@ -102,7 +107,7 @@ class Target:
         return available - needed_bytes
 
     @contextmanager
-    def filling(self) -> Iterator[None]:
+    def filling(self, *, keeps_marker: bool = False) -> Iterator[None]:
         """Lock and mark the directory, and create its parts.
 
         If the block succeeds, everything becomes durable before the marker is removed. Raises:
@@ -123,8 +128,9 @@ class Target:
                 for part in PARTS:
                     give_all_to_owner(str(path / part))
             hit("restore.before_complete")
-            disk.unlink(str(path / RESTORING_NAME))
-            disk.fsync_directory(str(path))
+            if not keeps_marker:
+                disk.unlink(str(path / RESTORING_NAME))
+                disk.fsync_directory(str(path))
 
     def _remove(self, names: frozenset[str]) -> None:
         for path in (self.path / name for name in names):

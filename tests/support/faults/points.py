@@ -84,6 +84,9 @@ REACHED_BY: Final = {
         "restore.bucket.stored",
         "restore.rows.written",
     },
+    "integration/transfer/test_restore_drives.py": {
+        "restore.drive.released",
+    },
     "integration/transfer/test_restore_missing.py": {
         "restore.missing.sent",
     },
