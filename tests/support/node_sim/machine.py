@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import os
 import shutil
 import signal
@@ -337,8 +336,6 @@ class Machine:
             link_token=TOKEN,
             siblings=self._siblings,
             position_page=self.position_page,
-            drives=list,
-            scrape=lambda: asyncio.sleep(0, b""),
             sockets={"node": cast(socket.socket, node), "blob": cast(socket.socket, blob)},
         )
 
