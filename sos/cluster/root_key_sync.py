@@ -22,6 +22,7 @@ from sos.cluster.local_member import LocalMember
 from sos.config import root_keys_file
 from sos.config.model import Secrets
 from sos.config.root_keys_file import RootPair
+from sos.host.anchor import anchored
 from sos.host.disk import write_all
 from sos.host.io_errors import raising_disk_full
 
@@ -149,14 +150,14 @@ class RootKeySync:
         temporary = self._pending_path if is_first else f"{self.path}.tmp"
         flags = os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC
         with raising_disk_full(self.path):
-            descriptor = os.open(temporary, flags, 0o600)
+            descriptor = os.open(anchored(temporary), flags, 0o600)
         try:
             with raising_disk_full(self.path):
                 write_all(os.pwrite, descriptor, root_keys_file.render_file(pair), 0)
             os.fsync(descriptor)
         finally:
             os.close(descriptor)
-        os.rename(temporary, self.path)
+        os.rename(anchored(temporary), anchored(self.path))
         self._written = pair
 
 

@@ -10,6 +10,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from sos.host.anchor import overwrite, remove_file
 from sos.host.atomic_file import decode_document, encode_document
 from sos.host.user_files import read_file
 
@@ -30,8 +31,8 @@ def write_addresses(data: str, addresses: NodeAddresses) -> None:
     """Raises: OSError. A current file is left alone, so that it survives a full disk."""
     if read_addresses(data) != addresses:
         path = Path(data, FILE_NAME)
-        path.unlink(missing_ok=True)
-        path.write_bytes(encode_document(addresses._asdict()))
+        remove_file(path)
+        overwrite(path, encode_document(addresses._asdict()))
 
 
 def read_addresses(data: str) -> NodeAddresses | None:

@@ -6,6 +6,7 @@ console, so only the console's next process can abort the uploads that a restart
 
 from __future__ import annotations
 
+import os
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
@@ -22,6 +23,7 @@ from sos.console.call import Call, Caller
 from sos.console.responses import ConsoleError
 from sos.console.s3_client import S3Client, S3Request
 from sos.console.sessions import Session, Sessions
+from sos.host.anchor import anchored, overwrite, remove_file
 
 ABANDONED_AFTER_S: Final = 60.0
 SESSION_UPLOADS_MAX: Final = 256
@@ -115,11 +117,10 @@ class UploadTracker:
         with suppress(OSError):  # The next call tries again.
             if uploads:
                 temporary = self._file.with_suffix(".tmp")
-                temporary.touch(mode=0o600)
-                temporary.write_bytes(msgspec.json.encode(uploads))
-                temporary.replace(self._file)
+                overwrite(temporary, msgspec.json.encode(uploads))
+                os.rename(anchored(temporary), anchored(self._file))
             else:
-                self._file.unlink(missing_ok=True)
+                remove_file(self._file)
             self._saved = uploads
 
     async def _abort_each(self, caller: Caller | None, uploads: set[Upload]) -> None:

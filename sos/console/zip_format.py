@@ -18,6 +18,7 @@ from datetime import UTC, datetime
 from typing import Final
 
 from sos.base.limits import KIB
+from sos.host.anchor import anchored
 
 _ZIP64_FROM: Final = 0xFFFFFFFF  # the first size or offset that needs a ZIP64 field
 _SEE_ZIP64: Final = 0xFFFFFFFF
@@ -60,7 +61,9 @@ class ZipWriter:
         self._entry_count = 0
         self._last_number = 1
         # The file is unlinked while it is open, so a crash leaves nothing behind.
-        with tempfile.NamedTemporaryFile(dir=scratch_directory, prefix="console-zip-") as file:
+        with tempfile.NamedTemporaryFile(
+            dir=anchored(scratch_directory), prefix="console-zip-"
+        ) as file:
             self._scratch = sqlite3.connect(file.name, isolation_level=None)
             self._scratch.executescript(_SCHEMA)
 

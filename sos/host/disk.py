@@ -17,6 +17,7 @@ from typing import Final, TypeVar
 from sos.base.errors import (
     is_shortage,
 )
+from sos.host.anchor import anchored
 from sos.host.disk_interface import FileIdentity
 from sos.host.io_errors import as_disk_full, lock_is_held, sync_failed
 
@@ -122,7 +123,7 @@ class SystemFile:
         This reopens the path, so use it only for files that are never replaced.
         """
         with suppress(OSError):  # The buffered read below reports any real problem.
-            fd = os.open(self._path, os.O_RDONLY | os.O_DIRECT | os.O_CLOEXEC)
+            fd = os.open(anchored(self._path), os.O_RDONLY | os.O_DIRECT | os.O_CLOEXEC)
             with closing(SystemFile(fd, self._path)) as direct:
                 return direct.pread_into(buffer, offset)
         return self.pread_into(buffer, offset)
@@ -194,7 +195,7 @@ def name_exists(path: str | os.PathLike[str]) -> bool:
     ``lexists`` would report an existing file as missing when the kernel is out of memory.
     """
     try:
-        os.lstat(path)
+        os.lstat(anchored(path))
     except OSError as error:
         if is_shortage(error):
             raise
@@ -218,7 +219,8 @@ class DirectoryMark:
     def __init__(self, path: str) -> None:
         self._path = path
         self._first: os.stat_result | None = None
-        self.is_replaced()
+        with suppress(OSError):
+            self._first = os.stat(anchored(path))
 
     def is_replaced(self) -> bool:
         """False while the path is inaccessible. Code that needs a file there reports that error."""
@@ -234,16 +236,16 @@ class SystemDiskReader:
     """The read-only methods of ``Disk``, which `sos verify` also uses."""
 
     def listing(self, path: str) -> list[str]:
-        return sorted(os.listdir(path))
+        return sorted(os.listdir(anchored(path)))
 
     def exists(self, path: str) -> bool:
         return name_exists(path)
 
     def is_directory(self, path: str) -> bool:
-        return os.path.isdir(path) and not os.path.islink(path)
+        return os.path.isdir(anchored(path)) and not os.path.islink(anchored(path))
 
     def size(self, path: str) -> int:
-        return os.stat(path).st_size
+        return os.stat(anchored(path)).st_size
 
 
 class SystemDisk(SystemDiskReader):
@@ -252,13 +254,13 @@ class SystemDisk(SystemDiskReader):
     def create(self, path: str) -> SystemFile:
         flags = os.O_RDWR | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC
         try:
-            return self._file(os.open(path, flags, FILE_MODE), path)
+            return self._file(os.open(anchored(path), flags, FILE_MODE), path)
         except OSError as error:
             raise as_disk_full(error, path) from error
 
     def open(self, path: str, *, writable: bool = False) -> SystemFile:
         flags = (os.O_RDWR if writable else os.O_RDONLY) | os.O_CLOEXEC
-        return self._file(os.open(path, flags), path)
+        return self._file(os.open(anchored(path), flags), path)
 
     def _file(self, fd: int, path: str) -> SystemFile:
         """Wrap a descriptor for ``create`` and ``open``. Subclasses may override this."""
@@ -267,7 +269,9 @@ class SystemDisk(SystemDiskReader):
     def open_direct(self, path: str) -> SystemFile | None:
         """Open ``path`` for O_DIRECT writes, aligned to 4 KiB. Returns None if unsupported."""
         try:
-            return SystemFile(os.open(path, os.O_WRONLY | os.O_DIRECT | os.O_CLOEXEC), path)
+            return SystemFile(
+                os.open(anchored(path), os.O_WRONLY | os.O_DIRECT | os.O_CLOEXEC), path
+            )
         except OSError as error:
             if error.errno == errno.EINVAL:
                 return None
@@ -275,24 +279,24 @@ class SystemDisk(SystemDiskReader):
 
     def rename(self, old: str, new: str) -> None:
         try:
-            os.rename(old, new)
+            os.rename(anchored(old), anchored(new))
         except OSError as error:
             raise as_disk_full(error, new) from error
 
     def unlink(self, path: str) -> None:
         try:
-            os.unlink(path)
+            os.unlink(anchored(path))
         except OSError as error:  # On a copy-on-write file system, unlinking needs space.
             raise as_disk_full(error, path) from error
 
     def mkdir(self, path: str) -> None:
         try:
-            os.mkdir(path, DIRECTORY_MODE)
+            os.mkdir(anchored(path), DIRECTORY_MODE)
         except OSError as error:
             raise as_disk_full(error, path) from error
 
     def rmdir(self, path: str) -> None:
-        os.rmdir(path)
+        os.rmdir(anchored(path))
 
     def fsync_directory(self, path: str) -> None:
         with closing(_open_directory(path)) as directory:
@@ -305,7 +309,7 @@ class SystemDisk(SystemDiskReader):
             directory.fsync()
 
     def lock(self, path: str) -> SystemLock:
-        fd = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, FILE_MODE)
+        fd = os.open(anchored(path), os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, FILE_MODE)
         try:
             fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError as error:
@@ -338,7 +342,7 @@ class OwnerPreservingDisk(SystemDisk):
 
 
 def _open_directory(path: str) -> SystemFile:
-    return SystemFile(os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC), path)
+    return SystemFile(os.open(anchored(path), os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC), path)
 
 
 def _give_to_owner(path: str) -> None:

@@ -7,6 +7,8 @@ import socket
 from contextlib import suppress
 from typing import Final, Protocol
 
+from sos.host.anchor import anchored
+
 SOCKET_NAME: Final = "link.sock"
 
 
@@ -32,7 +34,7 @@ class LinkAddress:
     """
 
     def __init__(self, directory: str) -> None:
-        self._descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+        self._descriptor = os.open(anchored(directory), os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
 
     @property
     def _path(self) -> str:

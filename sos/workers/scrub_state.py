@@ -7,6 +7,8 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from sos.host.anchor import overwrite
+
 if TYPE_CHECKING:
     from pathlib import Path
 
@@ -84,4 +86,4 @@ class ScrubStateFile:
             "last_unreadable": last_unreadable,
         }
         with suppress(OSError):  # On a full disk, the pass starts over after a restart.
-            self._path.write_text(json.dumps(document))
+            overwrite(self._path, json.dumps(document).encode())

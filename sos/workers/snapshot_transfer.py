@@ -27,6 +27,7 @@ from sos.blob.store.disk_threads import await_uncancelled
 from sos.catalog.integrity.scan import scan_copy
 from sos.catalog.schema.model import NodeId
 from sos.catalog.store.environment import INCOMING, LmdbError
+from sos.host.anchor import anchored, ensure_directory, remove_file
 from sos.host.disk import free_bytes, write_all
 from sos.host.io_errors import is_disk_fault
 from sos.link.jobs import Job, Report
@@ -133,7 +134,7 @@ class SnapshotServer:
                     return
                 await self._write_snapshot(path, exchange.sender)
         try:
-            descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
+            descriptor = os.open(anchored(path), os.O_RDONLY | os.O_CLOEXEC)
         except FileNotFoundError:
             await exchange.answer(Status.NOT_HERE)
             return
@@ -145,7 +146,7 @@ class SnapshotServer:
         finally:
             os.close(descriptor)
         # The transfer is complete, so free the space. Unlinking several GiB can take a second.
-        await asyncio.to_thread(_unlink, path)
+        await asyncio.to_thread(remove_file, path)
 
     def _touch(self, descriptor: int) -> None:
         now_ns = self._clock.wall_ms() * 1_000_000
@@ -173,28 +174,28 @@ class SnapshotServer:
             )
             await asyncio.to_thread(self._reader.copy_snapshot, part)
             hit("snapshot.before_rename")
-            part.rename(path)
+            os.rename(anchored(part), anchored(path))
             hit("snapshot.after_rename")
             self._served.add(member)
         # The disk is full, or a newer fetch by the same member deleted the file.
         except (LmdbError, OSError) as error:
             _stop_for_disk(error, part, self._on_fatal)
-            _unlink(part)
+            remove_file(part)
             log.warning("snapshot.copy.failed", member=member, why=str(error))
             raise Unavailable(f"writing the snapshot failed: {error}") from error
         except BaseException:
-            _unlink(part)
+            remove_file(part)
             raise
 
     def _remove_abandoned(self, member: NodeId) -> None:
         """Delete abandoned snapshots. Raises: Unavailable if too many remain."""
         # An operator may have deleted the directory.
-        self._directory.mkdir(mode=0o700, exist_ok=True)
+        ensure_directory(self._directory)
         self._remove_old(_ABANDONED_S)
         # The member may have a new incarnation since its last fetch.
         name = name_of(member)
         for path in self._directory.glob(f"{name}@*"):
-            _unlink(path)
+            remove_file(path)
         if len(list(self._directory.iterdir())) >= SNAPSHOT_COPIES_MAX:
             raise Unavailable("too many catalog snapshots are being served")
 
@@ -205,7 +206,7 @@ class SnapshotServer:
         for path in self._directory.glob("*"):
             with suppress(FileNotFoundError):
                 if abs(now_s - path.stat().st_mtime) > unread_s:
-                    path.unlink()
+                    os.unlink(anchored(path))
 
 
 class SnapshotFetcher:
@@ -252,14 +253,16 @@ class SnapshotFetcher:
         report(Downloaded(0, 0))  # This signals that the space check passed.
         token = self._ids.random_bytes(_TOKEN_HEX // 2).hex()
         path = self._directory / token
-        descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
+        descriptor = os.open(
+            anchored(path), os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600
+        )
         try:
             await self._download(found[0], token, descriptor, report)
             await await_uncancelled(asyncio.to_thread(os.fsync, descriptor))
             await self._verify(path)
         except BaseException as error:
             _stop_for_disk(error, path, self._on_fatal)
-            _unlink(path)
+            remove_file(path)
             raise
         finally:
             os.close(descriptor)
@@ -337,10 +340,6 @@ def _check_space(directory: Path, needed_bytes: int, *, disk: str = OWN_DISK_WOR
         )
 
 
-def _unlink(path: Path) -> None:
-    path.unlink(missing_ok=True)
-
-
 def _is_hex(text: str) -> bool:
     return all(letter in "0123456789abcdef" for letter in text)
 
@@ -354,7 +353,6 @@ def empty_directory(directory: Path) -> None:
 
     Raises: OSError, also if the parent directory is missing.
     """
-    with suppress(FileExistsError):  # If the path is a file, ``iterdir`` raises below.
-        directory.mkdir(mode=0o700)
+    ensure_directory(directory)  # If the path is a file, ``iterdir`` raises below.
     for path in directory.iterdir():
-        _unlink(path)
+        remove_file(path)

@@ -23,6 +23,7 @@ from sos.base.telemetry import log
 from sos.catalog.store.environment import LmdbError
 from sos.catalog.store.export import SnapshotFile, open_snapshot_file
 from sos.catalog.store.reader import CatalogReader
+from sos.host.anchor import anchored, ensure_directory, remove_file
 from sos.host.disk import free_bytes
 from sos.host.gateway_locks import GatewayLocks
 
@@ -79,9 +80,9 @@ class ExportSnapshots:
             part = path.with_suffix(".part")
             try:
                 self._check_limits()
-                part.unlink(missing_ok=True)
+                remove_file(part)
                 await self._copy(part)
-                part.rename(path)
+                os.rename(anchored(part), anchored(path))
             except (LmdbError, OSError) as error:
                 log.warning("export.snapshot.failed", why=str(error))
                 raise NoSpace(
@@ -90,17 +91,17 @@ class ExportSnapshots:
                 ) from error
             finally:
                 with suppress(OSError):
-                    part.unlink()
+                    os.unlink(anchored(part))
 
     def renew(self, token: str) -> None:
         """Extend the lease. Raises: Gone."""
         try:
-            os.utime(self._path(token))
+            os.utime(anchored(self._path(token)))
         except FileNotFoundError as error:
             raise Gone from error
 
     async def delete(self, token: str) -> None:
-        await asyncio.to_thread(self._path(token).unlink, missing_ok=True)
+        await asyncio.to_thread(remove_file, self._path(token))
 
     @contextmanager
     def open(self, token: str) -> Iterator[SnapshotFile]:
@@ -129,7 +130,7 @@ class ExportSnapshots:
             for (path, _), since_s in first_seen_s.items():
                 if now_s - since_s > _LEASE_S:
                     log.info("export.snapshot.expired")
-                    await asyncio.to_thread(path.unlink, missing_ok=True)
+                    await asyncio.to_thread(remove_file, path)
             await asyncio.sleep(_SWEEP_INTERVAL_S)
 
     def _list(self) -> list[tuple[Path, int]]:
@@ -147,7 +148,7 @@ class ExportSnapshots:
         return self._directory / token
 
     def _check_limits(self) -> None:
-        self._directory.mkdir(mode=0o700, exist_ok=True)
+        ensure_directory(self._directory)
         if len(self._list()) >= _SNAPSHOTS_MAX:
             raise Unavailable(f"the node already serves {_SNAPSHOTS_MAX} backups")
         self._reader.refresh()
@@ -163,7 +164,7 @@ class ExportSnapshots:
         try:
             while not (await asyncio.wait((copying,), timeout=_SWEEP_INTERVAL_S))[0]:
                 with suppress(FileNotFoundError):
-                    os.utime(part)  # A slow sync must not let the lease expire.
+                    os.utime(anchored(part))  # A slow sync must not let the lease expire.
         finally:
             await asyncio.wait((copying,))  # The thread uses the reader, which closes next.
         copying.result()

@@ -9,7 +9,6 @@ import asyncio
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
-from pathlib import Path
 from typing import Any, Final, ParamSpec, TypeVar
 
 from sos.base.clock import Clock, IdSource
@@ -28,6 +27,7 @@ from sos.blob.disks.record import (
 from sos.blob.store.directory import BlobDirectory
 from sos.blob.store.disk_threads import DiskLost, DiskThreads
 from sos.blob.store.verify import ReplicaChecker
+from sos.host.anchor import overwrite
 from sos.host.disk_interface import Disk
 from sos.host.disk_usage import DiskState
 from sos.host.io_errors import is_no_space
@@ -185,8 +185,8 @@ class AttachedDisks:
             if (reason := attachment.guard.reason) is not None and not attachment.is_reported:
                 assert self._data is not None
                 with suppress(OSError):  # The next tick tries again.
-                    note = Path(failure_note(self._data, attachment.known))
-                    note.write_text(reason, errors="replace")
+                    note = failure_note(self._data, attachment.known)
+                    overwrite(note, reason.encode(errors="replace"))
                     attachment.is_reported = True
                     log.error("gateway.disk.lost", path=attachment.known.path, reason=reason)
 

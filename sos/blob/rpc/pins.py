@@ -18,6 +18,7 @@ from sos.base.clock import Clock
 from sos.base.errors import Unavailable
 from sos.blob.store.layout import PINS, blob_id_of_name, blob_path
 from sos.catalog.schema.model import BlobId
+from sos.host.anchor import anchored
 from sos.host.disk import FILE_MODE
 
 PIN_S: Final = 30.0  # The reader renews its pins every 5 s.
@@ -43,7 +44,7 @@ class Pins:
             for blob_id in present:
                 path = self._path(blob_id)
                 os.close(_create(path))
-                os.utime(path, ns=(end_ns, end_ns))
+                os.utime(anchored(path), ns=(end_ns, end_ns))
         return present
 
     @contextmanager
@@ -60,7 +61,7 @@ class Pins:
                 continue
             with self.unpinned(blob_id) as has_ended, suppress(FileNotFoundError):
                 if has_ended:
-                    os.unlink(self._path(blob_id))
+                    os.unlink(anchored(self._path(blob_id)))
 
     def _is_pinned(self, path: str) -> bool:
         try:
@@ -85,6 +86,6 @@ class Pins:
 
 def _create(path: str) -> int:
     try:
-        return os.open(path, os.O_CREAT | os.O_WRONLY | os.O_CLOEXEC, FILE_MODE)
+        return os.open(anchored(path), os.O_CREAT | os.O_WRONLY | os.O_CLOEXEC, FILE_MODE)
     except OSError as error:
         raise Unavailable(f"no blob can be pinned or dropped: {error.strerror}") from error

@@ -7,10 +7,13 @@ writing one can fail.
 
 from __future__ import annotations
 
+import os
 import signal
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
+
+from sos.host.anchor import anchored, overwrite
 
 # These are values of ``Popen.returncode``.
 CRASH_CODES: Final = frozenset({-signal.SIGBUS, -signal.SIGSEGV, -signal.SIGABRT})
@@ -48,9 +51,9 @@ def clear_corrupt_bodies(catalog: Path) -> None:
 
 def _leave(mark: Path) -> None:
     with suppress(OSError):
-        mark.touch(mode=0o600)
+        overwrite(mark, b"")
 
 
 def _remove(mark: Path) -> None:
     with suppress(OSError):
-        mark.unlink()
+        os.unlink(anchored(mark))

@@ -57,6 +57,7 @@ from sos.catalog.store.environment import (
     write_pointer,
 )
 from sos.catalog.store.views import View, open_view
+from sos.host.anchor import anchored, ensure_directory, overwrite, remove_file
 from sos.host.io_errors import raising_disk_full
 
 SCANNED_BYTES_MAX: Final = GIB  # About a million small objects, which take six seconds to scan.
@@ -115,7 +116,7 @@ class CatalogStore:
         FatalStop, OSError.
         """
         path = Path(directory)
-        path.mkdir(mode=0o700, exist_ok=True)
+        ensure_directory(path)
         if has_pointer(path):
             raise FileExistsError(f"{path} holds a catalog")
         generation = make_generation(path, _FIRST_GENERATION)
@@ -146,7 +147,7 @@ class CatalogStore:
         (generation_directory(path, generation) / DATA_FILE).stat()
         remove_generations(path, lambda other: other != generation)
         for copy in path.glob(f"{INCOMING}/*"):
-            copy.unlink(missing_ok=True)
+            remove_file(copy)
         try:
             return cls(path, generation, dedupe_entries=dedupe_entries)
         except LmdbError as error:
@@ -421,7 +422,7 @@ class CatalogStore:
         try:
             path = make_generation(self._directory, generation)
             with raising_disk_full(path):
-                os.rename(file, path / DATA_FILE)
+                os.rename(anchored(file), anchored(path / DATA_FILE))
             sync_path(path / DATA_FILE)
             if boundary:
                 _write_boundary(path / _BOUNDARY_FILE, boundary)
@@ -521,8 +522,7 @@ def read_boundary(generation: Path) -> bytes | None:
 
 def _write_boundary(path: Path, boundary: bytes) -> None:
     with raising_disk_full(path):
-        path.write_bytes(records.seal(_BOUNDARY_KEY, boundary))
-    os.chmod(path, 0o600)
+        overwrite(path, records.seal(_BOUNDARY_KEY, boundary))
     sync_path(path)
 
 

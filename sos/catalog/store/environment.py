@@ -17,7 +17,7 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import closing, contextmanager, suppress
 from pathlib import Path
-from typing import Final, Protocol, cast
+from typing import Any, Final, Protocol, cast
 
 import lmdb
 
@@ -33,6 +33,7 @@ from sos.base.errors import (
 from sos.base.limits import COPY_SYNC_BYTES, MIB
 from sos.catalog.integrity.free_pages import highest_page, lacks_only_free_pages
 from sos.catalog.store.address_space import can_map, describe_exhaustion
+from sos.host.anchor import anchored
 from sos.host.disk import name_exists, preallocate, write_all
 from sos.host.io_errors import is_no_space, raising_disk_full
 
@@ -157,11 +158,11 @@ def open_writer(directory: Path, *, expected_bytes: int = 0) -> Environment:
         _prepare_lock_file(directory)
     stored_bytes = _file_bytes(directory / DATA_FILE)
     try:
-        environment = lmdb.open(
-            str(directory),
+        environment = _open_anchored(
+            directory,
             map_size=_first_map_bytes(stored_bytes + expected_bytes),
-            # None selects the format of the existing file; the library's stub omits that value.
-            lib_version=None if stored_bytes else _NEW_FILE_LIB_VERSION,  # type: ignore[arg-type]
+            # None selects the format of the existing file.
+            lib_version=None if stored_bytes else _NEW_FILE_LIB_VERSION,
             mode=0o600,
             metasync=False,
             max_readers=READERS_MAX,
@@ -173,8 +174,18 @@ def open_writer(directory: Path, *, expected_bytes: int = 0) -> Environment:
         _check_last_page(error, directory / DATA_FILE)
         _raise_numbered(error, directory, *SHORTAGE_ERRNOS, errno.EACCES, errno.EROFS)
         raise
-    os.chmod(directory / DATA_FILE, 0o600)
+    os.chmod(anchored(directory / DATA_FILE), 0o600)
     return environment
+
+
+def _open_anchored(directory: Path, **options: Any) -> Environment:  # noqa: ANN401 - LMDB's options
+    """Raises: LmdbError, which names ``directory``."""
+    path = anchored(directory)
+    try:
+        return lmdb.open(os.fsdecode(os.fsencode(path)), **options)  # It refuses a subclass of str.
+    except LmdbError as error:
+        error.args = (str(error).replace(path, str(directory)),)
+        raise
 
 
 def _raise_numbered(error: LmdbError, path: Path, *numbers: int) -> None:
@@ -201,8 +212,8 @@ def open_reader(directory: Path) -> Environment:
 
     Raises: LmdbError, OSError.
     """
-    return lmdb.open(
-        str(directory),
+    return _open_anchored(
+        directory,
         map_size=_first_map_bytes(_file_bytes(directory / DATA_FILE)),
         readonly=True,
         create=False,
@@ -245,7 +256,7 @@ def copy_environment(environment: Environment, file: Path) -> None:
     Raises: FileExistsError, LmdbError, OSError.
     """
     flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC
-    descriptor = os.open(file, flags, 0o600)
+    descriptor = os.open(anchored(file), flags, 0o600)
     try:
         with ThreadPoolExecutor(1) as pool:
             copying = pool.submit(environment.copyfd, descriptor, compact=True)
@@ -307,7 +318,7 @@ class Preallocator:
         if used + ahead_bytes <= self._kept_to:
             return True
         stop = used + ahead_bytes + ahead_bytes // 2
-        descriptor = os.open(self._file, os.O_RDWR | os.O_CLOEXEC)
+        descriptor = os.open(anchored(self._file), os.O_RDWR | os.O_CLOEXEC)
         try:
             preallocate(descriptor, used, stop - used)
         except OSError as error:
@@ -322,7 +333,9 @@ class Preallocator:
 
 def _prepare_lock_file(directory: Path) -> None:
     """Preallocate the shared lock file. On a full disk, its mapping would raise SIGBUS."""
-    descriptor = os.open(directory / "lock.mdb", os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
+    descriptor = os.open(
+        anchored(directory / "lock.mdb"), os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600
+    )
     try:
         preallocate(descriptor, 0, _LOCK_FILE_BYTES)
     finally:
@@ -459,7 +472,8 @@ def has_pointer(directory: Path) -> bool:
 
 def read_pointer(directory: Path) -> int:
     """Return the current generation. Raises: FileNotFoundError, Corruption."""
-    text = (directory / POINTER).read_bytes()
+    with open(anchored(directory / POINTER), "rb") as pointer:
+        text = pointer.read()
     if not text.endswith(b"\n") or not text[:-1].isdigit():
         raise Corruption(f"{directory / POINTER} does not name a generation")
     return int(text)
@@ -469,7 +483,9 @@ def write_pointer(directory: Path, generation: int) -> None:
     """Durably make ``generation`` the current one."""
     temporary = directory / f"{POINTER}.tmp"
     with raising_disk_full(temporary):
-        descriptor = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o600)
+        descriptor = os.open(
+            anchored(temporary), os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o600
+        )
     try:
         with raising_disk_full(temporary):
             write_all(os.pwrite, descriptor, b"%d\n" % generation, 0)
@@ -477,7 +493,7 @@ def write_pointer(directory: Path, generation: int) -> None:
     finally:
         os.close(descriptor)
     with raising_disk_full(directory):
-        os.rename(temporary, directory / POINTER)
+        os.rename(anchored(temporary), anchored(directory / POINTER))
     sync_path(directory)
 
 
@@ -485,9 +501,9 @@ def make_generation(directory: Path, generation: int) -> Path:
     """Create an empty directory for ``generation``, removing what a crashed attempt left."""
     path = generation_directory(directory, generation)
     if path.exists():
-        shutil.rmtree(path)
+        shutil.rmtree(anchored(path))
     with raising_disk_full(path):
-        path.mkdir(mode=0o700)
+        os.mkdir(anchored(path), 0o700)
     return path
 
 
@@ -495,12 +511,12 @@ def remove_generations(directory: Path, is_unused: Callable[[int], bool]) -> Non
     """Delete other generations. A reader that still maps a file keeps it until it closes."""
     for path in directory.iterdir():
         if path.name.isdigit() and is_unused(int(path.name)):
-            shutil.rmtree(path)
+            shutil.rmtree(anchored(path))
 
 
 def sync_path(path: Path) -> None:
     """fsync a file or a directory."""
-    descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
+    descriptor = os.open(anchored(path), os.O_RDONLY | os.O_CLOEXEC)
     try:
         os.fsync(descriptor)
     finally:

@@ -28,6 +28,7 @@ from sos.cluster.disks.survey import follow_swapped_mounts, read_markers
 from sos.config.blob_dirs import home_directory
 from sos.config.disk_sizes import disk_sizes
 from sos.config.model import Config
+from sos.host.anchor import remove_file
 from sos.host.disk import SystemDisk
 from sos.host.disk_usage import DiskState, DiskUsage
 from sos.host.volumes import mount_point_of
@@ -230,7 +231,7 @@ class DiskMonitor:
             self.commit(with_disk(self.record, changed))
         watch.usage = replace(usage, reserve_bytes=(self.find(disk.disk_id) or disk).reserve_bytes)
         if disk.fault is not None:
-            note.unlink(missing_ok=True)
+            remove_file(note)
             log.warning("core.disk.returned", path=disk.path)
 
     def retry_now(self, disk_id: str) -> None:

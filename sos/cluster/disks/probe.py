@@ -20,6 +20,7 @@ from sos.blob.store.layout import PINS, prepare_directories
 from sos.cluster.disks.enrolment import READ_ONLY, describe, other_owner
 from sos.cluster.disks.lock import IN_USE, DiskLock
 from sos.cluster.disks.ownership import Owner, Ownership
+from sos.host.anchor import anchored
 from sos.host.disk import FILE_MODE, free_bytes
 from sos.host.disk_usage import DiskState, DiskUsage
 from sos.host.io_errors import is_caused_by_full_disk, is_no_space
@@ -154,7 +155,7 @@ def _take(path: str, claim: Claim) -> str | None:
 def _test_write(path: str) -> None:
     """Write in a subdirectory, which an empty mount point lacks. A full disk is not a failure."""
     try:
-        descriptor = os.open(f"{path}/{PINS}/probe", os.O_WRONLY | os.O_CREAT, FILE_MODE)
+        descriptor = os.open(anchored(f"{path}/{PINS}/probe"), os.O_WRONLY | os.O_CREAT, FILE_MODE)
         try:
             os.write(descriptor, b"\n")
             os.fsync(descriptor)

@@ -27,7 +27,6 @@ class KeyFile:
     def __init__(self, disk: Disk, directory: str, *, given: str, wrapper: KeyWrapper) -> None:
         self._disk = disk
         self._directory = directory
-        self._opened = os.stat(directory) if os.path.isdir(directory) else None
         self._path = os.path.join(directory, FILE_NAME)
         self._given = ClusterKey(given)
         self._wrapper = wrapper
@@ -67,9 +66,6 @@ class KeyFile:
             {"version": _VERSION, "cluster": state.cluster_id, "keys": keys, "former": state.former}
         )
         if content != self._content:
-            # A drive that was mounted over the directory has the keys of another store.
-            if self._opened and not os.path.samestat(self._opened, os.stat(self._directory)):
-                raise OSError(f"{self._directory} was replaced after the node started")
             write_file(self._disk, self._directory, FILE_NAME, content)
             self._content = content
 

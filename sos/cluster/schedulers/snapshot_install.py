@@ -28,6 +28,7 @@ from sos.cluster.jobs import Jobs, JobSlot
 from sos.cluster.messages import HoldLog, PointQuestion
 from sos.cluster.schedulers.log_holds import RENEW_S
 from sos.cluster.schedulers.transfer_rate import RecentRate
+from sos.host.anchor import anchored
 from sos.link.jobs import JobFailed
 from sos.raft.member_list import MemberList
 from sos.raft.node import RaftNode
@@ -284,7 +285,7 @@ class SnapshotFetch:
 def _remove(path: str) -> None:
     """Delete a snapshot that was not installed. An installed one has already been renamed."""
     if os.path.lexists(path):
-        os.unlink(path)
+        os.unlink(anchored(path))
 
 
 def _swap(store: CatalogStore, path: str, point: SnapshotPoint) -> None:

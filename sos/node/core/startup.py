@@ -37,6 +37,7 @@ from sos.config.disk_sizes import disk_sizes
 from sos.config.https_files import generated_ca
 from sos.config.master_key import MasterKeys
 from sos.config.model import Config, Secrets
+from sos.host.anchor import anchored
 from sos.host.disk_interface import Disk
 from sos.host.io_errors import is_disk_fault, start_refusal
 from sos.link.address import SOCKET_NAME
@@ -55,7 +56,7 @@ def open_directory(config: Config, *, disk: Disk, ids: IdSource, clock: Clock) -
     # An unfinished compaction may have used the last free space, so its file is deleted before any
     # write.
     with suppress(OSError):
-        os.unlink(os.path.join(path, "catalog", COMPACTED_FILE))
+        os.unlink(anchored(os.path.join(path, "catalog", COMPACTED_FILE)))
     directory = load_or_rebuild(config, disk=disk, ids=ids, clock=clock)
     is_new = directory is None
     if directory is None:
@@ -153,7 +154,7 @@ def undo_first_start(opened: OpenDirectory, path: str) -> None:
     except OSError:
         return
     for part in PARTS:
-        shutil.rmtree(opened.directory.part(part), ignore_errors=True)
+        shutil.rmtree(anchored(opened.directory.part(part)), ignore_errors=True)
     for name in (
         root_keys_file.PENDING_NAME,
         BOOTS_NAME,
@@ -163,7 +164,7 @@ def undo_first_start(opened: OpenDirectory, path: str) -> None:
         LOCK_NAME,
     ):
         if os.path.lexists(os.path.join(path, name)):
-            os.unlink(os.path.join(path, name))
+            os.unlink(anchored(os.path.join(path, name)))
 
 
 def check_root_keys(given: Secrets, record: FormationRecord, data: str) -> None:

@@ -82,8 +82,8 @@ class GatewayWatchdog:
 def watch_directory(path: str, stop: Callable[[FatalStop], None]) -> None:
     """Stop the core if its data directory is ever replaced, for example by a late mount.
 
-    Open files would stay in the old directory while every path leads to the new one. The node would
-    then garbage-collect the new directory's blobs, and overwrite its identity and its vote.
+    The node writes only to the old directory (``sos.host.anchor``), which the next start would not
+    find.
     """
     loop = asyncio.get_running_loop()
     directory = DirectoryMark(path)

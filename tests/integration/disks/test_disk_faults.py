@@ -31,7 +31,7 @@ from tests.support.cluster.objects import (
     wait_in_sync,
 )
 from tests.support.faults.capabilities import needs
-from tests.support.faults.strace import injected
+from tests.support.faults.strace import injected, only_path
 
 pytestmark = needs("strace")
 SMALL, LARGE = content("small", 2 * KIB), content("large", 1 * MIB)
@@ -306,7 +306,7 @@ def test_disk_error_at_first_start_is_not_a_usage_error(
         (node,) = alone.nodes
         calls = "?mkdir,mkdirat,openat"
         node.prefix = (
-            *("strace", "-f", "--seccomp-bpf", "-o", os.devnull, "-P", str(node.data / name)),
+            *("strace", "-f", "--seccomp-bpf", "-o", os.devnull, *only_path(node.data, name)),
             *("-e", f"trace={calls}", "-e", f"inject={calls}:error={error}"),
         )
 

@@ -33,6 +33,7 @@ from tests.support.cluster.objects import (
     wait_in_sync,
 )
 from tests.support.faults.capabilities import needs
+from tests.support.faults.strace import only_path
 from tests.support.samples.catalog import formation
 
 
@@ -395,7 +396,7 @@ def test_resource_shortage_while_recording_damage_allows_a_restart(
         shutil.rmtree(node.data / "journal")
         del cluster.variables["SOS_ROOT_ACCESS_KEY"], cluster.variables["SOS_ROOT_SECRET_KEY"]
         tracer = ("strace", "-f", "-qq", "--seccomp-bpf", "-o", os.devnull, "-e", f"trace={calls}")
-        fault = ("-P", str(node.data / name), "-e", f"inject={calls}:error={error}")
+        fault = (*only_path(node.data, name), "-e", f"inject={calls}:error={error}")
 
         node.prefix = (*tracer, *fault)
         cluster.start_node(node)

@@ -40,6 +40,7 @@ from tests.support.cluster.objects import (
     wait_in_sync,
 )
 from tests.support.faults.capabilities import needs
+from tests.support.faults.strace import only_path
 from tests.support.s3.load_client import UNSIGNED, signed_head
 from tests.support.s3.raw_client import Credentials, RawClient
 from tests.support.s3.tls import make_certificate
@@ -457,7 +458,7 @@ def test_start_reports_a_corrupt_inode_as_a_disk_error(tmp_path: Path) -> None:
             ("catalog", "openat", "EBADMSG"),
             ("blobs/tmp", "openat", "EUCLEAN"),
         ):
-            only = ("--seccomp-bpf", "-o", os.devnull, "-P", str(node.data / name))
+            only = ("--seccomp-bpf", "-o", os.devnull, *only_path(node.data, name))
             rule = ("-e", f"trace={calls}", "-e", f"inject={calls}:error={error}")
             node.prefix = ("strace", "-D", "-f", *only, *rule)
             alone.start_node(node)

@@ -34,6 +34,12 @@ class Injection:
         return text.count("(INJECTED)") + text.count("(DELAYED)")
 
 
+def only_path(data: Path, name: str) -> list[str]:
+    """Return the flags that select a node's file, also through the descriptor of its directory."""
+    anchored = [f"/proc/self/fd/{number}/{name}" for number in range(3, 32) if name]
+    return [word for path in (str(data / name), *anchored) for word in ("-P", path)]
+
+
 @contextmanager
 def injected(pid: int, inject: str, *, path: Path | None = None) -> Iterator[Injection]:
     """Apply ``strace -e inject=INJECT`` to all threads of ``pid`` within the block.

@@ -7,6 +7,7 @@ from sos.catalog.schema.node_tls import NodeTlsRecord, RotationPhase
 from sos.cluster.node_tls.key_file import FILE_NAME, KeyFile
 from sos.cluster.node_tls.key_state import ClusterKey, KeyState
 from sos.config.master_key import MasterKeys
+from sos.host.anchor import anchor_directory
 from sos.host.disk import SystemDisk
 
 OLD, NEW, OTHER = "old-key-" * 3, "new-key-" * 3, "other-key" * 3
@@ -69,12 +70,13 @@ def test_stored_key_follows_the_newest_master_key(tmp_path):
 
 def test_file_of_a_drive_that_was_mounted_over_the_directory_is_not_overwritten(tmp_path):
     (data := tmp_path / "data").mkdir()
+    anchor_directory(str(data))
     file = key_file(data, OLD)
     data.rename(tmp_path / "hidden")
     data.mkdir()
     (data / FILE_NAME).write_text("of another store")
 
-    with pytest.raises(OSError, match="replaced"):
-        file.store(in_phase(USE))
+    file.store(in_phase(USE))
 
+    assert (tmp_path / "hidden" / FILE_NAME).exists()
     assert (data / FILE_NAME).read_text() == "of another store"
