@@ -155,7 +155,8 @@ def running_drives(machine, program, *, ready=3):
     nodes = [TestNode(name=drive.name, data=drive, **ports) for drive in machine.drives]
     with ExitStack() as stack:
         with chdir(program):
-            stack.enter_context(machine.running())
+            prefix = () if program == REPOSITORY else ("env", "--unset=SOS_ALLOW_SHARED_DISKS")
+            stack.enter_context(machine.running(prefix=prefix))  # 0.6.0 lacks that setting.
         machine.wait_ready(ready)
         check_release(nodes[0], program)
         yield SimpleNamespace(nodes=nodes)
