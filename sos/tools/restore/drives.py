@@ -52,7 +52,7 @@ async def restore_drives(
     if (plan := check_paths(paths, manifest.backup_id)) is None:
         flags = {"data": paths[0], "name": "d1"} | ({"listen": listen} if listen else {})
         first_choice = loader.load(flags, environment=environment).node.listen
-        address = str(free_node_address(first_choice, len(paths)))
+        address = free_node_address(first_choice, len(paths))
         meter.begin("checking the space")
         is_tight = await check_space(repository, manifest, paths)
     with claimed(paths):
@@ -60,7 +60,7 @@ async def restore_drives(
             node = await restore_node(
                 repository,
                 manifest,
-                replace(request, name="d1", is_metadata_only=True, stays_unfinished=True),
+                replace(request, name="d1", is_metadata_only=True, drive_address=address),
                 meter=meter,
                 # If the restore continues despite damage, its last survey names the objects.
                 on_omission=(lambda _: None) if request.skips_damaged else on_omission,
@@ -68,7 +68,7 @@ async def restore_drives(
             plan = Plan(
                 backup_id=manifest.backup_id,
                 paths=paths,
-                listen=address,
+                listen=str(address),
                 is_tight=is_tight,
                 node=node,
             )

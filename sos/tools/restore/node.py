@@ -36,6 +36,7 @@ from sos.config import region_file, root_keys_file
 from sos.config.assembly import NODE_PORT_DEFAULT
 from sos.config.model import S3Config
 from sos.host.atomic_file import write_file
+from sos.net.address import Address
 from sos.raft.engine import NO_OP
 from sos.raft.log.journal import open_journal
 from sos.tools.backup.body_index import BodyIndex
@@ -65,6 +66,7 @@ from sos.tools.restore.target import Target
 from sos.tools.transfer.meter import Meter
 
 _GENERATION: Final = 1
+_DEFAULT_ADDRESS: Final = Address(host="127.0.0.1", port=NODE_PORT_DEFAULT)
 _DEFAULTS: Final = S3Config(superset=False, new_bucket_acl="enforced", any_region=True)
 
 
@@ -79,7 +81,7 @@ class NodeRequest:
     is_metadata_only: bool
     skips_damaged: bool
     master_keys: KeyWrapper
-    stays_unfinished: bool = False  # The node is the first of several drives.
+    drive_address: Address | None = None  # Set for the first of several drives.
 
 
 @value()
@@ -133,12 +135,12 @@ async def restore_node(
         epoch=0,
         formation=Empty(),
     )
-    member = _member(identity.node)
+    member = _member(identity.node, request.drive_address or _DEFAULT_ADDRESS)
     cluster = await plan_cluster(repository, manifest, member, target.cluster_id, ids)
     _check_space(disks, manifest, cluster, is_metadata_only=request.is_metadata_only)
     meter.begin("reading the backup's index")
     async with await BodyIndex.load(repository) as index:
-        with target.filling(keeps_marker=request.stays_unfinished), disks.filling():
+        with target.filling(keeps_marker=request.drive_address is not None), disks.filling():
             catalog = target.path / "catalog"
             bodies = BodyRestorer(
                 repository,
@@ -228,12 +230,12 @@ def check_request(manifest: Manifest, request: NodeRequest) -> None:
         )
 
 
-def _member(node: NodeId) -> Member:
-    """Use the default addresses. The only member of a cluster corrects them when it starts."""
+def _member(node: NodeId, address: Address) -> Member:
+    """The only member of a cluster corrects its addresses when it starts."""
     return Member(
         node=node,
-        address=f"127.0.0.1:{NODE_PORT_DEFAULT}",
-        blob_address=f"127.0.0.1:{NODE_PORT_DEFAULT + 1}",
+        address=str(address),
+        blob_address=str(Address(host=address.host, port=address.port + 1)),
         s3_address=str(_DEFAULTS.listen),
     )
 
