@@ -59,7 +59,7 @@ _ACTIONS = {
 # These raise the level through the member list, which is not a command.
 _MEMBER_CHANGES = {"Adding a storage node, `sos member demote`": LEVEL_TRANSACTIONS}
 # The versions of RaiseLevel that no upgraded cluster proposes, and commands that await their level.
-_NOT_AFTER_UPGRADES = [(12, 3), *((12, version) for version in range(5, 11)), (122, 2)]
+_NOT_AFTER_UPGRADES = [(12, 3), *((12, version) for version in range(5, 11)), (119, 1), (122, 2)]
 
 
 def actions_by_level() -> list[tuple[int, str]]:

@@ -2,7 +2,7 @@
 
 An id has 16 bytes: the applied index at the start of the upload (8), a counter (1), random bytes
 (6), and the number of the file's directory (1). Consecutive blobs share a directory, so that one
-directory fsync covers a whole batch during resync.
+directory fsync covers a whole batch during resync. The first random byte marks fragments.
 """
 
 from __future__ import annotations
@@ -16,12 +16,15 @@ if TYPE_CHECKING:
 
 _RUN_BLOBS: Final = 128  # Blobs per directory run. The counter has more values than this.
 _DRAWN_BYTES: Final = 6
+_MARK_AT: Final = 9
+_FRAGMENT_MARK: Final = 255
 
 
 class BlobIds:
     """The id generator of one process.
 
-    Two ids with the same index collide with a probability of at most 2**-64, even across processes.
+    Two ids with the same index collide with a probability of about 2**-64, even across processes.
+    For two fragments it is 2**-56.
     """
 
     def __init__(self, source: IdSource) -> None:
@@ -43,5 +46,17 @@ class BlobIds:
         self._count = (self._count + 1) % 256
         # Each id gets fresh random bytes, because a VM restored from a memory snapshot repeats the
         # counter.
-        drawn = self._source.random_bytes(_DRAWN_BYTES)
+        first, *rest = self._source.random_bytes(_DRAWN_BYTES)
+        drawn = (first % _FRAGMENT_MARK, *rest)
         return BlobId(index.to_bytes(8, "big") + bytes((self._count, *drawn, self._directory)))
+
+    def of_fragment(self, index: int) -> BlobId:
+        """Return the next id of the current run, marked so that no upload can have it."""
+        blob = bytearray(self.of_file(index))
+        blob[_MARK_AT] = _FRAGMENT_MARK
+        return BlobId(bytes(blob))
+
+
+def is_fragment_id(blob: BlobId) -> bool:
+    """This is only a hint for an id of a release up to 0.6.0, which drew the byte at random."""
+    return blob[_MARK_AT] == _FRAGMENT_MARK

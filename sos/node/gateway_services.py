@@ -17,6 +17,7 @@ from sos.base.errors import (
     Corruption,
     FatalStop,
 )
+from sos.base.free_space import EncodingRoom
 from sos.base.key_wrapping import KeyWrapper
 from sos.base.limits import BLOB_DURABLE_S_MAX
 from sos.base.metrics import Metrics
@@ -35,6 +36,7 @@ from sos.blob.store.files import BlobFiles, prepare_directories
 from sos.blob.store.layout import FAN_OUT
 from sos.blob.upload_memory import UploadMemory
 from sos.catalog.rules.drops import may_have_drops
+from sos.catalog.rules.erasure import encoding_room
 from sos.catalog.schema.model import BlobId, NodeId
 from sos.catalog.store.drops import read_fences
 from sos.catalog.store.reader import CatalogReader
@@ -145,7 +147,11 @@ async def open_gateway(
     stack.callback(siblings.close)
     overrides = {entry.name: str(entry.address) for entry in config.test.blob_dial}
     members = MemberAddresses(link, overrides)
-    files = await _open_files(inheritance, f"{data}/blobs", platform, siblings)
+
+    def read_room() -> EncodingRoom:
+        return access.peek(encoding_room)
+
+    files = await _open_files(inheritance, f"{data}/blobs", platform, siblings, read_room)
     stack.callback(files.close)
     throttle = resync_throttle(
         TokenBucket(platform.clock, config.node.resync_bytes_s), files.is_behind
@@ -332,7 +338,11 @@ def _open_reader(directory: Path, link: CoreLink, platform: GatewayPlatform) -> 
 
 
 async def _open_files(
-    inheritance: Inheritance, directory: str, platform: GatewayPlatform, siblings: GatewayLocks
+    inheritance: Inheritance,
+    directory: str,
+    platform: GatewayPlatform,
+    siblings: GatewayLocks,
+    read_room: Callable[[], EncodingRoom],
 ) -> BlobFiles:
     """Open the blob directory. Gateway 0 creates any missing subdirectories."""
     if inheritance.gateway == 0:
@@ -358,6 +368,7 @@ async def _open_files(
         reserve_bytes=disk_sizes(config).reserve,
         siblings=siblings,
         attached=attached,
+        encoding_room=read_room,
     )
     await files.remove_leftovers()
     await attached.refresh()

@@ -114,7 +114,8 @@ def _cause_and_advice(error: Unavailable) -> tuple[str, str]:
             return (
                 "The disk of this node, or the disks of too many others, are missing, failed or"
                 " nearly full",
-                "Use another node; if all say so, sos doctor names the disks and the remedy",
+                "Try again, because erasure coding may be freeing space, or use another node; if"
+                " this lasts, sos doctor names the disks and the remedy",
             )
         case MasterKeyUnavailable():
             return (

@@ -14,10 +14,16 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
-from sos.base.errors import DiskFull, Unavailable
+from sos.base.errors import DiskFull, OutcomeUnknown, Unavailable
+from sos.base.features import LEVEL_PROTECTION
+from sos.base.free_space import AMPLE_BYTES
+from sos.base.limits import MIB
 from sos.base.telemetry import log
+from sos.blob.ids import is_fragment_id
+from sos.catalog.rules.blob import id_refusal
 from sos.catalog.rules.placement import placement_policy
 from sos.catalog.schema.model import BlobId
+from sos.catalog.schema.replicas.erasure import MARKS_MAX, AbandonFragments
 from sos.catalog.schema.results import ForgottenBlob
 
 if TYPE_CHECKING:
@@ -36,6 +42,8 @@ _SWEEP_PERIODS: Final = 10
 _PARTIALS_S: Final = 600.0
 _QUARANTINE_S: Final = 600.0  # The interval between cleanups of the quarantine.
 _PINS_S: Final = 60.0
+_ABANDON_DELAYS: Final = 4  # A live encoder commits its durable files within so many unlink delays.
+_SEARCH_PAUSE_FACTOR: Final = 20  # Searches that find no fragment take at most 5% of the time.
 _INDEX_BYTES: Final = 8  # A blob id starts with the applied index at which its upload began.
 
 
@@ -80,6 +88,9 @@ class GarbageCollector:
         self._unpin_at_s = clock.monotonic()
         # Orphans, with the time and the applied index at which a sweep found them.
         self._orphans: deque[tuple[float, int, BlobId]] = deque()
+        self._unlisted: list[BlobId] = []  # The result of the last search for fragments.
+        self._searched = (0, 0)  # The free MiB and the blob bytes then. An idle node keeps both.
+        self._search_at_s = clock.monotonic() + _ABANDON_DELAYS * unlink_delay_s
         self.unlinked = 0
         self.swept = 0
 
@@ -87,8 +98,12 @@ class GarbageCollector:
         """Collect garbage until cancelled."""
         async with asyncio.TaskGroup() as group:
             # The sweep has its own task, because it takes minutes for millions of files.
-            group.create_task(self._repeat(self.sweep))
+            group.create_task(self._repeat(self._collect_orphans))
             await self._repeat(self._collect)
+
+    async def _collect_orphans(self) -> None:
+        await self.sweep()
+        await self.abandon_fragments()
 
     async def _collect(self) -> None:
         await self.unlink_forgotten()
@@ -102,7 +117,7 @@ class GarbageCollector:
             await asyncio.sleep(self.poll_interval_s)
             try:
                 await work()
-            except (Unavailable, DiskFull) as error:
+            except (Unavailable, OutcomeUnknown, DiskFull) as error:
                 log.warning("upkeep.paused", why=str(error))
             # Garbage stays on the disk, but no referenced blob is affected.
             except OSError as error:
@@ -279,6 +294,55 @@ class GarbageCollector:
                 break
             after = page[-1]
         self._swept_floor, self._sweep_at_s = watermark, self._clock.monotonic() + self._sweep_s
+
+    async def abandon_fragments(self) -> None:
+        """While space is short, hand a crashed encoder's files to the sweep ahead of the watermark.
+
+        The wait only spares the work of a live encoder. Safety comes from the log, which puts the
+        encoder's commit either before the tombstones or, to be refused, after them.
+        """
+        began_s = self._clock.monotonic()
+        if began_s < self._search_at_s or self._orphans:
+            return
+        wait_s = _ABANDON_DELAYS * self._unlink_delay_s
+        self._search_at_s = began_s + wait_s
+        if not self._access.peek(_may_abandon) or self._has_only_copy():
+            return
+        while self._unlisted:
+            await self._abandon(self._unlisted[-MARKS_MAX:])
+            del self._unlisted[-MARKS_MAX:]
+        free_bytes = await self._files.least_free_bytes()
+        state = (free_bytes // MIB, self._access.peek(lambda view: view.counters().blob_bytes))
+        if free_bytes < AMPLE_BYTES and state != self._searched:
+            began_s = self._clock.monotonic()
+            self._unlisted, self._searched = await self._unlisted_fragments(), state
+            now = self._clock.monotonic()
+            pause_s = 0 if self._unlisted else _SEARCH_PAUSE_FACTOR * (now - began_s)
+            self._search_at_s = now + max(wait_s, pause_s)
+
+    async def _unlisted_fragments(self) -> list[BlobId]:
+        found: list[BlobId] = []
+        after: BlobId | None = None
+        while page := await self._files.inventory(after, _PAGE):
+            found += self._access.peek(partial(_unnamed, blobs=[*filter(is_fragment_id, page)]))[1]
+            after = page[-1]
+        return found
+
+    async def _abandon(self, blobs: list[BlobId]) -> None:
+        unused = self._access.peek(lambda view: [b for b in blobs if id_refusal(view, b) is None])
+        if unused:
+            await self._access.propose(AbandonFragments(blobs=tuple(unused)))
+        index, orphans = await self._access.read(partial(_never_named, blobs=blobs))
+        self._orphans.extend((self._clock.monotonic(), index, blob) for blob in orphans)
+
+
+def _may_abandon(view: View) -> bool:
+    """The command must not raise the level, which would rule out a downgrade."""
+    return view.level() >= LEVEL_PROTECTION and placement_policy(view).may_have_fragments
+
+
+def _never_named(view: View, blobs: list[BlobId]) -> tuple[int, list[BlobId]]:
+    return _unnamed(view, [blob for blob in blobs if id_refusal(view, blob) is not None])
 
 
 def _unnamed(view: View, blobs: list[BlobId]) -> tuple[int, list[BlobId]]:

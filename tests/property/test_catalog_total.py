@@ -134,6 +134,7 @@ from sos.catalog.schema.node_tls import NodeTlsRecord, RotationPhase
 from sos.catalog.schema.object_lock import DefaultRetention, pack_retention
 from sos.catalog.schema.replicas.drops import ClearDropped, DropReplicas, Surplus
 from sos.catalog.schema.replicas.erasure import (
+    AbandonFragments,
     AgeMark,
     AgeMarks,
     DecodeBlob,
@@ -762,6 +763,7 @@ erasure_commands = st.one_of(
         ),
     ),
     st.builds(SetBucketErasure, bucket=buckets, is_exempt=st.booleans()),
+    st.builds(AbandonFragments, blobs=many_blobs),
     st.builds(MarkExempt, bucket=buckets, blobs=many_blobs),
     st.builds(EncodeBlob, blob=blobs, scheme=schemes, fragments=st.tuples(*[fragments] * 3)),
     st.builds(ReplaceFragments, blob=blobs, swaps=st.lists(swaps, max_size=2).map(tuple)),

@@ -1,8 +1,13 @@
 """Erasure coding in the node simulation, with its checks of placement, reads and the status."""
 
+import asyncio
+
 import pytest
 
 from sos.base.errors import OutcomeUnknown
+from sos.blob.store.files import BlobFiles
+from sos.catalog.schema.keys import first_index_of
+from sos.cluster.schedulers.gc_watermark import WatermarkSamples
 from sos.workers.erasure.recoder import Recoder
 from tests.support.node_sim.faults import Fault
 from tests.support.node_sim.schedule import run_plain, run_seed
@@ -73,6 +78,39 @@ def test_fragments_stay_when_the_answer_to_their_commit_is_lost(monkeypatch):
     report = run_plain(1, faults=[], **_QUICK)
 
     assert not report.violations, str(report.violations[0])
+    assert report.counts["blob_encoded"]
+
+
+@pytest.mark.timeout(240)
+def test_late_commit_cannot_list_fragments_that_were_deleted_for_space(monkeypatch):
+    """P13: the first encoder stalls before its commit, until one of its files is collected."""
+    commit, drop, dropped, stalled, resumed = Recoder._commit, BlobFiles.drop, set(), [], []
+    floor = WatermarkSamples.floor
+
+    async def note_drop(self, blob):
+        dropped.add(blob)
+        return await drop(self, blob)
+
+    async def stall(self, command):
+        if not stalled:
+            stalled.extend(one.blob for one in command.fragments)
+            while dropped.isdisjoint(stalled):  # noqa: ASYNC110 - on other simulated nodes
+                await asyncio.sleep(0.1)
+            watermark = self._access.peek(lambda view: view.gc_watermark())
+            result = await self._access.link.propose(command)
+            resumed.append((watermark <= first_index_of(stalled[0]), result.existed))
+        await commit(self, command)
+
+    monkeypatch.setattr(Recoder, "_commit", stall)
+    monkeypatch.setattr(BlobFiles, "drop", note_drop)
+    monkeypatch.setattr("sos.workers.gc.AMPLE_BYTES", 1 << 60)
+    monkeypatch.setattr("sos.workers.gc._ABANDON_DELAYS", 0.5)
+    monkeypatch.setattr(WatermarkSamples, "floor", lambda self: floor(self) if resumed else None)
+
+    report = run_plain(1, faults=[], **_QUICK)
+
+    assert not report.violations, str(report.violations[0])
+    assert resumed == [(True, False)], "collected ahead of the watermark, and then refused"
     assert report.counts["blob_encoded"]
 
 

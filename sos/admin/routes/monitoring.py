@@ -11,7 +11,9 @@ from sos.admin.messages import Response, json_response
 from sos.admin.routes.table import ROUTES, NoArguments
 from sos.admin.routing import Call, PublicCall, Scheduling
 from sos.admin.signing import CHALLENGE_PATH
+from sos.admin.stores.space_findings import space_findings
 from sos.base.features import LEVEL_PROTECTION
+from sos.cluster.reporting.status import leader_rows
 
 _PROMETHEUS_TYPE: Final = "text/plain; version=0.0.4; charset=utf-8"
 
@@ -63,11 +65,12 @@ async def challenge(call: PublicCall) -> Response:
 
 @ROUTES.route("GET", "/findings", body=NoArguments, audit=Audit("findings.list", is_polled=True))
 async def list_findings(call: Call, _: NoArguments) -> Response:
-    """Return the `findings` of `sos doctor` about policies and mirrors, which the status omits."""
+    """Return the `findings` of `sos doctor` that name policies or buckets, unlike the status."""
     await asyncio.to_thread(import_module, "sos.admin.stores.findings")
     from sos.admin.stores.findings import protection_findings
 
     member = call.stores.member
     has_level = member.consensus.feature_gate.supported_level() >= LEVEL_PROTECTION
     findings = await protection_findings(member.store.view, has_level=has_level)
+    findings += await space_findings(member.store.view, leader_rows(member) or [])
     return json_response({"findings": [finding.as_json() for finding in findings]})

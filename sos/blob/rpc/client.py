@@ -12,6 +12,7 @@ from typing import Final
 
 from sos.base.checksum import combine_crc64nvme, crc64nvme
 from sos.base.clock import IdSource, SystemIds
+from sos.base.free_space import UPLOAD, Claim
 from sos.base.limits import (
     BLOB_DURABLE_S_MAX,
     BLOCK_BYTES,
@@ -263,12 +264,15 @@ class PeerClient:
         return self.call(peer, "GET", target)
 
     @asynccontextmanager
-    async def put(self, peer: PeerAddress, blob_id: BlobId) -> AsyncIterator[PutStream]:
+    async def put(
+        self, peer: PeerAddress, blob_id: BlobId, claim: Claim = UPLOAD
+    ) -> AsyncIterator[PutStream]:
         """Stream a replica to ``peer``. Leaving the block without ``commit`` discards it.
 
         Raises: PeerUnreachable, PeerFull, PeerRefused.
         """
-        head = RequestHead(method="PUT", target=f"/blob/{blob_id.hex()}", has_body=True)
+        query = "" if claim == UPLOAD else f"?for={claim.purpose}&size={claim.size_bytes}"
+        head = RequestHead(method="PUT", target=f"/blob/{blob_id.hex()}{query}", has_body=True)
         async with self._lease(peer, head, PEER_DEAD_S) as (connection, answer):
             if answer.status is not Status.ACCEPTED:
                 _raise_for(answer)

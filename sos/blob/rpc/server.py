@@ -31,6 +31,7 @@ from typing import Final
 from sos.base.checksum import crc64nvme
 from sos.base.clock import Clock, IdSource, SystemClock, SystemIds
 from sos.base.errors import Corruption, DiskFull, FatalStop, Unavailable
+from sos.base.free_space import Claim, Purpose
 from sos.base.limits import BLOCK_BYTES, GIB, LISTEN_BACKLOG, PEER_DEAD_S
 from sos.base.telemetry import RateLimitedLog, log
 from sos.blob.rate_limit import Throttle, unthrottled
@@ -257,8 +258,10 @@ class PeerServer:
             await exchange.answer(Status.BAD_REQUEST, "not a blob id")
             return
         self._check_memory()
+        purpose = next((one for one in Purpose if one == exchange.query.get("for")), Purpose.UPLOAD)
+        claim = Claim(purpose, _number(exchange.query.get("size"), 0))
         exchange.accept()
-        async with self._files.create(blob_id) as sink:
+        async with self._files.create(blob_id, claim=claim) as sink:
             async for data, crc in exchange.body():
                 await sink.write(data, crc)
                 del data

@@ -17,6 +17,7 @@ from typing import Final, Self
 from sos.base.clock import Clock
 from sos.base.errors import Corruption
 from sos.base.failpoints import hit
+from sos.base.free_space import UPLOAD
 from sos.base.limits import BLOCK_BYTES
 from sos.base.values import value
 from sos.blob.store.buffers import is_aligned
@@ -171,7 +172,7 @@ def _new_files(spool: Spool) -> Iterator[_NewFiles]:
     """Check for space, translate errors, and discard the files that the block does not rename."""
     batch = _NewFiles(spool)
     try:
-        spool.check_space(None)
+        spool.check_space(None, UPLOAD, 0, 0)
         yield batch
     except OSError as error:
         raise write_error(error, spool.temporary_directory) from error

@@ -14,6 +14,7 @@ from typing import Final
 from sos.base.clock import Clock, IdSource, SystemClock, SystemIds
 from sos.base.errors import Corruption, DiskFull, StartRefused, shortage_of
 from sos.base.failpoints import hit
+from sos.base.free_space import UPLOAD, Claim, EncodingRoom, Purpose
 from sos.base.limits import BLOB_RESERVE_BYTES
 from sos.blob.rpc.pins import Pins
 from sos.blob.store.batch import SmallBlob, read_batch, store_batch
@@ -41,7 +42,6 @@ from sos.host.io_errors import is_no_space
 
 THREADS: Final = 8  # The threads wait for the disk, so there may be more of them than cores.
 BULK_THREADS: Final = 2  # One fsync covers many files, and more threads would delay clients.
-_KEPT_FROM_REPAIRS: Final = 0.75  # The share of the disk reserve that repairs must leave free.
 
 
 class BlobDirectory:
@@ -68,6 +68,7 @@ class BlobDirectory:
         self._cached = CachedReader(directory) if is_local else None
         self._ids = ids or SystemIds()
         self._reserve_bytes = reserve_bytes
+        self.encoding_room = EncodingRoom()  # As of the start of the latest upload.
         self.room_bytes = 0  # The last result of ``free_bytes``.
         self._threads = new_threads(threads, "blob")
         # Unlinking a file of several GiB can take a second, and must not delay reads and writes.
@@ -131,6 +132,7 @@ class BlobDirectory:
         blob_id: BlobId,
         *,
         is_resync: bool = False,
+        claim: Claim = UPLOAD,
         choose_again: Callable[[], BlobDirectory] | None = None,
     ) -> BlobSink:
         """Return a sink for a new blob, or with ``is_resync`` for a resync replica.
@@ -139,7 +141,7 @@ class BlobDirectory:
         directory that gets the file.
         """
         spool = None if choose_again is None else lambda: choose_again().spool
-        return BlobSink(self.spool, blob_id, is_resync=is_resync, choose_again=spool)
+        return BlobSink(self.spool, blob_id, is_resync=is_resync, claim=claim, choose_again=spool)
 
     def read_cached(self, blob_id: BlobId, start: int, stop: int) -> CachedRange | None:
         """Return a verified range if that needs no disk access, and otherwise None."""
@@ -514,30 +516,43 @@ class BlobDirectory:
         """Update ``room_bytes`` without blocking the event loop."""
         await self._threads.submit(self.free_bytes)
 
+    async def disk_free_bytes(self) -> int:
+        return await self._threads.submit(free_bytes, self._directory)
+
     def has_room(self) -> bool:
         """Return whether new blobs are accepted, which requires free space beyond the reserve."""
         return not self._reserve_bytes or self.free_bytes() > 0
 
     async def repairable(self, sizes: Mapping[BlobId, int]) -> list[BlobId]:
-        """Return the blobs, given with their sizes, that may be pulled even without ``has_room``.
+        """Return the blobs, given with their sizes, whose repair fits even without ``has_room``."""
 
-        Such a replica replaces a quarantined one, whose space is freed afterwards. Until then it
-        may use a quarter of the reserve.
-        """
-        return await self._threads.submit(
-            lambda: [blob for blob, size in sizes.items() if self._is_repairable(blob, size)]
-        )
+        def fits(blob_id: BlobId) -> bool:
+            return self._fits(self._repair_purpose(blob_id), sizes[blob_id])
 
-    def _is_repairable(self, blob_id: BlobId, size_bytes: int) -> bool:
-        if not any(self._quarantine_directory.of(blob_id)):
-            return False
-        return free_bytes(self._directory) - size_bytes >= self._reserve_bytes * _KEPT_FROM_REPAIRS
+        return await self._threads.submit(lambda: [*filter(fits, sizes)])
 
-    def _check_space(self, copied: BlobId | None) -> None:
-        """Reject blobs well before the journal and the catalog on the same disk run out of
-        space.
-        """
-        if not self.has_room() and not (copied and self._is_repairable(copied, 0)):
+    def _repair_purpose(self, blob_id: BlobId) -> Purpose:
+        """A quarantined file is deleted once its replacement is stored."""
+        return Purpose.EXCHANGE if any(self._quarantine_directory.of(blob_id)) else Purpose.REPAIR
+
+    def _fits(self, purpose: Purpose, size_bytes: int) -> bool:
+        return free_bytes(self._directory) - size_bytes >= purpose.kept_bytes(self._reserve_bytes)
+
+    def _check_space(self, blob_id: BlobId | None, claim: Claim, start: int, stop: int) -> None:
+        """Raise DiskFull unless a file may grow from ``start`` to ``stop`` bytes."""
+        if not self._reserve_bytes:
+            return
+        room_bytes, rest_bytes = self.free_bytes(), max(claim.size_bytes, stop) - start
+        if claim.purpose is Purpose.UPLOAD:
+            kept_bytes = self.encoding_room.kept_bytes(self._reserve_bytes, stop)
+            fits = room_bytes > max(kept_bytes + rest_bytes - self._reserve_bytes, 0)
+        elif room_bytes > rest_bytes:
+            fits = True
+        elif claim.purpose is Purpose.REPAIR and blob_id is not None:
+            fits = self._fits(self._repair_purpose(blob_id), rest_bytes)
+        else:
+            fits = self._fits(claim.purpose, rest_bytes)
+        if not fits:
             raise DiskFull("disk nearly full: only the reserve is left")
 
     def release(self) -> None:

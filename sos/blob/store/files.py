@@ -15,6 +15,7 @@ from typing import Final, TypeVar
 
 from sos.base.clock import Clock, IdSource
 from sos.base.errors import DiskFull, FatalStop, Unavailable
+from sos.base.free_space import AMPLE_BYTES, UPLOAD, Claim, EncodingRoom, Purpose
 from sos.base.limits import BLOB_RESERVE_BYTES, BLOCK_BYTES
 from sos.blob.disks.attached import AttachedDisks, OpenDisk
 from sos.blob.disks.choice import read_order, write_order
@@ -57,6 +58,7 @@ class BlobFiles:
         reserve_bytes: int = BLOB_RESERVE_BYTES,
         siblings: GatewayLocks | None = None,
         attached: AttachedDisks | None = None,
+        encoding_room: Callable[[], EncodingRoom] = EncodingRoom,
     ) -> None:
         """``directory`` is in the data directory. An error there calls ``on_fatal``, in any thread.
 
@@ -76,6 +78,7 @@ class BlobFiles:
             reserve_bytes=reserve_bytes,
         )
         self.attached: Final = attached or AttachedDisks(None)
+        self._encoding_room = encoding_room
         self._siblings = siblings or GatewayLocks()
         self._paging = new_threads(1, "blob-page")
         self._inventory = Inventory(self._scan, self._paging)
@@ -152,16 +155,22 @@ class BlobFiles:
         )
 
     # --- write ------------------------------------------------------------------------------------
-    def create(self, blob_id: BlobId, *, is_resync: bool = False) -> BlobSink:
-        """Return a sink on a disk that is chosen by free space. Raises: DiskFull."""
-        if self.attached.is_single:
-            return self.home.create(blob_id, is_resync=is_resync)
-        rank = partial(self._to_write, blob_id)
-        return _create(rank()[0], blob_id, rank, is_resync=is_resync)
+    def create(
+        self, blob_id: BlobId, *, is_resync: bool = False, claim: Claim = UPLOAD
+    ) -> BlobSink:
+        """Return a sink on a disk that is chosen by free space. Raises: DiskFull, Unavailable."""
+        rank = partial(self._to_write, blob_id, claim.size_bytes)
+        return _create(self._prepared(rank()[0]), blob_id, rank, claim, is_resync=is_resync)
 
     def commit_small(self, blob: SmallBlob) -> asyncio.Future[None]:
-        """Queue a new blob for the ``GroupCommit`` of one disk. Raises: DiskFull."""
-        return self._to_write(blob.blob_id)[0].groups.commit(blob)
+        """Queue a new blob for the ``GroupCommit`` of one disk. Raises: DiskFull, Unavailable."""
+        return self._prepared(self._to_write(blob.blob_id)[0]).groups.commit(blob)
+
+    def _prepared(self, directory: BlobDirectory) -> BlobDirectory:
+        """Update the room for encoding, because the disk's threads cannot read the catalog."""
+        if directory.room_bytes < 2 * AMPLE_BYTES:  # Concurrent uploads take space too.
+            directory.encoding_room = self._encoding_room()
+        return directory
 
     async def create_replica(
         self, blob_id: BlobId, size_bytes: int, *, but: str | None = None
@@ -172,12 +181,13 @@ class BlobFiles:
         download resumes or the file is replaced. The disk with the path ``but`` is never chosen.
         """
         rank = partial(self._to_write, blob_id, size_bytes, but)
+        claim = Claim(Purpose.REPAIR if but is None else Purpose.MOVE, size_bytes)
         ranked = rank()
         for directory in ranked if len(ranked) > 1 else ():
             is_usable = directory.room_bytes > 0 or not self.has_room()
             if is_usable and not await directory.absent_everywhere([blob_id]):
-                return _create(directory, blob_id, rank, is_resync=True)
-        return _create(ranked[0], blob_id, rank, is_resync=True)
+                return _create(directory, blob_id, rank, claim, is_resync=True)
+        return _create(ranked[0], blob_id, rank, claim, is_resync=True)
 
     async def store_small(self, blobs: Sequence[SmallBlob]) -> None:
         """The whole batch goes to one disk, where its files share their fsyncs."""
@@ -346,6 +356,10 @@ class BlobFiles:
         active = (disk for disk in self.disks() if disk.state is DiskState.ACTIVE)
         return max((disk.directory.room_bytes for disk in active), default=0)
 
+    async def least_free_bytes(self) -> int:
+        """Return the free space of the fullest disk, including its reserve."""
+        return min((await self._each(BlobDirectory.disk_free_bytes)).values())
+
     def has_room(self) -> bool:
         return self.home.has_room() if self.attached.is_single else self.free_bytes() > 0
 
@@ -369,6 +383,7 @@ def _create(
     chosen: BlobDirectory,
     blob_id: BlobId,
     rank: Callable[[], Sequence[BlobDirectory]],
+    claim: Claim,
     *,
     is_resync: bool,
 ) -> BlobSink:
@@ -378,4 +393,4 @@ def _create(
         ranked = rank()
         return chosen if chosen in ranked else ranked[0]
 
-    return chosen.create(blob_id, is_resync=is_resync, choose_again=choose_again)
+    return chosen.create(blob_id, is_resync=is_resync, claim=claim, choose_again=choose_again)

@@ -14,6 +14,7 @@ from typing import Final, Protocol, Self, runtime_checkable
 
 from sos.base.errors import EXIT_DISK, DiskFull, FatalStop, Unavailable, shortage_of
 from sos.base.failpoints import hit
+from sos.base.free_space import UPLOAD, Claim
 from sos.base.limits import BLOCK_BYTES, MIB
 from sos.base.values import value
 from sos.blob.rate_limit import Throttle
@@ -72,8 +73,8 @@ class Spool:
     temporary_directory: str
     threads: DiskThreads
     new_name: Callable[[], str]
-    # Takes the blob id for a resync replica, otherwise None. Raises DiskFull.
-    check_space: Callable[[BlobId | None], None]
+    # Takes a file's id and claim, and its size before and after the next write. Raises DiskFull.
+    check_space: Callable[[BlobId | None, Claim, int, int], None]
     begun: PartialDownloads
     undiscarded: deque[str] = field(default_factory=deque)
 
@@ -105,6 +106,7 @@ class BlobSink:
         blob_id: BlobId,
         *,
         is_resync: bool = False,
+        claim: Claim = UPLOAD,
         choose_again: Callable[[], Spool] | None = None,
     ) -> None:
         """``choose_again`` confirms or replaces ``spool`` just before the file is created."""
@@ -112,6 +114,7 @@ class BlobSink:
         self._choose_again = choose_again
         self._blob_id = blob_id
         self._is_copy = is_resync
+        self._claim = claim
         self._checksums = BlockChecksums()
         self._queued: list[Buffer] = []
         self._queued_bytes = 0
@@ -318,7 +321,8 @@ class BlobSink:
 
     def _append(self, pieces: list[Buffer], *, is_whole: bool) -> None:
         spool = self._spool
-        spool.check_space(self._blob_id if self._is_copy else None)
+        stop = self._offset + sum(map(len, pieces))
+        spool.check_space(self._blob_id, self._claim, self._offset, stop)
         if self._file is None:
             self._temporary = self._new_temporary()
             self._file = spool.disk.create(self._temporary)

@@ -8,6 +8,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import replace
 
+from sos.base.free_space import EncodingRoom
+from sos.base.limits import OBJECT_BYTES_MAX
 from sos.catalog.redundancy import Redundancy
 from sos.catalog.rules.blob import id_refusal
 from sos.catalog.rules.drops import drop_progress, fenced
@@ -15,6 +17,7 @@ from sos.catalog.rules.placement import placement_policy
 from sos.catalog.rules.registry import rule_for
 from sos.catalog.rules.view import (
     AddBlob,
+    AddTombstone,
     CatalogView,
     Decision,
     DeleteRow,
@@ -24,9 +27,10 @@ from sos.catalog.rules.view import (
     Write,
 )
 from sos.catalog.schema.commands import Position
-from sos.catalog.schema.model import BlobRecord, Fragment, NodeId
+from sos.catalog.schema.model import BlobRecord, Fragment, NodeId, Scheme
 from sos.catalog.schema.replicas.drop_tables import DROPPED, Dropped
 from sos.catalog.schema.replicas.erasure import (
+    AbandonFragments,
     DecodeBlob,
     EncodeBlob,
     MarkExempt,
@@ -34,11 +38,32 @@ from sos.catalog.schema.replicas.erasure import (
     ReplaceFragments,
     SetBucketErasure,
 )
-from sos.catalog.schema.replicas.erasure_tables import AGE_MARKS, EXEMPT_BUCKETS, Exemption
+from sos.catalog.schema.replicas.erasure_tables import (
+    AGE_MARKS,
+    ENCODABLE,
+    EXEMPT_BUCKETS,
+    Encodable,
+    Exemption,
+)
 from sos.catalog.schema.replicas.holder_sets import HOLDER_INDEX
 from sos.catalog.schema.results import Done, Rejection
 
 _UNCHANGED = Decision(Done(existed=False))
+_SMALLEST_SCHEME = Scheme(2, 1)
+
+
+def encoding_room(view: CatalogView) -> EncodingRoom:
+    """Return what uploads must leave free, judging by the totals of the encodable blobs.
+
+    With a scheme, the sum of their sizes covers the largest one. Without, their mean covers the
+    smallest one, so that encoding can begin and then use the space that it frees.
+    """
+    backlog, scheme = view.get(ENCODABLE, None) or Encodable(), placement_policy(view).erasure
+    if scheme is not None:
+        return EncodingRoom(min(backlog.size_bytes, OBJECT_BYTES_MAX), scheme.data)
+    if len(view.members()) < _SMALLEST_SCHEME.total:
+        return EncodingRoom()
+    return EncodingRoom(backlog.size_bytes // max(backlog.blob_count, 1), _SMALLEST_SCHEME.data)
 
 
 @rule_for(EncodeBlob)
@@ -151,6 +176,15 @@ def _change_form(before: BlobRecord, after: BlobRecord) -> list[Write]:
         *(AddBlob(one) for one in new if one not in old),
         *(ForgetBlob(one) for one in old if one not in new),
     ]
+
+
+@rule_for(AbandonFragments)
+def decide_abandon_fragments(
+    view: CatalogView, command: AbandonFragments, position: Position
+) -> Decision:
+    """Give a tombstone to each id that a later command could still list."""
+    unused = [blob for blob in dict.fromkeys(command.blobs) if id_refusal(view, blob) is None]
+    return Decision(Done(existed=bool(unused)), [*map(AddTombstone, unused)])
 
 
 @rule_for(RecordAgeMarks)

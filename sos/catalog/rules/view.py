@@ -390,6 +390,11 @@ class SetReportSequence:
 
 
 @value(kw_only=False)
+class AddTombstone:
+    blob: BlobId
+
+
+@value(kw_only=False)
 class SetGcWatermark:
     watermark_index: int
 
@@ -457,6 +462,7 @@ Write = (
     | SetReplicaMode
     | LowerEncodableSize
     | SetReportSequence
+    | AddTombstone
     | SetGcWatermark
     | PutAccessKey
     | SetRootKey

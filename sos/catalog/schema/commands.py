@@ -131,6 +131,7 @@ from sos.catalog.schema.model import (
 from sos.catalog.schema.node_tls import NodeTlsRecord
 from sos.catalog.schema.replicas.drops import ClearDropped, DropCommand, DropReplicas
 from sos.catalog.schema.replicas.erasure import (
+    AbandonFragments,
     DecodeBlob,
     EncodeBlob,
     ErasureCommand,
@@ -1089,6 +1090,7 @@ command(115, Version(1, LEVEL_ERASURE), fenced=False)(EncodeBlob)
 command(116, Version(1, LEVEL_ERASURE), fenced=False)(ReplaceFragments)
 command(117, Version(1, LEVEL_ERASURE), fenced=False)(DecodeBlob)
 command(118, Version(1, LEVEL_ERASURE), fenced=False)(RecordAgeMarks)
+command(119, Version(1, LEVEL_PROTECTION), fenced=False)(AbandonFragments)
 
 # --- bucket snapshots -----------------------------------------------------------------------------
 command(101, Version(1, LEVEL_SNAPSHOTS), fenced=True)(CreateSnapshot)

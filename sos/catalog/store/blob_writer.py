@@ -48,6 +48,7 @@ class BlobRowWriter:
             writes.ReplaceBlob: self._replace_blob,
             writes.AddHolder: self._add_holder,
             writes.ForgetBlob: self._forget_blob,
+            writes.AddTombstone: lambda write: self._add_tombstone(write.blob),
             writes.AddMissingReplica: self._add_missing,
             writes.RemoveMissingReplica: self._remove_missing,
             writes.SetReplicaMode: self._set_replica_mode,
@@ -162,9 +163,12 @@ class BlobRowWriter:
         self._rows.add(keys.forgotten_key(state.index, blob), forgotten)
         # An id below the GC watermark is rejected even without a tombstone.
         if keys.first_index_of(blob) >= state.gc_watermark:
-            self._rows.add(keys.tombstone_key(blob), records.encode_tombstone(state.index))
+            self._add_tombstone(blob)
         self._purge_forgotten()
         self._purge_tombstones(_PURGED_PER_WRITE)
+
+    def _add_tombstone(self, blob: BlobId) -> None:
+        self._rows.add(keys.tombstone_key(blob), records.encode_tombstone(self._rows.state.index))
 
     def _purge_forgotten(self) -> None:
         end = keys.forgotten_key(max(0, self._rows.state.index - FORGOTTEN_ENTRIES), BlobId(b""))

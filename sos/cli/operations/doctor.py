@@ -30,8 +30,8 @@ from sos.net.address import Address
 def doctor(admin: Address, data: str | None, as_json: bool, strict: bool) -> None:
     """Say what is wrong, what to do, and how many more failures the data can survive.
 
-    The exit code is 1 if anything is broken or at risk. Policies and the protection of mirrors are
-    checked only with the root key.
+    The exit code is 1 if anything is broken or at risk. Policies, the protection of mirrors and
+    what holds the space of a nearly full store are checked only with the root key.
     """
     status = None
     try:

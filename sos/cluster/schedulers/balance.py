@@ -11,20 +11,25 @@ from typing import Final
 from msgspec.structs import asdict, replace
 
 from sos.base.clock import Clock
+from sos.base.free_space import Purpose
+from sos.base.limits import MIB
 from sos.base.node_id import name_of
 from sos.base.telemetry import log
+from sos.catalog.rules.erasure import encoding_room
 from sos.catalog.rules.placement import placement_policy
 from sos.catalog.schema.model import NodeId
 from sos.catalog.schema.replicas.placement import PlacementPolicy, SetNodeOut
 from sos.catalog.store.views import View
-from sos.cluster.health.capacity_types import FREE_SHARE_MIN, MoveProgress, StorageReport
+from sos.cluster.health.capacity_types import FREE_SHARE_MIN, BlobDisk, MoveProgress, StorageReport
 from sos.cluster.jobs import Jobs, JobSlot
 from sos.cluster.schedulers.resync import MemberView, Plan, ResyncScheduler
 from sos.cluster.schedulers.transfer_rate import RecentRate
 from sos.link.jobs import JobFailed
-from sos.workers.repair.messages import Backlog, Conditions, Survey, Tally, WatchReplicas
+from sos.workers.repair.messages import Backlog, Rebuild, Survey, Tally, WatchReplicas
 
 _RETRY_S: Final = 1.0
+_MOVING_S: Final = 5.0
+_ENCODING_TURN_S: Final = 60.0
 _FREE_SHARE_AMPLE: Final = 0.15  # A shortage ends only here, because each change restarts the jobs.
 
 
@@ -46,13 +51,26 @@ def next_mark(
     return None
 
 
-def is_space_short(reports: Iterable[StorageReport], *, was_short: bool) -> bool:
-    """Return whether some member has so little room that encoding should not wait for the age."""
+def is_space_short(
+    reports: Iterable[StorageReport], backlog_bytes: int, *, was_short: bool
+) -> bool:
+    """Return whether some member has so little room that encoding should not wait for the age.
+
+    The room must also hold another upload as large as ``backlog_bytes``, and its fragment.
+    """
     share = _FREE_SHARE_AMPLE if was_short else FREE_SHARE_MIN
     return any(
-        report.room_bytes < share * sum(disk.total_bytes for disk in report.file_systems)
+        report.room_bytes - backlog_bytes * 3 // 2
+        < share * sum(disk.total_bytes for disk in report.file_systems)
         for report in reports
     )
+
+
+def _with_room(reports: Mapping[NodeId, StorageReport], purpose: Purpose) -> tuple[NodeId, ...]:
+    def has_room(disk: BlobDisk) -> bool:
+        return disk.free_bytes >= purpose.kept_bytes(disk.reserve_bytes) + MIB
+
+    return tuple(node for node, one in reports.items() if any(map(has_room, one.file_systems)))
 
 
 class _Meter:
@@ -102,38 +120,66 @@ class BalanceScheduler:
         self._is_cancelled = False
         self._retry_at = 0.0
         self._backlogs: Mapping[NodeId, Backlog] = {}
+        self._rebuilds: Mapping[NodeId, Rebuild] = {}
         self._meter: _Meter | None = None
+        self._blobs_done = 0  # As of the previous update.
+        self._started_at = 0.0
         self.plan = Plan()
 
     def update(
         self,
         members: Sequence[MemberView],
         away_s: Mapping[NodeId, float],
-        storage: Iterable[StorageReport],
+        storage: Mapping[NodeId, StorageReport],
     ) -> SetNodeOut | None:
         """Start or restart the job, and return a command to propose. Called twice a second."""
         reachable = [one for one in members if one.is_listed and one.is_connected and one.is_fit]
         with self._open_view() as view:
             policy, listed = placement_policy(view), view.members()
-        was_short = self.plan.conditions.is_space_short
-        conditions = Conditions(
+            backlog_bytes = encoding_room(view).backlog_bytes if policy.erasure else 0
+        conditions = replace(
+            self.plan.conditions,
             reachable=tuple(one.node for one in reachable),
-            full=tuple(one.node for one in reachable if one.is_disk_low),
             learners=tuple(one.node for one in members if not one.is_listed),
-            is_space_short=bool(policy.erasure) and is_space_short(storage, was_short=was_short),
         )
+        if self._may_interrupt() or Plan(conditions, policy, listed) != self.plan:
+            full = tuple(one.node for one in reachable if one.is_disk_low)
+            of_full = {node: storage[node] for node in full if node in storage}
+            was_short = conditions.is_space_short
+            is_short = is_space_short(storage.values(), backlog_bytes, was_short=was_short)
+            conditions = replace(
+                conditions,
+                full=full,
+                may_repair=_with_room(of_full, Purpose.REPAIR),
+                may_exchange=_with_room(of_full, Purpose.EXCHANGE),
+                is_space_short=bool(policy.erasure) and is_short,
+            )
         before, self.plan = self.plan, Plan(conditions, policy, listed)
         if self._job.is_running and self.plan != before:
             self._cancel()
         elif not self._job.is_running and self._clock.monotonic() >= self._retry_at:
-            self._is_cancelled = False
+            self._is_cancelled, self._started_at = False, self._clock.monotonic()
             self._job.start(WatchReplicas(conditions), self._ended, self._take_survey)
         return next_mark(self.plan.policy, members, away_s)
+
+    def _may_interrupt(self) -> bool:
+        """Return whether a change of free space may restart the jobs now.
+
+        Work that moves must first complete a blob: a large file can itself make a member full, and
+        would be cancelled at the same point of every attempt. Encoding gets longer, because it
+        fills and frees the members all the time, and each cancellation can leave orphans.
+        """
+        progress, before = self.progress(), self._blobs_done
+        self._blobs_done = progress.blobs_done if progress else 0
+        if progress is None or progress.stalled_s >= _MOVING_S:
+            return True
+        turn_s = _ENCODING_TURN_S if progress.phase == "encode" else 0
+        return self._blobs_done > before and self._clock.monotonic() - self._started_at >= turn_s
 
     def reset(self) -> None:
         """Cancel the job and discard its results, because leadership has changed."""
         self._cancel()
-        self._backlogs, self._meter = {}, None
+        self._backlogs, self._rebuilds, self._meter = {}, {}, None
 
     def _cancel(self) -> None:
         self._is_cancelled = True
@@ -148,6 +194,7 @@ class BalanceScheduler:
         if self._is_cancelled:
             return
         self._backlogs, now = survey.backlogs, self._clock.monotonic()
+        self._rebuilds = survey.rebuilds
         if survey.tally is None:
             self._meter = None
         elif self._meter is not None and self._meter.is_continued_by(survey.tally):
@@ -158,6 +205,10 @@ class BalanceScheduler:
     def backlog(self, node: NodeId) -> Backlog:
         """Return the work that the last survey found for ``node``."""
         return self._backlogs.get(node, Backlog())
+
+    def rebuild(self, node: NodeId) -> Rebuild:
+        """Return what ``node`` lacks. Before its first survey, it may lack any fragment."""
+        return self._rebuilds.get(node, Rebuild(has_fragments=self.plan.policy.may_have_fragments))
 
     def progress(self) -> MoveProgress | None:
         """Return the progress of repair or rebalancing, or None if there is nothing to do."""

@@ -15,6 +15,7 @@ from typing import Final
 from sos.base.clock import Clock
 from sos.base.errors import EXIT_DISK, Corruption, FatalStop, Shortage
 from sos.base.failpoints import hit
+from sos.base.free_space import Purpose
 from sos.base.telemetry import log
 from sos.catalog.store.catalog_store import CatalogStore
 from sos.catalog.store.environment import LmdbError
@@ -110,6 +111,20 @@ class Compaction:
             and self._disk.is_relieved_by(space.free_bytes)
             and self._clock.monotonic() - self._failed_at >= _RETRY_S
         )
+
+    def needs_journal_space(self) -> bool:
+        """Return whether the journal should give up the entries that it keeps for lagging members.
+
+        They must not take the room of deletes, of encoding, or of the copy that would free space.
+        """
+        disk = self._disk
+        if disk.free_bytes < Purpose.EXCHANGE.kept_bytes(disk.reserve_bytes):
+            return True
+        if not disk.is_tight:
+            return False
+        space = self._store.space()
+        is_too_large = space.live_bytes > disk.free_bytes - disk.floor_bytes
+        return is_too_large and space.free_bytes > space.live_bytes
 
     async def wait(self) -> None:
         """Wait until no compaction thread reads the catalog."""

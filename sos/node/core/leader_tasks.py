@@ -238,7 +238,7 @@ class LeaderTasks:
     def _balance(self, views: list[MemberView]) -> None:
         """Keep repair and rebalancing running, and mark members as out or back."""
         member = self._member
-        storage = filter(None, (member.peers.storage(view.node) for view in views))
+        storage = {one.node: report for one in views if (report := member.peers.storage(one.node))}
         away_s = member.membership.discovery.away_s()
         self._wanted_mark = member.replication.balance.update(views, away_s, storage)
 

@@ -65,6 +65,7 @@ class FileJournal:
         self._progress_file = progress_file
         self._kept_bytes_min = kept_bytes_min
         self._kept_bytes_max = kept_bytes_max
+        self.is_space_needed = False  # Waives ``kept_bytes_min``, which only spares snapshots.
         self._cache_bytes_max = cache_bytes
         self._hold_from: int | None = None
         self.recovered: Final = recovered
@@ -145,7 +146,7 @@ class FileJournal:
             store.drop_before(
                 first + entryTo,
                 hold_from=self._hold_from,
-                kept_bytes_min=self._kept_bytes_min,
+                kept_bytes_min=0 if self.is_space_needed else self._kept_bytes_min,
                 kept_bytes_max=self._kept_bytes_max,
             )
         finally:

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from sos.base.checksum import combine_crc64nvme, crc64nvme
 from sos.base.errors import Corruption, DiskFull, Unavailable
 from sos.base.failpoints import hit
+from sos.base.free_space import Claim
 from sos.base.limits import BLOB_DURABLE_S_MAX
 from sos.base.node_id import name_of
 from sos.blob.rpc.connection import deadline
@@ -31,6 +32,7 @@ Progress = Callable[[int], None]  # Receives the size of each block that was wri
 class NewFile(NamedTuple):
     blob: BlobId
     node: NodeId
+    claim: Claim
     crc64: bytes | None = None  # If it is known, other bytes are never committed.
 
 
@@ -81,8 +83,8 @@ class FileWriter:
 
     def _open(self, new: NewFile) -> AbstractAsyncContextManager[Target]:
         if new.node == self.self_id:
-            return self.files.create(new.blob)
-        return self.peers.put(self._address(new.node), new.blob)
+            return self.files.create(new.blob, claim=new.claim)
+        return self.peers.put(self._address(new.node), new.blob, new.claim)
 
     def _address(self, node: NodeId) -> PeerAddress:
         if not (found := self.members.of(frozenset((node,)))):

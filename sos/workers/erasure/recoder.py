@@ -6,7 +6,7 @@ Apply checks each command against the current catalog, so a stale or competing a
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import aclosing, asynccontextmanager
 from functools import partial
 from typing import TYPE_CHECKING, Final, assert_never
@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Final, assert_never
 from sos.base.checksum import combine_crc64nvme
 from sos.base.errors import BlobLost, Corruption, DiskFull, OutcomeUnknown, Unavailable
 from sos.base.failpoints import hit
+from sos.base.free_space import Claim, Purpose
 from sos.base.telemetry import log
 from sos.blob.block_fetch import BlobRead, Blocks
 from sos.catalog.rules.drops import fenced
@@ -21,7 +22,7 @@ from sos.catalog.schema.replicas.erasure import DecodeBlob, EncodeBlob, ReplaceF
 from sos.catalog.schema.results import Done
 from sos.workers.erasure.encoding import Rows, encode, whole_blocks
 from sos.workers.erasure.file_writer import FileWriter, NewFile, Progress
-from sos.workers.repair.plan import Change, Encode, Replace, Replicate
+from sos.workers.repair.plan import Change, Encode, Replace, Replicate, freed_by
 
 if TYPE_CHECKING:
     from sos.base.metrics import Metrics
@@ -90,7 +91,15 @@ class Recoder:
             return True
 
     async def _encode(self, record: BlobRecord, change: Encode, progress: Progress) -> None:
-        async with self._new_fragments(change.targets) as new:
+        size_bytes, freeing = (
+            record.size_bytes // change.scheme.data,
+            freed_by(record, change.scheme),
+        )
+        claims = {
+            node: Claim(Purpose.EXCHANGE if node in freeing else Purpose.REPAIR, size_bytes)
+            for node in change.targets
+        }
+        async with self._new_fragments(claims) as new:
             rows = encode(partial(self._read, record), record.size_bytes, change.scheme)
             written = tuple(await self._writer.write(new, rows, progress))
             if _joined_crc(written[: change.scheme.data]) != record.crc64:
@@ -105,7 +114,8 @@ class Recoder:
         """Copy the fragments that can be read, and decode all others in one pass."""
         old = record.fragments
         written: dict[int, Fragment] = {}
-        async with self._new_fragments(change.targets) as files:
+        claim = Claim(Purpose.REPAIR, old[0].size_bytes)
+        async with self._new_fragments(dict.fromkeys(change.targets, claim)) as files:
             new = {
                 number: one._replace(crc64=old[number].crc64)
                 for number, one in zip(change.numbers, files, strict=True)
@@ -154,7 +164,8 @@ class Recoder:
     async def _write_replicas(
         self, record: BlobRecord, nodes: Sequence[NodeId], progress: Progress
     ) -> None:
-        new = [NewFile(record.blob, node, record.crc64) for node in nodes]
+        claim = Claim(Purpose.MOVE, record.size_bytes)
+        new = [NewFile(record.blob, node, claim, record.crc64) for node in nodes]
         try:
             await self._writer.write(new, self._copies(self._source(record), len(new)), progress)
         except BlobLost:  # Some member may have kept its replica from before the encoding.
@@ -163,10 +174,10 @@ class Recoder:
             await self._writer.write(new, self._copies(unlisted, len(new)), progress)
 
     @asynccontextmanager
-    async def _new_fragments(self, nodes: Sequence[NodeId]) -> AsyncIterator[list[NewFile]]:
+    async def _new_fragments(self, claims: Mapping[NodeId, Claim]) -> AsyncIterator[list[NewFile]]:
         """Draw fresh ids. Their files are deleted after an error that rules out a commit."""
         index = self._access.peek(lambda view: view.applied_index)
-        new = [NewFile(self._ids.of_file(index), node) for node in nodes]
+        new = [NewFile(self._ids.of_fragment(index), node, claims[node]) for node in claims]
         try:
             yield new
         except (Unavailable, Corruption, DiskFull):

@@ -15,7 +15,7 @@ from msgspec.structs import asdict, replace
 
 from sos.base.backoff import Backoff
 from sos.base.errors import Unavailable
-from sos.base.limits import GIB, RESYNC_BATCH_BLOBS
+from sos.base.limits import GIB, RESYNC_BATCH_BLOBS, UNLINK_DELAY_S
 from sos.base.node_id import name_of
 from sos.base.telemetry import log
 from sos.catalog.rules.placement import placement_policy
@@ -37,6 +37,8 @@ if TYPE_CHECKING:
 
 _ROUND_S: Final = 0.5
 _RETRY_S_MAX: Final = 30.0
+_FREEING_S: Final = 3 * UNLINK_DELAY_S  # The replicas of an encoded blob are gone after this time.
+_FREEING_RETRY_S: Final = 2.0
 _SILENT_S_MAX: Final = 120.0  # A member that makes no progress must not block the others for ever.
 _MEMBER_BYTES: Final = GIB // 2  # A member's share of a batch. Repair goes first between batches.
 _TURN_BLOBS: Final = 16  # The sets take turns, so that a batch involves many members.
@@ -59,6 +61,7 @@ class Converter:
         self._conditions = conditions
         self._repair = repair
         self._tallies: dict[str, Tally] = {}  # By phase.
+        self._converted_at_s = asyncio.get_running_loop().time()  # Or by the job before this one.
 
     @property
     def tally(self) -> Tally | None:
@@ -127,18 +130,35 @@ class Converter:
         async for batch in self._batches([] if error else indexes, batch_bytes):
             await yield_to(self._repair, "repair")
             shares: dict[NodeId, list[BlobId]] = defaultdict(list)
-            for record in batch:
+            for record in sorted(batch, key=lambda one: one.size_bytes):
                 if (node := planner.converter(record, attempt=retry.failures)) is None:
                     error = f"too few holders of blob {record.blob.hex()} can be reached"
+                elif self._conditions.full and planner.conversion(record) is None:
+                    error = f"too few members have room for blob {record.blob.hex()}"
                 else:
                     shares[node].append(record.blob)
-            errors = await asyncio.gather(*(self._send(phase, *one) for one in shares.items()))
-            error = next(filter(None, errors), error)
+            error = await self._send_batch(phase, shares) or error
         self._tallies[phase] = replace(self._tallies[phase], last_error=error)
         if error or self._tallies[phase].blobs_done == before.blobs_done:
-            await asyncio.sleep(retry.next_pause_s())
+            await asyncio.sleep(min(retry.next_pause_s(), self._pause_s_max()))
         else:
             retry.reset()
+
+    def _pause_s_max(self) -> float:
+        is_freeing = asyncio.get_running_loop().time() - self._converted_at_s < _FREEING_S
+        return _FREEING_RETRY_S if is_freeing and self._conditions.is_space_short else _RETRY_S_MAX
+
+    async def _send_batch(self, phase: str, shares: dict[NodeId, list[BlobId]]) -> str:
+        """Have all members convert their shares at once. Return why some blobs are left, or ""."""
+        blobs_done = self._tallies[phase].blobs_done
+        errors = await asyncio.gather(*(self._send(phase, *one) for one in shares.items()))
+        if self._conditions.is_space_short and self._tallies[phase].blobs_done == blobs_done:
+            # The room may suffice for one blob at a time, but not for several that compete for it.
+            for node, blobs in shares.items():
+                await self._send(phase, node, blobs[:1])
+        if self._tallies[phase].blobs_done > blobs_done:
+            self._converted_at_s = asyncio.get_running_loop().time()
+        return next(filter(None, errors), "")
 
     async def _pages(self, indexes: Sequence[_Index], limit: int) -> AsyncIterator[list[BlobId]]:
         turns = deque((index, b"") for index in indexes)

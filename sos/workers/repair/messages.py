@@ -20,6 +20,9 @@ class Conditions(Struct, frozen=True):
     full: tuple[NodeId, ...] = ()  # The next member in a blob's ranking stands in for these.
     learners: tuple[NodeId, ...] = ()
     is_space_short: bool = False  # Blobs are then encoded whatever their age.
+    # Those of ``full`` whose reserve still has room for a repair, and for an exchange of files.
+    may_repair: tuple[NodeId, ...] = ()
+    may_exchange: tuple[NodeId, ...] = ()
 
 
 class Task(StrEnum):
@@ -105,9 +108,17 @@ class Tally(Struct, frozen=True, kw_only=True):
     last_error: str = ""
 
 
+class Rebuild(Struct, frozen=True):
+    """An estimate of the lost replicas and fragments that repair can put on one member."""
+
+    size_bytes: int = 0
+    has_fragments: bool = False
+
+
 class Survey(Struct, frozen=True):
     backlogs: dict[NodeId, Backlog]
     tally: Tally | None = None  # Under full replication, only the members have figures.
+    rebuilds: dict[NodeId, Rebuild] = {}
 
 
 class WatchReplicas(Job[Survey, None], frozen=True):

@@ -50,6 +50,11 @@ class Replicate(NamedTuple):
 Change = Encode | Replace | Replicate
 
 
+def freed_by(record: BlobRecord, scheme: Scheme) -> Sequence[NodeId]:
+    """Return the holders whose file is at least as large as a fragment of ``scheme``."""
+    return record.nodes if record.scheme is None or record.scheme.data <= scheme.data else ()
+
+
 class Planner:
     """The decisions for one policy and one state of the members.
 
@@ -73,6 +78,8 @@ class Planner:
         self.rank = placement.rank if scheme is None else placement.rank_fragments
         self._learners = frozenset(conditions.learners)
         self._refusing = redundancy.members - redundancy.accepting
+        self._may_repair = redundancy.usable.intersection(conditions.may_repair)
+        self._may_exchange = redundancy.usable.intersection(conditions.may_exchange)
         # Unreachable, but not out yet.
         self.awaited = redundancy.of(policy.erasure).counted - redundancy.reachable
 
@@ -105,9 +112,16 @@ class Planner:
             return f"{few} of some blobs can be reached"
         if redundancy.usable.issubset(holders):
             return f"fewer than {redundancy.wanted} members can take {files}"
-        if redundancy.accepting.issubset(holders):
+        if self._takers(holders).issubset(holders):
             return f"no member has room for the missing {files}"
         return None
+
+    def _takers(self, holders: Holders) -> frozenset[NodeId]:
+        """Return the members with room for a repair. Reserves count if the others are too few."""
+        accepting = self.redundancy.accepting
+        if len(accepting.difference(holders)) >= self.redundancy.missing_replicas(holders):
+            return accepting
+        return accepting | self._may_repair
 
     def candidates(self, holders: Holders) -> frozenset[NodeId]:
         """Return the nodes that may have to gain or lose some of the blobs with these holders."""
@@ -118,7 +132,7 @@ class Planner:
         if self._scheme and self.is_lost(holders):
             return redundancy.accepting
         if self.shortfall(holders) and not self.obstacle(holders):
-            return redundancy.accepting.difference(holders)
+            return self._takers(holders).difference(holders)
         return redundancy.usable.intersection(holders if redundancy.has_surplus(holders) else ())
 
     def repair_targets(self, blob: BlobId, holders: Holders) -> Holders:
@@ -128,8 +142,17 @@ class Planner:
         # Every member would rebuild a lost blob from the same files, so one try is enough.
         count = 1 if self.is_lost(holders) else self.shortfall(holders)
         counted = self.redundancy.counted.intersection(holders)
-        ranked = self.rank(blob, avoid=self._refusing, holders=counted)
-        return [node for node in ranked[:count] if node not in self._refusing]
+        refusing = self.redundancy.members - self._takers(holders)
+        ranked = self.rank(blob, avoid=refusing, holders=counted)
+        return [node for node in ranked[:count] if node not in refusing]
+
+    def lacking(self, blob: BlobId, holders: Holders) -> list[NodeId]:
+        """Return the members that should hold the files of a readable blob that no member has."""
+        redundancy = self.redundancy
+        held = redundancy.members.intersection(holders)
+        if len(held) >= redundancy.wanted or not redundancy.is_readable(holders):
+            return []
+        return self.rank(blob, holders=held)[: redundancy.wanted - len(held)]
 
     def move_targets(self, blob: BlobId, holders: Holders) -> list[NodeId]:
         """Return the targets of ``blob`` that lack it. The next member replaces a full one."""
@@ -199,8 +222,13 @@ class Planner:
     def conversion_obstacle(self) -> str | None:
         """Return why no blob can be given the cluster's scheme now, or None."""
         scheme, blob = self._policy.erasure, BlobId(b"")  # Every blob gives the same answer.
+        targets = self.for_scheme(scheme).targets(blob, self._may_exchange if scheme else ())
+        return self._obstacle_of(targets)
+
+    def _obstacle_of(self, targets: Sequence[NodeId]) -> str | None:
+        scheme, blob = self._policy.erasure, BlobId(b"")
         planner = self.for_scheme(scheme)
-        redundancy, targets = planner.redundancy, planner.targets(blob)
+        redundancy = planner.redundancy
         if scheme is None:
             needed = max(min(redundancy.wanted, len(redundancy.usable)), redundancy.write_quorum)
         else:
@@ -216,13 +244,22 @@ class Planner:
         """Return the change that gives a blob the cluster's scheme, if needed and possible."""
         scheme = self._policy.erasure
         is_due = record.scheme != scheme and (record.scheme is not None or not record.is_exempt)
-        if not is_due or self.conversion_obstacle():
+        if not is_due or not (targets := self._conversion_targets(record)):
             return None
-        targets = self.for_scheme(scheme).targets(record.blob)
         # Healthy reads use only data fragments, so each target gets an equal part of those.
         first = crc32(record.blob) % len(targets)
         targets = targets[first:] + targets[:first]
         return Replicate(targets) if scheme is None else Encode(targets, scheme)
+
+    def _conversion_targets(self, record: BlobRecord) -> list[NodeId]:
+        """Use no reserve if possible, or else only those of the members that gain space."""
+        scheme = self._policy.erasure
+        reserves: list[Holders] = [()]
+        if scheme is not None:
+            gaining = self._may_exchange.intersection(freed_by(record, scheme))
+            reserves += [gaining, gaining | self._may_repair]
+        choices = (self.for_scheme(scheme).targets(record.blob, full) for full in reserves)
+        return next((targets for targets in choices if not self._obstacle_of(targets)), [])
 
     def converter(self, record: BlobRecord, *, attempt: int) -> NodeId | None:
         """Return the holder that converts a blob, if it is readable. Each attempt has another."""

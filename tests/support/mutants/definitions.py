@@ -1560,4 +1560,14 @@ MUTANTS: Final = (
         ],
         tests={"integration": ["test_move_reports_every_difference[fork]"]},
     ),
+    Mutant(
+        name="M131",
+        bug="A node that is short of space deletes fragments that a commit can still list.",
+        promises=("P13",),
+        edits=[
+            Edit("decide_abandon_fragments", "map(AddTombstone, unused)", "()"),
+            Edit("_never_named", "id_refusal(view, blob) is not None", "True"),
+        ],
+        tests={"sim": ["test_late_commit_cannot_list_fragments_that_were_deleted_for_space"]},
+    ),
 )

@@ -3,6 +3,7 @@
 from sos.catalog.schema.commands import RaiseLevel
 from sos.catalog.schema.model import Fragment, Scheme
 from sos.catalog.schema.replicas.erasure import (
+    AbandonFragments,
     AgeMark,
     AgeMarks,
     DecodeBlob,
@@ -47,3 +48,4 @@ THIRTEENTH_COMMANDS = {
     "replace_fragments": replacement(encoding().fragments[0], NODES[3]),
     "decode_blob": DecodeBlob(blob=blob_id(1), holders=NODES[:2], checked_index=77),
 }
+ORPHAN_COMMANDS = {"abandon_fragments": AbandonFragments(blobs=(blob_id(1),))}

@@ -17,6 +17,7 @@ import pytest
 from sos.base import failpoints
 from sos.base.checksum import crc64nvme
 from sos.base.errors import EXIT_DISK, Corruption, DiskFull, FatalStop, Unavailable
+from sos.base.free_space import Claim, EncodingRoom, Purpose
 from sos.base.limits import BLOCK_BYTES, KIB, MIB
 from sos.blob.rpc.pins import PIN_S
 from sos.blob.store.buffers import aligned_buffer, block_buffer, held_bytes, is_aligned
@@ -468,6 +469,36 @@ def test_full_disk_raises_disk_full(bed: Bed, monkeypatch: pytest.MonkeyPatch, s
     assert bed.fatal == []
     assert bed.temporary() == []
     bed.run(bed.put(blob(1), b"space is back"))
+
+
+@pytest.mark.parametrize(
+    ("claim", "backlog_bytes", "needed_bytes"),
+    [
+        (Claim(), 0, 4001),
+        (Claim(), 10_000, 8100),
+        (Claim(Purpose.MOVE, 500), 10_000, 4500),
+        (Claim(Purpose.REPAIR, 500), 10_000, 3500),
+        (Claim(Purpose.EXCHANGE, 500), 10_000, 2500),
+    ],
+)
+def test_each_purpose_leaves_its_part_of_the_reserve(
+    tmp_path, monkeypatch, claim, backlog_bytes, needed_bytes
+):
+    bed = Bed(tmp_path, reserve_bytes=4000, encoding_room=lambda: EncodingRoom(backlog_bytes, 2))
+
+    async def write(free_bytes):
+        monkeypatch.setattr("sos.blob.store.directory.free_bytes", lambda _: free_bytes)
+        async with bed.files.create(bytes(16), claim=claim) as sink:
+            await sink.write(b"x")
+            await sink.commit()
+
+    async def both():
+        with pytest.raises(DiskFull):
+            await write(needed_bytes - 100)
+        await write(needed_bytes)
+
+    asyncio.run(both())
+    bed.files.close()
 
 
 def test_reserve_is_kept(tmp_path: Path) -> None:

@@ -319,7 +319,7 @@ def test_quarantined_file_stays_while_it_may_be_needed(bed: Bed) -> None:
 def test_quarantined_file_stays_until_it_is_replaced(bed: Bed) -> None:
     """P7: one of the two listed holders may be dead, and the other may have a corrupt block.
 
-    On a disk at its reserve, only the quarantined file entitles the repair to space.
+    On a disk at its reserve, the quarantined file entitles the repair to more space.
     """
     copy = QuarantinedFile(blob(6), "6")
     bed.files.bad = [copy]

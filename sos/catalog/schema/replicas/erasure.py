@@ -126,6 +126,13 @@ class DecodeBlob:
     checked_index: int
 
 
+@value()
+class AbandonFragments:
+    """Rule out that any later command lists these ids. Those that are listed already stay so."""
+
+    blobs: tuple[BlobId, ...]
+
+
 ErasureCommand = (
     SetErasure
     | SetErasureAge
@@ -135,4 +142,5 @@ ErasureCommand = (
     | EncodeBlob
     | ReplaceFragments
     | DecodeBlob
+    | AbandonFragments
 )

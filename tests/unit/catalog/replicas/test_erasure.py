@@ -15,7 +15,13 @@ from sos.catalog.schema.codec import encode_members
 from sos.catalog.schema.commands import DeleteBucket, RaiseGcWatermark, ReportHolders, SetVersioning
 from sos.catalog.schema.model import Scheme, Versioning
 from sos.catalog.schema.replicas.drops import ClearDropped, DropReplicas, Surplus
-from sos.catalog.schema.replicas.erasure import DecodeBlob, MarkExempt, SetBucketErasure, SetErasure
+from sos.catalog.schema.replicas.erasure import (
+    AbandonFragments,
+    DecodeBlob,
+    MarkExempt,
+    SetBucketErasure,
+    SetErasure,
+)
 from sos.catalog.schema.replicas.erasure_tables import ENCODABLE_BLOBS
 from sos.catalog.schema.replicas.placement import SetReplicas
 from sos.catalog.schema.results import Rejection
@@ -333,3 +339,15 @@ def test_audit_finds_rows_that_disagree(encoded, tmp_path, row_key, body, proble
         audit(transaction, lambda _, what: problems.append(what), lambda _: None)
         transaction.abort()
     assert problem in "\n".join(problems)
+
+
+def test_abandoned_fragment_cannot_be_listed(catalog):
+    """P13: its holder deletes the file, so the late command of its encoder must fail."""
+    assert catalog.do(AbandonFragments(blobs=(FIRST.blob, FIRST.blob))).existed
+
+    assert not catalog.do(encoding()).existed
+    assert catalog.do(encoding(first=20)).existed
+
+
+def test_listed_fragment_cannot_be_abandoned(encoded):
+    assert not encoded.do(AbandonFragments(blobs=(FIRST.blob,))).existed

@@ -1,0 +1,54 @@
+"""Decides how much free space the write of a blob file must leave on its disk. Pure.
+
+Uploads stop first, so that repair has room. Repair stops next, so that the work that frees space
+has room. The last half of the reserve is only for the journal and the catalog.
+"""
+
+from __future__ import annotations
+
+from enum import StrEnum
+from typing import Final, NamedTuple
+
+from sos.base.limits import OBJECT_BYTES_MAX
+
+AMPLE_BYTES: Final = OBJECT_BYTES_MAX * 3 // 2  # Room for the largest blob and its fragment.
+
+
+class Purpose(StrEnum):
+    """Why a file is written. The values travel between nodes."""
+
+    UPLOAD = "upload"
+    MOVE = "move"  # Another place or form for a blob that lacks nothing.
+    REPAIR = "repair"
+    EXCHANGE = "exchange"  # The node then deletes a file that is at least as large.
+
+    def kept_bytes(self, reserve_bytes: int) -> int:
+        """Return the part of the reserve that such a file must leave free."""
+        return reserve_bytes * _KEPT_QUARTERS[self] // 4
+
+
+_KEPT_QUARTERS: Final = {Purpose.UPLOAD: 4, Purpose.MOVE: 4, Purpose.REPAIR: 3, Purpose.EXCHANGE: 2}
+
+
+class Claim(NamedTuple):
+    """What a new file asks of a disk. With a size, it is refused before it has taken any space."""
+
+    purpose: Purpose = Purpose.UPLOAD
+    size_bytes: int = 0
+
+
+UPLOAD: Final = Claim()
+
+
+class EncodingRoom(NamedTuple):
+    """What uploads leave for the encoder, because a fragment can be larger than the reserve."""
+
+    backlog_bytes: int = 0  # Replicated blobs of this size must remain encodable.
+    data_fragments: int = 0  # 0 if the cluster is too small for any scheme.
+
+    def kept_bytes(self, reserve_bytes: int, upload_bytes: int = 0) -> int:
+        """Return the space for the fragments of the backlog, or of an upload of this size."""
+        if not self.data_fragments:
+            return 0
+        fragment_bytes = max(self.backlog_bytes, upload_bytes) // self.data_fragments
+        return Purpose.REPAIR.kept_bytes(reserve_bytes) + fragment_bytes
