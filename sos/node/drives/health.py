@@ -13,7 +13,6 @@ from __future__ import annotations
 import asyncio
 import mmap
 import os
-import os
 import time
 from collections.abc import Callable
 from contextlib import suppress
