@@ -159,7 +159,8 @@ def _check_renewal(path: str, stored: StoredNode, roster: Roster, *, is_serving:
     if not is_serving:
         why = (
             "is not a member, and rejoins with its blobs once a majority serves: keep it mounted, "
-            "and put back the other drives, including any that replaced it"
+            "and put back the other drives, including any that replaced it. If they are lost, "
+            "stop SOS and run `sos recover` with all paths"
         )
     elif stored.node in roster.retired:
         why = f"was retired, but may hold blobs that are missing: add it again with {rejoin}"
