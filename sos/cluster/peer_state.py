@@ -295,7 +295,8 @@ class PeerState:
         if peer != leader or age_s > stretched(_FRESH_S):
             return None
         if age_s > PEER_DEAD_S and table.members:  # The leader may have failed since.
-            return replace(table, members=[replace(row, in_sync=False) for row in table.members])
+            rows = [replace(row, in_sync=False, awaits_fragments=False) for row in table.members]
+            return replace(table, members=rows)
         return table
 
     def table_sender(self) -> NodeId | None:

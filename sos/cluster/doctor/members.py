@@ -216,7 +216,7 @@ def _describe_lag(row: MemberStatus) -> str:
         return row.catalog_copy.describe()
     eta = "" if row.eta_s is None else f", about {row.eta_s:.0f} s"
     if row.awaits_fragments:
-        return f"about {format_bytes(row.rebuild_bytes)} of its fragments are to be rebuilt{eta}"
+        return f"its fragments are not all there yet{eta}"
     if row.resync is not None:
         return f"it has got {row.resync.blobs_done} of about {row.resync.blobs_total} replicas{eta}"
     if row.blobs_missing is None:
@@ -285,7 +285,7 @@ def _check_disk_space(row: MemberStatus, status: ClusterStatus) -> Iterator[Find
             "node unless a majority has room; deletes and reads go on",
             do="delete objects or enlarge the disk; writes resume automatically (while many "
             "objects up to 16 KiB remain, deleting some of them frees space only for objects of "
-            "that size)",
+            "that size); with the root key, `sos doctor` also lists what holds the space",
         )
 
 

@@ -17,7 +17,9 @@ def reasons_not_to_stop(status: ClusterStatus | UnformedStatus, name: str) -> li
         return []
 
     reasons = []
-    others = [row for row in members if row.name != name and row.reachable and row.in_sync]
+    others = [
+        row for row in members if row.name != name and row.reachable and row.has_log_and_replicas
+    ]
     voters = sum(row.voter and not (row.disk_full or row.disk_old) for row in others)
     majority = sum(row.voter for row in members) // 2 + 1
     if voters < majority:

@@ -102,7 +102,7 @@ def can_spare(name: str, rows: Sequence[MemberStatus]) -> bool:
     """
     old = sorted(row.name for row in rows if row.disk_old)
     others = [row for row in rows if row.name != name]
-    are_healthy = all(row.reachable and row.in_sync for row in others)
+    are_healthy = all(row.reachable and row.has_log_and_replicas for row in others)
     voters = sum(row.voter for row in rows)
     count = sum(row.voter for row in others)
     return old[:1] == [name] and are_healthy and 2 * count > voters

@@ -126,6 +126,8 @@ def _member_row(
     snapshot = member.peers.catalog_copy(view.node)
     is_compared = member.replication.resync_scheduler.is_compared(view)
     role = listed.role if view.is_listed and isinstance(listed, Member) else None
+    has_replicas = member.replication.resync_scheduler.is_in_sync(view)
+    rebuild = member.replication.balance.rebuild(view.node)
     return MemberStatus(
         name=listed.name,
         node=view.node,
@@ -136,7 +138,9 @@ def _member_row(
         voter=role not in (None, Role.STORAGE),
         leaving=isinstance(listed, Member) and listed.leaving,
         applied_index=None if report is None else report.applied_index,
-        in_sync=member.replication.resync_scheduler.is_in_sync(view),
+        in_sync=has_replicas and not rebuild.has_fragments,
+        awaits_fragments=has_replicas and rebuild.has_fragments,
+        rebuild_bytes=rebuild.size_bytes,
         blobs_missing=view.blobs_missing if is_compared else None,
         bytes_missing=view.bytes_missing if is_compared else None,
         eta_s=member.replication.resync_scheduler.eta_s(view.node)

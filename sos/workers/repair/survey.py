@@ -21,6 +21,7 @@ from sos.workers.repair.messages import (
     Backlog,
     Conditions,
     Lost,
+    Rebuild,
     Survey,
     Tally,
     WatchReplicas,
@@ -85,7 +86,7 @@ class Surveyor:
             converting = converter.tally
             if converting and (tally is None or _gives_way(tally, converting)):
                 tally = converting
-            if (survey := Survey(found.backlogs, tally)) != reported:
+            if (survey := Survey(found.backlogs, tally, found.rebuilds)) != reported:
                 report(reported := survey)
             await asyncio.sleep(max(_ROUND_S, _PAUSE_FACTOR * (self._clock.monotonic() - began_s)))
 
@@ -143,6 +144,7 @@ class _Findings:
         self._settled_index = settled_index
         self.backlogs = dict.fromkeys(sorted(planner.redundancy.members), Backlog(from_index=index))
         self.remaining: dict[str, Tally] = {}  # By phase.
+        self.rebuilds = dict.fromkeys(self.backlogs, Rebuild())
 
     def add(self, one: HolderSet, oldest: BlobId, nodes: Iterable[NodeId]) -> None:
         """Count a set that needs work, which may fall to ``nodes``."""
@@ -163,6 +165,12 @@ class _Findings:
                 self.backlogs[node] = Backlog(index < self._settled_index, index, backlog.lost)
         if index < self._settled_index and not planner.redundancy.is_full_replication:
             self._add_remaining(one, describe_failure(oldest) if is_lost else "")
+            # The oldest blob stands for its set, because ranking every blob would take too long.
+            for node in planner.lacking(oldest, one.holders):
+                before = self.rebuilds[node]
+                self.rebuilds[node] = Rebuild(
+                    before.size_bytes + one.node_bytes, before.has_fragments or bool(one.scheme)
+                )
 
     def _add_remaining(self, one: HolderSet, error: str) -> None:
         planner = self._planner.for_scheme(one.scheme)

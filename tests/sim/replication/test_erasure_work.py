@@ -17,6 +17,7 @@ from sos.workers.erasure.recoder import Recoder
 from tests.sim.replication.test_repair_and_rebalancing import KEY, Scenario
 from tests.support.node_sim.placement_faults import _blobs_on
 from tests.support.node_sim.schedule import capturing_logs
+from tests.support.node_sim.status import status
 from tests.support.node_sim.workloads.clients import BUCKET
 
 BLOBS = 6
@@ -107,6 +108,30 @@ def test_blobs_wait_for_their_age_which_a_new_leader_does_not_restart():
         cluster.put(BLOBS)
         cluster.world.run_for(7.0)
         assert [one.scheme for one in cluster.parents()] == [Scheme(2, 1)] * BLOBS + [None]
+
+
+def test_member_is_in_sync_only_once_its_fragments_are_back():
+    with started(3) as cluster:
+        cluster.convert(Scheme(2, 1))
+        victim = cluster.follower()
+
+        def held():
+            return sum(victim.node_id in nodes for nodes in cluster.layout())
+
+        def behind():
+            return [row for row in status(cluster.leader())["members"] if not row["in_sync"]]
+
+        fragments = [one for record in cluster.parents() for one in record.fragments]
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr("sos.workers.repair.plan.Planner.fragment_repair", lambda *_: None)
+            cluster.lose(one for one in fragments if one.holder == victim.node_id)
+            cluster.wait(lambda: not held())
+            cluster.world.run_for(3.0)
+            (row,) = behind()
+            assert (row["name"], row["awaits_fragments"]) == (victim.name, True)
+            assert row["rebuild_bytes"] > 0
+        cluster.wait(lambda: not behind())
+        assert held() == BLOBS
 
 
 def test_short_space_overrides_the_age(monkeypatch):
