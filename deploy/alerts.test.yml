@@ -39,6 +39,42 @@ tests:
           - {labels: '{alertname="SosNoLeader",cluster="unformed"}', value: 1}
           - {labels: '{alertname="SosRequestErrors",cluster="split"}', value: 1}
 
+  - name: one failed drive is one alert, which asks to keep a drive that is needed
+    interval: 1m
+    input_series:
+      - {series: 'sos_raft_has_leader{process="core"}', values: 1x70 0x20}
+      - {series: 'sos_drive_failed{drive="/mnt/disk0",member="d1",state="ok"}', values: 0x90}
+      - {series: 'sos_drive_failed{drive="/mnt/disk1",device="/dev/sdb",member="d2",state="absent"}', values: 1x90}
+      - {series: 'sos_drive_needed{drive="/mnt/disk1",device="/dev/sdb",member="d2",state="absent"}', values: 0x70 1x20}
+      - {series: 'sos_member_reachable{member="d2"}', values: 0x90}
+      - {series: 'sos_member_in_sync{member="d2"}', values: 0x90}
+      - {series: sos_survives_disk_loss, values: 0x90}
+      - {series: sos_under_replicated_blobs, values: 9x90}
+      - {series: sos_repair_needed, values: 1x90}
+      - {series: 'sos_move_stalled_seconds{phase="repair"}', values: 0+60x90}
+      - {series: 'sos_move_stalled_seconds{phase="encode"}', values: 0+60x90}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 65m, exp_samples: [{labels: '{alertname="SosDriveFailed"}', value: 1}]}
+      - {expr: *firing, eval_time: 80m, exp_samples: [{labels: '{alertname="SosDriveFailed"}', value: 1}]}
+    alert_rule_test:
+      - eval_time: 80m
+        alertname: SosDriveFailed
+        exp_alerts:
+          - exp_labels: {severity: page, drive: /mnt/disk1, device: /dev/sdb, state: absent}
+            exp_annotations:
+              summary: "The drive /mnt/disk1 (/dev/sdb) has failed: absent"
+              action: "Requests may be failing. Bring this drive back with its data, and erase nothing. sos status gives the step."
+              runbook: docs/operating/runbooks.md#drive-has-failed
+
+  - name: a drive is rebuilt for a long time
+    interval: 1m
+    input_series:
+      - *leader
+      - {series: 'sos_drive_failed{drive="/mnt/disk1",member="d2",state="rebuilding"}', values: 0x20}
+      - {series: 'sos_member_in_sync{member="d2"}', values: 0x20}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 16m, exp_samples: [{labels: '{alertname="SosDriveNotReady"}', value: 1}]}
+
   - name: no node belongs to a cluster
     interval: 1m
     input_series:

@@ -6,7 +6,9 @@ groups:
     rules:
       # The scrape job must be named `sos`, because only the job identifies a node that is down.
       - alert: SosNodeDown
-        expr: up{job="sos"} == 0
+        expr: >
+          up{job="sos"} == 0
+          unless on (cluster) sos_drive_failed{member!=""} == 1
         for: 1m
         labels: {severity: page}
         annotations:
@@ -18,6 +20,7 @@ groups:
         expr: >
           (max by (cluster) (sos_raft_has_leader{process="core"})
           or 0 * max by (cluster) (up{job="sos"}) or on() vector(0)) == 0
+          unless on (cluster) sos_drive_failed{member!=""} == 1
         for: 15s
         labels: {severity: page}
         annotations:
@@ -25,7 +28,9 @@ groups:
           action: "Restore a majority of the nodes, with network and free disk space. Never wipe a data directory."
           runbook: docs/operating/runbooks.md#no-leader
       - alert: SosMemberUnreachable
-        expr: min by (cluster, member) (sos_member_reachable) == 0
+        expr: >
+          min by (cluster, member) (sos_member_reachable) == 0
+          unless on (cluster, member) sos_drive_failed
         for: 1m
         labels: {severity: page}
         annotations:
@@ -33,35 +38,55 @@ groups:
           action: "Start the node. If the machine is permanently lost, run sos member replace."
           runbook: docs/operating/runbooks.md#member-is-unreachable
       - alert: SosMemberNotInSync
-        expr: min by (cluster, member) (sos_member_in_sync) == 0
+        expr: >
+          min by (cluster, member) (sos_member_in_sync) == 0
+          unless on (cluster, member) sos_drive_failed
         for: 15m
         labels: {severity: ticket}
         annotations:
           summary: "{{ $labels.member }} has been out of sync for 15 minutes: it lacks acknowledged writes or is being decommissioned"
           action: "sos status shows the missing replicas. Look for resync.blob.failed in the logs of the leader and that node."
           runbook: docs/operating/runbooks.md#member-is-not-in-sync
+      # On one machine with several drives, scrape /metrics/drives. This alert then replaces those
+      # about the failure's consequences. Its value is 2 while the drive's data may be needed.
+      - alert: SosDriveFailed
+        expr: max by (cluster, drive, device, state) (sos_drive_failed + sos_drive_needed and sos_drive_failed == 1)
+        for: 1m
+        labels: {severity: page}
+        annotations:
+          summary: "The drive {{ $labels.drive }}{{ with $labels.device }} ({{ . }}){{ end }} has failed: {{ $labels.state }}"
+          action: "{{ if gt $value 1.0 }}Requests may be failing. Bring this drive back with its data, and erase nothing.{{ else }}Bring this drive back, or replace it. Take out no other drive.{{ end }} sos status gives the step."
+          runbook: docs/operating/runbooks.md#drive-has-failed
+      - alert: SosDriveNotReady
+        expr: max by (cluster, drive) (sos_drive_failed{state!~"ok|retired"}) == 0
+        for: 15m
+        labels: {severity: ticket}
+        annotations:
+          summary: "The drive {{ $labels.drive }} has been joining, rebuilding or retiring for 15 minutes"
+          action: "sos status shows the progress. Take out no drive meanwhile."
+          runbook: docs/operating/runbooks.md#drive-is-not-ready
       # Use each node's own report, because full disks can leave the cluster without a leader.
       - alert: SosDiskLow
         expr: sos_disk_low == 1
         for: 10s
         labels: {severity: page}
         annotations:
-          summary: "{{ $labels.instance }} is below its disk reserve, or has no working blob disk: new writes are refused"
+          summary: "{{ or $labels.drive $labels.instance }} is below its disk reserve, or has no working blob disk: new writes are refused"
           action: "Run sos doctor. Mount a missing disk; otherwise delete objects (or versions, in a versioned bucket) or enlarge the disk. Writes resume automatically."
           runbook: docs/operating/runbooks.md#disk-is-low
       - alert: SosDiskFull
         expr: sos_disk_full == 1
         labels: {severity: page}
         annotations:
-          summary: "{{ $labels.instance }} has a full disk and cannot append log entries"
+          summary: "{{ or $labels.drive $labels.instance }} has a full disk and cannot append log entries"
           action: "Free space on that file system."
           runbook: docs/operating/runbooks.md#disk-is-full
       - alert: SosDiskSlow
-        expr: histogram_quantile(0.5, sum by (cluster, le, instance) (rate(sos_journal_sync_seconds_bucket[5m]))) > 0.1
+        expr: histogram_quantile(0.5, sum by (cluster, le, instance, drive) (rate(sos_journal_sync_seconds_bucket[5m]))) > 0.1
         for: 5m
         labels: {severity: ticket}
         annotations:
-          summary: "Half of the syncs of {{ $labels.instance }} take over 0.1 s: this delays the node's clients"
+          summary: "Half of the syncs of {{ or $labels.drive $labels.instance }} take over 0.1 s: this delays the node's clients"
           action: "Find out what else uses that disk, or replace it."
           runbook: docs/operating/runbooks.md#disk-is-slow
       - alert: SosDiskFillsUp
@@ -86,7 +111,9 @@ groups:
           runbook: docs/operating/runbooks.md#disk-is-filling-up
       - alert: SosNoRedundancy
         # SOS cannot see RAID or ZFS. Remove this rule if they protect a single node.
-        expr: min by (cluster) (sos_survives_disk_loss) == 0
+        expr: >
+          min by (cluster) (sos_survives_disk_loss) == 0
+          unless on (cluster) sos_drive_failed{member!=""} == 1
         for: 1h
         labels: {severity: ticket}
         annotations:
@@ -102,7 +129,9 @@ groups:
           action: "Plan to add disks or nodes. sos status shows the fullest members."
           runbook: docs/operating/runbooks.md#disk-is-filling-up
       - alert: SosBlobDiskFailed
-        expr: sos_blob_disk_failed == 1
+        expr: >
+          sos_blob_disk_failed == 1
+          unless on (cluster) sos_drive_failed{member!=""} == 1
         for: 1m
         labels: {severity: ticket}
         annotations:
@@ -110,7 +139,9 @@ groups:
           action: "Check the mount and dmesg, then mount or replace the disk. SOS restores the replicas that other members have."
           runbook: docs/operating/runbooks.md#blob-disk-has-failed
       - alert: SosUnderReplicated
-        expr: max by (cluster) (sos_under_replicated_blobs and sos_repair_needed == 1) > 0
+        expr: >
+          max by (cluster) (sos_under_replicated_blobs and sos_repair_needed == 1) > 0
+          unless on (cluster) sos_drive_failed{member!=""} == 1
         for: 30m
         labels: {severity: ticket}
         annotations:
@@ -118,7 +149,9 @@ groups:
           action: "sos status shows the repair and its remaining time. Stop no node meanwhile."
           runbook: docs/operating/runbooks.md#blobs-are-under-replicated
       - alert: SosRepairStalled
-        expr: max by (cluster) (sos_move_stalled_seconds{phase="repair"}) >= 300
+        expr: >
+          max by (cluster) (sos_move_stalled_seconds{phase="repair"}) >= 300
+          unless on (cluster) sos_drive_failed{member!=""} == 1
         for: 1m
         labels: {severity: page}
         annotations:
@@ -126,7 +159,9 @@ groups:
           action: "Start the members that are down, and make room on those that are full. Run sos doctor."
           runbook: docs/operating/runbooks.md#repair-is-stalled
       - alert: SosEncodingStalled
-        expr: max by (cluster) (sos_move_stalled_seconds{phase=~"encode|convert"}) >= 1800
+        expr: >
+          max by (cluster) (sos_move_stalled_seconds{phase=~"encode|convert"}) >= 1800
+          unless on (cluster) sos_drive_failed{member!=""} == 1
         for: 1m
         labels: {severity: ticket}
         annotations:
@@ -149,10 +184,10 @@ groups:
           action: "Run sos scrub with the root secret key to list the objects, then restore or delete them."
           runbook: docs/operating/runbooks.md#blobs-are-damaged
       - alert: SosReplicasRot
-        expr: sum by (cluster, instance) (increase(sos_replicas_lost_total[1d])) > 3
+        expr: sum by (cluster, instance, drive) (increase(sos_replicas_lost_total[1d])) > 3
         labels: {severity: ticket}
         annotations:
-          summary: "{{ $labels.instance }} repeatedly finds corrupt or missing local replicas"
+          summary: "{{ or $labels.drive $labels.instance }} repeatedly finds corrupt or missing local replicas"
           action: "SOS repairs the replicas, but the disk may be failing: check dmesg and SMART."
           runbook: docs/operating/runbooks.md#replicas-keep-failing
       - alert: SosUnreachableBlobs
@@ -163,6 +198,7 @@ groups:
           - max by (cluster) (sos_damaged_blobs{process="core"})
           or max by (cluster) (sos_unreachable_blobs{process="core"})) > 0
           and min by (cluster) (sos_member_reachable) == 0
+          unless on (cluster) sos_drive_failed{member!=""} == 1
         for: 1m
         labels: {severity: page}
         annotations:
@@ -176,14 +212,14 @@ groups:
         for: 5m
         labels: {severity: ticket}
         annotations:
-          summary: "{{ $labels.instance }} has a warning that needs an operator, such as quarantined data to delete"
+          summary: "{{ or $labels.drive $labels.instance }} has a warning that needs an operator, such as quarantined data to delete"
           action: "Run sos doctor on that node for the next step."
           runbook: docs/operating/runbooks.md#other-warnings
       - alert: SosGatewaysDie
         expr: increase(sos_gateways_lost_total[1h]) > 2
         labels: {severity: ticket}
         annotations:
-          summary: "Gateways of {{ $labels.instance }} exit repeatedly, which fails their requests"
+          summary: "Gateways of {{ or $labels.drive $labels.instance }} exit repeatedly, which fails their requests"
           action: "The node's log gives the cause. If the gateways were killed, check dmesg and give the node more memory."
           runbook: docs/operating/runbooks.md#gateways-exit
       - alert: SosElections

@@ -20,7 +20,7 @@ import os
 import sys
 import time
 import traceback
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from contextvars import ContextVar
 from typing import Any, Final, TextIO
 
@@ -57,10 +57,15 @@ class Log:
         self._second_text = ""
         self._is_text = False
         self._has_color = False
+        self._hidden: Collection[str] = ()
 
-    def set_format(self, log_format: str) -> None:
-        """Choose "json", "text", or "auto", which means text on a terminal and JSON elsewhere."""
+    def set_format(self, log_format: str, *, routine: Collection[str] = ()) -> None:
+        """Choose "json", "text", or "auto", which means text on a terminal and JSON elsewhere.
+
+        With "auto", a terminal shows the ``routine`` events only at the debug level.
+        """
         is_terminal = (self._stream or sys.stderr).isatty()
+        self._hidden = routine if log_format == "auto" and is_terminal else ()
         self._is_text = log_format == "text" or (log_format == "auto" and is_terminal)
         is_plain = bool(os.environ.get("NO_COLOR")) or os.environ.get("TERM") == "dumb"
         self._has_color = is_terminal and not is_plain
@@ -116,7 +121,7 @@ class Log:
         return _LEVELS[level] >= self._threshold
 
     def _write(self, level: str, event: str, fields: dict[str, object]) -> None:
-        if _LEVELS[level] < self._threshold:
+        if _LEVELS["debug" if event in self._hidden else level] < self._threshold:
             return
         if fields.pop("exc_info", False):
             fields = {"traceback": traceback.format_exc(), **fields}

@@ -5,12 +5,14 @@ from __future__ import annotations
 import os
 import shlex
 import sys
+from collections.abc import Sequence
 from contextlib import suppress
 from typing import Final
 
 from sos import __version__
 from sos.base.cipher import certificate_hosts, is_self_signed
 from sos.base.log_text import printable
+from sos.cluster.health.drive_types import DriveState, DriveStatus
 from sos.config import root_keys_file
 from sos.config.https_files import HttpsFiles, generated_ca
 from sos.config.model import Config
@@ -21,18 +23,18 @@ from sos.net.address import ANY_HOSTS, Address, is_loopback, reachable_address
 _OWN_KEYS_LINE: Final = "  # Also export your AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY."
 
 
-def print_banner(config: Config, root: RootPair) -> None:
+def print_banner(config: Config, root: RootPair, drives: Sequence[DriveStatus] = ()) -> None:
     """Print the banner on the terminal, if there is one and the log is not meant for a program."""
     if config.drive and not config.drive.has_banner:
         return
     terminal = next((stream for stream in (sys.stdout, sys.stderr) if stream.isatty()), None)
     if terminal is not None and config.log.format != "json":
         with suppress(OSError):  # A closed terminal must not stop the node.
-            terminal.write(render_banner(config, root))
+            terminal.write(render_banner(config, root, drives))
             terminal.flush()
 
 
-def render_banner(config: Config, root: RootPair) -> str:
+def render_banner(config: Config, root: RootPair, drives: Sequence[DriveStatus] = ()) -> str:
     """The text of the banner. ``root`` only decides how the lines to paste read the secret."""
     s3, admin = config.s3, config.admin.listen
     path = os.path.join(config.node.data, root_keys_file.FILE_NAME)
@@ -51,6 +53,7 @@ def render_banner(config: Config, root: RootPair) -> str:
         lines.append("             To sign in, use HTTPS (--https true) or --admin on 127.0.0.1.")
     is_deleted = bool(config.secrets.master_key) and not os.path.exists(path)
     lines += [
+        *(_drive_line(drive) for drive in drives if drive.state != DriveState.OMITTED),
         f"  Root keys  {keys}{' (deleted)' if is_deleted else ''}",
         "",
         "`sos status` shows the addresses again. --log-level warning hides the request log.",
@@ -68,6 +71,12 @@ def render_banner(config: Config, root: RootPair) -> str:
     if config.node.https:
         lines += _trust_lines(config)
     return "\n".join(map(printable, [*lines, ""]))
+
+
+def _drive_line(drive: DriveStatus) -> str:
+    if drive.has_failed:
+        return f"  FAILED     {drive.describe()}: `sos status` says what to do"
+    return f"  Drive      {drive.path}  {drive.device}"
 
 
 def _trust_lines(config: Config) -> list[str]:

@@ -12,17 +12,24 @@ import socket
 import sys
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from typing import Any
+from typing import Any, Final
 
 import msgspec
 
 from sos.base.telemetry import log
 from sos.cluster.health.drive_types import DriveStatus
 from sos.config.model import Config
+from sos.host.anchor import anchor_directory
 from sos.host.memory_file import new_memory_file
 from sos.host.process.child import die_with_parent
 from sos.link.position import PAGE_BYTES, Page, new_page
 from sos.node.drives.health import DriveHealth
+
+# Every drive's node logs these at a start. The banner and the supervisor's events sum them up.
+_ROUTINE_DRIVE_EVENTS: Final = (
+    *("core.started", "core.formed", "core.gateway", "core.leader", "core.ready", "gateway.ready"),
+    *("core.resync.started", "core.resync.done", "transport.connected", "transport.dial.failed"),
+)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -111,7 +118,8 @@ def receive(arguments: list[str]) -> Inheritance:
     os.close(memory)
     die_with_parent(document["parent"])
     config = from_plain(document["config"])
-    log.set_format(config.log.format)
+    log.set_format(config.log.format, routine=_ROUTINE_DRIVE_EVENTS if config.drive else ())
+    anchor_directory(config.node.data)
     return Inheritance(
         config=config,
         gateway=document["gateway"],

@@ -9,9 +9,11 @@ import urllib.request
 import pytest
 from playwright.sync_api import expect
 
+from sos.cluster.doctor.diagnosis import diagnose
 from sos.cluster.doctor.runbooks import Runbook
 from tests.support.browser import visit
 from tests.support.demo import running_demo
+from tests.support.samples.drive_status import DOWN, REBUILDING, drive_status
 
 NAMES = ("n1", "n2", "n3")
 MARKUP = "<img src=x onerror=alert(1)>"
@@ -71,6 +73,22 @@ def test_resync_progress_and_findings_show_as_text(page):
     visit(page, "/cluster")
     expect(card(page, "Node n1")).to_contain_text("Resync: 1 MiB of 4 MiB3 min left")
     expect(card(page, "Status")).to_contain_text(f"At risk {MARKUP}What to do: {MARKUP}")
+    expect(page.locator("main img")).to_have_count(0)
+    page.unroute_all(behavior="ignoreErrors")
+
+
+def test_drives_replace_the_nodes(page):
+    absent = {"state": "absent", "reason": "does not exist"}
+    status = drive_status({"d2": absent, "d4": {"path": MARKUP}}, {"d2": DOWN, "d3": REBUILDING})
+    findings = [one.as_json() | {"text": one.what, "advice": one.do} for one in diagnose(status)]
+    changed = {"status": status, "findings": findings}
+    page.route("**/api/cluster", lambda route: route.fulfill(json=route.fetch().json() | changed))
+    visit(page, "/cluster")
+    expect(card(page, "Drive /mnt/disk0")).to_contain_text("5 GiB free")
+    expect(card(page, "Drive /mnt/disk1")).to_contain_text(re.compile("Absent.*sdb.*not exist"))
+    expect(card(page, "Drive /mnt/disk2")).to_contain_text("25% done")
+    expect(figure(page, "Health")).to_contain_text("2 of 4 drives OK")
+    expect(card(page, "Node d1")).to_have_count(0)
     expect(page.locator("main img")).to_have_count(0)
     page.unroute_all(behavior="ignoreErrors")
 

@@ -14,7 +14,7 @@ from sos.cluster.health.status_types import ClusterStatus, MemberStatus, Unforme
 
 _Status = TypeVar("_Status", ClusterStatus, UnformedStatus)
 
-_WAIT: Final = "wait, and take out no drive until `sos doctor` exits with 0"
+_WAIT: Final = "wait, and take out no drive meanwhile"
 # How to get a failed drive back with its data.
 _REVIVALS: Final[dict[str, str]] = {
     DriveState.ABSENT: "mount the drive at {path} again",
@@ -32,6 +32,8 @@ def with_drives(
     status: _Status, seen: Sequence[DriveStatus], retired: Collection[str] = ()
 ) -> _Status:
     """Add the drives that the supervisor has ``seen``. An operator removed the ``retired`` ones."""
+    if not seen:
+        return status
     # A rebuilt member is listed twice for a while. The reachable incarnation counts.
     rows = {row.name: row for row in sorted(status.members, key=lambda row: row.reachable)}
     drives = []
@@ -45,7 +47,7 @@ def with_drives(
             )
     drives = [_with_remedy(drive, drives, status) for drive in drives]
     urgent = max((drive for drive in drives if drive.remedy), key=urgency, default=None)
-    advice = "" if urgent is None else f"{urgent.describe()}: {urgent.remedy}"
+    advice = f"{urgent.describe()}: {urgent.remedy}" if urgent else next(iter(status.warnings), "")
     return replace(status, drives=drives, advice=advice)
 
 
@@ -127,7 +129,7 @@ def _with_remedy(
     elif any(row.name == drive.name and row.is_short_of_space for row in status.members):
         remedy = _WAIT if drive.state == DriveState.RETIRING else f"make room on {path}; {_WAIT}"
     else:
-        remedy = _WAIT
+        remedy = drive.remedy or _WAIT
     return replace(drive, is_needed=is_needed, remedy=printable(remedy))
 
 

@@ -358,7 +358,7 @@ class ClusterStatus(Struct, frozen=True, kw_only=True):
     coded_warnings: list[StatusWarning] = []  # The same as ``warnings``, since 0.6.0.
     history: HistoryStatus = HistoryStatus()
     drives: list[DriveStatus] = []  # Empty unless this is a store on several drives.
-    advice: str = ""  # What to do about the drive that is most urgent.
+    advice: str = ""  # What to do about the most urgent drive, or else the first warning.
 
     @property
     def replica_number(self) -> int | None:

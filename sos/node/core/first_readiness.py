@@ -67,7 +67,7 @@ class FirstReadiness:
             await asyncio.sleep(delay_s)
             delay_s = min(delay_s * 1.1, _POLL_S_MAX)
         log.info("core.ready", s3=s3_url(self._config), console=console_url(self._config))
-        print_banner(self._config, root)
+        print_banner(self._config, root, self._member.drives())
         if self._config.drive:
             await apply_drive_defaults(self._member, self._config.drive.count)
 

@@ -34,10 +34,14 @@ class DriveReport:
 
     def running(self, path: str, found: Finding) -> None:
         self._started_at[path] = time.monotonic()
-        if found.phase is not Phase.FORMED and not (path in self._crashed and found.content):
-            self._note(path, DriveState.WAITING, "waits to join", found.volume.device)
-        elif path not in self._crashed:
-            self._note(path, DriveState.STARTING, "is starting", found.volume.device)
+        device = found.volume.device
+        if path in self._crashed and found.content and device == self._paths[path].device:
+            return
+        self._crashed.discard(path)
+        if found.phase is Phase.FORMED:
+            self._note(path, DriveState.STARTING, "is starting", device)
+        else:
+            self._note(path, DriveState.WAITING, "waits to join", device)
 
     def unusable(self, path: str, found: Finding, error: UnusableDrive) -> None:
         self._crashed.discard(path)
@@ -50,6 +54,8 @@ class DriveReport:
 
     def stopped(self, path: str, exit_code: int) -> None:
         self._started_at.pop(path, None)
+        if path in self._crashed and self._paths[path].state == DriveState.IO_ERRORS:
+            return  # The later exits are consequences.
         self._crashed.add(path)
         other = DriveState.FAILED, f"has stopped with exit code {exit_code}"
         self._note(path, *_BY_EXIT_CODE.get(exit_code, other))
@@ -82,6 +88,8 @@ class DriveReport:
             # The device that was here may now be a working drive at another path.
             in_use = {self._paths[other].device for other in self._started_at}
             return replace(drive, device="") if drive.device in in_use else drive
+        if healthy_at:
+            self._crashed.discard(path)
         if healthy_at and self._health.is_behind(healthy_at + _HUNG_S):
             return replace(drive, state=DriveState.HUNG, reason="does not respond")
         is_overdue = time.monotonic() - self._started_at[path] > _START_S_MAX

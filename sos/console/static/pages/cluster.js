@@ -4,6 +4,7 @@ import { api, session } from "../lib/api.js";
 import { fill, h } from "../lib/dom.js";
 import { errorState, loadingState, notice, pageHeader } from "../lib/ui.js";
 import { capacityCard } from "./cluster/capacity.js";
+import { driveCards } from "./cluster/drives.js";
 import { nodeCards } from "./cluster/nodes.js";
 import { otherConsoles } from "./cluster/demo.js";
 import { poll, refill } from "./cluster/poll.js";
@@ -17,7 +18,8 @@ const OVERVIEW_INTERVAL_MS = 1000;
 export function render(container, _params, signal) {
   // A panel is {element, update}. Panels keep their buttons, so an update never takes the focus.
   const [verdict, summary] = [verdictCard(), summaryPanel()];
-  const all = [verdict, summary, capacityCard(), nodeCards(), trafficCharts(signal), scrubCard()];
+  const storage = [driveCards(), capacityCard(), nodeCards()];
+  const all = [verdict, summary, ...storage, trafficCharts(signal), scrubCard()];
   const outage = h("div", { class: "slot" }, loadingState());
   const panels = h("div", { class: "stack", hidden: true }, all.map((panel) => panel.element));
   let members = [];

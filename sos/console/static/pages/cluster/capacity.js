@@ -22,32 +22,34 @@ export function capacityCard() {
     const { replication } = status;
     element.hidden = !replication;
     if (!replication) return;
+    const unit = status.drives.length > 0 ? "drive" : "node";
     refill(
       figures,
-      stat("Replicas", replicas(replication), `A write waits for ${replication.write_quorum}`),
+      stat("Replicas", replicas(replication, unit), `A write waits for ${replication.write_quorum}`),
       erasure(replication),
       stat("Raw capacity", bytes(status.raw_bytes), `${bytes(status.raw_used_bytes)} in use`),
       stat("Usable", bytes(status.usable_bytes), "Room for more objects"),
       underReplicated(replication),
-      tolerance(status.tolerance),
+      tolerance(status.tolerance, unit),
     );
     refill(
       activity,
       replication.progress && progress(replication.progress),
-      status.survives_disk_loss === false && diskLossNotice(),
+      status.survives_disk_loss === false && diskLossNotice(unit),
     );
   }
 
   return { element, update };
 }
 
-function diskLossNotice() {
+function diskLossNotice(unit) {
   const cause = "A node holds one replica or fragment of a blob, however many disks it has.";
-  return notice("warning", h("b", {}, "The loss of one disk can lose data. "), cause);
+  const title = h("b", {}, "The loss of one disk can lose data. ");
+  return notice("warning", title, unit === "node" && cause);
 }
 
-function replicas(replication) {
-  return replication.replicas === "all" ? "All nodes" : formatCount(replication.replicas);
+function replicas(replication, unit) {
+  return replication.replicas === "all" ? `All ${unit}s` : formatCount(replication.replicas);
 }
 
 function erasure({ erasure: scheme, encoded_blobs: blobs, ...rest }) {
@@ -77,16 +79,16 @@ function underReplicated(replication) {
   return stat("Under-replicated", plural(blobs, "blob"), detail);
 }
 
-function tolerance({ blobs, catalog, zones }) {
+function tolerance({ blobs, catalog, zones }, unit) {
   if (blobs === null || catalog === null) return stat("Redundancy", "–", "Not known yet");
   const failures = Math.min(blobs, catalog);
   if (failures > 0) {
     const inZones = zones > 0 ? `, or ${plural(zones, "whole zone")}` : "";
     const detail = `can fail${inZones}${zones === 0 ? ", but not a whole zone" : ""}`;
-    return stat("Redundancy", plural(failures, "node"), detail);
+    return stat("Redundancy", plural(failures, unit), detail);
   }
   const effect = blobs > 0 ? "stop the cluster" : "make data unavailable";
-  return stat("Redundancy", "None", `One node's failure can ${effect}`);
+  return stat("Redundancy", "None", `One ${unit}'s failure can ${effect}`);
 }
 
 function progress({ phase, blobs_done: done, blobs_total: total, ...rest }) {

@@ -15,6 +15,7 @@ export function nodeCards() {
   let cards = new Map();
 
   function update({ status }) {
+    element.hidden = status.drives.length > 0;
     const waiting = (status.waiting_nodes ?? []).map((node) => ({ ...node, is_waiting: true }));
     // A rebuilt node is listed twice for a while. The reachable incarnation comes last and wins.
     const listed = [...status.members, ...waiting].sort((a, b) => a.reachable - b.reachable);

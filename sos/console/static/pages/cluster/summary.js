@@ -18,12 +18,13 @@ export function summaryPanel() {
     refill(health, stat("Health", h("span", { class: `light ${tone}` }, word), detail));
 
   function update({ status }) {
-    const up = status.members.filter((member) => member.reachable).length;
-    showHealth(HEALTH[status.health], `${up} of ${plural(status.members.length, "node")} up`);
+    const hasNodes = status.drives.length === 0;
+    showHealth(HEALTH[status.health], hasNodes ? nodesUp(status) : drivesOk(status));
     const format = (value, formatter) => (Number.isFinite(value) ? formatter(value) : "–");
     refill(
       figures,
-      stat("Leader", status.leader?.split("@")[0] ?? "None", "The node that orders writes"),
+      hasNodes &&
+        stat("Leader", status.leader?.split("@")[0] ?? "None", "The node that orders writes"),
       stat("Objects", format(status.objects, formatCount), `in ${buckets(status)}`),
       stat(
         "Data stored",
@@ -32,13 +33,22 @@ export function summaryPanel() {
       ),
       status.history?.retained_bytes > 0 && historyStat(status.history),
       backupStat(status),
-      nodeTlsStat(status),
+      hasNodes && nodeTlsStat(status),
     );
   }
 
   const tiles = h("div", { class: "stats tiles" }, health, figures);
   const showUnknown = () => showHealth(["Unknown", ""], "No answer");
   return { element: tiles, update, showUnknown };
+}
+
+function nodesUp({ members }) {
+  return `${members.filter((one) => one.reachable).length} of ${plural(members.length, "node")} up`;
+}
+
+function drivesOk({ drives }) {
+  const working = drives.filter((one) => one.state === "ok");
+  return `${working.length} of ${plural(drives.length, "drive")} OK`;
 }
 
 function historyStat({ retained_bytes: bytes, snapshots, is_partial: isPartial }) {

@@ -42,6 +42,11 @@ export function verdictCard() {
 /** @returns {[string, string, string]} The tone, the headline, and what it means for clients. */
 function verdict(status, findings) {
   const problems = findings.filter(({ severity }) => severity !== "note");
+  const hasDrives = status.drives.length > 0;
+  const serves = `${hasDrives ? "The store" : "This node"} still serves requests.`;
+  if (hasDrives && !status.ready) {
+    return ["danger", "The store cannot serve requests now.", "Its clients wait or get errors."];
+  }
   if (!status.cluster_id) {
     return ["warning", "This node is not part of a cluster yet.", "It serves no requests."];
   }
@@ -57,12 +62,13 @@ function verdict(status, findings) {
     const title = `${plural(problems.length, "problem")} ${verb} your attention.`;
     return problems.some(({ severity }) => severity === "broken")
       ? ["danger", title, "Some requests may fail."]
-      : ["warning", title, "This node still serves requests."];
+      : ["warning", title, serves];
   }
   if (status.health !== "healthy") {
-    return ["warning", "The cluster is not fully healthy.", "This node still serves requests."];
+    return ["warning", "The cluster is not fully healthy.", serves];
   }
-  return ["ok", "Everything works.", status.survives_disk_loss === false ? NO_REDUNDANCY : ""];
+  const lacksRedundancy = status.survives_disk_loss === false && !hasDrives;
+  return ["ok", "Everything works.", lacksRedundancy ? NO_REDUNDANCY : ""];
 }
 
 function finding({ severity, text, advice, runbook }) {

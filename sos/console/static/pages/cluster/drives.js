@@ -1,0 +1,55 @@
+/** One card for each drive of a store on several drives: its device, state, space and rebuild. */
+
+import { h } from "../../lib/dom.js";
+import { formatBytes, visible } from "../../lib/format.js";
+import { badge, facts } from "../../lib/ui.js";
+import { meter, withCode } from "../shared/widgets.js";
+import { refill } from "./poll.js";
+
+const STATES = {
+  ok: ["OK", "ok"],
+  starting: ["Starting", "warning"],
+  waiting: ["Waiting to join", "warning"],
+  rebuilding: ["Rebuilding", "warning"],
+  retiring: ["Retiring", "warning"],
+  retired: ["Retired", ""],
+  absent: ["Absent", "danger"],
+  not_mounted: ["Not mounted", "danger"],
+  read_only: ["Read-only", "danger"],
+  io_errors: ["I/O errors", "danger"],
+  hung: ["Hung", "danger"],
+  foreign: ["Foreign", "danger"],
+  omitted: ["Omitted", "danger"],
+  failed: ["Failed", "danger"],
+};
+
+export function driveCards() {
+  const element = h("div", { class: "grid nodes" });
+
+  function update({ status }) {
+    element.hidden = status.drives.length === 0;
+    refill(element, status.drives.map(driveCard));
+  }
+
+  return { element, update };
+}
+
+function driveCard(drive) {
+  const { total_bytes: total, free_bytes: free, rebuilt_percent: percent } = drive;
+  const [path, [state, tone]] = [visible(drive.path), STATES[drive.state]];
+  const space = total > 0 && { text: formatBytes(total), aside: `${formatBytes(free)} free` };
+  const heading = [h("h2", { class: `light ${tone}` }, path), badge(state, tone)];
+  const details = [
+    facts([["Device", visible(drive.device) || "Unknown"]]),
+    space && meter({ label: `Use of ${path}`, ...space, share: 1 - free / total }),
+    percent !== null &&
+      meter({ label: "Rebuild", text: "Rebuild", share: percent / 100, tone: "info" }),
+    drive.reason && h("p", { class: "hint" }, withCode(`This drive ${visible(drive.reason)}.`)),
+  ];
+  return h(
+    "section",
+    { class: "card node", "aria-label": `Drive ${path}` },
+    h("header", { class: "card-header" }, h("div", { class: "row" }, heading)),
+    h("div", { class: "card-body stack" }, details),
+  );
+}

@@ -1,0 +1,100 @@
+"""The states, findings and remedies of the drives of one machine."""
+
+import io
+
+import pytest
+
+from sos.base.telemetry import Log
+from sos.cli.operations.status import show
+from sos.cluster.doctor.diagnosis import diagnose
+from sos.cluster.health.status_types import parse_status
+from sos.cluster.recovery.rollback_detection import can_spare
+from tests.support.samples.drive_status import DOWN, REBUILDING, drive_status
+
+FAILURES = (
+    "absent",
+    "not_mounted",
+    "read_only",
+    "io_errors",
+    "hung",
+    "foreign",
+    "omitted",
+    "failed",
+)
+
+
+@pytest.mark.parametrize("state", FAILURES)
+def test_one_failed_drive_is_one_finding_with_its_path(state, capsys):
+    status = drive_status({"d2": {"state": state, "reason": "is [bad]"}}, {"d2": DOWN})
+    (finding,) = diagnose(status)
+    assert finding.what == "/mnt/disk1 (/dev/sdb) is [bad]"
+    assert ("sos disk retire /mnt/disk1" if state == "omitted" else "empty drive") in finding.do
+    show(status)
+    shown = capsys.readouterr().out
+    assert shown.splitlines()[-1] == status["advice"]
+    assert not [word for word in ("127.0.0.1", "d2", "node", "member") if word in shown]
+
+
+@pytest.mark.parametrize("state", FAILURES)
+@pytest.mark.parametrize(
+    ("rows", "unreachable"),
+    [
+        ({"d2": DOWN}, 7),
+        ({"d2": DOWN}, None),
+        ({"d2": DOWN, "d3": DOWN}, 0),
+        ({"d3": REBUILDING}, 0),
+    ],
+    ids=["blobs", "not counted", "no majority", "still counted as a holder"],
+)
+def test_needed_drive_is_never_offered_for_replacement(state, rows, unreachable):
+    findings = diagnose(drive_status({"d2": {"state": state}}, rows, unreachable_blobs=unreachable))
+    assert findings[0].runbook.value == "drive-is-needed"
+    assert not [one for one in findings if "empty" in one.do or "retire" in one.do]
+
+
+def test_mistaken_replacement_asks_for_the_old_drive():
+    status = drive_status({"d2": {"state": "waiting"}}, {"d2": DOWN}, unreachable_blobs=7)
+    assert "put back the drive that was at /mnt/disk1" in status["advice"]
+
+
+def test_rebuild_is_one_finding_with_its_progress():
+    (finding,) = diagnose(drive_status({}, {"d2": REBUILDING}))
+    assert finding.what == "/mnt/disk1 (/dev/sdb) is being rebuilt (25% done)"
+
+
+def test_retired_drive_is_a_note_until_it_is_left_out():
+    (finding,) = diagnose(drive_status({"d4": {"state": "absent"}}, {}, retired=["d4"]))
+    assert (finding.severity.value, finding.do) == (
+        "note",
+        "leave /mnt/disk3 out at the next start",
+    )
+    assert not diagnose(drive_status({"d4": {"state": "omitted"}}, {}, retired=["d4"]))
+
+
+def test_failure_does_not_hide_that_another_drive_is_full():
+    status = drive_status({"d2": {"state": "absent"}}, {"d2": DOWN, "d3": {"disk_full": True}})
+    assert [one.what.split()[0] for one in diagnose(status)] == ["/mnt/disk2", "/mnt/disk1"]
+
+
+@pytest.mark.parametrize("scheme", ["2+1", "3+1"])
+def test_cluster_is_offered_a_removal_only_if_the_scheme_allows_it(scheme):
+    status = drive_status({}, {"d2": DOWN | {"out": True}}) | {"drives": []}
+    status["replication"]["erasure"] = scheme
+    assert ("sos member remove" in diagnose(status)[0].do) == (scheme == "2+1")
+
+
+def test_rebuild_after_a_rollback_does_not_wait_for_fragments():
+    rows = {"d1": {"disk_old": True}, "d2": {"in_sync": False, "awaits_fragments": True}}
+    assert can_spare("d1", parse_status(drive_status({}, rows)).members)
+
+
+@pytest.mark.parametrize(
+    ("log_format", "is_shown"), [("auto", False), ("json", True), ("text", True)]
+)
+def test_only_a_terminal_without_a_chosen_format_hides_routine_events(log_format, is_shown):
+    terminal = io.StringIO()
+    terminal.isatty = lambda: True
+    log = Log(stream=terminal)
+    log.set_format(log_format, routine=["core.ready"])
+    log.info("core.ready")
+    assert ("core.ready" in terminal.getvalue()) == is_shown
