@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import shlex
 import sys
 from collections.abc import Sequence
@@ -59,7 +60,7 @@ def render_banner(config: Config, root: RootPair, drives: Sequence[DriveStatus] 
         "`sos status` shows the addresses again. --log-level warning hides the request log.",
         "To use `sos` and the AWS CLI, paste this into another terminal:",
         "",
-        f"  export SOS_DATA={_shell_path(config.node.data)}",
+        f"  export SOS_DATA={_shell_path(drive_range(drives) or config.node.data)}",
         *([_OWN_KEYS_LINE] if is_deleted else _key_lines(keys, root)),
         f"  export AWS_DEFAULT_REGION={s3.region} AWS_ENDPOINT_URL={shlex.quote(endpoint)}",
     ]
@@ -71,6 +72,17 @@ def render_banner(config: Config, root: RootPair, drives: Sequence[DriveStatus] 
     if config.node.https:
         lines += _trust_lines(config)
     return "\n".join(map(printable, [*lines, ""]))
+
+
+def drive_range(drives: Sequence[DriveStatus]) -> str:
+    """Return the paths as a range, if they form one. Commands then work without the first drive."""
+    paths = [drive.path for drive in drives]
+    if not paths or not (parts := re.fullmatch(r"(.*?)([0-9]+)([^0-9]*)", paths[0])):
+        return ""
+    before, first, after = parts.groups()
+    numbers = [str(int(first) + step).zfill(len(first)) for step in range(len(paths))]
+    is_range = paths == [f"{before}{number}{after}" for number in numbers]
+    return f"{before}{{{first}...{numbers[-1]}}}{after}" if is_range else ""
 
 
 def _drive_line(drive: DriveStatus) -> str:

@@ -29,6 +29,8 @@ from sos.node.drives.health import DriveHealth
 _ROUTINE_DRIVE_EVENTS: Final = (
     *("core.started", "core.formed", "core.gateway", "core.leader", "core.ready", "gateway.ready"),
     *("core.resync.started", "core.resync.done", "transport.connected", "transport.dial.failed"),
+    *("formation.waiting", "formation.prepared", "formation.formed"),
+    *("transport.disconnected", "node_tls.required"),
 )
 
 

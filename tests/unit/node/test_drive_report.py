@@ -6,8 +6,9 @@ import pytest
 
 from sos.base.errors import EXIT_DISK, EXIT_USAGE
 from sos.cluster.bootstrap.formation_rules import Phase
-from sos.cluster.health.drive_types import DriveState
+from sos.cluster.health.drive_types import DriveState, DriveStatus
 from sos.host.volumes import Volume
+from sos.node.banner import drive_range
 from sos.node.drives.health import DriveHealth
 from sos.node.drives.layout import Drive, Finding, Layout, Mount, UnusableDrive
 from sos.node.drives.report import DriveReport
@@ -57,3 +58,17 @@ def test_missing_drive_never_names_the_system_disk_or_a_working_drive(failed):
     assert seen() == ("not_mounted", "sda")
     report.running("/b", on("sda"))
     assert seen() == ("not_mounted", "")
+
+
+@pytest.mark.parametrize(
+    ("paths", "expected"),
+    [
+        ("/m2/d9/s /m2/d10/s", "/m2/d{9...10}/s"),
+        ("/d01 /d02", "/d{01...02}"),
+        ("/d1 /d3", ""),
+        ("/a /b", ""),
+        ("", ""),
+    ],
+)
+def test_banner_names_all_drives_if_they_form_a_range(paths, expected):
+    assert drive_range([DriveStatus(path=path) for path in paths.split()]) == expected
