@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import math
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator, Sequence
-from contextlib import aclosing
+from contextlib import AsyncExitStack, aclosing
 from functools import partial
 from typing import Final
 
@@ -24,7 +24,8 @@ from sos.tools.transfer.export_client import BodyRef
 from sos.tools.transfer.meter import Meter
 from sos.tools.transfer.missing_client import MissingClient
 
-_WORKERS: Final = 4
+_STREAMS: Final = 4
+_WORKERS: Final = 2 * _STREAMS  # A sent batch waits about half a second for the members' reports.
 _BATCH_BLOBS: Final = 256
 _BATCH_BYTES: Final = 64 * MIB
 _SPACE_ATTEMPTS: Final = 4
@@ -50,6 +51,7 @@ class BlobSender:
         self._read_status = read_status
         self._on_damaged = on_damaged
         self._meter = meter
+        self._streams = asyncio.Semaphore(_STREAMS)
         self._room_bytes: dict[str, int] = {}  # Empty until a member has run out of space.
         self.restored_count = self.restored_bytes = 0
 
@@ -116,8 +118,11 @@ class BlobSender:
                 for body in batch:
                     await _send_blob(call, body.blob, items, advance)
                     hit("restore.missing.sent")
+            await stream.aclose()
 
-        outcomes = await self._client.store(send, self._room_bytes)
+        async with AsyncExitStack() as stream:
+            await stream.enter_async_context(self._streams)
+            outcomes = await self._client.store(send, self._room_bytes)
         without_space = []
         for body, outcome in zip(batch, outcomes, strict=True):
             if outcome.is_ok:  # UNCHANGED if an interrupted call has stored the blob.

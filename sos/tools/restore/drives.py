@@ -13,6 +13,7 @@ from functools import partial
 
 from sos.admin.client import request_json
 from sos.base.errors import SosError, StartRefused
+from sos.base.status_warnings import WarningCode
 from sos.catalog.schema.replicas.placement import ERASURE_AFTER_DEFAULT_S, FULL_REPLICATION
 from sos.cluster.health.drive_plan import REPLICAS, voter_count
 from sos.cluster.health.status_types import ClusterStatus
@@ -108,6 +109,9 @@ def _result(plan: Plan, status: ClusterStatus, lost_count: int) -> RestoredNode:
         for one in node.protection_differences
         if one.aspect != "placement" or lost
     ]
+    shared = [
+        one.text for one in status.coded_warnings if one.code == WarningCode.DRIVES_SHARE_DISK
+    ]
     return replace(
         node,
         protection_differences=tuple(differences),
@@ -117,7 +121,7 @@ def _result(plan: Plan, status: ClusterStatus, lost_count: int) -> RestoredNode:
         lost_count=lost_count,
         missing_count=0,
         missing_bytes=0,
-        warnings=(*node.warnings, *status.warnings),
+        warnings=(*node.warnings, *shared),
     )
 
 
