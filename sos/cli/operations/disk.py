@@ -14,8 +14,8 @@ from sos.base.durations import approximate_duration
 from sos.base.units import format_bytes
 from sos.cli.credentials import data_option, request_as_root
 from sos.cli.operations.drive_table import disk_row, drive_table
-from sos.cli.operations.status import fetch, wide_console
 from sos.cli.operations.retire import retire
+from sos.cli.operations.status import fetch, wide_console
 from sos.cli.options import TRIMMED, CommandFailed, fail
 from sos.cli.progress import LiveLine
 from sos.cli.target.flags import admin_option

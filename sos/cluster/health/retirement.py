@@ -13,6 +13,7 @@ from sos.base.values import value
 from sos.catalog.schema.model import Scheme
 from sos.catalog.schema.replicas.erasure import parse_scheme
 from sos.cluster.health.drive_plan import REPLICAS, default_scheme, promotions
+from sos.cluster.health.shared_disks import room_by_member
 from sos.cluster.health.status_types import ClusterStatus, MemberStatus
 
 
@@ -82,6 +83,7 @@ def _lacking_bytes(
     whole = replicated // (status.replica_number or len(status.members))
     files, data_files = (scheme.total, scheme.data) if scheme else (copies, 1)
     share = (status.replication.encoded_bytes or 0) // data_files
-    spaces = ((one.replica_bytes or 0) + one.storage.room_bytes for one in working if one.storage)
+    rooms = room_by_member(working)
+    spaces = ((one.replica_bytes or 0) + rooms.get(one.name, 0) for one in working)
     fitting = sum(min(space, whole + share) for space in spaces)
     return max(whole * copies + share * files - fitting, 0)

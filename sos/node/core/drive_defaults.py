@@ -35,7 +35,9 @@ async def apply_drive_defaults(member: LocalMember, drive_count: int) -> None:
                     await settings.set_replicas(REPLICAS, may_lower=True, is_dry_run=False)
                     failpoints.hit("grow.replicas_set")
                     await settings.set_erasure(scheme, may_lower=True, is_dry_run=False)
+                    return
                 except Conflict as error:
-                    log.warning("config.warning", text=f"erasure {scheme} is not set: {error}")
-                return
+                    if joined >= drive_count:  # A grown node's data may fit only on all drives.
+                        log.warning("config.warning", text=f"erasure {scheme} is not set: {error}")
+                        return
         await asyncio.sleep(_RETRY_S)

@@ -63,6 +63,7 @@ def test_growth_survives_a_crash_at_each_step_and_then_the_loss_of_the_first_dri
 
 
 @pytest.mark.long
+@pytest.mark.timeout(600)
 def test_node_of_0_6_0_with_its_own_settings_grows_to_five_drives(tmp_path, tmp_path_factory):
     machine = empty_drives(tmp_path, 5)
     node, blobs, ca = machine.drives[3], tmp_path / "blobs", tmp_path / "ca.crt"
@@ -74,7 +75,7 @@ def test_node_of_0_6_0_with_its_own_settings_grows_to_five_drives(tmp_path, tmp_
         chdir(checkout(RELEASE_0_6_0, tmp_path_factory.mktemp("old"))),
         machine.running(
             *("serve", node, *flags, "--listen", f"127.0.0.2:{port}"),
-            prefix=("env", f"SOS_CLUSTER_KEY={'k' * 32}"),
+            prefix=("env", "-u", "SOS_ALLOW_SHARED_DISKS", f"SOS_CLUSTER_KEY={'k' * 32}"),
         ),
     ):
         machine.wait_ready(1)
@@ -85,7 +86,7 @@ def test_node_of_0_6_0_with_its_own_settings_grows_to_five_drives(tmp_path, tmp_
         s3.put_bucket_versioning(Bucket="photos", VersioningConfiguration={"Status": "Enabled"})
         put = s3.put_object(Bucket="photos", Key="v", Body=body, ServerSideEncryption="AES256")
         for words in (("user", "create", "alice"), ("snapshot", "create", "photos", "before")):
-            assert (done := machine.sos(*words)).exit_code == 0, done
+            assert (done := machine.sos(*words)).returncode == 0, done
     with machine.running("serve", *machine.drives, *flags):
         wait_for_replication(machine, replicas=3, erasure="3+2", under_replicated_blobs=0)
         assert voters(machine) == ["d1", "d2", "d3", "d4", "d5"]

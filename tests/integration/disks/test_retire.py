@@ -13,24 +13,25 @@ def fill(machine, scheme):
     machine.wait_ready(len(machine.drives))
     wait_for_replication(machine, erasure=scheme)
     write(machine)
-    assert machine.sos("cluster", "set", "erasure-after", "1s").exit_code == 0
+    assert machine.sos("cluster", "set", "erasure-after", "1s").returncode == 0
     wait_for_replication(machine, encoded_blobs=1)
     wait_in_sync(machine, len(machine.drives))
 
 
 def retire(machine, *words):
     done = machine.sos("disk", "retire", *map(str, words))
-    assert done.exit_code == 0, done
+    assert done.returncode == 0, done
     assert "can be pulled" in done.stdout
 
 
 @pytest.mark.long
+@pytest.mark.timeout(600)
 def test_voter_and_then_a_dead_drive_are_retired_without_later_warnings(tmp_path):
     machine = Machine(tmp_path, 4)
     first, second, *rest = machine.drives
     with machine.running():
         fill(machine, "2+1")
-        assert machine.sos("disk", "retire", "d7").exit_code == 2
+        assert machine.sos("disk", "retire", "d7").returncode == 2
         retire(machine, first)
         with pytest.raises(KeyError):
             machine.processes("d1")
@@ -42,7 +43,7 @@ def test_voter_and_then_a_dead_drive_are_retired_without_later_warnings(tmp_path
     with machine.running():
         machine.wait_ready(2)
         asked = machine.sos("disk", "retire", "d2")
-        assert asked.exit_code == 2
+        assert asked.returncode == 2
         assert "erasure becomes off" in asked.stdout
         plan = machine.sos("cluster", "set", "erasure", "2+1", "--dry-run").stdout
         assert (
@@ -59,11 +60,12 @@ def test_voter_and_then_a_dead_drive_are_retired_without_later_warnings(tmp_path
 
 
 @pytest.mark.long
+@pytest.mark.timeout(600)
 def test_one_of_five_drives_is_retired_after_a_restart_in_the_middle(tmp_path):
     machine = Machine(tmp_path, 5)
     with machine.running():
         fill(machine, "3+2")
-        assert machine.sos("member", "demote", "d2").exit_code == 0
+        assert machine.sos("member", "demote", "d2").returncode == 0
     with machine.running():
         wait_in_sync(machine, 5)
         retire(machine, "d2", "--erasure", "2+1")
