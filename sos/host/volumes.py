@@ -30,6 +30,7 @@ class Volume:
     device: str = ""  # Such as /dev/sdb1 or tank/photos.
     pool: int = 0  # Paths of one machine that use the same space have the same number.
     disks: tuple[str, ...] = ()  # Such as sdb. A pool with unknown disks counts as one disk.
+    is_halted: bool = False  # ext4 refuses writes after an error, which statvfs does not show.
 
 
 def volume_of(path: str) -> Volume:
@@ -54,7 +55,13 @@ def volume_of(path: str) -> Volume:
     # The records of drives hold both paths as the table spells them, with its escapes.
     point, root = (os.fsencode(text).decode(errors="replace") for text in (point, root))
     return Volume(
-        mount_point=point, mount_root=root, kind=kind, device=device, pool=pool, disks=disks
+        mount_point=point,
+        mount_root=root,
+        kind=kind,
+        device=device,
+        pool=pool,
+        disks=disks,
+        is_halted=not {"emergency_ro", "shutdown"}.isdisjoint(row[-1].split(",")),
     )
 
 

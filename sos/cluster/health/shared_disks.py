@@ -5,7 +5,6 @@ Disk names and pool numbers mean nothing across machines, so other members never
 
 from __future__ import annotations
 
-import os
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 
@@ -48,7 +47,7 @@ def describe_sharing(disks_by_path: Mapping[str, Iterable[str]]) -> list[str]:
 
 def shared_disk_warnings(members: Sequence[MemberStatus]) -> list[StatusWarning]:
     drives = _drives(row for row in members if row.storage and not row.storage.allows_shared_disks)
-    disks = {os.path.dirname(blobs.path): blobs.physical_disks for blobs in drives.values()}
+    disks = {one.path.removesuffix("/blobs"): one.physical_disks for one in drives.values()}
     return coded(WarningCode.DRIVES_SHARE_DISK, describe_sharing(disks))
 
 

@@ -111,10 +111,11 @@ def _inspect(path: str) -> Finding:
         return Finding(problem=problem, state=DriveState.FOREIGN)
     content = next((entry.name for entry in sorted(Path(path).iterdir()) if _is_data(entry)), "")
     volume = volume_of(path)
+    is_read_only = volume.is_halted or os.statvfs(path).f_flag & os.ST_RDONLY
     node, phase = _read_identity(path)
     return Finding(
         real_path=os.path.realpath(path),
-        state=DriveState.READ_ONLY if os.statvfs(path).f_flag & os.ST_RDONLY else DriveState.OK,
+        state=DriveState.READ_ONLY if is_read_only else DriveState.OK,
         mount=Mount(point=volume.mount_point, root=volume.mount_root),
         volume=volume,
         record=read_record(path),

@@ -4,11 +4,13 @@ import shutil
 import subprocess
 import sys
 from contextlib import ExitStack
+from pathlib import Path
 from urllib.request import urlopen
 
 import pytest
 
 from sos.host.volumes import unmounted_parent, volume_of
+from sos.node.drives.files import Inspector
 from tests.support.cluster.drives import WAIT_S, Machine
 from tests.support.cluster.objects import until
 from tests.support.faults.capabilities import needs
@@ -116,6 +118,17 @@ def test_btrfs_subvolumes_share_their_space_their_disks_and_the_reserve(tmp_path
         status = counted_status(machine)
     assert status["usable_bytes"] < status["raw_bytes"] == shutil.disk_usage(pool).total
     assert len({disk["reserve_bytes"] for disk in status["storage"]["disks"]}) == 1
+
+
+def test_ext4_is_read_only_after_an_error(tmp_path, stack):
+    disk, path = attach(stack, tmp_path / "image"), str(tmp_path / "drive")
+    run("mkfs.ext4", "-q", disk)
+    mount(stack, disk, Path(path), "-o", "errors=remount-ro")
+    assert Inspector().inspect([path])[path].state == "ok"
+
+    Path("/sys/fs/ext4", Path(disk).name, "trigger_fs_error").write_text("test")
+
+    assert Inspector().inspect([path])[path].state == "read_only"
 
 
 def listing_in_fstab(path):
