@@ -21,7 +21,10 @@ def test_no_process_but_the_supervisor_writes_through_the_path_of_the_directory(
         machine.wait_ready(1)
         write(machine)
         check(machine)
-        for words in (("scrub", "--now"), ("backup", "create", tmp_path / "backup")):
+        for words in (
+            ("scrub", "--now"),
+            ("backup", "create", "--no-encryption", tmp_path / "backup"),
+        ):
             done = machine.sos(*words)
             assert done.returncode == 0, done.stderr
 
