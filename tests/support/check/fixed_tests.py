@@ -112,6 +112,13 @@ FEATURES: Final = {
         quick="unit/tools/test_s3_client.py integration/transfer/test_import_sos.py",
         fault="crash/test_transfer_failpoints.py::test_killed_import_resumes_without_duplicates",
     ),
+    "protection across moves": Feature(
+        quick="""
+            unit/catalog/test_table_lives.py unit/cli/test_target.py
+            integration/moves/test_store.py::test_every_table_has_a_row_or_a_reason
+        """,
+        fault="integration/moves/test_moves.py::test_move_reports_every_difference[promotion]",
+    ),
     "MinIO mode": Feature(
         quick="unit/cli/test_minio_server.py compat/test_minio_mode.py",
         fault="integration/disks/test_drives.py::test_minio_server_keeps_its_authority_*",
@@ -145,6 +152,7 @@ _RELEASES_QUICK: Final = """
 """
 _RELEASES_FULL: Final = """
     integration/releases/test_released_interface.py
+    integration/releases/test_replay.py
     integration/releases/test_upgrade_from_0_2_0.py
     integration/releases/test_upgrade_from_0_3_0.py
     integration/releases/test_upgrade_from_0_4_0.py
