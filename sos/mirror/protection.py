@@ -105,7 +105,8 @@ def _plan(sides: MirrorProtection, result: BucketProtection) -> Plan:
     result = sides.completed(result)
     if sides.sources:
         notes = [*_bucket_notes(sides, result), *_source_notes(sides, result)]
-        differences = compare(sides.sources[-1], result) + in_bucket(own.bucket, notes)
+        differences = compare(sides.sources[-1], result, is_mirror=True)
+        differences += in_bucket(own.bucket, notes)
     else:
         differences = in_bucket(own.bucket, [_NO_SETTINGS])
     return Plan(result, differences, [*_changes(own, handover)], handover)

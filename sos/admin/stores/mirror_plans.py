@@ -6,13 +6,18 @@ from collections.abc import Iterator
 
 from sos.admin.messages import JsonObject
 from sos.admin.mirror_messages import Preview
+from sos.base.errors import Conflict
 from sos.catalog.rules.mirror.settings import names_identities
+from sos.catalog.schema.commands import PutBucketSetting
 from sos.catalog.schema.mirrors import ALL_BUCKETS, Handover, MirrorRecord
 from sos.catalog.schema.model import BucketSetting
+from sos.catalog.schema.signers import operator_id
 from sos.catalog.schema.tables import MASTER_KEYS
 from sos.catalog.store.views import View
 from sos.mirror import protection
-from sos.s3.protection.mirrors import keeps_own_grants
+from sos.s3.protection.comparison import missing_statements
+from sos.s3.protection.merging import with_denies
+from sos.s3.protection.mirrors import MirrorProtection, keeps_own_grants
 
 
 def plan_for(
@@ -32,6 +37,29 @@ def plan_for(
         found += protection.current_differences(view, mirror)
     differences = [one.as_json() for one in found + plan.differences]
     return {"protection_differences": differences, "changes": plan.changes}, plan.handover
+
+
+def merge_former_denies(view: View, mirror: MirrorRecord) -> PutBucketSetting | None:
+    """Return the command that adds the set-aside Denies to a newer policy. Raises: Conflict."""
+    name, setting = mirror.bucket, BucketSetting.POLICY
+    if not mirror.former_access or (bucket := view.bucket(name)) is None:
+        return None
+    sides = MirrorProtection(view, bucket, mirror)
+    merged = with_denies(sides.own, sides.former)
+    if setting not in sides.own.documents or merged == sides.own:
+        return None
+    if missing_statements(sides.own, sides.completed(merged)):
+        raise Conflict(
+            f"the policy of {name} cannot take the Denies that were set aside: "
+            "delete it with DeleteBucketPolicy first, and the former policy returns"
+        )
+    return PutBucketSetting(
+        access_key=operator_id(bucket.owner),
+        bucket=name,
+        setting=setting,
+        document=merged.documents[setting],
+        access_epoch=bucket.access_epoch,
+    )
 
 
 def promotion_warnings(view: View, mirror: MirrorRecord) -> Iterator[str]:

@@ -18,7 +18,7 @@ import msgspec
 from sos.admin.messages import JsonObject
 from sos.admin.mirror_messages import Connection, Preview
 from sos.admin.stores.catalog import OperatorCatalog
-from sos.admin.stores.mirror_plans import plan_for, promotion_warnings
+from sos.admin.stores.mirror_plans import merge_former_denies, plan_for, promotion_warnings
 from sos.base.bucket_names import is_bucket_name
 from sos.base.clock import Clock
 from sos.base.errors import Conflict, FeatureNotEnabled, NotFound, Unavailable
@@ -153,6 +153,8 @@ class Mirrors:
                 selected = _select(view, name)
             chosen = [one for one in selected if one.is_from_all or one.bucket == name]
             sources = {each: self._changed(each, change) for each in {one.source for one in chosen}}
+            if _access(change) is MirrorAccess.OWN:
+                await self._keep_former_denies(chosen)
             commands = [
                 ChangeMirror(bucket=one.bucket, source=sources[one.source], access=_access(change))
                 for one in chosen
@@ -161,6 +163,16 @@ class Mirrors:
             if Rejection.MASTER_KEY_NOT_IN_USE not in refused.values():
                 break
         return await self._outcome(name, {one.bucket for one in chosen}, refused)
+
+    async def _keep_former_denies(self, chosen: list[MirrorRecord]) -> None:
+        """These Denies apply already, so access stays the same if the switch then fails."""
+        for mirror in chosen:
+            with self._store.view() as view:
+                command = merge_former_denies(view, mirror)
+            if command and isinstance(
+                await self._catalog.propose(mirror.bucket, command), Rejection
+            ):
+                raise Conflict(f"the access settings of {mirror.bucket} have changed: try again")
 
     async def revise(self, name: str, *, is_paused: bool | None = None) -> JsonObject:
         """Raise the revision, which makes the leader ask the source again."""

@@ -244,13 +244,14 @@ def verify(client: MirrorClient, deep: bool, timeout_s: int) -> None:
         client.catch_up(min(timeout_s, _REFRESH_S_MAX))  # For the source's present settings.
     verified = [vars(report).copy() for report in reports]
     _add_differences(verified, client.protection())
-    _report({"mirrors": verified}, lines)
     if changing := sum(report.changing for report in reports):
         warn(f"{changing:,} key(s) were not verified: stop their writers, and verify again")
+    failures = []
     if failed := [report.bucket for report in reports if report.different or report.error]:
-        fail(f"verification failed for {', '.join(failed)}")
-    for search in (row for row in rows if row["bucket"] == ALL_BUCKETS and row["error"]):
-        fail(f"the source may have buckets that were not compared: {search['error']}")
+        failures.append(f"verification failed for {', '.join(failed)}")
+    if search := next((row for row in rows if row["bucket"] == ALL_BUCKETS and row["error"]), None):
+        failures.append(f"the source may have buckets that were not compared: {search['error']}")
+    _report({"mirrors": verified}, lines, failures)
 
 
 @mirror.command()
@@ -372,21 +373,24 @@ def _source_key(client: MirrorClient) -> JsonObject:
     return {"access_key": access_key, "sealed_secret_key": seal_for_node(client.data, secret)}
 
 
-def _report(result: JsonObject, lines: Iterable[str] | None = None) -> None:
-    """Print the mirrors of a result, and fail if the node refused to change others."""
+def _report(
+    result: JsonObject, lines: Iterable[str] | None = None, failures: Iterable[str] = ()
+) -> None:
+    """Print the mirrors of a result. Then fail for ``failures``, refusals or ``--strict``."""
     flags = click.get_current_context().params
     if flags["as_json"]:
         click.echo(json.dumps(result["mirrors"], indent=2))
     else:
         for line in map(describe, result["mirrors"]) if lines is None else lines:
             click.echo(for_terminal(line))
-    refused = result.get("refused")
+    refused = result.get("refused", {})
+    reasons = [*failures, *(f"{bucket}: {reason}" for bucket, reason in refused.items())]
     differences = _differences(result["mirrors"])
     is_avoidable = not all(one.is_usual_for_mirror for one in differences)
-    is_strict = bool(flags.get("strict")) and is_avoidable and not refused
+    is_strict = bool(flags.get("strict")) and is_avoidable and not reasons
     report_differences(differences, strict=is_strict, as_json=flags["as_json"])
-    if refused:
-        fail("; ".join(f"{bucket}: {reason}" for bucket, reason in refused.items()))
+    if reasons:
+        fail("; ".join(reasons))
 
 
 def _possible_loss(row: JsonObject) -> str:

@@ -7,6 +7,7 @@ It matches nobody meanwhile, and matches again when the policy returns to its ow
 
 from __future__ import annotations
 
+import json
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
@@ -29,10 +30,18 @@ from sos.s3.access.policy.references import (
     references,
     rewritten,
 )
-from sos.s3.access.policy.text import normalize_policy, serialize_policy
+from sos.s3.access.policy.text import normalize_policy, serialize_policy, statements_of
 from sos.s3.errors import S3Error
+from sos.s3.protection.comparison import lacks_a_deny
 from sos.s3.protection.description import in_cluster
-from sos.s3.protection.named_policy import UNCONFIRMED, NamedPolicy, renamed
+from sos.s3.protection.named_policy import (
+    ANY_NAME,
+    UNCONFIRMED,
+    NamedPolicy,
+    renamed,
+    with_name_condition,
+    without_name_condition,
+)
 
 if TYPE_CHECKING:
     from sos.catalog.store.row_reader import RowReader
@@ -50,6 +59,7 @@ def carry(
     """Return ``source`` as the cluster of ``rows`` would have it for ``bucket``.
 
     Without ``has_level`` the policy gets no notes, so it restricts only the users that exist.
+    If a restriction cannot be mapped, the result has no Allow and no ACL.
     """
     documents = source.documents
     mapper = _Mapper(rows, source, owner, allows_namesakes=allows_namesakes)
@@ -58,7 +68,20 @@ def carry(
     if acl := documents.get(BucketSetting.ACL):
         documents[BucketSetting.ACL] = mapper.acl(acl.decode()).encode()
     carried = replace(source.with_documents(documents), bucket=bucket, unknown=())
-    return in_cluster(rows, carried, owner)
+    carried = in_cluster(rows, carried, owner)
+    if not stored or not lacks_a_deny(source, carried):
+        return carried
+    denies = without_allows(documents[BucketSetting.POLICY])
+    private = {**documents, BucketSetting.POLICY: denies, BucketSetting.ACL: None}
+    return in_cluster(rows, carried.with_documents(private), owner)
+
+
+def without_allows(stored: bytes) -> bytes | None:
+    document = json.loads(stored)
+    denies = [row for row in statements_of(document) if row["Effect"] == "Deny"]
+    if denies == statements_of(document):
+        return stored
+    return serialize_policy(document | {"Statement": denies}) if denies else None
 
 
 def unmapped(source: BucketProtection, target: BucketProtection) -> BucketProtection:
@@ -122,7 +145,11 @@ class _Mapper:
         old = self._old
         if old.error:
             return closed_policy(bucket)
-        rows = [renamed(rewritten(row, self._map), self._source.bucket, bucket) for row in old.rows]
+        mapped = [rewritten(with_name_condition(row), self._map) for row in old.rows]
+        # A confirmed condition stays, because its note says where the grant is at home.
+        if f"{notes.ORIGINAL} {ANY_NAME}" not in self._bindings:
+            mapped = [without_name_condition(row) for row in mapped]
+        rows = [renamed(row, self._source.bucket, bucket) for row in mapped]
         text = with_statements(split_bindings(stored)[1], rows)
         bindings = {
             key: bound

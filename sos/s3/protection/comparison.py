@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Iterator
 from typing import Final
 
@@ -23,17 +24,31 @@ from sos.s3.access.policy.ineffective import ineffective_denies
 from sos.s3.access.policy.model import PolicyKind
 from sos.s3.access.policy.namesakes import FIRST_OWNER
 from sos.s3.access.policy.references import Reference, Row, number_in, references, rewritten
-from sos.s3.protection.named_policy import NamedPolicy, renamed
+from sos.s3.protection.named_policy import (
+    ANY_NAME,
+    NAME_VARIABLE,
+    NamedPolicy,
+    renamed,
+    with_name_condition,
+)
 
 _Finding = tuple[Consequence, str]
 _OPEN: Final = Consequence.MORE_OPEN
 _STRICTER: Final = Consequence.STRICTER
 _OWNER: Final = "the owner's account"
+_CALLER_TAG: Final = re.compile(r"aws:principaltag/", re.IGNORECASE)
+_ID_VARIABLE: Final = re.compile(
+    r"\$\{\s*aws:(userid|principalarn|principalaccount)", re.IGNORECASE
+)
+_NEGATION: Final = re.compile(r"Not(Resource|Equals|Like)")
 
 
-def compare(original: BucketProtection, copy: BucketProtection) -> list[ProtectionDifference]:
+def compare(
+    original: BucketProtection, copy: BucketProtection, *, is_mirror: bool = False
+) -> list[ProtectionDifference]:
     """Return the differences, in the order of ``ASPECTS``. Unknown aspects are not compared."""
     old, new = _sides(original, copy)
+    new.is_mirror = is_mirror
     found = [
         (name, *finding)
         for name in ASPECTS
@@ -96,6 +111,7 @@ class _Side:
 
     def __init__(self, own: BucketProtection, other: BucketProtection, bucket: str) -> None:
         self.protection = own
+        self.is_mirror = False  # This only changes the advice.
         self.documents = own.documents
         self.block = block_of(self.documents.get(BucketSetting.PUBLIC_ACCESS_BLOCK))
         self.ownership = ownership_of(self.documents.get(BucketSetting.OWNERSHIP))
@@ -109,7 +125,8 @@ class _Side:
         self._owners.update(self._account_name(number_in(each)) for each in first_owners)
         self.statements: dict[str, tuple[str, Row]] = {}  # The label and the row, by meaning.
         for position, row in enumerate(self.policy.rows, 1):
-            named = rewritten(renamed(row, own.bucket, bucket), lambda each: [self._name(each)])
+            moved = renamed(with_name_condition(row), own.bucket, bucket)
+            named = rewritten(moved, lambda each: [self._name(each)])
             label = f"statement {row.get('Sid') or position!r}"
             self.statements[json.dumps(_ordered(named | {"Sid": ""}))] = (label, row)
 
@@ -123,7 +140,7 @@ class _Side:
     def _name(self, reference: Reference) -> str:
         subject, number = self.policy.subject(reference), self.policy.number(reference)
         if not number:
-            return subject
+            return "users by ${aws:username}" if subject == ANY_NAME else subject
         resource = subject.partition(number)[2].removeprefix(":")
         if resource in ("", "root"):
             return self._account(number)
@@ -138,13 +155,25 @@ class _Side:
         for row in self.policy.rows:
             # A list can have several values for one name. One of them must match in each list.
             in_lists: dict[tuple[str, str], bool] = {}
-            for each in references([row]):
+            for each in references([with_name_condition(row)]):
                 if each.is_grant is is_grant:
                     is_active = (each.text, is_grant) not in self.protection.inactive
                     place = (self._name(each), each.key)
                     in_lists[place] = in_lists.get(place) or is_active
             for (name, _), is_active in in_lists.items():
                 found[name] = found.get(name, True) and is_active
+        return found
+
+    def nameless(self, *, is_grant: bool) -> set[str]:
+        """Return the active accounts and unique ids whose names neither side knows."""
+        policy, found = self.policy, set()
+        for each in references(policy.rows):
+            name = self._name(each)
+            is_bare_id = policy.unique_id(each) and not policy.number(each)
+            is_active = (each.text, is_grant) not in self.protection.inactive
+            is_bare_number = name == f"account {policy.number(each)}"
+            if each.is_grant is is_grant and is_active and (is_bare_id or is_bare_number):
+                found.add(name)
         return found
 
     def grants(self) -> Iterator[str]:
@@ -211,22 +240,82 @@ def _policy(old: _Side, new: _Side) -> Iterator[_Finding]:
             if key not in other.statements:
                 consequence = _OPEN if row["Effect"] == opening else _STRICTER
                 yield consequence, sentence.format(row["Effect"], label, remedy)
-    if names := _disabled(old, new, is_grant=False):
-        yield _OPEN, f"The policy's restrictions of {names} match nobody here. {remedy}"
-    if names := _disabled(old, new, is_grant=True):
-        advice = f"If the same names here may have that access: sos bucket allow-namesakes {bucket}"
-        yield _STRICTER, f"The policy's Allows and exemptions for {names} do not apply. {advice}"
-    if names := _disabled(new, old, is_grant=True):
+    yield from _unmapped_restrictions(old, new)
+    yield from _unconfirmed_grants(old, new)
+    yield from _untranslated(old, new)
+    if names := ", ".join(_disabled(new, old, is_grant=True)):
         yield _OPEN, f"The policy's Allows and exemptions for {names} apply only here."
     if stored := new.documents.get(BucketSetting.POLICY):
         for sentence in ineffective_denies(stored, PolicyKind.BUCKET, bucket=bucket):
             yield Consequence.OTHER, sentence
 
 
-def _disabled(one: _Side, other: _Side, *, is_grant: bool) -> str:
+def _mapping_advice(old: _Side, new: _Side) -> str:
+    number = number_in(new.protection.owner_id)
+    step = f"this cluster's ids in the policy with PutBucketPolicy. The owner here is {number}."
+    if new.is_mirror and "identities" in old.protection.unknown:
+        return f"Upgrade the source before the mirror ends, or afterwards put {step}"
+    return f"Put {step}"
+
+
+def _unmapped_restrictions(old: _Side, new: _Side) -> Iterator[_Finding]:
+    advice = _mapping_advice(old, new)
+    if names := ", ".join(_disabled(old, new, is_grant=False)):
+        yield _OPEN, f"The policy's restrictions of {names} match nobody here. {advice}"
+    is_foreign = old.protection.root_id != new.protection.root_id
+    is_unmapped = names or (is_foreign and old.nameless(is_grant=False))
+    before, after = (
+        [row for row in one.policy.rows if row["Effect"] == "Allow"] for one in (old, new)
+    )
+    if is_unmapped and before and not after:  # The original may be gone, so quote it.
+        cause = "A restriction cannot be mapped, so these Allows are left out"
+        yield _STRICTER, f"{cause}: {json.dumps(before)}. {advice}"
+
+
+def _unconfirmed_grants(old: _Side, new: _Side) -> Iterator[_Finding]:
+    bucket, sentence = (
+        new.protection.bucket,
+        "The policy's Allows and exemptions for {} do not apply. {}",
+    )
+    disabled, nameless = _disabled(old, new, is_grant=True), old.nameless(is_grant=True)
+    if names := ", ".join(each for each in disabled if each not in nameless):
+        command = f"sos bucket allow-namesakes {bucket}"
+        if new.is_mirror:
+            promotion = f"sos mirror promote {bucket} --allow-namesakes"
+            command = f"`{promotion}`, or once the mirror has ended, `{command}`"
+        advice = f"If the same names here may have that access: {command}"
+        yield _STRICTER, sentence.format(names, advice)
+    if names := ", ".join(each for each in disabled if each in nameless):
+        advice = f"Their names are unknown. {_mapping_advice(old, new)}"
+        if new.is_mirror:
+            command = f"sos mirror set {bucket} --access own"
+            advice += f" On a mirror, `{command}` lifts all of the source's Denies."
+        yield _STRICTER, sentence.format(names, advice)
+
+
+def _untranslated(old: _Side, new: _Side) -> Iterator[_Finding]:
+    """Report the statements that select other callers in another cluster, unconfirmed."""
+    if old.protection.root_id == new.protection.root_id:
+        return
+    for key, (label, row) in old.statements.items():
+        if key not in new.statements:
+            continue
+        if row["Effect"] == "Deny":
+            exempts_by_name = NAME_VARIABLE.search(key) and _NEGATION.search(key)
+            has_variable = bool(exempts_by_name or _ID_VARIABLE.search(key))
+        else:  # Release 0.6.0 does not add the condition.
+            has_variable = all(
+                with_name_condition(one) != one for one in (row, new.statements[key][1])
+            )
+        if has_variable or _CALLER_TAG.search(key):
+            cause = f"The {row['Effect']} in {label} depends on the caller's name, id or tags"
+            yield _OPEN, f"{cause}, which are not translated. Check this cluster's users and roles."
+
+
+def _disabled(one: _Side, other: _Side, *, is_grant: bool) -> list[str]:
     """List the names that both policies have, and that can match only in ``one``."""
     ours, theirs = one.names(is_grant=is_grant), other.names(is_grant=is_grant)
-    return ", ".join(name for name in ours if ours[name] and theirs.get(name) is False)
+    return [name for name in ours if ours[name] and theirs.get(name) is False]
 
 
 def _acl(old: _Side, new: _Side) -> Iterator[_Finding]:

@@ -46,8 +46,10 @@ def access_differences(
     original: BucketProtection, copy: BucketProtection, consequence: Consequence
 ) -> list[ProtectionDifference]:
     """Return the differences in the access settings that have ``consequence``."""
-    found = (one for one in compare(original, copy) if one.consequence is consequence)
-    return [one for one in found if one.aspect in _ACCESS_ASPECTS]
+    found = compare(original, copy, is_mirror=True)
+    return [
+        one for one in found if one.consequence is consequence and one.aspect in _ACCESS_ASPECTS
+    ]
 
 
 def description_of(state: SourceState) -> Description | None:

@@ -12,12 +12,24 @@ from sos.s3.access.policy.model import ARN_PREFIX
 from sos.s3.access.policy.namesakes import ACCOUNT, IDENTITY
 from sos.s3.access.policy.parser import parse_bucket_policy, split_bindings
 from sos.s3.access.policy.patterns import Pattern
-from sos.s3.access.policy.references import UNIQUE_ID, USER_ID, USER_NAME, Reference, Row, number_in
+from sos.s3.access.policy.references import (
+    UNIQUE_ID,
+    USER_ID,
+    USER_NAME,
+    Reference,
+    Row,
+    number_in,
+    references,
+)
 from sos.s3.access.policy.text import statements_of
 from sos.s3.errors import S3Error
 
 # Disables a grant that has a name but no account. The number is its cluster's root account.
 UNCONFIRMED: Final = re.compile(r"^unconfirmed:(\d*):")
+# This condition on aws:username holds for every caller. Authors have no use for its operator.
+ANY_NAME: Final = "?*"
+_ANY_NAME_OPERATOR: Final = "ForAllValues:StringLikeIfExists"
+NAME_VARIABLE: Final = re.compile(r"\$\{\s*aws:username", re.IGNORECASE)
 
 
 class NamedPolicy:
@@ -62,6 +74,27 @@ class NamedPolicy:
 
     def is_deleted(self, reference: Reference) -> bool:
         return self.identities.get(self.unique_id(reference)) == ""
+
+
+def with_name_condition(row: Row) -> Row:
+    """Give an Allow that selects users by ${aws:username} a reference that can be disabled."""
+    if row["Effect"] == "Deny" or not NAME_VARIABLE.search(json.dumps(row)):
+        return row
+    principals = [each for each in references([row]) if not each.key]
+    if principals and all(each.is_grant and "/" in each.text for each in principals):
+        return row  # Each of them needs a confirmation anyway.
+    conditions = row.get("Condition", {})
+    keys = {USER_NAME: ANY_NAME} | conditions.get(_ANY_NAME_OPERATOR, {})
+    return row | {"Condition": conditions | {_ANY_NAME_OPERATOR: keys}}
+
+
+def without_name_condition(row: Row) -> Row:
+    """Undo ``with_name_condition``, unless the reference is disabled."""
+    conditions = dict(row.get("Condition", {}))
+    if conditions.pop(_ANY_NAME_OPERATOR, None) != {USER_NAME: ANY_NAME}:
+        return row
+    rest = {field: value for field, value in row.items() if field != "Condition"}
+    return row | {"Condition": conditions} if conditions else rest
 
 
 def renamed(row: Row, old: str, new: str) -> Row:

@@ -65,7 +65,11 @@ _EFFECTS: Final = {
     TaskEffect.OLD_ENCRYPTION: (
         "object_encryption",
         Consequence.MORE_OPEN,
-        "do not have the encryption that is now required. CopyObject onto the same key adds it.",
+        (
+            "are unencrypted or use SSE-C, as in the original, which new objects may not. "
+            "CopyObject onto the same key with `x-amz-server-side-encryption: AES256` gives an "
+            "object SSE-S3, but not its snapshots or older versions."
+        ),
     ),
     TaskEffect.EXPIRES_AGAIN: (
         "lifecycle",

@@ -16,6 +16,7 @@ from sos.catalog.rules.history.leased_snapshots import is_confirmed, leased, lea
 from sos.catalog.rules.history.reads import spans_after
 from sos.catalog.rules.lifecycle import is_paused
 from sos.catalog.rules.mirror.settings import basis_of
+from sos.catalog.schema.bucket_aspects import MIRRORED_SETTINGS
 from sos.catalog.schema.mirror_leases import RENEWAL_S_MAX, MirrorLease, SetMirrorLease
 from sos.catalog.schema.mirror_tables import MIRRORS
 from sos.catalog.schema.results import Rejection
@@ -61,7 +62,7 @@ def _revision_of(view: View, bucket: BucketRecord) -> str:
     return origin_of(
         repr((bucket.versioning, bucket.configured, bucket.access_epoch, bucket.quota, flags)),
         basis_of(bucket, mirror) if mirror else b"",
-        *(one.document for one in settings_of(view, bucket)),
+        *(view.setting(bucket.bucket_id, one) or b"" for one in MIRRORED_SETTINGS),
     ).hex()
 
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import re
 from contextlib import suppress
 from typing import Final
@@ -65,9 +64,3 @@ def _as_arn(name: str) -> str:
         return ""
     user = _USER.fullmatch(name)
     return f"{_NO_ACCOUNT}:user/{user[1]}" if user else name
-
-
-def without_allows(stored: bytes) -> bytes | None:
-    document = json.loads(stored)
-    denies = [row for row in statements_of(document) if row["Effect"] == "Deny"]
-    return serialize_policy(document | {"Statement": denies}) if denies else None

@@ -20,11 +20,16 @@ from sos.catalog.schema.protection import BucketProtection
 from sos.s3.access.acl import accounts_in, is_public
 from sos.s3.access.bucket_settings import block_of
 from sos.s3.access.policy.parser import parse_bucket_policy
-from sos.s3.protection.comparison import compare, has_same_statements, lacks_a_deny
+from sos.s3.protection.carrying import without_allows
+from sos.s3.protection.comparison import (
+    compare,
+    has_same_statements,
+    lacks_a_deny,
+    missing_statements,
+)
 from sos.service.ingest.messages import BucketInfo, Setting, Status
 from sos.tools.importer.acls import translate_acl
 from sos.tools.importer.listing import header_time_ms, is_object_listing, is_unsupported
-from sos.tools.importer.policy import without_allows
 from sos.tools.importer.protection import SourceProtection
 from sos.tools.importer.report import BucketReport, Kind
 from sos.tools.transfer.ingest_client import IngestClient
@@ -264,7 +269,7 @@ class SettingsImport:
         """Store the policy, or else its Denies. Return whether it was stored with its Allows."""
         setting, (original, lacks_deny) = BucketSetting.POLICY, self.protection
         policy = carried.documents.get(setting)
-        if lacks_a_deny(original, carried):
+        if lacks_a_deny(original, carried) or missing_statements(original, carried):
             lacks_deny = True
             self.report.problem(
                 Kind.SETTING,

@@ -235,6 +235,27 @@ def test_an_adopted_bucket_is_private_until_its_access_is_restored(sites, bucket
     assert {("policy", "more_open"), ("acl", "more_open")} <= found.keys()
 
 
+def test_own_access_adds_the_denies_that_were_set_aside_to_a_newer_policy(sites, bucket):
+    s3 = sites.target_s3
+    s3.create_bucket(Bucket=bucket)
+    put_policy(s3, bucket, statement("Deny", Sid="Old"))
+    sites.add(bucket, "--adopt")
+    put_policy(s3, bucket, statement("Deny", Sid="New", Action="s3:GetObjectTagging"))
+    rows(sites, "set", bucket, "--access", "own")
+    policy = json.loads(s3.get_bucket_policy(Bucket=bucket)["Policy"])
+    assert [one["Sid"] for one in policy["Statement"]] == ["New", "Old"]
+
+
+def test_a_strict_verification_still_says_that_objects_differ(sites, bucket):
+    follow(sites, bucket)
+    rows(sites, "pause", bucket)
+    put(sites, bucket, "later")
+    put_public_acl(sites.target_s3, bucket)
+    text = failure(sites, "verify", bucket, "--strict")
+    assert "more open" in text
+    assert f"verification failed for {bucket}" in text
+
+
 def test_an_adopted_bucket_encrypts_by_its_default(sites, bucket):
     sites.target_s3.create_bucket(Bucket=bucket)
     for s3 in (sites.source_s3, sites.target_s3):

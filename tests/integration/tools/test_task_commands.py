@@ -104,6 +104,12 @@ def test_refusal_of_unencrypted_objects_names_the_way_around_it(node):
     task = Client(s3).snapshots("clear").rollback("old", keep_encryption=True)
     assert [each.aspect for each in task.protection_differences] == ["object_encryption"]
 
+    assert "x-amz-server-side-encryption: AES256" in task.protection_differences[0].message
+    restored = {"Bucket": "clear", "Key": min(OLD)}
+    assert "ServerSideEncryption" not in s3.head_object(**restored)
+    s3.copy_object(**restored, CopySource=restored, ServerSideEncryption="AES256")
+    assert s3.head_object(**restored)["ServerSideEncryption"] == "AES256"
+
 
 def test_fork_of_a_snapshot_does_not_lack_snapshots(node):
     spoil(node, "seed")

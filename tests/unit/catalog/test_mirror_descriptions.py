@@ -5,6 +5,7 @@ from dataclasses import replace
 
 import pytest
 
+from sos.catalog.schema.bucket_aspects import SETTINGS
 from sos.catalog.schema.mirrors import MirrorAccess
 from sos.catalog.schema.model import BucketSetting, Quota, Versioning
 from sos.catalog.schema.protection import BucketProtection
@@ -14,6 +15,7 @@ from sos.mirror.protection import current_differences, plan_promotion
 from sos.mirror.source_state import state_of
 from sos.s3.access.policy.parser import with_bindings
 from sos.service.mirror.messages import Description, Round
+from sos.service.mirror.source import _revision_of
 from tests.support.samples.mirrors import ADOPT, PROMOTE, Target
 from tests.support.samples.uploads import open_catalog
 
@@ -75,3 +77,21 @@ def test_an_odd_description_can_be_promoted(target, fields):
         plan = plan_promotion(view, mirror, allows_namesakes=True)
     assert target.do(replace(PROMOTE, handover=plan.handover)) == Done()
     assert b"Deny" in plan.protection.documents[BucketSetting.POLICY]
+
+
+def test_the_advice_to_confirm_grants_fits_a_mirror(target):
+    target.copy({"a": 1}, settings=receive(target, packed()).settings)
+    mirror = target.record
+    with target.catalog.store.view() as view:
+        assert "promote bucket --allow-namesakes" in str(plan_promotion(view, mirror).differences)
+
+
+def test_an_edit_of_a_later_levels_setting_changes_the_revision(target, monkeypatch):
+    later, stored, revisions = BucketSetting.CORS, {}, set()
+    monkeypatch.setitem(SETTINGS, later, replace(SETTINGS[later], level=99))
+    with target.catalog.store.view() as view:
+        monkeypatch.setattr(type(view), "setting", lambda _view, _id, setting: stored.get(setting))
+        for document in (b"old", b"new"):
+            stored[later] = document
+            revisions.add(_revision_of(view, view.bucket("bucket")))
+    assert len(revisions) == 2

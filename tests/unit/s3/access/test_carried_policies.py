@@ -36,6 +36,7 @@ from tests.unit.s3.access.test_policy_binding import Policies
 
 POLICY = BucketSetting.POLICY
 READ = ("s3:GetObject", f"{S3}bucket/*")
+HOME = S3 + "bucket/${aws:username}/*"
 STRICTER, MORE_OPEN = [("policy", "stricter")], [("policy", "more_open")]
 
 
@@ -225,8 +226,7 @@ def test_new_owner_takes_the_place_of_the_old_one(tmp_path, b):
 @pytest.mark.parametrize("form", ["principal", "arn", "pattern", "id", "number"])
 def test_deny_of_a_source_without_names_applies_or_is_reported(a, b, form):
     a.put(deny(*READ, **a.naming(form, a.user("ann"))))
-    full = a.described()
-    found = b.take(BucketProtection.of_settings("bucket", full.versioning, full.documents))
+    found = b.take(without_names(a))
     expected = (MORE_OPEN, [True]) if form in ("id", "number") else ([], [False])
     assert (found, b.reads(b.user("ann"))) == expected
 
@@ -271,3 +271,69 @@ def test_deny_of_another_store_survives_unknown_principals(b, name):
 def test_setting_needs_the_level_that_it_declares(setting):
     command = PutBucketSetting(access_key="KEY", bucket="bucket", setting=setting, document=b"")
     assert command_level(encode_command(command)) == SETTINGS[setting].level
+
+
+def without_names(site):
+    """The description that a mirror has of a source that runs 0.6.0."""
+    full = site.described()
+    return BucketProtection.of_settings("bucket", full.versioning, full.documents)
+
+
+def messages(original, copy):
+    return " ".join(each.message for each in compare(original, copy))
+
+
+@pytest.mark.parametrize("confirms", [True, False])
+def test_home_folder_needs_a_confirmation_except_at_home(a, b, confirms):
+    old, new = a.user("ann", reads=False), b.user("ann", reads=False)
+    statement = allow(READ[0], HOME, Principal="*")
+    a.put(statement)
+
+    assert b.take(a) == STRICTER
+    if confirms:
+        b.take(b, allows_namesakes=True)
+        assert differences(a.described(), b.described()) == []
+    b.put(*b.get())
+
+    assert b.explain(new, resource="bucket/ann/k").is_allowed is confirms
+    a.take(b)
+    assert a.get() == [statement]
+    assert a.explain(old, resource="bucket/ann/k").is_allowed
+
+
+@pytest.mark.parametrize(
+    "statement",
+    [
+        {"Effect": "Deny", "Action": READ[0], "NotResource": HOME},
+        deny(*READ, Condition={"StringNotEquals": {"aws:PrincipalTag/team": "x"}}),
+        deny(READ[0], S3 + "bucket/${aws:userid}/*"),
+        allow(READ[0], S3 + "bucket/${aws:PrincipalTag/team}/*"),
+    ],
+)
+def test_untranslated_variable_or_tag_is_reported_in_another_cluster(a, b, statement):
+    a.put(statement | {"Principal": "*"})
+    assert (b.take(a), a.take(a)) == (MORE_OPEN, [])
+
+
+@pytest.mark.parametrize("form", ["id", "number"])
+def test_restriction_that_cannot_be_mapped_takes_the_grants_along(a, b, form):
+    public = allow(*READ, Principal="*")
+    a.put(public, deny(*READ, **a.naming(form, a.user("ann"))))
+    source = without_names(a)
+    source = source.with_documents(source.documents | {BucketSetting.ACL: b"public-read"})
+    carried = b.call(carry, source, bucket="bucket", owner="")
+    b.store_policy(carried.documents[POLICY])
+
+    assert b.reads(b.user("ann", reads=False)) == [False]
+    assert BucketSetting.ACL not in carried.documents
+    assert json.dumps(public) in messages(source, carried)
+
+
+@pytest.mark.parametrize("form", ["account", "id", "arn"])
+def test_confirmation_is_advised_only_where_it_helps(a, b, form):
+    a.put(deny(*READ, **a.naming(form, a.user("ann"), negated=True)))
+    source, ann = without_names(a), b.user("ann")
+    b.take(source)
+    advice = messages(source, b.described())
+    b.take(b, allows_namesakes=True)
+    assert b.reads(ann) == ["allow-namesakes" in advice] == ["PutBucketPolicy" not in advice]
