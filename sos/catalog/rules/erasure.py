@@ -45,7 +45,7 @@ from sos.catalog.schema.replicas.erasure_tables import (
     Encodable,
     Exemption,
 )
-from sos.catalog.schema.replicas.holder_sets import HOLDER_INDEX
+from sos.catalog.schema.replicas.holder_sets import HOLDER_INDEX, HOLDER_SETS
 from sos.catalog.schema.results import Done, Rejection
 
 _UNCHANGED = Decision(Done(existed=False))
@@ -60,7 +60,10 @@ def encoding_room(view: CatalogView) -> EncodingRoom:
     """
     backlog, scheme = view.get(ENCODABLE, None) or Encodable(), placement_policy(view).erasure
     if scheme is not None:
-        return EncodingRoom(min(backlog.size_bytes, OBJECT_BYTES_MAX), scheme.data)
+        # Room for blobs without any replica would keep `sos restore` from returning them.
+        missing = view.get(HOLDER_SETS, ())
+        stored_bytes = max(backlog.size_bytes - (missing.size_bytes if missing else 0), 0)
+        return EncodingRoom(min(stored_bytes, OBJECT_BYTES_MAX), scheme.data)
     if len(view.members()) < _SMALLEST_SCHEME.total:
         return EncodingRoom()
     return EncodingRoom(backlog.size_bytes // max(backlog.blob_count, 1), _SMALLEST_SCHEME.data)

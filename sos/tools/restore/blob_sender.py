@@ -30,6 +30,7 @@ _BATCH_BLOBS: Final = 256
 _BATCH_BYTES: Final = 64 * MIB
 _SPACE_ATTEMPTS: Final = 4
 _SPACE_REPORT_S: Final = 1.5  # The status shows a member's free space within this time.
+_UNLINK_POLLS: Final = 14  # The replicas of an encoded blob are unlinked within 20 s.
 _ENCODING_POLLS: Final = 80  # Two minutes in which encoding frees no space end the wait for it.
 
 
@@ -92,16 +93,29 @@ class BlobSender:
 
     async def _store(self, batch: Sequence[BodyRef]) -> None:
         """Store a batch. A blob whose targets are full is sent again, to members with room."""
-        for _ in range(_SPACE_ATTEMPTS):
-            if not (batch := await self._store_once(batch)):
+        failures = 0  # Consecutive attempts that stored nothing.
+        while failures < _SPACE_ATTEMPTS:
+            if not (rest := await self._store_once(batch)):
                 return
-            await asyncio.sleep(_SPACE_REPORT_S)
-            members = (await self._read_status()).members
+            failures, batch = failures + 1 if len(rest) == len(batch) else 0, rest
+            members = (await self._wait_for_encoder()).members
             self._room_bytes = {row.node: row.storage.room_bytes for row in members if row.storage}
         raise TooLittleSpace(
             "the restore is unfinished, because the members' disks are full: add a node or a "
             "disk, and run the same command again"
         )
+
+    async def _wait_for_encoder(self) -> ClusterStatus:
+        """Return a new status, once encoding has stopped changing the free space."""
+        unchanged_polls, encoded_count = 0, None
+        while True:
+            await asyncio.sleep(_SPACE_REPORT_S)
+            status = await self._read_status()
+            blobs = status.replication
+            if blobs is None or blobs.scheme is None or unchanged_polls == _UNLINK_POLLS:
+                return status
+            unchanged_polls = unchanged_polls + 1 if blobs.encoded_blobs == encoded_count else 0
+            encoded_count = blobs.encoded_blobs
 
     async def _store_once(self, batch: Sequence[BodyRef]) -> list[BodyRef]:
         """Return the blobs that found no space."""
