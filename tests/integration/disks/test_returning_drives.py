@@ -100,6 +100,7 @@ def test_replacements_that_are_mounted_before_the_recovery_join(tmp_path):
 
 
 @pytest.mark.long
+@pytest.mark.timeout(600)  # It runs ten offline commands, each with several child processes.
 def test_copied_drives_are_verified_accepted_and_recovered_together(tmp_path):
     machine = Machine(tmp_path, 3)
     with machine.running():
