@@ -12,6 +12,7 @@ import pytest
 import yaml
 
 from tests.support.cluster.objects import until
+from tests.support.faults.tmpfs import small_disk
 from tests.support.s3.tls import make_certificate
 
 pytestmark = pytest.mark.timeout(600)
@@ -90,6 +91,97 @@ def test_compose_service_keeps_its_objects_under_any_user(volume):
         run("mc", "ready", "local")
 
         assert run(*SIGNED_CURL, f"{S3}/photos/a").stdout == "kept"
+
+
+@pytest.fixture
+def drives(tmp_path):
+    """Four mounted drives below a shared mount, as on a host with systemd."""
+    with small_disk(tmp_path, 1 << 20):
+        tmp_path.chmod(0o755)
+        subprocess.run(["mount", "--make-shared", tmp_path], check=True)
+        paths = [tmp_path / f"d{number}" for number in range(1, 5)]
+        for path in paths:
+            path.mkdir()
+            mount_empty_drive(path)
+        yield paths
+
+
+def mount_empty_drive(path):
+    subprocess.run(["mount", "-t", "tmpfs", "-o", "size=256m,mode=755", "tmpfs", path], check=True)
+    os.chown(path, 999, -1)
+
+
+def unmount(path):
+    subprocess.run(["umount", "--lazy", path], check=True)
+
+
+def drives_container(parent, propagation="rslave"):
+    """Run the service of compose.drives.yaml, with ``parent`` for the host's /mnt/sos."""
+    service = yaml.safe_load(COMPOSE.with_name("compose.drives.yaml").read_text())["services"][
+        "sos"
+    ]
+    (volume,) = service["volumes"]
+    volume = volume.replace("rslave", propagation).replace("/mnt/sos", str(parent), 1)
+    variables = {**service["environment"], "MINIO_DEFAULT_BUCKETS": "photos"}
+    options = [f"--env={name}={text}" for name, text in variables.items() if "$" not in text]
+    return container(*ROOT_USER, *options, f"--volume={volume}", IMAGE, *service["command"])
+
+
+def wait_for_doctor(run):
+    run("bash", "-c", "until sos doctor; do ((SECONDS < 160)) || exit 1; sleep 4; done")
+
+
+def holds_data(drive):
+    """The manual's last step of a replacement, which runs on the host."""
+    command = ["find", drive / "blobs", "-type", "f", "-size", "+1"]
+    return bool(subprocess.run(command, capture_output=True).stdout)
+
+
+def upload_photos(run):
+    wait_for_doctor(run)
+    run(*SIGNED_CURL, "--upload-file", "/usr/bin/curl", f"{S3}/photos/[1-16]")
+
+
+def check_photos(run):
+    for key in range(1, 17, 5):
+        download = shlex.join((*SIGNED_CURL, "--retry", "5", f"{S3}/photos/{key}"))
+        run("sh", "-c", f"{download} | cmp - /usr/bin/curl")
+
+
+def test_compose_drives_follow_a_swap_and_start_with_a_dead_drive(tmp_path, drives):
+    with drives_container(tmp_path) as run:
+        upload_photos(run)
+        unmount(drives[1])
+        mount_empty_drive(drives[1])
+
+        until(lambda: holds_data(drives[1]), "the new drive holds data", 180)
+        wait_for_doctor(run)
+
+    unmount(drives[0])
+    with drives_container(tmp_path) as run:
+        run(
+            *CURL, "--retry", "150", "--retry-delay", "1", "--retry-all-errors", f"{S3}/_sos/readyz"
+        )
+
+        check_photos(run)
+        assert "/mnt/sos/d1" in run("sos", "doctor", check=False).stdout
+        assert list(drives[0].iterdir()) == []
+
+
+def test_last_step_shows_that_drives_need_a_restart_without_propagation(tmp_path, drives):
+    with drives_container(tmp_path, "rprivate") as run:
+        upload_photos(run)
+        unmount(drives[1])
+        mount_empty_drive(drives[1])
+
+        wait_for_doctor(run)
+        assert not holds_data(drives[1])
+
+    with drives_container(tmp_path, "rprivate") as run:
+        wait_for_doctor(run)
+
+        until(lambda: holds_data(drives[1]), "the new drive holds data", 180)
+        check_photos(run)
 
 
 def test_shell_command_makes_a_bucket_in_a_directory_of_another_user(tmp_path):
