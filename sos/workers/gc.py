@@ -323,10 +323,12 @@ class GarbageCollector:
     async def _unlisted_fragments(self) -> list[BlobId]:
         found: list[BlobId] = []
         after: BlobId | None = None
-        while page := await self._files.inventory(after, _PAGE):
+        while True:
+            page = await self._files.inventory(after, _PAGE)
             found += self._access.peek(partial(_unnamed, blobs=[*filter(is_fragment_id, page)]))[1]
+            if len(page) < _PAGE:
+                return found
             after = page[-1]
-        return found
 
     async def _abandon(self, blobs: list[BlobId]) -> None:
         unused = self._access.peek(lambda view: [b for b in blobs if id_refusal(view, b) is None])

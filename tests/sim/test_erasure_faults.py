@@ -83,17 +83,20 @@ def test_fragments_stay_when_the_answer_to_their_commit_is_lost(monkeypatch):
 
 @pytest.mark.timeout(240)
 def test_late_commit_cannot_list_fragments_that_were_deleted_for_space(monkeypatch):
-    """P13: the first encoder stalls before its commit, until one of its files is collected."""
-    commit, drop, dropped, stalled, resumed = Recoder._commit, BlobFiles.drop, set(), [], []
+    """P13: the first encoders stall before their commit, until one of their files is collected."""
+    commit, drop, dropped, resumed = Recoder._commit, BlobFiles.drop, set(), []
     floor = WatermarkSamples.floor
+
+    async def little_space(self):
+        return int(asyncio.get_running_loop().time()) % 1000 << 20  # It changes, as under load.
 
     async def note_drop(self, blob):
         dropped.add(blob)
         return await drop(self, blob)
 
     async def stall(self, command):
-        if not stalled:
-            stalled.extend(one.blob for one in command.fragments)
+        if not resumed:
+            stalled = [one.blob for one in command.fragments]
             while dropped.isdisjoint(stalled):  # noqa: ASYNC110 - on other simulated nodes
                 await asyncio.sleep(0.1)
             watermark = self._access.peek(lambda view: view.gc_watermark())
@@ -103,14 +106,15 @@ def test_late_commit_cannot_list_fragments_that_were_deleted_for_space(monkeypat
 
     monkeypatch.setattr(Recoder, "_commit", stall)
     monkeypatch.setattr(BlobFiles, "drop", note_drop)
-    monkeypatch.setattr("sos.workers.gc.AMPLE_BYTES", 1 << 60)
+    monkeypatch.setattr(BlobFiles, "least_free_bytes", little_space)
     monkeypatch.setattr("sos.workers.gc._ABANDON_DELAYS", 0.5)
+    monkeypatch.setattr("sos.workers.gc._SEARCH_PAUSE_FACTOR", 0)
     monkeypatch.setattr(WatermarkSamples, "floor", lambda self: floor(self) if resumed else None)
 
     report = run_plain(1, faults=[], **_QUICK)
 
     assert not report.violations, str(report.violations[0])
-    assert resumed == [(True, False)], "collected ahead of the watermark, and then refused"
+    assert resumed[0] == (True, False), "collected ahead of the watermark, and then refused"
     assert report.counts["blob_encoded"]
 
 

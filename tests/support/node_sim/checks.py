@@ -20,6 +20,7 @@ from sos.catalog.schema.commands import (
 from sos.catalog.schema.keys import first_index_of
 from sos.catalog.schema.model import BlobBody, BlobId
 from sos.catalog.schema.replicas.drop_tables import DROPPED
+from sos.catalog.schema.replicas.erasure import AbandonFragments
 from sos.catalog.schema.results import Rejection
 from sos.catalog.store.apply import Entry
 from sos.link.position import PositionReader
@@ -58,6 +59,7 @@ class Watch:
         self._removed: set[str] = set()  # The removed incarnations.
         self._votes: dict[tuple[str, int], str] = {}
         self._leaders: dict[int, str] = {}
+        self._abandoned: set[BlobId] = set()
         self._gc_watermark = 0  # The highest GC watermark that any node has applied.
 
     def elections_without_winner(self) -> int:
@@ -144,6 +146,8 @@ class Watch:
                 self._check_blob(body, majority, entry.index)
             elif isinstance(command, ReportHolders):
                 self._check_report(command)
+            elif isinstance(command, AbandonFragments):
+                self._abandoned.update(command.blobs)
             elif isinstance(command, RaiseGcWatermark):
                 self._gc_watermark = max(
                     self._gc_watermark, min(command.watermark_index, entry.index)
@@ -221,7 +225,8 @@ class Watch:
 
     def swept(self, name: str) -> None:
         """P13: an unreferenced blob above the GC watermark may belong to a command in flight."""
-        if first_index_of(BlobId(bytes.fromhex(name))) >= self._gc_watermark:
+        blob = BlobId(bytes.fromhex(name))
+        if first_index_of(blob) >= self._gc_watermark and blob not in self._abandoned:
             self.fail("P13", f"{name} is swept above the GC watermark {self._gc_watermark}")
 
     def sent(self, machine: Machine, peer: str, frame: bytes) -> None:
