@@ -15,7 +15,7 @@ export function stat(label, value, detail) {
 }
 
 /** A bar with `text` and `aside` above it. `share` is between 0 and 1. */
-export function meter({ label, text, aside, share, tone }) {
+export function meter({ label, text, aside = "", share, tone = "" }) {
   const caption = [text, aside].map((part) => h("span", {}, part));
   return h(
     "div",
