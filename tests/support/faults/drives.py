@@ -2,7 +2,7 @@
 
 Each drive is a loop device on an image of ``image_server``. This needs root. Use it only under
 ``capabilities.JAIL``, which removes the mounts and with them the loop devices. Unlike a frozen file
-system, a hung drive cannot outlast a killed test: the kernel fails its requests as the server exits.
+system, a hung drive cannot outlast a killed test: its requests fail as the server exits.
 
 ``python -m tests.support.faults.drives KIND`` checks that both faults take effect.
 """

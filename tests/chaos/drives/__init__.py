@@ -1,0 +1,1 @@
+"""A seeded operator of a store on several small drives."""
