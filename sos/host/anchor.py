@@ -32,9 +32,13 @@ class _AnchoredPath(str):
 def anchor_directory(path: str) -> None:
     """Hold ``path`` open for the life of this process. Its first use reports any error."""
     with suppress(OSError):
-        descriptor = os.open(path, os.O_PATH | os.O_DIRECTORY)
-        for spelling in (path, str(PurePath(path))):
-            _anchors[os.path.join(spelling, "")] = f"/proc/self/fd/{descriptor}/"
+        anchor_to(path, os.open(path, os.O_PATH | os.O_DIRECTORY))
+
+
+def anchor_to(path: str, descriptor: int) -> None:
+    """Lead ``path`` to an open directory, such as one that the parent process has passed."""
+    for spelling in (path, str(PurePath(path))):
+        _anchors[os.path.join(spelling, "")] = f"/proc/self/fd/{descriptor}/"
 
 
 def anchored(path: str | os.PathLike[str]) -> str:

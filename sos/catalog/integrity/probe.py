@@ -47,6 +47,7 @@ from sos.catalog.store.environment import (
 from sos.catalog.store.reader import CatalogReader
 from sos.catalog.store.seek import is_inline_body
 from sos.catalog.store.views import View
+from sos.host.anchor import anchor_to
 from sos.host.cpu_count import usable_cpus
 
 PARALLEL_BYTES_MIN: Final = 64 * MIB  # One process scans a smaller catalog within about a second.
@@ -141,14 +142,16 @@ def main() -> int:
             case ["--copy", file]:
                 os.nice(10)  # A large catalog takes minutes, and client requests have priority.
                 verify_snapshot(file)
-            case ["--running", directory]:
+            case ["--running", directory, *descriptors]:
+                for descriptor in descriptors:
+                    anchor_to(directory, int(descriptor))
                 check_running(Path(directory))
             case [directory]:
                 probe(directory)
             case _:
                 sys.stderr.write(
                     "usage: python -m sos.catalog.integrity.probe "
-                    "DIR | --copy FILE | --running DIR\n"
+                    "DIR | --copy FILE | --running DIR [FD]\n"
                 )
                 return EXIT_DAMAGE
     except NewerFormat as error:

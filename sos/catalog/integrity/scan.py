@@ -6,12 +6,14 @@ Millions of records would block this interpreter, and damaged pages can crash LM
 from __future__ import annotations
 
 import asyncio
+import os
 import subprocess
 from pathlib import Path
 from typing import Final
 
 from sos.base.errors import EXIT_DAMAGE, Corruption, Unavailable
 from sos.catalog.integrity.check_markers import CRASH_CODES
+from sos.host.anchor import anchored
 from sos.host.process.child import child_command
 
 _SCAN_S_MAX: Final = 3600.0
@@ -27,14 +29,21 @@ async def scan_running(directory: Path) -> None:
 
     Raises: Corruption; Unavailable if the check was inconclusive.
     """
-    await _scan("--running", directory)
+    try:
+        descriptor = os.open(anchored(directory), os.O_PATH)  # A reader writes to the lock file.
+    except OSError as error:
+        raise Unavailable(f"cannot check {directory}: {error.strerror}") from error
+    try:
+        await _scan("--running", directory, descriptor)
+    finally:
+        os.close(descriptor)
 
 
-async def _scan(kind: str, path: Path) -> None:
-    command = child_command("sos.catalog.integrity.probe", kind, str(path))
+async def _scan(kind: str, path: Path, *descriptors: int) -> None:
+    command = child_command("sos.catalog.integrity.probe", kind, str(path), *map(str, descriptors))
     try:
         child = await asyncio.create_subprocess_exec(
-            *command, stdin=subprocess.DEVNULL, stderr=subprocess.PIPE
+            *command, stdin=subprocess.DEVNULL, stderr=subprocess.PIPE, pass_fds=descriptors
         )
     except OSError as error:
         raise Unavailable(f"cannot start a process to check {path}: {error}") from error
