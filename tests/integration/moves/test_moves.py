@@ -15,7 +15,11 @@ from tests.support.moves.moves import MOVES, Result
 
 pytestmark = pytest.mark.timeout(600)
 
-CHAINS = "2,4,7,promotion+adoption,upgrade+rollback"
+CHAINS = (
+    "adoption+bucket_restore,cluster_restore+fork,import+bucket_restore_elsewhere+key_rotation,"
+    "promotion+adoption,upgrade+rollback,upgrade+growth+drive_restore"
+)
+_ON_DRIVES = ("growth", "drive_restore")
 
 
 def parse_chains(text):
@@ -38,7 +42,10 @@ def check_moves(request, sites, names):
             pytest.fail("\n".join([heading, *found]), pytrace=False)
 
 
-@pytest.mark.parametrize("name", MOVES)
+@pytest.mark.parametrize(
+    "name",
+    [pytest.param(name, marks=pytest.mark.long) if name in _ON_DRIVES else name for name in MOVES],
+)
 def test_move_reports_every_difference(request, sites, name):
     """P38, for each move alone."""
     check_moves(request, sites, [name])

@@ -81,8 +81,28 @@ def _restore_buckets(chain, source, target):
 
 
 @move
-def cluster_restore(chain):
+def growth(chain):
+    """Start a single node with further drives."""
+    site = chain.store.site
+    site.stop()
+    site.use_drives()
+    site.start()
+    yield Result(chain.store, _EVERYTHING, [])
+
+
+@move
+def drive_restore(chain):
     site = chain.sites.new_site()
+    site.use_drives()
+    yield from _restore_cluster(chain, site)
+
+
+@move
+def cluster_restore(chain):
+    yield from _restore_cluster(chain, chain.sites.new_site())
+
+
+def _restore_cluster(chain, site):
     site.master_keys = chain.store.site.master_keys
     output = site.restore(_back_up(chain, chain.store.site))
     omitted = {table.life.aspect for table in ALL_TABLES if not table.life.restore.is_carried}

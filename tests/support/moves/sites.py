@@ -1,7 +1,4 @@
-"""The clusters between which data moves. Only this module knows how a site is laid out.
-
-Another layout, such as several drives, is a subclass of ``Site`` that is passed to ``Sites``.
-"""
+"""The clusters between which data moves. Only this module knows how a site is laid out."""
 
 import json
 import secrets
@@ -14,9 +11,11 @@ from click.testing import CliRunner
 from sos.catalog.store.environment import DATA_FILE, open_copy
 from sos.cli.commands import sos
 from tests.support.cluster import backups
-from tests.support.cluster.nodes import REPOSITORY
+from tests.support.cluster.nodes import REPOSITORY, Cluster, free_ports
 
 WAIT_S = 90.0
+DRIVE_COUNT = 3
+_NODE_PORTS = 3 * DRIVE_COUNT
 LIFECYCLE_SCAN_S = 0.6  # In a disposable copy. A scan runs once in 60 sweep periods.
 
 
@@ -30,11 +29,29 @@ def run_command(*words, variables=None, stdin=None, exit_codes=(0,)):
     return done.stdout
 
 
-class Site:
-    """A cluster of one node, with its own master key. All sites have the same root key."""
+class _Server(Cluster):
+    """One `sos serve`, on the node's directory and any further ``paths``."""
 
     def __init__(self, directory):
-        self._cluster = backups.unstarted_node(directory)
+        directory.mkdir(parents=True, exist_ok=True)
+        super().__init__(directory, count=1)
+        (node,) = self.nodes
+        (node.s3_port,) = free_ports(1, in_a_row=2 + _NODE_PORTS)
+        node.admin_port, node.node_port = node.s3_port + 1, node.s3_port + 2
+        node.origin = ("--listen", f"{node.host}:{node.node_port}")
+        self.paths = [node.data]
+
+    def arguments(self, node):
+        words = super().arguments(node)
+        at = words.index("--data")
+        return [*words[:at], *map(str, self.paths), *words[at + 2 :]]
+
+
+class Site:
+    """One node or several drives, with their own master key. All sites have the same root key."""
+
+    def __init__(self, directory):
+        self._cluster = _Server(directory)
         (self.node,) = self._cluster.nodes
         self.node.flags += ["--trusted-proxies", "127.0.0.1"]  # For SSE-C without certificates.
         self.node.flags += ["--log-level", "warning"]  # An observation makes many requests.
@@ -43,14 +60,27 @@ class Site:
 
     @property
     def ports(self):
-        node = self.node
-        return {node.s3_port, node.admin_port, node.node_port, node.node_port + 1}
+        return set(range(self.node.s3_port, self.node.node_port + _NODE_PORTS))
+
+    def use_drives(self):
+        """Add empty directories for the next start or restore, unless the site has drives."""
+        others = [self.node.data.with_name(f"d{number}") for number in range(2, DRIVE_COUNT + 1)]
+        self._cluster.paths = [self.node.data, *others]
+        for path in self._cluster.paths:
+            path.mkdir(exist_ok=True)
 
     def start(self, **variables):
         if self.node.process is None:
             self.node.program = self.program
             self.node.environment = self._key_variable() | variables
             self._cluster.start(ready_s=WAIT_S)
+            if len(self._cluster.paths) > 1:
+                self._cluster.wait(self._is_redundant, "all drives are in sync", deadline_s=WAIT_S)
+
+    def _is_redundant(self):
+        status = self.node.status()
+        in_sync = [row for row in status.get("members", ()) if row["in_sync"] and row["voter"]]
+        return len(in_sync) == DRIVE_COUNT and status["replication"]["erasure"] != "off"
 
     def stop(self):
         if self.node.process is not None:
@@ -58,7 +88,8 @@ class Site:
 
     def close(self):
         self._cluster.__exit__(None, None, None)
-        shutil.rmtree(self.node.data, ignore_errors=True)  # The log stays.
+        for path in self._cluster.paths:
+            shutil.rmtree(path, ignore_errors=True)  # The log stays.
 
     def run(self, *words, key=None, **options):
         """Run a command on this site and return its JSON. ``key`` goes into ``AWS_*``."""
@@ -71,8 +102,11 @@ class Site:
 
     def restore(self, backup):
         """Fill this new site from a backup, and return the command's JSON."""
-        words = ("restore", backup, "--data", self.node.data, "--name", self.node.name, "--json")
-        return json.loads(run_command(*words, variables=self._key_variable()))
+        data = [f"--data={path}" for path in self._cluster.paths]
+        flags = self.node.origin if len(data) > 1 else ("--name", self.node.name)
+        variables = self._cluster.variables | self._key_variable()
+        words = ("restore", backup, *data, *flags, "--json")
+        return json.loads(run_command(*words, variables=variables))
 
     def row_keys(self):
         """Return the key of every catalog row of this stopped site."""
@@ -82,27 +116,37 @@ class Site:
 
     def copy_from(self, stopped):
         self.master_keys, self.program = stopped.master_keys, stopped.program
-        self._copy_data(stopped.node.data)
+        self._copy_data([stopped.node.data])
 
     @contextmanager
     def disposable_copy(self):
         """Serve a copy of the data during the block. The site is stopped afterwards."""
         self.stop()
-        data = self.node.data
-        original = data.rename(data.with_name("original"))
+        paths = self._cluster.paths
+        originals = [path.rename(path.with_suffix(".original")) for path in paths]
         try:
-            self._copy_data(original)
+            self._copy_data(originals)
             self.start(SOS_TEST_SWEEP_PERIOD_S=str(LIFECYCLE_SCAN_S / 60))
             yield
         finally:
-            self.node.kill()
-            shutil.rmtree(data)
-            original.rename(data)
+            if len(paths) > 1:
+                self.stop()  # A kill does not wait for the processes of the drives.
+            else:
+                self.node.kill()
+            for path, original in zip(paths, originals, strict=True):
+                shutil.rmtree(path)
+                original.rename(path)
 
-    def _copy_data(self, source):
+    def _copy_data(self, sources):
         # The journal and the catalog consist mostly of preallocated zeros.
-        subprocess.run(["cp", "-a", "--sparse=always", source, self.node.data], check=True)
-        run_command("rejoin", self.node.data, "--moved", "--yes")
+        for source, path in zip(sources, self._cluster.paths, strict=True):
+            subprocess.run(["cp", "-a", "--sparse=always", source, path], check=True)
+        words = ("rejoin", *self._cluster.paths, "--moved", "--yes")
+        if len(sources) == 1:
+            run_command(*words)
+        else:  # The command forks to inspect drives, so it needs a process of its own.
+            done = backups.run(*words)
+            assert done.returncode == 0, done.stderr
 
     def _key_variable(self):
         return {"SOS_MASTER_KEY": ",".join(self.master_keys)}
@@ -111,9 +155,9 @@ class Site:
 class Sites(ExitStack):
     """Creates sites and paths below ``directory``, and ends all nodes on exit."""
 
-    def __init__(self, directory, layout=Site):
+    def __init__(self, directory):
         super().__init__()
-        self._directory, self._layout = directory, layout
+        self._directory = directory
         self._sites = []
         self._path_count = 0
 
@@ -123,7 +167,7 @@ class Sites(ExitStack):
 
     def new_site(self):
         """Return a site that has no data and is not started."""
-        site = self._layout(self.new_path("site"))
+        site = Site(self.new_path("site"))
         self.callback(site.close)
         if any(site.ports & other.ports for other in self._sites):  # Stopped sites hold no ports.
             return self.new_site()
