@@ -16,7 +16,7 @@ from sos.base.limits import READ_BARRIER_S_MAX
 from sos.catalog.schema.model import Member, NodeId
 from sos.cli.confirmation import confirm
 from sos.cli.offline.drives import stored_nodes
-from sos.cli.options import DIRECTORY, TRIMMED
+from sos.cli.options import DIRECTORY, TRIMMED, warn
 from sos.cli.target.directories import cluster_of
 from sos.cli.target.resolver import describe_cluster
 from sos.cluster.bootstrap.identity import lock_stopped
@@ -94,9 +94,12 @@ def rejoin(
 def _choose_drives(paths: list[str], *, moved: bool) -> list[str]:
     nodes = stored_nodes(paths)
     roster = newest_roster(nodes.values())
-    chosen = [
-        path for path, one in nodes.items() if one.node and (moved or one.is_left_out_of(roster))
-    ]
+    chosen = []
+    for path, one in nodes.items():
+        if moved and one.may_have_more_than(roster):  # Accepting it would remove its fence.
+            warn(f"skipping {path}, which may have writes that the others lack: give it alone")
+        elif one.node and (moved or one.is_left_out_of(roster)):
+            chosen.append(path)
     if not chosen:
         raise click.UsageError(
             "none of these drives needs to rejoin: give --moved for copies, or a single path to "

@@ -57,6 +57,11 @@ class StoredNode:
         is_accounted_for = self.node in roster.members | roster.retired
         return self.epoch not in (None, roster.epoch) and not is_accounted_for
 
+    def may_have_more_than(self, roster: Roster) -> bool:
+        """Whether this node's log may be the only record of some acknowledged writes."""
+        is_unknown_member = self.node in self.roster.members - roster.members - roster.removed
+        return self.knows_more or is_unknown_member or self.is_left_out_of(roster)
+
 
 def read_node(path: str) -> StoredNode:
     """Read as much as is intact. Use a child process, because LMDB can crash on corrupt data."""
@@ -164,7 +169,7 @@ def _check_renewal(path: str, stored: StoredNode, roster: Roster, *, is_serving:
         )
     elif stored.node in roster.retired:
         why = f"was retired, but may hold blobs that are missing: add it again with {rejoin}"
-    elif stored.knows_more or stored.is_left_out_of(roster):
+    elif stored.may_have_more_than(roster):
         why = (
             "was left out of a recovery, or has writes that the others lack: to give up such "
             f"writes and use its blobs, run {rejoin}"

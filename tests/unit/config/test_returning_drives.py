@@ -1,11 +1,14 @@
 """Which drives start as they are, which rejoin with their blobs, and which are recovered."""
 
 from dataclasses import replace
+from unittest.mock import Mock
 
 import pytest
+from click.testing import CliRunner
 
 from sos.base.errors import StartRefused
 from sos.catalog.schema.model import Member
+from sos.cli.offline import rejoin
 from sos.cli.offline.drives import choose_survivors
 from sos.cluster.recovery.force_recover import Survey
 from sos.host.process import fork
@@ -51,6 +54,7 @@ def test_renewal_that_a_crash_interrupted_is_repeated():
         ({"is_serving": False}, "keep it mounted"),
         ({"retired": {"d2@old"}}, "leave it out"),
         ({"retired": {"d2@old"}, "has_lost_blobs": True}, "add it again"),
+        ({"removed": set()}, "writes that the others lack"),  # They never knew this member.
         ({"epoch": 1}, "left out of a recovery"),
         ({"stored": replace(OLD, knows_more=True)}, "writes that the others lack"),
         ({"stored": StoredNode(node="d2@new")}, "second mount"),
@@ -59,6 +63,20 @@ def test_renewal_that_a_crash_interrupted_is_repeated():
 def test_drive_is_left_unchanged(case, advice):
     with pytest.raises(UnusableDrive, match=advice):
         put_back("/3", **case)
+
+
+@pytest.mark.parametrize("fenced", [OLD, replace(OLD, epoch=1, knows_more=True)])
+def test_accepting_all_drives_skips_one_that_may_have_later_writes(fenced, monkeypatch):
+    nodes = {"/1": StoredNode(node="d1@a", epoch=1, roster=replace(NEWEST, epoch=1)), "/2": fenced}
+    accepted = []
+    monkeypatch.setattr(rejoin, "stored_nodes", lambda _: nodes)
+    monkeypatch.setattr(rejoin, "lock_stopped", Mock())
+    monkeypatch.setattr(rejoin, "_rejoin_one", lambda _, path, **__: accepted.append(path))
+
+    done = CliRunner().invoke(rejoin.rejoin, ["--moved", "--yes", *nodes])
+
+    assert accepted == ["/1"]
+    assert "skipping /2" in done.output
 
 
 def survey(node, members, index, epoch=0):
