@@ -13,7 +13,7 @@ from typing import Final, TypeVar
 
 import msgspec
 
-from sos.base.errors import FatalStop, StartRefused
+from sos.base.errors import DISK_FAULT_ERRNOS, FatalStop, StartRefused
 from sos.base.node_id import name_of
 from sos.cluster.bootstrap.formation_rules import Phase
 from sos.cluster.bootstrap.identity import (
@@ -38,7 +38,7 @@ _ANSWER_S_MAX: Final = 10.0
 _POLL_S: Final = 0.01
 _NOT_DATA: Final = ("lost+found", CONFIRMATION_NAME, RESTORING_NAME, f"{RECORD_NAME}.tmp")
 _NO_ANSWER: Final = Finding(problem="does not respond (see `dmesg`)", state=DriveState.HUNG)
-_IO_ERRORS: Final = (errno.EIO, errno.EUCLEAN, errno.ENOTCONN)
+_IO_ERRORS: Final = (*DISK_FAULT_ERRNOS, errno.ENOTCONN)
 _Answer = TypeVar("_Answer")
 
 
