@@ -277,7 +277,8 @@ class _Supervisor:
             and found.record
             and found.record.layout.store_id == self._layout.store_id
         ]
-        return self._ask_nodes(paths) if paths else {}
+        may_start = any(findings[path].state is DriveState.OK for path in paths)
+        return self._ask_nodes(paths) if may_start else {}
 
     def _ask_nodes(self, paths: Sequence[str]) -> dict[str, StoredNode]:
         """Read the nodes at ``paths`` and those that run, and note which drives are retired."""

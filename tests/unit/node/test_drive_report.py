@@ -1,6 +1,7 @@
 """What the supervisor of several drives publishes about a path."""
 
 import mmap
+from unittest.mock import Mock
 
 import pytest
 
@@ -10,8 +11,9 @@ from sos.cluster.health.drive_types import DriveState, DriveStatus
 from sos.host.volumes import Volume
 from sos.node.banner import drive_range
 from sos.node.drives.health import DriveHealth
-from sos.node.drives.layout import Drive, Finding, Layout, Mount, UnusableDrive
+from sos.node.drives.layout import Drive, Finding, Layout, Mount, Record, UnusableDrive, identify
 from sos.node.drives.report import DriveReport
+from sos.node.drives.supervisor import _Slot, _Supervisor
 
 DRIVES = tuple(Drive(path=path, mount=Mount()) for path in ("/a", "/b"))
 LAYOUT = Layout(store_id="s", cluster_key="", listen="", founders=2, drives=DRIVES)
@@ -72,3 +74,28 @@ def test_missing_drive_never_names_the_system_disk_or_a_working_drive(failed):
 )
 def test_banner_names_all_drives_if_they_form_a_range(paths, expected):
     assert drive_range([DriveStatus(path=path) for path in paths.split()]) == expected
+
+
+def test_public_status_does_not_name_the_files_of_a_foreign_drive(failed, tmp_path):
+    (report, seen), found = failed, Finding(content="taxes: 2026")
+    with pytest.raises(UnusableDrive, match="taxes") as refusal:  # This text is for the log.
+        identify(LAYOUT, "/a", found, may_grow=True)
+
+    report.unusable("/a", found, refusal.value)
+
+    assert seen()[0] == "foreign"
+    assert b"taxes" not in (tmp_path / "shared").read_bytes()
+
+
+def test_checks_of_a_read_only_drive_do_not_read_the_other_catalogs(tmp_path):
+    found = Finding(state=DriveState.READ_ONLY, node="d1@a", record=Record(index=0, layout=LAYOUT))
+    inspector = Mock(**{"ask.return_value": {}})
+    with (tmp_path / "shared").open("w+b") as file:
+        file.truncate(mmap.PAGESIZE)
+        supervisor = _Supervisor(None, LAYOUT, Mock(health_file=file.fileno()), inspector, b"")
+        supervisor._slots = {"/a": _Slot()}
+
+        supervisor._start_usable({"/a": found})
+
+        assert DriveHealth(file.fileno()).published()[0].state == "read_only"
+    inspector.ask.assert_not_called()
