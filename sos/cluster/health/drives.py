@@ -77,21 +77,23 @@ def _as_member(drive: DriveStatus, row: MemberStatus, status: ClusterStatus) -> 
         if drive.state == DriveState.OK:
             return replace(drive, state=DriveState.HUNG, reason="does not respond")
         return drive
+    # A grown node may have further blob disks, which get findings of their own.
+    own = next((one for one in row.disks if f"{one.path}/".startswith(f"{drive.path}/")), None)
     state, reason, percent = _activity(row, status)
+    if own and own.is_broken:
+        state, reason, percent = DriveState.IO_ERRORS, f"cannot store blobs ({own.error})", None
     return replace(
         drive,
         state=state,
         reason=reason,
         rebuilt_percent=percent,
-        total_bytes=row.disks[0].total_bytes if row.disks else None,
+        total_bytes=own.total_bytes if own else None,
         free_bytes=row.free_bytes,
     )
 
 
 def _activity(row: MemberStatus, status: ClusterStatus) -> tuple[DriveState, str, int | None]:
     """Return the state, the reason and the rebuild progress of a reachable member."""
-    if row.broken_disks:
-        return DriveState.IO_ERRORS, f"cannot store blobs ({row.broken_disks[0].error})", None
     if row.leaving:
         return DriveState.RETIRING, "is moving its data to the other drives", None
     if row.catalog_copy is not None:

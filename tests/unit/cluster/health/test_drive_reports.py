@@ -7,6 +7,7 @@ import pytest
 from sos.base.telemetry import Log
 from sos.cli.operations.status import show
 from sos.cluster.doctor.diagnosis import diagnose
+from sos.cluster.health.capacity_types import BlobDisk, StorageReport
 from sos.cluster.health.status_types import parse_status
 from sos.cluster.recovery.rollback_detection import can_spare
 from tests.support.samples.drive_status import DOWN, REBUILDING, drive_status
@@ -98,3 +99,11 @@ def test_only_a_terminal_without_a_chosen_format_hides_routine_events(log_format
     log.set_format(log_format, routine=["core.ready"])
     log.info("core.ready")
     assert ("core.ready" in terminal.getvalue()) == is_shown
+
+
+@pytest.mark.parametrize(("path", "state"), [("/mnt/hdd", "ok"), ("/mnt/disk0/blobs", "io_errors")])
+def test_failed_blob_disk_of_a_grown_node_is_not_blamed_on_its_drive(path, state):
+    storage = StorageReport(disks=[BlobDisk(path=path, state="failed")])
+    status = drive_status({}, {"d1": {"storage": storage}})
+    assert status["drives"][0]["state"] == state
+    assert any(path.removesuffix("/blobs") in one.what for one in diagnose(status))
