@@ -17,7 +17,7 @@ from typing import Final, Self
 from sos.base.clock import Clock
 from sos.base.errors import Corruption
 from sos.base.failpoints import hit
-from sos.base.free_space import UPLOAD
+from sos.base.free_space import UPLOAD, Claim, Purpose
 from sos.base.limits import BLOCK_BYTES
 from sos.base.values import value
 from sos.blob.store.buffers import is_aligned
@@ -61,7 +61,8 @@ def store_batch(spool: Spool, blobs: Sequence[SmallBlob]) -> None:
 
     Raises: DiskFull, FatalStop, Unavailable.
     """
-    with BackgroundJob() as job, _new_files(spool) as batch:
+    claim = Claim(Purpose.REPAIR, sum(len(blob.data) for blob in blobs))
+    with BackgroundJob() as job, _new_files(spool, claim) as batch:
         name = spool.new_name()
         for blob, tail in zip(blobs, [_tail(blob) for blob in blobs], strict=True):
             _, file = batch.create(blob.blob_id, download_name(name, blob.blob_id))
@@ -85,7 +86,7 @@ def store_batch(spool: Spool, blobs: Sequence[SmallBlob]) -> None:
 
 def store_group(spool: Spool, blobs: Sequence[SmallBlob], clock: Clock) -> float:
     """Like ``store_batch``, for blobs that clients wait for. Return the fastest fsync's seconds."""
-    with _new_files(spool) as batch:
+    with _new_files(spool, UPLOAD) as batch:
         name = spool.new_name()
         for number, blob in enumerate(blobs):
             path, file = batch.create(blob.blob_id, f"{name}-{number}")
@@ -168,11 +169,11 @@ class _NewFiles:
 
 
 @contextmanager
-def _new_files(spool: Spool) -> Iterator[_NewFiles]:
+def _new_files(spool: Spool, claim: Claim) -> Iterator[_NewFiles]:
     """Check for space, translate errors, and discard the files that the block does not rename."""
     batch = _NewFiles(spool)
     try:
-        spool.check_space(None, UPLOAD, 0, 0)
+        spool.check_space(None, claim, 0, 0)
         yield batch
     except OSError as error:
         raise write_error(error, spool.temporary_directory) from error

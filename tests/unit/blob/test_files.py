@@ -20,6 +20,7 @@ from sos.base.errors import EXIT_DISK, Corruption, DiskFull, FatalStop, Unavaila
 from sos.base.free_space import Claim, EncodingRoom, Purpose
 from sos.base.limits import BLOCK_BYTES, KIB, MIB
 from sos.blob.rpc.pins import PIN_S
+from sos.blob.store.batch import SmallBlob
 from sos.blob.store.buffers import aligned_buffer, block_buffer, held_bytes, is_aligned
 from sos.blob.store.files import BlobFiles, prepare_directories
 from sos.blob.store.layout import QUARANTINE, TEMPORARY
@@ -496,6 +497,21 @@ def test_each_purpose_leaves_its_part_of_the_reserve(
         with pytest.raises(DiskFull):
             await write(needed_bytes - 100)
         await write(needed_bytes)
+
+    asyncio.run(both())
+    bed.files.close()
+
+
+def test_batch_of_repairs_may_use_the_room_that_uploads_leave(tmp_path, monkeypatch):
+    bed = Bed(tmp_path, reserve_bytes=4000, encoding_room=lambda: EncodingRoom(10_000, 2))
+    monkeypatch.setattr("sos.blob.store.directory.free_bytes", lambda _: 5000)
+    small = SmallBlob(blob_id=blob(1), data=b"x", crc=crc64nvme(b"x"))
+
+    async def both():
+        with pytest.raises(DiskFull):
+            await bed.files.commit_small(small)
+        await bed.files.store_small([small])
+        assert not await bed.files.absent([small.blob_id])
 
     asyncio.run(both())
     bed.files.close()
