@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import defaultdict
-from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Collection, Sequence
 from contextlib import ExitStack, aclosing, asynccontextmanager, suppress
 from typing import Final
 
@@ -96,6 +96,7 @@ class BlockFetcher:
         members: Callable[[], Sequence[PeerAddress]],
         on_lost: Callable[[BlobId], None],
         locate: Locate | None = None,
+        unreachable: Callable[[], Collection[NodeId]] = tuple,
     ) -> None:
         """``members`` returns every member, since any of them may have a quarantined replica.
 
@@ -103,7 +104,11 @@ class BlockFetcher:
         missing or corrupt. The callback reports the loss to the catalog.
 
         ``locate`` returns the current location of a blob that may have moved, or an empty one.
+
+        ``unreachable`` returns the members that the core cannot reach. A member whose disk hangs is
+        among them, although its gateway still answers probes.
         """
+        self._unreachable = unreachable
         self._locate = locate
         self._files = files
         self._peers = peers
@@ -125,7 +130,7 @@ class BlockFetcher:
         return any(
             not self._files.is_behind(stretched(DISK_STALLED_S))
             if holder.node == self._self_id
-            else not self._peers.is_down(holder)
+            else not (self._peers.is_down(holder) or holder.node in self._unreachable())
             for holder in holders
         )
 

@@ -7,7 +7,7 @@ An encoded blob is read by ``erasure.reader``. A stream continues when its blob 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from contextlib import aclosing
 from typing import Final, Self
 
@@ -91,6 +91,7 @@ class BlobReader:
         members: Callable[[], Sequence[PeerAddress]],
         on_lost: Callable[[BlobId], None],
         locate: Locate | None = None,
+        unreachable: Callable[[], Collection[NodeId]] = tuple,
         read_ahead_bytes: int = READ_AHEAD_BYTES_MAX,
         on_decoded: Callable[[int], None] = lambda _: None,
     ) -> None:
@@ -99,7 +100,13 @@ class BlobReader:
         self._peers = peers
         self._self_id = self_id
         self.blocks: Final = BlockFetcher(
-            files, peers, self_id=self_id, members=members, on_lost=on_lost, locate=locate
+            files,
+            peers,
+            self_id=self_id,
+            members=members,
+            on_lost=on_lost,
+            locate=locate,
+            unreachable=unreachable,
         )
         self.fragments: Final = FragmentReader(
             self.blocks, read_ahead_bytes=read_ahead_bytes, on_decoded=on_decoded

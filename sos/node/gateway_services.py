@@ -201,6 +201,7 @@ async def open_gateway(
         members=members.all,
         on_lost=notices.lost,
         locate=partial(_locate, access, members),
+        unreachable=members.unreachable,
         read_ahead_bytes=memory_sizes(config).read_ahead,
         on_decoded=decoded.add,
     )

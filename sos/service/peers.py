@@ -81,10 +81,12 @@ class MemberAddresses:
             self._redundancy = policy, redundancy
         return self._redundancy[1]
 
+    def unreachable(self) -> set[NodeId]:
+        return {one.node for one in self._link.state.members if not one.is_reachable}
+
     def down_or_full(self) -> set[NodeId]:
         """Return the members that the core cannot reach, or that have no space for blobs."""
-        state = self._link.state
-        return {one.node for one in state.members if not one.is_reachable}.union(state.without_room)
+        return self.unreachable().union(self._link.state.without_room)
 
     def _of_states(self, states: Iterable[MemberState]) -> tuple[PeerAddress, ...]:
         return tuple(self.at(member.node, member.blob_address) for member in states)
@@ -106,7 +108,7 @@ class MemberAddresses:
         # The golden ratio keeps a periodic pattern of reads from always meeting the same holder.
         self._turn = (self._turn + _GOLDEN_RATIO) % 1
         first = int(self._turn * len(found))
-        down = {one.node for one in state.members if not one.is_reachable}
+        down = self.unreachable()
         zone = state.policy.node(name_of(state.node)).zone
 
         def distance(holder: PeerAddress) -> tuple[bool, bool]:

@@ -136,6 +136,17 @@ def test_a_conversion_that_starts_within_a_block_transfers_each_byte_once(tmp_pa
     run(tmp_path, 3, test)
 
 
+def test_a_holder_that_the_core_cannot_reach_is_asked_only_if_needed(tmp_path):
+    async def test(nodes):
+        stripe, requests = await _encode(nodes, 2), _record_requests(nodes[2])
+        nodes[2].unreachable.add(nodes[0].id)
+        await _check(nodes[2], stripe)
+        assert {blob_id for blob_id, _, _ in requests} == {blob(11)}
+        await _check(nodes[2], _lose(stripe, 1))
+
+    run(tmp_path, 3, test)
+
+
 def test_a_holder_may_die_during_a_read(tmp_path):
     async def test(nodes):
         stream = await _open(nodes[2], await _encode(nodes, 2))

@@ -86,6 +86,7 @@ class Node:
         self.members: list[PeerAddress] = []
         self.location = Location()  # What a reader finds when it looks a blob up again.
         self.decoded: list[int] = []
+        self.unreachable: set[str] = set()
         self.reader = BlobReader(
             self.files,
             self.peers,
@@ -93,6 +94,7 @@ class Node:
             members=lambda: self.members,
             on_lost=self.lost.append,
             locate=self._locate,
+            unreachable=lambda: self.unreachable,
             on_decoded=self.decoded.append,
         )
         self.puller = ReplicaPuller(self.files, self.reader.blocks, self_id=self.id)
