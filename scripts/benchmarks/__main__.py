@@ -30,6 +30,7 @@ from benchmarks.figures import Figures, Options
 SCENARIOS = {
     "startup": "time to the first S3 response, beside moto_server",
     "backup": "backup and import, beside rclone",
+    "drive_restore": "a restore onto four drives beside an upload, and its memory as data grows",
     "imports": "an import's time beside the last release, and its memory as keys grow",
     "encryption": "the cost of node TLS and of SSE-S3",
     "medium": "64 KiB objects and ranges on five nodes, also with SSE-S3, beside the last release",
