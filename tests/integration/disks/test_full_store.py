@@ -26,7 +26,7 @@ from tests.support.cluster.objects import (
     put_ok,
     until,
 )
-from tests.support.cluster.operator import run, run_json
+from tests.support.cluster.operator import run, run_json, s3_client
 from tests.support.faults import tmpfs
 from tests.support.faults.capabilities import needs
 
@@ -145,12 +145,31 @@ def test_emptied_store_takes_uploads_again(tmp_path):
     with small_cluster(tmp_path, nodes=1, disk_bytes=16 * MIB) as cluster:
         (node,) = cluster.nodes
         stored = fill(node, 15_000)
-        for key in list(stored)[110:]:
-            delete_ok(node, key)
-            del stored[key]
+        until(lambda: node.status()["storage"]["journal_bytes"] < 2.3 * MIB, "a trimmed log", 60)
+        (node.data / "other").write_bytes(
+            bytes(max(shutil.disk_usage(node.data).free - 2 * MIB, 0))
+        )
+        keys = [{"Key": key} for key in list(stored)[140:]]
+        s3_client(node).delete_objects(Bucket=BUCKET, Delete={"Objects": keys})
 
         put_ok(node, "large", content("large", 5 * MIB))
-        check_all(cluster, stored)
+        check_all(cluster, {"fill-0": stored["fill-0"]})
+
+
+@pytest.mark.long
+def test_store_emptied_under_history_takes_uploads_again(tmp_path):
+    """With history, the deletes themselves add rows, which use up the reserve."""
+    with small_cluster(tmp_path, nodes=1, disk_bytes=DRIVE_BYTES) as cluster:
+        (node,) = cluster.nodes
+        run_json(node, "bucket", "history", BUCKET, "--keep", "1d")
+        run_json(node, "snapshot", "create", BUCKET, "empty")
+        keys, client = [{"Key": key} for key in fill(node, 15_000)], s3_client(node)
+        for start in range(0, len(keys), 1000):
+            client.delete_objects(Bucket=BUCKET, Delete={"Objects": keys[start : start + 1000]})
+        run_json(node, "bucket", "history", BUCKET, "--off", "--yes")
+
+        body = content("large", 30 * MIB)
+        until(lambda: put(node, "large", body) == 200, "the catalog has shrunk", 60)
 
 
 def test_doctor_names_what_holds_the_space(tmp_path):
