@@ -92,8 +92,8 @@ def drive_supply(directory, kind):
             for drive in drives:
                 if drive.path:
                     drive.pull()
-            run("umount", "--lazy", "--no-canonicalize", str(directory))
             server.kill()
+            run("umount", "--lazy", "--no-canonicalize", str(directory))
 
 
 def _start_server(directory):

@@ -47,9 +47,11 @@ class Server:
     def run(self):
         buffer = memoryview(bytearray(WRITE_BYTES_MAX + mmap.PAGESIZE))
         sources = [sys.stdin]  # The device is mounted by the time of the first line.
+        os.set_blocking(self.device, False)
         while True:
             if sys.stdin not in select.select(sources, [], [])[0]:
-                self.handle(buffer[: os.readv(self.device, [buffer])])
+                with suppress(BlockingIOError):  # A killed caller withdraws its request.
+                    self.handle(buffer[: os.readv(self.device, [buffer])])
             elif line := sys.stdin.readline():
                 self.control(*line.split())
                 sources = [sys.stdin, self.device]
