@@ -66,6 +66,17 @@ tests:
               action: "Requests may be failing. Bring this drive back with its data, and erase nothing. sos status gives the step."
               runbook: docs/operating/runbooks.md#drive-has-failed
 
+  - name: a failed drive whose state keeps changing raises its alert
+    interval: 1m
+    input_series:
+      - *leader
+      - {series: 'sos_drive_failed{drive="/d",state="hung"}', values: 1 stale 1 stale 1}
+      - {series: 'sos_drive_needed{drive="/d",state="hung"}', values: 0 stale 0 stale 0}
+      - {series: 'sos_drive_failed{drive="/d",state="io_errors"}', values: _ 1 stale 1 stale}
+      - {series: 'sos_drive_needed{drive="/d",state="io_errors"}', values: _ 0 stale 0 stale}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 4m, exp_samples: [{labels: '{alertname="SosDriveFailed"}', value: 1}]}
+
   - name: a drive is rebuilt for a long time
     interval: 1m
     input_series:

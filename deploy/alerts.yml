@@ -50,8 +50,10 @@ groups:
       # On one machine with several drives, scrape /metrics/drives. This alert then replaces those
       # about the failure's consequences. Its value is 2 while the drive's data may be needed.
       - alert: SosDriveFailed
-        expr: max by (cluster, drive, device, state) (sos_drive_failed + sos_drive_needed and sos_drive_failed == 1)
-        for: 1m
+        # Unlike `for`, the subquery's minute does not start again when the state changes.
+        expr: >
+          max by (cluster, drive, device, state) (sos_drive_failed + sos_drive_needed and sos_drive_failed == 1)
+          and on (cluster, drive) min_over_time((max by (cluster, drive) (sos_drive_failed))[1m:10s]) == 1
         labels: {severity: page}
         annotations:
           summary: "The drive {{ $labels.drive }}{{ with $labels.device }} ({{ . }}){{ end }} has failed: {{ $labels.state }}"
