@@ -45,6 +45,7 @@ def test_failed_drives_are_named_by_path_after_a_swap_and_without_a_majority(tmp
         assert "127.0.0.1" not in machine.sos("doctor").stdout
         rows = json.loads(machine.sos("disk", "list", "--json").stdout)
         assert [row["state"] for row in rows] == ["active", "active", "failed"]
+        assert (rows[2]["drive_path"], rows[2]["path"]) == (str(third), f"{third}/blobs")
         assert rows[0]["device"]
         assert 0 < rows[0]["free_bytes"] < rows[0]["total_bytes"]
         assert machine.log.read_text().count('"drives.serving"') == 1

@@ -23,8 +23,8 @@ def pull(machine, drive):
 
 def write_encoded(machine):
     machine.wait_ready(len(machine.drives))
-    write(machine)
     assert machine.sos("cluster", "set", "erasure-after", "1s").returncode == 0
+    write(machine)
     wait_for_replication(machine, encoded_blobs=1)
     until(lambda: len(large_files(machine.directory)) == 3, "the replicas to be dropped", WAIT_S)
 
