@@ -43,6 +43,7 @@ _PARTIALS_S: Final = 600.0
 _QUARANTINE_S: Final = 600.0  # The interval between cleanups of the quarantine.
 _PINS_S: Final = 60.0
 _ABANDON_DELAYS: Final = 4  # A live encoder commits its durable files within so many unlink delays.
+_ABANDON_WAIT_S_MAX: Final = 3600.0
 _SEARCH_PAUSE_FACTOR: Final = 20  # Searches that find no fragment take at most 5% of the time.
 _INDEX_BYTES: Final = 8  # A blob id starts with the applied index at which its upload began.
 
@@ -90,7 +91,8 @@ class GarbageCollector:
         self._orphans: deque[tuple[float, int, BlobId]] = deque()
         self._unlisted: list[BlobId] = []  # The result of the last search for fragments.
         self._searched = (0, 0)  # The free MiB and the blob bytes then. An idle node keeps both.
-        self._search_at_s = clock.monotonic() + _ABANDON_DELAYS * unlink_delay_s
+        self._abandon_wait_s = _ABANDON_DELAYS * unlink_delay_s
+        self._search_at_s = clock.monotonic() + self._abandon_wait_s
         self.unlinked = 0
         self.swept = 0
 
@@ -317,7 +319,9 @@ class GarbageCollector:
             began_s = self._clock.monotonic()
             self._unlisted, self._searched = await self._unlisted_fragments(), state
             now = self._clock.monotonic()
-            pause_s = 0 if self._unlisted else _SEARCH_PAUSE_FACTOR * (now - began_s)
+            pause_s = (
+                self._abandon_wait_s if self._unlisted else _SEARCH_PAUSE_FACTOR * (now - began_s)
+            )
             self._search_at_s = now + max(wait_s, pause_s)
 
     async def _unlisted_fragments(self) -> list[BlobId]:
@@ -334,6 +338,8 @@ class GarbageCollector:
         unused = self._access.peek(lambda view: [b for b in blobs if id_refusal(view, b) is None])
         if unused:
             await self._access.propose(AbandonFragments(blobs=tuple(unused)))
+            # The encoder may only have been slow, and must not lose every attempt.
+            self._abandon_wait_s = min(2 * self._abandon_wait_s, _ABANDON_WAIT_S_MAX)
         index, orphans = await self._access.read(partial(_never_named, blobs=blobs))
         self._orphans.extend((self._clock.monotonic(), index, blob) for blob in orphans)
 

@@ -145,3 +145,25 @@ def test_simulation_of_erasure_coding_is_deterministic():
         "from tests.support.node_sim.schedule import run_seed\n"
         "print([run_seed(1, erasure='2+1', nodes=4).digest])"
     )
+
+
+@pytest.mark.timeout(240)
+def test_slow_encoder_commits_although_space_is_short(monkeypatch):
+    commit = Recoder._commit
+
+    async def little_space(self):
+        return int(asyncio.get_running_loop().time() * 10) % 1000 << 20
+
+    async def commit_late(self, command):
+        await asyncio.sleep(2.4)  # Longer than the first wait, and shorter than the orphan age.
+        await commit(self, command)
+
+    monkeypatch.setattr(Recoder, "_commit", commit_late)
+    monkeypatch.setattr(BlobFiles, "least_free_bytes", little_space)
+    monkeypatch.setattr("sos.workers.gc._ABANDON_DELAYS", 0.9)
+    monkeypatch.setattr("sos.workers.gc._SEARCH_PAUSE_FACTOR", 0)
+
+    report = run_plain(1, faults=[], **_QUICK)
+
+    assert not report.violations, str(report.violations[0])
+    assert report.counts["blob_encoded"]
