@@ -97,7 +97,7 @@ def _catalog(row: MemberStatus) -> _Use:
     assert row.storage is not None
     return _Use(
         _if_notable(row.storage.catalog_bytes + row.storage.journal_bytes, row),
-        f"the catalog and journal of {row.name}, which include all objects up to 16 KiB",
+        f"the catalog and journal of {_label(row)}, which include all objects up to 16 KiB",
         "delete small objects with their versions and history, and then run `sos compact`",
     )
 
@@ -109,10 +109,15 @@ def _other_files(row: MemberStatus) -> _Use:
         size_bytes = _used_bytes(row) - row.replica_bytes - metadata_bytes
     return _Use(
         _if_notable(size_bytes, row),
-        f"other files on the file system of {row.name}: those of other programs or members, "
+        f"other files on the file system of {_label(row)}: those of other programs or members, "
         "its quarantine, or files that await deletion",
         "if this lasts, find them with `du`; never delete blob, log or catalog files",
     )
+
+
+def _label(row: MemberStatus) -> str:
+    is_drive = row.storage is not None and row.storage.is_drive
+    return row.disks[0].path.removesuffix("/blobs") if is_drive else row.name
 
 
 def _used_bytes(row: MemberStatus) -> int:

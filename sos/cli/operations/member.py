@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import json
 import time
+from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 from typing import Final
@@ -281,7 +282,14 @@ def _change(
 
 
 def poll_change(
-    admin: Address, secret: str, data: str | None, change: JsonObject, wait_s: int, line: LiveLine
+    admin: Address,
+    secret: str,
+    data: str | None,
+    change: JsonObject,
+    wait_s: int,
+    line: LiveLine,
+    *,
+    reword: Callable[[str], str] = str,
 ) -> tuple[str, str]:
     """Repeat the request until the change is done, and return its final state and the reason.
 
@@ -302,9 +310,9 @@ def poll_change(
             continue
         now = reached_at = time.monotonic()
         if progress.state in ("done", "already"):
-            return "done" if has_started else progress.state, progress.reason
+            return "done" if has_started else progress.state, reword(progress.reason)
         if progress.state == "refused":
-            fail(progress.reason)
+            fail(reword(progress.reason))
         if progress.state != "unknown":
             had_leader_at = now
         elif now - had_leader_at > _LEADERLESS_S_MAX:
@@ -315,11 +323,11 @@ def poll_change(
         elif now - unblocked_at > wait_s:
             has_wait = change["action"] in _ACTIONS_WITH_WAIT
             fail(
-                f"{progress.describe()}; given up after {wait_s} s: check that node's log and "
-                "make sure that it runs, then repeat the command"
+                f"{reword(progress.describe())}; given up after {wait_s} s: check that node's log "
+                "and make sure that it runs, then repeat the command"
                 + (", or give it more time with --wait" if has_wait else "")
             )
-        line.show(progress.describe())
+        line.show(reword(progress.describe()))
         time.sleep(_POLL_INTERVAL_S)
 
 

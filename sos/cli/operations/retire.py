@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import time
 from collections.abc import Callable
+from functools import partial
 from typing import Final
 
 import click
@@ -12,6 +13,7 @@ from rich.console import Console
 
 from sos.admin.client import AdminUnavailable, AdminUnreachable, for_terminal
 from sos.admin.messages import JsonObject
+from sos.base.errors import Conflict
 from sos.cli.confirmation import confirm, yes_option
 from sos.cli.credentials import data_option, request_as_root, root_secret
 from sos.cli.operations.cluster_settings import parse_erasure
@@ -20,6 +22,7 @@ from sos.cli.operations.status import fetch
 from sos.cli.options import TRIMMED, CommandFailed, fail
 from sos.cli.progress import LiveLine
 from sos.cli.target.flags import admin_option
+from sos.cluster.doctor.drives import reword
 from sos.cluster.health.drive_types import DriveState, DriveStatus
 from sos.cluster.health.retirement import Retirement, plan_retirement
 from sos.cluster.health.status_types import ClusterStatus, parse_status
@@ -62,10 +65,12 @@ def retire(admin: Address, data: str | None, erasure: str | None, lost: int, whi
                 )
             plan = plan_retirement(status, row, erasure)
             _confirm(plan, drive, is_scheme_chosen=erasure is not None)
-            _prepare(admin, data, plan)
+            _prepare(admin, data, plan, status.drives)
             _wait(admin, lambda now: _converting(now, lost))
-        _change(admin, data, {"action": "remove", "name": drive.name, "lost": lost})
+        _change(admin, data, {"action": "remove", "name": drive.name, "lost": lost}, status.drives)
         _wait(admin, lambda now: _stopping(now, drive))
+    except Conflict as error:
+        fail(str(error))
     except KeyboardInterrupt:
         raise CommandFailed(f"interrupted: {_RESUMES}", 130) from None
     path = for_terminal(drive.path)
@@ -97,17 +102,18 @@ def _confirm(plan: Retirement, drive: DriveStatus, *, is_scheme_chosen: bool) ->
         confirm(f"Without {drive.path}, {', and '.join(effects)}. Retire it?", is_required=True)
 
 
-def _prepare(admin: Address, data: str | None, plan: Retirement) -> None:
+def _prepare(admin: Address, data: str | None, plan: Retirement, drives: list[DriveStatus]) -> None:
     for name, new in plan.settings.items():
         request_as_root(admin, data, "POST", f"/cluster/{name}", {name: new, "confirm": True})
         click.echo(f"{name} is now {new}")
     for action, name in plan.roles:
-        click.echo(_change(admin, data, {"action": action, "name": name}))
+        click.echo(_change(admin, data, {"action": action, "name": name}, drives))
 
 
-def _change(admin: Address, data: str | None, change: JsonObject) -> str:
+def _change(admin: Address, data: str | None, change: JsonObject, drives: list[DriveStatus]) -> str:
+    secret, by_path = root_secret(data), partial(reword, drives)
     with LiveLine(Console(stderr=True, highlight=False)) as line:
-        _, outcome = poll_change(admin, root_secret(data), data, change, _PATIENCE_S, line)
+        _, outcome = poll_change(admin, secret, data, change, _PATIENCE_S, line, reword=by_path)
     return outcome
 
 

@@ -83,12 +83,12 @@ def _is_effect(finding: Finding, drives: Sequence[DriveStatus]) -> bool:
 
 
 def _reworded(finding: Finding, drives: Sequence[DriveStatus]) -> Finding:
+    return replace(finding, what=reword(drives, finding.what), do=reword(drives, finding.do))
+
+
+def reword(drives: Sequence[DriveStatus], text: str) -> str:
     """Name drives by path, because after a swap the member d2 may be mounted at /mnt/d1."""
     words = _NOUNS | {drive.name: printable(drive.path) for drive in drives}
-
-    def reword(text: str) -> str:
-        for old, new in _WORDING.items():
-            text = text.replace(old, new)
-        return _WORD.sub(lambda word: words.get(word[0], word[0]), text)
-
-    return replace(finding, what=reword(finding.what), do=reword(finding.do))
+    for old, new in _WORDING.items():
+        text = text.replace(old, new)
+    return _WORD.sub(lambda word: words.get(word[0], word[0]), text)

@@ -1,16 +1,20 @@
 """The states, findings and remedies of the drives of one machine."""
 
+import asyncio
 import io
+from contextlib import nullcontext
+from unittest.mock import Mock
 
 import pytest
 
+from sos.admin.stores.space_findings import space_findings
 from sos.base.telemetry import Log
 from sos.cli.operations.status import show
 from sos.cluster.doctor.diagnosis import diagnose
 from sos.cluster.health.capacity_types import BlobDisk, StorageReport
 from sos.cluster.health.status_types import parse_status
 from sos.cluster.recovery.rollback_detection import can_spare
-from tests.support.samples.drive_status import DOWN, REBUILDING, drive_status
+from tests.support.samples.drive_status import DOWN, GIB, REBUILDING, drive_status
 
 FAILURES = (
     "absent",
@@ -107,3 +111,13 @@ def test_failed_blob_disk_of_a_grown_node_is_not_blamed_on_its_drive(path, state
     status = drive_status({}, {"d1": {"storage": storage}})
     assert status["drives"][0]["state"] == state
     assert any(path.removesuffix("/blobs") in one.what for one in diagnose(status))
+
+
+def test_notes_on_space_name_a_drive_by_its_path():
+    disk = BlobDisk(path="/mnt/disk1/blobs", total_bytes=8 * GIB, used_bytes=8 * GIB)
+    storage = StorageReport(disks=[disk], catalog_bytes=GIB, is_drive=True)
+    status = parse_status(drive_status({}, {"d2": {"storage": storage, "replica_bytes": 0}}))
+    view = Mock(buckets=lambda **_: [], hold_index=lambda: None)
+    files, catalog = asyncio.run(space_findings(lambda: nullcontext(view), status.members))
+    assert "file system of /mnt/disk1:" in files.what
+    assert "journal of /mnt/disk1," in catalog.what
