@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from sos.catalog.schema.model import Scheme
+from sos.cluster.health.capacity_types import ReplicationStatus
 from sos.cluster.health.status_types import ClusterStatus, MemberStatus
 
 REPLICAS: Final = 3
@@ -31,15 +32,17 @@ def growth_note(status: ClusterStatus) -> str:
     if status.blobs_at_risk:
         return f"The data is not redundant yet: {status.blobs_at_risk:,} blob(s) to go."
     redundant = "All data is redundant. " if status.survives_disk_loss else ""
-    return redundant + (_unused(staying, status.replication.scheme) or _further(len(staying)))
+    return redundant + (_unused(staying, status.replication) or _further(len(staying)))
 
 
-def _unused(staying: Sequence[MemberStatus], scheme: Scheme | None) -> str:
+def _unused(staying: Sequence[MemberStatus], replication: ReplicationStatus) -> str:
     """Advise the commands that give these drives the protection and the space of a new store."""
-    count, best = len(staying), default_scheme(len(staying))
+    count, scheme, best = len(staying), replication.scheme, default_scheme(len(staying))
     commands = [f"sos member promote {name}" for name in promotions(staying, voter_count(count))]
     if scheme and scheme != best and scheme.data <= best.data and scheme.parity <= best.parity:
         commands.append(f"sos cluster set erasure {best}")
+    elif scheme is None and replication.number == 2 < count:  # The store had shrunk to two drives.
+        commands += [f"sos cluster set replicas {REPLICAS}", f"sos cluster set erasure {best}"]
     if not commands:
         return ""
     return f"These drives allow {_benefit(count)}: run `{' && '.join(commands)}`."

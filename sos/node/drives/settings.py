@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace
 from itertools import combinations
 from typing import Final
@@ -12,11 +12,12 @@ from sos.base.errors import ConfigProblems
 from sos.base.limits import EPHEMERAL_PORTS
 from sos.base.text_input import trim
 from sos.cluster.bootstrap.formation_rules import Phase
+from sos.config.assembly import NODE_PORT_DEFAULT
 from sos.config.data_path import check_data_path
 from sos.config.https_files import HttpsFiles
 from sos.config.model import SETTINGS, Config, DriveConfig
 from sos.config.parsers import Seed
-from sos.net.address import Address, is_loopback
+from sos.net.address import Address, is_loopback, parse_address
 from sos.node.drives.layout import Finding, Layout, single_node
 
 PORTS_PER_DRIVE: Final = 3  # node, blob and admin
@@ -37,6 +38,18 @@ def _check_distinct(paths: Sequence[tuple[str, str]]) -> None:
     for (first, one), (second, other) in combinations(paths, 2):
         if os.path.commonpath((one, other)) in (one, other):
             raise ConfigProblems([f"{first} and {second} overlap: give each drive once"])
+
+
+def with_recorded_listen(config: Config, layout: Layout | None) -> Config:
+    """Replace the default --listen with the one that the drives were set up with."""
+    node, default = config.node, Address(host="127.0.0.1", port=NODE_PORT_DEFAULT)
+    if layout is None or (node.listen, node.blob_listen) != (default, _address(config, 0, 1)):
+        return config
+    listen = parse_address(layout.listen)
+    seeds = tuple(replace(seed, address=listen) for seed in node.seeds)
+    blob_listen = replace(listen, port=listen.port + 1)
+    node = replace(node, listen=listen, address=listen, seeds=seeds, blob_listen=blob_listen)
+    return replace(config, node=node)
 
 
 def check_settings(config: Config, findings: Mapping[str, Finding], layout: Layout | None) -> None:
@@ -77,7 +90,7 @@ def check_settings(config: Config, findings: Mapping[str, Finding], layout: Layo
     if layout is None:
         problems += (problem for path in findings for problem in check_data_path(path, ())[0])
     elif layout.listen != str(node.listen):
-        problems.append(f"these drives were set up with --listen {layout.listen}: give it again")
+        problems.append(f"these drives were set up with --listen {layout.listen}: give no other")
     elif not (layout.cluster_key or config.secrets.cluster_key):
         problems.append("these drives need their SOS_CLUSTER_KEY or --cluster-key-file")
     if problems := problems + _files_on_drives(config, list(findings)):
@@ -105,7 +118,14 @@ def drive_addresses(config: Config, count: int) -> list[Address]:
 
 
 def drive_config(
-    config: Config, layout: Layout, index: int, phase: Phase, *, count: int, has_banner: bool
+    config: Config,
+    layout: Layout,
+    index: int,
+    phase: Phase,
+    *,
+    count: int,
+    has_banner: bool,
+    retired: Collection[str] = (),
 ) -> Config:
     """Return the configuration of one of ``count`` drives."""
     path, address = layout.drives[index].path, _address(config, index)
@@ -114,6 +134,7 @@ def drive_config(
     ]
     # A node without seeds never forms a cluster, even if all founders have been emptied.
     is_founding = index < layout.founders and (phase is Phase.PREPARED or not layout.is_formed)
+    older_count = sum(one.name not in retired for one in peers[:index])
     node = replace(
         config.node,
         data=path,
@@ -121,7 +142,7 @@ def drive_config(
         blob_dirs=() if index else config.node.blob_dirs,
         seeds=tuple(peers[: layout.founders]) if is_founding else (),
         join=() if is_founding else tuple(one.address for one in peers if one.address != address),
-        role="voter" if index < max(layout.founders, 3) else "storage",
+        role="voter" if index < layout.founders or older_count < 3 else "storage",
         listen=address,
         address=address,
         blob_listen=_address(config, index, 1),

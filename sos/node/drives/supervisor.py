@@ -34,7 +34,12 @@ from sos.node.drives.health import TICK_S, DriveHealth
 from sos.node.drives.layout import Drive, Finding, Layout, Record, UnusableDrive
 from sos.node.drives.report import DriveReport
 from sos.node.drives.returning import Placement, StoredNode
-from sos.node.drives.settings import absolute_paths, check_settings, drive_config
+from sos.node.drives.settings import (
+    absolute_paths,
+    check_settings,
+    drive_config,
+    with_recorded_listen,
+)
 from sos.node.launcher import PORT_FLAGS, SharedPorts, preload_processes, prepare_directory
 from sos.node.supervisor import preload_node_tls, serve
 
@@ -104,7 +109,7 @@ def check_drives(
         is_own = record and layout and record.layout.store_id == layout.store_id
         return bool(is_own), bool(findings[path].node_name)
 
-    config = load(max(findings, key=intactness))
+    config = with_recorded_listen(load(max(findings, key=intactness)), layout)
     check_settings(config, findings, layout)
     return config, findings, layout
 
@@ -324,7 +329,13 @@ class _Supervisor:
         is_first = not (self._has_served or self._running())
         count, layout, ports = len(self._slots), self._layout, self._ports
         config = drive_config(
-            self._config, layout, index, found.phase, count=count, has_banner=is_first
+            self._config,
+            layout,
+            index,
+            found.phase,
+            count=count,
+            has_banner=is_first,
+            retired=self._retired,
         )
         slot, record = self._slots[path], Record(index=index, layout=layout)
         slot.process = fork_call(

@@ -20,6 +20,7 @@ from sos.node.drives import layout as rules
 from sos.node.drives.health import DriveHealth, GatewayHealth
 from sos.node.drives.layout import Drive, Finding, Layout, Mount, Record, UnusableDrive
 from sos.node.drives.settings import absolute_paths, check_settings, drive_config
+from sos.node.drives.supervisor import check_drives
 
 DRIVES = tuple(Drive(path=path, mount=Mount(point=path, root="/")) for path in ("/a", "/b", "/c"))
 LAYOUT = Layout(store_id="1", cluster_key="k", listen="127.0.0.1:9300", founders=3, drives=DRIVES)
@@ -88,6 +89,29 @@ def test_emptied_founders_cannot_form_a_second_cluster():
     node = drive_config(config, layout, 0, Phase.EMPTY, count=3, has_banner=False).node
     assert not node.seeds
     assert [address.port for address in node.join] == [9303, 9306]
+
+
+@pytest.mark.parametrize(("retired", "role"), [((), "storage"), (("d1",), "voter")])
+def test_third_remaining_drive_joins_as_a_voter(retired, role):
+    config = load({"data": "/a"}, environment={})
+    layout = LAYOUT.with_drive(3, replace(DRIVES[0], path="/d"))
+    added = drive_config(config, layout, 3, Phase.EMPTY, count=4, has_banner=False, retired=retired)
+    assert added.node.role == role
+
+
+def test_drives_remember_their_listen_address():
+    layout = replace(LAYOUT, listen="127.0.0.1:9500")
+    found = {
+        one.path: Finding(record=Record(index=i, layout=layout)) for i, one in enumerate(DRIVES)
+    }
+
+    def start(**flags):
+        config = load({"data": "/a"} | flags, environment={})
+        return check_drives(list(found), lambda _: config, Mock(inspect=lambda _: found))[0]
+
+    assert start().node == start(listen=layout.listen).node
+    with pytest.raises(ConfigProblems, match="set up with --listen"):
+        start(listen="127.0.0.1:9700")
 
 
 def test_key_file_on_a_drive_is_refused(tmp_path):

@@ -88,3 +88,11 @@ def test_note_says_when_the_data_is_redundant_and_what_drives_allow():
 )
 def test_space_that_new_drives_lack_for_100_bytes(rooms, lacking):
     assert lacking_bytes(100, rooms) == lacking
+
+
+def test_note_leads_back_from_the_settings_for_two_drives():
+    shrunk = ReplicationStatus(replicas=2, erasure="off")
+    commands = "`sos cluster set replicas 3 && sos cluster set erasure 2+1`"
+    assert commands in growth_note(replace(store("VVV", "off"), replication=shrunk))
+    assert "run" not in growth_note(replace(store("VV", "off"), replication=shrunk))
+    assert "run" not in growth_note(store("VVV", "off"))
