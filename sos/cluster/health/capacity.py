@@ -37,7 +37,7 @@ def usable_bytes(
     replicas: int | None = None,
     scheme: Scheme | None = None,
 ) -> int | None:
-    """Return how many more bytes of blobs fit, or None if no member has reported its free space.
+    """Return how many more bytes of blobs fit, or None if too few members report free space.
 
     ``replicas`` is None under full replication, where the fullest member decides.
     ``reserve_bytes`` applies to the members that do not report their own reserve. With a
@@ -52,13 +52,19 @@ def usable_bytes(
             zones[row.failure_zone].append(reported[row.name])
         elif row.free_bytes is not None:
             zones[row.failure_zone].append(max(row.free_bytes - reserve_bytes, 0))
-    if not zones:
+    if not zones or _is_last_drive(members):
         return None
     if scheme is not None and sum(map(len, zones.values())) >= scheme.total:
         return scheme.data * fitting_bytes(list(zones.values()), scheme.total)
     if replicas is None:
         return min(min(rooms) for rooms in zones.values())
     return fitting_bytes(list(zones.values()), replicas)
+
+
+def _is_last_drive(members: Sequence[MemberStatus]) -> bool:
+    """Whether only one of several drives reports its space. It cannot store anything alone."""
+    reports = [row.storage for row in members if row.is_listed]
+    return len(reports) > 1 and sum(one is not None and one.is_drive for one in reports) == 1
 
 
 def fitting_bytes(zones: Sequence[Sequence[int]], replicas: int) -> int:

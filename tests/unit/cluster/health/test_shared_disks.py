@@ -76,3 +76,11 @@ def test_equal_names_on_different_machines_are_different_disks():
     assert (raw_space(rows)[0], usable_bytes(rows, reserve_bytes=0)) == (3000, 900)
     assert survives_disk_loss(rows, ReplicationStatus(fewest_replicas=2))
     assert shared_disk_warnings(rows) == []
+
+
+def test_no_space_is_promised_while_too_few_drives_work_to_store_a_blob():
+    rows = [*drives("a", pool=7), *(MemberStatus(name=name, voter=True) for name in ("d2", "d3"))]
+
+    assert usable_bytes(rows, reserve_bytes=0, replicas=3, scheme=Scheme(2, 1)) is None
+    assert usable_bytes(rows[:2], reserve_bytes=0) is None
+    assert usable_bytes(rows[:1], reserve_bytes=0) == 900
