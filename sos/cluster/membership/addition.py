@@ -113,6 +113,8 @@ def _judge_listed(member: Member, address: str, situation: LeaderView) -> Verdic
         )
         return working(f"{name} is to stay: its removal is being cancelled", step)
     if node in situation.in_sync and situation.may_change:
+        if node in situation.awaiting_fragments:
+            return _judge_fragments(member, situation)
         return done(f"{name} at {address} is a member and in sync{lost_disk_text(node, situation)}")
     if node not in situation.connected:
         return stuck(_why_unreachable(member, situation))
@@ -135,6 +137,14 @@ def _judge_listed(member: Member, address: str, situation: LeaderView) -> Verdic
         return done(text) if silent_s >= MEMBER_GONE_S and situation.may_change else working(text)
     progress = {"blobs owed": missing} if missing else {}
     return working(text, progress=progress, eta_s=situation.eta_s.get(node))
+
+
+def _judge_fragments(member: Member, situation: LeaderView) -> Verdict:
+    """Wait for the fragments of a member that has its replicas, unless repair is blocked."""
+    joined, moving = f"{member.name} at {member.address} is a member", situation.progress
+    if moving and moving.last_error and moving.stalled_s >= _BLOCKED_S:
+        return done(f"{joined}, but still lacks fragments: {moving.last_error}")
+    return working(f"{joined} and gets its fragments", eta_s=moving.eta_s if moving else None)
 
 
 def _stopped_writes(new: Member, situation: LeaderView) -> str:

@@ -90,6 +90,7 @@ class LeaderView:
     # As last reported by each node.
     applied_index: Mapping[NodeId, int] = field(default_factory=dict)
     in_sync: frozenset[NodeId] = frozenset()
+    awaiting_fragments: frozenset[NodeId] = frozenset()  # ``in_sync`` covers only replicas.
     # The number of missing replicas of each member whose inventory was compared.
     blobs_missing: Mapping[NodeId, int] = field(default_factory=dict)
     # The number of missing blobs that have no good replica anywhere, for members that miss nothing

@@ -60,6 +60,7 @@ class MembershipReconciler:
         reach: BlobProbes,
         removal_check: RemovalCheck,
         progress: Callable[[], MoveProgress | None],
+        awaits_fragments: Callable[[NodeId], bool],
         away_s_min: float,
         level: Callable[[], int] = lambda: LEVEL_BASE,
         supported_level: Callable[[], int] = lambda: LEVEL,
@@ -82,6 +83,7 @@ class MembershipReconciler:
         self._reach = reach
         self._removal_check = removal_check
         self._progress = progress
+        self._awaits_fragments = awaits_fragments
         self._is_proposing = False
         self._away_s_min = away_s_min
         self._level = level
@@ -148,6 +150,7 @@ class MembershipReconciler:
                 node: report.applied_index for node, report in reports.items() if report is not None
             },
             in_sync=frozenset(view.node for view in views if self._resync.is_in_sync(view)),
+            awaiting_fragments=frozenset(filter(self._awaits_fragments, present)),
             blobs_missing={
                 view.node: view.blobs_missing for view in views if view.node in compared
             },

@@ -308,6 +308,7 @@ def _build_membership(
         reach=blob_probes,
         removal_check=RemovalCheck(replication.resync_scheduler, replication.scrubs),
         progress=replication.balance.progress,
+        awaits_fragments=lambda member: replication.balance.rebuild(member).has_fragments,
         away_s_min=given.config.test.wiped_away_s,
         # A learner must support every command that is in the catalog or on its way there.
         level=lambda: max(consensus.feature_gate.applied_level(), consensus.proposer.level),

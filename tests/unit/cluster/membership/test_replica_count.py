@@ -206,3 +206,12 @@ def test_fragments_of_unreadable_blobs_are_given_up_only_with_consent(holders, d
     assert "`--lost 7`" in kept.step.reason
     given_up = removal_with_fragments(Scheme(2, 1), holders, lost=7, is_leaving=True, down=down)
     assert isinstance(given_up.step, ProposeList)
+
+
+def test_added_member_is_not_in_sync_while_it_lacks_fragments():
+    view = situation(awaiting_fragments=nodes(5))
+    assert evaluate_change(ADD, view).answer.state is ChangeState.WORKING
+    stalled = MoveProgress(phase="repair", stalled_s=60.0, last_error="no room")
+    answer = evaluate_change(ADD, replace(view, progress=stalled)).answer
+    assert answer.state is ChangeState.DONE
+    assert answer.reason.endswith("is a member, but still lacks fragments: no room")
