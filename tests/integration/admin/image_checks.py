@@ -133,8 +133,8 @@ def wait_for_doctor(run):
 
 def holds_data(drive):
     """The manual's last step of a replacement, which runs on the host."""
-    command = ["find", drive / "blobs", "-type", "f", "-size", "+1"]
-    return bool(subprocess.run(command, capture_output=True).stdout)
+    command = ["find", drive / "blobs", drive / "catalog", "-type", "f", "-size", "+1"]
+    return b"/blobs/" in subprocess.run(command, capture_output=True).stdout
 
 
 def upload_photos(run):
