@@ -81,9 +81,12 @@ def test_drives_replace_the_nodes(page):
     absent = {"state": "absent", "reason": "does not exist"}
     status = drive_status({"d2": absent, "d4": {"path": MARKUP}}, {"d2": DOWN, "d3": REBUILDING})
     findings = [one.as_json() | {"text": one.what, "advice": one.do} for one in diagnose(status)]
+    status["drives"][0]["name"] = "n1"  # The member that serves the page.
     changed = {"status": status, "findings": findings}
     page.route("**/api/cluster", lambda route: route.fulfill(json=route.fetch().json() | changed))
     visit(page, "/cluster")
+    expect(card(page, "Scrub")).to_contain_text("/mnt/disk0")
+    expect(card(page, "Requests on /mnt/disk0")).to_contain_text("Requests on /mnt/disk0")
     expect(card(page, "Drive /mnt/disk0")).to_contain_text("5 GiB free")
     expect(card(page, "Drive /mnt/disk1")).to_contain_text(re.compile("Absent.*sdb.*not exist"))
     expect(card(page, "Drive /mnt/disk2")).to_contain_text("25% done")

@@ -53,3 +53,8 @@ function driveCard(drive) {
     h("div", { class: "card-body stack" }, details),
   );
 }
+
+/** Returns the path of the member `name` if it is a drive, and otherwise the name. */
+export function memberLabel(status, name) {
+  return visible(status.drives?.find((drive) => drive.name === name)?.path ?? name);
+}

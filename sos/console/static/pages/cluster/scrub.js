@@ -7,6 +7,7 @@ import { disable } from "../../lib/permissions.js";
 import { toast } from "../../lib/toast.js";
 import { badge, button, card } from "../../lib/ui.js";
 import { attempt, meter, timeLeft } from "../shared/widgets.js";
+import { memberLabel } from "./drives.js";
 import { refill } from "./poll.js";
 
 const SILENT_S_MAX = 15; // Members report every 2 s.
@@ -24,14 +25,16 @@ export function scrubCard() {
   });
   const description = "Verifies and repairs every replica.";
   const actions = disable(start, session.is_root ? "" : "Only the root key can start a scrub.");
-  const update = ({ scrub }) =>
-    refill(rows, scrub.nodes.length > 0 ? scrub.nodes.map(scrubRow) : "No node has reported yet.");
+  const update = ({ scrub, status }) => {
+    const shown = scrub.nodes.map((row) => scrubRow(row, memberLabel(status, row.name)));
+    refill(rows, shown.length > 0 ? shown : "No node has reported yet.");
+  };
   return { element: card({ title: "Scrub", description, actions }, failure, rows), update };
 }
 
-function scrubRow(row) {
+function scrubRow(row, label) {
   const [state, aside, share] = progress(row);
-  const text = [h("b", {}, row.name), " ", state];
+  const text = [h("b", {}, label), " ", state];
   const findings = [
     row.repaired > 0 && badge(`${plural(row.repaired, "replica")} repaired`, "ok"),
     row.unrepaired > 0 && badge(`${row.unrepaired} not repaired yet`, "warning"),
@@ -39,7 +42,7 @@ function scrubRow(row) {
     row.damaged_blobs > 0 && badge(`${plural(row.damaged_blobs, "blob")} damaged`, "danger"),
   ].filter(Boolean);
   return [
-    meter({ label: `Scrub of ${row.name}`, text, aside, share }),
+    meter({ label: `Scrub of ${label}`, text, aside, share }),
     findings.length > 0 && h("div", { class: "row" }, findings),
   ];
 }

@@ -4,6 +4,7 @@ import { session } from "../../lib/api.js";
 import { fill, h } from "../../lib/dom.js";
 import { card } from "../../lib/ui.js";
 import { lineChart } from "./chart.js";
+import { memberLabel } from "./drives.js";
 
 const NUMBER = new Intl.NumberFormat(undefined, { maximumSignificantDigits: 3 });
 const CHARTS = [
@@ -29,7 +30,7 @@ export function trafficCharts(signal) {
   const panels = CHARTS.map((chart) => chartCard(chart, signal));
   return {
     element: h("div", { class: "grid wide-columns" }, panels.map((panel) => panel.element)),
-    update: ({ traffic }) => panels.forEach((panel) => panel.update(traffic)),
+    update: (overview) => panels.forEach((panel) => panel.update(overview)),
   };
 }
 
@@ -48,10 +49,13 @@ function chartCard(chart, signal) {
   }
 
   window.addEventListener("resize", draw, { signal });
-  const title = `${chart.title} on ${session.node}`;
+  const element = card({ title: chart.title, actions: legend }, frame);
   return {
-    element: card({ title, actions: legend }, frame),
-    update(traffic) {
+    element,
+    update({ traffic, status }) {
+      const title = `${chart.title} on ${memberLabel(status, session.node)}`;
+      element.setAttribute("aria-label", title);
+      fill(element.querySelector("h2"), title);
       points = traffic;
       draw();
     },
