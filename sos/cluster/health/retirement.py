@@ -32,6 +32,13 @@ def plan_retirement(status: ClusterStatus, drive: MemberStatus, erasure: str | N
     _check_others(status, drive, rest)
     if len(working) < 2:
         raise Conflict("a store keeps at least two working drives: add a drive first")
+    present = status.replication.scheme
+    if status.unreachable_blobs and present and len(working) < min(present.total, len(rest)):
+        raise Conflict(
+            f"unreadable blobs cannot be converted from erasure {present}, which needs "
+            f"{present.total} working drives: put another failed drive back first, or mount an "
+            "empty one at its path if it is lost for good"
+        )
     scheme = parse_scheme(erasure or status.replication.erasure)
     if scheme is not None and scheme.total > len(working):
         if erasure:

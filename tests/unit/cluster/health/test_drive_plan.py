@@ -65,6 +65,7 @@ def test_plan_to_retire_the_first_drive(roles, erasure, steps, settings):
         (store("VVV", "2+1", free=149), None, "lack 2 B"),
         (store("VVVs", "2+1"), None, "/d4 .*comes first"),
         (store("VVVS", "2+1"), "3+1", "needs 4 drives"),
+        (replace(store("sVVv", "2+1"), unreachable_blobs=5), None, "cannot be converted"),
     ],
 )
 def test_retirement_is_refused(status, erasure, reason):
