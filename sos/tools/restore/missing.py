@@ -201,9 +201,20 @@ async def read_status(bulk: BulkClient) -> ClusterStatus:
     return await bulk.retrying(attempt)
 
 
+def _reclaimable_bytes(status: ClusterStatus) -> int:
+    """Return at most how much usable space the remaining fragments of lost blobs give back."""
+    blobs = status.replication
+    if blobs is None or (scheme := blobs.scheme) is None:
+        return 0
+    present_bytes = (blobs.fragment_bytes or 0) * scheme.data // scheme.total
+    absent_bytes = max((blobs.encoded_bytes or 0) - present_bytes, 0)
+    # A lost blob lacks at least M+1 fragments, and so has at most K-1.
+    return absent_bytes * (scheme.data - 1) // (scheme.parity + 1)
+
+
 def _check_room(status: ClusterStatus, needed_bytes: int) -> None:
     assert status.usable_bytes is not None
-    if needed_bytes > status.usable_bytes:
+    if needed_bytes > status.usable_bytes + _reclaimable_bytes(status):
         scheme = status.replication and status.replication.scheme
         setting = f"erasure {scheme}" if scheme else f"replicas {status.replica_number or 'all'}"
         raise TooLittleSpace(
