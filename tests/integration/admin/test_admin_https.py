@@ -83,6 +83,7 @@ def test_every_admin_command_works_over_https(plain, tmp_path):
         ("disk list", "", ""),
         ("disk remove", f"{tmp_path}/disk", "in use"),
         ("disk drain", f"{tmp_path}/disk", ""),
+        ("disk retire", f"{tmp_path}/disk", "reports no drives"),
         ("account create", "team", ""),
         ("account list", "", ""),
         ("bucket create", "site", ""),

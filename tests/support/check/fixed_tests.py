@@ -70,7 +70,10 @@ FEATURES: Final = {
         fault="integration/disks/test_disks.py::test_only_a_lost_disks_replicas_*",
     ),
     "drives": Feature(
-        quick="unit/config integration/disks/test_drives.py::test_store_starts_without_*",
+        quick="""
+            unit/config unit/cli/test_retire.py
+            integration/disks/test_drives.py::test_store_starts_without_*
+        """,
         fault="integration/disks/test_drives.py::test_drive_that_is_emptied_while_it_runs_*",
     ),
     "running with little CPU": Feature(

@@ -1031,7 +1031,8 @@ def test_a_reader_without_a_descriptor_for_the_pointer_is_asked_again(
     """A lack of descriptors after a generation change is retryable, and not a 500."""
     CatalogStore.create(path, formation()).close()
     with closing(CatalogReader(path)) as reader:
-        monkeypatch.setattr(Path, "read_bytes", failing(errno.EMFILE))
+        opening = "sos.catalog.store.environment.open"
+        monkeypatch.setattr(opening, failing(errno.EMFILE), raising=False)
 
         with pytest.raises(Unavailable, match="out of file descriptors"):
             reader.view(generation=2)
