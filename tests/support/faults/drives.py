@@ -20,11 +20,11 @@ from pathlib import Path
 from tests.support.faults import image_server
 from tests.support.faults.volumes import run
 
-# The size in MiB and the options of mkfs. Each leaves about 130 MiB for files.
+# The size in MiB and the options of mkfs. Each leaves 90 to 150 MiB for files.
 FILE_SYSTEMS = {
     "ext4": (152, ("-b", "4096", "-m", "0", "-E", "lazy_itable_init=0")),
     "xfs": (300, ("-d", "agcount=2", "-l", "size=140m")),
-    "btrfs": (224, ()),
+    "btrfs": (176, ()),
 }
 _WAIT_S = 90
 
