@@ -79,7 +79,7 @@ def retire(admin: Address, data: str | None, erasure: str | None, lost: int, whi
 
 def _find(drives: list[DriveStatus], which: str) -> DriveStatus:
     if not drives:
-        fail("this node reports no drives: see `sos disk drain` and `sos member remove`", 2)
+        fail("this node reports no drives: see `sos disk drain` and `sos member remove`")
     path, named = os.path.abspath(os.path.expanduser(which)), [one for one in drives if one.name]
     found = [one for one in named if which and (one.name == which or one.path == path)]
     if len(found) != 1:
