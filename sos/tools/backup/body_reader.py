@@ -35,14 +35,15 @@ _Step = Location | Unreadable
 
 
 async def read_bodies(
-    repository: Repository, index: BodyIndex, blobs: Iterable[BlobId]
+    repository: Repository, index: BodyIndex, blobs: Iterable[BlobId], *, readers: int = 1
 ) -> AsyncGenerator[Piece | Unreadable]:
     """Yield the verified pieces of each body, in the order of ``blobs``.
 
     A body ends with a piece that ``is_last``, or with ``Unreadable``. ``blobs`` is read ahead.
+    ``readers`` concurrent calls together take the memory of one.
     """
     steps = (step for blob in blobs for step in _plan(index, blob))
-    windows = batches(steps, _size_of, _WINDOW_PIECES, _WINDOW_BYTES)
+    windows = batches(steps, _size_of, _WINDOW_PIECES, _WINDOW_BYTES // readers)
 
     def read_ahead() -> tuple[list[_Step], asyncio.Task[dict[Location, Piece]]]:
         window = next(windows, [])

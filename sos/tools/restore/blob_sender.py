@@ -47,7 +47,7 @@ class BlobSender:
         on_damaged: Callable[[BlobId], None],
         meter: Meter,
     ) -> None:
-        self._read_bodies = partial(read_bodies, repository, index)
+        self._read_bodies = partial(read_bodies, repository, index, readers=_STREAMS)
         self._client = client
         self._read_status = read_status
         self._on_damaged = on_damaged
