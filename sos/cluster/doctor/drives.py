@@ -7,6 +7,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from typing import Final
 
+from sos.base.advice import OTHER_REPLICAS_ADVICE
 from sos.base.log_text import printable
 from sos.cluster.doctor.findings import Finding, Severity
 from sos.cluster.doctor.runbooks import Runbook
@@ -35,6 +36,9 @@ _EFFECTS_OF_FAILURE: Final = {
 }
 # The advice for machines, and its equivalent for drives.
 _WORDING: Final = {
+    OTHER_REPLICAS_ADVICE: "first put back any drive that was taken out or replaced, because it "
+    "may still have them; `sos restore SRC --missing` restores them from a backup",
+    "delete objects or enlarge the disk": "delete objects or add a drive",
     "add a third one: `sos member add NAME=HOST:PORT`": "restart SOS with a third drive",
     "add a disk to it, or add a node": "or add a drive",
     "add a node": "add a drive",

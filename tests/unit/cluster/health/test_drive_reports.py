@@ -8,9 +8,11 @@ from unittest.mock import Mock
 import pytest
 
 from sos.admin.stores.space_findings import space_findings
+from sos.base.advice import OTHER_REPLICAS_ADVICE
 from sos.base.telemetry import Log
 from sos.cli.operations.status import show
 from sos.cluster.doctor.diagnosis import diagnose
+from sos.cluster.doctor.drives import reword
 from sos.cluster.health.capacity_types import BlobDisk, StorageReport
 from sos.cluster.health.status_types import parse_status
 from sos.cluster.recovery.rollback_detection import can_spare
@@ -121,3 +123,11 @@ def test_notes_on_space_name_a_drive_by_its_path():
     files, catalog = asyncio.run(space_findings(lambda: nullcontext(view), status.members))
     assert "file system of /mnt/disk1:" in files.what
     assert "journal of /mnt/disk1," in catalog.what
+
+
+def test_advice_for_a_full_store_and_for_lost_blobs_is_about_drives():
+    full = {name: {"disk_low": True} for name in ("d1", "d2", "d3", "d4")}
+    assert "add a drive" in diagnose(drive_status({}, full))[0].do
+    advice = reword([], OTHER_REPLICAS_ADVICE)
+    assert "put back" in advice
+    assert "sos member add" not in advice
