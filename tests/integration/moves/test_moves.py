@@ -16,7 +16,7 @@ from tests.support.moves.moves import MOVES, Result
 pytestmark = pytest.mark.timeout(600)
 
 CHAINS = (
-    "adoption+bucket_restore,cluster_restore+fork,import+bucket_restore_elsewhere+key_rotation,"
+    "1:4,adoption+bucket_restore,cluster_restore+fork,import+bucket_restore_elsewhere+key_rotation,"
     "promotion+adoption,upgrade+rollback,upgrade+growth+drive_restore"
 )
 _ON_DRIVES = ("growth", "drive_restore")
@@ -39,7 +39,7 @@ def check_moves(request, sites, names):
     for count, move in enumerate(moves, 1):
         if found := chain.apply(move):
             heading = f"P38 is broken by the last move of SOS_MOVES={'+'.join(names[:count])}"
-            pytest.fail("\n".join([heading, *found]), pytrace=False)
+            raise AssertionError("\n".join([heading, *found]))
 
 
 @pytest.mark.parametrize(
