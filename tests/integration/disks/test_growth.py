@@ -14,6 +14,7 @@ from tests.support.cluster.drives import WAIT_S, Machine
 from tests.support.cluster.nodes import free_ports
 from tests.support.cluster.objects import until
 from tests.support.cluster.releases import RELEASE_0_6_0, checkout
+from tests.support.faults.points import armed
 
 
 def empty_drives(directory, count):
@@ -45,11 +46,11 @@ def test_growth_survives_a_crash_at_each_step_and_then_the_loss_of_the_first_dri
         write(machine)
     for point in ("grow.checked", "grow.recorded"):
         assert not (first / "drives.json").exists()
-        crashed = failed_start(machine, *machine.drives, SOS_FAILPOINTS=f"{point}=kill")
+        crashed = failed_start(machine, *machine.drives, SOS_FAILPOINTS=armed(f"{point}=kill"))
         assert crashed.returncode == -signal.SIGKILL, crashed
     assert "give all their paths" in failed_start(machine, first).stderr
     told = tmp_path / "told"
-    machine.variables["SOS_FAILPOINTS"] = f"grow.replicas_set=kill;told={told}"
+    machine.variables["SOS_FAILPOINTS"] = armed(f"grow.replicas_set=kill;told={told}")
     with machine.running():
         until(told.exists, "the crash between the two settings", WAIT_S)
     del machine.variables["SOS_FAILPOINTS"]
