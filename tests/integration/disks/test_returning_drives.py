@@ -14,6 +14,10 @@ def members(machine):
     return {one["node"] for one in machine.status().get("members", ())}
 
 
+def voters(machine):
+    return {one["node"] for one in machine.status().get("members", ()) if one["voter"]}
+
+
 def pull(machine, drive):
     count = machine.log.read_text().count('"drive.stopped"')
     shelf = drive.rename(drive.with_suffix(f".pulled{count}"))
@@ -45,6 +49,8 @@ def test_drive_that_was_replaced_by_mistake_gives_back_its_fragments(tmp_path, p
         old = pull(machine, second)
         second.mkdir()
         machine.wait_ready(4)
+        # Until the replacement votes, the loss of another drive is the loss of the majority.
+        until(lambda: len(voters(machine) - before) == 1, "the replacement votes", WAIT_S)
         target = second if place == "its own path" else third
         pull(machine, target)
 
