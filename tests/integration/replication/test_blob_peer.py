@@ -729,7 +729,7 @@ def test_full_disks(tmp_path: Path) -> None:
 
     async def test(made: list[Node]) -> None:
         def fill(node: Node) -> None:
-            node.files.home.has_room = lambda: False
+            node.files.home._reserve_bytes = 1 << 60
 
         fill(made[2])
         written = await made[0].write(blob(1), body(3 * MIB), made)
@@ -797,10 +797,11 @@ def test_fatal_local_disk_acknowledges_nothing(tmp_path: Path) -> None:
     """P19: after a local I/O error, the coordinator stops even if the others form a quorum."""
 
     async def test(made: list[Node]) -> None:
-        def broken() -> bool:
+        def broken() -> int:
             raise OSError(5, "Input/output error")
 
-        made[0].files.home.has_room = broken
+        made[0].files.home._reserve_bytes = 1  # With a reserve, each write reads the free space.
+        made[0].files.home.free_bytes = broken
         with pytest.raises(FatalStop):
             await made[0].write(blob(1), body(100_000), made)
         assert len(made[0].fatal) == 1
@@ -870,8 +871,8 @@ def test_late_holder_is_reported(
         release = asyncio.Event()
         real = made[2].files.create
 
-        def slow_create(blob_id: BlobId) -> object:
-            sink = real(blob_id)
+        def slow_create(blob_id: BlobId, **options) -> object:
+            sink = real(blob_id, **options)
             commit = sink.commit
 
             async def slow_commit() -> object:

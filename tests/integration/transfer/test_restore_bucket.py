@@ -144,7 +144,7 @@ def test_key_whose_newest_version_is_damaged_is_reported_as_gone_back(site, tmp_
     run_json(site.node, "bucket", "quota", "older", "--objects", "100")
     text = sos(*words).stdout
     assert text.count("the key has gone back") == 1
-    assert "sos scrub --now" in text, "the versions that were already there are not read"
+    assert "--missing" in text, "the versions that were already there are not read"
 
 
 @pytest.mark.parametrize("more", [("missing", "new"), ("data", "new", "--prefix", "nothing")])
