@@ -10,7 +10,7 @@ import pytest
 from sos.base.limits import KIB
 from tests.support.cluster import backups
 from tests.support.cluster.membership import address_of, member_done
-from tests.support.cluster.nodes import REPOSITORY, Cluster
+from tests.support.cluster.nodes import REPOSITORY, Cluster, free_ports
 from tests.support.cluster.objects import (
     BUCKET,
     check_all,
@@ -86,6 +86,7 @@ def test_documented_backup_and_restore(tmp_path):
     page = PAGE.read_text().partition("## Copy a stopped node")[0]
     lines = "".join(re.findall(r"```sh\n(.*?)```", page, re.DOTALL)).splitlines()
     serve = lines.index("sos serve /var/lib/sos")
+    drives = {"SOS_LISTEN": f"127.0.0.1:{free_ports(1, in_a_row=12)[0]}"}
     with (
         Cluster(tmp_path, count=1) as old,
         backups.unstarted_node(tmp_path / "new") as new,
@@ -96,11 +97,12 @@ def test_documented_backup_and_restore(tmp_path):
             examples = {
                 "/var/backups/sos": tmp_path / "backups",
                 "/var/lib/sos": restored.data,
+                "'/mnt/d{1...4}'": tmp_path / "d{1...4}",
                 "https://s3.example.com": source.endpoint,
                 "127.0.0.1:9400": backups.admin(node)[1],
             }
             words = [examples.get(word, word) for word in line.split()[1:]]
-            done = backups.run(*words, variables={"SOS_DATA": str(node.data)})
+            done = backups.run(*words, variables={"SOS_DATA": str(node.data), **drives})
             assert done.returncode == 0, done
 
         old.start()

@@ -137,7 +137,11 @@ def test_drives_are_restored_beside_their_running_original(tmp_path):
             new.wait_ready(4)
             assert versions(new.client(), "data") == versions(old.client(), "data")
             until(lambda: new.status()["health"] == "healthy", "the store is healthy", WAIT_S)
-            assert {row["s3"] for row in new.status()["members"]} == {new.variables["SOS_S3"]}
+            until(
+                lambda: {row["s3"] for row in new.status()["members"]} == {new.variables["SOS_S3"]},
+                "the leader has recorded each drive's new S3 address",
+                WAIT_S,
+            )
 
 
 @pytest.mark.long
