@@ -36,6 +36,7 @@ from tests.support.cluster.restores import (
 )
 from tests.support.faults import tmpfs
 from tests.support.faults.capabilities import needs
+from tests.support.faults.points import armed
 
 pytestmark = pytest.mark.timeout(600)
 
@@ -149,7 +150,7 @@ def test_interrupted_restore_serves_nothing_and_continues(original, tmp_path):
     machine = new_machine(tmp_path)
 
     def kill_at(point):
-        restore(original.backup, machine, code=-signal.SIGKILL, SOS_FAILPOINTS=point)
+        restore(original.backup, machine, code=-signal.SIGKILL, SOS_FAILPOINTS=armed(point))
         until(lambda: not store_commands(machine), "no process is left", WAIT_S)
 
     def check_refused(*paths):
