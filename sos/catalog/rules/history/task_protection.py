@@ -81,7 +81,9 @@ def _effects(
     key, old, new = one
     if new is None:
         return
-    lock = _active_lock(new, task.started_ms)
+    # A removed mirror has locks that it neither enforces nor shows, so its rollback loses none.
+    is_hidden = task.kind is TaskKind.ROLLBACK and not has_lock(target)
+    lock = None if is_hidden else _active_lock(new, task.started_ms)
     if old is not None and not needs_write(view, task, target, one):
         if (old.acl, old.owner) != (new.acl, new.owner):
             yield TaskEffect.ACL_NOT_REVERTED if old.acl or old.owner else TaskEffect.ACL_DROPPED
