@@ -25,6 +25,8 @@ from sos.cluster.bootstrap.identity import (
 )
 from sos.cluster.bootstrap.identity_file import parse_identity
 from sos.cluster.health.drive_types import DriveState
+from sos.cluster.node_tls import key_file
+from sos.config import addresses_file
 from sos.config.drive_paths import RECORD_NAME
 from sos.config.https_files import HttpsFiles
 from sos.host.atomic_file import decode_document, encode_document, read_file, write_file
@@ -33,10 +35,13 @@ from sos.host.memory_file import new_memory_file
 from sos.host.process.fork import Process, fork_call
 from sos.host.volumes import missing_mount, volume_of
 from sos.node.drives.layout import CONFIRMATION_NAME, Finding, Layout, Mount, Record
+from sos.raft.transport.boot_numbers import BOOTS_NAME
 
 _ANSWER_S_MAX: Final = 10.0
 _POLL_S: Final = 0.01
 _NOT_DATA: Final = ("lost+found", CONFIRMATION_NAME, RESTORING_NAME, f"{RECORD_NAME}.tmp")
+_RUNNING_STATE: Final = (addresses_file.FILE_NAME, key_file.FILE_NAME, BOOTS_NAME)
+_RUNNING_STATE_BYTES_MAX: Final = 1 << 20
 _NO_ANSWER: Final = Finding(problem="does not respond (see `dmesg`)", state=DriveState.HUNG)
 _IO_ERRORS: Final = (*DISK_FAULT_ERRNOS, errno.ENOTCONN)
 _Answer = TypeVar("_Answer")
@@ -129,7 +134,18 @@ def _inspect(path: str) -> Finding:
 
 
 def _is_data(entry: Path) -> bool:
-    return entry.name not in _NOT_DATA and (not entry.is_dir() or any(entry.iterdir()))
+    if entry.name in _NOT_DATA or _is_running_state(entry):
+        return False
+    return not entry.is_dir() or any(entry.iterdir())
+
+
+def _is_running_state(entry: Path) -> bool:
+    """Whether this is a file that a node can write after its drive was emptied under it."""
+    if entry.name.removesuffix(".tmp") not in _RUNNING_STATE or not entry.is_file():
+        return False
+    with entry.open("rb") as file:
+        content = file.read(_RUNNING_STATE_BYTES_MAX)
+    return not content or decode_document(content) is not None
 
 
 def _read_identity(path: str) -> tuple[str, Phase]:
@@ -153,6 +169,10 @@ def read_record(path: str) -> Record | None:
 
 def write_record(record: Record, path: str) -> None:
     """Make ``path`` a drive, which uses up a confirmation. Raises: OSError, FatalStop."""
+    entries = list(Path(path).iterdir())
+    if not any(map(_is_data, entries)):
+        for entry in filter(_is_running_state, entries):
+            entry.unlink()
     if read_record(path) != record:
         write_file(SystemDisk(), path, RECORD_NAME, encode_document(msgspec.to_builtins(record)))
     Path(path, CONFIRMATION_NAME).unlink(missing_ok=True)

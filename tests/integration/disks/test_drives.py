@@ -170,6 +170,26 @@ def test_drive_that_is_emptied_while_it_runs_is_rebuilt(tmp_path):
 
 
 @pytest.mark.long
+def test_files_that_a_node_writes_to_its_emptied_drive_do_not_stop_the_rebuild(tmp_path):
+    machine = Machine(tmp_path, 3)
+    drive = machine.drives[1]
+    with machine.running():
+        machine.wait_ready(3)
+        write(machine)
+        until((drive / "node-tls").exists, "the node's TLS state", WAIT_S)
+    lost = drive.rename(tmp_path / "lost")
+    drive.mkdir()
+    for name in ("node-tls", "peers", "addresses"):
+        shutil.copy(lost / name, drive)
+    (drive / "peers.tmp").touch()
+    with machine.running():
+        machine.wait_ready(2)
+        assert "holds other data" not in machine.log.read_text()
+        machine.wait_ready(3)
+        check(machine)
+
+
+@pytest.mark.long
 def test_store_on_bare_mount_points_stops_when_the_drives_are_mounted(tmp_path):
     machine = Machine(tmp_path, 2)
     drives = tuple(Drive(path=str(path), mount=Mount()) for path in machine.drives)
