@@ -40,7 +40,8 @@ LEVEL_ERASURE: Final = 13  # Erasure coding.
 LEVEL_MIRRORS: Final = 14  # Mirrors, on their source and on their target.
 # Mirrors and rollbacks that carry a bucket's protection, and the cancellation of tasks.
 LEVEL_PROTECTION: Final = 15
-LEVEL: Final = LEVEL_PROTECTION  # The highest level that this build can apply.
+LEVEL_ENCODED_BODIES: Final = 16  # A write commits a body that is already erasure-coded.
+LEVEL: Final = LEVEL_ENCODED_BODIES  # The highest level that this build can apply.
 LEVEL_UNKNOWN: Final = 1 << 16  # The level of anything that this build does not recognize.
 
 

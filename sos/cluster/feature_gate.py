@@ -6,6 +6,7 @@ from collections.abc import Callable, Collection
 from typing import Final
 
 from sos.base.features import (
+    LEVEL_ENCODED_BODIES,
     LEVEL_ERASURE,
     LEVEL_HOLDER_INDEX,
     LEVEL_IDEMPOTENT_WRITES,
@@ -25,6 +26,7 @@ from sos.raft.node import RaftNode
 
 # The levels that a new cluster can adopt, highest first.
 _ADOPTED_LEVELS: Final = (
+    LEVEL_ENCODED_BODIES,
     LEVEL_PROTECTION,
     LEVEL_MIRRORS,
     LEVEL_ERASURE,

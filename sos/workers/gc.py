@@ -20,7 +20,7 @@ from sos.base.free_space import AMPLE_BYTES
 from sos.base.limits import MIB
 from sos.base.telemetry import log
 from sos.blob.ids import is_fragment_id
-from sos.catalog.rules.blob import id_refusal
+from sos.catalog.rules.new_files import id_refusal
 from sos.catalog.rules.placement import placement_policy
 from sos.catalog.schema.model import BlobId
 from sos.catalog.schema.replicas.erasure import MARKS_MAX, AbandonFragments

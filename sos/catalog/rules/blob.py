@@ -5,8 +5,10 @@ from __future__ import annotations
 from dataclasses import replace
 from itertools import groupby
 
+from sos.base.features import LEVEL_ENCODED_BODIES
 from sos.catalog.rules.drops import refused_gains
 from sos.catalog.rules.fragment_reports import decide_fragment_reports
+from sos.catalog.rules.new_files import can_list, due_scheme, id_refusal, is_complete
 from sos.catalog.rules.placement import placement_policy
 from sos.catalog.rules.registry import rule_for
 from sos.catalog.rules.view import (
@@ -29,7 +31,6 @@ from sos.catalog.rules.view import (
 )
 from sos.catalog.schema.commands import Position, RaiseGcWatermark, ReportHolders
 from sos.catalog.schema.encryption import plain_size
-from sos.catalog.schema.keys import first_index_of
 from sos.catalog.schema.mirrors import destination_of
 from sos.catalog.schema.model import (
     BlobBody,
@@ -38,6 +39,7 @@ from sos.catalog.schema.model import (
     Body,
     InlineBody,
     ObjectRecord,
+    Scheme,
     UploadId,
 )
 from sos.catalog.schema.replicas.erasure_tables import EXEMPT_BUCKETS
@@ -46,13 +48,19 @@ from sos.catalog.schema.results import Done, Rejection
 from sos.catalog.schema.tables import MANIFEST_REFERENCES, ManifestReferences
 
 
-def id_refusal(view: CatalogView, blob: BlobId) -> Rejection | None:
-    """Return why a new file cannot be registered under this id, or None."""
-    if view.is_taken(blob) or view.was_forgotten(blob):
-        return Rejection.BLOB_ALREADY_NAMED
-    if first_index_of(blob) < view.gc_watermark():
-        return Rejection.BLOB_BELOW_FLOOR
-    return None
+def scheme_on_arrival(view: CatalogView, bucket: str) -> Scheme | None:
+    """Return the scheme in which a new body of ``bucket`` may be committed, if any.
+
+    The level must be active already, because an upload must not rule out a downgrade.
+    """
+    scheme = due_scheme(view)
+    if scheme is None or view.level() < LEVEL_ENCODED_BODIES or _is_exempt(view, bucket):
+        return None
+    return scheme
+
+
+def _is_exempt(view: CatalogView, bucket: str) -> bool:
+    return view.get(EXEMPT_BUCKETS, destination_of(bucket)) is not None
 
 
 def decide_new_blob(view: CatalogView, body: BlobBody, bucket: str) -> Rejection | list[Write]:
@@ -62,6 +70,8 @@ def decide_new_blob(view: CatalogView, body: BlobBody, bucket: str) -> Rejection
     """
     if (refusal := id_refusal(view, body.blob)) is not None:
         return refusal
+    if body.scheme is not None:
+        return _decide_encoded(view, body, bucket)
     members, replicas = view.members(), placement_policy(view).replicas
     held = set(body.holders)
     counted = sum(member.node in held for member in members if not member.leaving)
@@ -75,11 +85,28 @@ def decide_new_blob(view: CatalogView, body: BlobBody, bucket: str) -> Rejection
         reference_count=1,
         inline=False,
         holders=tuple(sorted(held)),
-        is_exempt=view.get(EXEMPT_BUCKETS, destination_of(bucket)) is not None,
+        is_exempt=_is_exempt(view, bucket),
     )
     writes: list[Write] = [AddBlob(record)]
     writes.extend(AddMissingReplica(node, body.blob, body.size_bytes) for node in missing)
     return writes
+
+
+def _decide_encoded(view: CatalogView, body: BlobBody, bucket: str) -> Rejection | list[Write]:
+    """Apply the conditions of ``EncodeBlob``. After a rejection, the gateway writes replicas."""
+    record = BlobRecord(
+        blob=body.blob,
+        size_bytes=body.size_bytes,
+        crc64=body.crc64,
+        reference_count=1,
+        inline=False,
+        scheme=body.scheme,
+        fragments=body.fragments,
+    )
+    is_due = body.scheme == scheme_on_arrival(view, bucket)
+    if not is_due or not is_complete(record) or not can_list(view, record, body.fragments):
+        return Rejection.HOLDERS_TOO_FEW
+    return [AddBlob(one) for one in (record, *record.fragment_records())]
 
 
 def decide_body(view: CatalogView, body: Body | None, bucket: str) -> Rejection | list[Write]:

@@ -11,8 +11,8 @@ from dataclasses import replace
 from sos.base.free_space import EncodingRoom
 from sos.base.limits import OBJECT_BYTES_MAX
 from sos.catalog.redundancy import Redundancy
-from sos.catalog.rules.blob import id_refusal
 from sos.catalog.rules.drops import drop_progress, fenced
+from sos.catalog.rules.new_files import can_list, due_scheme, id_refusal, is_complete
 from sos.catalog.rules.placement import placement_policy
 from sos.catalog.rules.registry import rule_for
 from sos.catalog.rules.view import (
@@ -45,7 +45,7 @@ from sos.catalog.schema.replicas.erasure_tables import (
     Encodable,
     Exemption,
 )
-from sos.catalog.schema.replicas.holder_sets import HOLDER_INDEX, HOLDER_SETS
+from sos.catalog.schema.replicas.holder_sets import HOLDER_SETS
 from sos.catalog.schema.results import Done, Rejection
 
 _UNCHANGED = Decision(Done(existed=False))
@@ -73,10 +73,10 @@ def encoding_room(view: CatalogView) -> EncodingRoom:
 def decide_encode_blob(view: CatalogView, command: EncodeBlob, position: Position) -> Decision:
     """List the fragments, and drop the replicas or forget the fragments that they replace."""
     record = view.blob_file(command.blob)
-    if record is None or not _is_due(view, record, command) or not _covers(record, command):
+    if record is None or not _is_due(view, record, command):
         return _UNCHANGED
     encoded = replace(record, holders=(), scheme=command.scheme, fragments=command.fragments)
-    if not _can_list(view, encoded, command.fragments):
+    if not is_complete(encoded) or not can_list(view, encoded, command.fragments):
         return _UNCHANGED
     drops = (
         PutRow(DROPPED, (member.node, record.blob), Dropped(position.index))
@@ -88,19 +88,9 @@ def decide_encode_blob(view: CatalogView, command: EncodeBlob, position: Positio
 
 def _is_due(view: CatalogView, record: BlobRecord, command: EncodeBlob) -> bool:
     """Return whether the policy at this log index asks for the command's scheme."""
-    index = view.get(HOLDER_INDEX, None)
-    if index is None or index.position is not None:  # Repair finds encoded blobs only there.
-        return False
     if record.parent is not None or (record.is_exempt and record.is_replicated):
         return False
-    return record.scheme != command.scheme == placement_policy(view).erasure
-
-
-def _covers(record: BlobRecord, command: EncodeBlob) -> bool:
-    """Return whether the fragments are complete, and the data fragments add up to the blob."""
-    scheme, fragments = command.scheme, command.fragments
-    data_bytes = sum(one.size_bytes for one in fragments[: scheme.data])
-    return len(fragments) == scheme.total and data_bytes == record.size_bytes
+    return record.scheme != command.scheme == due_scheme(view)
 
 
 @rule_for(ReplaceFragments)
@@ -116,32 +106,13 @@ def decide_replace_fragments(
     if len(pairs) != len(command.swaps) or not all(_has_same_bytes(*pair) for pair in pairs):
         return _UNCHANGED
     changed = replace(record, fragments=tuple(new.get(old.blob, old) for old in record.fragments))
-    if not _can_list(view, changed, list(new.values())):
+    if not can_list(view, changed, list(new.values())):
         return _UNCHANGED
     return Decision(Done(), _change_form(record, changed))
 
 
 def _has_same_bytes(old: Fragment, new: Fragment) -> bool:
     return (old.size_bytes, old.crc64) == (new.size_bytes, new.crc64)
-
-
-def _can_list(view: CatalogView, record: BlobRecord, new: Sequence[Fragment]) -> bool:
-    """Return whether ``record``, which includes the ``new`` fragments, may be stored."""
-    return _are_fresh(view, new) and _are_staying(view, new) and _are_apart(record)
-
-
-def _are_fresh(view: CatalogView, new: Sequence[Fragment]) -> bool:
-    ids = {one.blob for one in new}
-    return len(ids) == len(new) and all(id_refusal(view, blob) is None for blob in ids)
-
-
-def _are_staying(view: CatalogView, new: Sequence[Fragment]) -> bool:
-    staying = {member.node for member in view.members() if not member.leaving}
-    return all(one.holder in staying for one in new)
-
-
-def _are_apart(record: BlobRecord) -> bool:
-    return len(set(record.nodes)) == len(record.nodes)
 
 
 @rule_for(DecodeBlob)

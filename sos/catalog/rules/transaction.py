@@ -197,9 +197,11 @@ class _Planner:
             if refusal is not None:
                 return refusal
         if body is not None:
-            if body.blob in self._new_blobs:
+            fragments = () if isinstance(body, InlineBody) else body.fragments
+            ids = {body.blob, *(one.blob for one in fragments)}
+            if ids & self._new_blobs:
                 return Rejection.BLOB_ALREADY_NAMED
-            self._new_blobs.add(body.blob)
+            self._new_blobs |= ids
         naming = decide_body(view, body, self._command.bucket)
         if isinstance(naming, Rejection):
             return naming

@@ -20,6 +20,7 @@ from sos.catalog.schema.commands import (
     BYPASS_TAG,
     COMMAND_REGISTRY,
     DELETE_OBJECTS_TAG,
+    ENCODED_TAG,
     IDEMPOTENT_TAG,
     REPORT_HOLDERS_TAG,
     TRANSACT_TAG,
@@ -80,7 +81,7 @@ _LEVEL_OF_START: Final = {bytes(start): level for start, level in COMMAND_REGIST
 # A report of this size has about 32 blob ids, and takes as long to apply as a commit takes.
 _LONG_REPORT_BYTES: Final = 600
 _MANY_KEYS_TAGS: Final = (bytes([DELETE_OBJECTS_TAG]), bytes([BYPASS_TAG]), bytes([TRANSACT_TAG]))
-_IDEMPOTENT_START: Final = bytes([IDEMPOTENT_TAG])
+_WRAPPER_TAGS: Final = (bytes([IDEMPOTENT_TAG]), bytes([ENCODED_TAG]))  # The outer one is first.
 _KEYS_WEIGHT: Final = 64  # Deleting 1,000 keys takes only 20 KB, but 20 ms.
 
 
@@ -101,11 +102,12 @@ def _is_long_report(data: bytes) -> bool:
 
 def command_weight(data: bytes) -> int:
     """Estimate the cost of applying ``data``, in bytes of ordinary commands. Accepts any bytes."""
-    if data[1:2] == _IDEMPOTENT_START:
-        with suppress(PackingError):
-            match unpack(data):
-                case [_, _, _, _, bytes(write)]:
-                    data = write
+    for tag in _WRAPPER_TAGS:
+        if data[1:2] == tag:
+            with suppress(PackingError):
+                match unpack(data):
+                    case [_, _, _, _, bytes(write)] | [_, _, bytes(write), _]:
+                        data = write
     return len(data) * (_KEYS_WEIGHT if data[1:2] in _MANY_KEYS_TAGS else 1)
 
 

@@ -17,6 +17,7 @@ These fields mean the same in every command:
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import replace
 from typing import Annotated, Any, Final, NamedTuple, get_args
 
@@ -24,6 +25,7 @@ from sos.base.features import (
     LEVEL_ACCESS_CONTROL,
     LEVEL_BASE,
     LEVEL_DEFERRED_CLEANUP,
+    LEVEL_ENCODED_BODIES,
     LEVEL_ERASURE,
     LEVEL_HOLDER_INDEX,
     LEVEL_IDEMPOTENT_WRITES,
@@ -110,6 +112,7 @@ from sos.catalog.schema.model import (
     STANDARD_CLASS,
     AccessKeyId,
     AccountId,
+    BlobBody,
     BlobId,
     Body,
     BucketSetting,
@@ -117,11 +120,13 @@ from sos.catalog.schema.model import (
     ChecksumAlgorithm,
     CopySourceCondition,
     Encryption,
+    Fragment,
     LockMode,
     NodeId,
     ObjectLock,
     Quota,
     RequestId,
+    Scheme,
     StoredHeaders,
     UploadId,
     Versioning,
@@ -151,7 +156,7 @@ from sos.catalog.schema.replicas.placement import (
     SetReplicas,
 )
 from sos.catalog.schema.signers import operator_account, operator_id, parse_identity_id
-from sos.catalog.schema.transaction import Transact, check_limits
+from sos.catalog.schema.transaction import PutKey, Transact, check_limits
 
 COMMAND_REGISTRY: Final[Registry[Command]] = Registry("command")
 command = COMMAND_REGISTRY.declare
@@ -160,6 +165,7 @@ command = COMMAND_REGISTRY.declare
 DELETE_OBJECTS_TAG: Final = 6
 REPORT_HOLDERS_TAG: Final = 7
 BYPASS_TAG: Final = 34
+ENCODED_TAG: Final = 124
 IDEMPOTENT_TAG: Final = 37
 TRANSACT_TAG: Final = 110
 
@@ -847,6 +853,7 @@ class RaiseGcWatermark:
     Version(9, LEVEL_ERASURE, implies=("level", LEVEL_ERASURE)),
     Version(10, LEVEL_MIRRORS, implies=("level", LEVEL_MIRRORS)),
     Version(11, LEVEL_PROTECTION, implies=("level", LEVEL_PROTECTION)),
+    Version(12, LEVEL_ENCODED_BODIES, implies=("level", LEVEL_ENCODED_BODIES)),
     fenced=False,
     layout="",
 )
@@ -1255,6 +1262,68 @@ COMMAND_REGISTRY.declare_wrapper(
     join=_join_operator,
 )
 
+# For each command or part of one, the field that holds its bodies or leads to them.
+_BODY_FIELDS: Final[dict[type, str]] = {
+    PutObject: "body",
+    UploadPart: "body",
+    CopyObject: "new",
+    NewBytes: "body",
+    ImportVersion: "whole",
+    WholeContent: "body",
+    Transact: "operations",
+    PutKey: "body",
+}
+_Encoding = tuple[BlobId, Scheme, tuple[Fragment, ...]]
+_ENCODINGS: Final = codec_of(tuple[_Encoding, ...])
+
+
+def blob_bodies(part: object) -> list[BlobBody]:
+    """Return the bodies in a command, or in a part of one, that are not inline."""
+    if name := _BODY_FIELDS.get(type(part)):
+        return blob_bodies(getattr(part, name))
+    if type(part) is Idempotent:
+        return blob_bodies(part.write)
+    if type(part) is tuple:
+        return [body for item in part for body in blob_bodies(item)]
+    return [part] if type(part) is BlobBody else []
+
+
+def _change_bodies(part: Any, change: Callable[[BlobBody], BlobBody]) -> Any:  # noqa: ANN401
+    if name := _BODY_FIELDS.get(type(part)):
+        return replace(part, **{name: _change_bodies(getattr(part, name), change)})
+    if type(part) is tuple:
+        return tuple(_change_bodies(item, change) for item in part)
+    return change(part) if type(part) is BlobBody else part
+
+
+def _encodings(write: Command) -> list[_Encoding]:
+    return [(one.blob, one.scheme, one.fragments) for one in blob_bodies(write) if one.scheme]
+
+
+def _join_encodings(inner: Command, item: object) -> Command:
+    encodings = list(_ENCODINGS.decode(item))
+    by_blob = {blob: (scheme, fragments) for blob, scheme, fragments in encodings}
+
+    def with_fragments(body: BlobBody) -> BlobBody:
+        if body.holders:
+            return body
+        scheme, fragments = by_blob[body.blob]
+        return replace(body, scheme=scheme, fragments=fragments)
+
+    joined: Command = _change_bodies(inner, with_fragments)
+    if _encodings(joined) != encodings:
+        raise refuse("encoded bodies")
+    return joined
+
+
+COMMAND_REGISTRY.declare_wrapper(
+    ENCODED_TAG,
+    Version(1, LEVEL_ENCODED_BODIES, when=lambda c: bool(_encodings(c))),
+    (PutObject, UploadPart, CopyObject, ImportVersion, Transact),
+    split=lambda c: (c, _encodings(c)),  # The inner encoders omit the schemes and fragments.
+    join=_join_encodings,
+)
+
 FINGERPRINT_BYTES: Final = 32
 ConditionalWrite = PutObject | CopyObject | DeleteObject | DeleteObjects | CompleteUpload | Transact
 _SnapshotWrite = CreateSnapshot | DeleteSnapshot | StartRollback | StartFork
@@ -1284,6 +1353,7 @@ def _has_task_options(once: Idempotent) -> bool:
     Version(3, LEVEL_TRANSACTIONS, when=lambda c: isinstance(c.write, Transact)),
     Version(4, LEVEL_SNAPSHOTS, when=lambda c: isinstance(c.write, _SnapshotWrite)),
     Version(5, LEVEL_PROTECTION, when=_has_task_options),
+    Version(6, LEVEL_ENCODED_BODIES, when=lambda c: bool(_encodings(c))),
     fenced=False,
 )
 @value()

@@ -91,12 +91,17 @@ class InlineBody:
 
 @value()
 class BlobBody:
-    """A body that is durable on ``holders`` before the command is proposed."""
+    """A body that is durable before the command is proposed.
+
+    It has replicas on ``holders``, or a ``scheme`` and all ``fragments``, data before parity.
+    """
 
     blob: BlobId
     size_bytes: int
     crc64: bytes  # The raw CRC64NVME of the whole blob.
     holders: tuple[NodeId, ...]
+    scheme: Scheme | None = None
+    fragments: tuple[Fragment, ...] = ()
 
 
 Body = InlineBody | BlobBody

@@ -44,9 +44,9 @@ def test_no_schedule_of_encoding_loses_a_blob(instance):
 @pytest.mark.parametrize(
     ("check", "answer", "instance", "wrong"),
     [
-        ("erasure._are_fresh", True, "a sweep", model.PHANTOM),
-        ("erasure._are_staying", True, "a wipe", model.TOO_FEW),
-        ("erasure._are_apart", True, "repairs", model.TOGETHER),
+        ("new_files._are_fresh", True, "a sweep", model.PHANTOM),
+        ("new_files._are_staying", True, "a wipe", model.TOO_FEW),
+        ("new_files._are_apart", True, "repairs", model.TOGETHER),
         ("erasure._has_same_bytes", True, "a wrong repair", model.WRONG_BYTES),
         ("erasure._is_due", True, "a new scheme", model.OLD_SCHEME),
         ("erasure._is_quorum", True, "off and a wipe", model.TOO_FEW),
