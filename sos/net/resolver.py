@@ -23,8 +23,8 @@ class Resolver:
     """
 
     def __init__(self, host: str, port: int) -> None:
-        self._host = host
-        self._port = port
+        self.host = host
+        self.port = port
         self._running: asyncio.Future[Resolved] | None = None
         self._known: Resolved = []
         # Addresses that failed. The most recent failure has the highest number.
@@ -36,19 +36,19 @@ class Resolver:
         If the lookup is slow, the previous answer is served stale (RFC 8767).
         """
         try:
-            ip = ipaddress.ip_address(self._host)
+            ip = ipaddress.ip_address(self.host)
         except ValueError:
             pass
         else:
             family = socket.AF_INET if ip.version == 4 else socket.AF_INET6
-            return [(family, (self._host, self._port))]
+            return [(family, (self.host, self.port))]
         if self._running is None or self._running.done():
             answer = self._running = loop.create_future()
             answer.add_done_callback(self._remember)
             try:
                 threading.Thread(target=self._look_up, args=(loop, answer), daemon=True).start()
             except (RuntimeError, MemoryError):
-                answer.set_exception(OSError(f"no thread is available to look up {self._host}"))
+                answer.set_exception(OSError(f"no thread is available to look up {self.host}"))
         answer = self._running
         await asyncio.wait((answer,), timeout=_FRESH_S if self._known else None)
         found = answer.result() if answer.done() else self._known
@@ -68,12 +68,12 @@ class Resolver:
         failure: OSError | None = None
         try:
             for family, _, _, _, address in socket.getaddrinfo(
-                self._host, self._port, type=socket.SOCK_STREAM
+                self.host, self.port, type=socket.SOCK_STREAM
             )[:_ADDRESSES_MAX]:
-                found.append((family, (str(address[0]), self._port)))
+                found.append((family, (str(address[0]), self.port)))
         except (OSError, UnicodeError, MemoryError) as error:
             reason = reason_of(error) if isinstance(error, OSError) else str(error) or "no memory"
-            failure = OSError(f"{self._host} has no address: {reason}")
+            failure = OSError(f"{self.host} has no address: {reason}")
         try:
             loop.call_soon_threadsafe(_settle, answer, found, failure)
         except RuntimeError:

@@ -69,6 +69,7 @@ from sos.service.server_side_copy import Copier
 from sos.service.services import Services
 from sos.workers.dropped_replicas import DroppedReplicaCollector
 from sos.workers.erasure.file_writer import FileWriter
+from sos.workers.erasure.on_arrival import ArrivalEncoder
 from sos.workers.erasure.recoder import Recoder
 from sos.workers.repair.orders import Orders
 from sos.workers.replica_drop import ReplicaDropper
@@ -120,6 +121,7 @@ class Gateway:
     self_id: NodeId
     master_keys: KeyWrapper
     identities: IdentityServices
+    metrics: Metrics
 
     @property
     def clock(self) -> Clock:
@@ -158,7 +160,7 @@ async def open_gateway(
     )
     link.is_disk_hung = lambda: files.is_behind(BLOB_DURABLE_S_MAX)
     # The state may have changed while the files were opened.
-    credentials = NodeCredentials(link.state.tls)
+    credentials = NodeCredentials(link.state.tls, inheritance.local_ports)
     link.on_state(lambda new: credentials.update(new.tls))
     identity = PeerIdentity(cluster_id=state.cluster_id, node=state.node, credentials=credentials)
     peers = PeerClient(identity, ids=platform.ids, belongs=lambda node: members.has_any((node,)))
@@ -286,7 +288,7 @@ async def open_gateway(
         self_id=state.node,
     )
     orders.serve(peer_server)
-    await peer_server.start(inheritance.sockets["blob"])
+    await peer_server.start(inheritance.sockets["blob"], inheritance.sockets.get("local-blob"))
     stack.push_async_callback(peer_server.close)
     master_keys = MasterKeys(config.secrets.master_key, config.secrets.master_key_file)
     return Gateway(
@@ -316,6 +318,7 @@ async def open_gateway(
         dropped=dropped,
         puller=puller,
         orders=orders,
+        metrics=metrics,
         snapshots=snapshots,
         self_id=state.node,
     )
@@ -413,6 +416,7 @@ def open_app(app: S3App, gateway: Gateway, settings: S3Settings, stack: AsyncExi
 def open_services(gateway: Gateway, stack: AsyncExitStack, executor: Executor) -> Services:
     """Build the bucket, object and multipart services. ``executor`` hashes and encrypts bodies."""
     clock, ids = gateway.clock, gateway.platform.ids
+    memory = UploadMemory(memory_sizes(gateway.config).uploads)
     writer = BlobWriter(
         gateway.files,
         gateway.peers,
@@ -420,11 +424,21 @@ def open_services(gateway: Gateway, stack: AsyncExitStack, executor: Executor) -
         is_named=gateway.access.is_named,
         on_late_holder=gateway.notices.late,
         clock=clock,
-        room=UploadMemory(memory_sizes(gateway.config).uploads),
+        room=memory,
     )
     stack.push_async_callback(writer.close)
+    encoder = ArrivalEncoder(
+        gateway.access,
+        members=gateway.members,
+        writer=writer,
+        memory=memory,
+        ids=BlobIds(ids),
+        clock=clock,
+        metrics=gateway.metrics,
+    )
     return Services.build(
         gateway.access,
+        encoder=encoder,
         members=gateway.members,
         blob_writer=writer,
         blob_reader=gateway.blob_reader,

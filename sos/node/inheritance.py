@@ -23,6 +23,7 @@ from sos.host.anchor import anchor_directory
 from sos.host.memory_file import new_memory_file
 from sos.host.process.child import die_with_parent
 from sos.link.position import PAGE_BYTES, Page, new_page
+from sos.net.local_ports import LocalPorts
 from sos.node.drives.health import DriveHealth
 
 # Every drive's node logs these at a start. The banner and the supervisor's events sum them up.
@@ -47,6 +48,7 @@ class Inheritance:
     - ``siblings`` is the descriptor for ``sos.host.gateway_locks`` if there are several gateways.
     - ``position_page`` is the memory that the core shares with its gateways.
     - ``drives`` is set with several drives. The admin process then also gets "shared-admin".
+    - ``local_ports`` leads to the sockets "local-node" and "local-blob" of the other drives.
     """
 
     config: Config
@@ -57,6 +59,7 @@ class Inheritance:
     addresses: dict[str, int] = field(default_factory=dict)
     position_page: Page = field(default_factory=new_page)
     drives: DriveHealth | None = None
+    local_ports: LocalPorts | None = None
 
     def seen_drives(self) -> list[DriveStatus]:
         return [] if self.drives is None else self.drives.published()
@@ -83,6 +86,7 @@ def prepare(
     addresses: Mapping[str, int] | None = None,
     position_file: int | None = None,
     health_file: int | None = None,
+    ports_file: int | None = None,
 ) -> tuple[int, list[int]]:
     """Return the descriptor to put on the child's command line, and all descriptors to pass.
 
@@ -100,12 +104,13 @@ def prepare(
         "addresses": addresses,
         "position_file": position_file,
         "health_file": health_file,
+        "ports_file": ports_file,
         "parent": os.getpid(),
     }
     memory = new_memory_file("sos-inheritance")
     os.write(memory, json.dumps(document).encode())
     passed = [memory, *descriptors.values(), *addresses.values()]
-    files = (siblings, position_file, health_file)
+    files = (siblings, position_file, ports_file, health_file)
     return memory, passed + [file for file in files if file is not None]
 
 
@@ -129,6 +134,7 @@ def receive(arguments: list[str]) -> Inheritance:
         sockets={role: _adopt(descriptor) for role, descriptor in document["sockets"].items()},
         siblings=document.get("siblings"),
         addresses=document["addresses"],
+        local_ports=LocalPorts(document["ports_file"]) if config.drive else None,
         position_page=_map_page(document["position_file"]),
         drives=DriveHealth(document["health_file"]) if config.drive else None,
     )

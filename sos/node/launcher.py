@@ -29,13 +29,14 @@ from sos.host.process.fork import Process, can_fork, fork_main
 from sos.host.volumes import mount_id
 from sos.link.position import PAGE_BYTES
 from sos.net.binding import open_listener, reachable_wildcard, wait_for_own_name
+from sos.net.local_ports import LocalPorts
 from sos.net.private_socket import open_private_socket
 from sos.node.inheritance import prepare
 
 _PORT_RELEASE_S: Final = 5.0
 _OWN_NAME_IP: Final = "127.0.1.1"  # Debian maps the machine's own name to this address.
 PORT_FLAGS: Final = {"s3": "--s3", "admin": "--admin", "node": "--listen", "blob": "--blob-listen"}
-_GATEWAY_PORTS: Final = ("s3", "private-s3", "private-bulk", "blob")
+_GATEWAY_PORTS: Final = ("s3", "private-s3", "private-bulk", "blob", "local-blob")
 _PRIVATE_SOCKETS: Final = ("private-s3", "private-bulk", "private-admin")
 _CORE_MODULE: Final = "sos.node.core_main"
 _GATEWAY_MODULE: Final = "sos.node.gateway"
@@ -55,6 +56,7 @@ class SharedPorts(NamedTuple):
     s3: socket.socket
     admin: socket.socket
     health_file: int
+    local: LocalPorts
 
 
 class Launcher(Protocol):
@@ -100,6 +102,7 @@ class SystemLauncher:
         self._shared = shared
         self._sockets: dict[str, socket.socket] = {}
         self._addresses: dict[str, int] = {}  # The addresses of the private sockets.
+        self._published = ExitStack()  # The entries in ``LocalPorts``, and their addresses.
         self._link_token = ""
         self._siblings: int | None = None
         self._position_file: int | None = None
@@ -115,6 +118,7 @@ class SystemLauncher:
             raise StartRefused(f"{node.data} {'is gone' if config.drive else alone}")
         if self._shared is not None:
             self._sockets = {"s3": self._shared.s3.dup(), "shared-admin": self._shared.admin.dup()}
+            self._open_local_ports(self._shared.local)
         for warning in config.warnings:
             log.warning("config.warning", text=warning)
         for address in (node.listen, node.blob_listen, config.s3.listen, config.admin.listen):
@@ -141,17 +145,30 @@ class SystemLauncher:
             check_new_flags(node)
             self._is_new = prepare_directory(config.node.data)
             for role in _PRIVATE_SOCKETS:
-                self._sockets[role], self._addresses[role] = _open_private_socket(config.node.data)
+                self._sockets[role], self._addresses[role] = _open_private_socket(config)
         except StartRefused:
             self.close()
             raise
+
+    def _open_local_ports(self, ports: LocalPorts) -> None:
+        """Call this before the TCP ports open, or another drive may connect there and stay."""
+        node = self._config.node
+        for role, address in (("local-node", node.listen), ("local-blob", node.blob_listen)):
+            if (opened := _open_temporary_socket(self._config)) is None:
+                text = "drives use TCP, which is slower: make /dev/shm or TMPDIR writable"
+                log.warning("config.warning", text=text)
+                return
+            self._sockets[role], private_address = opened
+            self._published.callback(os.close, private_address)
+            ports.publish(address.host, address.port, private_address)
+            self._published.callback(ports.withdraw, address.port)
 
     def start_core(self) -> Process:
         self._link_token = secrets.token_hex(16)
         if self._position_file is None:
             self._position_file = new_memory_file("sos-position")
         os.ftruncate(self._position_file, PAGE_BYTES)
-        return self._start(_CORE_MODULE, 0, ("node", "private-admin"))
+        return self._start(_CORE_MODULE, 0, ("node", "local-node", "private-admin"))
 
     def start_gateway(self, number: int) -> Process:
         if self._siblings is None and self._config.node.gateways > 1:
@@ -163,10 +180,11 @@ class SystemLauncher:
         return self._start(_ADMIN_MODULE, 0, roles, addresses=self._addresses)
 
     def refuse_clients(self) -> None:
-        for role in _GATEWAY_PORTS:
+        for role in self._sockets.keys() & _GATEWAY_PORTS:
             self._sockets.pop(role).close()
 
     def close(self) -> None:
+        self._published.close()
         for listener in self._sockets.values():
             listener.close()
         self._sockets.clear()
@@ -192,7 +210,7 @@ class SystemLauncher:
         siblings: int | None = None,
         addresses: Mapping[str, int] | None = None,
     ) -> Process:
-        sockets = {role: self._sockets[role] for role in roles}
+        sockets = {role: self._sockets[role] for role in roles if role in self._sockets}
         memory, descriptors = prepare(
             self._config,
             gateway=gateway,
@@ -201,6 +219,7 @@ class SystemLauncher:
             siblings=siblings,
             addresses=addresses,
             position_file=None if module == _ADMIN_MODULE else self._position_file,
+            ports_file=self._shared.local.descriptor if self._shared else None,
             health_file=self._shared.health_file if self._shared else None,
         )
         with ExitStack() as stack:
@@ -226,15 +245,23 @@ def _check_reachable(config: Config, listener: socket.socket) -> None:
         )
 
 
-def _open_private_socket(data: str) -> tuple[socket.socket, int]:
-    """Use the temporary directory if possible, because the data's disk may be full.
+def _open_temporary_socket(config: Config) -> tuple[socket.socket, int] | None:
+    """Drives prefer memory: a connect touches the socket's file system, and a disk can hang."""
+    memory, temporary = "/dev/shm", os.environ.get("TMPDIR") or "/tmp"  # noqa: S108 - random names
+    for directory in (memory, temporary) if config.drive else (temporary,):
+        with suppress(OSError):
+            return open_private_socket(directory)
+    return None
+
+
+def _open_private_socket(config: Config) -> tuple[socket.socket, int]:
+    """Use a temporary directory if possible, because the data's disk may be full.
 
     Raises: StartRefused.
     """
-    with suppress(OSError):
-        return open_private_socket(os.environ.get("TMPDIR") or "/tmp")  # noqa: S108 - random name
+    data = config.node.data
     try:
-        return open_private_socket(data)
+        return _open_temporary_socket(config) or open_private_socket(data)
     except OSError as error:
         unusable = StartRefused(f"--data {data}: cannot create a Unix socket: {error.strerror}")
         raise start_refusal(data, error) or unusable from error

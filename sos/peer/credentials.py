@@ -8,6 +8,7 @@ from functools import lru_cache
 
 from sos.base.errors import StartRefused
 from sos.config.cluster_key import plain_key
+from sos.net.local_ports import LocalPorts
 from sos.net.mutual_tls import mutual_context
 from sos.net.tls_state import Certificates, TlsState
 
@@ -18,7 +19,9 @@ class NodeCredentials:
     Contexts are built on first use, so a node without peers never loads the X.509 code.
     """
 
-    def __init__(self, state: TlsState) -> None:
+    def __init__(self, state: TlsState, local_ports: LocalPorts | None = None) -> None:
+        """With ``local_ports``, the process may use the private sockets of its store's drives."""
+        self.local_ports = local_ports
         self._state = state
         self._contexts: dict[bool, ssl.SSLContext] = {}
         self._listeners: list[Callable[[], None]] = []

@@ -5,10 +5,11 @@ from __future__ import annotations
 import asyncio
 import socket
 from collections.abc import Awaitable, Callable
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from typing import TypeVar
 
 from sos.base.limits import PEER_CONNECT_S_MAX
+from sos.net.local_ports import LocalPorts
 from sos.net.resolver import Resolved, Resolver
 from sos.peer.credentials import NodeCredentials
 from sos.peer.stream import NoTlsAnswer, Role
@@ -37,13 +38,25 @@ async def dial(
     return await handshake(await new_socket(), Role.DIAL_PLAIN)
 
 
-async def connect(resolver: Resolver) -> socket.socket:
-    """Connect to the first of the host's addresses that accepts.
+async def connect(resolver: Resolver, local_ports: LocalPorts | None = None) -> socket.socket:
+    """Connect to a drive's private socket, or to the first of the host's addresses that accepts.
 
     The caller sets the deadline of ``PEER_CONNECT_S_MAX``. Raises: OSError.
     """
+
+    def connect_locally() -> socket.socket | None:
+        return None if local_ports is None else local_ports.connect(resolver.host, resolver.port)
+
+    if local := connect_locally():
+        return local
     addresses = await resolver.addresses(asyncio.get_running_loop())
-    return await connect_to_any(addresses, failed=resolver.put_last)
+    with ExitStack() as unused:
+        sock = await connect_to_any(addresses, failed=resolver.put_last)
+        unused.callback(sock.close)
+        if local := connect_locally():  # The drive has started meanwhile.
+            return local
+        unused.pop_all()
+        return sock
 
 
 async def connect_to_any(

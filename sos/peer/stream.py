@@ -3,6 +3,8 @@
 The stream drives ``ssl.SSLObject`` itself. The event loop's TLS transport cannot choose by the
 first byte, keeps large buffers for each unauthenticated connection, and does not exist in the
 simulator.
+
+On a Unix socket between two drives, TLS only authenticates. The bytes that follow are plain.
 """
 
 from __future__ import annotations
@@ -16,7 +18,8 @@ from collections.abc import Callable, Iterable
 from enum import Enum
 from typing import Any, Final, cast
 
-from sos.base.limits import KIB
+from sos.base.limits import KIB, MIB
+from sos.net.local_ports import is_same_user
 from sos.peer.credentials import NodeCredentials
 from sos.peer.key_proof import NO_PROOF, PROOF_BYTES, first_certificate, key_proof
 from sos.peer.refusals import HandshakeFailed, RefusalCode
@@ -33,6 +36,7 @@ _READ_BYTES: Final = 256 * KIB
 _PIECE_BYTES: Final = 128 * KIB
 _JOIN_BYTES: Final = 64 * KIB  # Up to this size, a copy costs less than a separate system call.
 _RECORD_BYTES: Final = 16 * KIB  # The most plaintext in one TLS record (RFC 8446 5.1).
+_LOCAL_BUFFER_BYTES: Final = MIB  # A block passes a Unix socket with one wake-up.
 _EXPIRED: Final = 10  # X509_V_ERR_CERT_HAS_EXPIRED
 
 
@@ -82,6 +86,7 @@ class PeerStream(asyncio.BufferedProtocol, asyncio.Transport):
         asyncio.Transport.__init__(self)
         self.host = ""
         self.remote = "?"  # HOST:PORT
+        self.is_local = False  # Whether this is a Unix socket.
         # What a TLS peer has proved to hold: its derived certificate in DER form, or with the
         # operator's certificates the cluster key.
         self.peer_credential: bytes | None = None
@@ -102,19 +107,26 @@ class PeerStream(asyncio.BufferedProtocol, asyncio.Transport):
 
     @property
     def is_tls(self) -> bool:
-        return self._tls is not None
+        """Whether the connection began with a TLS handshake."""
+        return self._tls is not None or self.peer_credential is not None
 
     # --- calls from the socket's transport --------------------------------------------------------
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         # uvloop's transports are not subclasses of asyncio's.
         self._socket = cast(asyncio.Transport, transport)
-        if self._is_closed:
-            self._socket.abort()
+        sock = transport.get_extra_info("socket")
+        self.is_local = getattr(sock, "family", None) == socket.AF_UNIX
+        if self._is_closed or (self.is_local and not is_same_user(sock)):
+            self.abort()
             return
-        if (sock := transport.get_extra_info("socket")) is not None:
-            sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        if peer := transport.get_extra_info("peername"):
-            self.host, self.remote = str(peer[0]), f"{peer[0]}:{peer[1]}"
+        if self.is_local:
+            sock.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, _LOCAL_BUFFER_BYTES)
+            self.host = self.remote = "unix"
+        else:
+            if sock is not None:
+                sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            if peer := transport.get_extra_info("peername"):
+                self.host, self.remote = str(peer[0]), f"{peer[0]}:{peer[1]}"
         if self._role is Role.DIAL_PLAIN:
             self._open()
         elif self._role is Role.DIAL_TLS:
@@ -130,11 +142,11 @@ class PeerStream(asyncio.BufferedProtocol, asyncio.Transport):
     def buffer_updated(self, nbytes: int) -> None:
         if self._is_closed:
             return
-        if self._tls is not None:
+        if (tls := self._tls) is not None:
             self._incoming.write(_scratch.view[:nbytes])
             if not self._is_open:
-                self._take_handshake_bytes(self._tls, nbytes)
-            self._decrypt(self._tls)
+                self._take_handshake_bytes(tls, nbytes)
+            self._decrypt(tls)
         elif self._is_open:
             self._protocol.buffer_updated(nbytes)
         else:
@@ -276,6 +288,8 @@ class PeerStream(asyncio.BufferedProtocol, asyncio.Transport):
             assert credential is not None
             if self._own_certificate is not None:
                 credential = self._exchange_proofs(tls, self._own_certificate, credential)
+            elif self.is_local:
+                self._confirm(tls)
         except ssl.SSLWantReadError:
             self._send_outgoing()
         except ssl.SSLError as error:
@@ -285,7 +299,20 @@ class PeerStream(asyncio.BufferedProtocol, asyncio.Transport):
         else:
             self._send_outgoing()
             self.peer_credential = credential
+            if self.is_local:
+                self._tls = None
             self._open()
+
+    def _confirm(self, tls: ssl.SSLObject) -> None:
+        """End the handshake with a record from the acceptor, as ``_exchange_proofs`` does.
+
+        The dialer speaks next, so plain bytes never arrive together with a record or an alert.
+        Raises: ssl.SSLWantReadError until the record has arrived.
+        """
+        if self._role is Role.ACCEPT:
+            tls.write(b"\0")
+        else:
+            tls.read(1)
 
     def _exchange_proofs(self, tls: ssl.SSLObject, own: bytes, peer: bytes) -> bytes:
         """Return the cluster key that the peer proves. Each proof is one TLS record.

@@ -465,7 +465,7 @@ class PeerClient:
             host, _, port = address.rpartition(":")
             self._resolvers[address] = Resolver(host.strip("[]"), int(port))
         async with deadline(PEER_CONNECT_S_MAX):
-            return await connect(self._resolvers[address])
+            return await connect(self._resolvers[address], self._identity.credentials.local_ports)
 
     async def _handshake(self, node: NodeId, sock: socket.socket, role: Role) -> BlobConnection:
         connection = BlobConnection(self._identity.credentials, role)

@@ -87,7 +87,7 @@ class BlobConnection(asyncio.BufferedProtocol):
         _wake(self._reader)
         self.stream.set_write_buffer_limits(high=_SENDING_BYTES_MAX)
         raw = transport.get_extra_info("socket")
-        if raw is not None:
+        if raw is not None and not self.stream.is_local:
             for option in _SOCKET_OPTIONS:
                 raw.setsockopt(*option)
 

@@ -24,7 +24,7 @@ from __future__ import annotations
 import asyncio
 import socket
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
-from contextlib import aclosing
+from contextlib import AsyncExitStack, aclosing
 from operator import attrgetter
 from typing import Final
 
@@ -48,6 +48,7 @@ from sos.blob.store.files import BlobFile, BlobFiles
 from sos.blob.store.format import BLOB_ID_BYTES, block_size
 from sos.catalog.schema.model import BlobId, NodeId
 from sos.net.connection_limits import choose_evictions, connection_limit
+from sos.net.listener import Listener, adopt
 from sos.peer.frames import FrameError
 from sos.peer.refusals import HandshakeFailed
 from sos.peer.stream import PeerStream, Role
@@ -107,7 +108,7 @@ class PeerServer:
         self._admit = admit
         self._ids = ids or SystemIds()
         self._seldom = RateLimitedLog(clock or SystemClock())
-        self._server: asyncio.Server | None = None
+        self._listening = AsyncExitStack()
         self._tasks: set[asyncio.Task[None]] = set()
         self._unauthenticated: dict[BlobConnection, None] = {}  # Oldest first.
         self._idle: dict[BlobConnection, None] = {}  # Waiting for the next request.
@@ -144,17 +145,26 @@ class PeerServer:
         except Unavailable:
             return  # This error says nothing about the replica's contents.
 
-    async def start(self, listener: socket.socket) -> None:
-        """Serve connections on ``listener``, which the supervisor owns."""
+    async def start(self, listener: socket.socket, local: socket.socket | None = None) -> None:
+        """Serve the TCP ``listener`` and a drive's ``local`` one. The supervisor owns both."""
         loop = asyncio.get_running_loop()
-        self._server = await loop.create_server(
-            self._connected, sock=listener, backlog=LISTEN_BACKLOG
-        )
+        server = await loop.create_server(self._connected, sock=listener, backlog=LISTEN_BACKLOG)
+        self._listening.callback(server.close)
+        if local is not None:
+            self._listening.enter_context(local)
+            acceptor = Listener(local, self._adopt, name="blob", accepts_per_turn=1)
+            acceptor.start(loop)
+            self._listening.push_async_callback(acceptor.stop)
+
+    async def _adopt(self, sock: socket.socket) -> None:
+        try:
+            await adopt(sock, self._connected())
+        except OSError:
+            sock.close()
 
     async def close(self) -> None:
         """Stop listening and cancel all requests. Incomplete bodies are discarded."""
-        if self._server is not None:
-            self._server.close()
+        await self._listening.aclose()
         await self._corrupt_replicas.close()
         tasks = tuple(self._tasks)
         for task in tasks:

@@ -14,6 +14,7 @@ from sos.cluster.node_tls.key_state import ClusterKey, KeyState
 from sos.config.master_key import MasterKeys
 from sos.config.model import Config, NodeConfig
 from sos.host.disk_interface import Disk
+from sos.net.local_ports import LocalPorts
 from sos.net.mutual_tls import check_certificates, read_certificates
 from sos.net.tls_state import Certificates, TlsState
 from sos.peer.credentials import NodeCredentials, tls_off_refusal
@@ -79,7 +80,15 @@ class CertificateFiles:
 class LocalTls:
     """This node's key state, and the ``credentials`` that follow from it."""
 
-    def __init__(self, config: Config, *, disk: Disk, clock: Clock, ids: IdSource) -> None:
+    def __init__(
+        self,
+        config: Config,
+        *,
+        disk: Disk,
+        clock: Clock,
+        ids: IdSource,
+        local_ports: LocalPorts | None = None,
+    ) -> None:
         """Raises: StartRefused, NewerFormat, OSError."""
         node, secrets = config.node, config.secrets
         self._is_enabled = node.tls == "on"
@@ -92,7 +101,7 @@ class LocalTls:
         self._file = KeyFile(disk, node.data, given=secrets.cluster_key, wrapper=wrapper)
         self.state = self._file.load()
         self.stored = self.state  # A restart would find this state.
-        self.credentials = NodeCredentials(self._tls_state())
+        self.credentials = NodeCredentials(self._tls_state(), local_ports)
         self._check_opt_out()
         self._warn_of_outdated_settings()
 

@@ -107,7 +107,13 @@ class CoreProcess:
         for number in (signal.SIGTERM, signal.SIGINT):
             loop.add_signal_handler(number, self._stopped.set)
         config = self._config
-        self._tls = LocalTls(config, disk=self._disk, clock=self._clock, ids=self._ids)
+        self._tls = LocalTls(
+            config,
+            disk=self._disk,
+            clock=self._clock,
+            ids=self._ids,
+            local_ports=self._inheritance.local_ports,
+        )
         await self._start_link(LinkAddress(config.node.data), self._inheritance.link_token)
         if self._directory.is_formed:
             # The journal is checked before any peer can connect. Otherwise members that lost their
@@ -178,6 +184,7 @@ class CoreProcess:
             ),
             credentials=self._tls.credentials,
             listener=self._inheritance.sockets["node"],
+            local_listener=self._inheritance.sockets.get("local-node"),
             clock=self._clock,
             ids=self._ids,
             boots=PeerBoots.load(self._disk, self._config.node.data),

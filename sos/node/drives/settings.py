@@ -113,6 +113,10 @@ def _address(config: Config, index: int, offset: int = 0) -> Address:
     return Address(host=first.host, port=first.port + index * PORTS_PER_DRIVE + offset)
 
 
+def drive_ports(config: Config, index: int) -> range:
+    return range(_address(config, index).port, _address(config, index + 1).port)
+
+
 def drive_addresses(config: Config, count: int) -> list[Address]:
     return [_address(config, 0, offset) for offset in range(count * PORTS_PER_DRIVE)]
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 import mmap
 import os
 import secrets
-import signal
 import socket
 import sys
 import time
@@ -26,6 +25,7 @@ from sos.config.model import Config
 from sos.host.memory_file import new_memory_file
 from sos.host.process.fork import Process, fork_call, share_heap
 from sos.net.binding import open_listener
+from sos.net.local_ports import LocalPorts
 from sos.node.drives import layout as rules
 from sos.node.drives import returning
 from sos.node.drives.files import Inspector, update_record, write_record
@@ -38,10 +38,12 @@ from sos.node.drives.settings import (
     absolute_paths,
     check_settings,
     drive_config,
+    drive_ports,
     with_recorded_listen,
 )
 from sos.node.launcher import PORT_FLAGS, SharedPorts, preload_processes, prepare_directory
 from sos.node.supervisor import preload_node_tls, serve
+from sos.node.supervisor_loop import SupervisorLoop
 
 _INSPECT_S: Final = 2.0
 _SERVING_S: Final = 5.0  # A majority serves if a drive has passed a health check this recently.
@@ -65,6 +67,7 @@ def serve_drives(
         s3=listen(config.s3.listen, purpose="S3", flag=flags["s3"]),
         admin=listen(config.admin.listen, purpose="administration", flag=flags["admin"]),
         health_file=new_memory_file("sos-drives"),
+        local=LocalPorts(new_memory_file("sos-ports")),
     )
     os.ftruncate(ports.health_file, mmap.PAGESIZE)
     first = None if layout else rules.single_node(findings)
@@ -151,24 +154,30 @@ class _Supervisor:
         self._retired: set[str] = set()  # The names that an operator removed, until reused.
 
     def run(self, findings: Mapping[str, Finding]) -> int:
-        signals: list[int] = []
-        for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
-            if number != signal.SIGHUP or signal.getsignal(number) is not signal.SIG_IGN:  # nohup
-                signal.signal(number, lambda received, _: signals.append(received))
+        loop = SupervisorLoop([])
+        loop.listen()
         self._slots = {path: _Slot() for path in findings}
         self._start_usable(findings)
         for index, drive in enumerate(self._layout.drives):
             if drive.path not in findings and not self._is_retired(drive.path):
                 log.warning("drive.omitted", drive=self._layout.name_of(index), path=drive.path)
-        while not signals and not self._start_failure():
-            try:
-                self._tick()
-            except OSError as error:  # A shortage of processes must not stop the running drives.
-                log.error("drive.supervision.failed", why=str(error))
-                time.sleep(_INSPECT_S)
-            time.sleep(TICK_S)
+        loop.run(partial(self._check, loop))
         self._stop()
         return self._start_failure()
+
+    def _check(self, loop: SupervisorLoop) -> float:
+        """Run one tick, and return the time until the next. A child's exit causes one sooner."""
+        # This is read first, so that the report shows every recovery before the ticks slow down.
+        tick_s = self._health.tick_s(self._running())
+        try:
+            if not loop.is_finishing:
+                self._tick()
+        except OSError as error:  # A shortage of processes must not stop the running drives.
+            log.error("drive.supervision.failed", why=str(error))
+            time.sleep(_INSPECT_S)
+        if self._start_failure():
+            loop.finish()
+        return tick_s
 
     def _start_failure(self) -> int:
         """Return an exit code if every node failed before any served, as with a wrong key.
@@ -202,6 +211,8 @@ class _Supervisor:
         if slot.process is None or slot.index is None or (code := slot.process.poll()) is None:
             return
         slot.process, slot.exit_code = None, code if code >= 0 else 128 - code
+        for port in drive_ports(self._config, slot.index):
+            self._ports.local.withdraw(port)
         if code == EXIT_REMOVED:
             self._ask_nodes([path])
         is_retired = code == EXIT_REMOVED and self._is_retired(path)
@@ -341,7 +352,12 @@ class _Supervisor:
         slot.process = fork_call(
             partial(_run_node, config, record, ports, self._authority, superseded),
             name=f"sos.{layout.name_of(index)}",
-            descriptors=(ports.s3.fileno(), ports.admin.fileno(), ports.health_file),
+            descriptors=(
+                ports.s3.fileno(),
+                ports.admin.fileno(),
+                ports.local.descriptor,
+                ports.health_file,
+            ),
         )
         slot.index, slot.started_at, slot.problem = index, time.monotonic(), ""
 

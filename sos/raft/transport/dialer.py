@@ -119,7 +119,7 @@ class Dialer:
 
     async def _connect(self) -> socket.socket:
         async with stretched_timeout(PEER_CONNECT_S_MAX):
-            return await connect(self._resolver)
+            return await connect(self._resolver, self._credentials.local_ports)
 
 
 async def shake_hands(

@@ -64,6 +64,7 @@ class NodeTransport:
         identity: LocalIdentity,
         credentials: NodeCredentials,
         listener: socket.socket,
+        local_listener: socket.socket | None = None,
         clock: Clock,
         ids: IdSource,
         boots: PeerBoots,
@@ -80,9 +81,11 @@ class NodeTransport:
         self._credentials = credentials
         self._keys = KeyRing(credentials.cluster_key)
         self._stop = stop
-        self._listener = Listener(
-            listener, self._adopt, name="transport", accepts_per_turn=_ACCEPTS_PER_ITERATION
-        )
+        self._listeners = [
+            Listener(sock, self._adopt, name="transport", accepts_per_turn=_ACCEPTS_PER_ITERATION)
+            for sock in (listener, local_listener)
+            if sock is not None
+        ]
         self._clock = clock
         self._ids = ids
         self._settings = settings or TransportSettings()
@@ -174,7 +177,8 @@ class NodeTransport:
     async def start(self) -> None:
         """Start accepting and dialing."""
         loop = self._loop = asyncio.get_running_loop()
-        self._listener.start(loop)
+        for listener in self._listeners:
+            listener.start(loop)
         self._tick_due = loop.time() + SWEEP_S
         self._timer = loop.call_later(SWEEP_S, self._tick)
         for dialer in self._dialers.values():
@@ -189,7 +193,8 @@ class NodeTransport:
             await dialer.stop()
         await self._joins.stop()
         await self.excluded.stop()
-        await self._listener.stop()
+        for listener in self._listeners:
+            await listener.stop()
         if self._timer is not None:
             self._timer.cancel()
         self.connections.close_all(Ended("this node is shutting down"))
@@ -394,7 +399,7 @@ class NodeTransport:
             remote=connection.remote,
             dialed=connection.wanted is not None,
             version=connection.version,
-            tls=connection.transport.is_tls,
+            tls=connection.transport.is_tls and not connection.transport.is_local,
         )
         if connection.is_same_cluster:
             if self._raft is not None:

@@ -1,0 +1,54 @@
+"""The private Unix sockets that the drives of one store use in place of each other's TCP ports.
+
+A drive's supervisor opens each socket as ``private_socket`` describes, and publishes its process id
+and the descriptor of the address in a memory file that all drives inherit. The others connect
+through ``/proc/PID/fd``, which Linux closes to other users.
+"""
+
+from __future__ import annotations
+
+import os
+import socket
+import struct
+from contextlib import suppress
+from typing import Final
+
+_ENTRY: Final = struct.Struct("256pii")  # Host, process id and descriptor. The port is the index.
+_PEER: Final = struct.Struct("iII")  # struct ucred: process, user and group
+
+
+class LocalPorts:
+    """The table of a store's sockets, in the sparse memory file ``descriptor``."""
+
+    def __init__(self, descriptor: int) -> None:
+        self.descriptor = descriptor
+
+    def publish(self, host: str, port: int, private_address: int) -> None:
+        """Announce a private socket of this process."""
+        entry = _ENTRY.pack(host.encode(), os.getpid(), private_address)
+        os.pwrite(self.descriptor, entry, port * _ENTRY.size)
+
+    def withdraw(self, port: int) -> None:
+        """Remove an entry, because its process id or descriptor may be reused."""
+        os.pwrite(self.descriptor, bytes(_ENTRY.size), port * _ENTRY.size)
+
+    def connect(self, host: str, port: int) -> socket.socket | None:
+        """Connect without waiting, or return None if the caller must use TCP. Raises: OSError."""
+        entry = os.pread(self.descriptor, _ENTRY.size, port * _ENTRY.size)
+        published_host, pid, private_address = _ENTRY.unpack(entry.ljust(_ENTRY.size, b"\0"))
+        if published_host != host.encode():
+            return None
+        sock = socket.socket(socket.AF_UNIX)
+        sock.setblocking(False)
+        with suppress(OSError):
+            sock.connect(f"/proc/{pid}/fd/{private_address}")
+            if is_same_user(sock):
+                return sock
+        sock.close()
+        return None
+
+
+def is_same_user(sock: socket.socket) -> bool:
+    """Return whether the other end of a Unix socket belongs to this process's user."""
+    _, user, _ = _PEER.unpack(sock.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _PEER.size))
+    return bool(user == os.geteuid())
