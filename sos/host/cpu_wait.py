@@ -7,6 +7,7 @@ from contextlib import suppress
 from typing import Final
 
 from sos.base.slowdown import slowdown
+from sos.base.ticks import until_tick_s
 
 _SAMPLE_S: Final = 0.5
 
@@ -30,7 +31,7 @@ def track_slowdown() -> None:
 
     def sample(since_s: float, before_s: float | None) -> None:
         now_s, total_s = loop.time(), waited_s()
-        loop.call_later(_SAMPLE_S, sample, now_s, total_s)
+        loop.call_later(until_tick_s(_SAMPLE_S, at_least_s=_SAMPLE_S / 2), sample, now_s, total_s)
         added_s = 0.0 if total_s is None or before_s is None else total_s - before_s
         slowdown.note(waited_s=added_s, elapsed_s=now_s - since_s)
 

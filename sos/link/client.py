@@ -82,7 +82,7 @@ class CoreLink:
         self._applied_index = 0
         self._is_serving = False
         self._are_jobs_over = False
-        self._heartbeat_at_s = 0.0
+        self._sweeper: asyncio.TimerHandle | None = None
         self._runner: asyncio.Task[None] | None = None
 
     # --- lifecycle --------------------------------------------------------------------------------
@@ -90,12 +90,14 @@ class CoreLink:
         """Connect in the background and stay connected."""
         self._loop = asyncio.get_running_loop()
         self._runner = self._loop.create_task(self._run())
-        self._sweeper = self._loop.call_later(_SWEEP_S, self._sweep)
+        self._heartbeat = self._loop.call_later(_RECONNECT_S, self._send_heartbeat)
 
     async def close(self) -> None:
         """Disconnect. Pending requests fail with ``Unavailable`` or ``OutcomeUnknown``."""
-        if self._runner is not None:
+        if self._sweeper is not None:
             self._sweeper.cancel()
+        if self._runner is not None:
+            self._heartbeat.cancel()
             self._runner.cancel()
             await asyncio.gather(self._runner, return_exceptions=True)
         for job in self._jobs.values():
@@ -144,6 +146,7 @@ class CoreLink:
         """
         if self._operations.is_full:
             raise QueueFull("too many operations wait for the core")
+        self._schedule_sweep()
         payload = await self._operations.add(
             encode_command(command), self._applied_index, deadline_s, self._schedule_flush
         )
@@ -279,12 +282,23 @@ class CoreLink:
         if frames:
             self._transport.write(b"".join(frames) if len(frames) > 1 else frames[0])
 
-    def _sweep(self) -> None:
+    def _send_heartbeat(self) -> None:
         # Reschedule first, so that a failure below does not stop the timer.
-        self._sweeper = self._loop.call_later(_SWEEP_S, self._sweep)
-        if (now_s := self._loop.time()) >= self._heartbeat_at_s:
-            self._heartbeat_at_s = now_s + _HEARTBEAT_S
-            self.send(m.Heartbeat(self.is_disk_hung()))
+        self._heartbeat = self._loop.call_later(_HEARTBEAT_S, self._send_heartbeat)
+        if not self._rounds.is_empty:  # A barrier's deadline spans several heartbeats.
+            self._schedule_sweep()
+        self.send(m.Heartbeat(self.is_disk_hung()))
+
+    def _schedule_sweep(self) -> None:
+        if self._sweeper is None:
+            self._sweeper = self._loop.call_later(_SWEEP_S, self._sweep)
+
+    def _sweep(self) -> None:
+        """Fail the expired requests. This repeats while any request is pending."""
+        self._sweeper = None
+        if self._operations.is_empty and self._rounds.is_empty:
+            return
+        self._schedule_sweep()
         self._operations.expire()
         self._rounds.expire(
             NodeFull("no room for log entries")

@@ -80,6 +80,10 @@ class Operations:
         self._outbox: list[_Operation] = []
 
     @property
+    def is_empty(self) -> bool:
+        return not self._waiting
+
+    @property
     def is_full(self) -> bool:
         return len(self._waiting) >= PROPOSALS_QUEUED_MAX
 
@@ -206,6 +210,10 @@ class BarrierRounds:
         self._in_flight: list[tuple[float, asyncio.Future[Barrier]]] = []
         self._number = 0
         self._is_in_flight = False
+
+    @property
+    def is_empty(self) -> bool:
+        return not (self._next or self._in_flight)
 
     @property
     def has_waiters(self) -> bool:

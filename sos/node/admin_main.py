@@ -11,6 +11,8 @@ import asyncio
 import select
 import signal
 import sys
+import time
+from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
 import uvloop
@@ -23,7 +25,7 @@ from sos.base.telemetry import log
 from sos.host.imports import preload
 from sos.net.private_socket import descriptor_path
 from sos.net.tls import Certificate
-from sos.node.drives.health import TICK_S
+from sos.node.drives.health import STEADY_TICK_S, TICK_S
 from sos.node.inheritance import Inheritance, receive
 
 if TYPE_CHECKING:
@@ -42,11 +44,7 @@ def main() -> int:
         certificate = Certificate(config.admin.tls_cert, config.admin.tls_key, "admin")
         certificate.reload()  # The files may be invalid by the time of the first client.
     # Loading aiohttp waits for the first client, so it does not compete with the start of S3.
-    clients = select.poll()
-    clients.register(inheritance.sockets["admin"], select.POLLIN)
-    while not clients.poll(TICK_S * 1000 if config.drive else None):
-        if _serves_shared_address(inheritance):
-            break
+    _wait_until_needed(inheritance)
     try:
         preload(["sos.admin.http_server"])
         uvloop.run(_run(inheritance, certificate))
@@ -56,6 +54,22 @@ def main() -> int:
         log.error("admin.short", reason=str(error) or repr(error))
         return EXIT_SHORT
     return 0
+
+
+def _wait_until_needed(inheritance: Inheritance) -> None:
+    """Wait until this node's own port has a client, or this drive must serve the shared address."""
+    clients, own = select.poll(), inheritance.sockets["admin"].fileno()
+    clients.register(own, select.POLLIN)
+    if not inheritance.config.drive:
+        clients.poll()
+        return
+    clients.register(inheritance.sockets["shared-admin"], select.POLLIN)
+    while not _serves_shared_address(inheritance):
+        ready = dict(clients.poll(STEADY_TICK_S * 1000))
+        if own in ready:
+            return
+        if ready:  # The client is for another drive, unless that drive has failed.
+            time.sleep(TICK_S)
 
 
 def _serves_shared_address(inheritance: Inheritance) -> bool:
@@ -103,14 +117,16 @@ async def _run(inheritance: Inheritance, certificate: Certificate | None) -> Non
         bulk_socket=descriptor_path(inheritance.addresses["private-bulk"]),
     )
     await server.start()
-    if inheritance.config.drive:
+    if (drive := inheritance.config.drive) and (drives := inheritance.drives):
         while not stop.is_set() and not _serves_shared_address(inheritance):  # noqa: ASYNC110
             await asyncio.sleep(TICK_S)
         if not stop.is_set():
             await server.listen(inheritance.sockets["shared-admin"])
         # Exiting moves the clients to the next drive, and the supervisor restarts this process.
-        while not stop.is_set() and _serves_shared_address(inheritance):  # noqa: ASYNC110
-            await asyncio.sleep(TICK_S)
+        while not stop.is_set() and _serves_shared_address(inheritance):
+            with suppress(TimeoutError):
+                async with asyncio.timeout(drives.tick_s([drive.index])):
+                    await stop.wait()
     else:
         await stop.wait()
     await server.close(_DRAIN_S)

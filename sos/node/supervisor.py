@@ -32,6 +32,7 @@ from sos.config.drive_paths import is_drive
 from sos.config.model import Config
 from sos.host.disk import DirectoryMark
 from sos.host.imports import preload
+from sos.host.path_events import PathEvents
 from sos.net.binding import open_listener
 from sos.node.disk_errors import check_disk_errors, has_space_again, record_disk_error
 from sos.node.inheritance import from_plain, to_plain
@@ -42,7 +43,6 @@ from sos.node.supervisor_loop import SupervisorLoop
 # A second failure within this time of a restart is persistent: repeated damage points to the disk,
 # and a repeated shortage to the machine.
 _RESTART_WINDOW_S: Final = 60.0
-_DRIVE_POLL_S: Final = 0.1
 _SPACE_POLL_S: Final = 1.0
 # The delay if the disk filled again right after a restart. Each restart may cost an election.
 _FULL_AGAIN_DELAY_S: Final = 10.0
@@ -176,12 +176,18 @@ def preload_node_tls() -> None:
     check_certificates(Certificates(*derive_certificates(os.urandom(32))))
 
 
-def _watch_drive(path: str, supervision: SupervisorLoop) -> None:
-    """Stop the node once its drive is detached or emptied. Its open files would hide that."""
-    if is_drive(path):
-        supervision.later(_DRIVE_POLL_S, lambda: _watch_drive(path, supervision))
-    else:
-        supervision.finish(EXIT_DISK)
+def _supervise_drive(path: str, supervision: SupervisorLoop) -> int:
+    """Run the node, but stop it once its drive is detached or emptied, which open files hide."""
+    events = PathEvents(path)
+    supervision.wake_on(events.fileno())
+
+    def check() -> float:
+        events.clear()
+        if not supervision.is_finishing and not is_drive(path):
+            supervision.finish(EXIT_DISK)
+        return events.poll_s
+
+    return supervision.run(check)
 
 
 def serve(
@@ -210,9 +216,7 @@ def serve(
         https.keep_renewed(config, supervision.later)
     supervision.listen()
     node.start()
-    if config.drive:
-        _watch_drive(config.node.data, supervision)
-    code = supervision.run()
+    code = _supervise_drive(config.node.data, supervision) if config.drive else supervision.run()
     # Do not blame a disk that was mounted over the directory after the start.
     if code == EXIT_DISK and not directory.is_replaced():
         record_disk_error(config, clock.wall_ms())

@@ -28,6 +28,8 @@ class SupervisorLoop:
         self._wake_writer, self._wake_reader = socket.socketpair()
         self._wake_writer.setblocking(False)
         self._wake_reader.setblocking(False)
+        self._poller = select.poll()
+        self._poller.register(self._wake_reader, select.POLLIN)
 
     def post(self, action: Callable[[], None]) -> None:
         """Run ``action`` in the main thread. Any thread may call this."""
@@ -60,20 +62,25 @@ class SupervisorLoop:
         if signal.getsignal(signal.SIGHUP) is not signal.SIG_IGN:  # Respect nohup.
             signal.signal(signal.SIGHUP, self._on_signal)
 
-    def run(self) -> int:
-        """Supervise until all nodes have stopped, and return the exit code. Call ``listen``
-        first.
+    def wake_on(self, descriptor: int) -> None:
+        """Also wake up while ``descriptor`` is readable."""
+        self._poller.register(descriptor, select.POLLIN)
+
+    def run(self, check: Callable[[], float] | None = None) -> int:
+        """Supervise until all nodes have stopped, and return the exit code. Call ``listen`` first.
+
+        ``check`` runs at every wake-up, and returns the seconds after which it must run again.
         """
-        poller = select.poll()
-        poller.register(self._wake_reader, select.POLLIN)
+        check_in_s = 0.0 if check else None
         while True:
-            poller.poll(self._wait_ms())
+            self._poller.poll(self._wait_ms(check_in_s))
             self._drain_wakeups()
             while self._posted:
                 self._posted.popleft()()
             if self._later and self._later[0][0] <= time.monotonic():
                 _, action = self._later.pop(0)
                 action()
+            check_in_s = check() if check else None
             self._check_nodes()
             if self.is_finishing and all(
                 node.phase in (NodePhase.IDLE, NodePhase.DEAD) for node in self.nodes
@@ -92,8 +99,10 @@ class SupervisorLoop:
                 else:
                     self.on_dead(node)
 
-    def _wait_ms(self) -> int | None:
+    def _wait_ms(self, check_in_s: float | None) -> int | None:
         dues = [due for node in self.nodes if (due := node.due_in_s()) is not None]
+        if check_in_s is not None:
+            dues.append(check_in_s)
         if self._later:
             dues.append(max(self._later[0][0] - time.monotonic(), 0.0))
         return int(min(dues) * 1000) + 1 if dues else None

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from sos.base.errors import DiskFull, OutcomeUnknown, Unavailable
 from sos.base.telemetry import log
+from sos.base.ticks import until_tick_s
 from sos.catalog.redundancy import Redundancy
 from sos.catalog.rules.drops import drop_progress, fenced
 from sos.catalog.rules.placement import placement_policy
@@ -68,7 +69,7 @@ class DroppedReplicaCollector:
     async def run(self, poll_interval_s: float) -> None:
         """Collect until cancelled."""
         while True:
-            await asyncio.sleep(poll_interval_s)
+            await asyncio.sleep(until_tick_s(poll_interval_s))
             try:
                 await self.collect()
             except (Unavailable, OutcomeUnknown, DiskFull, OSError) as error:

@@ -19,6 +19,7 @@ from sos.base.features import LEVEL_PROTECTION
 from sos.base.free_space import AMPLE_BYTES
 from sos.base.limits import MIB
 from sos.base.telemetry import log
+from sos.base.ticks import until_tick_s
 from sos.blob.ids import is_fragment_id
 from sos.catalog.rules.new_files import id_refusal
 from sos.catalog.rules.placement import placement_policy
@@ -41,7 +42,7 @@ _SWEEP_PERIODS: Final = 10
 # A partial download is kept for at least this long.
 _PARTIALS_S: Final = 600.0
 _QUARANTINE_S: Final = 600.0  # The interval between cleanups of the quarantine.
-_PINS_S: Final = 60.0
+_EXPIRY_S: Final = 60.0  # The interval between cleanups of pins and catalog snapshots.
 _ABANDON_DELAYS: Final = 4  # A live encoder commits its durable files within so many unlink delays.
 _ABANDON_WAIT_S_MAX: Final = 3600.0
 _SEARCH_PAUSE_FACTOR: Final = 20  # Searches that find no fragment take at most 5% of the time.
@@ -86,7 +87,7 @@ class GarbageCollector:
         self._sweep_at_s = clock.monotonic()
         self._partials_at_s = clock.monotonic()
         self._clean_at_s = clock.monotonic()
-        self._unpin_at_s = clock.monotonic()
+        self._expire_at_s = clock.monotonic()
         # Orphans, with the time and the applied index at which a sweep found them.
         self._orphans: deque[tuple[float, int, BlobId]] = deque()
         self._unlisted: list[BlobId] = []  # The result of the last search for fragments.
@@ -110,13 +111,12 @@ class GarbageCollector:
     async def _collect(self) -> None:
         await self.unlink_forgotten()
         await self.remove_stale_partials()
-        await self._remove_expired_pins()
-        await self._remove_unread()
+        await self._remove_expired_files()
         await self.clean_quarantine()
 
     async def _repeat(self, work: Callable[[], Awaitable[None]]) -> None:
         while True:
-            await asyncio.sleep(self.poll_interval_s)
+            await asyncio.sleep(until_tick_s(self.poll_interval_s))
             try:
                 await work()
             except (Unavailable, OutcomeUnknown, DiskFull) as error:
@@ -198,11 +198,12 @@ class GarbageCollector:
         redundancy = self._members.redundancy(placement_policy(view))
         return {one.blob for one in records if redundancy.of(one.scheme).is_lost(one.nodes)}
 
-    async def _remove_expired_pins(self) -> None:
+    async def _remove_expired_files(self) -> None:
         now = self._clock.monotonic()
-        if now >= self._unpin_at_s:
-            self._unpin_at_s = now + _PINS_S
+        if now >= self._expire_at_s:
+            self._expire_at_s = now + _EXPIRY_S
             await self._files.remove_expired_pins()
+            await self._remove_unread()
 
     async def clean_quarantine(self) -> None:
         """Delete quarantined files once the blob is restored or deleted."""

@@ -20,6 +20,7 @@ from typing import Final
 from sos.base.errors import Refusal, Unavailable
 from sos.base.limits import MIB
 from sos.base.telemetry import log
+from sos.base.ticks import until_tick_s
 from sos.catalog.store.environment import LmdbError
 from sos.catalog.store.export import SnapshotFile, open_snapshot_file
 from sos.catalog.store.reader import CatalogReader
@@ -131,7 +132,7 @@ class ExportSnapshots:
                 if now_s - since_s > _LEASE_S:
                     log.info("export.snapshot.expired")
                     await asyncio.to_thread(remove_file, path)
-            await asyncio.sleep(_SWEEP_INTERVAL_S)
+            await asyncio.sleep(until_tick_s(_SWEEP_INTERVAL_S))
 
     def _list(self) -> list[tuple[Path, int]]:
         """Return each file with its modification time."""

@@ -15,6 +15,7 @@ from sos.base.clock import Clock, IdSource
 from sos.base.errors import Corruption, DiskFull, FatalStop, Unavailable
 from sos.base.limits import BLOB_DURABLE_S_MAX, SCRUB_PARALLEL
 from sos.base.telemetry import log
+from sos.base.ticks import until_tick_s
 from sos.base.values import value
 from sos.blob.disks.record import (
     DiskRecord,
@@ -207,7 +208,7 @@ class AttachedDisks:
                 if directory not in self._measuring:
                     self._measuring[directory] = task = asyncio.create_task(_measure(directory))
                     task.add_done_callback(partial(self._measuring.pop, directory))
-            await asyncio.sleep(FOLLOW_S)
+            await asyncio.sleep(until_tick_s(FOLLOW_S))
 
     def close(self) -> None:
         """Close all disks without waiting for them. The next start removes temporary files."""

@@ -20,7 +20,9 @@ from typing import Final
 
 from sos.base.errors import EXIT_DISK, FatalStop
 from sos.base.telemetry import log
+from sos.base.ticks import until_tick_s
 from sos.host.disk import DirectoryMark
+from sos.host.path_events import PathEvents
 
 _STOPPED: Final = "T"
 _ASLEEP: Final = "S"
@@ -28,7 +30,6 @@ _RUNNING: Final = "R"
 # A running gateway gets this multiple of the usual limit. That allows minutes for one loop
 # iteration, by which time all its clients have timed out.
 _RUNNING_LIMIT_FACTOR: Final = 10
-_CHECK_PERIOD_S: Final = 0.25
 
 
 class GatewayWatchdog:
@@ -86,10 +87,10 @@ def watch_directory(path: str, stop: Callable[[FatalStop], None]) -> None:
     find.
     """
     loop = asyncio.get_running_loop()
-    directory = DirectoryMark(path)
+    directory, events = DirectoryMark(path), PathEvents(path)
 
     def check() -> None:
-        loop.call_later(_CHECK_PERIOD_S, check)
+        events.clear()
         if directory.is_replaced():
             why = (
                 f"{path} is another directory than at the start, as after a mount or an unmount: "
@@ -98,4 +99,9 @@ def watch_directory(path: str, stop: Callable[[FatalStop], None]) -> None:
             )
             stop(FatalStop(why, exit_code=EXIT_DISK))
 
-    check()
+    def poll() -> None:
+        loop.call_later(until_tick_s(events.poll_s), poll)
+        check()
+
+    loop.add_reader(events.fileno(), check)
+    poll()

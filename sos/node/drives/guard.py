@@ -19,7 +19,7 @@ from typing import Final
 from sos.host.process.fork import fork_call
 
 _RESET_AFTER_S: Final = 8.0
-_POLL_S: Final = 0.5
+_POLL_S: Final = 0.6  # This never elapses between the messages of a healthy gateway.
 _HEALTHY: Final = b"healthy"  # Every other message is the key of a connection.
 _UNSPECIFIED: Final = bytes(16)  # Connecting a TCP socket to AF_UNSPEC resets it (connect(2)).
 

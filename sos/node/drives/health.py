@@ -14,7 +14,7 @@ import asyncio
 import mmap
 import os
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
@@ -22,6 +22,7 @@ import msgspec
 
 from sos.base.errors import Unavailable
 from sos.base.slowdown import slowdown, stretched
+from sos.base.ticks import until_tick_s
 from sos.cluster.health.drive_types import DriveStatus
 from sos.config.drive_paths import DRIVES_MAX, INSIDE_RESTORE
 from sos.host.atomic_file import decode_document, encode_document
@@ -31,13 +32,19 @@ if TYPE_CHECKING:
     from sos.link import CoreLink
     from sos.s3.http.server import HttpServer
 
-TICK_S: Final = 0.1
+TICK_S: Final = 0.1  # How often the shared memory is read while a health check is overdue.
+STEADY_TICK_S: Final = 1.0
 _CHECK_S: Final = 0.5
+_OVERDUE_S: Final = 1.5 * _CHECK_S
 _LAG_S_MAX: Final = 1.5  # Below the read barrier's deadline, so that a retry reaches another drive.
 _ADMIN_PATIENCE_S: Final = 4.0
 _SILENT_S_MAX: Final = 5.0
 _DISK_WAIT_S_MAX: Final = 5.0
 _GRACE_S: Final = 0.7  # After an election, the other drives pass their check this much later.
+
+
+def _is_overdue(healthy_at: float) -> bool:
+    return time.monotonic() - healthy_at > _OVERDUE_S
 
 
 class DriveHealth:
@@ -70,9 +77,16 @@ class DriveHealth:
 
     def is_behind(self, healthy_at: float) -> bool:
         """Whether a running drive was healthy clearly later than ``healthy_at``."""
+        if max(self.healthy_at) - healthy_at <= _LAG_S_MAX:
+            return False
         recent, lag_s_max = time.monotonic() - _SILENT_S_MAX, self._lag_s_max()
         pairs = zip(self.alive_at, self.healthy_at, strict=True)
         return any(alive > recent and healthy - healthy_at > lag_s_max for alive, healthy in pairs)
+
+    def tick_s(self, indexes: Iterable[int]) -> float:
+        """Return how soon to look at these drives again."""
+        is_any_overdue = any(_is_overdue(self.healthy_at[index]) for index in indexes)
+        return TICK_S if is_any_overdue else STEADY_TICK_S
 
     def is_any_writable(self) -> bool:
         return time.monotonic() - max(self.writable_at) < self._lag_s_max()
@@ -123,7 +137,7 @@ class GatewayHealth:
                     now = self._healthy_at = self._shared.healthy_at[self._index] = time.monotonic()
                     self._shared.writable_at[self._index] = 0 if state.is_disk_low else now
                     self.guard.note_healthy()
-            await asyncio.sleep(_CHECK_S)
+            await asyncio.sleep(until_tick_s(_CHECK_S))
 
     async def shed_clients_forever(self, server: HttpServer) -> None:
         """Close connections while this drive lags, so that their clients reach another drive."""
@@ -131,11 +145,12 @@ class GatewayHealth:
         while True:
             now = self._shared.alive_at[self._index] = time.monotonic()
             self._shared.slowdowns[self._index] = slowdown.factor
-            if self.may_accept():
+            if is_accepting := self.may_accept():
                 accepted_at = now
             elif now - accepted_at > _GRACE_S or not self._healthy_at:
                 for connection in server.connections():
                     has_request = connection.unread_bytes() and not connection.is_reading_body
                     if not (connection.is_private or has_request):
                         connection.start_draining()
-            await asyncio.sleep(TICK_S)
+            is_steady = is_accepting and not _is_overdue(self._healthy_at)
+            await asyncio.sleep(until_tick_s(_CHECK_S) if is_steady else TICK_S)

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any, Final, cast
 
 from sos.base.limits import DRAIN_S_MAX, FEED_WAITERS_MAX, GIB, KIB, LISTEN_BACKLOG
 from sos.base.telemetry import log
+from sos.base.ticks import until_tick_s
 from sos.net.connection_limits import connection_limit, descriptors_max
 from sos.net.listener import Listener, adopt
 from sos.net.tls_handshake import accept_tls
@@ -383,7 +384,7 @@ class HttpServer:
     def _sweep(self) -> None:
         loop = asyncio.get_running_loop()
         # Schedule the next sweep first, in case this one raises.
-        self._sweep_handle = loop.call_later(_SWEEP_S, self._sweep)
+        self._sweep_handle = loop.call_later(until_tick_s(_SWEEP_S), self._sweep)
         now = loop.time()
         late = [
             one for one in self._connections if one.deadline is not None and one.deadline <= now

@@ -1,0 +1,14 @@
+"""Aligns periodic work, so that the timers of an idle process share their wake-ups."""
+
+from __future__ import annotations
+
+import asyncio
+
+
+def until_tick_s(period_s: float, *, at_least_s: float = 0.01) -> float:
+    """Return the time until the event loop's clock is next a multiple of ``period_s``.
+
+    A multiple within ``at_least_s`` is skipped, because a timer can fire slightly early.
+    """
+    earliest_s = asyncio.get_running_loop().time() + at_least_s
+    return at_least_s + period_s - earliest_s % period_s
