@@ -10,8 +10,8 @@ from dataclasses import replace
 from typing import Final, Literal
 
 from sos.admin.stores.catalog import OperatorCatalog
-from sos.base.errors import Conflict, Unavailable
-from sos.base.features import LEVEL, LEVEL_ERASURE
+from sos.base.errors import Conflict, FeatureNotEnabled, Unavailable
+from sos.base.features import LEVEL, LEVEL_ENCODED_BODIES, LEVEL_ERASURE
 from sos.base.values import value
 from sos.blob.erasure.codec import CodecMissing, load_library
 from sos.catalog.rules.placement import placement_policy
@@ -119,9 +119,13 @@ class ReplicationSettings:
         )
 
     async def set_erasure(
-        self, scheme: Scheme | None, *, may_lower: bool, is_dry_run: bool
+        self, scheme: Scheme | None, *, may_lower: bool, is_dry_run: bool, is_default: bool = False
     ) -> ErasureChange:
-        """Set the erasure scheme. None turns erasure coding off. Raises: Conflict."""
+        """Set the erasure scheme. None turns erasure coding off. Raises: Conflict.
+
+        A new scheme also enables encoding on arrival, if every member supports that. A default
+        scheme does not, because only the operator may rule out a downgrade.
+        """
         encoded = await self._encoded_space(scheme)
         with await self._catalog.view() as view:
             policy, members, level = placement_policy(view), view.members(), view.level()
@@ -142,6 +146,8 @@ class ReplicationSettings:
         if is_new := scheme != policy.erasure:
             await _check_scheme(scheme, len(staying))
             _check_conversion(after.erasure, conversion, is_room_known=bool(storage))
+        is_chosen = is_new and scheme is not None and not is_default
+        enables_arrival = is_chosen and self._may_enable_arrival()
         if is_new and not is_dry_run:
             if lowers and not may_lower:
                 raise Conflict(
@@ -149,18 +155,33 @@ class ReplicationSettings:
                     "set `confirm` to do it"
                 )
             nodes = changed_capacities(policy, members, storage.get)
+            # This comes first, so that repeating an interrupted request completes both steps.
+            enables_arrival = enables_arrival and await self._enable_arrival()
             await self._commit("the erasure scheme", SetErasure(scheme=scheme, nodes=nodes))
         return ErasureChange(
             before=before,
             after=after,
             lowers=lowers,
-            raises_level=is_new and level < LEVEL_ERASURE,
+            raises_level=enables_arrival or (is_new and level < LEVEL_ERASURE),
             size_bytes=conversion.size_bytes,
             raw_before_bytes=conversion.raw_before_bytes,
             raw_after_bytes=conversion.raw_after_bytes,
             is_upper_bound=encodable is None and scheme is not None,
             obstacle=self._obstacle(scheme),
         )
+
+    def _may_enable_arrival(self) -> bool:
+        gate = self._member.consensus.feature_gate
+        may_be_supported = gate.supported_level() >= LEVEL_ENCODED_BODIES or gate.awaits_reports()
+        return may_be_supported and gate.applied_level() < LEVEL_ENCODED_BODIES
+
+    async def _enable_arrival(self) -> bool:
+        """Raise the level. Return False if the leader knows of an older member."""
+        try:
+            await self._member.propose(RaiseLevel(level=LEVEL_ENCODED_BODIES))
+        except FeatureNotEnabled:
+            return False
+        return True
 
     def _obstacle(self, scheme: Scheme | None) -> str:
         rows = [row for row in leader_rows(self._member) or () if row.is_listed and not row.leaving]

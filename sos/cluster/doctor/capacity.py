@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from sos.base.durations import approximate_duration
+from sos.base.features import LEVEL_ENCODED_BODIES
 from sos.cluster.doctor.findings import Finding, Severity
 from sos.cluster.doctor.members import writable_members
 from sos.cluster.doctor.runbooks import Runbook
@@ -101,6 +102,15 @@ def _check_erasure(status: ClusterStatus, replication: ReplicationStatus) -> Ite
             f"members with room, and the cluster has {able}",
             do="start the others, make room or add a node, or change the scheme with "
             "`sos cluster set erasure`",
+        )
+    supported = min((row.level or 0 for row in status.members if row.is_listed), default=0)
+    if scheme is not None and status.level and status.level < LEVEL_ENCODED_BODIES <= supported:
+        yield Finding(
+            severity=Severity.NOTE,
+            runbook=Runbook.UPGRADE_UNFINISHED,
+            what=f"uploads cannot be encoded on arrival at feature level {status.level}, so they "
+            "are written as replicas first",
+            do="run `sos cluster raise-level` once you no longer need to downgrade",
         )
 
 

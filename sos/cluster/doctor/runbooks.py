@@ -45,6 +45,7 @@ class Runbook(Enum):
     ROOT_KEY_REVOKED = "root-key-is-revoked"
     MASTER_KEY = "master-key-needs-attention"
     MEMBERS_DIFFER = "versions-or-settings-differ"
+    UPGRADE_UNFINISHED = "upgrade-is-unfinished"
     CHECKS_PENDING = "checks-are-pending"
     BACKUP_TOO_OLD = "backup-is-too-old"
     LIFECYCLE_PAUSED = "lifecycle-rules-are-paused"

@@ -13,8 +13,8 @@ from sos.base.packing import PackingError
 from sos.catalog.redundancy import Redundancy
 from sos.catalog.rules.placement import placement_policy
 from sos.catalog.schema.codec import decode_command, decode_entry
-from sos.catalog.schema.commands import Command, CopyObject, PutObject, ReportHolders, UploadPart
-from sos.catalog.schema.model import BlobBody, BlobId, BlobRecord, Body, NodeId, Scheme
+from sos.catalog.schema.commands import Command, ReportHolders, blob_bodies
+from sos.catalog.schema.model import BlobBody, BlobId, BlobRecord, NodeId, Scheme
 from sos.catalog.schema.replicas.drops import DropReplicas
 from sos.catalog.schema.replicas.erasure import DecodeBlob, EncodeBlob, ReplaceFragments
 from sos.catalog.store.views import View
@@ -84,10 +84,10 @@ class _Unapplied:
         return {node for file in form.files for node in self._holders[file]}
 
     def add(self, command: Command) -> None:
-        if isinstance(body := _body_of(command), BlobBody):
-            self._holders.setdefault(body.blob, set(body.holders))
-            self.forms.setdefault(body.blob, [_Form(None, [body.blob])])
-        elif isinstance(command, ReportHolders):
+        for body in blob_bodies(command):
+            if self._view.blob_file(body.blob) is None:  # A resent write changes nothing.
+                self._add_body(body)
+        if isinstance(command, ReportHolders):
             for blob in filter(self._load, command.gained):
                 self._holders[blob].add(command.node)
             for blob in filter(self._load, command.lost):
@@ -100,6 +100,11 @@ class _Unapplied:
             self._load(command.blob)
             if forms := self.forms.get(command.blob):
                 forms.append(self._next_form(forms[-1], command))
+
+    def _add_body(self, body: BlobBody) -> None:
+        self._holders.setdefault(body.blob, set(body.holders))
+        fragments = [self._add(one.record(body.blob)) for one in body.fragments]
+        self.forms.setdefault(body.blob, [_Form(body.scheme, fragments or [body.blob])])
 
     def _next_form(self, form: _Form, command: EncodeBlob | ReplaceFragments | DecodeBlob) -> _Form:
         blob = command.blob
@@ -133,11 +138,3 @@ def _commands(payloads: Iterable[bytes]) -> Iterator[Command]:
             for operation in decode_entry(payload):
                 with suppress(PackingError):  # Apply also rejects an undecodable command.
                     yield decode_command(operation.command)
-
-
-def _body_of(command: Command) -> Body | None:
-    if isinstance(command, PutObject | UploadPart):
-        return command.body
-    if isinstance(command, CopyObject) and command.new is not None:
-        return command.new.body
-    return None

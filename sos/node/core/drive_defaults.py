@@ -34,7 +34,9 @@ async def apply_drive_defaults(member: LocalMember, drive_count: int) -> None:
                 try:
                     await settings.set_replicas(REPLICAS, may_lower=True, is_dry_run=False)
                     failpoints.hit("grow.replicas_set")
-                    await settings.set_erasure(scheme, may_lower=True, is_dry_run=False)
+                    await settings.set_erasure(
+                        scheme, may_lower=True, is_dry_run=False, is_default=True
+                    )
                     return
                 except Conflict as error:
                     if joined >= drive_count:  # A grown node's data may fit only on all drives.

@@ -13,27 +13,31 @@ from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from typing import Final, NamedTuple
 
+from sos.base.features import LEVEL
 from sos.base.node_id import name_of
 from sos.catalog.rules import decide
-from sos.catalog.rules.blob import References
+from sos.catalog.rules.blob import References, decide_new_blob
 from sos.catalog.rules.drops import drop_progress
 from sos.catalog.rules.view import AddBlob, AddHolder, DeleteRow, ForgetBlob, PutRow, ReplaceBlob
 from sos.catalog.schema.commands import Position, ReportHolders
-from sos.catalog.schema.model import BlobRecord, Scheme
+from sos.catalog.schema.model import BlobBody, BlobRecord, Scheme
 from sos.catalog.schema.replicas.drop_tables import DROPPED
 from sos.catalog.schema.replicas.drops import ClearDropped
 from sos.catalog.schema.replicas.erasure import DecodeBlob, SetErasure
+from sos.catalog.schema.replicas.erasure_tables import EXEMPT_BUCKETS, Exemption
 from sos.catalog.schema.replicas.holder_sets import HOLDER_INDEX, HolderIndexState
 from sos.catalog.schema.replicas.placement import PlacementPolicy
+from sos.catalog.schema.results import Rejection
 from sos.catalog.schema.tables import PLACEMENT
 from tests.support.samples.catalog import NODES, blob_id, member
-from tests.support.samples.erasure import SCHEME, SIZE_BYTES, encoding, replacement
+from tests.support.samples.erasure import SCHEME, SIZE_BYTES, encoded_body, encoding, replacement
 
 PHANTOM: Final = "a listed file is missing, although no fault removed it"
 TOGETHER: Final = "one node is listed for two fragments"
 WRONG_BYTES: Final = "a listed fragment has other bytes than its position needs"
 TOO_FEW: Final = "a change of form counted on too few members"
 OLD_SCHEME: Final = "the blob got a scheme that is no longer set"
+EXEMPT: Final = "a body was committed as fragments to an exempt bucket"
 STRAY_ROW: Final = "the fragments' rows differ from their parent's list"
 READ_FAILED: Final = "a read of a live blob failed after at most one fault"
 _BLOB: Final = blob_id(1)
@@ -47,6 +51,7 @@ class Instance:
     events: str
     schemes: tuple[Scheme | None, ...] = ()  # The values that the setting takes, in order.
     starts_encoded: bool = False
+    starts_in_flight: bool = False  # An upload has written fragments, and proposed its body.
     checks_fences: bool = True  # A decoder writes no replica to a node with a dropped row.
     looks_up_again: bool = True
 
@@ -80,6 +85,9 @@ class World(NamedTuple):
 
     def was_forgotten(self, blob):
         return blob in self.forgotten
+
+    def level(self):
+        return LEVEL
 
     def gc_watermark(self):
         return self.watermark
@@ -125,10 +133,19 @@ def _write(world: World, writes) -> World:
     )
 
 
+def _decide(world: World, command) -> list:
+    if isinstance(command, BlobBody):  # It stands for any write that carries it.
+        writes = decide_new_blob(world, command, "bucket")
+        return [] if isinstance(writes, Rejection) else writes
+    return decide(world, command, Position(index=world.index + 1, ordinal=0)).writes
+
+
 def _apply(world: World, command) -> World:
-    after = _write(world, decide(world, command, Position(index=world.index + 1, ordinal=0)).writes)
+    after = _write(world, _decide(world, command))
     old, new = world.blob(_BLOB), after.blob(_BLOB)
-    if new is not None and new.scheme != old.scheme:
+    if new is not None and old is None and world.get(EXEMPT_BUCKETS, "bucket"):
+        return after._replace(wrong=EXEMPT)
+    if new is not None and (old is None or new.scheme != old.scheme):
         if len(set(new.nodes) & set(world.nodes)) < (new.scheme.total if new.scheme else 2):
             return after._replace(wrong=TOO_FEW)
         if new.scheme not in (None, world.get(PLACEMENT, None).erasure):
@@ -180,7 +197,13 @@ def _disturb(world: World, event: str) -> Iterator[World]:
     match event:
         case "read":
             yield world._replace(reading=world.blob(_BLOB))
-        case "delete":
+        case "resend":
+            yield _send(world, encoded_body())
+        case "exempt":
+            yield _write(world, [PutRow(EXEMPT_BUCKETS, "bucket", Exemption(world.index))])
+        case "abandon" if not world.is_taken(fragment := encoded_body().fragments[0].blob):
+            yield _write(world._replace(forgotten=world.forgotten | {fragment}), [])
+        case "delete" if world.blob(_BLOB):
             references = References(world)
             references.release(_BLOB)
             yield _write(world, references.writes())
@@ -199,9 +222,10 @@ def _disturb(world: World, event: str) -> Iterator[World]:
 
 def _steps(instance: Instance, world: World) -> Iterator[tuple[str, World]]:
     record = world.blob(_BLOB)
-    for number, event in sorted(world.events) if record else ():
+    for number, event in sorted(world.events) if record or instance.starts_in_flight else ():
         rest = world._replace(events=world.events - {(number, event)})
-        for after in (*_work(instance, rest, number, event), *_disturb(rest, event)):
+        work = _work(instance, rest, number, event) if record else ()
+        for after in (*work, *_disturb(rest, event)):
             yield event, after
     for command in sorted(world.in_flight, key=repr):
         rest = world._replace(in_flight=world.in_flight - {command})
@@ -254,13 +278,15 @@ def _start(instance: Instance) -> World:
         inline=False,
         holders=NODES[:2],
     )
-    if instance.starts_encoded:
+    if instance.starts_encoded or instance.starts_in_flight:
         record = replace(record, holders=(), scheme=SCHEME, fragments=encoding().fragments)
     events = frozenset(enumerate(instance.events.split(), 2))
     world = World(_NONE, NODES, frozenset(_files(record)), events, instance.schemes)
     policy = PlacementPolicy(replicas=2, erasure=SCHEME, may_have_fragments=True)
     index = HolderIndexState(is_partial=True, since_index=0, position=None)
     blobs = map(AddBlob, (record, *record.fragment_records()))
+    if instance.starts_in_flight:
+        world, blobs = _send(world, encoded_body()), ()
     return _write(
         world, [PutRow(PLACEMENT, None, policy), PutRow(HOLDER_INDEX, None, index), *blobs]
     )

@@ -1,6 +1,13 @@
 """Sample commands of erasure coding."""
 
-from sos.catalog.schema.commands import RaiseLevel
+from dataclasses import replace
+
+from sos.catalog.schema.commands import (
+    Idempotent,
+    NewBytes,
+    RaiseLevel,
+    WholeContent,
+)
 from sos.catalog.schema.model import Fragment, Scheme
 from sos.catalog.schema.replicas.erasure import (
     AbandonFragments,
@@ -16,7 +23,20 @@ from sos.catalog.schema.replicas.erasure import (
     SetErasureAge,
     Swap,
 )
-from tests.support.samples.catalog import NODES, blob_id
+from tests.support.samples.catalog import (
+    CHECKSUM,
+    EIGHTH_COMMANDS,
+    MD5,
+    NODES,
+    SECOND_COMMANDS,
+    blob_body,
+    blob_id,
+    copy,
+    inline_body,
+    put,
+    put_key,
+    transact,
+)
 
 SCHEME = Scheme(2, 1)
 SIZE_BYTES = 6 << 20
@@ -29,6 +49,24 @@ def encoding(holders=NODES[:3], *, scheme=SCHEME, first=10):
         for at, node in enumerate(holders)
     )
     return EncodeBlob(blob=blob_id(1), scheme=scheme, fragments=tuple(fragments))
+
+
+def encoded_body(number=1, holders=NODES[:3], *, scheme=SCHEME):
+    fragments = encoding(holders, scheme=scheme, first=10 * number).fragments
+    return replace(blob_body(number, (), size=SIZE_BYTES), scheme=scheme, fragments=fragments)
+
+
+def writes_of(body):
+    """Return each kind of command that carries a body."""
+    whole = WholeContent(body=body, md5=MD5, checksum=CHECKSUM)
+    return {
+        "put": put("key", body),
+        "part": replace(SECOND_COMMANDS["upload_part"], body=body),
+        "copy": replace(copy("source", "key"), new=NewBytes(body=body, md5=MD5)),
+        "import": replace(EIGHTH_COMMANDS["import_marker"], whole=whole),
+        "transaction": transact(put_key("small", inline_body(99)), put_key("key", body)),
+        "retry": Idempotent(fingerprint=b"f" * 32, now_ms=5, write=put("key", body)),
+    }
 
 
 def replacement(old, holder, number=20, **changes):
@@ -47,5 +85,9 @@ THIRTEENTH_COMMANDS = {
     "encode_blob": encoding(),
     "replace_fragments": replacement(encoding().fragments[0], NODES[3]),
     "decode_blob": DecodeBlob(blob=blob_id(1), holders=NODES[:2], checked_index=77),
+}
+SIXTEENTH_COMMANDS = {
+    "raise_level_16": RaiseLevel(level=16),
+    **{f"encoded_{kind}": write for kind, write in writes_of(encoded_body()).items()},
 }
 ORPHAN_COMMANDS = {"abandon_fragments": AbandonFragments(blobs=(blob_id(1),))}

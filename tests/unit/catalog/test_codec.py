@@ -52,7 +52,7 @@ from tests.support.samples.catalog import (
     inline_body,
     put,
 )
-from tests.support.samples.erasure import ORPHAN_COMMANDS, THIRTEENTH_COMMANDS
+from tests.support.samples.erasure import ORPHAN_COMMANDS, SIXTEENTH_COMMANDS, THIRTEENTH_COMMANDS
 from tests.support.samples.history import LEASE_COMMANDS, TASK_COMMANDS, TWELFTH_COMMANDS
 from tests.support.samples.identities import ELEVENTH_COMMANDS
 from tests.support.samples.mirrors import MIRROR_COMMANDS
@@ -80,7 +80,7 @@ _PUT_WEBHOOK = NINTH_COMMANDS["put_webhook"]
 ALL_COMMANDS = COMMANDS | SECOND_COMMANDS | THIRD_COMMANDS | SEVENTH_COMMANDS | EIGHTH_COMMANDS
 ALL_COMMANDS |= NINTH_COMMANDS | TENTH_COMMANDS | ELEVENTH_COMMANDS | TWELFTH_COMMANDS
 ALL_COMMANDS |= THIRTEENTH_COMMANDS | MIRROR_COMMANDS | LEASE_COMMANDS | TASK_COMMANDS
-ALL_COMMANDS |= ORPHAN_COMMANDS
+ALL_COMMANDS |= ORPHAN_COMMANDS | SIXTEENTH_COMMANDS
 ALL_COMMANDS |= {
     "raise_level_5": RaiseLevel(level=5),
     "report_holders_2": replace(COMMANDS["report_holders"], lists_lost_as_missing=True),

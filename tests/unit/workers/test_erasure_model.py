@@ -19,6 +19,11 @@ INSTANCES = {
     "a new scheme": Instance("encode encode repair read", schemes=(Scheme(2, 2),)),
     "off": Instance("encode decode pull", schemes=(None,)),
     "off and a wipe": Instance("decode wipe read", schemes=(None,), starts_encoded=True),
+    "an upload and sweeps": Instance("sweep abandon resend delete repair", starts_in_flight=True),
+    "an upload and a wipe": Instance("wipe resend repair read", starts_in_flight=True),
+    "an upload and settings": Instance(
+        "exempt resend encode decode", schemes=(Scheme(2, 2), None), starts_in_flight=True
+    ),
 }
 LARGE = (
     Instance("encode encode repair wipe read delete", schemes=(Scheme(2, 2),)),
@@ -37,6 +42,7 @@ def test_no_schedule_of_encoding_loses_a_blob(instance):
     """P31, P32: the search is exhaustive within the bounds of each instance."""
     found = search(instance)
     assert (found.wrong, found.path) == ("", ())
+    assert ("BlobBody is applied" in found.effective) == instance.starts_in_flight
     for event in COMMANDS.keys() & instance.events.split():
         assert f"{COMMANDS[event]} is applied" in found.effective, "apply refuses everything"
 
@@ -47,6 +53,10 @@ def test_no_schedule_of_encoding_loses_a_blob(instance):
         ("new_files._are_fresh", True, "a sweep", model.PHANTOM),
         ("new_files._are_staying", True, "a wipe", model.TOO_FEW),
         ("new_files._are_apart", True, "repairs", model.TOGETHER),
+        ("new_files._are_fresh", True, "an upload and sweeps", model.PHANTOM),
+        ("new_files._are_staying", True, "an upload and a wipe", model.TOO_FEW),
+        ("blob.due_scheme", Scheme(2, 1), "an upload and settings", model.OLD_SCHEME),
+        ("blob._is_exempt", False, "an upload and settings", model.EXEMPT),
         ("erasure._has_same_bytes", True, "a wrong repair", model.WRONG_BYTES),
         ("erasure._is_due", True, "a new scheme", model.OLD_SCHEME),
         ("erasure._is_quorum", True, "off and a wipe", model.TOO_FEW),
