@@ -68,6 +68,7 @@ NAMES: Final = frozenset(
         "resync.before_report",
         "resync.catalog.half",
         "erasure.fragment.partial",
+        "erasure.arrival.synced",
         "erasure.before_commit",
         "erasure.after_commit",
         "scrub.found",

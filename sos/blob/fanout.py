@@ -20,7 +20,7 @@ from sos.base.slowdown import stretched
 from sos.base.values import value
 from sos.blob.replica_stream import Piece, ReplicaStream
 from sos.blob.rpc.errors import PeerFull
-from sos.catalog.schema.model import BlobId, NodeId
+from sos.catalog.schema.model import BlobId, Fragment, NodeId, Scheme
 
 _LAG_GRACE_S: Final = 0.25
 _LAG_GRACE_SHARE: Final = 0.2
@@ -42,6 +42,8 @@ class WrittenBlob:
     holders: tuple[NodeId, ...]
     failed: tuple[NodeId, ...] = ()
     unconfirmed: tuple[NodeId, ...] = ()
+    scheme: Scheme | None = None  # If set, the blob has durable ``fragments`` and no holders.
+    fragments: tuple[Fragment, ...] = ()
 
 
 class FanOut:

@@ -15,6 +15,7 @@ from typing import Final
 from sos.base.checksum import crc64nvme
 from sos.base.clock import Clock, SystemClock
 from sos.base.failpoints import hit
+from sos.base.free_space import UPLOAD, Claim
 from sos.base.limits import (
     BLOB_DURABLE_S_MAX,
     BLOCK_BYTES,
@@ -172,10 +173,7 @@ class BlobWriter:
         self, upload: FanOut, piece: Piece, members: Sequence[PeerAddress], quorum: int
     ) -> None:
         for member in self._choose_members(members, quorum):
-            is_local = member.node == self._self_id
-            store = self._files.commit_small if is_local else partial(self._peers.put_small, member)
-            target = partial(SmallTarget, upload.blob_id, store)
-            upload.streams.append(ReplicaStream(member.node, target, upload.moved, self._clock))
+            upload.streams.append(self._open_small(member, upload.blob_id, upload.moved))
         await upload.push(piece, SMALL_BLOB_BYTES_MAX)
 
     async def drop(
@@ -218,15 +216,36 @@ class BlobWriter:
         free = [member for member in up if not self._slow_peers.has_backlog(member.node)]
         return next((some for some in (free, up) if len(some) >= quorum), list(members))
 
-    def _open_stream(
+    def open_fragment(
+        self, member: PeerAddress, blob_id: BlobId, size_bytes: int, changed: Callable[[], None]
+    ) -> ReplicaStream:
+        """Start a stream that takes up to ``size_bytes`` in whole blocks."""
+        if size_bytes <= BLOCK_BYTES:
+            return self._open_small(member, blob_id, changed)
+        return self._open_stream(member, blob_id, changed, Claim(size_bytes=size_bytes))
+
+    def _open_small(
         self, member: PeerAddress, blob_id: BlobId, changed: Callable[[], None]
+    ) -> ReplicaStream:
+        is_local = member.node == self._self_id
+        store = self._files.commit_small if is_local else partial(self._peers.put_small, member)
+        return ReplicaStream(
+            member.node, partial(SmallTarget, blob_id, store), changed, self._clock
+        )
+
+    def _open_stream(
+        self,
+        member: PeerAddress,
+        blob_id: BlobId,
+        changed: Callable[[], None],
+        claim: Claim = UPLOAD,
     ) -> ReplicaStream:
         if member.node == self._self_id:
             return ReplicaStream(
-                member.node, lambda: self._files.create(blob_id), changed, self._clock
+                member.node, lambda: self._files.create(blob_id, claim=claim), changed, self._clock
             )
         return ReplicaStream(
-            member.node, lambda: self._peers.put(member, blob_id), changed, self._clock
+            member.node, lambda: self._peers.put(member, blob_id, claim), changed, self._clock
         )
 
     def _window_bytes(self) -> int:
@@ -271,9 +290,13 @@ class BlobWriter:
         """Clean up a failed write: abort running streams, and delete committed replicas."""
         addresses = {member.node: member for member in members}
         for stream in upload.streams:
-            if stream.is_alive and not stream.is_committing:
-                stream.abort_stream("the write was aborted")
-            self._spawn(self._undo_stream(stream, addresses[stream.node], upload.blob_id))
+            self.undo(stream, addresses[stream.node], upload.blob_id)
+
+    def undo(self, stream: ReplicaStream, member: PeerAddress, blob_id: BlobId) -> None:
+        """Abort ``stream``, or delete its file in the background if it is too late for that."""
+        if stream.is_alive and not stream.is_committing:
+            stream.abort_stream("the write was aborted")
+        self._spawn(self._undo_stream(stream, member, blob_id))
 
     async def _undo_stream(
         self, stream: ReplicaStream, member: PeerAddress, blob_id: BlobId

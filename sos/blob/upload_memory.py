@@ -21,6 +21,7 @@ from sos.host.memory_budget import MemoryBudget
 # plus a leftover.
 _WAITING_BYTES: Final = 384 * KIB
 _HELD_BYTES_MAX: Final = 48 * MIB  # Buffering more than this does not make a disk faster.
+_RETAINED_BYTES_MAX: Final = GIB  # Clients wait for a response while these bytes are written.
 _POLL_S: Final = 0.01
 
 
@@ -35,10 +36,21 @@ class UploadMemory:
         # For bodies that are received whole. Their clients may stall, and a buffer may have twice
         # its body's size, so this share keeps them from pausing the other uploads.
         self.small_bodies: Final = MemoryBudget(self.held_bytes_max // 4)
+        # For bodies that are encoded on arrival, and their parity. The share is a quarter of a
+        # small budget, and nearly half of a large one.
+        share_bytes = (budget_bytes - self.held_bytes_max) // 2
+        self.retained_bytes_max: Final = min(share_bytes, _RETAINED_BYTES_MAX)
+        self.retained: Final = MemoryBudget(self.retained_bytes_max)
+
+    @property
+    def spare_bytes(self) -> int:
+        """How much more may be retained. Admitted uploads have priority, and reduce the share."""
+        return self.retained.free_bytes - self._budget.used_bytes
 
     def upload(self) -> AbstractContextManager[None]:
         """Admit an upload for the duration of the block. Raises: QueueFull if memory is short."""
-        return self._budget.admit(_WAITING_BYTES, "upload", other_bytes=self._held())
+        other_bytes = self._held() + self.retained.used_bytes
+        return self._budget.admit(_WAITING_BYTES, "upload", other_bytes=other_bytes)
 
     async def wait(self, shed_load: Callable[[], None]) -> None:
         """Wait until disks and members have drained enough for the next piece.

@@ -29,6 +29,10 @@ class MemoryBudget:
         self._limit_bytes = limit_bytes
         self.free_bytes = limit_bytes  # Negative while the budget is overdrawn.
 
+    @property
+    def used_bytes(self) -> int:
+        return self._limit_bytes - self.free_bytes
+
     def take(self, size_bytes: int) -> None:
         """Reserve ``size_bytes`` unconditionally. The caller must ``release`` them."""
         self.free_bytes -= size_bytes

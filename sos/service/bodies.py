@@ -1,14 +1,16 @@
 """Stages the body of an object or part, so that a command can reference it.
 
-A small body travels inside the command. A larger one is first written as a blob to a write quorum.
-That blob is dropped only if its command was certainly rejected. After an unknown outcome it stays,
-and garbage collection decides. See docs/internals/blob-lifecycle.md.
+A small body travels inside the command. A larger one is first written as a blob, either as all of
+its fragments or to a write quorum. That blob is dropped only if its command was certainly rejected.
+After an unknown outcome it stays, and garbage collection decides. See
+docs/internals/blob-lifecycle.md.
 """
 
 from __future__ import annotations
 
 from contextlib import aclosing
-from typing import TYPE_CHECKING, Final
+from functools import partial
+from typing import TYPE_CHECKING, Final, Protocol
 
 from sos.base.errors import (
     Corruption,
@@ -21,12 +23,12 @@ from sos.base.errors import (
 from sos.base.limits import INLINE_BYTES_MAX
 from sos.blob.ids import BlobIds
 from sos.catalog.rules.placement import placement_policy
-from sos.catalog.schema.model import BlobBody, BlobId, InlineBody
+from sos.catalog.schema.model import BlobBody, BlobId, InlineBody, Scheme
 from sos.catalog.schema.results import Rejection
 from sos.service.placed_writer import PlacedWriter, as_bytes
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Awaitable
+    from collections.abc import AsyncIterator, Awaitable, Callable
 
     from sos.base.clock import IdSource
     from sos.blob.fanout import WrittenBlob
@@ -42,10 +44,28 @@ if TYPE_CHECKING:
     from sos.service.session import CatalogSession
 
     Buffer = bytes | memoryview
+    Replicate = Callable[[AsyncIterator[Buffer]], Awaitable[WrittenBlob]]
 
 # After the first rejection the blob is needed for the retry. After the second, an object uses it.
 _KEEP_BLOB: Final = frozenset({Rejection.HOLDERS_TOO_FEW, Rejection.BLOB_ALREADY_NAMED})
 _ATTEMPTS_MAX: Final = 4  # The members or the policy rarely change twice during one write.
+
+
+class Encoder(Protocol):
+    """Erasure-codes bodies on arrival."""
+
+    def scheme_for(self, bucket: str) -> Scheme | None:
+        """Return the scheme for a new body in ``bucket``, or None if it gets replicas."""
+
+    async def write(
+        self,
+        blob: BlobId,
+        chunks: AsyncIterator[Buffer],
+        size_bytes: int | None,
+        scheme: Scheme,
+        replicate: Replicate,
+    ) -> WrittenBlob:
+        """Make all fragments durable, or else pass the bytes on. Raises: as ``replicate``."""
 
 
 class StagedInline:
@@ -69,7 +89,7 @@ class StagedInline:
 
 
 class StagedBlob:
-    """A verified body that is durable on a write quorum, and that no command references yet."""
+    """A verified body that is durable, and that no command references yet."""
 
     def __init__(self, store: BodyStore, written: WrittenBlob, digests: UploadDigests) -> None:
         self._store = store
@@ -87,6 +107,8 @@ class StagedBlob:
             size_bytes=written.size_bytes,
             crc64=written.crc64,
             holders=written.holders,
+            scheme=written.scheme,
+            fragments=written.fragments,
         )
 
     async def commit(
@@ -135,7 +157,9 @@ class BodyStore:
         writer: BlobWriter,
         reader: BlobReader,
         ids: IdSource,
+        encoder: Encoder | None = None,
     ) -> None:
+        self._encoder = encoder
         self._link = link
         self._members = members
         self._writer = writer
@@ -148,8 +172,8 @@ class BodyStore:
         if state.is_disk_low and (for_blob or not state.takes_rows):
             raise StorageFull("the disk is nearly full")
 
-    async def stage(self, upload: UploadBody) -> StagedInline | StagedBlob:
-        """Read and verify the whole upload, and write it to a write quorum unless it is small.
+    async def stage(self, upload: UploadBody, bucket: str) -> StagedInline | StagedBlob:
+        """Read and verify the whole upload, and write it as a blob unless it is small.
 
         Raises: Unavailable, and the errors of ``upload``.
         """
@@ -162,7 +186,7 @@ class BodyStore:
         # The iterator may hold an upload slot that other requests wait for, so always close it.
         async with aclosing(aiter(upload)) as chunks:
             if expected is not None:
-                return await self._stage_blob(blob, upload, chunks)
+                return await self._stage_blob(blob, bucket, upload, chunks)
             head: list[Buffer] = []
             size = 0
             async for chunk in chunks:
@@ -170,7 +194,7 @@ class BodyStore:
                 size += len(chunk)
                 del chunk  # ``_chain`` releases it.
                 if size > INLINE_BYTES_MAX:
-                    return await self._stage_blob(blob, upload, _chain(head, chunks))
+                    return await self._stage_blob(blob, bucket, upload, _chain(head, chunks))
             return StagedInline(blob, b"".join(head), upload.digests())
 
     async def rewrite(self, written: WrittenBlob, policy: PlacementPolicy | None) -> WrittenBlob:
@@ -188,7 +212,10 @@ class BodyStore:
             raise MembersChanged("the members that held the bytes are gone") from error
 
     async def drop(self, written: WrittenBlob) -> None:
-        """Delete the replicas of a blob that no command can ever reference."""
+        """Delete the files of a blob that no command can ever reference."""
+        if written.scheme is not None:
+            await self._placed.drop_fragments(written)
+            return
         members, policy = self._members.all(), self._link.state.policy
         if policy.replicas is not None:
             targets = self._members.placement(policy).targets(written.blob_id)
@@ -198,10 +225,15 @@ class BodyStore:
         await self._writer.drop(written.blob_id, members, written.unconfirmed)
 
     async def _stage_blob(
-        self, blob: BlobId, upload: UploadBody, chunks: AsyncIterator[Buffer]
+        self, blob: BlobId, bucket: str, upload: UploadBody, chunks: AsyncIterator[Buffer]
     ) -> StagedBlob:
         self.check_space(for_blob=True)
-        written = await self._write_blob(blob, chunks, upload.expected_bytes)
+        encoder, size_bytes = self._encoder, upload.expected_bytes
+        replicate = partial(self._write_blob, blob, size_bytes=size_bytes)
+        if encoder is not None and (scheme := encoder.scheme_for(bucket)):
+            written = await encoder.write(blob, chunks, size_bytes, scheme, replicate)
+        else:
+            written = await replicate(chunks)
         return StagedBlob(self, written, upload.digests())
 
     async def _write_blob(

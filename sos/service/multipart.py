@@ -163,7 +163,7 @@ class UploadService:
         salt: bytes,
     ) -> Result:
         """Like ``put_part``, but store the bytes as they are. Ciphertext comes with its salt."""
-        staged = await self._bodies.stage(stored)
+        staged = await self._bodies.stage(stored, target.bucket)
         digests = staged.digests
         whole = None if whole_algorithm(upload) is None else digests.also or digests.checksum
         while True:

@@ -164,7 +164,7 @@ class CopyService:
         if request.encryption is not None:
             key = await self._keys.create(request.encryption)
             body, encryption = self._encryption.of_object(body, key), key.encryption
-        staged = await self._bodies.stage(body)
+        staged = await self._bodies.stage(body, request.target.bucket)
         digests = staged.digests
         while True:
             new = NewBytes(body=staged.body, md5=digests.md5)

@@ -127,7 +127,7 @@ class ObjectService:
         if request.encryption is not None:
             key = await self._keys.create(request.encryption)
             upload, encryption = self._encryption.of_object(upload, key), key.encryption
-        staged = await self._bodies.stage(upload)
+        staged = await self._bodies.stage(upload, target.bucket)
         digests = staged.digests
         while True:
             now_ms = self._clock.wall_ms()

@@ -13,6 +13,7 @@ from sos.catalog.redundancy import Redundancy
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
 
+    from sos.blob.fanout import WrittenBlob
     from sos.catalog.schema.model import BlobRecord, NodeId
     from sos.catalog.schema.replicas.placement import PlacementPolicy
     from sos.link import NodeState
@@ -117,7 +118,7 @@ class MemberAddresses:
 
         return tuple(sorted((*found[first:], *found[:first]), key=distance))
 
-    def locate(self, record: BlobRecord) -> Location:
+    def locate(self, record: BlobRecord | WrittenBlob) -> Location:
         """Return the addresses of a blob's replicas, or of its fragments."""
         if record.scheme is None:
             return Location(self.of(frozenset(record.holders)))

@@ -71,13 +71,20 @@ class PlacedWriter:
         """Ask all members to delete a blob that nothing references. This is best effort."""
         await self._writer.drop(blob, self._members.all())
 
+    async def drop_fragments(self, written: WrittenBlob) -> None:
+        """Like ``drop``, for a blob that was encoded on arrival."""
+        for one in written.fragments:
+            await self._writer.drop(one.blob, self._members.of(frozenset((one.holder,))))
+
     async def open(self, source: WrittenBlob) -> BlobStream:
         """Open a blob that no command references yet. Raises: Unavailable, Corruption."""
+        found = self._members.locate(source)
         return await self._reader.open(
             blob_id=source.blob_id,
             size_bytes=source.size_bytes,
             crc64=source.crc64,
-            holders=self._members.of(frozenset(source.holders)),
+            holders=found.holders,
+            stripe=found.stripe,
         )
 
     def _avoided(self) -> set[NodeId]:

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Self
 
 from sos.base.values import value
 from sos.config.master_key import MasterKeys
-from sos.service.bodies import BodyStore
+from sos.service.bodies import BodyStore, Encoder
 from sos.service.bucket_snapshots import SnapshotService
 from sos.service.buckets import BucketService
 from sos.service.changes import ChangeService
@@ -49,6 +49,7 @@ class Services:
     transactions: TransactionService
     ingest: IngestService  # Only the bulk routes call it.
     placed_writer: PlacedWriter  # For the blobs that a restore stores under their old ids.
+    encoder: Encoder | None  # For the same blobs.
 
     @classmethod
     def build(
@@ -63,10 +64,16 @@ class Services:
         ids: IdSource,
         master_keys: KeyWrapper | None = None,
         executor: Executor | None = None,
+        encoder: Encoder | None = None,
     ) -> Self:
         """``executor`` encrypts and decrypts large bodies. None means the event loop's own."""
         bodies = BodyStore(
-            catalog.link, members=members, writer=blob_writer, reader=blob_reader, ids=ids
+            catalog.link,
+            members=members,
+            writer=blob_writer,
+            reader=blob_reader,
+            ids=ids,
+            encoder=encoder,
         )
         keys = DataKeys(catalog, master_keys or MasterKeys(), clock=clock, ids=ids)
         encryption = BodyEncryption(executor, ids)
@@ -107,6 +114,7 @@ class Services:
                 clock=clock,
             ),
             placed_writer=PlacedWriter(members, blob_writer, blob_reader),
+            encoder=encoder,
             ingest=IngestService(
                 bodies=bodies,
                 uploads=uploads,

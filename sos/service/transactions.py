@@ -143,9 +143,7 @@ class TransactionService:
         blobs: list[StagedBlob] = []
         try:
             operations: list[KeyOperation] = [
-                await self._stage(step, commit.encryption, blobs)
-                if isinstance(step, PutData)
-                else step
+                await self._stage(step, commit, blobs) if isinstance(step, PutData) else step
                 for step in request.steps
             ]
             command = Transact(
@@ -167,16 +165,14 @@ class TransactionService:
             await self._drop(blobs)
         return _if_same_request(result, call)
 
-    async def _stage(
-        self, put: PutData, request: EncryptionRequest | None, blobs: list[StagedBlob]
-    ) -> PutKey:
+    async def _stage(self, put: PutData, commit: Commit, blobs: list[StagedBlob]) -> PutKey:
         """Prepare a put's body. Encryption can make it too large to be stored inline."""
         upload: UploadBody = _Data(put.data)
         encryption = None
-        if request is not None:
-            key = await self._keys.create(request)
+        if commit.encryption is not None:
+            key = await self._keys.create(commit.encryption)
             upload, encryption = self._encryption.of_object(upload, key), key.encryption
-        staged = await self._bodies.stage(upload)
+        staged = await self._bodies.stage(upload, commit.bucket)
         if isinstance(staged, StagedBlob):
             blobs.append(staged)
         return PutKey(

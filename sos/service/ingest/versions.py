@@ -160,7 +160,7 @@ class IngestService:
     async def _store_whole(
         self, session: CatalogSession, command: ImportVersion, body: UploadBody
     ) -> Result:
-        staged = await self._bodies.stage(body)
+        staged = await self._bodies.stage(body, command.bucket)
         digests = staged.digests
         while True:
             whole = WholeContent(body=staged.body, md5=digests.md5, checksum=digests.checksum)

@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import AsyncGenerator, Callable, Sequence
 from contextlib import AsyncExitStack, aclosing
 
-from sos.base.checksum import crc64nvme
+from sos.base.checksum import combine_crc64nvme, crc64nvme
 from sos.base.errors import Corruption
 from sos.base.limits import BLOCK_BYTES
 from sos.blob.block_fetch import Blocks
 from sos.blob.erasure.codec import Coder
 from sos.blob.store.buffers import block_buffer
-from sos.catalog.schema.model import Scheme
+from sos.catalog.schema.model import Fragment, Scheme
 
 # Each item has the next block of each of several files. The block of a shorter file may be empty.
 Rows = AsyncGenerator[Sequence[memoryview], None]
@@ -48,6 +48,15 @@ async def _verify(row: Sequence[memoryview], scheme: Scheme) -> None:
         for original, block in zip(row, decoded, strict=False):
             if crc64nvme(block[: len(original)]) != crc64nvme(original):
                 raise Corruption("the new parity does not decode to the blob's data")
+
+
+def check_slices(slices: Sequence[Fragment], crc64: bytes) -> None:
+    """Compare the data fragments with the checksum of their blob. Raises: Corruption."""
+    crc = 0
+    for one in slices:
+        crc = combine_crc64nvme(crc, int.from_bytes(one.crc64), one.size_bytes)
+    if crc.to_bytes(8) != crc64:
+        raise Corruption("the data fragments do not match the checksum of the blob")
 
 
 async def whole_blocks(pieces: Blocks, size_bytes: int) -> Blocks:

@@ -7,11 +7,10 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
-from contextlib import aclosing, asynccontextmanager
+from contextlib import aclosing, asynccontextmanager, suppress
 from functools import partial
 from typing import TYPE_CHECKING, Final, assert_never
 
-from sos.base.checksum import combine_crc64nvme
 from sos.base.errors import BlobLost, Corruption, DiskFull, OutcomeUnknown, Unavailable
 from sos.base.failpoints import hit
 from sos.base.free_space import Claim, Purpose
@@ -20,7 +19,7 @@ from sos.blob.block_fetch import BlobRead, Blocks
 from sos.catalog.rules.drops import fenced
 from sos.catalog.schema.replicas.erasure import DecodeBlob, EncodeBlob, ReplaceFragments, Swap
 from sos.catalog.schema.results import Done
-from sos.workers.erasure.encoding import Rows, encode, whole_blocks
+from sos.workers.erasure.encoding import Rows, check_slices, encode, whole_blocks
 from sos.workers.erasure.file_writer import FileWriter, NewFile, Progress
 from sos.workers.repair.plan import Change, Encode, Replace, Replicate, freed_by
 
@@ -35,6 +34,8 @@ if TYPE_CHECKING:
 
 # Blobs in flight. One is computed while others wait for syncs or for the log.
 _PARALLEL: Final = 3
+# A cancelled attempt gets this long to commit its files, and as long again to delete them.
+_GRACE_S: Final = 2.0
 
 
 class Recoder:
@@ -69,26 +70,47 @@ class Recoder:
     async def run(self, record: BlobRecord, change: Change, progress: Progress) -> bool:
         """Return whether the change was made, or is no longer needed.
 
+        A cancellation takes effect at the next block. After the last one, the attempt gets time to
+        finish, because an interrupted sync or proposal leaves files that only the sweep can judge.
+
         Raises: Unavailable, OutcomeUnknown.
         """
+        is_cancelled = False
+
+        def after_block(size_bytes: int) -> None:
+            if is_cancelled:
+                raise asyncio.CancelledError
+            progress(size_bytes)
+
         async with self._slots:
-            if self._access.peek(partial(_is_outdated, record)):
-                return True
+            attempt = asyncio.create_task(self._attempt(record, change, after_block))
             try:
-                match change:
-                    case Encode():
-                        await self._encode(record, change, progress)
-                    case Replace():
-                        await self._replace(record, change, progress)
-                    case Replicate():
-                        await self._replicate(record, change, progress)
-                    case _:
-                        assert_never(change)
-            except (Unavailable, Corruption, DiskFull) as error:
-                if not await self._access.read(partial(_is_outdated, record)):
-                    log.warning("erasure.blob.failed", blob=record.blob.hex(), why=str(error))
-                    return False
+                await asyncio.wait([attempt])
+            except asyncio.CancelledError:
+                is_cancelled = True
+                with suppress(TimeoutError, Unavailable, OutcomeUnknown):
+                    await asyncio.wait_for(attempt, _GRACE_S)
+                raise
+            return attempt.result()
+
+    async def _attempt(self, record: BlobRecord, change: Change, progress: Progress) -> bool:
+        if self._access.peek(partial(_is_outdated, record)):
             return True
+        try:
+            match change:
+                case Encode():
+                    await self._encode(record, change, progress)
+                case Replace():
+                    await self._replace(record, change, progress)
+                case Replicate():
+                    await self._replicate(record, change, progress)
+                case _:
+                    assert_never(change)
+        except (Unavailable, Corruption, DiskFull) as error:
+            if not await self._access.read(partial(_is_outdated, record)):
+                log.warning("erasure.blob.failed", blob=record.blob.hex(), why=str(error))
+                return False
+        return True
 
     async def _encode(self, record: BlobRecord, change: Encode, progress: Progress) -> None:
         size_bytes, freeing = (
@@ -101,9 +123,8 @@ class Recoder:
         }
         async with self._new_fragments(claims) as new:
             rows = encode(partial(self._read, record), record.size_bytes, change.scheme)
-            written = tuple(await self._writer.write(new, rows, progress))
-            if _joined_crc(written[: change.scheme.data]) != record.crc64:
-                raise Corruption("the data fragments do not match the checksum of the blob")
+            written = tuple(await self._write(new, rows, progress, attempted=new))
+            check_slices(written[: change.scheme.data], record.crc64)
             await self._commit(
                 EncodeBlob(blob=record.blob, scheme=change.scheme, fragments=written)
             )
@@ -120,17 +141,18 @@ class Recoder:
                 number: one._replace(crc64=old[number].crc64)
                 for number, one in zip(change.numbers, files, strict=True)
             }
+            write = partial(self._write, attempted=files)
             for number in change.copied:
                 rows = self._copies(self._source(old[number].record(record.blob)), 1)
                 try:
-                    (written[number],) = await self._writer.write([new[number]], rows, progress)
+                    (written[number],) = await write([new[number]], rows, progress)
                 except (Unavailable, Corruption) as error:
                     log.info("erasure.copy.failed", blob=old[number].blob.hex(), why=str(error))
             if rest := [number for number in new if number not in written]:
                 stripe = self._source(record).stripe
                 assert stripe is not None
                 rows = self._reader.fragments.decode(stripe, rest, is_resync=True)
-                rebuilt = await self._writer.write([new[number] for number in rest], rows, progress)
+                rebuilt = await write([new[number] for number in rest], rows, progress)
                 written.update(zip(rest, rebuilt, strict=True))
             swaps = tuple(Swap(old=old[number].blob, new=written[number]) for number in new)
             await self._commit(ReplaceFragments(blob=record.blob, swaps=swaps))
@@ -184,6 +206,18 @@ class Recoder:
             await self._writer.discard(new)
             raise
 
+    async def _write(
+        self, new: list[NewFile], rows: Rows, progress: Progress, *, attempted: list[NewFile]
+    ) -> list[Fragment]:
+        """Write some of the ``attempted`` fragments. A cancellation deletes all of them."""
+        try:
+            return await self._writer.write(new, rows, progress)
+        except asyncio.CancelledError:  # Nothing has been proposed yet.
+            with suppress(TimeoutError):
+                async with asyncio.timeout(_GRACE_S):
+                    await asyncio.gather(*(self._writer.discard([one]) for one in attempted))
+            raise
+
     async def _commit(self, command: EncodeBlob | ReplaceFragments | DecodeBlob) -> None:
         hit("erasure.before_commit")
         # Not ``access.propose``, whose failpoint could raise a definite error after the commit.
@@ -212,13 +246,6 @@ class Recoder:
             stripe=found.stripe,
             is_resync=True,
         )
-
-
-def _joined_crc(slices: Sequence[Fragment]) -> bytes:
-    crc = 0
-    for one in slices:
-        crc = combine_crc64nvme(crc, int.from_bytes(one.crc64), one.size_bytes)
-    return crc.to_bytes(8)
 
 
 def _is_outdated(record: BlobRecord, view: View) -> bool:

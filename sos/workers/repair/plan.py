@@ -7,6 +7,7 @@ share of a range. A disagreement costs at most a surplus replica, because apply 
 from __future__ import annotations
 
 from collections.abc import Sequence
+from functools import cached_property
 from typing import NamedTuple
 
 from sos.base.checksum import crc32
@@ -53,6 +54,12 @@ Change = Encode | Replace | Replicate
 def freed_by(record: BlobRecord, scheme: Scheme) -> Sequence[NodeId]:
     """Return the holders whose file is at least as large as a fragment of ``scheme``."""
     return record.nodes if record.scheme is None or record.scheme.data <= scheme.data else ()
+
+
+def _rotated(blob: BlobId, targets: list[NodeId]) -> list[NodeId]:
+    """Healthy reads use only data fragments, so each target gets an equal part of those."""
+    first = crc32(blob) % len(targets)
+    return targets[first:] + targets[:first]
 
 
 class Planner:
@@ -246,10 +253,18 @@ class Planner:
         is_due = record.scheme != scheme and (record.scheme is not None or not record.is_exempt)
         if not is_due or not (targets := self._conversion_targets(record)):
             return None
-        # Healthy reads use only data fragments, so each target gets an equal part of those.
-        first = crc32(record.blob) % len(targets)
-        targets = targets[first:] + targets[:first]
+        targets = _rotated(record.blob, targets)
         return Replicate(targets) if scheme is None else Encode(targets, scheme)
+
+    def arrival_targets(self, blob: BlobId) -> list[NodeId]:
+        """Return the member for each fragment of an upload, or none if it cannot be encoded."""
+        if not self._can_convert:
+            return []
+        return _rotated(blob, self.for_scheme(self._policy.erasure).targets(blob))
+
+    @cached_property
+    def _can_convert(self) -> bool:
+        return self.conversion_obstacle() is None
 
     def _conversion_targets(self, record: BlobRecord) -> list[NodeId]:
         """Use no reserve if possible, or else only those of the members that gain space."""

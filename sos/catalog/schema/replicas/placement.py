@@ -76,6 +76,11 @@ class PlacementPolicy:
         """Whether some blobs may belong on only some members, so that ``nodes`` matters."""
         return self.replicas is not None or self.may_have_fragments
 
+    @property
+    def encodes_on_arrival(self) -> bool:
+        """Whether uploads may skip their replicas. Any age but the default asks for replicas."""
+        return self.erasure is not None and self.erasure_after_s == ERASURE_AFTER_DEFAULT_S
+
     def node(self, name: str) -> NodePlacement:
         """Return a member's entry, or the defaults if it has none."""
         return next((node for node in self.nodes if node.name == name), NodePlacement(name=name))

@@ -1,0 +1,127 @@
+"""Writes the fragments of one upload in parallel, and gives up early because a client waits."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from typing import TYPE_CHECKING, Final
+
+from sos.base.checksum import combine_crc64nvme, crc64nvme
+from sos.base.errors import Corruption, Unavailable
+from sos.base.limits import BLOCK_BYTES
+from sos.base.node_id import name_of
+from sos.base.slowdown import stretched_timeout
+from sos.blob.replica_stream import Piece, ReplicaStream
+from sos.blob.store.writer import QUEUED_BYTES_MAX
+from sos.catalog.schema.model import BlobId, Fragment, NodeId, Scheme
+
+if TYPE_CHECKING:
+    from sos.base.clock import Clock
+    from sos.blob.quorum_writer import BlobWriter
+    from sos.blob.rpc.handshake import PeerAddress
+
+# In all, a write waits this long for its M slowest targets, plus the time that the others took.
+_LAG_S: Final = 1.0
+_LAG_PER_BLOCK_S: Final = 0.25
+_STALL_S: Final = 10.0  # No single wait is longer.
+_ROWS_IN_FLIGHT: Final = 3  # One is computed, one is being sent, and one is in a socket's buffer.
+
+
+class SlowTargets(Unavailable):
+    """The members ``nodes`` did not store their fragments in time."""
+
+    def __init__(self, nodes: Sequence[NodeId]) -> None:
+        super().__init__(f"timed out waiting for {', '.join(map(name_of, nodes))}")
+        self.nodes = nodes
+
+
+def working_bytes(size_bytes: int, scheme: Scheme) -> int:
+    """Return the memory for parity and blocks in flight that a write needs besides the body."""
+    fragment_bytes = -(-size_bytes // scheme.data)
+    rows_bytes = scheme.total * min(fragment_bytes, _ROWS_IN_FLIGHT * BLOCK_BYTES)
+    disk_queue_bytes = min(fragment_bytes, 2 * QUEUED_BYTES_MAX)
+    return rows_bytes + disk_queue_bytes
+
+
+class FragmentWriter:
+    """One write, with a stream for each fragment. The streams start on construction."""
+
+    def __init__(
+        self,
+        writer: BlobWriter,
+        targets: Mapping[BlobId, PeerAddress],
+        scheme: Scheme,
+        size_bytes: int,
+        clock: Clock,
+    ) -> None:
+        self._writer = writer
+        self._targets = targets
+        self._scheme = scheme
+        self._clock = clock
+        self._lag_left_s = _LAG_S
+        self._changed = asyncio.Event()
+        self._streams = [
+            writer.open_fragment(member, blob, -(-size_bytes // scheme.data), self._changed.set)
+            for blob, member in targets.items()
+        ]
+
+    async def write(self, rows: AsyncIterator[Sequence[memoryview]]) -> tuple[Fragment, ...]:
+        """Return the fragments once all are durable. Raises: Unavailable, Corruption, DiskFull."""
+        streams = self._streams
+        sizes, crcs = [0] * len(streams), [0] * len(streams)
+        async for row in rows:
+            for at, block in enumerate(row):
+                if block:
+                    streams[at].push(piece := Piece(block, crc64nvme(block)))
+                    crcs[at] = combine_crc64nvme(crcs[at], piece.crc, len(block))
+                    sizes[at] += len(block)
+            self._lag_left_s += _LAG_PER_BLOCK_S
+            await self._wait_for_all(lambda stream: stream.queued_bytes < BLOCK_BYTES)
+        for stream in streams:
+            stream.push(None)
+        await self._wait_for_all(lambda stream: stream.stored is not None)
+        return tuple(map(_confirmed, streams, sizes, crcs))
+
+    def undo(self) -> None:
+        """Delete all fragments in the background, so that a hung target delays nothing."""
+        for stream, (blob, member) in zip(self._streams, self._targets.items(), strict=True):
+            self._writer.undo(stream, member, blob)
+
+    async def _wait_for_all(self, is_done: Callable[[ReplicaStream], bool]) -> None:
+        began = self._clock.monotonic()
+        await self._wait(is_done, self._scheme.data, _STALL_S)
+        most_done_at = self._clock.monotonic()
+        self._lag_left_s += most_done_at - began
+        await self._wait(is_done, self._scheme.total, min(self._lag_left_s, _STALL_S))
+        lag_s = self._clock.monotonic() - most_done_at
+        self._lag_left_s = max(self._lag_left_s - lag_s, _LAG_PER_BLOCK_S)
+
+    async def _wait(
+        self, is_done: Callable[[ReplicaStream], bool], count: int, timeout_s: float
+    ) -> None:
+        """Wait until ``count`` streams are done. Raises: SlowTargets, the error of any stream."""
+
+        def is_over() -> bool:
+            for stream in self._streams:
+                if stream.error is not None:
+                    raise stream.error
+            return sum(map(is_done, self._streams)) >= count
+
+        if is_over():
+            return
+        try:
+            async with stretched_timeout(timeout_s):
+                while not is_over():
+                    self._changed.clear()
+                    await self._changed.wait()
+        except TimeoutError:
+            if not is_over():
+                raise SlowTargets([one.node for one in self._streams if not is_done(one)]) from None
+
+
+def _confirmed(stream: ReplicaStream, size_bytes: int, crc: int) -> Fragment:
+    stored = stream.stored
+    assert stored is not None
+    if (stored.size_bytes, stored.crc64) != (size_bytes, crc.to_bytes(8)):
+        raise Corruption(f"{name_of(stream.node)} stored other bytes than were sent")
+    return Fragment(stored.blob_id, size_bytes, stored.crc64, stream.node)

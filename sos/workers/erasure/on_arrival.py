@@ -1,0 +1,195 @@
+"""Writes an upload straight to its fragments, or else as replicas that are encoded later.
+
+Parity needs bytes from the whole length of the body, and a client sends them only once. The body
+therefore stays in memory until all K+M fragments are durable.
+"""
+
+from __future__ import annotations
+
+from contextlib import aclosing, closing
+from enum import StrEnum, auto
+from typing import TYPE_CHECKING, Final
+
+from sos.base.errors import Corruption, DiskFull, Unavailable
+from sos.base.failpoints import hit
+from sos.base.telemetry import log
+from sos.blob.erasure.writer import FragmentWriter, SlowTargets, working_bytes
+from sos.blob.fanout import WrittenBlob
+from sos.blob.retained_body import Chunks, RetainedBody
+from sos.blob.rpc.errors import PeerFull
+from sos.catalog.rules.blob import scheme_on_arrival
+from sos.catalog.schema.replicas.erasure_tables import ENCODABLE, Encodable
+from sos.workers.erasure.encoding import check_slices, encode
+from sos.workers.repair.messages import Conditions
+from sos.workers.repair.plan import Planner
+
+if TYPE_CHECKING:
+    from sos.base.clock import Clock
+    from sos.base.metrics import Metrics
+    from sos.blob.ids import BlobIds
+    from sos.blob.quorum_writer import BlobWriter
+    from sos.blob.rpc.handshake import PeerAddress
+    from sos.blob.upload_memory import UploadMemory
+    from sos.catalog.schema.model import BlobId, Fragment, NodeId, Scheme
+    from sos.service.bodies import Replicate
+    from sos.service.catalog_client import CatalogClient
+    from sos.service.peers import MemberAddresses
+
+_SLOW_CLIENT_S: Final = 3.0  # A body that takes longer is retained only while memory is ample.
+_AVOID_S: Final = 15.0  # A slow target gets no fragments for this long.
+
+
+class Fallback(StrEnum):
+    """Why a body was written as replicas. The values are metric labels."""
+
+    NO_TARGETS = auto()
+    TOO_LARGE = auto()
+    NO_MEMORY = auto()
+    SLOW_CLIENT = auto()
+    TARGET_SLOW = auto()
+    TARGET_FULL = auto()
+    FAILED = auto()
+
+
+class ArrivalEncoder:
+    """The ``Encoder`` of one gateway."""
+
+    def __init__(
+        self,
+        access: CatalogClient,
+        *,
+        members: MemberAddresses,
+        writer: BlobWriter,
+        memory: UploadMemory,
+        ids: BlobIds,
+        clock: Clock,
+        metrics: Metrics,
+    ) -> None:
+        self._access = access
+        self._members = members
+        self._writer = writer
+        self._memory = memory
+        self._ids = ids
+        self._clock = clock
+        self._avoided_until: dict[NodeId, float] = {}
+        self._planner: tuple[object, Planner] | None = None  # With the arguments that built it.
+        self._outcomes = metrics.counter(
+            "sos_erasure_arrivals",
+            "Bodies that were encoded on arrival, or the reason why they were replicated instead",
+            "outcome",
+        )
+
+    def scheme_for(self, bucket: str) -> Scheme | None:
+        if not self._access.link.state.policy.encodes_on_arrival:
+            return None
+        return self._access.peek(lambda view: scheme_on_arrival(view, bucket))
+
+    async def write(
+        self,
+        blob: BlobId,
+        chunks: Chunks,
+        size_bytes: int | None,
+        scheme: Scheme,
+        replicate: Replicate,
+    ) -> WrittenBlob:
+        min_bytes = self._access.peek(
+            lambda view: view.get(ENCODABLE, None) or Encodable()
+        ).min_bytes
+        if size_bytes is not None and size_bytes < min_bytes:
+            return await replicate(chunks)
+        with closing(RetainedBody(chunks, self._memory)) as body:
+            with self._memory.upload():
+                fallback = self._obstacle(blob, size_bytes or 0, scheme) or await self._receive(
+                    body
+                )
+                if fallback is None and body.size_bytes >= min_bytes:
+                    outcome = await self._encode(blob, body, scheme)
+                    if isinstance(outcome, WrittenBlob):
+                        self._outcomes.add(1, "encoded")
+                        return outcome
+                    fallback = outcome
+            if fallback is not None:
+                self._outcomes.add(1, fallback.value)
+            async with aclosing(body.replay()) as replayed:
+                return await replicate(replayed)
+
+    def _obstacle(self, blob: BlobId, size_bytes: int, scheme: Scheme) -> Fallback | None:
+        """Return a reason to fall back that is known before the first byte."""
+        needed_bytes = size_bytes + working_bytes(size_bytes, scheme)
+        if needed_bytes > self._memory.retained_bytes_max:
+            return Fallback.TOO_LARGE
+        if needed_bytes > self._memory.spare_bytes:
+            return Fallback.NO_MEMORY
+        return None if self._targets(blob, scheme) else Fallback.NO_TARGETS
+
+    async def _receive(self, body: RetainedBody) -> Fallback | None:
+        memory, slow_at = self._memory, self._clock.monotonic() + _SLOW_CLIENT_S
+        while not body.is_complete:
+            is_scarce = memory.spare_bytes < memory.retained_bytes_max // 2
+            if is_scarce and self._clock.monotonic() > slow_at:
+                return Fallback.SLOW_CLIENT
+            if not await body.receive():
+                return Fallback.NO_MEMORY
+        return None
+
+    async def _encode(
+        self, blob: BlobId, body: RetainedBody, scheme: Scheme
+    ) -> WrittenBlob | Fallback:
+        if not (targets := self._targets(blob, scheme)):
+            return Fallback.NO_TARGETS
+        if (needed_bytes := working_bytes(body.size_bytes, scheme)) > self._memory.spare_bytes:
+            return Fallback.NO_MEMORY
+        try:
+            with self._memory.retained.admit(needed_bytes, "upload"):
+                fragments = await self._write_fragments(targets, body, scheme)
+        except (Unavailable, Corruption, DiskFull) as error:
+            log.info("erasure.arrival.failed", blob=blob.hex(), why=str(error))
+            error.__traceback__ = None  # A stream keeps its error, whose frames hold blocks.
+            return self._fallback_after(error)
+        return WrittenBlob(
+            blob_id=blob,
+            size_bytes=body.size_bytes,
+            crc64=body.crc.to_bytes(8),
+            holders=(),
+            scheme=scheme,
+            fragments=fragments,
+        )
+
+    async def _write_fragments(
+        self, targets: list[PeerAddress], body: RetainedBody, scheme: Scheme
+    ) -> tuple[Fragment, ...]:
+        index = self._access.link.applied_index
+        files = {self._ids.of_fragment(index): member for member in targets}
+        writer = FragmentWriter(self._writer, files, scheme, body.size_bytes, self._clock)
+        try:
+            async with aclosing(encode(body.read, body.size_bytes, scheme)) as rows:
+                fragments = await writer.write(rows)
+            check_slices(fragments[: scheme.data], body.crc.to_bytes(8))
+            hit("erasure.arrival.synced")
+        except BaseException:
+            writer.undo()
+            raise
+        return fragments
+
+    def _fallback_after(self, error: Exception) -> Fallback:
+        if isinstance(error, SlowTargets):
+            self._avoided_until |= dict.fromkeys(error.nodes, self._clock.monotonic() + _AVOID_S)
+            return Fallback.TARGET_SLOW
+        return Fallback.TARGET_FULL if isinstance(error, DiskFull | PeerFull) else Fallback.FAILED
+
+    def _targets(self, blob: BlobId, scheme: Scheme) -> list[PeerAddress]:
+        """Return a healthy member for each fragment, or an empty list."""
+        state, now = self._access.link.state, self._clock.monotonic()
+        if state.policy.erasure != scheme:
+            return []
+        unusable = self._members.unreachable()
+        unusable.update(node for node, until in self._avoided_until.items() if now < until)
+        healthy = {
+            member.node: member
+            for member in self._members.staying()
+            if member.node not in unusable and not self._writer.is_impaired(member)
+        }
+        arguments = state.policy, state.members, Conditions(tuple(healthy), state.without_room)
+        if self._planner is None or self._planner[0] != arguments:
+            self._planner = arguments, Planner(*arguments)
+        return [healthy[node] for node in self._planner[1].arrival_targets(blob)]
