@@ -14,17 +14,17 @@ from __future__ import annotations
 import argparse
 import json
 import math
-import os
 import signal
 import sys
 import tempfile
 from importlib import import_module
+from itertools import product
 from pathlib import Path
 from typing import Any
 
 from _environment import ROOT, say
 
-from benchmarks.figures import Figures, Options
+from benchmarks.figures import CACHE, Figures, Options
 
 # Each of these names is a module with ``measure(figures, options)``.
 SCENARIOS = {
@@ -37,7 +37,6 @@ SCENARIOS = {
     "identity": "the CPU time of a GET with temporary credentials, and with keys",
     "reads": "GETs beside 100 writes a second to another bucket, beside the last release",
     "multipart": "boto3's default multipart upload, beside the last release",
-    "failover": "the pause in writes after the leader is killed",
     "resync": "how fast a restarted node pulls the blobs that it missed",
     "repair": "the CPU time and memory of repair and comparison, beside the last release",
     "transactions": "transactions, and the latency and cost of the change feed",
@@ -48,11 +47,24 @@ SCENARIOS = {
     "growth": "speed, start-up and memory as objects and connections grow",
     "capacity": "balance, a join and a repair with three replicas on six nodes",
     "storage": "PUT latency and the leader's CPU, without and with four storage nodes",
-    # Last, because it leaves this process without a network.
-    "erasure": "ingest, space, and healthy and degraded GETs with erasure coding, beside MinIO",
+    # These come last, because they leave this process without a network.
+    "idle": "the CPU time, wake-ups, writes and memory of idle stores, and the next request",
+    "failover": "the pause in writes after the leader is frozen or killed",
+    "fixtures": "the start of a process's first and second sos.testing.Cluster",
+    "listing": "pages of 1,000 keys",
+    "erasure": "uploads until encoded, and GETs, on several drives and on several nodes",
+}
+# The kinds of store that each scenario can compare.
+_STORE_KINDS = {
+    "stores": ("sos", "sos-no-tls", "commit", "minio", "garage", "seaweedfs"),
+    "idle": ("sos", "sos-no-tls", "commit", "minio"),
+    "failover": ("sos", "sos-no-tls", "commit"),
+    "fixtures": ("sos", "commit"),
+    "listing": ("sos", "sos-no-tls", "commit", "minio", "garage", "seaweedfs"),
+    "erasure": ("sos", "sos-no-tls", "commit", "minio"),
 }
 _STORES_HELP = "the loads of `sos bench` on each store (the default)"
-_PEERS = ("minio", "garage", "seaweedfs")
+_STORE_CHOICES = "sos, sos-no-tls, commit:REVISION, minio, garage or seaweedfs"
 
 
 def parse_arguments() -> argparse.Namespace:
@@ -70,15 +82,19 @@ def parse_arguments() -> argparse.Namespace:
     add("--dir", type=Path, help="where the nodes keep their data (default: a temporary directory)")
     add("--filled-dir", type=Path, help="keep the filled nodes of growth there, and reuse them")
     add("--json", type=Path, metavar="FILE", help="write all results there")
-    add = parser.add_argument_group("the stores scenario").add_argument
     add(
         "--stores",
         nargs="+",
         type=_store,
-        default=["sos", *_PEERS],
+        default=[],
         metavar="STORE",
-        help="sos, commit:REVISION, minio, garage or seaweedfs (default: all but a commit)",
+        help=f"what the scenarios {', '.join(_STORE_KINDS)} compare: {_STORE_CHOICES}",
     )
+    add = parser.add_argument_group("the erasure scenario").add_argument
+    add("--layouts", nargs="+", choices=("4-drives", "6-drives", "3-nodes", "6-nodes"), default=[])
+    loads = ("put", "put-1mib", "put-sse", "multipart", "get", "degraded")
+    add("--loads", nargs="+", choices=loads, default=[], help="default: depends on the layout")
+    add = parser.add_argument_group("the stores scenario").add_argument
     add("--seconds", type=_positive, default=2.0, help="duration of one turn (default 2)")
     add("--operation", nargs="+", choices=("head", "get", "mixed", "put"), default=[])
     add("--size", nargs="+", default=[], help="object sizes, such as 4KiB")
@@ -88,16 +104,23 @@ def parse_arguments() -> argparse.Namespace:
     add("--chart", type=Path, metavar="FILE", help="draw the results there as SVG")
     add("--redraw", nargs="+", type=Path, default=[], metavar="FILE", help="use these JSON results")
     add("--install-peers", action="store_true", help="install the peers from conda-forge")
-    cache = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache")
     add(
         "--peers-dir",
         type=Path,
-        default=cache / "sos" / "bench-peers",
+        default=CACHE / "bench-peers",
         help="the conda environment of the peers (default: ~/.cache/sos/bench-peers)",
     )
     arguments = parser.parse_args()
     if "stores" not in arguments.only and (arguments.chart or arguments.redraw):
         parser.error("--chart and --redraw need the stores scenario")
+    for scenario, store in product(arguments.only, arguments.stores):
+        if store.partition(":")[0] not in _STORE_KINDS.get(scenario, ()):
+            parser.error(f"the {scenario} scenario does not take --stores {store}")
+    if "erasure" not in arguments.only and (arguments.layouts or arguments.loads):
+        parser.error("--layouts and --loads need the erasure scenario")
+    has_drives = not arguments.layouts or any("drives" in name for name in arguments.layouts)
+    if "degraded" in arguments.loads and has_drives:
+        parser.error("--loads degraded kills nodes, so it needs --layouts 3-nodes or 6-nodes")
     outputs = [path.parent for path in (arguments.json, arguments.chart) if path]
     for directory in (*outputs, arguments.dir):
         if directory is not None and not directory.is_dir():
@@ -125,8 +148,9 @@ def _positive(text: str) -> float:
 
 
 def _store(text: str) -> str:
-    if text not in ("sos", *_PEERS) and not text.startswith("commit:"):
-        raise argparse.ArgumentTypeError(f"expected sos, commit:REVISION, {', '.join(_PEERS)}")
+    kind, colon, _ = text.partition(":")
+    if kind not in _STORE_KINDS["stores"] or bool(colon) != (kind == "commit"):
+        raise argparse.ArgumentTypeError(f"expected {_STORE_CHOICES}")
     return text
 
 
@@ -150,6 +174,9 @@ def run(arguments: argparse.Namespace) -> int:
                     arguments.scale,
                     arguments.filled_dir,
                     arguments.peers_dir,
+                    arguments.stores,
+                    arguments.layouts,
+                    arguments.loads,
                 )
                 import_module(f"benchmarks.{name}").measure(figures, options)
         if arguments.redraw:
@@ -163,15 +190,24 @@ def run(arguments: argparse.Namespace) -> int:
     if exit_code == 130:
         say("interrupted; the tables have the figures measured so far")
     if arguments.json:
-        document = {"comparison": next(iter(comparisons), {}), "figures": figures.samples}
+        document = {
+            "comparison": next(iter(comparisons), {}),
+            "figures": figures.samples,
+            "figures_by_store": figures.by_store,
+            "problems": figures.problems,
+        }
         arguments.json.write_text(json.dumps(document, indent=1) + "\n")
     if figures.samples:
         say(tables.of_figures(figures))
+    if figures.by_store:
+        say(tables.of_figures_by_store(figures))
+    for problem in figures.problems:
+        say(problem)
     for comparison in comparisons:
         say(tables.of_comparison(comparison))
     if comparisons and arguments.chart:
         arguments.chart.write_text(chart.draw(comparisons))
-    return exit_code
+    return exit_code or int(bool(figures.problems))
 
 
 if __name__ == "__main__":

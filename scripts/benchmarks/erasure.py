@@ -1,219 +1,195 @@
-"""The ``erasure`` scenario: 16 MiB objects under 2+1 and 4+2, beside MinIO with the same code.
+"""The ``erasure`` scenario: uploads until they are encoded, and GETs of encoded objects.
 
-Each store has one node for each fragment. Ingest lasts until every object is encoded. The stores
-then take turns at GETs, first with all nodes, and then with one more killed until M are dead.
-MinIO's nodes use no TLS, so SOS runs both with its default node TLS and without.
+The stores of one layout run side by side, and take turns at each load in every round.
 """
 
 from __future__ import annotations
 
 import asyncio
-import os
-import shutil
+import io
 import time
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import ExitStack, closing, suppress
-from pathlib import Path
-from typing import Final
+from functools import cache, partial
+from typing import Final, NamedTuple
 
 import uvloop
-from _environment import fail, say
+from _environment import say
 
-from benchmarks import launchers, usage
-from benchmarks.counted_load import Cost
+from benchmarks import lineup, usage
+from benchmarks.encoded_store import EncodedStore, Ingest
 from benchmarks.figures import Figures, Options
-from benchmarks.local_store import POLL_S, LocalStore, StartFailed
-from benchmarks.network import enter_private_network
-from sos.admin.client import send_request
+from benchmarks.local_store import BUCKET, POLL_S, WAIT_S, Layout, LocalStore
 from sos.base.limits import MIB
 from sos.catalog.schema.model import Scheme
-from sos.host.allocator import reuse_large_buffers
-from sos.net.address import Address
-from sos.tools.bench.client import Body, Client, RequestFailed, make_bodies
-from sos.tools.prove.processes import free_ports
+from sos.testing._clients import new_client
+from sos.tools.bench.bucket import run_all
+from sos.tools.bench.client import Body, Client, RequestFailed, WrongResponse, make_bodies
 
-_SCHEMES: Final = (Scheme(2, 1), Scheme(4, 2))
-_SOS_FLAGS: Final = {"SOS": (), "SOS without node TLS": ("--node-tls", "off")}
-_OBJECT_BYTES: Final = 16 * MIB
-_OBJECTS: Final = 24
-_CONNECTIONS: Final = (1, 8)
-_BUCKET: Final = "ready"  # ``LocalStore.wait_ready`` creates it.
-_WAIT_S: Final = 300.0
+_SSE_HEADER: Final = "x-amz-server-side-encryption"
 _Request = Callable[[Client, str, Body], Awaitable[None]]
+_bodies = cache(make_bodies)
+
+
+class _Load(NamedTuple):
+    """One turn: a request for each of ``blobs`` objects or parts."""
+
+    name: str
+    blob_bytes: int
+    blobs: int
+    connections: int
+
+    @property
+    def size_bytes(self) -> int:
+        return self.blobs * self.blob_bytes
+
+    def scaled(self, scale: float) -> _Load:
+        return self._replace(blobs=max(2, int(self.blobs * scale)))
+
+    def figures(self, seconds: float, cpu_s: float) -> dict[str, float]:
+        return {"MiB/s": self.size_bytes / MIB / seconds, "CPU ms": 1000 * cpu_s / self.blobs}
+
+
+_UPLOADS: Final = {
+    "put": _Load("PUT 16 MiB", 16 * MIB, 16, 4),
+    "put-1mib": _Load("PUT 1 MiB", MIB, 96, 8),
+    "put-sse": _Load("PUT 16 MiB with SSE-S3", 16 * MIB, 8, 4),
+    "multipart": _Load("boto3's 8 MiB parts", 8 * MIB, 12, 10),  # boto3's default size and threads.
+}
+_GET: Final = _Load("GET 16 MiB", 16 * MIB, 35, 4)
+# The objects to read. Their number is prime, so that each is read through every node.
+_STORED: Final = _Load("stored", 16 * MIB, 7, 1)
+# Each layout, with its default loads.
+_LAYOUTS: Final = {
+    "4-drives": (Layout(1, 4, Scheme(2, 1)), ("put", "put-sse", "multipart", "get")),
+    "6-drives": (Layout(1, 6, Scheme(4, 2)), ("put", "get")),
+    "3-nodes": (Layout(3, 1, Scheme(2, 1)), ("put", "put-1mib", "get", "degraded")),
+    "6-nodes": (Layout(6, 1, Scheme(4, 2)), ("put", "get", "degraded")),
+}
 
 
 def measure(figures: Figures, options: Options) -> None:
-    minio_host = enter_private_network() or "127.0.0.1"
-    reuse_large_buffers()
-    for scheme in _SCHEMES:
-        ports = iter(free_ports(7 * scheme.total, in_a_row=2, first=12_500, last=14_900))
-        with ExitStack() as stack:
-            stores = [
-                LocalStore(name, options.directory.resolve() / str(number), ports, scheme.total)
-                for number, name in enumerate((*_SOS_FLAGS, "MinIO"))
-            ]
-            for store in stores:
-                stack.callback(shutil.rmtree, store.directory, ignore_errors=True)
-                stack.callback(store.stop)
-            try:
-                uvloop.run(_Comparison(figures, options, scheme, stores).run(minio_host))
-            except (StartFailed, RequestFailed) as error:
-                fail(f"{scheme}: {error}")
+    for name in options.layouts or _LAYOUTS:
+        layout, default_loads = _LAYOUTS[name]
+        loads = options.loads or default_loads
+        layout = layout._replace(has_master_key="put-sse" in loads)
+        with lineup.running(figures, options, layout) as stores:
+            uvloop.run(_Comparison(figures, options, layout, stores).run(loads))
 
 
 class _Comparison:
-    """The measurements of one scheme."""
+    """The measurements of one layout."""
 
     def __init__(
-        self, figures: Figures, options: Options, scheme: Scheme, stores: list[LocalStore]
+        self, figures: Figures, options: Options, layout: Layout, stores: list[LocalStore]
     ) -> None:
         self._figures = figures
         self._options = options
-        self._scheme = scheme
+        self._layout = layout
         self._stores = stores
-        *self._sos, self._minio = stores
-        self._count = max(max(_CONNECTIONS), int(_OBJECTS * options.scale))
-        self._bodies = make_bodies(_OBJECT_BYTES)
+        self._encoded = {store: EncodedStore(store) for store in stores}
+        self._stored = _STORED.scaled(options.scale)
 
-    async def run(self, minio_host: str) -> None:
-        await self._start(minio_host)
-        empty = {store: _disk_bytes(store) for store in self._stores}
-        for store in self._stores:
-            await self._ingest(store)
-        await _until(lambda: not any(map(_has_replicas, self._sos)), "the replicas are unlinked")
-        for store in self._stores:
-            self._add_per_byte("disk space", store, _disk_bytes(store) - empty[store])
-        await self._compare_gets("healthy")
-        for down in range(1, self._scheme.parity + 1):
-            for store in self._stores:
-                store.kill_last_node()
-            await self._compare_gets(f"{down} down")
+    async def run(self, loads: Sequence[str]) -> None:
+        await run_all([encoded.configure() for encoded in self._encoded.values()])
+        if "get" in loads or "degraded" in loads:
+            await run_all([self._store_objects(store) for store in self._stores])
+        if "get" in loads:
+            await self._compare_gets(_GET.name)
+        for kind in (kind for kind in _UPLOADS if kind in loads):
+            await self._compare_uploads(kind)
+        if "degraded" in loads:
+            for down in range(1, self._layout.scheme.parity + 1):
+                for store in self._stores:
+                    store.kill_last_node()
+                await self._compare_gets(f"{_GET.name} with {down} down")
 
-    async def _start(self, minio_host: str) -> None:
-        say(f"  {self._scheme}: starting {self._scheme.total} nodes of each store")
-        peers, parity = self._options.peers_directory, self._scheme.parity
-        await launchers.start_minio(self._minio, peers, minio_host, node_drives=1, parity=parity)
-        for store in self._sos:
-            await launchers.start_sos(store, None, *_SOS_FLAGS[store.name])
-        async with asyncio.timeout(_WAIT_S):
-            for store in self._stores:
-                await store.wait_ready()
-        for store in self._sos:
-            await _set(store, "replicas", replicas=3, confirm=True)
-            await _set(store, "erasure", erasure=str(self._scheme), confirm=True)
-            await _set(store, "erasure-after", erasure_after_s=1)
+    async def _store_objects(self, store: LocalStore) -> None:
+        if (await self._ingest(store, "put", self._stored, _STORED.name)).unencoded_blobs:
+            raise RequestFailed(f"{store.name} did not encode the objects to read")
 
-    async def _ingest(self, store: LocalStore) -> None:
-        say(f"  {self._scheme}: writing {self._count} objects to {store.name}")
-        pids = store.pids()
-        written, used_s, start_s = usage.written_bytes(pids), usage.cpu_s(pids), time.monotonic()
-        self._add("PUT, acknowledged", store, await self._load(store, Client.put, _CONNECTIONS[-1]))
-        if store in self._sos:
-            await _until(lambda: _encoded_blobs(store) == self._count, "all objects are encoded")
-        seconds, used_s = time.monotonic() - start_s, usage.cpu_s(pids) - used_s
-        self._add("PUT, encoded", store, Cost(seconds / self._count, used_s / self._count))
-        self._add_per_byte("bytes written", store, usage.written_bytes(pids) - written)
-
-    async def _compare_gets(self, state: str) -> None:
-        say(f"  {self._scheme}: reading, {state}")
-        for store in self._stores:  # This waits out an election, and opens the peers' connections.
-            await self._load(store, _get_with_retries, _CONNECTIONS[-1])
+    async def _compare_uploads(self, kind: str) -> None:
+        load = _UPLOADS[kind].scaled(self._options.scale)
+        name = f"{self._layout}: {load.name}"
+        say(f"  {name}")
         for run in range(self._options.runs):
-            for connections in _CONNECTIONS:
-                label, costs = f"GET x{connections}, {state}", {}
-                for store in reversed(self._stores) if run % 2 else self._stores:
-                    costs[store] = await self._load(store, Client.get, connections)
-                    self._add(label, store, costs[store])
-                for store in self._sos:
-                    name = f"{self._scheme} {label}: {store.name}, rate over MinIO"
-                    self._figures.add(name, costs[self._minio].seconds / costs[store].seconds, "x")
-
-    async def _load(self, store: LocalStore, request: _Request, connections: int) -> Cost:
-        """Send ``request`` once for each object, to each living node in turn."""
-        numbers, pids = iter(range(self._count)), store.pids()
-
-        async def send() -> None:
-            with ExitStack() as stack:
-                clients = [
-                    stack.enter_context(
-                        closing(Client(endpoint, store.keys, _BUCKET, size_bytes=_OBJECT_BYTES))
+            for store in lineup.in_turn(self._stores, run):
+                ingest = await self._ingest(store, kind, load, f"{kind}-{run}")
+                add = partial(self._figures.add_for_store, store.name)
+                add(name, {"acknowledged MiB/s": load.size_bytes / MIB / ingest.acknowledged_s})
+                if ingest.unencoded_blobs:
+                    self._figures.problems.append(
+                        f"{name}: {store.name} left {ingest.unencoded_blobs} of {load.blobs} blobs "
+                        f"replicated, so round {run + 1} has only its acknowledged rate"
                     )
-                    for endpoint in store.as_store().endpoints
-                ]
-                for n in numbers:
-                    body = self._bodies[n % len(self._bodies)]
-                    await request(clients[n % len(clients)], f"object{n}", body)
+                    continue
+                add(f"{name} until encoded", load.figures(ingest.seconds, ingest.cpu_s))
+                add(name, {"bytes written per byte": ingest.written_bytes / load.size_bytes})
+                add(name, {"fragment bytes per byte": ingest.fragment_bytes / load.size_bytes})
 
-        used_s, start_s = usage.cpu_s(pids), time.monotonic()
-        await asyncio.gather(*(send() for _ in range(connections)))
-        seconds, used_s = time.monotonic() - start_s, usage.cpu_s(pids) - used_s
-        return Cost(seconds / self._count, used_s / self._count)
+    async def _ingest(self, store: LocalStore, kind: str, load: _Load, prefix: str) -> Ingest:
+        body = _bodies(load.blob_bytes)[0]  # This creates the bodies before the clock starts.
+        with ExitStack() as stack:
+            if kind == "multipart":
+                s3 = new_client(
+                    store.as_store().endpoints[0].name,
+                    access_key=store.keys.access_key,
+                    secret_key=store.keys.secret_key,
+                    region="us-east-1",
+                    config=None,
+                )
+                stack.callback(s3.close)
+                file = io.BytesIO(bytes(body.data) * load.blobs)
+                upload = partial(asyncio.to_thread, s3.upload_fileobj, file, BUCKET, prefix)
+            else:
+                request = _put_encrypted if kind == "put-sse" else Client.put
+                upload = partial(_send, store, request, load, prefix, load.blobs)
+            return await self._encoded[store].ingest(upload, load.blobs, load.blob_bytes)
 
-    def _add(self, label: str, store: LocalStore, cost: Cost) -> None:
-        name = f"{self._scheme} {label}: {store.name}"
-        self._figures.add(name, _OBJECT_BYTES / MIB / cost.seconds, "MiB/s")
-        self._figures.add(f"{name}, CPU a request", cost.cpu_s * 1000, "ms")
-
-    def _add_per_byte(self, label: str, store: LocalStore, size_bytes: int) -> None:
-        name = f"{self._scheme} {label} per byte stored: {store.name}"
-        self._figures.add(name, size_bytes / (self._count * _OBJECT_BYTES), "x")
-
-
-async def _set(store: LocalStore, name: str, **body: object) -> None:
-    """Change a cluster setting. A new cluster refuses until it has raised its feature level."""
-
-    def attempt() -> bool:
-        response = send_request(
-            _admin(store),
-            "POST",
-            f"/cluster/{name}",
-            body=body,
-            root_secret_key=store.keys.secret_key,
-        )
-        if response.status != 200:
-            say(f"  cannot set {name} yet: {response.body}")
-        return response.status == 200
-
-    await _until(attempt, f"{name} is set")
-
-
-def _encoded_blobs(store: LocalStore) -> object:
-    status = send_request(_admin(store), "GET", "/status").body
-    return (status.get("replication") or {}).get("encoded_blobs")
+    async def _compare_gets(self, label: str) -> None:
+        load, name = _GET.scaled(self._options.scale), f"{self._layout}: {label}"
+        say(f"  {name}")
+        stored = self._stored
+        for store in self._stores:  # This waits out an election, and opens the peers' connections.
+            warm_up = load._replace(blobs=stored.blobs)
+            await _send(store, _get_with_retries, warm_up, stored.name, stored.blobs)
+        for run in range(self._options.runs):
+            for store in lineup.in_turn(self._stores, run):
+                pids = store.pids()
+                before_s, start_s = usage.cpu_s(pids), time.monotonic()
+                await _send(store, Client.get, load, stored.name, stored.blobs)
+                values = load.figures(time.monotonic() - start_s, usage.cpu_s(pids) - before_s)
+                self._figures.add_for_store(store.name, name, values)
 
 
-def _admin(store: LocalStore) -> Address:
-    return Address(host=store.host, port=store.admin_ports[0])
+async def _send(store: LocalStore, request: _Request, load: _Load, prefix: str, keys: int) -> None:
+    """Send the requests of ``load``, which cycle through ``keys`` objects and the living nodes."""
+    numbers, bodies = iter(range(load.blobs)), _bodies(load.blob_bytes)
+
+    async def send() -> None:
+        with ExitStack() as stack:
+            clients = [
+                stack.enter_context(closing(store.client(node, size_bytes=load.blob_bytes)))
+                for node in range(len(store.s3_ports))
+            ]
+            for number in numbers:
+                client, key = clients[number % len(clients)], number % keys
+                await request(client, f"{prefix}-{key}", bodies[key % len(bodies)])
+
+    await run_all([send() for _ in range(load.connections)])
+
+
+async def _put_encrypted(client: Client, key: str, body: Body) -> None:
+    headers = ((_SSE_HEADER, "AES256"),)
+    reply = await client.request("PUT", key, body=body.data, payload=body.payload, headers=headers)
+    if reply.headers.get(_SSE_HEADER) != "AES256":
+        raise WrongResponse(f"PUT {key}: the response does not confirm SSE-S3")
 
 
 async def _get_with_retries(client: Client, key: str, body: Body) -> None:
-    deadline_s = time.monotonic() + _WAIT_S
+    deadline_s = time.monotonic() + WAIT_S
     while time.monotonic() < deadline_s:
         with suppress(RequestFailed):
             return await client.get(key, body)
         await asyncio.sleep(POLL_S)
     return await client.get(key, body)
-
-
-async def _until(condition: Callable[[], bool], what: str) -> None:
-    deadline_s = time.monotonic() + _WAIT_S
-    while not await asyncio.to_thread(condition):
-        if time.monotonic() > deadline_s:
-            raise RequestFailed(f"timed out while waiting until {what}")
-        await asyncio.sleep(POLL_S)
-
-
-def _files(directory: Path, pattern: str) -> list[os.stat_result]:
-    found = []
-    for path in directory.glob(pattern):
-        with suppress(FileNotFoundError):
-            found.append(path.stat())
-    return found
-
-
-def _has_replicas(store: LocalStore) -> bool:
-    return any(one.st_size >= _OBJECT_BYTES for one in _files(store.directory, "n*/blobs/*/*"))
-
-
-def _disk_bytes(store: LocalStore) -> int:
-    return sum(512 * one.st_blocks for one in _files(store.directory, "n*/**/*"))

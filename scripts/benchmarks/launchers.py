@@ -3,16 +3,19 @@
 from __future__ import annotations
 
 import asyncio
+import base64
 import re
 import secrets
 import shutil
 import subprocess
 import sys
+import tempfile
 from pathlib import Path
 from typing import Final
 
 from _environment import ROOT, fail, say
 
+from benchmarks.figures import CACHE
 from benchmarks.local_store import POLL_S, LocalStore, StartFailed
 
 _PACKAGES: Final = ("minio-server", "garage", "seaweedfs")
@@ -30,45 +33,76 @@ def install_peers(prefix: Path) -> None:
         fail("cannot install the peers; is conda-forge reachable?")
 
 
-async def start_sos(store: LocalStore, revision: str | None, *flags: str) -> None:
-    """Start this checkout, or a commit, compiled to bytecode. ``flags`` go to each node."""
+async def start(kind: str, store: LocalStore, prefix: Path, minio_host: str) -> None:
+    """Start the store that ``kind``, a value of ``--stores``, names."""
+    if kind == "minio":
+        await start_minio(store, prefix, minio_host)
+    elif kind == "garage":
+        await start_garage(store, prefix)
+    elif kind == "seaweedfs":
+        await start_seaweedfs(store, prefix)
+    else:
+        await start_sos(store, kind)
+
+
+async def prepare_source(store: LocalStore, kind: str) -> Path:
+    """Compile this checkout, or a commit, to bytecode, and return the directory of its package."""
     git = ("git", "-c", f"safe.directory={ROOT}", "-C", ROOT)
-    if revision is None:
+    if not kind.startswith("commit:"):
         tree = ROOT
         store.version = "this checkout"
         if (ROOT / ".git").exists():
             store.version = await store.run(*git, "describe", "--always", "--dirty")
     else:
-        tree, archive = store.directory / "source", store.directory / "source.tar"
+        revision = kind.removeprefix("commit:")
         commit = ("--short", "--verify", "--end-of-options", f"{revision}^{{commit}}")
         store.version = await store.run(*git, "rev-parse", *commit)
-        await store.run(*git, "archive", "--prefix=source/", "-o", archive, store.version, "sos")
-        await store.run("tar", "-xf", archive)
+        tree = CACHE / "bench-sources" / store.version  # Compiling takes longer than a start.
+        if not tree.exists():
+            tree.parent.mkdir(parents=True, exist_ok=True)
+            archive = store.directory / "source.tar"
+            await store.run(*git, "archive", "--prefix=tree/", "-o", archive, store.version, "sos")
+            with tempfile.TemporaryDirectory(dir=tree.parent) as unpacked:
+                await store.run("tar", "-xf", archive, "-C", unpacked)
+                try:
+                    Path(unpacked, "tree").rename(tree)
+                except OSError:
+                    if not tree.exists():  # Otherwise another run was faster.
+                        raise
     await store.run(sys.executable, "-m", "compileall", "-q", tree / "sos")
+    return tree
+
+
+async def start_sos(store: LocalStore, kind: str) -> None:
+    tree = await prepare_source(store, kind)
     store.durability = f"{_copies(store)}, synced"
-    seeds = ",".join(f"n{n}=127.0.0.1:{port}" for n, port in enumerate(store.take_ports()))
+    addresses = [f"127.0.0.1:{port}" for port in store.take_ports()]
+    seeds = ",".join(f"n{n}={address}" for n, address in enumerate(addresses))
     variables = {
         "PYTHONPATH": str(tree),
         "SOS_CLUSTER_KEY": secrets.token_hex(32),
         "SOS_ROOT_ACCESS_KEY": store.keys.access_key,
         "SOS_ROOT_SECRET_KEY": store.keys.secret_key,
     }
+    if kind == "sos-no-tls":
+        variables["SOS_NODE_TLS"] = "off"
+    if store.layout.has_master_key:
+        variables["SOS_MASTER_KEY"] = secrets.token_hex(32)
     store.admin_ports = store.take_ports()
     for n, (s3, admin) in enumerate(zip(store.s3_ports, store.admin_ports, strict=True)):
+        if store.layout.drives > 1:
+            node = (*_drive_paths(store), "--listen", addresses[n])
+        else:
+            node = ("--data", store.directory / f"n{n}", "--name", f"n{n}", "--seeds", seeds)
         store.start_node(
-            *(sys.executable, "-m", "sos", "serve", "--data", store.directory / f"n{n}"),
-            *("--name", f"n{n}", "--seeds", seeds),
+            *(sys.executable, "-m", "sos", "serve", *node),
             *("--s3", f"127.0.0.1:{s3}", "--admin", f"127.0.0.1:{admin}"),
-            *flags,
             variables=variables,
         )
 
 
-async def start_minio(
-    store: LocalStore, prefix: Path, host: str, *, node_drives: int = 2, parity: int = 2
-) -> None:
+async def start_minio(store: LocalStore, prefix: Path, host: str) -> None:
     program = _program(store, prefix, "minio", package="minio-server")
-    store.host = host
     variables = {
         "MINIO_ROOT_USER": store.keys.access_key,
         "MINIO_ROOT_PASSWORD": store.keys.secret_key,
@@ -77,20 +111,28 @@ async def start_minio(
         "MINIO_CALLHOME_ENABLE": "off",
         "MINIO_BROWSER": "off",
     }
-    if store.nodes == 1:
+    layout = store.layout
+    if layout.has_master_key:
+        key = base64.b64encode(secrets.token_bytes(32)).decode()
+        variables["MINIO_KMS_SECRET_KEY"] = f"bench:{key}"
+    node_drives, parity = (layout.drives, layout.scheme.parity) if layout.scheme else (2, 2)
+    if layout.nodes == layout.drives == 1:
         store.durability = "1 copy, synced"
-        drives = [f"{store.directory}/drive"]
     else:
         data = store.nodes * node_drives - parity
         store.durability = f"erasure code {data}+{parity} ({1 + parity / data:g} copies), synced"
         variables["MINIO_STORAGE_CLASS_STANDARD"] = f"EC:{parity}"
+    if store.nodes == 1:
+        drives = _drive_paths(store)
+    else:
+        store.host = host
         drives = [
             f"http://{host}:{port}{store.directory}/n{n}/drive{drive}"
             for n, port in enumerate(store.s3_ports)
             for drive in range(node_drives)
         ]
     for port in store.s3_ports:
-        address = f"{host}:{port}"
+        address = f"{store.host}:{port}"
         store.start_node(program, "server", "--address", address, *drives, variables=variables)
 
 
@@ -167,6 +209,10 @@ async def start_seaweedfs(store: LocalStore, prefix: Path) -> None:
             "-s3.port.iceberg=0",
             variables=variables,
         )
+
+
+def _drive_paths(store: LocalStore) -> list[str]:
+    return [f"{store.directory}/n{n}" for n in range(store.layout.drives)]
 
 
 def _copies(store: LocalStore) -> str:

@@ -7,20 +7,26 @@ import os
 import secrets
 import signal
 import subprocess
-from collections.abc import Iterator, Mapping
+import time
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import closing, suppress
 from functools import partial
 from pathlib import Path
-from typing import Final
+from typing import Any, Final, NamedTuple
 
 from benchmarks.usage import process_tree
+from sos.admin.client import send_request
+from sos.catalog.schema.model import Scheme
 from sos.host.process.child import die_with_parent
+from sos.net.address import Address
 from sos.tools.bench.client import Client, RequestFailed, make_bodies
 from sos.tools.bench.plan import Store
 from sos.tools.prove.client import Credentials
 from sos.tools.prove.s3 import Endpoint
 
 POLL_S: Final = 0.25
+WAIT_S: Final = 120.0
+BUCKET: Final = "ready"  # ``LocalStore.wait_ready`` creates it.
 _RESTARTS_MAX: Final = 6
 
 
@@ -28,14 +34,41 @@ class StartFailed(Exception):
     """A store cannot be started."""
 
 
-class LocalStore:
-    """Holds a store's files, keys and processes. ``ports`` yields the first of two free ports."""
+class Layout(NamedTuple):
+    """The shape of a store. Only a single node can have several drives."""
 
-    def __init__(self, name: str, directory: Path, ports: Iterator[int], nodes: int = 3) -> None:
+    nodes: int
+    drives: int = 1
+    scheme: Scheme | None = None  # The erasure code of SOS. MinIO gets the same parity.
+    has_master_key: bool = False
+
+    def __str__(self) -> str:
+        if self.drives > 1:
+            return f"{self.drives} drives"
+        return "1 node" if self.nodes == 1 else f"{self.nodes} nodes"
+
+
+async def until(condition: Callable[[], bool], what: str) -> None:
+    """Poll ``condition`` in a thread. Raises: RequestFailed, after ``WAIT_S``."""
+    deadline_s = time.monotonic() + WAIT_S
+    while not await asyncio.to_thread(condition):
+        if time.monotonic() > deadline_s:
+            raise RequestFailed(f"timed out while waiting until {what}")
+        await asyncio.sleep(POLL_S)
+
+
+class LocalStore:
+    """Holds a store's files, keys and processes.
+
+    ``ports`` yields the first of several free ports in a row, three for each drive.
+    """
+
+    def __init__(self, name: str, directory: Path, ports: Iterator[int], layout: Layout) -> None:
         directory.mkdir()
         self.name = name
         self.directory = directory
-        self.nodes = nodes
+        self.layout = layout
+        self.nodes = layout.nodes
         self.version = ""
         self.durability = ""  # How many copies the store writes, and whether it syncs them.
         self.last_error = ""
@@ -62,6 +95,20 @@ class LocalStore:
         )
         return Store(name=self.name, endpoints=endpoints, credentials=self.keys)
 
+    @property
+    def is_sos(self) -> bool:
+        return bool(self.admin_ports)
+
+    def client(self, node: int = 0, *, size_bytes: int = 0) -> Client:
+        return Client(self.as_store().endpoints[node], self.keys, BUCKET, size_bytes=size_bytes)
+
+    def admin_address(self, node: int = 0) -> Address:
+        return Address(host=self.host, port=self.admin_ports[node])
+
+    def status(self, node: int = 0) -> Mapping[str, Any]:
+        """Return the status document of a node of SOS."""
+        return send_request(self.admin_address(node), "GET", "/status").body
+
     def pids(self) -> list[int]:
         return [pid for process in self._processes for pid in process_tree(process.pid)]
 
@@ -70,13 +117,13 @@ class LocalStore:
         self._commands.append((list(map(str, command)), self._environment(variables)))
         self._processes.append(self._spawn(len(self._processes)))
 
-    async def run(self, *command: object, cwd: Path | None = None) -> str:
+    async def run(self, *command: object, variables: Mapping[str, str] | None = None) -> str:
         """Run a command to its end, and return its output. Raises: StartFailed."""
         done = await asyncio.to_thread(
             subprocess.run,
             list(map(str, command)),
-            cwd=cwd or self.directory,
-            env=self._environment({}),
+            cwd=self.directory,
+            env=self._environment(variables or {}),
             stdin=subprocess.DEVNULL,
             capture_output=True,
             text=True,
@@ -91,7 +138,7 @@ class LocalStore:
         """Wait until each node has stored and returned an object. Raises: StartFailed."""
         body = make_bodies(4096)[0]
         for endpoint in self.as_store().endpoints:
-            with closing(Client(endpoint, self.keys, "ready")) as client:
+            with closing(Client(endpoint, self.keys, BUCKET)) as client:
                 while True:
                     self.restart_exited_nodes()
                     try:
@@ -117,6 +164,16 @@ class LocalStore:
                 log = self._log_path(number).read_text(errors="replace").strip()[-400:]
                 raise StartFailed(f"node {number + 1} exited with code {process.returncode}: {log}")
             self._processes[number] = self._spawn(number)
+
+    def signal_node(self, node: int, number: signal.Signals) -> None:
+        """Send a signal to every process of a node."""
+        for pid in process_tree(self._processes[node].pid):
+            with suppress(ProcessLookupError):
+                os.kill(pid, number)
+
+    def restart_killed_node(self, node: int) -> None:
+        self._processes[node].wait()
+        self._processes[node] = self._spawn(node)
 
     def kill_last_node(self) -> None:
         """Kill a node, and leave it out of ``as_store``."""

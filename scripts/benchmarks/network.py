@@ -7,6 +7,7 @@ import fcntl
 import os
 import socket
 import struct
+from functools import cache
 from pathlib import Path
 from typing import Final
 
@@ -21,11 +22,12 @@ _SIOCSIFADDR: Final = 0x8916
 _IFF_UP: Final = 1
 
 
+@cache
 def enter_private_network() -> str | None:
     """Enter a namespace that has only ``lo``, and return the second address of ``lo``.
 
     Returns None, and changes nothing, if the kernel does not permit it. Call this before starting a
-    thread.
+    thread. Later calls stay in the same namespace.
     """
     user, group = os.geteuid(), os.getegid()
     if ctypes.CDLL(None).unshare(_CLONE_NEWNET | (_CLONE_NEWUSER if user else 0)) != 0:

@@ -9,7 +9,6 @@ from __future__ import annotations
 import argparse
 import asyncio
 import os
-import subprocess
 import tempfile
 import time
 from collections.abc import Sequence
@@ -20,12 +19,9 @@ from typing import Any, Final
 import uvloop
 from _environment import fail, say
 
-from benchmarks import launchers, usage
-from benchmarks.local_store import LocalStore, StartFailed
-from benchmarks.network import enter_private_network
+from benchmarks import lineup, usage
+from benchmarks.local_store import Layout, LocalStore
 from sos.config.parsers import SIZE
-from sos.host.allocator import reuse_large_buffers
-from sos.tools.bench.client import WrongResponse
 from sos.tools.bench.plan import (
     SIZE_BYTES_MAX,
     STANDARD_LOADS,
@@ -36,13 +32,7 @@ from sos.tools.bench.plan import (
     sweep_loads,
 )
 from sos.tools.bench.run import Run
-from sos.tools.prove.processes import free_ports
 
-_NAMES: Final = {"sos": "SOS", "minio": "MinIO", "garage": "Garage", "seaweedfs": "SeaweedFS"}
-_PORTS_PER_STORE: Final = 12
-# SeaweedFS also listens 10,000 above each of its ports, which must stay below the ephemeral ports.
-_PORT_FIRST, _PORT_LAST = 12_000, 22_000
-_START_S: Final = 75.0
 _IDLE_S: Final = 1.5  # Both the pause after start-up and the window for idle CPU use.
 _QUIET_CORES: Final = 0.15  # Quiet stores use at most this much more than when they were idle.
 _QUIET_WINDOW_S: Final = 0.1
@@ -79,25 +69,12 @@ class _Monitor:
 def compare(arguments: argparse.Namespace) -> dict[str, Any]:
     """Return the JSON report of `sos bench`, with each store's version and idle memory added."""
     loads = _loads(arguments)
-    second_address = enter_private_network()
-    if second_address is None:
-        say("cannot create a network namespace, so the stores run on this machine's loopback")
-    reuse_large_buffers()
-    chosen = list(dict.fromkeys(arguments.stores))
-    count = _PORTS_PER_STORE * len(chosen)
-    ports = iter(free_ports(count, in_a_row=2, first=_PORT_FIRST, last=_PORT_LAST))
     with ExitStack() as stack:
         home = stack.enter_context(tempfile.TemporaryDirectory("", "sos-bench-", arguments.dir))
-        stores = {}
-        for number, kind in enumerate(chosen):
-            name = _NAMES.get(kind) or f"SOS at {kind.removeprefix('commit:')}"
-            stores[kind] = LocalStore(
-                name, Path(home).resolve() / str(number), ports, arguments.nodes
-            )
-            stack.callback(stores[kind].stop)
+        kinds = arguments.stores or ("sos", "minio", "garage", "seaweedfs")
+        stores = stack.enter_context(lineup.created(kinds, Path(home), Layout(arguments.nodes)))
         runner = stack.enter_context(asyncio.Runner(loop_factory=uvloop.new_event_loop))
-        say(f"starting {', '.join(store.name for store in stores.values())}")
-        left_out = runner.run(_start_all(stores, arguments.peers_dir, second_address))
+        left_out = runner.run(lineup.start_all(stores, arguments.peers_dir))
         running = [store for store in stores.values() if store.name not in left_out]
         if not running:
             fail("no store started")
@@ -136,42 +113,6 @@ def _loads(arguments: argparse.Namespace) -> tuple[Load, ...]:
         others = () if operations or arguments.connections else STANDARD_LOADS
         return tuple(dict.fromkeys(sweep_loads(operations, arguments.connections) + others))
     return choose_loads(operations, sizes_bytes, arguments.connections)
-
-
-async def _start_all(
-    stores: dict[str, LocalStore], peers: Path, second_address: str | None
-) -> dict[str, str]:
-    """Start the stores concurrently, and return the reason for each that did not start."""
-    left_out, start_s = {}, time.monotonic()
-
-    async def start(kind: str, store: LocalStore) -> None:
-        try:
-            async with asyncio.timeout(_START_S):
-                await _launch(kind, store, peers, second_address or "127.0.0.1")
-                await store.wait_ready()
-        except TimeoutError:
-            left_out[store.name] = f"not ready in {_START_S:.0f} s: {store.last_error}"
-        except (StartFailed, WrongResponse, OSError, subprocess.TimeoutExpired) as error:
-            left_out[store.name] = str(error)
-        if store.name in left_out:
-            store.stop()
-            say(f"  {store.name} is left out: {left_out[store.name]}")
-        else:
-            say(f"  {store.name} is ready after {time.monotonic() - start_s:.0f} s")
-
-    await asyncio.gather(*(start(kind, store) for kind, store in stores.items()))
-    return left_out
-
-
-async def _launch(kind: str, store: LocalStore, peers: Path, minio_host: str) -> None:
-    if kind == "minio":
-        await launchers.start_minio(store, peers, minio_host)
-    elif kind == "garage":
-        await launchers.start_garage(store, peers)
-    elif kind == "seaweedfs":
-        await launchers.start_seaweedfs(store, peers)
-    else:
-        await launchers.start_sos(store, None if kind == "sos" else kind.removeprefix("commit:"))
 
 
 def _facts(store: LocalStore, monitor: _Monitor) -> dict[str, Any]:

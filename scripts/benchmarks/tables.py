@@ -26,6 +26,29 @@ def of_figures(figures: Figures) -> str:
     return _table(["Figure", "Median", "Lowest", "Highest", "Unit"], rows)
 
 
+def of_figures_by_store(figures: Figures) -> str:
+    """Return a column for each store, and the ratio of the first two stores' medians."""
+    stores = list(dict.fromkeys(store for row in figures.by_store.values() for store in row))
+
+    def cell(samples: Sequence[float]) -> str:
+        if not samples:
+            return "-"
+        low, middle, high = (number(pick(samples)) for pick in (min, median, max))
+        return middle if low == high else f"{middle} ({low} to {high})"
+
+    def ratio(row: Mapping[str, Sequence[float]], other: str) -> str:
+        if stores[0] not in row or other not in row or not median(row[other]):
+            return "-"
+        return number(median(row[stores[0]]) / median(row[other]))
+
+    second = stores[1:2]
+    rows = [
+        [name, *(cell(row.get(store, ())) for store in stores), *(ratio(row, s) for s in second)]
+        for name, row in figures.by_store.items()
+    ]
+    return _table(["Median (range)", *stores, *(f"{stores[0]} / {s}" for s in second)], rows)
+
+
 def of_comparison(comparison: Document) -> str:
     """Return the tables of the ``stores`` scenario, followed by its problems."""
     stores = comparison["stores"]

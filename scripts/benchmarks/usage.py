@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from collections import Counter
 from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import Path
@@ -28,6 +29,17 @@ def written_bytes(pids: Iterable[int]) -> int:
     """Return the bytes that the processes have sent to storage, or left in the page cache."""
     lines = (line for pid in pids for line in _proc_lines(pid, "io"))
     return sum(int(line.split()[1]) for line in lines if line.startswith("write_bytes:"))
+
+
+def wake_ups(pids: Iterable[int]) -> Counter[str]:
+    """Return how often each living thread has slept, by thread id."""
+    counts: Counter[str] = Counter()
+    for pid in pids:
+        for thread in Path(f"/proc/{pid}/task").glob("*"):
+            for line in _proc_lines(pid, f"task/{thread.name}/status"):
+                if line.startswith("voluntary_ctxt_switches:"):
+                    counts[thread.name] = int(line.split()[1])
+    return counts
 
 
 def memory_mib(pids: Iterable[int]) -> float:
