@@ -218,6 +218,7 @@ async def _run(inheritance: Inheritance, health: GatewayHealth | None) -> None:
         link.set_serving()
         if health:
             run_in_background(partial(health.check_forever, link, gateway.files.is_behind), stack)
+            run_in_background(partial(health.probe_forever, config.node.data, platform.die), stack)
         # The last callback runs first, so requests drain before the components close.
         stack.push_async_callback(server.close, _DRAIN_S)
         log.info("gateway.ready", node_id=gateway.self_id)

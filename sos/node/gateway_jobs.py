@@ -12,6 +12,7 @@ from typing import Final
 from sos.base.limits import SCRUB_PARALLEL
 from sos.base.metrics import Metrics
 from sos.base.telemetry import log
+from sos.base.ticks import until_tick_s
 from sos.blob.disks.checker import AllDisksChecker
 from sos.blob.rate_limit import TokenBucket, resync_throttle
 from sos.blob.store.disk_threads import DiskThreads
@@ -40,6 +41,7 @@ from sos.workers.scrub import Scrub, ScrubForever, ScrubNow
 from sos.workers.scrub_state import ScrubStateFile
 from sos.workers.snapshot_transfer import FetchSnapshot, SnapshotFetcher
 
+_IDLE_CHECK_S: Final = 0.5
 _RESTART_DELAY_S: Final = 5.0  # The pause before a failed background task is restarted.
 
 
@@ -106,6 +108,14 @@ def open_jobs(
     run_in_background(collector.run, stack)
     run_in_background(lambda: gateway.dropped.run(collector.poll_interval_s), stack)
     run_in_background(lambda: restore_inline_bodies(gateway.access, catalog), stack)
+    run_in_background(lambda: _check_idle_forever(gateway), stack)
+
+
+async def _check_idle_forever(gateway: Gateway) -> None:
+    """Keep the workers' periodic reads from writing to the lock file of an idle catalog."""
+    while True:
+        await asyncio.sleep(until_tick_s(_IDLE_CHECK_S))
+        gateway.reader.check_idle()
 
 
 async def _pull_mirrors(gateway: Gateway, serving: asyncio.Future[Services]) -> None:

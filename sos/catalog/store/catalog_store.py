@@ -56,6 +56,7 @@ from sos.catalog.store.environment import (
     used_bytes,
     write_pointer,
 )
+from sos.catalog.store.idle_readers import IdleReaders
 from sos.catalog.store.views import View, open_view
 from sos.host.anchor import anchored, ensure_directory, overwrite, remove_file
 from sos.host.io_errors import raising_disk_full
@@ -91,6 +92,7 @@ class CatalogStore:
         self._held: list[Entry] = []
         self.loss_index = 0  # The last loss of a listed replica that this process has applied.
         self._resizer = MapResizer()
+        self._idle = IdleReaders()
         self._durable_index = 0
         self._environment = open_writer(generation_directory(directory, generation))
         self._growth = Preallocator(self._environment, self.file)
@@ -183,6 +185,7 @@ class CatalogStore:
         with self._stop_on_failure():
             if self._batch is None:
                 hit("apply.before_txn")
+                self._idle.release()
                 self._resizer.grow_ahead(self._environment)
             results = self._growing_map(lambda: list(map(self._open_batch().apply, entries)))
             self._held += entries
@@ -262,6 +265,7 @@ class CatalogStore:
         ``row_repair.is_original``.
         """
         self.commit()
+        self._idle.release()
 
         def write_row() -> bool:
             transaction = begin(self._environment, write=True)
@@ -333,7 +337,7 @@ class CatalogStore:
     def view(self) -> View:
         """Open a view of the committed state, from any thread. Raises: Corruption, Unavailable."""
         with self._resizer.pinned():
-            return open_view(self._environment, self._generation)
+            return open_view(self._environment, self._generation, self._idle)
 
     def members(self) -> MemberList:
         """Return the current member list, and the index of the entry that set it."""
@@ -354,6 +358,11 @@ class CatalogStore:
     def preallocated_bytes(self) -> int:
         """The space that ``keep_room`` has reserved after the last page."""
         return self._growth.ahead_bytes
+
+    def check_idle(self) -> None:
+        """See ``IdleReaders.check``."""
+        if self._batch is None:  # A kept transaction would stop the batch from growing the map.
+            self._idle.check(self._environment)
 
     def clear_stale_readers(self) -> int:
         """Free the reader slots of dead processes, which would pin old pages until the disk
@@ -418,6 +427,7 @@ class CatalogStore:
         """
         point = check_snapshot(file)
         self.commit()  # An open transaction would outlive its environment.
+        self._idle.release()
         old, generation = self._environment, self._generation + 1
         try:
             path = make_generation(self._directory, generation)

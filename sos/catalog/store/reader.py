@@ -24,6 +24,7 @@ from sos.catalog.store.environment import (
     read_pointer,
     translate_error,
 )
+from sos.catalog.store.idle_readers import IdleReaders
 from sos.catalog.store.views import View, open_view
 
 _REOPENS_MAX = 10
@@ -43,6 +44,7 @@ class CatalogReader:
     def __init__(self, directory: str | Path) -> None:
         self._directory = Path(directory)
         self._resizer = MapResizer()
+        self._idle = IdleReaders()
         self._logged_shortage = ""
         # Set when address space runs out. The next view reopens the environment.
         self._is_closed = False
@@ -81,6 +83,7 @@ class CatalogReader:
             if not self._is_closed and read_pointer(self._directory) == self._generation:
                 self._resizer.grow_ahead(self._environment)
                 return False
+            self._idle.release()
             try:
                 self._generation, self._environment = self._open_current()
             except Shortage as error:
@@ -92,6 +95,11 @@ class CatalogReader:
                 self._generation, self._environment = self._open_current()
             self._is_closed = False
         return True
+
+    def check_idle(self) -> None:
+        """See ``IdleReaders.check``."""
+        if not self._is_closed:
+            self._idle.check(self._environment)
 
     def copy_snapshot(self, file: str | Path) -> None:
         """Write a consistent, compacted snapshot of the current generation to a new durable file.
@@ -119,7 +127,7 @@ class CatalogReader:
                 self._resizer.grow_ahead(self._environment)
         while True:
             try:
-                return open_view(self._environment, self._generation)
+                return open_view(self._environment, self._generation, self._idle)
             except MapResizedError as error:  # The catalog has outgrown this process's map.
                 with self._reporting_shortage():
                     if not self._resizer.grow(self._environment):
@@ -132,6 +140,7 @@ class CatalogReader:
             yield
         except LmdbMemoryError as error:
             if isinstance(error, MapLost):
+                self._idle.release()
                 self._environment.close()
                 self._is_closed = True
             self._log_shortage(error)

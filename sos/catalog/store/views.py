@@ -46,6 +46,7 @@ from sos.catalog.store.environment import (
     begin,
     translate_error,
 )
+from sos.catalog.store.idle_readers import IdleReaders
 from sos.catalog.store.list_objects import list_keys
 from sos.catalog.store.list_uploads import list_uploads
 from sos.catalog.store.list_versions import list_versions
@@ -369,11 +370,11 @@ class View(RowReader):
     scan_digest = scans.scan_digest
 
 
-def open_view(environment: Environment, generation: int) -> View:
+def open_view(environment: Environment, generation: int, idle: IdleReaders | None = None) -> View:
     """Begin a view. Raises: Corruption or Unavailable, or LmdbError if neither applies."""
     transaction: Transaction | None = None
     try:
-        transaction = begin(environment)
+        transaction = idle.begin(environment) if idle else begin(environment)
         return View(transaction, generation)
     except BaseException as error:
         if transaction is not None:

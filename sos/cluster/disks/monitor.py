@@ -34,7 +34,7 @@ from sos.host.disk_usage import DiskState, DiskUsage
 from sos.host.volumes import mount_point_of
 
 PROBE_S: Final = 0.5
-_WRITE_TEST_S: Final = 5.0
+_THOROUGH_S: Final = 5.0
 # A failed disk is tried again after this pause, which doubles with each failure.
 _RETRY_S: Final = 10.0
 _RETRY_S_MAX: Final = 3600.0
@@ -47,7 +47,7 @@ class _Watch:
     usage: DiskUsage | None = None
     running: asyncio.Future[DiskUsage] | None = None  # A probe, which may hang.
     is_hung: bool = False  # Whether the last probe has timed out.
-    write_at: float = 0.0
+    thorough_at: float = 0.0
     backoff: Backoff = field(default_factory=lambda: Backoff(_RETRY_S, _RETRY_S_MAX))
 
 
@@ -178,10 +178,10 @@ class DiskMonitor:
         now, hung_s = asyncio.get_running_loop().time(), self._config.test.disk_hung_s
         if watch.running is None or watch.running.done():
             prepares = disk.fault is not None or watch.usage is None
-            writes = prepares or now >= watch.write_at
-            watch.write_at = now + _WRITE_TEST_S if writes else watch.write_at
+            is_thorough = prepares or now >= watch.thorough_at
+            watch.thorough_at = now + _THOROUGH_S if is_thorough else watch.thorough_at
             if disk.fault is DiskState.FAILED and not watch.backoff.is_due(now):
-                prepares = writes = False
+                prepares = is_thorough = False
             claim = Claim(
                 marker=self.record.marker_of(disk),
                 owner=self.owner,
@@ -189,7 +189,7 @@ class DiskMonitor:
                 lock=self._locks[disk.disk_id],
             )
             watch.running = in_thread(
-                partial(probe, disk.path, claim, writes=writes, prepares=prepares)
+                partial(probe, disk.path, claim, is_thorough=is_thorough, prepares=prepares)
             )
             is_trial = disk.fault is None or prepares
         else:

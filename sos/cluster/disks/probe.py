@@ -7,7 +7,7 @@ import os
 import threading
 from collections.abc import Callable
 from concurrent.futures import Future
-from contextlib import suppress
+from contextlib import closing, suppress
 from dataclasses import replace
 from functools import lru_cache
 from typing import Final, TypeVar
@@ -15,13 +15,13 @@ from typing import Final, TypeVar
 from sos.base.errors import Corruption, FatalStop, Shortage, is_shortage
 from sos.base.limits import BLOB_RESERVE_BYTES
 from sos.base.values import value
-from sos.blob.disks.record import Marker, read_marker, write_marker
+from sos.blob.disks.record import MARKER_NAME, Marker, read_marker, write_marker
 from sos.blob.store.layout import PINS, prepare_directories
 from sos.cluster.disks.enrolment import READ_ONLY, describe, other_owner
 from sos.cluster.disks.lock import IN_USE, DiskLock
 from sos.cluster.disks.ownership import Owner, Ownership
 from sos.host.anchor import anchored
-from sos.host.disk import FILE_MODE, free_bytes
+from sos.host.disk import FILE_MODE, SystemDisk, free_bytes
 from sos.host.disk_usage import DiskState, DiskUsage
 from sos.host.io_errors import is_caused_by_full_disk, is_no_space
 from sos.host.volumes import Volume, volume_of
@@ -91,11 +91,12 @@ def measure(path: str, state: DiskState, reserve_bytes: int | None = None) -> Di
     )
 
 
-def probe(path: str, claim: Claim, *, writes: bool, prepares: bool) -> DiskUsage:
+def probe(path: str, claim: Claim, *, is_thorough: bool, prepares: bool) -> DiskUsage:
     """Return the disk as ACTIVE, MISSING or FAILED. This blocks. Raises: Shortage.
 
-    Nothing is written unless the marker permits the claim. ``writes`` locks and claims the disk and
-    tests a synced write, and ``prepares`` creates the subdirectories.
+    Nothing is written unless the marker permits the claim. ``is_thorough`` locks and claims the
+    disk and tests a read from the device. ``prepares`` creates the subdirectories and tests a
+    synced write.
     """
 
     def lost(state: DiskState, reason: str) -> DiskUsage:
@@ -106,12 +107,15 @@ def probe(path: str, claim: Claim, *, writes: bool, prepares: bool) -> DiskUsage
             return lost(DiskState.MISSING, obstacle)
         if os.statvfs(path).f_flag & os.ST_RDONLY:
             return lost(DiskState.FAILED, READ_ONLY)
-        if writes and (obstacle := _take(path, claim)) is not None:
+        if is_thorough and (obstacle := _take(path, claim)) is not None:
             return lost(DiskState.MISSING, obstacle)
         if prepares:
             prepare_directories(path)
-        if writes:
             _test_write(path)
+        if is_thorough:
+            read_from_device(os.path.join(path, MARKER_NAME))
+            if volume_of(path).is_halted:
+                return lost(DiskState.FAILED, READ_ONLY)
         return measure(path, DiskState.ACTIVE)
     except (OSError, Corruption, FatalStop) as error:
         if is_shortage(error):
@@ -150,6 +154,13 @@ def _take(path: str, claim: Claim) -> str | None:
             if ownership is not Ownership.UNOWNED or not is_caused_by_full_disk(error):
                 raise
     return None
+
+
+def read_from_device(path: str) -> None:
+    """Read the start of a file without the page cache, which hides a dead disk. Raises: OSError."""
+    with closing(SystemDisk().open(path)) as file:
+        file.drop_cache()
+        file.pread(1, 0)
 
 
 def _test_write(path: str) -> None:

@@ -13,6 +13,7 @@ from sos.base.clock import IdSource
 from sos.base.errors import Conflict, NotFound, Unavailable
 from sos.base.features import LEVEL_TRANSACTIONS
 from sos.base.limits import MIB
+from sos.base.ticks import until_tick_s
 from sos.base.values import value
 from sos.blob.disks.record import DiskRecord, KnownDisk
 from sos.cluster.disks.enrolment import DiskRefused, enrol, marker_if_readable, with_disk
@@ -89,7 +90,7 @@ class NodeDisks:
         while True:
             self.monitor.update()
             self._moves.update()
-            await asyncio.sleep(PROBE_S)
+            await asyncio.sleep(until_tick_s(PROBE_S))
             if seen != self.monitor.changes:
                 seen = self.monitor.changes
                 self._on_change()

@@ -212,6 +212,7 @@ def _compact_log(member: LocalMember) -> None:
 
 
 def _evict_stuck_readers(member: LocalMember, watchdog: GatewayWatchdog) -> None:
+    member.store.check_idle()
     member.store.clear_stale_readers()
     reading = member.store.reading_processes()
     silent = {gateway.pid for gateway in member.link.take_silent() if gateway.pid}

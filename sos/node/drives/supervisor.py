@@ -10,10 +10,11 @@ import sys
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Final
 
+from sos.base.backoff import Backoff
 from sos.base.errors import EXIT_DISK, EXIT_REMOVED, FatalStop, StartRefused
 from sos.base.limits import DRAIN_S_MAX
 from sos.base.node_id import name_of
@@ -48,6 +49,7 @@ from sos.node.supervisor_loop import SupervisorLoop
 _INSPECT_S: Final = 2.0
 _SERVING_S: Final = 5.0  # A majority serves if a drive has passed a health check this recently.
 _RESTART_S_MAX: Final = 60.0
+_REVIEW_S_MAX: Final = 600.0
 
 
 def serve_drives(
@@ -129,6 +131,8 @@ class _Slot:
     exit_code: int = 0
     problem: str = ""  # The last one that was logged.
     retired: str = ""  # The node here, once it is known to be retired.
+    situation: object = None  # What the last decision rested on, apart from the catalogs.
+    review: Backoff = field(default_factory=lambda: Backoff(_INSPECT_S, _REVIEW_S_MAX))
 
 
 class _Supervisor:
@@ -205,7 +209,25 @@ class _Supervisor:
         self._reap_orphan()
         self._health.choose_admin(self._running())
         due = [path for path, one in self._slots.items() if not one.process and one.due_at <= now]
-        self._start_usable(self._inspector.inspect(due))
+        findings = self._inspector.inspect(due)
+        reviews = [self._needs_review(path, found) for path, found in findings.items()]
+        self._start_usable(findings if any(reviews) else {})
+
+    def _needs_review(self, path: str, found: Finding) -> bool:
+        """A decision may read every catalog, so it is repeated ever less often until a change."""
+        slot, now = self._slots[path], time.monotonic()
+        slot.due_at = now + _INSPECT_S
+        situation = found, self._running(), self._is_serving(), self._layout
+        if situation != slot.situation or not slot.problem:
+            slot.situation = situation
+            slot.review.reset()
+        elif not slot.review.is_due(now):
+            return False
+        slot.review.fail(now)
+        return True
+
+    def _is_serving(self) -> bool:
+        return time.monotonic() - max(self._health.healthy_at) < _SERVING_S
 
     def _reap(self, path: str, slot: _Slot, now: float) -> None:
         if slot.process is None or slot.index is None or (code := slot.process.poll()) is None:
@@ -315,7 +337,7 @@ class _Supervisor:
         """Decide how the drive at ``path`` starts now. Raises: UnusableDrive."""
         index = rules.identify(layout, path, found, may_grow=self._has_majority())
         taken = [*self._running(), *(one.index for one in starting)]
-        is_serving = time.monotonic() - max(self._health.healthy_at) < _SERVING_S
+        is_serving = self._is_serving()
         placed = returning.place(layout, path, index, nodes, taken=taken, is_serving=is_serving)
         if placed.displaces:
             if process := self._slots[placed.displaces].process:

@@ -177,6 +177,10 @@ class SharedReader(CatalogReader):
         self._follow_core()
         return super().refresh()
 
+    def check_idle(self) -> None:
+        if self._opens == self._catalog.opens:
+            super().check_idle()
+
     def _begin(self) -> Any:
         self._follow_core()
         return super()._begin()
@@ -192,4 +196,5 @@ class SharedReader(CatalogReader):
         return generation, self._catalog.environment(generation)
 
     def close(self) -> None:
-        """Do nothing: the core owns the environment."""
+        """The core owns the environment."""
+        self._idle.release()

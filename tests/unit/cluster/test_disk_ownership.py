@@ -28,7 +28,7 @@ def _ownership(data, token, incarnation="first"):
 
 def _probe(path, lock):
     claim = Claim(marker=MARKER, owner=OWNER, is_named=True, lock=lock)
-    return probe(str(path), claim, writes=True, prepares=True).state
+    return probe(str(path), claim, is_thorough=True, prepares=True).state
 
 
 def test_renamed_directory_owns_its_disks_and_a_copied_or_damaged_one_does_not(tmp_path):

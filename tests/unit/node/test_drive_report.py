@@ -1,6 +1,7 @@
 """What the supervisor of several drives publishes about a path."""
 
 import mmap
+from dataclasses import replace
 from unittest.mock import Mock
 
 import pytest
@@ -13,6 +14,7 @@ from sos.node.banner import drive_range
 from sos.node.drives.health import DriveHealth
 from sos.node.drives.layout import Drive, Finding, Layout, Mount, Record, UnusableDrive, identify
 from sos.node.drives.report import DriveReport
+from sos.node.drives.returning import Roster, StoredNode
 from sos.node.drives.supervisor import _Slot, _Supervisor
 
 DRIVES = tuple(Drive(path=path, mount=Mount()) for path in ("/a", "/b"))
@@ -99,3 +101,29 @@ def test_checks_of_a_read_only_drive_do_not_read_the_other_catalogs(tmp_path):
 
         assert DriveHealth(file.fileno()).published()[0].state == "read_only"
     inspector.ask.assert_not_called()
+
+
+def test_catalogs_are_seldom_read_for_a_waiting_drive_until_something_changes(
+    tmp_path, monkeypatch
+):
+    found = Finding(node="d1@a", content="blobs", record=Record(index=0, layout=LAYOUT))
+    replaced = StoredNode(node="d1@a", epoch=0, roster=Roster(removed=frozenset({"d1@a"})))
+    inspector = Mock(**{"ask.return_value": {"/a": replaced}})
+    inspector.inspect = lambda paths: dict.fromkeys(paths, found)
+    monkeypatch.setattr("sos.node.drives.supervisor.time", clock := Mock())
+    monkeypatch.setattr(_Supervisor, "_reap_orphan", Mock())
+    monkeypatch.setattr(_Supervisor, "_start", start := Mock())
+    with (tmp_path / "shared").open("w+b") as file:
+        file.truncate(mmap.PAGESIZE)
+        layout = replace(LAYOUT, is_formed=True)
+        supervisor = _Supervisor(None, layout, Mock(health_file=file.fileno()), inspector, b"")
+        supervisor._slots = {"/a": _Slot()}
+        for now in range(100, 700, 2):
+            clock.monotonic.return_value = now
+            supervisor._tick()
+        assert inspector.ask.call_count < 12
+        start.assert_not_called()
+
+        DriveHealth(file.fileno()).healthy_at[1] = clock.monotonic.return_value = 700
+        supervisor._tick()
+    start.assert_called_once()

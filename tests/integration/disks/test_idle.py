@@ -1,0 +1,60 @@
+"""An idle store writes nothing to its drives, and still notices when one of them fails."""
+
+import os
+import time
+from contextlib import suppress
+
+from tests.integration.disks.test_drives import check, wait_for_replication, write
+from tests.support.cluster.drives import WAIT_S, Machine
+from tests.support.cluster.objects import until
+
+QUIET_S = 11  # Longer than two disk probes.
+
+
+def change_times(directories):
+    """Sync each file first, because a write to a mapped page shows only if the page was clean."""
+    times = {}
+    for path in (path for one in directories for path in (one, *one.rglob("*"))):
+        with suppress(FileNotFoundError):
+            if path.is_file():
+                with path.open("rb") as file:
+                    os.fsync(file)
+            times[str(path)] = path.stat().st_ctime_ns
+    return times
+
+
+def assert_writes_end(directories):
+    for _ in range(5):
+        before = change_times(directories)
+        time.sleep(QUIET_S)
+        if not (written := dict(before.items() ^ change_times(directories).items())):
+            break
+    assert not written
+
+
+def test_idle_node_writes_neither_to_its_directory_nor_to_its_blob_disk(tmp_path):
+    machine = Machine(tmp_path, 2)
+    machine.variables["SOS_GATEWAYS"] = "2"
+    data, disk = machine.drives
+    disk.mkdir()
+    with machine.running("serve", data, "--blob-dir", disk):
+        machine.wait_ready(1)
+        write(machine)
+        assert_writes_end(machine.drives)
+        check(machine)
+        assert machine.client().head_object(Bucket="photos", Key="new")["ContentLength"]
+
+
+def test_idle_drives_are_not_written_and_one_that_hangs_is_noticed(tmp_path):
+    machine = Machine(tmp_path, 3)
+    with machine.running():
+        machine.wait_ready(3)
+        write(machine)
+        assert machine.sos("cluster", "set", "erasure-after", "1s").returncode == 0
+        wait_for_replication(machine, encoded_blobs=1)
+        assert_writes_end(machine.drives)
+
+        os.mkfifo(tmp_path / "fifo")  # Opening a FIFO blocks, as a read of a hung drive does.
+        (tmp_path / "fifo").rename(machine.drives[0] / "drives.json")
+        until(lambda: "does not respond" in machine.sos("status").stdout, "the finding", WAIT_S)
+        check(machine)
