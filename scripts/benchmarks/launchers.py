@@ -65,7 +65,7 @@ async def prepare_source(store: LocalStore, kind: str) -> Path:
             with tempfile.TemporaryDirectory(dir=tree.parent) as unpacked:
                 await store.run("tar", "-xf", archive, "-C", unpacked)
                 try:
-                    Path(unpacked, "tree").rename(tree)
+                    await asyncio.to_thread(Path(unpacked, "tree").rename, tree)
                 except OSError:
                     if not tree.exists():  # Otherwise another run was faster.
                         raise
