@@ -52,14 +52,15 @@ class FragmentReader:
     def decode(self, stripe: Stripe, targets: Sequence[int], *, is_resync: bool = True) -> Rows:
         """Yield each row of ``targets``, from K other fragments. Raises: as ``RowReader.read``.
 
-        As a last resort, a target without a holder is read from its quarantined file.
+        As a last resort, a target without a holder is read from its quarantined file. The rows
+        are unverified: the catalog accepts a rebuilt fragment only with its recorded checksum.
         """
         sources = [
             source
             for source in self._sources(stripe, targets, stripe.slice_bytes, is_resync=is_resync)
             if source.number not in targets or not stripe.fragments[source.number].holders
         ]
-        return self._rows(stripe, targets, sources, 0, stripe.slice_bytes)
+        return self._rows(stripe, targets, sources, 0, stripe.slice_bytes, verifies=False)
 
     def _suits_one_pass(self, wanted: BlobRead, stripe: Stripe) -> bool:
         """One pass saves round trips for short slices, and a second transfer in a degraded read."""
@@ -92,9 +93,17 @@ class FragmentReader:
             await rows.aclose()
 
     async def _rows(
-        self, stripe: Stripe, targets: Sequence[int], sources: list[Source], start: int, stop: int
+        self,
+        stripe: Stripe,
+        targets: Sequence[int],
+        sources: list[Source],
+        start: int,
+        stop: int,
+        *,
+        verifies: bool = True,
     ) -> Rows:
-        async with aclosing(RowReader(stripe, targets, sources, self._on_decoded)) as reader:
+        reader = RowReader(stripe, targets, sources, self._on_decoded, verifies=verifies)
+        async with aclosing(reader):
             while start < stop:
                 yield await reader.read(start, piece_stop(start, stop))
                 start = piece_stop(start, stop)

@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Sequence
 
+from sos.base.checksum import crc64nvme
 from sos.base.errors import BlobLost, Corruption, ReplicasUnreachable, Unavailable
 from sos.base.limits import BLOCK_BYTES
 from sos.blob.block_fetch import BlobRead, BlockFetcher, Blocks
@@ -68,15 +69,22 @@ class RowReader:
         targets: Sequence[int],
         sources: list[Source],
         on_decoded: Callable[[int], None],
+        *,
+        verifies: bool,
     ) -> None:
-        """``sources`` has the best first. ``on_decoded`` receives a number of bytes."""
+        """``sources`` has the best first. ``on_decoded`` receives a number of bytes.
+
+        With ``verifies``, the targets are data fragments, and what is decoded of them is checked.
+        """
+        self._verifies = verifies
+        self._checksums: dict[int, int] = {}  # Of each target whose first row was decoded.
         self._stripe = stripe
         self._targets = targets
         self._sources = sources
         self._on_decoded = on_decoded
 
     async def read(self, start: int, stop: int) -> list[memoryview]:
-        """Return a piece of each target. Raises: BlobLost, ReplicasUnreachable, CodecMissing."""
+        """Return a piece of each target. Raises: Corruption, ReplicasUnreachable, CodecMissing."""
         pieces = await self._collect(start, stop)
         if missing := [number for number in self._targets if number not in pieces]:
             known = sorted(pieces)
@@ -84,7 +92,36 @@ class RowReader:
             for number, piece in zip(missing, decoded, strict=True):
                 pieces[number] = piece[: max(self._stripe.fragments[number].size_bytes - start, 0)]
                 self._on_decoded(len(pieces[number]))
+            if self._verifies:
+                await self._check_decoding(pieces, known, missing)
+                if start == 0:
+                    self._checksums = dict.fromkeys(missing, 0)
+        for number in self._checksums:
+            self._add_to_checksum(number, pieces[number], stop)
         return [pieces[number] for number in self._targets]
+
+    async def _check_decoding(
+        self, pieces: dict[int, memoryview], known: list[int], decoded: list[int]
+    ) -> None:
+        """Compute a verified parity piece back from the decoded pieces, and compare it.
+
+        The checksums of a fragment's blocks are lost with its file.
+        """
+        parity, data_count = known[-1], self._stripe.data_count
+        assert max(decoded) < data_count <= parity
+        others = (decoded + known)[:data_count]
+        coder = Coder(others, [parity])
+        (again,) = await coder.run([pieces[n] for n in others], len(pieces[parity]))
+        if crc64nvme(again) != crc64nvme(pieces[parity]):
+            blob_id = self._stripe.fragments[decoded[0]].blob_id
+            raise Corruption(f"fragment {blob_id.hex()}: the decoded bytes contradict the parity")
+
+    def _add_to_checksum(self, number: int, piece: memoryview, stop: int) -> None:
+        """Compare a whole fragment with the catalog before its last piece is returned."""
+        blob_id, size_bytes, recorded, _ = self._stripe.fragments[number]
+        crc = self._checksums[number] = crc64nvme(piece, self._checksums[number])
+        if stop >= size_bytes and crc.to_bytes(8) != recorded:
+            raise Corruption(f"fragment {blob_id.hex()}: the decoded bytes fail its checksum")
 
     async def aclose(self) -> None:
         for source in self._sources:

@@ -9,7 +9,7 @@ from itertools import combinations
 import pytest
 
 from sos.base.checksum import crc64nvme
-from sos.base.errors import BlobLost, ReplicasUnreachable
+from sos.base.errors import BlobLost, Corruption, ReplicasUnreachable
 from sos.base.limits import MIB
 from sos.blob.block_fetch import BlobRead
 from sos.blob.erasure.codec import Coder
@@ -143,6 +143,35 @@ def test_a_holder_that_the_core_cannot_reach_is_asked_only_if_needed(tmp_path):
         await _check(nodes[2], stripe)
         assert {blob_id for blob_id, _, _ in requests} == {blob(11)}
         await _check(nodes[2], _lose(stripe, 1))
+
+    run(tmp_path, 3, test)
+
+
+@pytest.mark.parametrize("span", [(0, None), (100, 200)])
+@pytest.mark.parametrize("lost", [(0,), (0, 1)])
+def test_a_wrongly_decoded_byte_is_never_served(tmp_path, monkeypatch, span, lost):
+    def flip_once(*arguments):
+        monkeypatch.undo()
+        pieces = Coder.compute(*arguments)
+        pieces[-1][5] ^= 1
+        return pieces
+
+    async def test(nodes):
+        stripe = _lose(await _encode(nodes, 2), *lost)
+        monkeypatch.setattr(Coder, "compute", flip_once)
+        with pytest.raises(Corruption, match="decoded"):
+            await _rest(await _open(nodes[2], stripe, *span))
+
+    run(tmp_path, 4, test)
+
+
+@pytest.mark.parametrize("lost", [0, 1])
+def test_a_read_from_wrong_parity_fails_the_checksum_of_the_lost_fragment(tmp_path, lost):
+    async def test(nodes):
+        stripe, other = await _encode(nodes, 2), await _encode(nodes, 2, DATA[::-1], first_id=20)
+        mixed = stripe._replace(fragments=(*stripe.fragments[:2], other.fragments[2]))
+        with pytest.raises(Corruption, match="decoded"):
+            await _rest(await _open(nodes[2], _lose(mixed, lost)))
 
     run(tmp_path, 3, test)
 
