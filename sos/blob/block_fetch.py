@@ -16,12 +16,14 @@ from typing import Final
 from sos.base.errors import BlobLost, Corruption, ReplicasUnreachable, Unavailable
 from sos.base.limits import BLOCK_BYTES, KIB, PEER_DEAD_S
 from sos.base.slowdown import stretched
+from sos.blob.drive_caches import DriveCaches
 from sos.blob.location import Location, Stripe
 from sos.blob.rate_limit import Throttle
 from sos.blob.rpc.client import PeerClient
 from sos.blob.rpc.errors import NotHere
 from sos.blob.rpc.handshake import PeerAddress
 from sos.blob.rpc.pin_keeper import PinKeeper
+from sos.blob.store.cached_reader import CachedRange
 from sos.blob.store.corrupt_replicas import CorruptReplicaHandler
 from sos.blob.store.files import BlobFiles
 from sos.blob.store.format import block_size, piece_stop
@@ -116,6 +118,7 @@ class BlockFetcher:
         self._members = members
         self._on_lost = on_lost
         self._corrupt_replicas = CorruptReplicaHandler(files, on_lost)
+        self._drives = DriveCaches()
         self._opening = asyncio.Semaphore(_OPENING_MAX)
         # Each peer gets the same limit, because it buffers several MiB per response in flight.
         self._peer_slots: defaultdict[NodeId, asyncio.Semaphore] = defaultdict(
@@ -136,13 +139,7 @@ class BlockFetcher:
 
     def read_cached(self, wanted: BlobRead, start: int, stop: int) -> memoryview | None:
         """Return a short range if the local page cache has it."""
-        found = self._files.read_cached(wanted.blob_id, start, stop)
-        if found is None:
-            return None
-        layout, pieces = found
-        if (layout.size_bytes, layout.crc64.to_bytes(8)) != (wanted.size_bytes, wanted.crc64):
-            return None
-        return pieces[0] if len(pieces) == 1 else memoryview(b"".join(pieces))
+        return _if_wanted(self._files.read_cached(wanted.blob_id, start, stop), wanted)
 
     async def has_valid_local_replica(
         self, wanted: BlobRead, throttle: Throttle, progress: Callable[[int], None]
@@ -360,6 +357,15 @@ class BlockFetcher:
     async def _from_peer(
         self, peer: PeerAddress, wanted: BlobRead, start: int, stop: int, *, allow_quarantined: bool
     ) -> Blocks:
+        # Resync needs the holder's rate limit, and only the holder opens quarantined files.
+        while not (wanted.is_resync or allow_quarantined):
+            end = piece_stop(start, stop)
+            found = await self._drives.read(peer.node, wanted.blob_id, start, end)
+            if (cached := _if_wanted(found, wanted)) is None:
+                break
+            yield cached
+            if (start := end) == stop:
+                return
         async with self._peers.get(
             peer,
             wanted.blob_id,
@@ -369,6 +375,8 @@ class BlockFetcher:
             any_of=wanted.crc64 if allow_quarantined else None,
         ) as answer:
             head = answer.head
+            if answer.is_local and head.text:
+                self._drives.add(peer.node, head.text)
             if (head.size_bytes, head.crc64.to_bytes(8, "big")) != (
                 wanted.size_bytes,
                 wanted.crc64,
@@ -381,6 +389,16 @@ class BlockFetcher:
                     piece = block[offset : offset + stop - start] if is_whole else block
                     start += len(piece)
                     yield piece
+
+
+def _if_wanted(found: CachedRange | None, wanted: BlobRead) -> memoryview | None:
+    """Return the bytes if their file has the size and checksum that the catalog records."""
+    if found is None:
+        return None
+    layout, pieces = found
+    if (layout.size_bytes, layout.crc64.to_bytes(8)) != (wanted.size_bytes, wanted.crc64):
+        return None
+    return pieces[0] if len(pieces) == 1 else memoryview(b"".join(pieces))
 
 
 @asynccontextmanager

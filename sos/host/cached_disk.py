@@ -1,6 +1,6 @@
 """Opens and reads files from the kernel's caches only, so that an event loop may do it.
 
-A call that would need the disk raises OSError. So does every open before Linux 5.12.
+A call that would need the disk raises OSError.
 """
 
 from __future__ import annotations
@@ -15,6 +15,8 @@ from typing import Final
 from sos.host.disk import SystemDisk, SystemFile
 
 _syscall: Final = ctypes.PyDLL(None).syscall  # These calls never wait, so they keep the GIL.
+# The path of another drive may lead to a new mount, where an open must stall only its own thread.
+_open_syscall: Final = ctypes.CDLL(None).syscall
 _OPENAT2: Final = 437
 _CACHESTAT: Final = 451
 _AT_FDCWD: Final = -100
@@ -28,17 +30,24 @@ _PageCounts: Final = ctypes.c_uint64 * 5  # struct cachestat, which starts with 
 _LOCAL_TYPES: Final = (0xEF53, 0x58465342, 0x9123683E)  # statfs(2): ext4, XFS, Btrfs
 
 
-def opens_without_waiting(directory: str) -> bool:
-    """Return whether ``CachedDisk`` suits ``directory``. This call may block.
-
-    NFS and FUSE ask their server on each open, even if the name is cached.
-    """
+def cached_read_obstacle(directory: str) -> str | None:
+    """Return why ``CachedDisk`` cannot serve ``directory``, or None. This call may block."""
+    if sys.platform != "linux" or not hasattr(os, "RWF_NOWAIT"):
+        return "this build of Python lacks os.RWF_NOWAIT"
+    libc = ctypes.CDLL(None, use_errno=True)
     status = (ctypes.c_ulong * 32)()  # struct statfs, which starts with the type
-    return (
-        sys.platform == "linux"
-        and ctypes.CDLL(None).statfs(os.fsencode(directory), status) == 0
-        and status[0] in _LOCAL_TYPES
-    )
+    if libc.statfs(os.fsencode(directory), status) != 0 or status[0] not in _LOCAL_TYPES:
+        # NFS and FUSE ask their server on each open, even if the name is cached.
+        return "the file system is not ext4, XFS or Btrfs"
+    how = struct.pack("3Q", os.O_PATH | os.O_CLOEXEC, 0, _RESOLVE_CACHED)
+    if (fd := libc.syscall(_OPENAT2, _AT_FDCWD, b"/", how, _OPEN_HOW_BYTES)) >= 0:
+        os.close(fd)
+    elif (code := ctypes.get_errno()) in (errno.ENOSYS, errno.EPERM, errno.EACCES, errno.EINVAL):
+        return (
+            f"openat2 fails with {errno.errorcode[code]}: Linux is older than 5.12, or a seccomp "
+            "filter blocks the call, as systemd's RestrictSUIDSGID=yes does"
+        )
+    return None
 
 
 class CachedDisk(SystemDisk):
@@ -46,7 +55,7 @@ class CachedDisk(SystemDisk):
 
     def open(self, path: str, *, writable: bool = False) -> SystemFile:
         assert not writable
-        fd = _syscall(_OPENAT2, _AT_FDCWD, os.fsencode(path), _OPEN_HOW, _OPEN_HOW_BYTES)
+        fd = _open_syscall(_OPENAT2, _AT_FDCWD, os.fsencode(path), _OPEN_HOW, _OPEN_HOW_BYTES)
         if fd < 0:
             raise BlockingIOError(errno.EAGAIN, "the name is not cached")
         return CachedFile(fd, path)

@@ -64,6 +64,7 @@ class PeerAnswer:
     def __init__(self, connection: BlobConnection, head: AnswerHead) -> None:
         self._body = IncomingBody(connection, expected=head.has_body, voidable=True)
         self.head = head
+        self.is_local = connection.stream.is_local
 
     @property
     def is_complete(self) -> bool:

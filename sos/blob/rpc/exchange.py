@@ -23,6 +23,7 @@ class PeerExchange:
         self.method = head.method
         self.query = dict(parse_qsl(query))
         self.sender = sender
+        self.is_local = connection.stream.is_local
         self.is_answered = False
         self._is_accepted = False
         self._connection = connection
@@ -55,7 +56,12 @@ class PeerExchange:
         await self._connection.drain()
 
     async def answer_body(
-        self, pieces: AsyncIterator[tuple[Buffer, int]], *, size_bytes: int = 0, crc64: int = 0
+        self,
+        pieces: AsyncIterator[tuple[Buffer, int]],
+        *,
+        size_bytes: int = 0,
+        crc64: int = 0,
+        text: str = "",
     ) -> None:
         """Send an OK response with ``pieces`` (at most 1 MiB each, with CRC64NVME) as its body.
 
@@ -63,7 +69,9 @@ class PeerExchange:
         and the error propagates.
         """
         self._write_answer(
-            AnswerHead(status=Status.OK, size_bytes=size_bytes, crc64=crc64, has_body=True)
+            AnswerHead(
+                status=Status.OK, text=text, size_bytes=size_bytes, crc64=crc64, has_body=True
+            )
         )
         sent_bytes, sent_crc = 0, 0
         try:
@@ -78,11 +86,15 @@ class PeerExchange:
         self._connection.write_control(Frame.END, encode_end(sent_bytes, sent_crc))
         await self._connection.drain_while_moving()
 
-    async def answer_whole(self, pieces: Sequence[Buffer], *, size_bytes: int, crc64: int) -> None:
+    async def answer_whole(
+        self, pieces: Sequence[Buffer], *, size_bytes: int, crc64: int, text: str
+    ) -> None:
         """Like ``answer_body``, but send a short response with one write."""
         assert not self.is_answered
         self.is_answered = True
-        head = AnswerHead(status=Status.OK, size_bytes=size_bytes, crc64=crc64, has_body=True)
+        head = AnswerHead(
+            status=Status.OK, text=text, size_bytes=size_bytes, crc64=crc64, has_body=True
+        )
         self._connection.queue_message(Frame.ANSWER, encode_answer(head), pieces)
         await self._connection.drain_while_moving()
 

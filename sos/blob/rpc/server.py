@@ -7,7 +7,8 @@ Routes (the targets of REQUEST frames)::
                         Returns the verified blocks that cover the range, or NOT_HERE or
                         DAMAGED. copy=1 applies the resync rate limit. any=CRC64 also
                         allows intact blocks from a quarantined replica. trim=1 cuts the
-                        first and last block to the range.
+                        first and last block to the range. On a private socket, the
+                        response's text is the directory for ``DriveCaches``.
     DELETE /blob/ID     Rejected if the local catalog references the blob.
     GET    /inventory?after=ID&limit=N
                         Returns 16-byte ids in ascending order. With comparison=TOKEN, no
@@ -317,11 +318,15 @@ class PeerServer:
         start = _number(exchange.query.get("start"), 0)
         is_resync = "copy" in exchange.query
         trims = "trim" in exchange.query
+        path = self._files.home.cached_path if exchange.is_local else ""
         if trims and "any" not in exchange.query:
             found = self._files.read_cached(blob_id, start, _number(exchange.query.get("stop"), 0))
             if found is not None:
                 await exchange.answer_whole(
-                    found.pieces, size_bytes=found.layout.size_bytes, crc64=found.layout.crc64
+                    found.pieces,
+                    size_bytes=found.layout.size_bytes,
+                    crc64=found.layout.crc64,
+                    text=path,
                 )
                 return
         async with await self._open(
@@ -348,7 +353,7 @@ class PeerServer:
 
             crc64 = int.from_bytes(file.crc64, "big")
             async with aclosing(pieces()) as body:
-                await exchange.answer_body(body, size_bytes=file.size_bytes, crc64=crc64)
+                await exchange.answer_body(body, size_bytes=file.size_bytes, crc64=crc64, text=path)
 
     async def _open(
         self, blob_id: BlobId, start: int, any_of: str | None, *, is_resync: bool

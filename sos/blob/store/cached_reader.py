@@ -10,16 +10,18 @@ from __future__ import annotations
 from array import array
 from collections import OrderedDict
 from contextlib import closing
+from functools import cache
 from typing import Final, NamedTuple
 
 from sos.base.checksum import crc64nvme
 from sos.base.errors import Corruption, Unavailable
 from sos.base.limits import BLOCK_BYTES, KIB
+from sos.base.telemetry import log
 from sos.blob.store.format import BlobLayout, block_size, piece_stop
 from sos.blob.store.layout import blob_path
 from sos.blob.store.reader import OpenedFile
 from sos.catalog.schema.model import BlobId
-from sos.host.cached_disk import CachedDisk
+from sos.host.cached_disk import CachedDisk, cached_read_obstacle
 
 _SECTION_BYTES: Final = 64 * KIB
 _BLOCKS_MAX: Final = 2048  # The checksums of this many blocks take about 1 MiB.
@@ -35,7 +37,8 @@ class CachedRange(NamedTuple):
 class CachedReader:
     """Reads the blobs of one directory without waiting for its disk."""
 
-    def __init__(self, directory: str) -> None:
+    def __init__(self, directory: str, *, blocks_max: int = _BLOCKS_MAX) -> None:
+        self._blocks_max = blocks_max
         self._directory = directory
         self._disk = CachedDisk()
         # By blob and block index, oldest first. Each array starts with 0.
@@ -60,6 +63,8 @@ class CachedReader:
             return _cut(file.only_block, start, stop)
         (index, offset), count = divmod(start, BLOCK_BYTES), stop - start
         block_bytes = block_size(file.layout.size_bytes, index)
+        if count == block_bytes:
+            return file.read_block(index)
         running = self._running.get((blob_id, index))
         if running is None or running[-1] != file.table[index]:
             block = file.read_unverified(start - offset, block_bytes)
@@ -82,8 +87,21 @@ class CachedReader:
         if running[-1] != crc:
             raise Corruption(f"blob {blob_id.hex()}: block {index} fails its checksum")
         self._running[blob_id, index] = running
-        if len(self._running) > _BLOCKS_MAX:
+        if len(self._running) > self._blocks_max:
             self._running.popitem(last=False)
+
+
+def cached_reader_for(directory: str) -> CachedReader | None:
+    """Return a reader if the host allows cached reads of ``directory``. This call may block."""
+    if obstacle := cached_read_obstacle(directory):
+        _log_once(obstacle)
+        return None
+    return CachedReader(directory)
+
+
+@cache
+def _log_once(obstacle: str) -> None:
+    log.info("blob.cached_reads.off", why=obstacle, effect="short reads use more CPU")
 
 
 def _cut(block: memoryview, start: int, stop: int) -> memoryview:

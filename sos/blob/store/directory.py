@@ -18,7 +18,7 @@ from sos.base.free_space import UPLOAD, Claim, EncodingRoom, Purpose
 from sos.base.limits import BLOB_RESERVE_BYTES
 from sos.blob.rpc.pins import Pins
 from sos.blob.store.batch import SmallBlob, read_batch, store_batch
-from sos.blob.store.cached_reader import CachedRange, CachedReader
+from sos.blob.store.cached_reader import CachedRange, cached_reader_for
 from sos.blob.store.disk_threads import DiskThreads, await_uncancelled
 from sos.blob.store.group_commit import GroupCommit
 from sos.blob.store.inventory import SortedIds
@@ -35,7 +35,6 @@ from sos.blob.store.quarantine import Quarantine, QuarantinedFile
 from sos.blob.store.reader import DISK_BUSY_S, BlobFile, OpenedFile
 from sos.blob.store.writer import BlobSink, Spool, StoredBlob, write_error
 from sos.catalog.schema.model import BlobId
-from sos.host.cached_disk import opens_without_waiting
 from sos.host.disk import SystemDisk, free_bytes
 from sos.host.disk_interface import Disk, Lock
 from sos.host.io_errors import is_no_space
@@ -64,8 +63,8 @@ class BlobDirectory:
         """
         self._directory = directory
         self._disk = disk or SystemDisk()
-        is_local = isinstance(self._disk, SystemDisk) and opens_without_waiting(directory)
-        self._cached = CachedReader(directory) if is_local else None
+        self._cached = cached_reader_for(directory) if isinstance(self._disk, SystemDisk) else None
+        self.cached_path: Final = directory if self._cached else ""  # Other drives may read here.
         self._ids = ids or SystemIds()
         self._reserve_bytes = reserve_bytes
         self.encoding_room = EncodingRoom()  # As of the start of the latest upload.

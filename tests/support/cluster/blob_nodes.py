@@ -130,8 +130,8 @@ class Node:
             clock=clock,
         )
 
-    async def start(self) -> None:
-        await self.server.start(self._listener)
+    async def start(self, local: socket.socket | None = None) -> None:
+        await self.server.start(self._listener, local)
 
     async def stop_serving(self) -> None:
         """Stop the server, so that the node looks dead to its peers."""

@@ -1,0 +1,46 @@
+"""Reads the blob files of the store's other drives from the page cache, without their gateways.
+
+Only a drive's own gateway waits for its disk and judges its files. After a cache miss or any
+failure here, the caller asks that gateway. No file stays open between two blocks.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Final
+
+from sos.blob.store.cached_reader import CachedRange, CachedReader
+from sos.blob.store.disk_threads import DiskThreads
+from sos.blob.store.reader import DISK_BUSY_S
+from sos.catalog.schema.model import BlobId, NodeId
+
+_BLOCKS_MAX: Final = 128  # For each drive, the section checksums take about 64 KiB.
+
+
+class DriveCaches:
+    """Each drive has a thread, because read-ahead or the close of a deleted file can block."""
+
+    def __init__(self) -> None:
+        self._directories: dict[NodeId, str] = {}
+        self._readers: dict[str, tuple[CachedReader, DiskThreads]] = {}
+
+    def add(self, node: NodeId, directory: str) -> None:
+        """Note the blob directory that ``node`` has named on a private socket."""
+        self._directories[node] = directory
+        if directory not in self._readers:
+            # A cached read has no fatal errors.
+            thread = DiskThreads(count=1, name="blob-drive", on_fatal=lambda _: None)
+            self._readers[directory] = CachedReader(directory, blocks_max=_BLOCKS_MAX), thread
+
+    async def read(
+        self, node: NodeId, blob_id: BlobId, start: int, stop: int
+    ) -> CachedRange | None:
+        """Return a verified range, or None within ``DISK_BUSY_S``. Raises: Unavailable."""
+        if node not in self._directories:
+            return None
+        reader, thread = self._readers[self._directories[node]]
+        if thread.is_behind(DISK_BUSY_S):
+            return None
+        job = thread.submit(reader.read, blob_id, start, stop)
+        await asyncio.wait((job,), timeout=DISK_BUSY_S)  # A late job keeps the thread behind.
+        return job.result() if job.done() else None
