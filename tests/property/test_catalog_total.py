@@ -161,6 +161,7 @@ from sos.catalog.schema.signers import operator_id
 from sos.catalog.schema.transaction import CopyKey, DeleteKey, KeyCondition, PutKey, Transact
 from sos.catalog.store.catalog_store import CatalogStore
 from tests.support.samples.catalog import NODES, ROOT, Entry, Log, blob_body, formation, put, run
+from tests.support.samples.erasure import encoded_body
 from tests.support.samples.identities import KEY, POLICY, PROVIDER, SEAL, identity
 from tests.support.samples.mirrors import SOURCE, shared
 
@@ -202,12 +203,23 @@ headers = st.builds(
     expires=texts_or_none,
     user=st.lists(st.tuples(texts, texts), max_size=2).map(tuple),
 )
+
+
+@st.composite
+def encoded_bodies(draw):
+    """Apply accepts these under 2+1, unless their ids collide."""
+    body = encoded_body()
+    fragments = (one._replace(blob=draw(blobs)) for one in body.fragments)
+    return replace(body, blob=draw(blobs), fragments=tuple(fragments))
+
+
 bodies = st.one_of(
     st.none(),
     st.builds(InlineBody, blob=blobs, data=st.binary(max_size=5) | st.just(bytes(20_000))),
     st.builds(
         BlobBody, blob=blobs, size_bytes=numbers, crc64=st.just(b"crc64crc"), holders=holders
     ),
+    encoded_bodies(),
 )
 etag_lists = st.none() | st.lists(st.sampled_from(["*", "", "e"]), max_size=2).map(tuple)
 seconds = st.none() | st.sampled_from([-(1 << 62), 0, 1 << 62])
@@ -934,9 +946,10 @@ def _is_command(data: bytes) -> bool:
 @given(
     groups=st.lists(st.lists(operations, min_size=1, max_size=6), max_size=10),
     encryption=st.none() | encryptions,
+    has_scheme=st.booleans(),
 )
 def test_no_operation_stops_the_state_machine(
-    groups: list[list[Operation]], encryption: Encryption | None
+    groups: list[list[Operation]], encryption: Encryption | None, has_scheme: bool
 ) -> None:
     """An exception in apply would stop every node, and again at each restart."""
     first = Operation(
@@ -959,7 +972,9 @@ def test_no_operation_stops_the_state_machine(
             )
         ),
     )
-    groups = [[first], [begun], *groups]
+    scheme = encode_command(SetErasure(scheme=Scheme(2, 1)))
+    encode = Operation(request_id=RequestId(b"h" * 16), first_index=1, command=scheme)
+    groups = [[first, encode] if has_scheme else [first], [begun], *groups]
     entries = [
         Entry(index=index, term=1, payload=encode_entry(group))
         for index, group in enumerate(groups, 2)

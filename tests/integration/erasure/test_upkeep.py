@@ -310,6 +310,35 @@ def recover_alone(cluster, node):
     cluster.wait_ready([node], deadline_s=WAIT_S)
 
 
+def test_recover_needs_k_fragments_of_a_body_that_was_encoded_on_arrival(tmp_path):
+    with Cluster(tmp_path, count=3) as cluster:
+        cluster.start(ready_s=WAIT_S)
+        cluster.wait_in_sync(deadline_s=WAIT_S)
+        first, second, third = cluster.nodes
+        run_json(first, "cluster", "set", "erasure", "2+1", "--yes")
+        make_bucket(first)
+
+        def is_encoded():
+            put_ok(first, "odd", OBJECTS["odd"])
+            assert all(get(node, "odd").body == OBJECTS["odd"] for node in cluster.nodes)
+            return record_of(first, "odd").scheme
+
+        until(is_encoded, "an upload is encoded on arrival", WAIT_S)
+        for node in cluster.nodes:
+            node.kill()
+
+        alone = run("recover", third.data, "--only", third.name, "--yes")
+        assert "MAY BE LOST: the bytes of" in alone.stdout + alone.stderr
+        for node in (first, second):
+            done = run("recover", node.data, "--only", f"{first.name},{second.name}", "--yes")
+            assert done.returncode == 0, done.stderr
+            assert "MAY BE LOST: the bytes of" not in done.stdout + done.stderr
+        for node in (first, second):
+            cluster.start_node(node)
+        cluster.wait_ready([first, second], deadline_s=WAIT_S)
+        until(lambda: get(second, "odd").body == OBJECTS["odd"], "the object is readable", WAIT_S)
+
+
 @pytest.mark.long
 def test_excluded_nodes_bring_their_fragments_back_when_they_rejoin(tmp_path):
     with encoded_cluster(tmp_path) as cluster:

@@ -19,6 +19,7 @@ from sos.catalog.schema.replicas.erasure import AbandonFragments, SetBucketErasu
 from sos.catalog.schema.results import Rejection
 from sos.catalog.store.views import View
 from tests.support.samples.catalog import (
+    CHECKSUM,
     NODES,
     blob_body,
     blob_id,
@@ -57,8 +58,8 @@ def test_one_entry_commits_an_encoded_body(catalog, kind):
     if kind == "part":
         write = replace(write, upload=catalog.create(write.key))
     elif kind == "copy":
-        source = catalog.do(put("source", encoded_body(2)))
-        write = replace(write, expect_commit_index=source.commit_index)
+        catalog.do(put("source", encoded_body(2)))
+        write = replace(write, checksum=CHECKSUM)
     result = catalog.do(write)
     catalog.do(delete("source"))
 
