@@ -21,6 +21,7 @@ class Jobs:
     def __init__(self, link: LinkServer) -> None:
         self._link = link
         self._count = 0
+        self.message_count = 0  # The progress reports and outcomes of all jobs.
         self._running: dict[int, tuple[GatewayConnection, _Listener]] = {}
 
     def start(self, job: Job[Any, Any], listener: _Listener) -> int | None:
@@ -43,6 +44,7 @@ class Jobs:
         if running is not None and running[0] is connection:
             if isinstance(message, JobDone):
                 del self._running[message.job_id]
+            self.message_count += 1
             running[1](message)
 
     def gateway_lost(self, connection: GatewayConnection) -> None:

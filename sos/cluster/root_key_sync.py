@@ -113,7 +113,7 @@ class RootKeySync:
             if self._is_file_ahead and await self._member.passes_barrier():
                 self._is_file_ahead = False
             self.refresh()
-            await asyncio.sleep(_POLL_S)
+            await self._member.consensus.ticker.sleep(_POLL_S)
 
     def _on_ended(self, task: asyncio.Task[None]) -> None:
         if not task.cancelled() and (error := task.exception()) is not None:

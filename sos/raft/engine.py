@@ -381,6 +381,12 @@ class RaftEngine(SyncObj):  # type: ignore[misc]
         """Record that ``node`` is the leader of ``term``, without touching the log."""
         self.receive(node, {"type": "append_entries", "term": term, "commit_index": 0})
 
+    def heartbeat_at_s(self) -> float:
+        return self._SyncObj__newAppendEntriesTime
+
+    def campaign_at_s(self) -> float:
+        return self._SyncObj__raftElectionDeadline
+
     def next_heartbeat_in(self, seconds: float) -> None:
         self._SyncObj__newAppendEntriesTime = self._clock.monotonic() + seconds
 

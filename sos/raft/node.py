@@ -19,6 +19,7 @@ the last tick.
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping
+from math import inf
 from random import Random
 from typing import Final, assert_never
 
@@ -56,6 +57,7 @@ from sos.raft.snapshot import (
 )
 
 SWEEP_S: Final = 0.1  # The interval between checks for expired proposals and barriers.
+_IDLE_AFTER_S: Final = 0.25  # A node is not idle for this long after it has applied an entry.
 
 
 class RaftNode:
@@ -97,6 +99,8 @@ class RaftNode:
         self._sweep_at_s = clock.monotonic()
         self._awake = False
         self._published_commit = 0
+        self._last_applied_index = 0
+        self._idle_from_s = 0.0
         # The target of a leadership transfer. None selects the first peer that is up to date.
         self._transfer_target: NodeId | None = None
 
@@ -332,9 +336,37 @@ class RaftNode:
 
     # --- calls from the owner ---------------------------------------------------------------------
     def tick(self) -> None:
-        """Run one tick. Call it every 20 ms and when the listener asks. Raises only FatalStop."""
+        """Run one tick. Raises only FatalStop.
+
+        Call it when the listener asks, and otherwise after ``idle_s`` or 20 ms, whichever is later.
+        """
         self._awake = False
         self._guarded(self._tick)
+
+    def idle_s(self) -> float:
+        """Return how long the next tick can wait. That is 0 while anything is in progress.
+
+        A follower waits for its election timeout. A leader leaves out every second heartbeat.
+        """
+        engine, membership, now = self._engine, self._membership, self._clock.monotonic()
+        last_index = self._log.last_index
+        if (
+            now < self._idle_from_s
+            or engine.leader() is None
+            or engine.applied_index() < last_index
+            or self._proposals.are_pending
+            or self._proposals.are_held
+            or self._read_index.are_waiting
+        ):
+            return 0.0
+        if not engine.is_leader():
+            return max(engine.campaign_at_s() - now, 0.0) if membership.is_voter else inf
+        peers = membership.replication_targets() + membership.connected_storage_nodes()
+        if any(engine.match_index(peer) < last_index for peer in peers):
+            return 0.0
+        if not peers and len(membership.voters) == 1:
+            return inf
+        return max(engine.heartbeat_at_s() + self._settings.heartbeat_s - now, 0.0)
 
     def begin(self) -> None:
         """Start taking part. In term 0 there was never a leader, so the first election comes
@@ -404,6 +436,8 @@ class RaftNode:
     def set_learners(self, nodes: Collection[NodeId]) -> None:
         """Set the learners: nodes that receive this leader's log but count toward no quorum."""
         self._membership.set_learners(nodes)
+        if nodes:
+            self._wake()
 
     def transfer_leadership(self, to: NodeId | None = None) -> bool:
         """Start a leadership transfer to ``to``, or to the first voter that has the whole log.
@@ -490,6 +524,7 @@ class RaftNode:
         if peer == self._engine.leader():
             self._election.leader_is_gone()
             self._read_index.leader_is_gone()
+            self._wake()
 
     def on_frame(self, peer: NodeId, frame: bytes) -> None:
         """Handle one frame. Raises: MessageRefused (close the connection), FatalStop."""
@@ -520,6 +555,9 @@ class RaftNode:
             nodes = self._membership.connected_storage_nodes()
             self._schedule_tick(self._storage_feed.send_due(nodes))
         now = self._clock.monotonic()
+        if engine.applied_index() != self._last_applied_index:
+            self._last_applied_index = engine.applied_index()
+            self._idle_from_s = now + _IDLE_AFTER_S
         if now >= self._sweep_at_s:
             self._sweep_at_s = now + SWEEP_S
             self._proposals.sweep(now)

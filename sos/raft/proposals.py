@@ -63,6 +63,10 @@ class Proposals:
         return bool(self._queue)
 
     @property
+    def are_pending(self) -> bool:
+        return bool(self._queue or self._waiting)
+
+    @property
     def are_held(self) -> bool:
         return self.held_until_s > self._clock.monotonic()
 

@@ -121,7 +121,7 @@ class MasterKeyRotation:
                     continue
             except (Unavailable, OutcomeUnknown) as error:
                 self._seldom.warning("master_key.delayed", "", why=str(error))
-            await asyncio.sleep(REPORT_S)
+            await self._member.consensus.ticker.sleep(REPORT_S)
 
     async def _stop_if_still_missing(self) -> None:
         """Raise StartRefused if a key is missing for a catalog that is known to be current."""

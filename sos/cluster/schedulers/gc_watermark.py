@@ -25,10 +25,19 @@ class WatermarkSamples:
         self._clock = clock
         self._age_s = age_s
         self._samples: deque[tuple[float, int]] = deque()
+        self._applied_index = self._watermark = 0  # As of the previous call of ``sample``.
 
-    def sample(self, applied_index: int) -> None:
-        """Record the current applied index."""
-        self._samples.append((self._clock.monotonic(), applied_index))
+    def sample(self, applied_index: int, watermark: int = 0) -> None:
+        """Record the applied index, unless only the watermark's own entries have advanced it.
+
+        Otherwise each such entry would cause another one ``age_s`` later, forever. The last of
+        them does count, because an upload may begin and fail in an idle cluster.
+        """
+        own_entries = int(watermark > self._watermark)
+        has_other_entries = applied_index - self._applied_index > own_entries
+        self._applied_index, self._watermark = applied_index, watermark
+        if has_other_entries or not self._samples or watermark >= self._samples[-1][1]:
+            self._samples.append((self._clock.monotonic(), applied_index))
 
     def floor(self) -> int | None:
         """Return the newest index that was applied at least ``age_s`` ago, or None."""

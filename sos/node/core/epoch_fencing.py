@@ -58,6 +58,7 @@ class EpochFence:
         """Start a check, because ``peer`` runs in ``epoch`` and is a member by the local log."""
         if self._check is None:
             self._check = asyncio.get_running_loop().create_task(self._decide(epoch, peer))
+            self._member.consensus.ticker.tick_soon()  # This withdraws the published position.
 
     async def _decide(self, epoch: int, peer: str) -> None:
         member = self._member

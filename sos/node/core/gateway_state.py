@@ -80,6 +80,7 @@ class GatewayState:
     def switch_generation(self, keep_old_s: float = _OLD_GENERATION_S) -> None:
         """Announce a new catalog generation, and delete the older ones after ``keep_old_s``."""
         self.publish()
+        self._member.consensus.ticker.tick_soon()  # The published position names the generation.
         self._loop.call_later(keep_old_s, self._remove_old_generations)
 
     def _policy(self) -> PlacementPolicy:

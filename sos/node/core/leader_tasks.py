@@ -14,6 +14,7 @@ from sos.catalog.schema.model import NodeId
 from sos.catalog.schema.replicas.placement import RecordCapacities, SetNodeOut
 from sos.catalog.store.views import View
 from sos.cluster import messages
+from sos.cluster.health.status_types import LeaderTable
 from sos.cluster.leader_transfer import DiskReport, LeaderTransferPolicy, Successor, fastest
 from sos.cluster.local_member import LocalMember
 from sos.cluster.reporting.member_status import leader_table, member_views, reporting_members
@@ -49,6 +50,7 @@ class LeaderTasks:
         self._jobs = [
             LeaderJobScheduler(job, member.jobs, clock, job.pause_s(config)) for job in LEADER_JOBS
         ]
+        self.table = LeaderTable()  # The result of the last ``run``.
         # What the last reports of the members call for.
         self._wanted_level: int | None = None
         self._wanted_mark: SetNodeOut | None = None
@@ -92,8 +94,8 @@ class LeaderTasks:
             runner.reset()
         self._upgraded_at_s = None
 
-    def run(self, own_disk: DiskReport, peers: Sequence[str]) -> None:
-        """Run the tasks that follow each report, then send the status table to ``peers``."""
+    def run(self, own_disk: DiskReport) -> None:
+        """Run the tasks that follow each full report, and update ``table``."""
         member = self._member
         levels = (
             self._record_recovery(),
@@ -113,14 +115,25 @@ class LeaderTasks:
         to_remove = member.membership.changes.member_to_remove
         member.replication.under_replication.update(views, to_remove)
         member.membership.partitions.update(reporting_members(member), member.peers.unreached())
-        self._send_table(views, peers)
+        self.table = leader_table(member, views)
+
+    def send_table(self, peers: Sequence[str]) -> None:
+        member = self._member
+        table = messages.Table(self.table)
+        frames: dict[bool, bytes] = {}
+        for peer in peers:
+            is_released = not member.peers.supports(NodeId(peer), features.LEVEL_TRANSACTIONS)
+            if is_released not in frames:
+                frames[is_released] = table.encode_for_released() if is_released else table.encode()
+            member.raft.send_app(peer, frames[is_released])
 
     def advance_gc_watermark(self) -> None:
         """Sample the applied index and, on the leader, raise the watermark to an old sample.
 
         Followers sample too, so that a new leader can raise the watermark at once.
         """
-        self._gc_samples.sample(self._member.raft.applied_index)
+        with self._member.store.view() as view:
+            self._gc_samples.sample(self._member.raft.applied_index, view.gc_watermark())
         if self._gc_samples.floor() is not None:  # This also discards older samples.
             self._start_steps(self._watermark)
 
@@ -241,16 +254,6 @@ class LeaderTasks:
         storage = {one.node: report for one in views if (report := member.peers.storage(one.node))}
         away_s = member.membership.discovery.away_s()
         self._wanted_mark = member.replication.balance.update(views, away_s, storage)
-
-    def _send_table(self, views: list[MemberView], peers: Sequence[str]) -> None:
-        member = self._member
-        table = messages.Table(leader_table(member, views))
-        frames: dict[bool, bytes] = {}
-        for peer in peers:
-            is_released = not member.peers.supports(NodeId(peer), features.LEVEL_TRANSACTIONS)
-            if is_released not in frames:
-                frames[is_released] = table.encode_for_released() if is_released else table.encode()
-            member.raft.send_app(peer, frames[is_released])
 
     def _record_recovery(self) -> int | None:
         """After `sos recover`, commit the list of survivors before any other member list.

@@ -14,6 +14,7 @@ from sos.base.errors import FatalStop
 from sos.base.telemetry import log
 from sos.catalog.schema.model import NodeId
 from sos.cluster import messages
+from sos.cluster.health.capacity_types import StorageReport
 from sos.cluster.leader_transfer import DiskReport
 from sos.cluster.local_member import LocalMember
 from sos.cluster.messages import ConnectivityReport, NodeReport
@@ -22,6 +23,7 @@ from sos.cluster.reporting.member_status import reporting_members
 from sos.cluster.reporting.storage_report import own_storage
 from sos.config.model import Config
 from sos.node.core.gateway_state import GatewayState
+from sos.node.core.idle_rounds import IdleRounds
 from sos.node.core.leader_tasks import LeaderTasks
 from sos.node.core.member_list_watcher import MemberListWatcher
 from sos.node.core.watchdogs import GatewayWatchdog
@@ -85,13 +87,31 @@ class Reporter:
         self._clock = clock
         self._settings = settings
         self._config = config
+        self._idle_rounds = IdleRounds(member, clock)
 
     def report(self) -> None:
         """Send one round of reports. Runs twice a second, and when an apply backlog clears."""
         member = self.member
         report, disk = self._node_report(), self._disk_report()
+        storage = own_storage(member, self._config)
+        self._record_locally(report, disk, storage)
         peers = member.connected()
-        self._send_reports(peers, report, disk)
+        self._send(peers, report)  # Peers of every release need this to count the node as in sync.
+        if self._idle_rounds.is_full_round_due(self._leader_tasks.table):
+            self._run_full_round(peers, disk, storage)
+        if member.raft.is_leader:
+            self._leader_tasks.send_table(peers)
+        member.consensus.proposer.expire()
+        member.consensus.core_proposals.expire()
+        member.replication.scrubs.update()
+
+    def _run_full_round(
+        self, peers: Sequence[str], disk: DiskReport, storage: StorageReport
+    ) -> None:
+        member, raft = self.member, self.member.raft
+        self._send(peers, messages.Disk.of(disk))
+        self._send(peers, messages.WallClock(self._clock.wall_ms()))
+        self._send(peers, messages.LogEnd(*raft.log_end, *raft.last_applied))
         member.consensus.node_tls.report()
         member.consensus.proposer.is_blocked_by_full_disks = (
             member.storage.disk_admission.do_full_disks_block_commits(
@@ -100,15 +120,12 @@ class Reporter:
         )
         member.membership.discovery.announce()
         self._member_list.refresh()
-        self._report_to_leader()
+        self._report_to_leader(storage)
         if member.raft.is_leader:
-            self._leader_tasks.run(disk, peers)
+            self._leader_tasks.run(disk)
             if not member.consensus.proposer.is_blocked_by_full_disks:
                 member.consensus.node_tls.lead()
-        member.consensus.proposer.expire()
-        member.consensus.core_proposals.expire()
-        member.replication.scrubs.update()
-        self._gateway_state.publish()
+            self._gateway_state.publish()  # The learners may have changed since the refresh.
 
     def _node_report(self) -> NodeReport:
         member = self.member
@@ -140,25 +157,22 @@ class Reporter:
             is_hung=any(gateway.is_disk_hung for gateway in member.link.connections),
         )
 
-    def _send_reports(self, peers: Sequence[str], report: NodeReport, disk: DiskReport) -> None:
-        """Send the reports to ``peers``, and record them locally as if a peer had sent them."""
+    def _send(self, peers: Sequence[str], message: messages.Message) -> None:
+        payload = message.encode()
+        for peer in peers:
+            self.member.raft.send_app(peer, payload)
+
+    def _record_locally(self, report: NodeReport, disk: DiskReport, storage: StorageReport) -> None:
+        """Record this node's reports as if a peer had sent them."""
         member, raft = self.member, self.member.raft
         wall_ms = self._clock.wall_ms()
-        payloads = (
-            report.encode(),
-            messages.Disk.of(disk).encode(),
-            messages.WallClock(wall_ms).encode(),
-            messages.LogEnd(*raft.log_end, *raft.last_applied).encode(),
-        )
-        for peer in peers:
-            for payload in payloads:
-                raft.send_app(peer, payload)
         member.peers.take_report(member.node, report, commit_index=raft.commit_index)
         member.peers.take_disk(member.node, disk)
+        member.peers.take_storage(member.node, storage)
         member.peers.take_clock(member.node, wall_ms)
         member.consensus.cluster_clock.check_own_clock(wall_ms)
 
-    def _report_to_leader(self) -> None:
+    def _report_to_leader(self, storage: StorageReport) -> None:
         """Send the leader this node's connectivity, space and snapshot download progress."""
         member = self.member
         fit = [
@@ -177,8 +191,6 @@ class Reporter:
             blob_ports=probes.failing_ports(),
             tried=probes.confirmed_members(),
         )
-        storage = own_storage(member, self._config)
-        member.peers.take_storage(member.node, storage)
         if member.raft.is_leader:
             member.peers.take_unreached(member.node, unreached)
         elif (leader := member.raft.leader) is not None:

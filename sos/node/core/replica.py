@@ -90,15 +90,15 @@ class Replica:
         self.member.raft.close()
         self.member.store.close()
 
-    def tick(self) -> None:
-        """Run one Raft tick, then everything that depends on its outcome."""
+    def tick(self) -> float:
+        """Run one Raft tick, then everything that depends on it. Return ``RaftNode.idle_s``."""
         member = self.member
         raft = member.raft
         try:
             raft.tick()
         except FatalStop as error:
             member.stop(error)
-            return
+            return 0.0
         member.link.applied_index = raft.applied_index
         self.position.catch_up()
         self.position.publish()
@@ -114,6 +114,7 @@ class Replica:
         leader = raft.leader
         if leader != self._leader or raft.is_leader != self._is_leader:
             self._on_leader_change(leader)
+        return raft.idle_s()
 
     def _on_leader_change(self, leader: str | None) -> None:
         member = self.member

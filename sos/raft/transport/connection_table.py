@@ -15,7 +15,8 @@ from sos.raft.transport.connection import Ended, NodeConnection, Stage
 from sos.raft.transport.identity_rules import LiveLink
 from sos.raft.transport.interface import TransportSettings
 
-SWEEP_S: Final = PEER_PING_S / 2
+SWEEP_S: Final = PEER_PING_S / 2  # The interval between sweeps during a handshake.
+_SWEEP_S_MIN: Final = 0.02  # Deadlines that are closer together share a sweep.
 # Unauthenticated connections may use one eighth of the process's file descriptors, because saving
 # a vote needs a descriptor too.
 _UNAUTHENTICATED_SHARE: Final = 8
@@ -35,6 +36,7 @@ class ConnectionTable:
         self.links: dict[NodeId, NodeConnection] = {}  # The open connections.
         self.pending: dict[NodeConnection, None] = {}  # The handshakes in progress, oldest first.
         self._settings = settings
+        self._ping_s = min(settings.ping_s, settings.dead_s / 3)
         # The pending connections on which this node has sent its claim, by peer name.
         self._accepted: dict[str, NodeConnection] = {}
         self._dialed: dict[str, NodeConnection] = {}
@@ -129,6 +131,14 @@ class ConnectionTable:
         for connection in choose_evictions(accepted, _host_of, most=most):
             connection.close(Ended("too many connections without a proof of the cluster key"))
 
+    def next_sweep_s(self, now: float) -> float:
+        """Return the seconds until a ping can be due or a connection can time out."""
+        ping_s, dead_s = self._ping_s, stretched(self._settings.dead_s)
+        at_s = now + (SWEEP_S if self.pending else ping_s)
+        for link in self.links.values():
+            at_s = min(at_s, link.sent_at + ping_s, max(link.heard_at, link.stalled_at) + dead_s)
+        return max(at_s - now, _SWEEP_S_MIN)
+
     def sweep(self, now: float, *, was_stalled: bool) -> None:
         """Send pings, and close silent connections and handshakes that have timed out."""
         for connection in tuple(self.links.values()):
@@ -142,8 +152,9 @@ class ConnectionTable:
                     Ended(f"silent for {stretched(self._settings.dead_s):.2g} s", is_peer_down=True)
                 )
                 continue
-            if now - connection.sent_at > self._settings.ping_s - SWEEP_S:
+            if now - connection.sent_at > self._ping_s - _SWEEP_S_MIN:
                 connection.send(CHANNEL_PING, b"")
+                connection.flush()
         for connection in tuple(self.pending):
             age_s = now - connection.created_at
             if age_s > stretched(self._settings.unauthenticated_s_max) or (

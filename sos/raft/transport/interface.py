@@ -20,7 +20,8 @@ UNAUTHENTICATED_S_MAX: Final = 5.0
 class TransportSettings:
     """Timeouts and limits of the transport. Tests use small values."""
 
-    ping_s: float = PEER_PING_S
+    # Longer than the interval between the members' reports, which therefore replace the pings.
+    ping_s: float = 1.2 * PEER_PING_S
     dead_s: float = PEER_DEAD_S
     unauthenticated_s_max: float = UNAUTHENTICATED_S_MAX
     unauthenticated_max: int = UNAUTHENTICATED_MAX

@@ -563,5 +563,6 @@ class NodeTransport:
             return
         now = loop.time()
         self.connections.sweep(now, was_stalled=now - self._tick_due > self._settings.ping_s)
-        self._tick_due = now + SWEEP_S
-        self._timer = loop.call_later(SWEEP_S, self._tick)
+        delay_s = self.connections.next_sweep_s(now)
+        self._tick_due = now + delay_s
+        self._timer = loop.call_later(delay_s, self._tick)

@@ -530,6 +530,23 @@ def test_gc_watermark_is_never_younger_than_the_minimum_age(
         assert floor == (old[-1] if old else None)
 
 
+def test_watermark_entries_of_a_busy_period_do_not_repeat_while_idle() -> None:
+    """One entry in each period remains, which collects an upload that failed meanwhile."""
+    clock, index, watermark = ManualClock(), 1, 0
+    samples = WatermarkSamples(clock=clock, age_s=60.0)
+    late_entries = 0
+    for second in range(600):
+        clock.advance(1.0)
+        index += second < 100  # A client's write.
+        samples.sample(index, watermark)
+        if (floor := samples.floor() or 0) > watermark:
+            index, watermark = index + 1, floor
+            late_entries += second >= 300
+
+    assert 4 <= late_entries <= 5
+    assert watermark == index - 1
+
+
 def test_digests_that_differ_at_one_index_stop_the_node() -> None:
     """A node stops if its digest differs from the majority's at the same index."""
     good, bad = {1024: b"a", 2048: b"b"}, {1024: b"a", 2048: b"x"}
