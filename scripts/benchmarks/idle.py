@@ -7,6 +7,7 @@ one loads the admin server.
 from __future__ import annotations
 
 import asyncio
+import os
 import time
 from collections.abc import Sequence
 from contextlib import closing
@@ -40,6 +41,7 @@ async def _measure(figures: Figures, options: Options, stores: Sequence[LocalSto
     say("  idling")
     await asyncio.sleep(_SETTLE_S)
     for _ in range(options.runs):
+        await asyncio.to_thread(os.sync)  # The kernel does not count a write to a dirty page.
         await asyncio.gather(*(_observe(figures, store) for store in stores))
     for store in stores:
         memory = {
