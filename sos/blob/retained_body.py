@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections import deque
 from collections.abc import AsyncGenerator, AsyncIterator
 from typing import TYPE_CHECKING, Final
@@ -19,8 +20,16 @@ Chunks = AsyncIterator[bytes | memoryview]
 _BUFFER_BYTES: Final = BLOCK_BYTES + 2 * PAGE_BYTES  # The memory behind one block.
 
 
+def buffer_bytes(size_bytes: int) -> int:
+    """Return the memory that a retained body of this size takes."""
+    return -(-size_bytes // BLOCK_BYTES) * _BUFFER_BYTES
+
+
 class RetainedBody:
-    """The part of ``chunks`` that has arrived. Announced bytes take no memory before that."""
+    """The part of ``chunks`` that has arrived.
+
+    A task of its own waits for the client, so that the memory of a silent client can be released.
+    """
 
     def __init__(self, chunks: Chunks, memory: UploadMemory) -> None:
         self.size_bytes = 0
@@ -28,29 +37,49 @@ class RetainedBody:
         self.is_complete = False
         self._chunks = chunks
         self._memory = memory
+        self._reserved_bytes = 0  # Covers at least ``_blocks``.
         self._blocks: deque[memoryview] = deque()  # All but the last are full.
-        self._overflow = b""  # Received, but not retained for lack of memory.
+        self._overflow: list[bytes | memoryview] = []  # The chunk that was not retained, if any.
+        self._is_retaining = True
+        self._receiving: asyncio.Task[None] | None = None
 
-    async def receive(self) -> bool:
-        """Read one chunk, and return whether it fit. Raises: the errors of ``chunks``."""
-        chunk = await anext(self._chunks, None)
-        self.is_complete = chunk is None
-        rest = memoryview(chunk or b"")
+    def reserve(self, total_bytes: int) -> bool:
+        """Raise the reservation to ``total_bytes``, and return whether memory allowed it."""
+        if (missing_bytes := total_bytes - self._reserved_bytes) > 0:
+            if missing_bytes > self._memory.spare_bytes:
+                return False
+            self._memory.retained.take(missing_bytes)
+            self._reserved_bytes = total_bytes
+        return True
+
+    async def receive(self, timeout_s: float) -> bool:
+        """Return whether the body or the memory ended in time. Raises: the errors of ``chunks``."""
+        self._receiving = self._receiving or asyncio.create_task(self._retain())
+        await asyncio.wait((self._receiving,), timeout=timeout_s)
+        if is_done := self._receiving.done():
+            self._receiving.result()
+        return is_done
+
+    async def _retain(self) -> None:
+        async for chunk in self._chunks:
+            needed_bytes = buffer_bytes(self.size_bytes + len(chunk))
+            if not self._is_retaining or not self.reserve(needed_bytes):
+                self._overflow.append(chunk)
+                return
+            self._append(memoryview(chunk))
+            del chunk
+        self.is_complete = True
+
+    def _append(self, rest: memoryview) -> None:
+        """Copy the bytes, because a chunk may be a small view of a large buffer."""
+        self.crc = crc64nvme(rest, self.crc)
         while rest:
             filled = self.size_bytes % BLOCK_BYTES
             if not filled:
-                if self._memory.spare_bytes < _BUFFER_BYTES:
-                    # The replica writer may wait until the chunk's own buffer is released.
-                    self._overflow = bytes(rest)
-                    return False
                 self._blocks.append(block_buffer(BLOCK_BYTES))
-                self._memory.retained.take(_BUFFER_BYTES)
             part, rest = rest[: BLOCK_BYTES - filled], rest[BLOCK_BYTES - filled :]
-            self.crc = crc64nvme(part, self.crc)
-            # A copy, because a chunk may be a small view of a large buffer.
             self._blocks[-1][filled : filled + len(part)] = part
             self.size_bytes += len(part)
-        return True
 
     async def read(self, start: int, stop: int) -> Blocks:
         """Yield a range of the retained bytes."""
@@ -62,6 +91,8 @@ class RetainedBody:
 
     async def replay(self) -> AsyncGenerator[bytes | memoryview, None]:
         """Yield and release the retained bytes, then yield the rest. Raises: Unavailable."""
+        self._is_retaining = False
+        self._release_unused()
         crc = 0
         for start in range(0, self.size_bytes, BLOCK_BYTES):
             # The replica writer copies a read-only view into a buffer that it accounts for.
@@ -69,17 +100,28 @@ class RetainedBody:
             crc = crc64nvme(piece, crc)
             yield piece
             del piece, self._blocks[0]
-            self._memory.retained.release(_BUFFER_BYTES)
+            self._release_unused()
         if crc != self.crc:
             raise Unavailable("the body was corrupted in memory")
+        if self._receiving is not None:
+            await self._receiving
         if self._overflow:
-            yield self._overflow
-            self._overflow = b""
+            yield self._overflow.pop()
         async for chunk in self._chunks:
             yield chunk
             del chunk
 
-    def close(self) -> None:
-        """Release the remaining memory."""
-        self._memory.retained.release(len(self._blocks) * _BUFFER_BYTES)
+    async def aclose(self) -> None:
+        """Release the memory, and stop reading ``chunks`` so that their owner can close them."""
+        self._is_retaining = False
         self._blocks.clear()
+        self._release_unused()
+        # A failed task and this object would otherwise form a cycle that holds a chunk.
+        receiving, self._receiving = self._receiving, None
+        if receiving is not None and receiving.cancel():
+            await asyncio.gather(receiving, return_exceptions=True)
+
+    def _release_unused(self) -> None:
+        used_bytes = len(self._blocks) * _BUFFER_BYTES
+        self._memory.retained.release(self._reserved_bytes - used_bytes)
+        self._reserved_bytes = used_bytes

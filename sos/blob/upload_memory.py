@@ -38,14 +38,15 @@ class UploadMemory:
         self.small_bodies: Final = MemoryBudget(self.held_bytes_max // 4)
         # For bodies that are encoded on arrival, and their parity. The share is a quarter of a
         # small budget, and nearly half of a large one.
-        share_bytes = (budget_bytes - self.held_bytes_max) // 2
-        self.retained_bytes_max: Final = min(share_bytes, _RETAINED_BYTES_MAX)
+        self._share_bytes = (budget_bytes - self.held_bytes_max) // 2
+        self.retained_bytes_max: Final = min(self._share_bytes, _RETAINED_BYTES_MAX)
         self.retained: Final = MemoryBudget(self.retained_bytes_max)
 
     @property
     def spare_bytes(self) -> int:
         """How much more may be retained. Admitted uploads have priority, and reduce the share."""
-        return self.retained.free_bytes - self._budget.used_bytes
+        limit_bytes = min(self._share_bytes - self._budget.used_bytes, self.retained_bytes_max)
+        return limit_bytes - self.retained.used_bytes
 
     def upload(self) -> AbstractContextManager[None]:
         """Admit an upload for the duration of the block. Raises: QueueFull if memory is short."""

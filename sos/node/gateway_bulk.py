@@ -54,7 +54,7 @@ def open_bulk(
     opens_new_buckets = gateway.config.s3.new_bucket_acl == "open"
     buckets = BucketImports(services.buckets, gateway.clock, opens_new_buckets=opens_new_buckets)
     IngestRoutes(services, buckets).serve(server)
-    MissingRoutes(gateway, services.placed_writer).serve(server)
+    MissingRoutes(gateway, services).serve(server)
     server.add_route("mirror.compare", partial(_compare_mirror, gateway, services))
     server.start()
     stack.push_async_callback(server.close)

@@ -19,7 +19,7 @@ from sos.service.missing_blobs import MissingBlobs, affected_objects
 if TYPE_CHECKING:
     from sos.admin.bulk.server import BulkCall, BulkServer
     from sos.node.gateway_services import Gateway
-    from sos.service.placed_writer import PlacedWriter
+    from sos.service.services import Services
 
 # Each write takes a connection to every target. The four calls of a restore then fit in the pool.
 _WRITES_MAX: Final = 8
@@ -30,7 +30,7 @@ _Position = Annotated[bytes, msgspec.Meta(max_length=16)]
 class MissingRoutes:
     """Serves the ``missing.*`` calls."""
 
-    def __init__(self, gateway: Gateway, writer: PlacedWriter) -> None:
+    def __init__(self, gateway: Gateway, services: Services) -> None:
         self._catalog = gateway.access
         self._missing = MissingBlobs(
             gateway.access,
@@ -44,7 +44,8 @@ class MissingRoutes:
             gateway.access,
             members=gateway.members,
             missing=self._missing,
-            writer=writer,
+            writer=services.placed_writer,
+            encoder=services.encoder,
             notify=gateway.notices.late,
         )
 

@@ -288,6 +288,7 @@ class ReplicationSettings:
             overhead, settled_losses = scheme.total / scheme.data, scheme.parity
             spans_zones &= sum(min(size, scheme.parity) for size in zone_sizes) >= scheme.total
         losses = min([settled_losses, *(one.parity for one in stored)])
+        fresh_losses = settled_losses if policy.encodes_on_arrival else copies - 1
         return Replication(
             replicas=policy.replicas or "all",
             previous=policy.replicas or "all",
@@ -296,7 +297,7 @@ class ReplicationSettings:
             voters=voters.total(),
             zones=sorted({zone for zone in zones.values() if zone}),
             write_quorum=quorum,
-            survives_at_once=quorum - 1,
+            survives_at_once=min(quorum - 1, fresh_losses),
             survives_when_replicated=copies - 1,
             survives_voters=voter_losses,
             survives_zone=spans_zones and max(voters.values()) <= voter_losses,

@@ -16,6 +16,7 @@ from sos.base.durations import format_duration
 from sos.base.text_input import trim
 from sos.base.units import format_bytes
 from sos.catalog.schema.replicas.erasure import parse_scheme
+from sos.catalog.schema.replicas.placement import ERASURE_AFTER_DEFAULT_S
 from sos.cli.confirmation import confirm, require_terminal
 from sos.cli.credentials import data_option, request_as_root
 from sos.cli.quantities import UP_TO_A_YEAR_S
@@ -25,7 +26,7 @@ _UNCHANGED: Final = "The cluster already had this setting, so nothing was change
 _SURVIVAL_LABELS: Final = {
     "survives": "Lost nodes that all data survives",
     "survives_when_settled": "  large blobs (1 MiB or more)",
-    "survives_when_replicated": "  small, young and opted-out blobs",
+    "survives_when_replicated": "  small and other replicated blobs",
     "survives_at_once": "  a write that was just acknowledged",
     "survives_voters": "  the catalog (voters)",
 }
@@ -102,8 +103,8 @@ def set_erasure(
 ) -> None:
     """Store each blob of 1 MiB or more as K data and M parity fragments, such as 4+2.
 
-    That needs K+M nodes, and survives the loss of any M. Writes are still acknowledged from
-    replicas. Blobs are encoded or converted in the background, and `sos status` shows the progress.
+    That needs K+M nodes, and survives the loss of any M. Uploads are encoded on arrival where
+    possible. Other blobs are converted in the background, and `sos status` shows the progress.
     The default, off, turns fragments back into replicas.
     """
     erasure = parse_erasure(" ".join(scheme))
@@ -132,7 +133,8 @@ def set_erasure(
 def set_erasure_after(age_s: int, admin: AdminEndpoint, data: str | None, as_json: bool) -> None:
     """Erasure-code a blob once it is DURATION old, or sooner when space is short.
 
-    DURATION is from 1s to 1y, such as 90s or 1h30m. The default is 10m.
+    DURATION is from 1s to 1y, such as 90s or 1h30m. With the default, 10m, uploads are encoded on
+    arrival where possible. With any other value, every upload is replicated until it has that age.
     """
     body = {"erasure_after_s": age_s}
     settings = request_as_root(admin, data, "POST", "/cluster/erasure-after", body)
@@ -249,18 +251,25 @@ def _erasure_outcome(change: JsonObject) -> str:
     before, after = change["before"], change["after"]
     if before["erasure"] == after["erasure"]:
         return _UNCHANGED
-    age = format_duration(after["erasure_after_s"])
     lines = [f"Changed from {before['erasure']}. `sos status` shows the progress."]
     if after["erasure"] != "off":
-        lines.append(f"Blobs of 1 MiB or more are encoded once they are {age} old.")
+        lines.append(f"Blobs of 1 MiB or more are encoded {_encoding_time(after)}.")
     if after["survives_when_settled"] > before["survives_when_settled"]:
         lines.append("Existing blobs keep the old guarantee until they are converted.")
     return "\n".join(lines)
 
 
+def _encoding_time(settings: JsonObject) -> str:
+    age_s = settings["erasure_after_s"]
+    later = f"once they are {format_duration(age_s)} old"
+    return f"on arrival if possible, or else {later}" if age_s == ERASURE_AFTER_DEFAULT_S else later
+
+
 def _erasure_age(settings: JsonObject) -> str:
-    note = " (no effect while erasure is off)" if settings["erasure"] == "off" else ""
-    return f"erasure-after: {format_duration(settings['erasure_after_s'])}{note}"
+    note = f"large blobs are encoded {_encoding_time(settings)}"
+    if settings["erasure"] == "off":
+        note = "no effect while erasure is off"
+    return f"erasure-after: {format_duration(settings['erasure_after_s'])} ({note})"
 
 
 def _outcome(settings: JsonObject) -> str:

@@ -1,7 +1,7 @@
-"""Stores replicas of missing blobs from a backup, under the ids that the catalog has for them.
+"""Stores missing blobs from a backup, under the ids that the catalog has for them.
 
-Each member reports its new replica as it does a late one, so no object's row changes. An encoded
-blob becomes a replicated one, which is encoded again later. See
+A blob is encoded on arrival if possible, whatever `erasure-after` is, because it is not new.
+Otherwise each member reports its new replica as it does a late one. No object's row changes. See
 docs/internals/recovery.md, "Restoring missing blobs".
 """
 
@@ -15,16 +15,20 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from sos.base.errors import OutcomeUnknown, StorageFull, Unavailable
 from sos.blob.store.format import BlockChecksums
+from sos.catalog.rules.new_files import due_scheme
 from sos.catalog.rules.placement import placement_policy
 from sos.catalog.schema.replicas.drop_tables import DROPPED
-from sos.catalog.schema.replicas.erasure import DecodeBlob
+from sos.catalog.schema.replicas.erasure import DecodeBlob, EncodeBlob, ReplaceFragments, Swap
 from sos.catalog.schema.replicas.placement import write_quorum
+from sos.catalog.schema.results import Done
 from sos.service.ingest.messages import Outcome, Status
 from sos.service.ingest.outcomes import UNCHANGED, ChangeRefused
 
 if TYPE_CHECKING:
+    from sos.blob.fanout import WrittenBlob
     from sos.catalog.schema.model import BlobId, BlobRecord, NodeId
     from sos.catalog.store.views import View
+    from sos.service.bodies import Encoder
     from sos.service.catalog_client import CatalogClient
     from sos.service.missing_blobs import MissingBlobs
     from sos.service.peers import MemberAddresses
@@ -61,6 +65,7 @@ class ReplicaRestore:
         members: MemberAddresses,
         missing: MissingBlobs,
         writer: PlacedWriter,
+        encoder: Encoder | None,
         notify: Callable[[BlobId, NodeId], None],
         room_bytes: Mapping[NodeId, int],
     ) -> None:
@@ -69,12 +74,13 @@ class ReplicaRestore:
         self._members = members
         self._missing = missing
         self._writer = writer
+        self._encoder = encoder
         self._notify = notify
         self._room_bytes = room_bytes
         self._unlisted: dict[BlobId, _Stored] = {}
 
     async def store(self, blob: BlobId, chunks: AsyncIterator[bytes | memoryview]) -> Outcome:
-        """Write a blob to a write quorum of its targets, if it is still missing.
+        """Write a blob as fragments or to a write quorum, if it is still missing.
 
         ``chunks`` may stay partly unread. Raises: Unavailable.
         """
@@ -84,18 +90,15 @@ class ReplicaRestore:
         if (record := await self._missing.find(blob)) is None:
             return UNCHANGED
         drops = None if record.scheme is None else await self._wait_for_drops(blob)
-        placement = self._members.placement(self._catalog.link.state.policy)
-        # The id decides the targets, so a repetition would meet the same full member again.
-        full = {node for node, room in self._room_bytes.items() if room < record.size_bytes}
         try:
-            written = await self._writer.write(
-                blob, _verified(record, chunks), placement, without_room=full
-            )
+            written = await self._write(record, _verified(record, chunks))
         except ChangeRefused as refusal:
             return refusal.outcome
         except StorageFull as error:
             return Outcome(status=Status.NO_SPACE, reason=str(error))
-        if drops is not None:
+        if written.scheme is not None:
+            await self._list_fragments(record, written)
+        elif drops is not None:
             holders = tuple(sorted(set(written.holders) - drops.nodes))
             with suppress(OutcomeUnknown):  # ``wait_until_listed`` sees the outcome.
                 await self._catalog.propose(
@@ -109,6 +112,25 @@ class ReplicaRestore:
         self._unlisted[blob] = _Stored(written.holders, {one.blob for one in record.fragments})
         self._announce(blob)
         return Outcome(status=Status.DONE)
+
+    async def _write(
+        self, record: BlobRecord, chunks: AsyncIterator[bytes | memoryview]
+    ) -> WrittenBlob:
+        placement = self._members.placement(self._catalog.link.state.policy)
+        # The id decides the targets, so a repetition would meet the same full member again.
+        full = {node for node, room in self._room_bytes.items() if room < record.size_bytes}
+        replicate = partial(self._writer.write, record.blob, placement=placement, without_room=full)
+        scheme = self._catalog.peek(due_scheme)
+        if self._encoder is None or scheme is None or record.is_exempt:
+            return await replicate(chunks)
+        return await self._encoder.write(record.blob, chunks, record.size_bytes, scheme, replicate)
+
+    async def _list_fragments(self, record: BlobRecord, written: WrittenBlob) -> None:
+        """Raises: Unavailable, after which the client sends the blob again."""
+        with suppress(OutcomeUnknown):  # ``wait_until_listed`` sees the outcome.
+            if await self._catalog.propose(_listing(record, written)) == Done(existed=False):
+                await self._writer.drop_fragments(written)
+                raise Unavailable("the blob, the members or the policy changed meanwhile")
 
     async def wait_until_listed(self) -> None:
         """Wait until each blob has a quorum of holders, or new fragments. Raises: Unavailable."""
@@ -147,6 +169,16 @@ class ReplicaRestore:
             or len(nodes.intersection(record.holders)) >= quorum
             or any(one.blob not in stored.old_fragments for one in record.fragments)
         ]
+
+
+def _listing(record: BlobRecord, written: WrittenBlob) -> EncodeBlob | ReplaceFragments:
+    """Return the command that lists the new fragments in place of the blob's missing files."""
+    assert written.scheme is not None
+    if record.scheme != written.scheme:
+        return EncodeBlob(blob=record.blob, scheme=written.scheme, fragments=written.fragments)
+    pairs = zip(record.fragments, written.fragments, strict=True)
+    swaps = tuple(Swap(old=old.blob, new=new) for old, new in pairs)
+    return ReplaceFragments(blob=record.blob, swaps=swaps)
 
 
 def _pending_drops(blob: BlobId, view: View) -> _Drops:

@@ -6,18 +6,20 @@ therefore stays in memory until all K+M fragments are durable.
 
 from __future__ import annotations
 
-from contextlib import aclosing, closing
+from contextlib import aclosing
 from enum import StrEnum, auto
 from typing import TYPE_CHECKING, Final
 
 from sos.base.errors import Corruption, DiskFull, Unavailable
 from sos.base.failpoints import hit
+from sos.base.slowdown import stretched
 from sos.base.telemetry import log
 from sos.blob.erasure.writer import FragmentWriter, SlowTargets, working_bytes
 from sos.blob.fanout import WrittenBlob
-from sos.blob.retained_body import Chunks, RetainedBody
+from sos.blob.retained_body import Chunks, RetainedBody, buffer_bytes
 from sos.blob.rpc.errors import PeerFull
 from sos.catalog.rules.blob import scheme_on_arrival
+from sos.catalog.rules.placement import placement_policy
 from sos.catalog.schema.replicas.erasure_tables import ENCODABLE, Encodable
 from sos.workers.erasure.encoding import check_slices, encode
 from sos.workers.repair.messages import Conditions
@@ -31,11 +33,14 @@ if TYPE_CHECKING:
     from sos.blob.rpc.handshake import PeerAddress
     from sos.blob.upload_memory import UploadMemory
     from sos.catalog.schema.model import BlobId, Fragment, NodeId, Scheme
+    from sos.catalog.store.views import View
     from sos.service.bodies import Replicate
     from sos.service.catalog_client import CatalogClient
     from sos.service.peers import MemberAddresses
 
-_SLOW_CLIENT_S: Final = 3.0  # A body that takes longer is retained only while memory is ample.
+# A client is slow if it sends less than this share of its body in one interval.
+_CLIENT_SHARE_MIN: Final = 0.1
+_CLIENT_INTERVAL_S: Final = 1.0
 _AVOID_S: Final = 15.0  # A slow target gets no fragments for this long.
 
 
@@ -80,7 +85,9 @@ class ArrivalEncoder:
         )
 
     def scheme_for(self, bucket: str) -> Scheme | None:
-        if not self._access.link.state.policy.encodes_on_arrival:
+        if self._access.link.state.policy.erasure is None:
+            return None
+        if not self._access.peek(placement_policy).encodes_on_arrival:
             return None
         return self._access.peek(lambda view: scheme_on_arrival(view, bucket))
 
@@ -92,16 +99,13 @@ class ArrivalEncoder:
         scheme: Scheme,
         replicate: Replicate,
     ) -> WrittenBlob:
-        min_bytes = self._access.peek(
-            lambda view: view.get(ENCODABLE, None) or Encodable()
-        ).min_bytes
+        min_bytes = self._access.peek(_min_bytes)
         if size_bytes is not None and size_bytes < min_bytes:
             return await replicate(chunks)
-        with closing(RetainedBody(chunks, self._memory)) as body:
+        async with aclosing(RetainedBody(chunks, self._memory)) as body:
             with self._memory.upload():
-                fallback = self._obstacle(blob, size_bytes or 0, scheme) or await self._receive(
-                    body
-                )
+                fallback = self._admit(blob, body, size_bytes or 0, scheme)
+                fallback = fallback or await self._receive(body, size_bytes or 0)
                 if fallback is None and body.size_bytes >= min_bytes:
                     outcome = await self._encode(blob, body, scheme)
                     if isinstance(outcome, WrittenBlob):
@@ -113,35 +117,36 @@ class ArrivalEncoder:
             async with aclosing(body.replay()) as replayed:
                 return await replicate(replayed)
 
-    def _obstacle(self, blob: BlobId, size_bytes: int, scheme: Scheme) -> Fallback | None:
-        """Return a reason to fall back that is known before the first byte."""
-        needed_bytes = size_bytes + working_bytes(size_bytes, scheme)
+    def _admit(
+        self, blob: BlobId, body: RetainedBody, size_bytes: int, scheme: Scheme
+    ) -> Fallback | None:
+        """Reserve all memory at once, or else concurrent bodies could all run out halfway."""
+        needed_bytes = _needed_bytes(size_bytes, scheme)
         if needed_bytes > self._memory.retained_bytes_max:
             return Fallback.TOO_LARGE
-        if needed_bytes > self._memory.spare_bytes:
-            return Fallback.NO_MEMORY
-        return None if self._targets(blob, scheme) else Fallback.NO_TARGETS
+        if not self._targets(blob, scheme):
+            return Fallback.NO_TARGETS
+        return None if body.reserve(needed_bytes) else Fallback.NO_MEMORY
 
-    async def _receive(self, body: RetainedBody) -> Fallback | None:
-        memory, slow_at = self._memory, self._clock.monotonic() + _SLOW_CLIENT_S
-        while not body.is_complete:
-            is_scarce = memory.spare_bytes < memory.retained_bytes_max // 2
-            if is_scarce and self._clock.monotonic() > slow_at:
+    async def _receive(self, body: RetainedBody, size_bytes: int) -> Fallback | None:
+        """Wait for the whole body. Slow clients keep their memory only while half is spare."""
+        memory, seen_bytes = self._memory, 0
+        while not await body.receive(stretched(_CLIENT_INTERVAL_S)):
+            is_slow = body.size_bytes - seen_bytes < _CLIENT_SHARE_MIN * (size_bytes or seen_bytes)
+            if is_slow and memory.spare_bytes < memory.retained_bytes_max // 2:
                 return Fallback.SLOW_CLIENT
-            if not await body.receive():
-                return Fallback.NO_MEMORY
-        return None
+            seen_bytes = body.size_bytes
+        return None if body.is_complete else Fallback.NO_MEMORY
 
     async def _encode(
         self, blob: BlobId, body: RetainedBody, scheme: Scheme
     ) -> WrittenBlob | Fallback:
         if not (targets := self._targets(blob, scheme)):
             return Fallback.NO_TARGETS
-        if (needed_bytes := working_bytes(body.size_bytes, scheme)) > self._memory.spare_bytes:
+        if not body.reserve(_needed_bytes(body.size_bytes, scheme)):  # If it was not announced.
             return Fallback.NO_MEMORY
         try:
-            with self._memory.retained.admit(needed_bytes, "upload"):
-                fragments = await self._write_fragments(targets, body, scheme)
+            fragments = await self._write_fragments(targets, body, scheme)
         except (Unavailable, Corruption, DiskFull) as error:
             log.info("erasure.arrival.failed", blob=blob.hex(), why=str(error))
             error.__traceback__ = None  # A stream keeps its error, whose frames hold blocks.
@@ -193,3 +198,11 @@ class ArrivalEncoder:
         if self._planner is None or self._planner[0] != arguments:
             self._planner = arguments, Planner(*arguments)
         return [healthy[node] for node in self._planner[1].arrival_targets(blob)]
+
+
+def _min_bytes(view: View) -> int:
+    return (view.get(ENCODABLE, None) or Encodable()).min_bytes
+
+
+def _needed_bytes(size_bytes: int, scheme: Scheme) -> int:
+    return buffer_bytes(size_bytes) + working_bytes(size_bytes, scheme)
