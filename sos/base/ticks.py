@@ -10,5 +10,7 @@ def until_tick_s(period_s: float, *, at_least_s: float = 0.01) -> float:
 
     A multiple within ``at_least_s`` is skipped, because a timer can fire slightly early.
     """
+    if period_s <= at_least_s:
+        return period_s
     earliest_s = asyncio.get_running_loop().time() + at_least_s
     return at_least_s + period_s - earliest_s % period_s
