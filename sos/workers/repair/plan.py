@@ -203,13 +203,17 @@ class Planner:
         return self._replacement(record, [*coded.repair_targets(blob, nodes)], kept)
 
     def fragment_move(self, record: BlobRecord) -> Change | None:
-        """Return the change that brings fragments of the cluster's scheme to their targets."""
+        """Return the change that brings fragments of the cluster's scheme to their targets.
+
+        A change that repair makes anyway is left to it, because both run at the same time.
+        """
         if record.scheme != self._policy.erasure:
             return None
         coded, blob, nodes = self.for_scheme(record.scheme), record.blob, record.nodes
-        return self._replacement(
-            record, coded.move_targets(blob, nodes), coded.targets(blob, nodes)
-        )
+        targets = coded.move_targets(blob, nodes)
+        if coded.shortfall(nodes) and set(targets) == set(coded.repair_targets(blob, nodes)):
+            return None
+        return self._replacement(record, targets, coded.targets(blob, nodes))
 
     def _replacement(
         self, record: BlobRecord, targets: list[NodeId], kept: list[NodeId]
