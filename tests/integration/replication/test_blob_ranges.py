@@ -13,7 +13,7 @@ import pytest
 from sos.base.errors import Corruption
 from sos.base.limits import BLOCK_BYTES, KIB
 from sos.blob.store import directory
-from sos.host.cached_disk import CachedDisk, opens_without_waiting
+from sos.host.cached_disk import CachedDisk, cached_read_obstacle
 from tests.support.cluster.blob_nodes import blob, body, run, until
 
 DATA = body(2 * BLOCK_BYTES + 100 * KIB)
@@ -31,8 +31,8 @@ RANGES = [
 @pytest.fixture
 def cached_path(tmp_path):
     (probe := tmp_path / "probe").write_bytes(b"x")
-    if not opens_without_waiting(str(tmp_path)):
-        pytest.skip("this file system has no cached reads")
+    if obstacle := cached_read_obstacle(str(tmp_path)):
+        pytest.skip(obstacle)
     try:
         with closing(CachedDisk().open(str(probe))) as file:
             file.pread(1, 0)
@@ -135,4 +135,4 @@ def test_uncached_read_waits_in_a_thread_while_cached_reads_continue(cached_path
 
 
 def test_other_file_systems_are_not_opened_on_the_event_loop():
-    assert not opens_without_waiting("/proc")
+    assert cached_read_obstacle("/proc")
