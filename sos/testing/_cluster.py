@@ -9,7 +9,7 @@ import sys
 import tempfile
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from types import TracebackType
@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any, Final, Literal, Self, TypeVar
 from weakref import WeakSet
 
 from sos.testing import _clients
-from sos.testing._keeper import Keeper, KeptProcess
+from sos.testing._keeper import Keeper, KeptProcess, borrow_keeper
 from sos.testing._node import HOST, ClusterError, Node
 from sos.tools.prove.processes import reserve_ports
 
@@ -85,9 +85,10 @@ class Cluster:
             raise ClusterError("cannot start the cluster: it is already running")
         with self._resources:  # Releases everything if the start fails.
             self._resources.callback(self._reset_state)
-            self._keeper = Keeper()
-            self._resources.callback(self._keeper.close)
-            _clients.preload()  # Meanwhile the keeper imports the server.
+            self._keeper = self._resources.enter_context(borrow_keeper())
+            _clients.preload()  # Meanwhile a new keeper imports the server.
+            with suppress(FileNotFoundError):  # The working directory may have been removed.
+                self._request("change_directory", str(Path.cwd()))
             self._create_nodes()
             for index in range(self._count):
                 self._launch(index)

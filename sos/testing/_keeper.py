@@ -1,17 +1,21 @@
-"""Starts a cluster's keeper process and sends it requests. ``_keeper_main`` is the other end."""
+"""Starts keeper processes, reuses them and sends requests. ``_keeper_main`` is the other end."""
 
 from __future__ import annotations
 
+import atexit
 import json
 import os
+import re
 import socket
 import subprocess
 import sys
 import tempfile
 import threading
 import time
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager, suppress
 from itertools import count
+from pathlib import Path
 from typing import Any, Final
 
 from sos.testing._node import ClusterError
@@ -32,12 +36,63 @@ _INHERITED: Final = (
     "PYTHONPYCACHEPREFIX",
     "PYTHONUSERBASE",
 )
+_spare: Final[dict[int, Keeper]] = {}  # By process id, so that a fork never takes its parent's.
+
+
+@contextmanager
+def borrow_keeper() -> Iterator[Keeper]:
+    """Yield a keeper for one cluster. Afterwards its nodes are dead and their files removed.
+
+    One keeper is saved for the next cluster, because importing the server dominates a start.
+    """
+    owner, keeper = os.getpid(), _take_spare() or Keeper()
+    try:
+        yield keeper
+    finally:
+        if os.getpid() == owner:
+            _save_spare(keeper)
+
+
+def _take_spare() -> Keeper | None:
+    keeper = _spare.pop(os.getpid(), None)
+    if keeper is None or keeper.is_reusable():
+        return keeper
+    keeper.close()
+    return None
+
+
+def _save_spare(keeper: Keeper) -> None:
+    with ExitStack() as unless_saved, suppress(ClusterError):
+        unless_saved.callback(keeper.close)
+        keeper.request("end_cluster")
+        if _spare.setdefault(os.getpid(), keeper) is keeper:
+            unless_saved.pop_all()
+
+
+@atexit.register
+def _close_spare() -> None:
+    if keeper := _spare.pop(os.getpid(), None):
+        keeper.close()
+
+
+def _variables() -> dict[str, str]:
+    return {name: os.environ[name] for name in _INHERITED if name in os.environ}
+
+
+def _inheritance() -> object:
+    """Return the state that a new keeper would inherit, and pass on to its nodes."""
+    own = Path("/proc/self")
+    status = (own / "status").read_bytes()
+    identity = re.findall(rb"^(?:Umask|Uid|Gid|Groups|Cpus_allowed):.*", status, re.MULTILINE)
+    namespaces = [os.path.realpath(own / "ns" / kind) for kind in ("mnt", "net")]
+    return _variables(), identity, namespaces
 
 
 class Keeper:
     """A keeper process. Any thread may send it requests."""
 
     def __init__(self) -> None:
+        self._inherited = _inheritance()
         self._lock = threading.Lock()
         self._numbers = count()
         self._output = tempfile.TemporaryFile()  # noqa: SIM115 - closed by ``close``
@@ -50,9 +105,13 @@ class Keeper:
                 stdin=theirs.fileno(),
                 stdout=self._output,
                 stderr=self._output,
-                env={name: os.environ[name] for name in _INHERITED if name in os.environ},
+                env=_variables(),
                 start_new_session=True,  # It must survive a signal to the tests' process group.
             )
+
+    def is_reusable(self) -> bool:
+        """Return whether the keeper runs, and would start nodes as a new one would."""
+        return self._process.poll() is None and self._inherited == _inheritance()
 
     def request(self, operation: str, *arguments: object) -> Any:  # noqa: ANN401 - JSON
         """Call a method of the keeper's ``Operations``. Raises: ClusterError."""

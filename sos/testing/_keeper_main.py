@@ -4,7 +4,8 @@ The keeper outlives the tests. When they close the cluster or die, even by SIGKI
 nodes and removes the directory. As their parent, it also frees the nodes from the thread that
 created the cluster, and the proxies from the tests' interpreter lock and mocks.
 
-It imports the server once and forks each node, so it must stay single-threaded.
+It imports the server once and forks each node, so it must stay single-threaded. It serves one
+cluster after another, and applies their settings only in the forks.
 """
 
 from __future__ import annotations
@@ -48,11 +49,17 @@ class Operations:
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self._loop = loop
+        self._forget_cluster()
+
+    def _forget_cluster(self) -> None:
         self._directory: str | None = None
         self._exit_codes: dict[int, int | None] = {}  # By supervisor pid; None while it runs.
         self._links = Links()
         self._partition: LinkFault | None = None
         self._s3_proxies: dict[str, S3Proxy] = {}
+
+    def change_directory(self, path: str) -> None:
+        os.chdir(path)
 
     def create_directory(self, parent: str) -> str:
         self._directory = tempfile.mkdtemp(prefix="sos-testing-", dir=parent)
@@ -100,7 +107,7 @@ class Operations:
 
     def poll_node(self, pid: int) -> int | None:
         self.reap()
-        return self._exit_codes[pid]
+        return self._exit_codes.get(pid, -signal.SIGKILL)  # Its cluster may have ended.
 
     def kill_node(self, pid: int) -> None:
         if self.poll_node(pid) is None:
@@ -112,6 +119,19 @@ class Operations:
             while (child := os.waitpid(-1, os.WNOHANG))[0]:
                 if child[0] in self._exit_codes:
                     self._exit_codes[child[0]] = os.waitstatus_to_exitcode(child[1])
+
+    def end_cluster(self) -> None:
+        """Release the cluster's processes, files, ports and connections."""
+        self.clean_up()
+        for name in list(self._s3_proxies):
+            self.close_endpoint(name)
+        self._loop.run_until_complete(self._links.close())
+        if relays := asyncio.all_tasks(self._loop):  # Their clients have stopped reading.
+            for relay in relays:
+                relay.cancel()
+            self._loop.run_until_complete(asyncio.wait(relays))
+        os.chdir("/")
+        self._forget_cluster()
 
     def clean_up(self) -> None:
         """Kill all descendants, and remove the directory once none of them can write to it."""
