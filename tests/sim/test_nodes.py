@@ -24,7 +24,12 @@ _SEEDS_MAX: Final = 5  # How many seeds a case may take until all of its events 
 # Each case has its first seed, its pinned choices, and the events that show their effect.
 _FEATURES: Final = {
     "load": (9, {"load": "medium", "seconds": 8.0}, ("walk_ended", "deleted_together")),
-    "2+1": (20, {"erasure": "2+1", "load": "medium"}, ("encoded_as_2+1",)),
+    "2+1": (20, {"erasure": "2+1", "arrival": False, "load": "medium"}, ("encoded_as_2+1",)),
+    "arrival": (
+        1,
+        {"arrival": True, "level": "newest", "crashes": True},
+        ("encoded_on_arrival", "arrival_fallback", "blob_encoded"),
+    ),
     "4+2": (6, {"erasure": "4+2"}, ("encoded_as_4+2",)),
     "snapshots": (
         25,
@@ -43,7 +48,7 @@ _FEATURES: Final = {
 @pytest.mark.timeout(240)
 @pytest.mark.parametrize("feature", _FEATURES)
 def test_no_promise_is_broken_by_whole_nodes(feature, record_property):
-    """P1-P15 P17 P19 P22 P29-P32 P36 P37: the seed draws the faults and the other choices."""
+    """P1-P15 P17 P19 P22 P29-P32 P36 P37 P39: the seed draws the faults and the other choices."""
     first, pinned, events = _FEATURES[feature]
     reports = (run_seed(seed, **pinned) for seed in range(first, first + _SEEDS_MAX))
 

@@ -141,7 +141,7 @@ class Watch:
             if isinstance(decode_result(result), Rejection):
                 continue
             command = decode_command(operation.command)
-            body = _blob_of(command)
+            body = blob_of(command)
             if body is not None:
                 self._check_blob(body, majority, entry.index)
             elif isinstance(command, ReportHolders):
@@ -262,7 +262,7 @@ class Watch:
             self.fail("P9", f"{node} and {other} lead term {term}")
 
 
-def _blob_of(command: Command) -> BlobBody | None:
+def blob_of(command: Command) -> BlobBody | None:
     """Return the blob that a command stores, if it has one."""
     body = None
     if isinstance(command, PutObject | UploadPart):

@@ -15,7 +15,7 @@ from sos.catalog.schema.model import Scheme
 VOTERS_MIN: Final = 3
 _DRAWS_MAX: Final = 1000
 # These choices depend on others. The values here fit every configuration.
-_DRAWN_LAST: Final = {"erasure": "off", "rotation": False}
+_DRAWN_LAST: Final = {"erasure": "off", "arrival": False, "rotation": False}
 _HALF: Final = {False: 1, True: 1}
 
 
@@ -63,6 +63,7 @@ class Configuration:
         "the first erasure scheme, which the operator may change during the faults",
         {"off": 3, "2+1": 2, "2+2": 2, "3+1": 1, "3+2": 2, "4+2": 15},
     )
+    arrival: bool = _choice("encode on arrival, and in the background only after a fallback", _HALF)
     lifecycle: bool = _choice("lifecycle rules, with days of one second", {False: 2, True: 1})
     rotation: bool = _choice("an operator rotates the master key", {False: 2, True: 3})
 
@@ -86,6 +87,8 @@ class Configuration:
             return "there are more fragments than nodes"
         if self.scheme and self.level == "kept":
             return "erasure coding needs the newest level"
+        if self.arrival and not self.scheme:
+            return "encoding on arrival needs a scheme"
         if self.rotation and not self.encryption:
             return "a rotation needs encryption"
         return ""
@@ -102,14 +105,15 @@ def draw_configuration(seed: int, **pinned: Any) -> Configuration:
     """
     streams = {name: random.Random(f"{seed}/choice/{name}") for name in CHOICES}
     conflicts = []
+    undrawn = _DRAWN_LAST | ({"erasure": "2+1"} if pinned.get("arrival") else {})
     for _ in range(_DRAWS_MAX):
         drawn = {}
         for name, stream in streams.items():
             weights = CHOICES[name]["weights"]
             (drawn[name],) = stream.choices(list(weights), list(weights.values()))
-        configuration = Configuration(**drawn | _DRAWN_LAST | pinned)
+        configuration = Configuration(**drawn | undrawn | pinned)
         if not configuration.conflict():
-            for name in sorted(_DRAWN_LAST.keys() - pinned.keys()):
+            for name in [name for name in _DRAWN_LAST if name not in pinned]:
                 configuration = _with_fitting(configuration, name, streams[name])
             return configuration
         conflicts.append(configuration.conflict())

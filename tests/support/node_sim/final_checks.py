@@ -62,7 +62,7 @@ def run_checks(cluster: Cluster, clients: Clients, checks: Sequence[Turn]) -> No
 def check_at_rest(cluster: Cluster) -> None:
     """Check P11 and P14 on every machine."""
     watch = cluster.watch
-    _wait_clean(cluster)
+    wait_clean(cluster)
     chains: dict[int, bytes] = {}
     for machine in cluster.machines.values():
         store = machine.store
@@ -89,7 +89,7 @@ def _disagreements(view: View) -> list[tuple[str, str]]:
     return problems
 
 
-def _wait_clean(cluster: Cluster) -> None:
+def wait_clean(cluster: Cluster) -> None:
     """P14: wait until every node has exactly the files for which it is listed."""
 
     def garbage() -> str:

@@ -6,8 +6,10 @@ command changed a blob's holders.
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Final
 
+from sos.base.features import LEVEL_ENCODED_BODIES
 from sos.blob.store.format import file_bytes
 from sos.blob.store.layout import blob_path
 from sos.catalog.rules.placement import placement_policy
@@ -15,11 +17,14 @@ from sos.catalog.schema import keys, records
 from sos.catalog.schema.codec import decode_command, decode_entry
 from sos.catalog.schema.commands import ReportHolders
 from sos.catalog.schema.model import BlobId
+from sos.catalog.schema.replicas.erasure import SetBucketErasure, SetErasure
+from sos.catalog.schema.replicas.erasure_tables import EXEMPT_BUCKETS
 from sos.catalog.schema.replicas.placement import FULL_REPLICATION, SetReplicas
 from sos.catalog.schema.tables import MASTER_KEYS
 from sos.raft.api import EntryKind, LogEntry
-from tests.support.node_sim.checks import Watch
+from tests.support.node_sim.checks import Watch, blob_of
 
+ENCODED_BYTES_MIN: Final = 17_000  # The smallest blob of the workloads. 1 MiB would cost more CPU.
 # A fault this recent may have hit a replica after the leader had it verified. Pauses and elections
 # can hold a proposal for about this long.
 _VERIFIED_S: Final = 15.0
@@ -51,6 +56,11 @@ class PlacementWatch(Watch):
     def note_wipe(self, machine):
         """Record that a fault is about to end this incarnation."""
         self._wiped_at[machine.node_id] = self._world.now
+
+    def may_commit_damaged_file(self):
+        """Return whether a fault has destroyed a file that a command can still list."""
+        unlisted = {blob for blob, _ in self._damaged_at} - self.blobs.keys() - self.deleted
+        return any(keys.first_index_of(blob) >= self._gc_watermark for blob in unlisted)
 
     def staying(self):
         return {member.node for member in self.members if not member.leaving}
@@ -89,7 +99,10 @@ class PlacementWatch(Watch):
                 self.blobs[record.blob] = record
         self._rows = rows
         for before, record in changes:
-            self._check_change(before, record, entry)
+            if before is None and record.scheme is not None:
+                self._check_arrival(record, entry, view)
+            else:
+                self._check_change(before, record, entry)
         self._check_fragment_rows()
         listed = {member.node for member in self.members}
         for member in former:
@@ -118,7 +131,41 @@ class PlacementWatch(Watch):
     def _check_blob(self, body, majority, index):
         """Only count the blob, because ``_check_change`` checks its write quorum."""
         wanted = self.policy.replicas or len(self.members)
-        self._world.count("blob_short", len(body.holders) < wanted)
+        self._world.count("blob_short", body.scheme is None and len(body.holders) < wanted)
+
+    def _check_arrival(self, record, entry, view):
+        """P39: a new encoded blob has K+M durable fragments on distinct members that stay.
+
+        A fragment that a fault has destroyed counts, because it may have been synced before.
+        """
+        self._world.count("encoded_on_arrival")
+        self._world.count(f"encoded_as_{record.scheme}")
+        violated, commands = partial(self._violated, record, promise="P39"), _commands(entry)
+        files = self.files_of(record).items()
+        hit = {node for node, row in files if self._fault_time(node, row.blob) is not None}
+        self._world.count("fragment_lost_before_commit", bool(hit))
+        count = len((self.good_holders(record) | hit) & self.staying())
+        if count < record.scheme.total:
+            violated(f"arrives as {record.scheme} with {count} durable fragments on members")
+        if self.level < LEVEL_ENCODED_BODIES:
+            violated(f"arrives encoded at level {self.level}")
+        if any(isinstance(command, SetErasure | SetBucketErasure) for command in commands):
+            return  # The view shows only the settings at the end of the entry.
+        if record.scheme != self.policy.erasure:
+            violated(f"arrives as {record.scheme}, and the scheme is {self.policy.erasure}")
+        for command in commands:
+            is_own = (body := blob_of(command)) is not None and body.blob == record.blob
+            if is_own and view.get(EXEMPT_BUCKETS, command.bucket) is not None:
+                violated(f"arrives encoded in the exempt bucket {command.bucket}")
+
+    def _could_arrive_encoded(self, record):
+        return (
+            self.level >= LEVEL_ENCODED_BODIES
+            and self.policy.erasure is not None
+            and self.policy.erasure_after_s == FULL_REPLICATION.erasure_after_s
+            and record.size_bytes >= ENCODED_BYTES_MIN
+            and not record.is_exempt
+        )
 
     def _check_change(self, before, record, entry):
         former = set() if before is None else set(before.holders)
@@ -132,6 +179,7 @@ class PlacementWatch(Watch):
             self._check_replicated(before, record, entry)
 
     def _check_replicated(self, before, record, entry):
+        self._world.count("arrival_fallback", before is None and self._could_arrive_encoded(record))
         if before is None or before.scheme is not None:
             self._world.count("blob_decoded", before is not None)
             # A later command of the same entry may have changed the policy.
@@ -197,9 +245,9 @@ class PlacementWatch(Watch):
         if len(counted) < quorum:
             self._violated(record, f"{cause}, and has {len(counted)} files for quorum {quorum}")
 
-    def _violated(self, record, what):
+    def _violated(self, record, what, promise=None):
         where = f"at {self._index} with holders {record.nodes}"
-        promise = "P12" if record.is_replicated else "P31"
+        promise = promise or ("P12" if record.is_replicated else "P31")
         self.fail(promise, f"blob {record.blob.hex()} {where} {what}")
 
     def _fault_time(self, node, blob):

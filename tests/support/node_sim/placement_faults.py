@@ -20,7 +20,7 @@ from tests.support.node_sim.configuration import CHOICES, VOTERS_MIN, Configurat
 from tests.support.node_sim.faults import Fault, Injector
 from tests.support.node_sim.forced_recovery import recover_without
 from tests.support.node_sim.key_rotation import KeyRotation
-from tests.support.node_sim.placement_checks import PlacementWatch, files_needed
+from tests.support.node_sim.placement_checks import ENCODED_BYTES_MIN, PlacementWatch, files_needed
 from tests.support.node_sim.status import status
 
 ALL: Final = 0  # The amount of a ``set_replicas`` fault that selects full replication.
@@ -39,8 +39,7 @@ OPERATOR_KINDS: Final = frozenset(
 _ASK_S: Final = 0.5
 _REWRAP_POLL_S: Final = 0.005
 _JOINS_MAX: Final = 2
-_ENCODED_BYTES_MIN: Final = 17_000  # The smallest blob of the workloads. 1 MiB would cost more CPU.
-_ERASURE_AFTER_S: Final = 1
+ERASURE_AFTER_S: Final = 1
 _CHANGES: Final = {
     "set_replicas": 3,
     "join_voter": 0.7,
@@ -88,7 +87,8 @@ def draw_schemes(seed: int, configuration: Configuration) -> list[Fault]:
         return []
     draw = random.Random(f"{seed}/schemes")
     texts, changes, last = CHOICES["erasure"]["weights"], [], configuration.erasure
-    fitting = [text for text in texts if not replace(configuration, erasure=text).conflict()]
+    plain = replace(configuration, arrival=False)  # Any run may turn erasure coding off.
+    fitting = [text for text in texts if not replace(plain, erasure=text).conflict()]
     times = [draw.uniform(0.0, configuration.seconds) for _ in range(draw.choice([0, 0, 1, 2, 2]))]
     for at in sorted(times):
         last = draw.choice([text for text in fitting if text != last])
@@ -187,10 +187,11 @@ class PlacedCluster(Cluster):
         if policy.replicas != self.replicas:
             self._propose(SetReplicas(replicas=self.replicas))
         if self.watch.level >= LEVEL_ERASURE:
-            if self.erasure and policy.erasure_after_s != _ERASURE_AFTER_S:
-                self._propose(SetErasureAge(after_s=_ERASURE_AFTER_S))
+            wants_age = self.erasure and not self.configuration.arrival
+            if wants_age and policy.erasure_after_s != ERASURE_AFTER_S:
+                self._propose(SetErasureAge(after_s=ERASURE_AFTER_S))
             if policy.erasure != self.erasure:
-                self._propose(SetErasure(scheme=self.erasure, min_bytes=_ENCODED_BYTES_MIN))
+                self._propose(SetErasure(scheme=self.erasure, min_bytes=ENCODED_BYTES_MIN))
         self.world.at(_ASK_S, self._keep_setting)
 
     def _propose(self, command):
@@ -263,7 +264,7 @@ class PlacedCluster(Cluster):
 
     def _is_settled(self, record):
         staying = self.watch.staying()
-        is_encoded = record.size_bytes >= _ENCODED_BYTES_MIN and not record.is_exempt
+        is_encoded = record.size_bytes >= ENCODED_BYTES_MIN and not record.is_exempt
         scheme = self.erasure if is_encoded else None
         wanted = scheme.total if scheme else self.replicas or len(staying)
         return record.scheme == scheme and len(staying.intersection(record.nodes)) == wanted
@@ -396,6 +397,9 @@ class PlacementInjector(Injector):
         """Allow one loss at a time, also during moves, if no blob depends on the machine alone."""
         cluster = self._cluster
         if self._destroys != "disks" or machine is cluster.changing or not cluster.is_serving():
+            return False
+        # A body that has lost a fragment before its commit may have no other to spare.
+        if cluster.configuration.arrival and cluster.watch.may_commit_damaged_file():
             return False
         # Elections need every survivor of a forced recovery until their logs have the new list.
         if any(one.member and one.member.raft.is_recovering for one in cluster.machines.values()):

@@ -23,6 +23,7 @@ from sos.base import features
 from sos.base.errors import SosError
 from sos.base.telemetry import log
 from sos.catalog.rules import multipart
+from sos.catalog.rules.placement import placement_policy
 from sos.catalog.schema import lifecycle
 from sos.catalog.schema.commands import RaiseLevel, SetVersioning
 from sos.catalog.schema.feed.changes import KEEP_MAX_S, SetFeed
@@ -38,6 +39,7 @@ from sos.node import leader_jobs
 from sos.service.services import Services
 from sos.workers import gc as collector
 from sos.workers import lifecycle as lifecycle_scan
+from sos.workers.repair import blob_ages
 from tests.support.checkers.judging import check_history
 from tests.support.node_sim.barriers import checking_barriers, read_often
 from tests.support.node_sim.blob_disks import simulating_blob_disks
@@ -48,6 +50,7 @@ from tests.support.node_sim.final_checks import check_at_rest, read_all, run_che
 from tests.support.node_sim.key_rotation import draw_rotations
 from tests.support.node_sim.loop import SimLoop
 from tests.support.node_sim.placement_faults import (
+    ERASURE_AFTER_S,
     OPERATOR_KINDS,
     PlacedCluster,
     PlacementInjector,
@@ -62,6 +65,7 @@ from tests.support.node_sim.workloads.cold_objects import COLD, COLD_MAX, ColdRe
 from tests.support.node_sim.workloads.encrypted_objects import ENCRYPTED, EncryptedObjects
 from tests.support.node_sim.workloads.expiring_objects import DAY_MS, EXPIRING, ExpiringObjects
 from tests.support.node_sim.workloads.feed_consumer import FeedConsumer
+from tests.support.node_sim.workloads.fresh_objects import FRESH, FreshObjects, delaying_commits
 from tests.support.node_sim.workloads.multi_key_clients import MultiKeyClients
 from tests.support.node_sim.workloads.users import TEAM, Users
 from tests.support.raft_sim.checks import Violation
@@ -218,6 +222,7 @@ def _run(
         capturing_logs(cluster),
         checking_barriers(cluster),
         simulating_blob_disks(cluster),
+        delaying_commits(cluster.world),
         _adjusting_constants(chosen),
     ):
         try:
@@ -267,11 +272,16 @@ def _adjusting_constants(chosen: Configuration) -> Iterator[None]:
         level = min(newest(gate) or 0, features.LEVEL_TRANSACTIONS)
         return level if level > gate.applied_level() else None
 
+    def with_short_age(view):
+        return replace(placement_policy(view), erasure_after_s=ERASURE_AFTER_S)
+
     changes = [(multipart, "PART_BYTES_MIN", 0), (collector, "_PARTIALS_S", _PARTIALS_S)]
     if chosen.timers == "short":
         changes += [(ticker, "_TICK_S", 0.1), (collector, "_SWEEP_PERIODS", 1)]
     if chosen.level != "newest":
         changes.append((FeatureGate, "level_to_adopt", former))
+    if chosen.arrival:  # To set `erasure-after` would turn encoding on arrival off.
+        changes.append((blob_ages, "placement_policy", with_short_age))
     if chosen.lifecycle:
         changes += [(module, "DAY_MS", DAY_MS) for module in (lifecycle, lifecycle_scan)]
         changes += [
@@ -338,6 +348,8 @@ def _start_load(cluster: PlacedCluster, *, is_calm: bool) -> tuple[Clients, list
         buckets += (PAST,)
     if chosen.lifecycle:
         buckets += (EXPIRING,)
+    if chosen.arrival:
+        buckets += (FRESH,)
     if chosen.rotation:
         buckets += (ENCRYPTED,)
         cluster.rotation.add_key()
@@ -352,6 +364,8 @@ def _start_load(cluster: PlacedCluster, *, is_calm: bool) -> tuple[Clients, list
     cluster.set_replicas(chosen.replica_count)
     if chosen.level == "newest":
         cluster.erasure = chosen.scheme
+        if chosen.arrival:
+            _await_encoding_on_arrival(cluster, load.cold_objects - 1)
     bank = Bank(world, is_encrypted=chosen.encryption)
     if chosen.transactions:
         _make(cluster, bank.open)
@@ -371,6 +385,8 @@ def _start_load(cluster: PlacedCluster, *, is_calm: bool) -> tuple[Clients, list
     for workload in workloads:
         workload.start(clients)
         checks.append(workload.check)
+    if chosen.arrival:
+        checks.append(FreshObjects(cluster, clients).check)
     if chosen.identities:
         checks.append(Users(cluster, clients).check)
     if chosen.snapshots:
@@ -386,6 +402,16 @@ def _put_cold_objects(cluster: PlacedCluster, count: int) -> None:
     for number in range(count):
         if chosen.scheme and chosen.level == "newest" and number <= 1:
             _make(cluster, partial(_propose, SetBucketErasure(bucket=COLD, is_exempt=number == 0)))
+        _make(cluster, partial(put_cold, number))
+
+
+def _await_encoding_on_arrival(cluster: PlacedCluster, number: int) -> None:
+    """Rewrite a cold object until it arrives encoded, so that no run misses that path."""
+    world, end_s = cluster.world, cluster.world.now + _START_S
+    while not world.counts["encoded_on_arrival"]:
+        if world.now > end_s:
+            cluster.watch.fail("P39", "a cluster without faults encodes nothing on arrival")
+        world.run_for(0.25)
         _make(cluster, partial(put_cold, number))
 
 
