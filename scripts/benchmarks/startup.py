@@ -16,6 +16,7 @@ from _environment import fail, say
 from benchmarks.figures import Figures, Options
 from sos.testing import Cluster
 from sos.testing._clients import new_client
+from sos.testing._keeper import _close_spare
 from sos.tools.prove.processes import reserve_ports
 
 MOTO = "first S3 response: moto_server"
@@ -33,6 +34,7 @@ def measure(figures: Figures, options: Options) -> None:
     }
     for run in range(options.runs + 1):
         for name, server in servers.items():
+            _close_spare()  # Like moto, each cluster starts without a prepared process.
             start = time.perf_counter()
             with server():
                 if run:  # The first run fills the bytecode and page caches, and loads boto3.
