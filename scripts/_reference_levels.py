@@ -55,7 +55,11 @@ _ACTIONS = {
         (tag, 2) for tag in (13, 14, 15)
     ],
     "`sos cluster raise-level`": [(12, 12)],
-    "Setting a new erasure scheme, once every member supports the level": [(124, 1), (37, 6)],
+    "Setting a new erasure scheme, once every member supports the level": [
+        (124, 1),
+        (37, 6),
+        (112, 2),
+    ],
 }
 # These raise the level through the member list, which is not a command.
 _MEMBER_CHANGES = {"Adding a storage node, `sos member demote`": LEVEL_TRANSACTIONS}

@@ -74,6 +74,7 @@ class PlacedWriter:
     async def drop_fragments(self, written: WrittenBlob) -> None:
         """Like ``drop``, for a blob that was encoded on arrival."""
         for one in written.fragments:
+            assert one.holder is not None
             await self._writer.drop(one.blob, self._members.of(frozenset((one.holder,))))
 
     async def open(self, source: WrittenBlob) -> BlobStream:

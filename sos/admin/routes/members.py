@@ -74,7 +74,8 @@ class NewErasure(Struct, frozen=True, forbid_unknown_fields=True):
 
 class NewErasureAge(Struct, frozen=True, forbid_unknown_fields=True):
     erasure_after_s: Annotated[
-        int, Meta(ge=1, le=AWAY_MAX_S, description="Seconds, from 1 to a year.")
+        Annotated[int, Meta(ge=1, le=AWAY_MAX_S)] | None,
+        Meta(description="Seconds, from 1 to a year, or null to encode on arrival."),
     ]
 
 

@@ -20,6 +20,7 @@ from sos.catalog.schema.model import Member, NodeId, Scheme
 from sos.catalog.schema.replicas.erasure import SetErasure, SetErasureAge
 from sos.catalog.schema.replicas.holder_sets import HOLDER_SETS
 from sos.catalog.schema.replicas.placement import (
+    ERASURE_AFTER_DEFAULT_S,
     PlacementPolicy,
     SetAwayTime,
     SetReplicas,
@@ -55,6 +56,7 @@ class Replication:
     survives_zone: bool  # whether blobs and catalog survive the loss of any one zone
     erasure: str  # a scheme, or "off"
     erasure_after_s: int
+    encodes_on_arrival: bool
     overhead: float  # the bytes on disk for each byte of a large blob, once it has settled
     survives_when_settled: int  # lost nodes, for such a blob
     survives_until_converted: int | None  # lost nodes, if blobs in an earlier scheme survive fewer
@@ -158,6 +160,8 @@ class ReplicationSettings:
             # This comes first, so that repeating an interrupted request completes both steps.
             enables_arrival = enables_arrival and await self._enable_arrival()
             await self._commit("the erasure scheme", SetErasure(scheme=scheme, nodes=nodes))
+        if enables_arrival:
+            after = replace(after, encodes_on_arrival=not policy.has_chosen_age)
         return ErasureChange(
             before=before,
             after=after,
@@ -194,12 +198,16 @@ class ReplicationSettings:
             f"{len(rows) - len(away)}; bring back {', '.join(away)}, or choose a smaller scheme"
         )
 
-    async def set_erasure_age(self, age_s: int) -> Replication:
-        """Set the age at which a blob is encoded."""
-        current = await self.show()
-        if age_s != current.erasure_after_s:
-            await self._catalog.propose("the age for encoding", SetErasureAge(after_s=age_s))
-        return replace(current, erasure_after_s=age_s)
+    async def set_erasure_age(self, age_s: int | None) -> Replication:
+        """Set the age at which a blob is encoded. None returns to encoding on arrival."""
+        with await self._catalog.view() as view:
+            policy, level = placement_policy(view), view.level()
+        # A lower level encodes nothing on arrival, and this setting must not rule out a downgrade.
+        is_explicit = age_s == ERASURE_AFTER_DEFAULT_S and level >= LEVEL_ENCODED_BODIES
+        command = SetErasureAge(after_s=age_s or ERASURE_AFTER_DEFAULT_S, is_explicit=is_explicit)
+        if (command.after_s, is_explicit) != (policy.erasure_after_s, policy.is_age_explicit):
+            await self._catalog.propose("the age for encoding", command)
+        return await self.show()
 
     async def set_repair_delay(self, delay_s: int) -> Replication:
         """Set how long a member may be away before its replicas are restored."""
@@ -288,6 +296,7 @@ class ReplicationSettings:
             overhead, settled_losses = scheme.total / scheme.data, scheme.parity
             spans_zones &= sum(min(size, scheme.parity) for size in zone_sizes) >= scheme.total
         losses = min([settled_losses, *(one.parity for one in stored)])
+        level = self._member.consensus.feature_gate.applied_level()
         fresh_losses = settled_losses if policy.encodes_on_arrival else copies - 1
         return Replication(
             replicas=policy.replicas or "all",
@@ -303,6 +312,7 @@ class ReplicationSettings:
             survives_zone=spans_zones and max(voters.values()) <= voter_losses,
             erasure=str(scheme or "off"),
             erasure_after_s=policy.erasure_after_s,
+            encodes_on_arrival=policy.encodes_on_arrival and level >= LEVEL_ENCODED_BODIES,
             overhead=overhead,
             survives_when_settled=settled_losses,
             survives_until_converted=losses if losses < settled_losses else None,

@@ -67,9 +67,10 @@ def decide_set_erasure_age(
 ) -> Decision:
     """Set the age at which a blob is encoded."""
     policy = placement_policy(view)
-    if command.after_s == policy.erasure_after_s:
+    changed = replace(policy, erasure_after_s=command.after_s, is_age_explicit=command.is_explicit)
+    if changed == policy:
         return Decision(Done(existed=False))
-    return _store(replace(policy, erasure_after_s=command.after_s))
+    return _store(changed)
 
 
 @rule_for(SetAwayTime)

@@ -1090,7 +1090,9 @@ command(91, Version(1, LEVEL_TRANSACTIONS), fenced=False)(DropReplicas)
 command(92, Version(1, LEVEL_TRANSACTIONS), fenced=False)(ClearDropped)
 command(95, Version(1, LEVEL_TRANSACTIONS), fenced=False)(RecordRebalance)
 command(111, Version(1, LEVEL_ERASURE), fenced=False)(SetErasure)
-command(112, Version(1, LEVEL_ERASURE), fenced=False)(SetErasureAge)
+command(112, Version(1, LEVEL_ERASURE), Version(2, LEVEL_ENCODED_BODIES), fenced=False)(
+    SetErasureAge
+)
 command(113, Version(1, LEVEL_ERASURE), fenced=False)(SetBucketErasure)
 command(114, Version(1, LEVEL_ERASURE), fenced=False)(MarkExempt)
 command(115, Version(1, LEVEL_ERASURE), fenced=False)(EncodeBlob)

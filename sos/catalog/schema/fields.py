@@ -76,6 +76,7 @@ ALGORITHMS: Final = {number: algorithm for algorithm, number in ALGORITHM_NUMBER
 NO_HEADERS: Final = StoredHeaders()
 # The metadata of a dataclass field that was appended to a released value (see ``layout``).
 SINCE_V2: Final = {"version": 2}
+SINCE_V3: Final = {"version": 3}
 
 
 # --- field checks ---------------------------------------------------------------------------------

@@ -2,7 +2,7 @@
 
 A value is stored as the msgpack array ``[tag, version, fields...]``. The annotation of each field
 selects its ``Codec``. By default, the array holds all fields in the order of the class. Final
-fields with the metadata ``SINCE_V2`` are omitted while they have their defaults.
+fields with the metadata ``SINCE_V2`` or ``SINCE_V3`` are omitted while they have their defaults.
 
 A value with several versions gives a layout, which is a string of these tokens:
 
@@ -40,7 +40,7 @@ from typing import (
 )
 
 from sos.base.packing import PackingError, pack, unpack
-from sos.catalog.schema.fields import CODECS, SINCE_V2, Codec, items, number, refuse
+from sos.catalog.schema.fields import CODECS, Codec, items, number, refuse
 
 _Value = TypeVar("_Value")
 _Class = TypeVar("_Class", bound=type)
@@ -138,10 +138,11 @@ class Layout:
         self._surplus: str | None = None
         types = get_type_hints(cls, include_extras=True)
         declared = dataclasses.fields(cls) if dataclasses.is_dataclass(cls) else ()
-        self._v2_defaults = {f.name: f.default for f in declared if f.metadata == SINCE_V2}
+        self._appended = [one for one in declared if "version" in one.metadata]
         names = list(types)
-        if self._v2_defaults:
-            names.insert(-len(self._v2_defaults), "v2:")
+        for one in self._appended:
+            if (marker := f"v{one.metadata['version']}:") not in names:
+                names.insert(names.index(one.name), marker)
         # Python matches interned names to keyword parameters much faster.
         tokens = map(sys.intern, _TOKEN.findall(text) if isinstance(text, str) else text or names)
         for token in tokens:
@@ -191,14 +192,20 @@ class Layout:
 
     def record_encoder(self, tag: int | None = None) -> Callable[[Any], list[object]]:
         """Return an encoder of the oldest version that fits. A nested record has no ``tag``."""
-        old, new = (self.encoder(n) if tag is None else self.encoder(n, tag, n) for n in (1, 2))
-        defaults = self._v2_defaults.items()
+
+        def encoder_of(version: int) -> Callable[[Any], list[object]]:
+            return self.encoder(version) if tag is None else self.encoder(version, tag, version)
+
+        oldest = encoder_of(1)
+        newest_first = [(one, encoder_of(one.metadata["version"])) for one in self._appended[::-1]]
 
         def encode(value: object) -> list[object]:
-            is_old = all(getattr(value, name) == default for name, default in defaults)
-            return old(value) if is_old else new(value)
+            for appended, encoder in newest_first:
+                if getattr(value, appended.name) != appended.default:
+                    return encoder(value)
+            return oldest(value)
 
-        return encode if defaults else old
+        return encode if newest_first else oldest
 
     def lengths(self) -> list[int]:
         """Return the number of items in each version, oldest first."""

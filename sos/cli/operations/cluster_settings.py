@@ -16,7 +16,6 @@ from sos.base.durations import format_duration
 from sos.base.text_input import trim
 from sos.base.units import format_bytes
 from sos.catalog.schema.replicas.erasure import parse_scheme
-from sos.catalog.schema.replicas.placement import ERASURE_AFTER_DEFAULT_S
 from sos.cli.confirmation import confirm, require_terminal
 from sos.cli.credentials import data_option, request_as_root
 from sos.cli.quantities import UP_TO_A_YEAR_S
@@ -125,16 +124,22 @@ def set_erasure(
     _print(change, as_json, *([] if must_ask else _comparison(change)), _erasure_outcome(change))
 
 
+def _parse_age(context: click.Context, parameter: click.Parameter, text: str) -> int | None:
+    return None if text == "default" else UP_TO_A_YEAR_S.convert(text, parameter, context)
+
+
 @set_setting.command("erasure-after", short_help="Set the age at which a blob is encoded.")
-@click.argument("age_s", metavar="DURATION", type=UP_TO_A_YEAR_S)
+@click.argument("age_s", metavar="DURATION", callback=_parse_age)
 @admin_option
 @data_option
 @_json_option
-def set_erasure_after(age_s: int, admin: AdminEndpoint, data: str | None, as_json: bool) -> None:
+def set_erasure_after(
+    age_s: int | None, admin: AdminEndpoint, data: str | None, as_json: bool
+) -> None:
     """Erasure-code a blob once it is DURATION old, or sooner when space is short.
 
-    DURATION is from 1s to 1y, such as 90s or 1h30m. With the default, 10m, uploads are encoded on
-    arrival where possible. With any other value, every upload is replicated until it has that age.
+    DURATION is from 1s to 1y, such as 90s or 1h30m. Every upload is replicated until it has that
+    age. With `default`, uploads are encoded on arrival where possible, and otherwise after 10m.
     """
     body = {"erasure_after_s": age_s}
     settings = request_as_root(admin, data, "POST", "/cluster/erasure-after", body)
@@ -262,7 +267,9 @@ def _erasure_outcome(change: JsonObject) -> str:
 def _encoding_time(settings: JsonObject) -> str:
     age_s = settings["erasure_after_s"]
     later = f"once they are {format_duration(age_s)} old"
-    return f"on arrival if possible, or else {later}" if age_s == ERASURE_AFTER_DEFAULT_S else later
+    return (
+        f"on arrival if possible, or else {later}" if settings.get("encodes_on_arrival") else later
+    )
 
 
 def _erasure_age(settings: JsonObject) -> str:

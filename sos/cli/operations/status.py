@@ -394,6 +394,8 @@ def _erasure_line(replication: ReplicationStatus) -> str:
         facts.append(f"{replication.blobs_to_encode:,} to encode once they are {age} old")
     if replication.blobs_to_convert:
         facts.append(f"{replication.blobs_to_convert:,} to convert")
+    if replication.encodes_on_arrival:
+        facts.append("encodes on arrival")
     return ", ".join(facts)
 
 

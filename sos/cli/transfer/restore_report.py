@@ -182,7 +182,8 @@ def _describe_replicas(node: RestoredNode) -> Iterator[str]:
             f"The backup's cluster had `erasure {scheme}`, but this one stores whole blobs. Once "
             f"it has enough nodes, run `sos cluster set erasure {scheme}`."
         )
-        if (age_s := node.backup_erasure_after_s) != FULL_REPLICATION.erasure_after_s:
+        if node.backup_has_erasure_after:
+            age_s = node.backup_erasure_after_s
             yield f"To encode at the same age, run `sos cluster set erasure-after {age_s}s`."
 
 

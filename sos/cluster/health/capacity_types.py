@@ -134,6 +134,7 @@ class ReplicationStatus(Struct, frozen=True, kw_only=True):
     blobs_short_of_zones: int | None = None
     erasure: str = "off"  # Or a scheme, such as "4+2".
     erasure_after_s: int = ERASURE_AFTER_DEFAULT_S
+    encodes_on_arrival: bool = False
     may_have_fragments: bool = False  # A scheme has been set at some time.
     encoded_blobs: int | None = None
     encoded_bytes: int | None = None

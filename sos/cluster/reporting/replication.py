@@ -6,6 +6,7 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
+from sos.base.features import LEVEL_ENCODED_BODIES
 from sos.catalog.census import Census, CensusMember, Scope, census_from_counters
 from sos.catalog.rules.placement import placement_policy
 from sos.catalog.schema.model import NodeId
@@ -20,7 +21,7 @@ def configured_replication(member: LocalMember) -> ReplicationStatus:
     with member.store.view() as view:
         policy = placement_policy(view)
         is_indexing = view.holder_index() is not None and not view.has_holder_index()
-        encodable = view.encodable()
+        encodable, level = view.encodable(), view.level()
     to_encode = (
         None if encodable is None or encodable.position is not None else encodable.blob_count
     )
@@ -31,6 +32,7 @@ def configured_replication(member: LocalMember) -> ReplicationStatus:
         is_indexing=is_indexing,
         erasure=str(policy.erasure or "off"),
         erasure_after_s=policy.erasure_after_s,
+        encodes_on_arrival=policy.encodes_on_arrival and level >= LEVEL_ENCODED_BODIES,
         may_have_fragments=policy.may_have_fragments,
         blobs_to_encode=0 if policy.erasure is None else to_encode,
     )

@@ -14,7 +14,7 @@ from functools import partial
 from sos.admin.client import request_json
 from sos.base.errors import SosError, StartRefused
 from sos.base.status_warnings import WarningCode
-from sos.catalog.schema.replicas.placement import ERASURE_AFTER_DEFAULT_S, FULL_REPLICATION
+from sos.catalog.schema.replicas.placement import FULL_REPLICATION
 from sos.cluster.health.drive_plan import REPLICAS, voter_count
 from sos.cluster.health.status_types import ClusterStatus
 from sos.config import loader, root_keys_file
@@ -88,7 +88,7 @@ async def restore_drives(
                 )
             status = await store.wait(partial(remaining_repair, plan, lost_count), meter)
             if plan.is_tight:
-                await _set_encoding_age(store.admin, secret, ERASURE_AFTER_DEFAULT_S)
+                await _set_encoding_age(store.admin, secret, None)
             meter.begin("stopping the drives")
     return _result(plan, status, lost_count)
 
@@ -96,10 +96,11 @@ async def restore_drives(
 def _result(plan: Plan, status: ClusterStatus, lost_count: int) -> RestoredNode:
     assert status.replication is not None
     node, now = plan.node, status.replication
+    age = f"{node.backup_erasure_after_s}s" if node.backup_has_erasure_after else "default"
     settings = {
         "replicas": (node.backup_replicas, now.replicas),
         "erasure": (node.backup_erasure, now.erasure),
-        "erasure-after": (f"{node.backup_erasure_after_s}s", f"{ERASURE_AFTER_DEFAULT_S}s"),
+        "erasure-after": (age, "default"),
         "repair-after": (f"{node.backup_repair_after_s}s", f"{FULL_REPLICATION.away_s}s"),
     }
     lost = ", ".join(f"`{name} {old}`" for name, (old, new) in settings.items() if old != new)
@@ -131,7 +132,7 @@ def _root_secret(paths: tuple[str, ...]) -> str:
     raise SosError(f"{paths[0]} has lost its root-keys: empty the drives, and restore again")
 
 
-async def _set_encoding_age(admin: Address, secret: str, age_s: int) -> None:
+async def _set_encoding_age(admin: Address, secret: str, age_s: int | None) -> None:
     post = partial(request_json, admin, "POST", "/cluster/erasure-after", root_secret_key=secret)
     await asyncio.to_thread(post, body={"erasure_after_s": age_s})
 

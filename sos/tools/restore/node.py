@@ -108,6 +108,7 @@ class RestoredNode:
     drives: tuple[str, ...] = ()
     listen: str | None = None  # The `--listen` that the drives need.
     erasure: str = "off"
+    backup_has_erasure_after: bool = False  # The operator had set ``backup_erasure_after_s``.
 
 
 async def restore_node(
@@ -192,6 +193,7 @@ async def restore_node(
         backup_repair_after_s=cluster.old_policy.away_s,
         backup_erasure=str(cluster.old_policy.erasure or "off"),
         backup_erasure_after_s=cluster.old_policy.erasure_after_s,
+        backup_has_erasure_after=cluster.old_policy.has_chosen_age,
         missing_count=bodies.deferred_count,
         missing_bytes=bodies.deferred_bytes,
         protection_differences=tuple(differences),

@@ -184,12 +184,14 @@ def test_small_bodies_stay_replicated(node):
     assert get_settled(node, "form").body == small
 
 
-def test_an_age_that_the_operator_has_set_keeps_young_blobs_replicated(node):
-    run_json(node, "cluster", "set", "erasure-after", "1h")
+@pytest.mark.parametrize("age", ["1h", "10m"])
+def test_an_age_that_the_operator_has_set_keeps_young_blobs_replicated(node, age):
+    assert not run_json(node, "cluster", "set", "erasure-after", age)["encodes_on_arrival"]
     try:
         assert not is_encoded_by_put(node, "young")
     finally:
-        run_json(node, "cluster", "set", "erasure-after", "10m")
+        assert run_json(node, "cluster", "set", "erasure-after", "default")["encodes_on_arrival"]
+    until(lambda: node.status()["replication"]["encodes_on_arrival"], "status says so", WAIT_S)
 
 
 def test_rejected_uploads_leave_no_fragments(sites, node):

@@ -248,3 +248,4 @@ def test_backup_that_is_larger_than_a_drive_fits_as_fragments(tmp_path):
             for key, body in bodies.items():
                 assert s3.get_object(Bucket="bulk", Key=key)["Body"].read() == body
             assert machine.status()["replication"]["erasure_after_s"] == 600
+            assert machine.status()["replication"]["encodes_on_arrival"]

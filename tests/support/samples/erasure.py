@@ -79,6 +79,7 @@ THIRTEENTH_COMMANDS = {
     "set_erasure": SetErasure(scheme=SCHEME),
     "set_erasure_off": SetErasure(scheme=None),
     "set_erasure_age": SetErasureAge(after_s=60),
+    "set_erasure_age_2": SetErasureAge(after_s=600, is_explicit=True),
     "record_age_marks": RecordAgeMarks(state=AgeMarks(marks=(AgeMark(time_ms=5, index=7),))),
     "set_bucket_erasure": SetBucketErasure(bucket="bucket", is_exempt=True),
     "mark_exempt": MarkExempt(bucket="bucket", blobs=(blob_id(1),)),

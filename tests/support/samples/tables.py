@@ -98,6 +98,7 @@ TABLE_ROWS = {
         None,
         replace(_PLACEMENT, erasure=Scheme(2, 1), erasure_after_s=7, may_have_fragments=True),
     ),
+    "placement_3": (tables.PLACEMENT, None, replace(_PLACEMENT, is_age_explicit=True)),
     "rebalance_pass": (
         tables.REBALANCE_PASS,
         None,

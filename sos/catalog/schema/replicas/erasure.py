@@ -6,10 +6,11 @@ A command that changes the form of a blob returns ``Done(existed=False)`` if app
 from __future__ import annotations
 
 import re
+from dataclasses import field
 from typing import Final
 
 from sos.base.values import value
-from sos.catalog.schema.fields import BucketName
+from sos.catalog.schema.fields import SINCE_V2, BucketName
 from sos.catalog.schema.model import FRAGMENTS_MAX, BlobId, Fragment, NodeId, Scheme
 from sos.catalog.schema.replicas.placement import NodeCapacity
 
@@ -45,6 +46,7 @@ class SetErasureAge:
     """Set the age at which a blob is encoded."""
 
     after_s: int
+    is_explicit: bool = field(default=False, metadata=SINCE_V2)  # See ``PlacementPolicy``.
 
 
 @value()

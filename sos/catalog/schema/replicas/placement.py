@@ -11,7 +11,7 @@ from dataclasses import field
 from typing import Annotated, Final, Protocol
 
 from sos.base.values import value
-from sos.catalog.schema.fields import SINCE_V2, Codec, number, refuse, text
+from sos.catalog.schema.fields import SINCE_V2, SINCE_V3, Codec, number, refuse, text
 from sos.catalog.schema.model import Scheme
 
 AWAY_DEFAULT_S: Final = 600
@@ -70,6 +70,8 @@ class PlacementPolicy:
     erasure: Scheme | None = field(default=None, metadata=SINCE_V2)
     erasure_after_s: int = field(default=ERASURE_AFTER_DEFAULT_S, metadata=SINCE_V2)
     may_have_fragments: bool = field(default=False, metadata=SINCE_V2)  # A scheme was ever set.
+    # The operator chose an age that equals the default. Any other age shows the choice by itself.
+    is_age_explicit: bool = field(default=False, metadata=SINCE_V3)
 
     @property
     def is_placed(self) -> bool:
@@ -77,9 +79,14 @@ class PlacementPolicy:
         return self.replicas is not None or self.may_have_fragments
 
     @property
+    def has_chosen_age(self) -> bool:
+        """Whether the operator has set `erasure-after`, and so wants young blobs replicated."""
+        return self.is_age_explicit or self.erasure_after_s != ERASURE_AFTER_DEFAULT_S
+
+    @property
     def encodes_on_arrival(self) -> bool:
-        """Whether uploads may skip their replicas. Any age but the default asks for replicas."""
-        return self.erasure is not None and self.erasure_after_s == ERASURE_AFTER_DEFAULT_S
+        """Whether uploads may skip their replicas, provided that the feature level allows it."""
+        return self.erasure is not None and not self.has_chosen_age
 
     def node(self, name: str) -> NodePlacement:
         """Return a member's entry, or the defaults if it has none."""

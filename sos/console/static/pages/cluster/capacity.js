@@ -59,6 +59,7 @@ function erasure({ erasure: scheme, encoded_blobs: blobs, ...rest }) {
     blobs === null ? "Not counted yet" : stored,
     rest.blobs_to_encode > 0 && `${plural(rest.blobs_to_encode, "blob")} to encode`,
     rest.blobs_to_convert > 0 && `${plural(rest.blobs_to_convert, "blob")} to convert`,
+    rest.encodes_on_arrival && "encodes on arrival",
   ];
   return stat("Erasure coding", scheme === "off" ? "Off" : scheme, facts.filter(Boolean).join(", "));
 }
