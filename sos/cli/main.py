@@ -7,6 +7,9 @@ def main() -> None:
     """Run the command line. Ctrl-C exits with code 130."""
     try:
         _open_standard_streams()
+        from sos.host.imports import preload
+
+        preload(["sos.cli.commands"])
         from sos.cli.commands import run
 
         run()
