@@ -20,13 +20,15 @@ from importlib.util import find_spec
 from pathlib import Path
 from typing import Final
 
+from sos.base.checksum import crc32
 from sos.base.errors import NodeUnavailable
-from sos.base.limits import MIB
+from sos.base.limits import KIB, MIB
 from sos.blob.store.buffers import Buffer, block_buffer
 
 _TABLE_BYTES: Final = 32  # ISA-L expands each coefficient to a table of this size.
 # Up to this many multiplications, the handoff to a thread costs more than the coding.
 _ON_LOOP_BYTES_MAX: Final = 4 * MIB
+_CRC_BYTES_MIN: Final = 128 * KIB  # Below this, the call through ctypes costs most of the gain.
 _PyBuffer: Final = c_void_p * 16  # Space for a ``Py_buffer``, whose first field is the address.
 
 
@@ -65,6 +67,23 @@ class Coder:
         return results
 
 
+def fast_crc32(data: Buffer, previous: int = 0, /) -> int:
+    """Like ``crc32``, which is several times slower than ISA-L on some processors."""
+    if len(data) < _CRC_BYTES_MIN or not _has_library():
+        return crc32(data, previous)
+    with _addresses([data]) as addresses:
+        return int(load_library().crc32_gzip_refl(previous, addresses[0], len(data)))
+
+
+@cache
+def _has_library() -> bool:
+    try:
+        load_library()
+    except CodecMissing:
+        return False
+    return True
+
+
 @cache
 def load_library() -> ctypes.CDLL:
     """Load ISA-L. Raises: CodecMissing."""
@@ -80,6 +99,8 @@ def load_library() -> ctypes.CDLL:
         ) from error
     library.gf_inv.restype = library.gf_mul.restype = ctypes.c_ubyte
     library.ec_encode_data.argtypes = (c_int, c_int, c_int, c_void_p, c_void_p, c_void_p)
+    library.crc32_gzip_refl.argtypes = (ctypes.c_uint32, c_void_p, ctypes.c_uint64)
+    library.crc32_gzip_refl.restype = ctypes.c_uint32
     return library
 
 

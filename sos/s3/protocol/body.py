@@ -13,6 +13,7 @@ from contextlib import aclosing
 from typing import TYPE_CHECKING, Final
 
 from sos.base.limits import BLOCK_BYTES, KIB
+from sos.blob.erasure.codec import fast_crc32
 from sos.blob.store.buffers import aligned_buffer
 from sos.s3.errors import (
     EntityTooLarge,
@@ -74,7 +75,7 @@ class Upload:
         self.expected_bytes = plan.size_bytes
         self._bytes_max = plan.bytes_max
         self._raw = exchange.raw_body
-        self._running = BodyDigests(plan.digests)
+        self._running = BodyDigests(plan.digests, crc32=fast_crc32)
         self._admission = admission
         self._decoder: AwsChunkedDecoder | None = None
         self._digests: UploadDigests | None = None

@@ -291,10 +291,12 @@ class BodyDigests:
 
     __slots__ = ("_also", "_checksum", "_md5", "_plan", "_sha256")
 
-    def __init__(self, plan: DigestPlan) -> None:
+    def __init__(self, plan: DigestPlan, *, crc32: RunningChecksum = crc32) -> None:
+        """``crc32`` may be a faster implementation of the checksum that most SDKs choose."""
         self._plan = plan
         self._md5 = _md5()
-        self._checksum = new_hasher(plan.algorithm)
+        is_crc32 = plan.algorithm is ChecksumAlgorithm.CRC32
+        self._checksum: Hasher = _Crc(crc32, 4) if is_crc32 else new_hasher(plan.algorithm)
         self._sha256: Hasher | None = None
         if plan.sha256 is not None:
             shared = plan.algorithm is ChecksumAlgorithm.SHA256

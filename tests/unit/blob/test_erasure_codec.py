@@ -4,6 +4,7 @@ import asyncio
 import ctypes
 import random
 import threading
+import zlib
 from functools import reduce
 from itertools import combinations
 from operator import xor
@@ -75,3 +76,18 @@ def test_a_missing_library_names_the_package(monkeypatch):
     monkeypatch.setattr(ctypes, "CDLL", missing)
     with pytest.raises(CodecMissing, match="install pyeclib"):
         codec.load_library.__wrapped__()
+
+
+@pytest.mark.parametrize("has_library", [True, False])
+@pytest.mark.parametrize("size_bytes", [0, 100, MIB // 8, MIB + 3])
+def test_crc32_agrees_with_zlib(monkeypatch, size_bytes, has_library):
+    def missing():
+        raise CodecMissing("no library")
+
+    monkeypatch.setattr(codec, "_has_library", codec._has_library.__wrapped__)
+    if not has_library:
+        monkeypatch.setattr(codec, "load_library", missing)
+    data = random.Random(1).randbytes(size_bytes)
+    for buffer in (data, bytearray(data), memoryview(data)[1:]):
+        for previous in (0, 0xFEDCBA98):
+            assert codec.fast_crc32(buffer, previous) == zlib.crc32(buffer, previous)
