@@ -14,6 +14,7 @@ from pathlib import Path
 import pytest
 import uvloop
 
+from sos.base.certificates import derive_certificates
 from sos.base.errors import BlobLost
 from sos.base.limits import MIB
 from sos.blob import drive_caches
@@ -22,6 +23,7 @@ from sos.host.cached_disk import CachedDisk, CachedFile
 from sos.host.memory_file import new_memory_file
 from sos.net.local_ports import LocalPorts
 from sos.net.private_socket import descriptor_path, open_private_socket
+from sos.net.tls_state import Certificates
 from tests.support.cluster.blob_nodes import Node, blob, body, until
 from tests.support.cluster.drives import Machine, children
 from tests.support.faults.capabilities import CHILD_JAIL, needs
@@ -93,11 +95,13 @@ def patient(monkeypatch):
     monkeypatch.setattr(drive_caches, "DISK_BUSY_S", 60)
 
 
-@pytest.mark.parametrize("has_tls", [True, False])
-def test_only_drives_of_one_store_use_the_sockets(tmp_path, has_tls):
+@pytest.mark.parametrize("tls", ["derived", "supplied", "off"])
+def test_only_drives_of_one_store_use_the_sockets(tmp_path, tls):
+    own = Certificates(*derive_certificates(bytes(32))) if tls == "supplied" else None
+
     async def test(one, two, remote):
         for node in (one, two, remote):
-            node.set_tls(is_enabled=has_tls, is_required=has_tls)
+            node.set_tls(is_enabled=tls != "off", is_required=tls != "off", certificates=own)
         assert await is_local(one, two)
         assert not await is_local(one, remote)
         assert not await is_local(remote, one)
