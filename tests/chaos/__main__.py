@@ -40,6 +40,9 @@ def _parser() -> argparse.ArgumentParser:
         "--erasure", choices=SCHEMES, help="add objects of over 1 MiB, and erasure-code them"
     )
     parser.add_argument(
+        "--arrival", action="store_true", help="encode those objects on arrival, not after 1 s"
+    )
+    parser.add_argument(
         "--zones", type=int, choices=(2, 3), default=0, help="spread the nodes over this many zones"
     )
     parser.add_argument(
@@ -96,6 +99,8 @@ def main() -> int:
         parser.error("--replicas needs --nodes 5, and does not apply to --births or --soak")
     if arguments.erasure and SCHEMES[arguments.erasure].total > arguments.nodes:
         parser.error(f"--erasure {arguments.erasure} needs a node for each fragment")
+    if arguments.arrival and not arguments.erasure:
+        parser.error("--arrival needs --erasure")
     if (arguments.zones or arguments.disks or arguments.light or arguments.erasure) and (
         arguments.births or arguments.soak or arguments.control
     ):
@@ -161,7 +166,7 @@ def _run(
         swaps=arguments.swaps, every_s=arguments.every, brief=arguments.brief or arguments.control,
         encrypts=arguments.encrypt, replicas=arguments.replicas, zones=arguments.zones,
         disks=arguments.disks, is_light=arguments.light, erasure=SCHEMES.get(arguments.erasure),
-        quota=quota,
+        encodes_on_arrival=arguments.arrival, quota=quota,
     )  # fmt: skip
 
 

@@ -15,7 +15,7 @@ import time
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import AbstractContextManager, asynccontextmanager, closing, nullcontext, suppress
 from dataclasses import dataclass, field
-from itertools import cycle
+from itertools import cycle, islice
 from pathlib import Path
 from typing import Any, Final
 
@@ -132,12 +132,14 @@ class ChaosCluster:
         zones: int = 0,
         disks: int = 0,
         erasure: Scheme | None = None,
+        encodes_on_arrival: bool = False,
         quota: CpuQuota | None = None,
     ) -> None:
         # A start or a repair takes a fixed amount of CPU time, so a quota lengthens its deadline.
         self._deadline_factor = max(1 / quota.cores, 1.0) if quota else 1.0
         self._poll_s = _QUOTA_POLL_S if quota else _POLL_S
         self.erasure = erasure
+        self.encodes_on_arrival = encodes_on_arrival
         self.replicas = replicas  # None means that every member stores every blob.
         self.directory = directory
         self.streams = Streams(seed)
@@ -382,9 +384,9 @@ class ChaosCluster:
 
         await self.until(succeeds, f"POST {path} {body} succeeds", READY_S)
 
-    async def request(self, method: str, path: str, body: bytes = b"") -> None:
+    async def request(self, method: str, path: str, body: bytes = b"", *, first: int = 0) -> None:
         """Repeat an S3 request on one node after the other until it succeeds."""
-        nodes = cycle(self.nodes)
+        nodes = islice(cycle(self.nodes), first % len(self.nodes), None)
 
         async def succeeds() -> bool:
             node = next(nodes)

@@ -22,7 +22,7 @@ from sos.catalog.schema.model import Scheme
 from tests.chaos import final_checks, replication, verdict
 from tests.chaos.availability import WriteProbe
 from tests.chaos.cluster import CREDENTIALS, ChaosCluster, FaultRecord, NotFired
-from tests.chaos.erasure import LargeObjects, wait_converted
+from tests.chaos.erasure import LargeObjects
 from tests.chaos.load import MixedLoad, Recorder, position_of
 from tests.chaos.multi_key_clients import MultiKeyClients
 from tests.chaos.nemeses import NEMESES, Nemesis
@@ -184,6 +184,7 @@ class ChaosRun:
         disks: int = 0,
         is_light: bool = False,
         erasure: Scheme | None = None,
+        encodes_on_arrival: bool = False,
         quota: CpuQuota | None = None,
     ) -> None:
         self._is_light = is_light
@@ -201,6 +202,7 @@ class ChaosRun:
         self._bed = ChaosCluster(
             directory, count=nodes, seed=seed, syncs_ignored=syncs_ignored, encrypts=encrypts,
             replicas=replicas, zones=zones, disks=disks, erasure=erasure, quota=quota,
+            encodes_on_arrival=encodes_on_arrival,
         )  # fmt: skip
         self._report = ChaosReport(
             seed=seed, nodes=nodes, seconds=seconds, problems=self._bed.problems
@@ -439,7 +441,7 @@ class ChaosRun:
         try:
             await self._bed.wait_in_sync(_IN_SYNC_S)
             if self._bed.erasure:
-                await wait_converted(self._bed, self._bed.erasure)
+                await self._large.encode_remaining()
             if not self._is_control:  # Its lost blobs would fail every scrub.
                 await self._bed.scrub(_IN_SYNC_S)
                 problems += await final_checks.status_is_true(self._bed)

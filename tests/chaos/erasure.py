@@ -15,7 +15,7 @@ from sos.catalog.schema.model import BlobRecord, Scheme
 from tests.chaos.cluster import CREDENTIALS, ERASURE_POINTS, ChaosCluster, FaultRecord
 from tests.chaos.processes import crashed_at_a_point
 from tests.support.cluster.nodes import TestNode
-from tests.support.cluster.objects import MIB, referenced_blobs
+from tests.support.cluster.objects import MIB, catalog_view, referenced_blobs
 from tests.support.s3.load_client import Connection, ConnectionLost
 from tests.support.unreached import Unreached
 
@@ -45,12 +45,21 @@ class LargeObjects:
         """Set the scheme, and wait until the first objects are encoded."""
         bed = self._bed
         await _set_scheme(bed, bed.erasure)
-        await bed.post("/cluster/erasure-after", {"erasure_after_s": 1})
+        if not bed.encodes_on_arrival:
+            await _encode_in_background(bed)
         await bed.post("/cluster/repair-after", {"repair_after_s": 3})
         await bed.request("PUT", f"/{_BUCKET}")
         for _ in range(_OBJECTS):
             await self._write()
-        await wait_converted(bed, bed.erasure)
+        if not bed.encodes_on_arrival:
+            await wait_converted(bed, bed.erasure)
+
+    async def encode_remaining(self) -> None:
+        """Wait until every object is encoded, also those that fell back to replicas."""
+        if self._bed.encodes_on_arrival and not self._counts["encoded_on_arrival"]:
+            self._bed.problems.append("load: no object was encoded on arrival")
+        await _encode_in_background(self._bed)
+        await wait_converted(self._bed, self._bed.erasure)
 
     async def run(self) -> None:
         """Replace and read objects until cancelled."""
@@ -66,18 +75,32 @@ class LargeObjects:
                 if not await self._read(node, path, 0, len(body)):
                     self._bed.problems.append(f"alive: {path} cannot be read through {node.name}")
 
-    async def _write(self) -> None:
+    async def _write(self) -> str:
         path = f"/{_BUCKET}/{next(self._numbers)}"
         body = self._random.randbytes(self._random.randint(MIB, 5 * MIB // 2))
-        await self._bed.request("PUT", path, body)
+        # The nodes take turns, so that a fault on any of them can meet an upload.
+        await self._bed.request("PUT", path, body, first=self._counts["written"])
         self._live[path] = body
         self._counts["written"] += 1
+        return path
+
+    async def _count_form(self, path: str) -> None:
+        """Count how a new object was stored. The background pass waits for ten minutes."""
+        async with self._bed.claimed("any") as node:
+            # The node may still be fetching its catalog, or may not have applied the write.
+            with suppress(OSError, SosError), catalog_view(node) as view:
+                bucket = view.bucket(_BUCKET)
+                if found := bucket and view.object(bucket.bucket_id, path.rpartition("/")[2]):
+                    is_encoded = view.blob_file(found.blob).scheme is not None
+                    self._counts["encoded_on_arrival" if is_encoded else "fell_back"] += 1
 
     async def _keep_replacing(self) -> None:
         while True:
             with suppress(Unreached):  # The write probe judges the availability of writes.
-                await self._write()
+                written = await self._write()
                 await asyncio.sleep(_WRITE_EVERY_S)
+                if self._bed.encodes_on_arrival:
+                    await self._count_form(written)
                 path = self._random.choice(list(self._live)[_RESTING:])
                 del self._live[path]
                 await self._bed.request("DELETE", path)
@@ -109,6 +132,10 @@ class LargeObjects:
 
 async def _set_scheme(bed: ChaosCluster, scheme: Scheme | None) -> None:
     await bed.post("/cluster/erasure", {"erasure": str(scheme or "off"), "confirm": True})
+
+
+async def _encode_in_background(bed: ChaosCluster) -> None:
+    await bed.post("/cluster/erasure-after", {"erasure_after_s": 1})
 
 
 async def wait_converted(bed: ChaosCluster, scheme: Scheme | None) -> None:
@@ -148,14 +175,16 @@ async def scheme_changed(bed: ChaosCluster, record: FaultRecord) -> AsyncIterato
         record.hit(str(scheme or "off"))
         try:
             yield
-            await wait_converted(bed, scheme)
+            forms = {scheme, None} if bed.encodes_on_arrival else {scheme}  # A fallback waits.
+            await _wait_for_blobs(bed, lambda blob: blob.scheme in forms, f"blobs have {scheme=}")
         finally:
             await _set_scheme(bed, bed.erasure)
 
 
 def encoder_crashed(bed: ChaosCluster, record: FaultRecord) -> AbstractAsyncContextManager[None]:
     """Kill a gateway at a random failpoint of erasure coding."""
-    return crashed_at_a_point(bed, record, ERASURE_POINTS)
+    points = [one for one in ERASURE_POINTS if (".arrival." in one) == bed.encodes_on_arrival]
+    return crashed_at_a_point(bed, record, points)
 
 
 @asynccontextmanager

@@ -114,6 +114,20 @@ def test_encoded_objects_survive_faults(tmp_path: Path) -> None:
     assert figures["large_objects"]["read"]
 
 
+@pytest.mark.timeout(SECONDS + 480)
+@pytest.mark.long
+def test_objects_encoded_on_arrival_survive_faults(tmp_path: Path) -> None:
+    """P14, P32, P39: uploads go straight to fragments, or to replicas while a target is away."""
+    flags = ("--erasure", "2+1", "--arrival", "--light", "--brief", "--minutes", "0")
+    kinds = ("kill-all", "pause", "wipe", "crash-encoder")
+
+    _, output, figures = _run(tmp_path, *flags, "--clients", "2", "--faults", *kinds)
+
+    assert figures["found"] == [], output[-4000:]
+    assert figures["kinds"] == len(kinds)
+    assert figures["large_objects"].keys() >= {"encoded_on_arrival", "fell_back", "read"}
+
+
 @pytest.mark.timeout(SECONDS + 240)
 def test_hot_key_stays_linearizable_under_leader_kills(tmp_path: Path) -> None:
     """P2, P17: 64 clients compare and swap one key while the leader is killed every 5 seconds."""

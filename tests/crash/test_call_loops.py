@@ -39,6 +39,19 @@ def test_erasure_coding_completes_whichever_call_fails(path: str, kind: str) -> 
         run_path(path, call, kind)
 
 
+@pytest.mark.timeout(480)
+@pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.parametrize("path", ["arrival_coordinator", "arrival_target"])
+@pytest.mark.long_except("arrival_coordinator-power")
+def test_encoding_on_arrival_is_all_or_nothing_whichever_call_fails(path: str, kind: str) -> None:
+    """P1, P14, P39: a committed body has K+M durable fragments, and the sweep removes any other."""
+    calls = sample(path, 128)
+
+    assert len(calls) >= 8
+    for call in calls:
+        run_path(path, call, kind)
+
+
 @pytest.mark.parametrize("kind", WRITE_KINDS)
 @pytest.mark.long_except("short")
 def test_incomplete_write_call_loses_nothing(kind: str) -> None:

@@ -1,6 +1,7 @@
 """Kills real gateways at each failpoint of encoding, rebuilding and decoding."""
 
 from contextlib import contextmanager
+from http.client import HTTPException
 
 import pytest
 
@@ -15,6 +16,7 @@ from tests.support.cluster.fragments import (
 )
 from tests.support.cluster.nodes import Cluster
 from tests.support.cluster.objects import (
+    BUCKET,
     MIB,
     blobs_on_disk,
     check_all,
@@ -23,6 +25,7 @@ from tests.support.cluster.objects import (
     make_bucket,
     put_ok,
     referenced_blobs,
+    request,
     temporary_files,
     until,
 )
@@ -30,7 +33,8 @@ from tests.support.cluster.operator import run_json
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(600)]
 
-POINTS = sorted(name for name in NAMES if name.startswith("erasure."))
+ARRIVAL_POINT = "erasure.arrival.synced"
+POINTS = sorted(name for name in NAMES - {ARRIVAL_POINT} if name.startswith("erasure."))
 QUICK_SWEEPS = {"SOS_TEST_ORPHAN_AGE_S": "8", "SOS_TEST_SWEEP_PERIOD_S": "0.5"}
 BODY = content("large", 2 * MIB + 3)
 
@@ -78,4 +82,32 @@ def test_erasure_coding_resumes_after_a_kill(tmp_path, point):
             run_json(node, "cluster", "set", "erasure", "off", "--yes")
         until(lambda: record_of(node, "large").is_replicated, "the blob is decoded", WAIT_S)
         until(lambda: all(map(has_only_its_file, cluster.nodes)), "no other file is left", WAIT_S)
+        check_all(cluster, {"large": BODY})
+
+
+def test_kill_before_the_commit_of_an_upload_leaves_only_orphans(tmp_path):
+    """P14, P39: all fragments of an overwrite are durable, but the old object stays."""
+    failpoints = {"SOS_FAILPOINTS": f"{ARRIVAL_POINT}=kill@{tmp_path}/gate;told={tmp_path}/told"}
+    with Cluster(tmp_path, environment=QUICK_UNLINKS | QUICK_SWEEPS | failpoints) as cluster:
+        cluster.start()
+        node = cluster.nodes[0]
+        run_json(node, "cluster", "set", "erasure", "2+1", "--yes")
+        make_bucket(node)
+
+        def is_killed():
+            try:  # On a busy machine, an upload may fall back to replicas.
+                request(node, "PUT", f"/{BUCKET}/large", body=BODY)
+            except (OSError, HTTPException):
+                return True
+            acknowledged.append(record_of(node, "large").blob)
+            return False
+
+        put_ok(node, "large", BODY)
+        acknowledged = [record_of(node, "large").blob]
+        with killed_once(tmp_path):
+            until(is_killed, "an upload is encoded on arrival", WAIT_S)
+
+        assert not any(map(has_only_its_file, cluster.nodes))
+        until(lambda: all(map(has_only_its_file, cluster.nodes)), "the orphans are swept", WAIT_S)
+        assert record_of(node, "large").blob == acknowledged[-1]
         check_all(cluster, {"large": BODY})

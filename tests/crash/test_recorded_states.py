@@ -56,6 +56,28 @@ def test_omitted_sync_is_detected(recording: list[Operation], pattern: str) -> N
     assert tried.problems
 
 
+@pytest.mark.timeout(240)
+def test_every_fragment_of_a_committed_upload_survives_a_crash(recording: list[Operation]) -> None:
+    """P39: from the commit on, each of the K+M holders has its whole fragment in any state."""
+    tried = try_states(recording, share=max(SHARE, 0.2), paths=("arrival",))
+
+    assert not tried.problems, tried.problems
+    assert tried.states["arrival"] >= 50
+
+
+@pytest.mark.timeout(240)
+@pytest.mark.parametrize("node", ["n1", "n2", "n3"])
+def test_omitted_sync_of_any_one_fragment_is_detected(
+    recording: list[Operation], node: str
+) -> None:
+    """Control for P39: the check demands all K+M fragments, and not only a readable object."""
+    operations = without_syncs(recording, f"^{node}/blobs/tmp/")
+
+    tried = try_states(operations, share=0.2, paths=("arrival",), stops_at_problem=True)
+
+    assert any("blob" in problem for problem in tried.problems), tried.problems
+
+
 @pytest.mark.parametrize(
     ("line", "what"),
     [

@@ -31,6 +31,7 @@ from sos.service.services import Services
 from tests.support.crash.uploads import upload
 from tests.support.faults.simdisk import ANY_CHANGE
 from tests.support.node_sim.cluster import ACCESS_KEY, Cluster
+from tests.support.node_sim.final_checks import wait_clean
 from tests.support.node_sim.machine import Machine
 from tests.support.node_sim.placement_checks import PlacementWatch
 from tests.support.node_sim.schedule import capturing_logs
@@ -41,6 +42,7 @@ WRITE_KINDS: Final = ("short", "eagain")  # Faults that apply only to write call
 _NEVER: Final = 1 << 40
 _WAIT_S: Final = 90.0
 _LARGE_BYTES: Final = 30_001  # Also the size from which blobs are encoded.
+_STREAMED_BYTES: Final = 2_200_001  # Under 2+1, each fragment has two blocks.
 _HEADERS: Final = StoredHeaders()
 _KEY: Final = AccessKeyId(ACCESS_KEY)
 
@@ -53,6 +55,7 @@ class Path:
     node: str
     act: Callable[[Run], None]
     prepare: Callable[[Run], None] = lambda _: None  # Runs before the fault is armed.
+    finish: Callable[[Run], None] = lambda _: None  # Further checks, after the recovery.
     is_first_start: bool = False
     cluster_type: type[Cluster] = Cluster
 
@@ -70,6 +73,12 @@ class _FragmentCluster(Cluster):
 
 class _FragmentClusterWithoutTls(_FragmentCluster, _ClusterWithoutTls):
     pass
+
+
+class _SweepingCluster(_FragmentClusterWithoutTls):
+    def configured(self, config: Config) -> Config:
+        test = replace(config.test, orphan_age_s=6.0, sweep_period_s=0.5)
+        return replace(super().configured(config), test=test)
 
 
 class Run:
@@ -288,7 +297,34 @@ def _lose_fragment(run: Run) -> None:
     machine.member.replication.inventory_generation.advance()
 
 
+def _start_encoding_on_arrival(run: Run) -> None:
+    command = SetErasure(scheme=Scheme(2, 1), min_bytes=_LARGE_BYTES)
+    run.ask(lambda cases: cases.sessions.internal().propose(command))
+    run.cluster.world.run_for(1.0)
+    run.put("first", _LARGE_BYTES)
+    assert run.cluster.world.counts["encoded_on_arrival"] == 1
+
+
+def _put_both_sizes(run: Run) -> None:
+    run.put("small", _LARGE_BYTES)
+    run.put("streamed", _STREAMED_BYTES)
+
+
+def _check_swept(run: Run) -> None:
+    """P14: the sweep leaves exactly the listed files."""
+    wait_clean(run.cluster)
+    run.cluster.watch.check()
+
+
 _erasure_path = partial(Path, nodes=3, node="n1", cluster_type=_FragmentClusterWithoutTls)
+_arrival_path = partial(
+    Path,
+    nodes=3,
+    prepare=_start_encoding_on_arrival,
+    act=_put_both_sizes,
+    finish=_check_swept,
+    cluster_type=_SweepingCluster,
+)
 
 PATHS: Final = {
     "first_start": Path(nodes=1, node="n1", act=lambda run: None, is_first_start=True),
@@ -306,6 +342,8 @@ PATHS: Final = {
     "encode": _erasure_path(act=_encode, prepare=_put_large, cluster_type=_FragmentCluster),
     "rebuild": _erasure_path(act=_encode, prepare=_lose_fragment),
     "decode": _erasure_path(act=partial(_convert, scheme=None), prepare=_put_encoded),
+    "arrival_target": _arrival_path(node="n1"),
+    "arrival_coordinator": _arrival_path(node="n3"),
 }
 
 
@@ -331,6 +369,7 @@ def run_path(name: str, call: int, kind: str) -> list[tuple[str, str]]:
             run.until(run.cluster.is_whole)
             changes = changed[:]
             run.check()
+            path.finish(run)
             assert call == _NEVER or has_fired(), "the fault did not fire"
         finally:
             run.cluster.close()

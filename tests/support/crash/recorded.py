@@ -198,6 +198,7 @@ class WritePaths:
         mark("path", "install", "n3", "n1")
         cluster.machines["n3"].start()
         self._until(cluster.is_whole)
+        self._encode_on_arrival()
         self._encode_and_decode()
         mark("path", "members", "n1")
         cluster.machines["n3"].wipe()
@@ -205,6 +206,22 @@ class WritePaths:
         cluster.machines["n3"].start()
         self._until(cluster.is_whole)
         mark("path", "end")
+
+    def _encode_on_arrival(self) -> None:
+        cluster = self.cluster
+        mark("path", "arrival")
+        self._propose(SetErasure(scheme=Scheme(2, 1), min_bytes=30_000))
+        cluster.world.run_for(2.0)
+        mark("path", "arrival", "n1", "n2", "n3")
+        sizes = (40_000, 2_400_000)  # The fragments of the second body are streamed.
+        for size in sizes:
+            self._put("n1", "fresh", size)
+        assert len(cluster.watch.encoded) == len(sizes), "a body was not encoded on arrival"
+        mark("path", "arrival")
+        self._delete("n1", "fresh")
+        self._propose(SetErasure(scheme=None))
+        cluster.world.run_for(6.0)  # The fragments are unlinked.
+        cluster.watch.encoded.clear()
 
     def _encode_and_decode(self) -> None:
         cluster = self.cluster

@@ -22,7 +22,7 @@ from tests.support.progress import Progress
 
 PATHS: Final = (
     *("first_start", "put", "segments", "multipart", "delete"),
-    *("vote", "resync", "snapshot", "install", "erasure", "members"),
+    *("vote", "resync", "snapshot", "install", "arrival", "erasure", "members"),
 )
 _SECOND_START_SHARE: Final = 0.1  # The share of states on which the node is started twice.
 _SECOND_CRASH_SHARE: Final = 0.01  # The share of states whose recovery crashes too.

@@ -18,6 +18,7 @@ REACHED_BY: Final = {
     "integration/disks/test_growth.py": {"grow.checked", "grow.recorded", "grow.replicas_set"},
     "crash/test_erasure_failpoints.py": {
         "erasure.after_commit",
+        "erasure.arrival.synced",
         "erasure.before_commit",
         "erasure.fragment.partial",
     },

@@ -1402,9 +1402,12 @@ MUTANTS: Final = (
     ),
     Mutant(
         name="M112",
-        bug="A degraded read decodes from fragments in the wrong order.",
+        bug="A degraded read decodes from fragments in the wrong order, and does not verify.",
         promises=("P7", "P32"),
-        edits=[Edit("RowReader.read", "Coder(known, missing)", "Coder(known[::-1], missing)")],
+        edits=[
+            Edit("RowReader.read", "Coder(known, missing)", "Coder(known[::-1], missing)"),
+            Edit("RowReader.read", "self._verifies", "False"),
+        ],
         tests={"sim": [f"{_ERASURE_FAULTS}[down]"]},
     ),
     Mutant(
@@ -1569,5 +1572,118 @@ MUTANTS: Final = (
             Edit("_never_named", "id_refusal(view, blob) is not None", "True"),
         ],
         tests={"sim": ["test_late_commit_cannot_list_fragments_that_were_deleted_for_space"]},
+    ),
+    # Encoding on arrival
+    Mutant(
+        name="M132",
+        bug="An upload is acknowledged once K of its K+M fragments are synced.",
+        promises=("P39",),
+        edits=[
+            Edit("FragmentWriter._wait_for_all", "self._scheme.total", "self._scheme.data"),
+            Edit(
+                "FragmentWriter.write",
+                "map(_confirmed, ..., ..., ...)",
+                "map(lambda blob, one, size, crc: Fragment(blob, size, crc.to_bytes(8), one.node), "
+                "self._targets, streams, sizes, crcs)",
+            ),
+        ],
+        tests={
+            "sim": ["test_acknowledged_upload_survives_a_blackout_and_the_loss_of_a_node[small]"]
+        },
+    ),
+    Mutant(
+        name="M133",
+        bug="An upload is committed with a fragment on an incarnation that was replaced.",
+        promises=("P39",),
+        edits=[Edit("_decide_encoded", "can_list(...)", "True")],
+        tests={
+            "unit": ["test_body_is_refused_if_a_holder_does_not_stay"],
+            "sim": ["test_fragment_of_a_replaced_incarnation_is_not_committed"],
+        },
+    ),
+    Mutant(
+        name="M134",
+        bug="An upload is committed with fragments that do not cover its body.",
+        promises=("P39",),
+        edits=[Edit("_decide_encoded", "is_complete(...)", "True")],
+        tests={"unit": ["test_body_needs_all_fragments_apart"]},
+    ),
+    Mutant(
+        name="M135",
+        bug="An upload is committed in a scheme that the operator has replaced.",
+        promises=("P39",),
+        edits=[Edit("_decide_encoded", "scheme_on_arrival(...)", "ORIGINAL and body.scheme")],
+        tests={"sim": ["test_setting_that_changes_before_the_commit_holds_for_the_upload[scheme]"]},
+    ),
+    Mutant(
+        name="M136",
+        bug="An upload to an exempt bucket is committed as fragments.",
+        promises=("P39",),
+        edits=[Edit("scheme_on_arrival", "_is_exempt(...)", "False")],
+        tests={"sim": ["test_setting_that_changes_before_the_commit_holds_for_the_upload[exempt]"]},
+    ),
+    Mutant(
+        name="M137",
+        bug="An upload is encoded before the feature level is active.",
+        promises=("P39",),
+        edits=[Edit("scheme_on_arrival", "view.level() < LEVEL_ENCODED_BODIES", "False")],
+        tests={"sim": ["test_upload_is_not_encoded_below_the_feature_level"]},
+    ),
+    Mutant(
+        name="M138",
+        bug="The leader sends a retried write with fragments to members that cannot apply it.",
+        promises=("P39",),
+        edits=[Edit("Idempotent", "LEVEL_ENCODED_BODIES", "LEVEL_PROTECTION")],
+        tests={"unit": ["test_only_a_write_with_fragments_needs_level_16"]},
+    ),
+    Mutant(
+        name="M139",
+        bug="An upload is encoded although the operator has set `erasure-after`.",
+        promises=("P39",),
+        edits=[
+            Edit("PlacementPolicy.encodes_on_arrival", "return ...", "return bool(self.erasure)")
+        ],
+        tests={"sim": ["test_upload_is_not_encoded_before_the_age_that_the_operator_has_set"]},
+    ),
+    Mutant(
+        name="M140",
+        bug="Fragments are committed although the body was corrupted in memory.",
+        promises=("P39",),
+        edits=[delete("ArrivalEncoder", "check_slices(...)")],
+        tests={"sim": ["test_body_that_is_corrupted_in_memory_is_not_acknowledged"]},
+    ),
+    Mutant(
+        name="M141",
+        bug="The fallback to replicas stores a body that was corrupted in memory.",
+        promises=("P39",),
+        edits=[Edit("RetainedBody.replay", "crc != self.crc", "False")],
+        tests={"sim": ["test_body_that_is_corrupted_in_memory_is_not_acknowledged"]},
+    ),
+    Mutant(
+        name="M142",
+        bug="An upload deletes its fragments when the outcome of its command is unknown.",
+        promises=("P13",),
+        edits=[
+            Edit(
+                "StagedBlob.commit",
+                "(Unavailable, NotAllowed)",
+                "Exception if self.written.scheme else ORIGINAL",
+            )
+        ],
+        tests={"sim": ["test_fragments_of_an_upload_stay_when_its_answer_is_lost"]},
+    ),
+    Mutant(
+        name="M143",
+        bug="An upload is committed with fragments that the sweep has deleted.",
+        promises=("P39",),
+        edits=[Edit("id_refusal", "view.gc_watermark()", "0")],
+        tests={"sim": ["test_upload_whose_fragments_were_swept_is_not_acknowledged"]},
+    ),
+    Mutant(
+        name="M144",
+        bug="An upload fails instead of falling back to replicas.",
+        promises=("P39",),
+        edits=[Edit("ArrivalEncoder._encode", "return self._fallback_after(...)", "raise")],
+        tests={"sim": ["test_upload_falls_back_to_replicas_when_a_target_fails[full-small]"]},
     ),
 )

@@ -98,10 +98,11 @@ class PlacementWatch(Watch):
                 changes.append((self.blobs.get(record.blob), record))
                 self.blobs[record.blob] = record
         self._rows = rows
+        arrived = {record.blob for before, record in changes if before is None and record.scheme}
         for before, record in changes:
-            if before is None and record.scheme is not None:
+            if record.blob in arrived:
                 self._check_arrival(record, entry, view)
-            else:
+            elif record.parent not in arrived:
                 self._check_change(before, record, entry)
         self._check_fragment_rows()
         listed = {member.node for member in self.members}
@@ -161,8 +162,7 @@ class PlacementWatch(Watch):
     def _could_arrive_encoded(self, record):
         return (
             self.level >= LEVEL_ENCODED_BODIES
-            and self.policy.erasure is not None
-            and self.policy.erasure_after_s == FULL_REPLICATION.erasure_after_s
+            and self.policy.encodes_on_arrival
             and record.size_bytes >= ENCODED_BYTES_MIN
             and not record.is_exempt
         )
