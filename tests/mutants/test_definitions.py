@@ -43,14 +43,18 @@ _REQUIRED_LAYERS = {
     range(120, 121): [_UNIT],
     range(121, 128): [_SIM],
     range(128, 131): [_CLUSTER],
-    range(131, 132): [_SIM],
+    range(131, 134): [_SIM],
+    range(134, 135): [_UNIT],
+    range(135, 138): [_SIM],
+    range(138, 139): [_UNIT],
+    range(139, 145): [_SIM],
 }
 
 each_mutant = pytest.mark.parametrize("mutant", MUTANTS, ids=lambda mutant: mutant.name)
 
 
 def test_mutants_are_numbered_without_gaps():
-    assert [mutant.name for mutant in MUTANTS] == [f"M{number}" for number in range(1, 132)]
+    assert [mutant.name for mutant in MUTANTS] == [f"M{number}" for number in range(1, 145)]
 
 
 @each_mutant
