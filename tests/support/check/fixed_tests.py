@@ -65,6 +65,10 @@ FEATURES: Final = {
         quick="integration/erasure/test_conversion.py::test_every_kind_of_object_*",
         fault="integration/erasure/test_upkeep.py::*_without_any_one_of_three_nodes",
     ),
+    "encoding on arrival": Feature(
+        quick="unit/catalog/replicas/test_encoded_bodies.py",
+        fault="integration/erasure/test_arrival_fallback.py::test_full_disk_gives_replicas",
+    ),
     "blob disks": Feature(
         quick="unit/blob/test_disks.py",
         fault="integration/disks/test_disks.py::test_only_a_lost_disks_replicas_*",
@@ -77,7 +81,7 @@ FEATURES: Final = {
         fault="integration/disks/test_drives.py::test_drive_that_is_emptied_while_it_runs_*",
     ),
     "running with little CPU": Feature(
-        quick="unit/base",
+        quick="unit/base sim/test_idle_core.py::test_idle_cores_seldom_wake_*",
         fault="chaos/test_short_of_cpu.py::*_not_taken_for_dead[four_drives]",
     ),
     "encryption": Feature(
