@@ -135,7 +135,8 @@ class ReplicationSettings:
         if encodable is not None and encodable.position is not None:
             encodable = None
         before = self._describe(policy, members, encoded.schemes)
-        after = self._describe(replace(policy, erasure=scheme), members)
+        changed = replace(policy, erasure=scheme)
+        after = self._describe(changed, members)
         storage, staying = self._storage(), {one.node for one in members if not one.leaving}
         conversion = encoded.conversion(
             encodable_bytes=blob_bytes if encodable is None else encodable.size_bytes,
@@ -161,7 +162,7 @@ class ReplicationSettings:
             enables_arrival = enables_arrival and await self._enable_arrival()
             await self._commit("the erasure scheme", SetErasure(scheme=scheme, nodes=nodes))
         if enables_arrival:
-            after = replace(after, encodes_on_arrival=not policy.has_chosen_age)
+            after = self._describe(changed, members, level=LEVEL_ENCODED_BODIES)
         return ErasureChange(
             before=before,
             after=after,
@@ -279,7 +280,12 @@ class ReplicationSettings:
         )
 
     def _describe(
-        self, policy: PlacementPolicy, members: Sequence[Member], stored: Iterable[Scheme] = ()
+        self,
+        policy: PlacementPolicy,
+        members: Sequence[Member],
+        stored: Iterable[Scheme] = (),
+        *,
+        level: int | None = None,
     ) -> Replication:
         """``stored`` has the schemes of the existing blobs. Without it, all count as converted."""
         staying = [member for member in members if not member.leaving]
@@ -296,8 +302,9 @@ class ReplicationSettings:
             overhead, settled_losses = scheme.total / scheme.data, scheme.parity
             spans_zones &= sum(min(size, scheme.parity) for size in zone_sizes) >= scheme.total
         losses = min([settled_losses, *(one.parity for one in stored)])
-        level = self._member.consensus.feature_gate.applied_level()
-        fresh_losses = settled_losses if policy.encodes_on_arrival else copies - 1
+        level = level or self._member.consensus.feature_gate.applied_level()
+        encodes_on_arrival = policy.encodes_on_arrival and level >= LEVEL_ENCODED_BODIES
+        fresh_losses = settled_losses if encodes_on_arrival else copies - 1
         return Replication(
             replicas=policy.replicas or "all",
             previous=policy.replicas or "all",
@@ -312,7 +319,7 @@ class ReplicationSettings:
             survives_zone=spans_zones and max(voters.values()) <= voter_losses,
             erasure=str(scheme or "off"),
             erasure_after_s=policy.erasure_after_s,
-            encodes_on_arrival=policy.encodes_on_arrival and level >= LEVEL_ENCODED_BODIES,
+            encodes_on_arrival=encodes_on_arrival,
             overhead=overhead,
             survives_when_settled=settled_losses,
             survives_until_converted=losses if losses < settled_losses else None,
