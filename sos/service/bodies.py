@@ -57,6 +57,12 @@ class Encoder(Protocol):
     def scheme_for(self, bucket: str) -> Scheme | None:
         """Return the scheme for a new body in ``bucket``, or None if it gets replicas."""
 
+    def part_bytes(self, bucket: str) -> int | None:
+        """Return a size at which parts in ``bucket`` can be encoded, if there is one."""
+
+    def count_commit(self, *, is_listed: bool) -> None:
+        """Count a body whose fragments the catalog has listed or refused."""
+
     async def write(
         self,
         blob: BlobId,
@@ -120,6 +126,7 @@ class StagedBlob:
         """
         try:
             result = await session.propose(command, attempt)
+            self._store.count_commit(self.written, result)
             if result is Rejection.HOLDERS_TOO_FEW:
                 # The rejection can arrive before the entry that changed the policy or the members.
                 self._policy = await session.read_unauthorized(placement_policy)
@@ -196,6 +203,18 @@ class BodyStore:
                 if size > INLINE_BYTES_MAX:
                     return await self._stage_blob(blob, bucket, upload, _chain(head, chunks))
             return StagedInline(blob, b"".join(head), upload.digests())
+
+    def part_bytes(self, bucket: str) -> int | None:
+        """See ``Encoder.part_bytes``."""
+        return None if self._encoder is None else self._encoder.part_bytes(bucket)
+
+    def count_commit(self, written: WrittenBlob, result: Result) -> None:
+        """Count an encoded body, unless its write was rejected for another reason."""
+        if self._encoder is None or written.scheme is None:
+            return
+        is_listed = not isinstance(result, Rejection)
+        if is_listed or result is Rejection.HOLDERS_TOO_FEW:
+            self._encoder.count_commit(is_listed=is_listed)
 
     async def rewrite(self, written: WrittenBlob, policy: PlacementPolicy | None) -> WrittenBlob:
         """Write the same bytes as a new blob to a write quorum of the current members.

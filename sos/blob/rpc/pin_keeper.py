@@ -2,7 +2,8 @@
 
 An open file survives its unlinking, so a stream from a single source needs no pin. The pin matters
 on failover: if the object was deleted meanwhile, the other holders may have unlinked their
-replicas. See docs/internals/blob-lifecycle.md, "Pins".
+replicas. ``DriveCaches`` also depends on it, because it opens the file again for each block.
+See docs/internals/blob-lifecycle.md, "Pins".
 """
 
 from __future__ import annotations

@@ -127,8 +127,11 @@ class ReplicaRestore:
 
     async def _list_fragments(self, record: BlobRecord, written: WrittenBlob) -> None:
         """Raises: Unavailable, after which the client sends the blob again."""
+        assert self._encoder is not None
         with suppress(OutcomeUnknown):  # ``wait_until_listed`` sees the outcome.
-            if await self._catalog.propose(_listing(record, written)) == Done(existed=False):
+            result = await self._catalog.propose(_listing(record, written))
+            self._encoder.count_commit(is_listed=result == Done())
+            if result == Done(existed=False):
                 await self._writer.drop_fragments(written)
                 raise Unavailable("the blob, the members or the policy changed meanwhile")
 

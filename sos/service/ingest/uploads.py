@@ -40,6 +40,7 @@ if TYPE_CHECKING:
     from sos.catalog.schema.model import BucketRecord, Encryption, UploadId, UploadRecord
     from sos.catalog.schema.results import Result
     from sos.catalog.store.views import View
+    from sos.service.bodies import BodyStore
     from sos.service.catalog_client import CatalogClient
     from sos.service.ingest.messages import NewVersion
     from sos.service.multipart import UploadService
@@ -51,12 +52,16 @@ IDLE_UPLOAD_MS: Final = 3600 * 1000  # An import that stores no part for this lo
 _EARLIER_MAX: Final = 16  # The uploads of a key that a new import examines.
 
 
-def parts_of(version: NewVersion) -> tuple[Part, ...]:
-    """Return the parts in which a version is stored, or () if it is stored as one body."""
+def parts_of(version: NewVersion, part_bytes: int | None = None) -> tuple[Part, ...]:
+    """Return the parts in which a version is stored, or () if it is stored as one body.
+
+    Clients see an object's parts and mirrors compare them, so a version is split only if S3 does
+    not allow it as one body. ``part_bytes`` is the preferred size for that.
+    """
     size_bytes = version.size_bytes
     if version.parts or size_bytes <= OBJECT_BYTES_MAX:
         return version.parts
-    step = max(GIB, -(-size_bytes // PARTS_MAX))
+    step = max(part_bytes or GIB, -(-size_bytes // PARTS_MAX))
     return tuple(
         Part(number=number, size_bytes=min(step, size_bytes - start))
         for number, start in enumerate(range(0, size_bytes, step), 1)
@@ -66,7 +71,10 @@ def parts_of(version: NewVersion) -> tuple[Part, ...]:
 class ImportUploads:
     """Creates, fills and aborts the uploads of imported versions."""
 
-    def __init__(self, *, uploads: UploadService, copier: Copier, clock: Clock) -> None:
+    def __init__(
+        self, *, bodies: BodyStore, uploads: UploadService, copier: Copier, clock: Clock
+    ) -> None:
+        self._bodies = bodies
         self._uploads = uploads
         self._copier = copier
         self._clock = clock
@@ -147,7 +155,7 @@ class ImportUploads:
         assert algorithm is not None, "an upload without an algorithm has a FULL_OBJECT checksum"
         listed = []
         md5s = hashlib.md5(usedforsecurity=False)
-        for part in parts_of(version):
+        for part in parts_of(version, self._bodies.part_bytes(target.bucket)):
             body = self._copier.body(splitter.take(part.size_bytes), part.size_bytes, algorithm)
             stored = await self._uploads.put_part(
                 session, target, upload, part.number, body, is_checksum_sent=upload.composite

@@ -57,7 +57,7 @@ class IngestService:
         clock: Clock,
     ) -> None:
         self._bodies = bodies
-        self._uploads = ImportUploads(uploads=uploads, copier=copier, clock=clock)
+        self._uploads = ImportUploads(bodies=bodies, uploads=uploads, copier=copier, clock=clock)
         self._copier = copier
         self._keys = keys
         self._encryption = encryption

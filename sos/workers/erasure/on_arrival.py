@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Final
 
 from sos.base.errors import Corruption, DiskFull, Unavailable
 from sos.base.failpoints import hit
+from sos.base.limits import MIB, PART_BYTES_MIN
 from sos.base.slowdown import stretched
 from sos.base.telemetry import log
 from sos.blob.erasure.writer import FragmentWriter, SlowTargets, working_bytes
@@ -20,6 +21,7 @@ from sos.blob.retained_body import Chunks, RetainedBody, buffer_bytes
 from sos.blob.rpc.errors import PeerFull
 from sos.catalog.rules.blob import scheme_on_arrival
 from sos.catalog.rules.placement import placement_policy
+from sos.catalog.schema.encryption import stored_size
 from sos.catalog.schema.replicas.erasure_tables import ENCODABLE, Encodable
 from sos.workers.erasure.encoding import check_slices, encode
 from sos.workers.repair.messages import Conditions
@@ -42,6 +44,8 @@ if TYPE_CHECKING:
 _CLIENT_SHARE_MIN: Final = 0.1
 _CLIENT_INTERVAL_S: Final = 1.0
 _AVOID_S: Final = 15.0  # A slow target gets no fragments for this long.
+_PART_SIZES: Final = (PART_BYTES_MIN, 8 * MIB, 16 * MIB, 32 * MIB, 64 * MIB)
+_PARALLEL_PARTS: Final = 8  # An import sends this many large objects at once.
 
 
 class Fallback(StrEnum):
@@ -54,6 +58,7 @@ class Fallback(StrEnum):
     TARGET_SLOW = auto()
     TARGET_FULL = auto()
     FAILED = auto()
+    REFUSED = auto()
 
 
 class ArrivalEncoder:
@@ -91,6 +96,19 @@ class ArrivalEncoder:
             return None
         return self._access.peek(lambda view: scheme_on_arrival(view, bucket))
 
+    def part_bytes(self, bucket: str) -> int | None:
+        if (scheme := self.scheme_for(bucket)) is None:
+            return None
+        share_bytes = self._memory.retained_bytes_max
+        needed = {size: _needed_bytes(stored_size(size), scheme) for size in _PART_SIZES}
+        if needed[PART_BYTES_MIN] > share_bytes:
+            return None
+        fitting = (size for size in _PART_SIZES if needed[size] * _PARALLEL_PARTS <= share_bytes)
+        return max(fitting, default=PART_BYTES_MIN)
+
+    def count_commit(self, *, is_listed: bool) -> None:
+        self._outcomes.add(1, "encoded" if is_listed else Fallback.REFUSED.value)
+
     async def write(
         self,
         blob: BlobId,
@@ -109,7 +127,6 @@ class ArrivalEncoder:
                 if fallback is None and body.size_bytes >= min_bytes:
                     outcome = await self._encode(blob, body, scheme)
                     if isinstance(outcome, WrittenBlob):
-                        self._outcomes.add(1, "encoded")
                         return outcome
                     fallback = outcome
             if fallback is not None:

@@ -68,7 +68,10 @@ class Gateway:
     async def write(self, chunks, size_bytes):
         blob, members = self.ids.of_file(1), [node.address for node in self.made]
         replicate = partial(self.made[0].writer.write, blob_id=blob, members=members, quorum=2)
-        return await self.encoder.write(blob, chunks, size_bytes, SCHEME, replicate)
+        written = await self.encoder.write(blob, chunks, size_bytes, SCHEME, replicate)
+        if written.scheme is not None:
+            self.encoder.count_commit(is_listed=True)
+        return written
 
     async def put(self, size_bytes, *, is_announced=True, chunks=None):
         data = body(size_bytes)
@@ -211,7 +214,7 @@ def test_concurrent_bodies_stay_within_the_budget(tmp_path):
         await asyncio.gather(*(write(interleaved(), size, SCHEME, discard) for _ in range(8)))
         receivers_bytes = size  # Two fragments arrive in this same process.
         assert gateway.outcomes["no_memory"]
-        assert gateway.outcomes["encoded"]
+        assert gateway.outcomes["encoded"], gateway.outcomes
         assert tracemalloc.get_traced_memory()[1] < 40 * MIB + receivers_bytes
 
     block = body(MIB + 1)

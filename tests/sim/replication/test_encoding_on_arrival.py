@@ -6,13 +6,14 @@
 import asyncio
 from contextlib import closing, contextmanager
 from functools import partial
-from unittest.mock import patch
+from unittest.mock import Mock, call, patch
 
 import pytest
 
 from sos.base.checksum import crc64nvme
 from sos.base.errors import OutcomeUnknown, Unavailable
 from sos.base.features import LEVEL_ENCODED_BODIES
+from sos.base.limits import MIB
 from sos.blob.erasure.codec import Coder
 from sos.blob.retained_body import RetainedBody
 from sos.catalog.schema.commands import PutObject, RaiseLevel
@@ -20,6 +21,7 @@ from sos.catalog.schema.model import Scheme, Stored
 from sos.catalog.schema.replicas.erasure import SetBucketErasure, SetErasureAge
 from sos.cluster.feature_gate import FeatureGate
 from sos.service.bodies import StagedBlob
+from sos.service.ingest.messages import NewVersion
 from sos.service.requests import ObjectRef, PutRequest
 from sos.service.session import CatalogSession
 from tests.sim.replication.test_erasure_work import Coded
@@ -242,6 +244,35 @@ def test_slow_clients_leave_memory_for_a_fast_one(pause_s, monkeypatch):
         cluster.check_reads()
 
 
+@pytest.mark.parametrize("is_exempt", [False, True])
+def test_import_that_must_be_split_gets_parts_that_fit_the_memory(is_exempt, monkeypatch):
+    monkeypatch.setattr("sos.blob.upload_memory._RETAINED_BYTES_MAX", 20 * MIB)
+    monkeypatch.setattr("sos.service.ingest.uploads.OBJECT_BYTES_MAX", 10 * MIB)
+    data = body_of(0, 12 * MIB)
+    version = NewVersion(
+        key="large",
+        origin=bytes(16),
+        follows=None,
+        modified_ms=1,
+        is_null=True,
+        size_bytes=len(data),
+        etag=etag_of(data),
+    )
+
+    async def store(cases, session):
+        bucket = await session.read(lambda view: view.bucket(BUCKET))
+        chunks = aiter(Body(data, 0.0, declares_length=True))
+        assert (await cases.ingest.store(session, bucket, version, chunks)).is_ok
+        assert await _read(version.key, cases) == version.etag
+
+    with started() as cluster:
+        cluster.propose(SetBucketErasure(bucket=BUCKET, is_exempt=is_exempt))
+        cluster.ask(store)
+
+        schemes = [one.scheme for one in cluster.watch.bodies()]
+        assert schemes == ([None] if is_exempt else [SCHEME] * 3)
+
+
 def test_fragment_of_a_replaced_incarnation_is_not_committed(cluster):
     """P39: a target is wiped after its sync, and has rejoined before the commit."""
     with cluster.before_commit() as upload:
@@ -323,6 +354,21 @@ def test_setting_that_changes_before_the_commit_holds_for_the_upload(change):
         cluster.world.run_for(1.0)  # Far less than the orphan age.
         assert set().union(*map(_blobs_on, cluster.machines.values())) == {record.blob}
         cluster.check_after_blackout()
+
+
+def test_metric_counts_a_body_as_encoded_only_if_its_fragments_are_listed(cluster):
+    counter = Mock()
+
+    async def watch_counter(cases):
+        cases.encoder._outcomes = counter
+
+    cluster.call(watch_counter, cluster.coordinator.gateways[0])
+    Upload(cluster).stored()
+    with cluster.before_commit() as upload:
+        _CHANGES["exempt"](cluster)
+    upload.stored()
+
+    assert counter.add.call_args_list == [call(1, "encoded"), call(1, "refused")]
 
 
 def test_upload_is_not_encoded_before_the_age_that_the_operator_has_set(cluster):

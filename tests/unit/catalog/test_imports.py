@@ -96,12 +96,13 @@ def test_upload_becomes_an_import_only_with_exactly_its_parts(catalog):
 
 
 @pytest.mark.parametrize("size_bytes", [5 * GIB + 1, MULTIPART_BYTES_MAX])
-def test_version_above_5_gib_is_split_into_valid_parts(size_bytes):
+@pytest.mark.parametrize("part_bytes", [None, PART_BYTES_MIN])
+def test_version_above_5_gib_is_split_into_valid_parts(size_bytes, part_bytes):
     version = NewVersion(
         key="k", origin=origin(1), follows=None, modified_ms=1, is_null=True, size_bytes=size_bytes
     )
 
-    sizes = [part.size_bytes for part in parts_of(version)]
+    sizes = [part.size_bytes for part in parts_of(version, part_bytes)]
 
     assert sum(sizes) == size_bytes
     assert len(sizes) <= PARTS_MAX
