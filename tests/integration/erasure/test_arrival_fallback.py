@@ -211,10 +211,12 @@ def test_concurrent_bodies_stay_within_the_budget(tmp_path):
     async def test(made):
         gateway = Gateway(made)
         write = partial(gateway.encoder.write, gateway.ids.of_file(1))
-        await asyncio.gather(*(write(interleaved(), size, SCHEME, discard) for _ in range(8)))
+        written = await asyncio.gather(
+            *(write(interleaved(), size, SCHEME, discard) for _ in range(8))
+        )
         receivers_bytes = size  # Two fragments arrive in this same process.
         assert gateway.outcomes["no_memory"]
-        assert gateway.outcomes["encoded"], gateway.outcomes
+        assert any(one and one.scheme == SCHEME for one in written), gateway.outcomes
         assert tracemalloc.get_traced_memory()[1] < 40 * MIB + receivers_bytes
 
     block = body(MIB + 1)
