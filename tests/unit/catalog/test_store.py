@@ -1016,7 +1016,7 @@ def test_lmdb_errors_are_translated_for_readers(
     def fail(*_: object, **__: object) -> None:
         raise raised("at its start")
 
-    monkeypatch.setattr("sos.catalog.store.views.begin", fail)
+    monkeypatch.setattr("sos.catalog.store.idle_readers.begin", fail)
     with pytest.raises(expected):
         reader.view()
     monkeypatch.setattr("sos.catalog.store.reader.open_reader", fail)
