@@ -16,6 +16,7 @@ from sos.base.errors import DiskFull, Unavailable
 from sos.base.limits import MIB
 from sos.blob.ids import BlobIds, is_fragment_id
 from sos.blob.retained_body import RetainedBody
+from sos.blob.store.buffers import forget_unneeded
 from sos.blob.upload_memory import UploadMemory
 from sos.catalog.schema.model import Scheme
 from sos.catalog.schema.replicas.placement import PlacementPolicy
@@ -210,6 +211,10 @@ def test_concurrent_bodies_stay_within_the_budget(tmp_path):
 
     async def test(made):
         gateway = Gateway(made)
+        await gateway.put(MIB)  # Connect first: tracing makes the first handshakes very slow.
+        for _ in range(2):  # Empty the pool, so that every buffer is traced.
+            forget_unneeded()
+        tracemalloc.start()
         write = partial(gateway.encoder.write, gateway.ids.of_file(1))
         written = await asyncio.gather(
             *(write(interleaved(), size, SCHEME, discard) for _ in range(8))
@@ -221,7 +226,6 @@ def test_concurrent_bodies_stay_within_the_budget(tmp_path):
 
     block = body(MIB + 1)
     size = 16 * len(block)
-    tracemalloc.start()
     try:
         run(tmp_path, 3, test)
     finally:
