@@ -30,7 +30,7 @@ from sos.base.errors import (
     Unavailable,
     is_shortage,
 )
-from sos.base.limits import DRAIN_S_MAX, MIB
+from sos.base.limits import BLOB_DURABLE_S_MAX, DRAIN_S_MAX, MIB
 from sos.base.metrics import Metrics
 from sos.base.telemetry import log
 from sos.blob.store.buffers import forget_unneeded
@@ -45,10 +45,11 @@ from sos.host.thread_pool import ThreadPool
 from sos.link import CoreLink
 from sos.link.address import LinkAddress
 from sos.net.tls import Certificate
+from sos.node.device_probe import DeviceProbe
 from sos.node.drives.health import GatewayHealth
 from sos.node.gateway_bulk import open_bulk
 from sos.node.gateway_jobs import open_jobs, run_in_background
-from sos.node.gateway_services import GatewayPlatform, memory_sizes, open_app, open_gateway
+from sos.node.gateway_services import Gateway, GatewayPlatform, memory_sizes, open_app, open_gateway
 from sos.node.inheritance import Inheritance, receive
 from sos.s3.app import S3App
 from sos.s3.http.server import HttpServer
@@ -216,9 +217,7 @@ async def _run(inheritance: Inheritance, health: GatewayHealth | None) -> None:
         serving.set_result(services)
         open_bulk(gateway, services, inheritance.sockets["private-bulk"], stack)
         link.set_serving()
-        if health:
-            run_in_background(partial(health.check_forever, link, gateway.files.is_behind), stack)
-            run_in_background(partial(health.probe_forever, config.node.data, platform.die), stack)
+        _watch_disk(gateway, link, health, stack)
         # The last callback runs first, so requests drain before the components close.
         stack.push_async_callback(server.close, _DRAIN_S)
         log.info("gateway.ready", node_id=gateway.self_id)
@@ -243,6 +242,22 @@ async def _unless_stopped(awaited: Awaitable[T], stop: asyncio.Event) -> T | Non
         result.cancel()
         return None
     return result.result()
+
+
+def _watch_disk(
+    gateway: Gateway, link: CoreLink, health: GatewayHealth | None, stack: AsyncExitStack
+) -> None:
+    """Report a failed or hung disk, also while no client uses it."""
+    probe = DeviceProbe(gateway.config, _exit_on_disk_error)
+
+    def is_behind(seconds: float) -> bool:
+        return probe.is_behind(seconds) or gateway.files.is_behind(seconds)
+
+    link.is_disk_hung = partial(is_behind, BLOB_DURABLE_S_MAX)
+    if health:
+        run_in_background(partial(health.check_forever, link, is_behind), stack)
+    if health or gateway.number == 0:  # Each gateway of a drive decides whether it takes clients.
+        run_in_background(probe.run_forever, stack)
 
 
 def _exit_on_disk_error(error: FatalStop) -> None:

@@ -9,6 +9,7 @@ from typing import Final, TypeVar
 from msgspec.structs import replace
 
 from sos.base.log_text import printable
+from sos.cluster.health.capacity_types import ReplicationStatus
 from sos.cluster.health.drive_types import DriveState, DriveStatus
 from sos.cluster.health.status_types import ClusterStatus, MemberStatus, UnformedStatus
 
@@ -51,6 +52,28 @@ def with_drives(
     return replace(status, drives=drives, advice=advice)
 
 
+def without_failed_drives(
+    rows: Sequence[MemberStatus], replication: ReplicationStatus, seen: Sequence[DriveStatus]
+) -> tuple[list[MemberStatus], ReplicationStatus]:
+    """Correct the leader's counts, which include a hung drive while its node is connected."""
+    drives = {drive.name: drive for drive in seen}
+    failed = {
+        row.node
+        for row in rows
+        if row.reachable and row.name in drives and _has_failed(drives[row.name], row)
+    }
+    if (fewest := replication.fewest_replicas) is not None:
+        replication = replace(replication, fewest_replicas=max(fewest - len(failed), 0))
+    corrected = [replace(row, reachable=False) if row.node in failed else row for row in rows]
+    return corrected, replication
+
+
+def _has_failed(drive: DriveStatus, row: MemberStatus) -> bool:
+    # A drive that is full or catching up fails its health checks too.
+    is_explained = drive.state == DriveState.HUNG and (row.disk_full or row.catalog_copy)
+    return drive.has_failed and not is_explained
+
+
 def urgency(drive: DriveStatus) -> tuple[bool, bool, bool]:
     return drive.is_needed, drive.has_failed and bool(drive.name), not drive.is_settled
 
@@ -67,9 +90,8 @@ def _as_outsider(drive: DriveStatus, *, is_retired: bool, is_known: bool) -> Dri
 
 
 def _as_member(drive: DriveStatus, row: MemberStatus, status: ClusterStatus) -> DriveStatus:
-    # A drive that is full or catching up fails its health checks too.
-    is_explained = row.disk_full or row.catalog_copy or row.name in status.without_data
-    if drive.has_failed and not (drive.state == DriveState.HUNG and is_explained):
+    is_emptied = drive.state == DriveState.HUNG and row.name in status.without_data
+    if _has_failed(drive, row) and not is_emptied:
         return drive
     if not row.reachable:
         if row.name in status.without_data:

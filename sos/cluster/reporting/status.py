@@ -19,7 +19,7 @@ from sos.catalog.schema.tables import LIFECYCLE_PAUSES, WHOLE_CLUSTER
 from sos.cluster.health.capacity import raw_space, usable_bytes
 from sos.cluster.health.capacity_types import FailureTolerance, ReplicationStatus
 from sos.cluster.health.drive_types import DriveStatus
-from sos.cluster.health.drives import with_drives
+from sos.cluster.health.drives import with_drives, without_failed_drives
 from sos.cluster.health.shared_disks import shared_disk_warnings
 from sos.cluster.health.status_types import (
     BackupStatus,
@@ -211,6 +211,7 @@ def capacity_summary(member: LocalMember, rows: list[MemberStatus]) -> CapacityS
         replication = configured_replication(member)
     raw_bytes, raw_used_bytes = raw_space(rows)
     reserve_bytes = member.storage.disk.reserve_bytes
+    working = without_failed_drives(rows, replication, member.drives())
     return CapacitySummary(
         raw_bytes=raw_bytes,
         raw_used_bytes=raw_used_bytes,
@@ -221,8 +222,8 @@ def capacity_summary(member: LocalMember, rows: list[MemberStatus]) -> CapacityS
             scheme=replication.scheme,
         ),
         replication=replication,
-        tolerance=failure_tolerance(rows, replication) if has_leader else FailureTolerance(),
-        survives_disk_loss=survives_disk_loss(rows, replication),
+        tolerance=failure_tolerance(*working) if has_leader else FailureTolerance(),
+        survives_disk_loss=survives_disk_loss(*working),
     )
 
 

@@ -16,20 +16,16 @@ import os
 import time
 from collections.abc import Callable, Iterable
 from contextlib import suppress
-from functools import partial
-from math import inf
 from typing import TYPE_CHECKING, Final
 
 import msgspec
 
-from sos.base.errors import EXIT_DISK, FatalStop, Shortage, Unavailable
+from sos.base.errors import Unavailable
 from sos.base.slowdown import slowdown, stretched
 from sos.base.ticks import until_tick_s
-from sos.cluster.disks.probe import in_thread, read_from_device
 from sos.cluster.health.drive_types import DriveStatus
-from sos.config.drive_paths import DRIVES_MAX, INSIDE_RESTORE, RECORD_NAME
+from sos.config.drive_paths import DRIVES_MAX, INSIDE_RESTORE
 from sos.host.atomic_file import decode_document, encode_document
-from sos.host.io_errors import is_disk_fault
 from sos.node.drives.guard import ConnectionGuard
 
 if TYPE_CHECKING:
@@ -44,7 +40,6 @@ _LAG_S_MAX: Final = 1.5  # Below the read barrier's deadline, so that a retry re
 _ADMIN_PATIENCE_S: Final = 4.0
 _SILENT_S_MAX: Final = 5.0
 _DISK_WAIT_S_MAX: Final = 5.0
-_PROBE_S: Final = 5.0
 _GRACE_S: Final = 0.7  # After an election, the other drives pass their check this much later.
 
 
@@ -123,7 +118,6 @@ class GatewayHealth:
         self._shared = shared
         self._index = index
         self._healthy_at = 0.0
-        self._probe_began_at = inf  # Finite while a probe runs.
         self.guard = ConnectionGuard(shared.is_behind)
 
     def may_accept(self) -> bool:
@@ -139,26 +133,11 @@ class GatewayHealth:
                 await link.barrier()
                 state = link.state
                 is_member = any(member.node == state.node for member in state.members)
-                limit_s = stretched(_DISK_WAIT_S_MAX)
-                is_probe_late = time.monotonic() - self._probe_began_at > limit_s
-                if is_member and not is_probe_late and not is_disk_behind(limit_s):
+                if is_member and not is_disk_behind(stretched(_DISK_WAIT_S_MAX)):
                     now = self._healthy_at = self._shared.healthy_at[self._index] = time.monotonic()
                     self._shared.writable_at[self._index] = 0 if state.is_disk_low else now
                     self.guard.note_healthy()
             await asyncio.sleep(until_tick_s(_CHECK_S))
-
-    async def probe_forever(self, path: str, die: Callable[[FatalStop], None]) -> None:
-        """Read from the device, because nothing else on an idle store would notice its failure."""
-        while True:
-            await asyncio.sleep(until_tick_s(_PROBE_S))
-            self._probe_began_at = time.monotonic()
-            try:
-                await in_thread(partial(read_from_device, os.path.join(path, RECORD_NAME)))
-            except (OSError, Shortage) as error:  # The supervisor handles a missing record.
-                if is_disk_fault(error):
-                    die(FatalStop(f"{path} cannot be read: {error}", exit_code=EXIT_DISK))
-            finally:
-                self._probe_began_at = inf
 
     async def shed_clients_forever(self, server: HttpServer) -> None:
         """Close connections while this drive lags, so that their clients reach another drive."""

@@ -1,12 +1,18 @@
 """An idle store writes nothing to its drives, and still notices when one of them fails."""
 
 import os
+import subprocess
+import sys
 import time
 from contextlib import suppress
+from pathlib import Path
 
+from sos.base.errors import EXIT_DISK
 from tests.integration.disks.test_drives import check, wait_for_replication, write
 from tests.support.cluster.drives import WAIT_S, Machine
 from tests.support.cluster.objects import until
+from tests.support.faults.capabilities import CHILD_JAIL, needs
+from tests.support.faults.drives import Condition, drive_supply
 
 QUIET_S = 11  # Longer than two disk probes.
 
@@ -58,3 +64,53 @@ def test_idle_drives_are_not_written_and_one_that_hangs_is_noticed(tmp_path):
         (tmp_path / "fifo").rename(machine.drives[0] / "drives.json")
         until(lambda: "does not respond" in machine.sos("status").stdout, "the finding", WAIT_S)
         check(machine)
+
+
+def run_in_jail(story, directory):
+    script = f"import sys, {__name__} as tests; tests.{story.__name__}(sys.argv[1])"
+    subprocess.run([*CHILD_JAIL, sys.executable, "-c", script, directory], check=True)
+
+
+def fail_the_disk_of_an_idle_node(directory):
+    machine = Machine(Path(directory), 1)
+    with drive_supply(machine.directory / "images", "ext4") as new_drive:
+        drive = new_drive()
+        drive.mount(machine.drives[0])
+        with machine.running(exit_code=EXIT_DISK):
+            machine.wait_ready(1)
+            assert_writes_end(machine.drives)
+            drive.set_condition(Condition.FAILING)
+            until(machine.process.poll, "the node stops", 40)
+
+
+@needs("ext4")
+def test_idle_node_stops_when_its_disk_fails(tmp_path):
+    run_in_jail(fail_the_disk_of_an_idle_node, tmp_path)
+
+
+def hang_an_idle_drive(directory):
+    machine = Machine(Path(directory), 3)
+
+    def wait_for_status(text):
+        until(lambda: text in machine.sos("status").stdout, text, WAIT_S)
+
+    with drive_supply(machine.directory / "images", "ext4") as new_drive:
+        for path in machine.drives:
+            drive = new_drive()
+            drive.mount(path)
+        with machine.running():
+            machine.wait_ready(3)
+            wait_for_status("tolerates 1 further drive failure")
+            assert_writes_end(machine.drives)
+            drive.set_condition(Condition.HUNG)
+            try:
+                wait_for_status("does not respond")
+                assert "tolerates no further drive failure" in machine.sos("status").stdout
+            finally:
+                drive.set_condition(Condition.WORKING)
+            wait_for_status("tolerates 1 further drive failure")
+
+
+@needs("ext4")
+def test_hung_drive_is_no_spare_although_its_node_stays_connected(tmp_path):
+    run_in_jail(hang_an_idle_drive, tmp_path)
