@@ -7,6 +7,7 @@ from typing import Final
 
 from sos.base.durations import approximate_duration
 from sos.base.features import LEVEL_ENCODED_BODIES
+from sos.catalog.schema.replicas.placement import ERASURE_AFTER_DEFAULT_S
 from sos.cluster.doctor.findings import Finding, Severity
 from sos.cluster.doctor.members import writable_members
 from sos.cluster.doctor.runbooks import Runbook
@@ -104,7 +105,8 @@ def _check_erasure(status: ClusterStatus, replication: ReplicationStatus) -> Ite
             "`sos cluster set erasure`",
         )
     supported = min((row.level or 0 for row in status.members if row.is_listed), default=0)
-    if scheme is not None and status.level and status.level < LEVEL_ENCODED_BODIES <= supported:
+    wants_arrival = scheme is not None and replication.erasure_after_s == ERASURE_AFTER_DEFAULT_S
+    if wants_arrival and status.level and status.level < LEVEL_ENCODED_BODIES <= supported:
         yield Finding(
             severity=Severity.NOTE,
             runbook=Runbook.UPGRADE_UNFINISHED,

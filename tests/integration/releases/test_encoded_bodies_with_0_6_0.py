@@ -97,6 +97,9 @@ def test_upgraded_drives_can_go_back_until_the_level_is_raised(machine, old):
             assert not is_encoded_on_arrival(s3, node)
     with running_drives(machine, REPOSITORY):
         until(lambda: is_reminded(node), "the doctor names the step", WAIT_S)
+        run_json(node, "cluster", "set", "erasure-after", "1h")
+        until(lambda: not is_reminded(node), "the step would change nothing", WAIT_S)
+        run_json(node, "cluster", "set", "erasure-after", "default")
         words = ("cluster", "raise-level", "--yes")
         assert run_json(node, *words) == {"previous": 14, "level": 16}
         until(lambda: is_encoded_on_arrival(s3, node), "uploads are encoded", WAIT_S)
