@@ -62,6 +62,7 @@ class Options:
     verify: bool
     deep: bool
     parallel: int
+    minio_policies: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
