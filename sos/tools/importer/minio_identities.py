@@ -21,13 +21,18 @@ from sos.s3.access.policy.ineffective import ineffective_denies
 from sos.s3.access.policy.model import PolicyKind
 from sos.s3.access.policy.text import in_minio_dialect
 from sos.tools.importer.bucket import Job
-from sos.tools.importer.minio_source import Attachment, Export, ServiceAccount, read_quota
+from sos.tools.importer.minio_source import (
+    EXTERNAL_CLAIMS,
+    Attachment,
+    Export,
+    ServiceAccount,
+    read_quota,
+)
 from sos.tools.importer.report import BucketReport, IdentityCounts, Kind, Problem, Report, Sample
 
 _Entry = tuple[str, str]  # A noun, such as "user", and a name.
 
 _ENABLED: Final = ("enabled", "on")
-_EXTERNAL_CLAIMS: Final = frozenset({"ldapUser", "sub", "iss", "roleArn", "policy"})
 
 
 class IdentityImport:
@@ -42,12 +47,16 @@ class IdentityImport:
         self._source_key = source_key
         self._root_secret = root_secret
         self._carried_over: set[_Entry] = set()
+        self._left_out: set[_Entry] = set()
 
     async def run(self) -> None:
         """Raises: SosError if the cluster stops answering."""
         export = self._export
         total = len(export.policies) + len(export.groups) + len(export.users) + len(export.svcaccts)
         self._job.meter.begin("importing identities", total_count=total, unit="entries")
+        self._report.notes.extend(export.notes)
+        for entry, reason in export.withheld.items():
+            self._leave_out(entry, reason)
         for name, document in export.policies.items():
             text = json.dumps(document, separators=(",", ":"), ensure_ascii=False)
             await self._import(("policy", name), {"PolicyName": name, "PolicyDocument": text})
@@ -91,18 +100,23 @@ class IdentityImport:
 
     async def _import_service_account(self, name: str, account: ServiceAccount) -> None:
         entry, parent = ("service account", name), account.parent
-        has_user = parent in self._export.users
-        if account.claims.keys() & _EXTERNAL_CLAIMS:
+        has_user = parent in self._export.users or ("user", parent) in self._left_out
+        if account.claims.keys() & EXTERNAL_CLAIMS:
             self._leave_out(entry, "its rights come from LDAP or OpenID Connect")
             return
         # The export does not name the root user. Only root can sign without being in the export.
         if not has_user and (parent != self._source_key or parent in self._export.svcaccts):
-            reason = f"its parent {parent!r} is no user; if that is root, import with root's keys"
+            reason = (
+                f"its parent {parent!r} is no user; if that is root, import with root's keys,"
+                " or with that name in MINIO_ROOT_USER from a volume"
+            )
             self._leave_out(entry, reason)
             return
         policy = account.session_policy or {}
         if account.claims.get("sa-policy") != "inherited-policy" and not policy.get("Statement"):
-            self._leave_out(entry, "it has a policy of its own, which the export does not show")
+            self._leave_out(
+                entry, "it has a policy of its own, which is empty or not in the export"
+            )
             return
         arguments = {
             "AccessKeyId": name,
@@ -120,6 +134,8 @@ class IdentityImport:
         self, entry: _Entry, arguments: JsonObject, needs: Sequence[_Entry] = (), secret: str = ""
     ) -> None:
         self._job.meter.advance(count=1)
+        if entry in self._left_out:
+            return
         for noun, name in needs:
             if (noun, name) not in self._carried_over:
                 self._leave_out(entry, f"its {noun} {name!r} is not carried over")
@@ -175,6 +191,9 @@ class IdentityImport:
         return [row[field] for page in pages for row in page[rows]]
 
     def _leave_out(self, entry: _Entry, reason: str) -> None:
+        if entry in self._left_out:
+            return
+        self._left_out.add(entry)
         noun, name = entry
         self._counts(entry).left_out += 1
         self._report.add(Problem(Kind.IDENTITY, "", None, None, f"{noun} {name!r}: {reason}"))

@@ -16,6 +16,7 @@ from sos.s3.auth.signer import Query
 from sos.tools.transfer.s3_client import S3Client
 from sos.tools.transfer.s3_replies import S3Refused
 
+EXTERNAL_CLAIMS: Final = frozenset({"ldapUser", "sub", "iss", "roleArn", "policy"})
 _EXPORT_BYTES_MAX: Final = 64 * MIB
 _FORMAT_ERRORS: Final = (zipfile.BadZipFile, zlib.error, EOFError, RuntimeError, ValueError)
 
@@ -59,9 +60,12 @@ class Export(Struct, frozen=True, forbid_unknown_fields=True):
     user_mappings: dict[str, Attachment]
     group_mappings: dict[str, Attachment]
     stsuser_mappings: dict[str, Attachment] = {}
+    # Only a volume has these: why an entry, given as noun and name, must not be imported.
+    withheld: dict[tuple[str, str], str] = {}
+    notes: list[str] = []
 
 
-class _Quota(Struct, frozen=True):
+class Quota(Struct, frozen=True):
     quota: int = 0
     size: int = 0  # Newer clients set this field.
 
@@ -98,7 +102,7 @@ async def read_quota(source: S3Client, bucket: str) -> int:
     """Return a bucket's limit in bytes, or 0 if it has none. Raises: SosError."""
     data = await _get(source, "get-bucket-quota", [("bucket", bucket)])
     try:
-        found = msgspec.json.decode(data, type=_Quota)
+        found = msgspec.json.decode(data, type=Quota)
     except msgspec.DecodeError as error:
         raise SosError(f"cannot read MinIO's reply: {error}") from error
     return found.size or found.quota

@@ -1,0 +1,148 @@
+"""Reads the settings of buckets and of the server from a stopped MinIO's ``.minio.sys``."""
+
+from __future__ import annotations
+
+import re
+import struct
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass, field
+from typing import Final, TypeVar
+
+import msgspec
+from msgspec import Struct
+
+from sos.base.errors import SosError
+from sos.tools.importer.minio_source import Quota
+
+_T = TypeVar("_T")
+
+_BUCKET_HEADER: Final = b"\x01\x00\x01\x00"  # The format and its version.
+_SELECTORS: Final = {
+    "PolicyConfigJSON": "policy",
+    "NotificationConfigXML": "notification",
+    "LifecycleConfigXML": "lifecycle",
+    "ObjectLockConfigXML": "object-lock",
+    "VersioningConfigXML": "versioning",
+    "EncryptionConfigXML": "encryption",
+    "TaggingConfigXML": "tagging",
+    "ReplicationConfigXML": "replication",
+}
+# Remote targets act only through replication rules, which the importer reports.
+_BOOKKEEPING: Final = re.compile(r"Name|.*UpdatedAt|BucketTargetsConfig(Meta)?JSON")
+_UPDATE_TIME: Final = re.compile(rb"<ExpiryUpdatedAt>[^<]*</ExpiryUpdatedAt>")  # GET omits it.
+_ENCRYPTED: Final = re.compile(rb'.{5}\{"keyid"', re.DOTALL)
+# The keys that show that a subsystem is in use, each with its default value.
+_DEFAULTS: Final = {"enable": "off", "root_access": "on", "cors_allow_origin": "*"} | dict.fromkeys(
+    ("url", "endpoint", "endpoints", "server_addr", "config_url", "name", "region", "standard"), ""
+)
+_FEATURE_FILES: Final = {"config/tier-config": "tiers", "config/site-repl": "site replication"}
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class SystemFiles:
+    """The files below ``.minio.sys``. Every call blocks, and raises SosError on damage."""
+
+    read: Callable[[str], bytes | None]
+    list: Callable[[str], Iterable[str]]  # The whole paths below a folder, damaged ones included.
+
+    def decode(self, path: str, shape: type[_T]) -> _T | None:
+        """Return a JSON file, or None if it is absent. Errors show no values of the file."""
+        if (data := self.read(path)) is None:
+            return None
+        if _ENCRYPTED.match(data):
+            raise SosError(f".minio.sys/{path} is encrypted with MinIO's KMS key")
+        try:
+            return msgspec.json.decode(data, type=shape)
+        except (ValueError, RecursionError) as error:
+            raise SosError(f".minio.sys/{path} is in an unknown format ({error})") from error
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class BucketDocuments:
+    documents: dict[str, bytes] = field(default_factory=dict)  # As a GET of each selector answers.
+    created_ms: int | None = None
+    quota_bytes: int = 0
+    not_carried: list[str] = field(default_factory=list)  # Messages for the report.
+
+
+def bucket_documents(files: SystemFiles, bucket: str) -> BucketDocuments:
+    """Raises: SosError, because the bucket would lack its locks and its policy."""
+    try:
+        data = files.read(f"buckets/{bucket}/.metadata.bin")
+        return BucketDocuments() if data is None else _parse_bucket(data)
+    except (SosError, ValueError, RecursionError, struct.error) as error:
+        raise SosError(
+            f"cannot read the bucket's settings in .minio.sys/buckets/{bucket}/.metadata.bin"
+            f" ({error}): restore that from a backup, or start MinIO and import over S3"
+        ) from error
+
+
+def _parse_bucket(data: bytes) -> BucketDocuments:
+    if not data.startswith(_BUCKET_HEADER):
+        raise ValueError("unknown format")
+    fields = msgspec.msgpack.decode(data.removeprefix(_BUCKET_HEADER), type=dict[str, object])
+
+    def take(name: str) -> bytes:
+        return msgspec.convert(fields.pop(name, None) or b"", bytes, builtin_types=(bytes,))
+
+    documents = {selector: body for name, selector in _SELECTORS.items() if (body := take(name))}
+    if "lifecycle" in documents:
+        documents["lifecycle"] = _UPDATE_TIME.sub(b"", documents["lifecycle"])
+    if fields.pop("LockEnabled", False) and "object-lock" not in documents:
+        raise ValueError("object lock is set in an old format")
+    quota = msgspec.json.decode(take("QuotaConfigJSON") or b"{}", type=Quota)
+    created_ms = 0
+    if isinstance(created := fields.pop("Created", None), msgspec.msgpack.Ext):
+        seconds, nanoseconds = struct.unpack(">qI", created.data)
+        created_ms = seconds * 1000 + nanoseconds // 1_000_000
+    return BucketDocuments(
+        documents=documents,
+        created_ms=created_ms if created_ms > 0 else None,
+        quota_bytes=quota.size or quota.quota,
+        not_carried=[
+            f"MinIO's setting {name!r} is unknown, and was not copied: set it again by hand"
+            for name, value in fields.items()
+            if value and not _BOOKKEEPING.fullmatch(name)
+        ],
+    )
+
+
+class _Pair(Struct, frozen=True):
+    key: str
+    value: str
+
+
+def configured_subsystems(files: SystemFiles) -> dict[str, dict[str, str]]:
+    """Return the subsystems of `mc admin config` that are in use. Raises: SosError."""
+    config = files.decode("config/config.json", dict[str, dict[str, list[_Pair] | None]]) or {}
+    found = {}
+    for subsystem, targets in config.items():
+        for target, pairs in targets.items():
+            values = {pair.key: pair.value for pair in pairs or () if pair.value}
+            if values.get("enable") == "off":
+                continue
+            if target != "_":
+                found[f"{subsystem}:{target}"] = values
+            elif any(values.get(key, default) != default for key, default in _DEFAULTS.items()):
+                found[subsystem] = values
+    return found
+
+
+def server_settings(files: SystemFiles) -> list[str]:
+    """Return notes that name the server's configuration. Its values can be secrets."""
+    try:
+        names = set(configured_subsystems(files))
+        for path in files.list("config/"):
+            names.update(name for start, name in _FEATURE_FILES.items() if path.startswith(start))
+            # Most defaults differ between releases, so only the history shows that they changed.
+            if path.startswith("config/history/"):
+                command = re.match(rb"([\w:-]+) \w+=", files.read(path) or b"")
+                names.update([command[1].decode()] if command else [])
+        detail = ", ".join(map(repr, sorted(names)))
+    except SosError as error:
+        detail = str(error)
+    note = (
+        f"What `mc admin` has configured in MinIO is not carried over: {detail}."
+        " Give SOS the settings that you still need."
+    )
+    return [note] if detail else []
