@@ -1,4 +1,4 @@
-"""Build the container image with Buildah and test it with Podman, without a daemon or a registry.
+"""Build both images with Buildah and test them with Podman, without a daemon or a registry.
 
     sudo python3 scripts/image.py [-k EXPRESSION]
 
@@ -22,6 +22,7 @@ from _environment import ROOT, fail, run_inside, say
 
 _CACHE = ROOT / "build" / "image"
 _BASE = "localhost/sos-base"
+_CHECKS = ("tests/integration/admin/image_checks.py", "tests/integration/minio/image_checks.py")
 PROGRAMS = ("buildah", "podman", "runc", "mmdebstrap")
 # Podman limits the length of the run root's path.
 _STORAGE = (f"--root={_CACHE / 'storage'}", "--runroot=/run/sos-image", "--cgroup-manager=cgroupfs")
@@ -47,17 +48,18 @@ def _make_base() -> None:
     _run(*_PODMAN, "import", f"--change=ENV=PIP_CERT={_AUTHORITIES}", archive, _BASE)
 
 
-def _build() -> None:
+def _build(*options: str) -> None:
     _run(
         "buildah",
         *_STORAGE,
         "build",
         "--layers",
+        "--format=docker",  # The OCI format has no health check.
         "--pull-never",
         "--isolation=chroot",
         f"--build-arg=BASE={_BASE}",
         f"--volume=/etc/ssl/certs/ca-certificates.crt:{_AUTHORITIES}:ro",
-        "--tag=localhost/sos",
+        *options,
         ".",
     )
 
@@ -66,7 +68,7 @@ def main() -> int:
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
-    parser.add_argument("--no-build", action="store_true", help="test the last image again")
+    parser.add_argument("--no-build", action="store_true", help="test the last images again")
     options, pytest_arguments = parser.parse_known_args()
     if os.geteuid() != 0 or not all(map(shutil.which, PROGRAMS)):
         fail(f"this needs root, and `apt-get install {' '.join(PROGRAMS)}`")
@@ -74,8 +76,9 @@ def main() -> int:
     if not options.no_build:
         _CACHE.mkdir(parents=True, exist_ok=True)
         _make_base()
-        _build()
-    pytest = [sys.executable, "-m", "pytest", "tests/integration/admin/image_checks.py"]
+        _build("--tag=localhost/sos")
+        _build("--tag=localhost/sos-minio", "--target=minio")
+    pytest = [sys.executable, "-m", "pytest", *_CHECKS]
     environment = {**os.environ, "PODMAN": shlex.join(_PODMAN)}
     return subprocess.run([*pytest, *pytest_arguments], cwd=ROOT, env=environment).returncode
 

@@ -2,8 +2,10 @@
 #   docker build -t sos .
 #   docker run --detach --name sos -p 127.0.0.1:9000:9000 -v sos:/var/lib/sos sos
 #   docker exec sos cat /var/lib/sos/root-keys
+# The image that replaces MinIO's is the target `minio`. See docs/guides/minio.md.
+#   docker build --target minio -t sos-minio .
 ARG BASE=docker.io/library/debian:12-slim
-FROM $BASE
+FROM $BASE AS runtime
 
 # Debian builds its Python with profile-guided optimization.
 RUN apt-get update \
@@ -13,6 +15,7 @@ RUN apt-get update \
     && python3 -m venv /opt/sos
 ENV PATH=/opt/sos/bin:/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin
 
+FROM runtime AS node
 COPY requirements.lock /src/
 RUN pip install --no-cache-dir --require-hashes -r /src/requirements.lock
 COPY pyproject.toml README.md LICENSE /src/
@@ -42,3 +45,37 @@ EXPOSE 9000 7000 7001 9400
 STOPSIGNAL SIGTERM
 ENTRYPOINT ["docker-entrypoint.sh"]
 CMD ["serve", "--data", "/var/lib/sos"]
+
+FROM runtime AS minio
+# Health checks and init scripts call these programs. All users can write to new volumes, as above.
+RUN apt-get update \
+    && DEBIAN_FRONTEND=noninteractive apt-get install --yes --no-install-recommends \
+        iproute2 jq netcat-openbsd procps wget \
+    && rm -rf /var/lib/apt/lists/* \
+    && install -d -m 1777 /data /export /mnt/data /bitnami/minio/data \
+    && chmod 755 /root \
+    && ln -sf bash /bin/sh
+COPY deploy/minio/install-mc.sh /src/
+RUN bash /src/install-mc.sh && rm -rf /src
+
+COPY --from=node /opt/sos /opt/sos
+COPY --from=node /etc/sos-defaults.toml /etc/
+COPY deploy/bin/minio deploy/minio/bin /usr/bin/
+RUN cd /usr/bin \
+    && chmod 755 docker-entrypoint.sh minio minio-from-variables sos-health \
+    && ln -s /opt/sos/bin/sos /usr/local/bin/sos \
+    && mkdir -p /opt/bitnami/minio/bin /opt/bitnami/minio-client/bin /opt/bitnami/scripts/minio \
+    && ln -s /usr/bin/minio /opt/bitnami/minio/bin/ \
+    && ln -s /usr/bin/mc /opt/bitnami/minio-client/bin/ \
+    && ln -s /usr/bin/docker-entrypoint.sh /opt/bitnami/scripts/minio/entrypoint.sh \
+    && ln -s /usr/bin/minio-from-variables /opt/bitnami/scripts/minio/run.sh
+
+# mc needs a writable directory, and a user id that the image does not know has no home.
+ENV SOS_CONFIG=/etc/sos-defaults.toml MC_CONFIG_DIR=/tmp/.mc
+VOLUME /data
+EXPOSE 9000
+HEALTHCHECK --interval=10s --timeout=15s --start-period=5m CMD ["sos-health"]
+ENTRYPOINT ["docker-entrypoint.sh"]
+
+# A build without a target makes the last stage.
+FROM node

@@ -167,7 +167,7 @@ def test_catalog_outgrows_its_first_map_under_a_limit_while_clients_read(tmp_pat
 
 def test_default_command_of_the_image_serves_as_its_user(tmp_path):
     """The test replaces paths and ports. Everything else comes from the Dockerfile."""
-    dockerfile = (REPOSITORY / "Dockerfile").read_text()
+    dockerfile = (REPOSITORY / "Dockerfile").read_text().partition(" AS minio\n")[0]
     (command,) = map(json.loads, re.findall(r"^CMD (.+)$", dockerfile, re.MULTILINE))
     (user,) = map(int, re.findall(r"^USER (.+)$", dockerfile, re.MULTILINE))
     copies = {to: of for of, to in re.findall(r"^COPY (\S+) (\S+)$", dockerfile, re.MULTILINE)}
