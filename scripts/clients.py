@@ -37,7 +37,11 @@ from _environment import ROOT, install_debian_packages, is_root_on_debian, run_i
 HERE = ROOT / "tests" / "compat" / "clients"
 SCENARIOS = HERE / "scenarios"
 HOME = ROOT / ".clients"
-CHECKED_GROUPS = ("small", "tigris", "conda", "stores", "javascript", "oidc", "helm", "kubernetes")
+OLDER_MINIO = ("minio-2023.08", "minio-2024.02", "minio-2024.12")
+CHECKED_GROUPS = (
+    *("small", "tigris", "conda", "stores", "javascript", "oidc", "helm", "kubernetes"),
+    *OLDER_MINIO,
+)
 NPM_LOCKS = {
     "javascript": HERE / "requirements" / "package-lock.json",
     "oidc": HERE / "requirements" / "oidc" / "package-lock.json",
@@ -154,7 +158,7 @@ def install(group: str) -> Path:
         return home
     shutil.rmtree(home, ignore_errors=True)
     say(f"installing the clients of {pins.name}")
-    if group in ("conda", "stores", "opentofu", "helm", "control-plane"):
+    if group in ("conda", "stores", "opentofu", "helm", "control-plane", *OLDER_MINIO):
         channel = ("--override-channels", "-c", "conda-forge")
         _run(["micromamba", "create", "-y", "-q", "-p", str(home), *channel, "-f", str(pins)])
     elif group in NPM_LOCKS:

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import asyncio
 import ctypes
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from ctypes import c_int, c_void_p
 from functools import cache, lru_cache
@@ -30,6 +30,7 @@ _TABLE_BYTES: Final = 32  # ISA-L expands each coefficient to a table of this si
 _ON_LOOP_BYTES_MAX: Final = 4 * MIB
 _CRC_BYTES_MIN: Final = 128 * KIB  # Below this, the call through ctypes costs most of the gain.
 _PyBuffer: Final = c_void_p * 16  # Space for a ``Py_buffer``, whose first field is the address.
+_Matrix = Callable[[int, int], bytes]  # Returns a fragment's row, given its number and K.
 
 
 class CodecMissing(NodeUnavailable):
@@ -39,12 +40,15 @@ class CodecMissing(NodeUnavailable):
 class Coder:
     """Computes the fragments numbered ``targets`` from the K fragments numbered ``sources``.
 
-    Encoding is the case in which the sources are the data fragments. Raises: CodecMissing.
+    Encoding is the case in which the sources are the data fragments. ``matrix`` replaces the Cauchy
+    matrix, for fragments that another program wrote. Raises: CodecMissing.
     """
 
-    def __init__(self, sources: Sequence[int], targets: Sequence[int]) -> None:
+    def __init__(
+        self, sources: Sequence[int], targets: Sequence[int], matrix: _Matrix | None = None
+    ) -> None:
         self._source_count, self._target_count = len(sources), len(targets)
-        self._tables = _tables(tuple(sources), tuple(targets))
+        self._tables = _tables(tuple(sources), tuple(targets), matrix or _row)
 
     async def run(self, pieces: Sequence[Buffer], count: int) -> list[memoryview]:
         """Like ``compute``, but in a thread unless the work is brief."""
@@ -105,16 +109,16 @@ def load_library() -> ctypes.CDLL:
 
 
 @lru_cache(maxsize=256)
-def _tables(sources: tuple[int, ...], targets: tuple[int, ...]) -> bytes:
+def _tables(sources: tuple[int, ...], targets: tuple[int, ...], row_of: _Matrix) -> bytes:
     """Return ISA-L's tables for the targets' rows times the inverse of the sources' rows."""
     library, width = load_library(), len(sources)
-    matrix = ctypes.create_string_buffer(b"".join(_row(number, width) for number in sources))
+    matrix = ctypes.create_string_buffer(b"".join(row_of(number, width) for number in sources))
     inverse = (ctypes.c_ubyte * (width * width))()
     if library.gf_invert_matrix(matrix, inverse, width):
         raise ValueError(f"the fragments {sources} are not distinct")
     product = bytearray(len(targets) * width)
     for at, number in enumerate(targets):
-        for row, factor in enumerate(_row(number, width)):
+        for row, factor in enumerate(row_of(number, width)):
             for column in range(width):
                 term = library.gf_mul(factor, inverse[row * width + column])
                 product[at * width + column] ^= term

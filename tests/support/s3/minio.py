@@ -9,7 +9,7 @@ from __future__ import annotations
 import os
 import subprocess
 import urllib.request
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
@@ -81,7 +81,14 @@ def outcome(call: Callable[..., object], **arguments: object) -> str:
 
 
 @contextmanager
-def serve_minio(directory: Path, settings: Mapping[str, str] | None = None) -> Iterator[Store]:
+def serve_minio(
+    directory: Path,
+    settings: Mapping[str, str] | None = None,
+    *,
+    program: Path = PROGRAM,
+    drives: Sequence[Path] = (),
+    flags: Sequence[str] = (),
+) -> Iterator[Store]:
     """Run a server below ``directory``. ``settings`` are further ``MINIO_*`` variables."""
     (port,) = free_ports(1)
     server = Store(port=port)
@@ -98,7 +105,8 @@ def serve_minio(directory: Path, settings: Mapping[str, str] | None = None) -> I
     }
     directory.mkdir(parents=True, exist_ok=True)
     log_path = directory / "minio.log"
-    command = [PROGRAM, "server", "--address", f"127.0.0.1:{port}", directory / "drive"]
+    command = [program, "server", "--address", f"127.0.0.1:{port}", *flags]
+    command += drives or [directory / "drive"]
     with log_path.open("ab") as log:
         process = subprocess.Popen(
             command, env=variables, stdin=subprocess.DEVNULL, stdout=log, stderr=log

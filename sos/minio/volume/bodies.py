@@ -1,0 +1,157 @@
+"""Reads a body from its shards, and verifies it.
+
+Each block of a part is cut into data pieces and extended with Reed-Solomon parity. A shard holds
+one piece of each block, after the piece's HighwayHash. That hash is slow in Python, so the ETag
+verifies the body, and a spare shard detects a damaged block. The hashes are computed only to find
+the damaged piece, and for a body whose ETag is not its MD5.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Generator, Iterator
+from itertools import chain, islice
+from typing import Final, NamedTuple
+from uuid import UUID
+
+from sos.blob.erasure.codec import CodecMissing, Coder, load_library
+from sos.minio.volume.files import file_error, open_file
+from sos.minio.volume.highway_hash import HASH_BYTES, highway_hash
+from sos.minio.volume.metadata import METADATA_FILE
+from sos.minio.volume.model import Fault, Part, Shard, Unreadable, Version, VolumeError
+
+_HASH_KEY: Final = bytes.fromhex("4be734fa8e238acd263e83e6bb968552040f935da39f441497e09d1322de36a0")
+
+
+class _Piece(NamedTuple):
+    shard: Shard
+    stored_hash: bytes
+    data: bytes
+
+
+def read_body(version: Version) -> Generator[bytes, None, None]:
+    """Yield the blocks, and the last one only once all are verified. Raises: VolumeError."""
+    if version.unreadable:
+        raise version.unreadable
+    try:
+        if sum(part.size_bytes for part in version.parts) != version.size_bytes:
+            raise Fault("the parts do not add up to its size")
+        if version.size_bytes == 0:
+            return
+        body = _Body(version, checks_hashes=False)
+        blocks = body.blocks()
+        withheld = next(blocks)
+        for block in blocks:
+            yield withheld
+            withheld = block
+        if body.etag() != version.etag:
+            _verify_hashes(version, body.etag())
+        yield withheld
+    except Fault as fault:
+        raise Unreadable(fault, version.bucket, version.key, version.version_id) from fault
+    except CodecMissing as error:
+        raise VolumeError(str(error)) from error
+
+
+def _verify_hashes(version: Version, computed_etag: str) -> None:
+    """Read the body again with its hashes, and require the same content. Raises: Fault."""
+    if version.etag and not version.is_multipart:  # A random ETag always has a part count.
+        raise Fault("the body does not match its ETag")
+    body = _Body(version, checks_hashes=True)
+    for _ in body.blocks():
+        pass
+    if body.etag() != computed_etag:
+        raise Fault("the body does not match its hashes")
+
+
+class _Body:
+    """One pass over a body."""
+
+    def __init__(self, version: Version, *, checks_hashes: bool) -> None:
+        assert version.layout is not None
+        self._version, self._layout = version, version.layout
+        self._checks_hashes = checks_hashes
+        self._shards = list(version.layout.shards)  # In the order of preference.
+        self._digests: list[bytes] = []
+        self._failure: VolumeError | None = None
+
+    def blocks(self) -> Iterator[bytes]:
+        block_bytes = self._layout.block_bytes
+        for part in self._version.parts:
+            md5, offset = hashlib.md5(usedforsecurity=False), 0
+            for start in range(0, part.size_bytes, block_bytes):
+                size_bytes = min(block_bytes, part.size_bytes - start)
+                piece_bytes = -(-size_bytes // self._layout.data_count)
+                block = _decode(self._choose(self._pieces(part, offset, piece_bytes)))[:size_bytes]
+                md5.update(block)
+                offset += HASH_BYTES + piece_bytes
+                yield block
+            self._digests.append(md5.digest())
+
+    def etag(self) -> str:
+        digests = b"".join(self._digests)
+        if not self._version.is_multipart:
+            return digests.hex()
+        return f"{hashlib.md5(digests, usedforsecurity=False).hexdigest()}-{len(self._digests)}"
+
+    def _choose(self, available: Iterator[_Piece]) -> list[_Piece]:
+        """Return as many pieces as a block needs, without those that are found damaged."""
+        needed = self._layout.data_count
+        chosen = list(islice(available, needed))
+        spare = list(islice(available, 1))
+        if self._checks_hashes or any(
+            _compute(chosen, one.shard.number) != one.data for one in spare
+        ):
+            chosen = list(islice(filter(self._is_intact, chain(chosen, spare, available)), needed))
+        if len(chosen) < needed:
+            raise self._failure or Fault(
+                f"a block has {len(chosen)} intact shards, and needs {needed}"
+            )
+        return chosen
+
+    def _is_intact(self, piece: _Piece) -> bool:
+        if highway_hash(_HASH_KEY, piece.data) == piece.stored_hash:
+            return True
+        # Later blocks try this shard last.
+        self._shards.remove(piece.shard)
+        self._shards.append(piece.shard)
+        return False
+
+    def _pieces(self, part: Part, offset: int, size_bytes: int) -> Iterator[_Piece]:
+        """Read one block's piece from each shard that has it, on demand."""
+        for shard in tuple(self._shards):
+            name = METADATA_FILE
+            if shard.inline_offset is None:
+                name = f"{UUID(bytes=self._layout.data_id)}/part.{part.number}"
+            path = f"{self._layout.folder}/{name}"
+            try:
+                if (file := open_file(shard.drive, path)) is None:
+                    continue
+                with file:
+                    file.seek((shard.inline_offset or 0) + offset)
+                    piece = _Piece(shard, file.read(HASH_BYTES), file.read(size_bytes))
+            except Fault as fault:
+                self._failure = fault
+            except OSError as error:
+                self._failure = file_error(shard.drive / path, error)
+            else:
+                if len(piece.data) == size_bytes:
+                    yield piece
+
+
+def _decode(pieces: list[_Piece]) -> bytes:
+    held = {piece.shard.number: piece.data for piece in pieces}
+    return b"".join(held.get(number) or _compute(pieces, number) for number in range(len(pieces)))
+
+
+def _compute(pieces: list[_Piece], number: int) -> bytes:
+    coder = Coder([piece.shard.number for piece in pieces], [number], _vandermonde_row)
+    return bytes(coder.compute([piece.data for piece in pieces], len(pieces[0].data))[0])
+
+
+def _vandermonde_row(number: int, width: int) -> bytes:
+    """Return the powers of ``number``: shard n is the value at n of one polynomial."""
+    powers = [1]
+    while len(powers) < width:
+        powers.append(load_library().gf_mul(powers[-1], number))
+    return bytes(powers)

@@ -1,0 +1,117 @@
+"""Arranges drives into pools and erasure sets, by the ``format.json`` of each drive."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Final, NamedTuple
+
+import msgspec
+
+from sos.base.limits import MIB
+from sos.minio.volume.files import cannot_read, has_file, open_file, subfolders
+from sos.minio.volume.model import SYSTEM_BUCKET, Fault, FilesystemMode, VolumeError
+
+_FORMAT_FILE: Final = f"{SYSTEM_BUCKET}/format.json"
+_HEALING_FILE: Final = f"{SYSTEM_BUCKET}/buckets/.healing.bin"
+_ADVICE: Final = "give all of MinIO's drives, and an empty folder in place of a lost drive"
+
+
+class Drive(NamedTuple):
+    path: Path
+    is_healing: bool  # MinIO was still filling this new drive, so a missing file means nothing.
+
+
+class ErasureSet(NamedTuple):
+    size: int
+    drives: tuple[Drive, ...]  # Without the lost drives.
+
+
+class Deployment(NamedTuple):
+    id: str
+    pool_count: int
+    sets: tuple[ErasureSet, ...]
+
+
+class _Membership(msgspec.Struct, frozen=True):
+    this: str = ""
+    sets: tuple[tuple[str, ...], ...] = ()  # The drives of this drive's pool.
+
+
+class _Format(msgspec.Struct):
+    format: str
+    id: str = ""
+    xl: _Membership = _Membership()
+
+
+def is_drive(path: Path) -> bool:
+    """Whether MinIO has formatted the folder."""
+    return os.path.lexists(path / _FORMAT_FILE)
+
+
+def bucket_folders(drive: Path) -> set[str]:
+    return {name for name in subfolders(drive, ".") if name[0] != "." and name != "lost+found"}
+
+
+def arrange(paths: Sequence[Path]) -> Deployment:
+    """Raises: VolumeError, unless the paths are whole pools of one deployment."""
+    formats = [found for path in paths if (found := _read_format(path))]
+    if not formats:
+        raise VolumeError(f"no folder contains {_FORMAT_FILE}: {_ADVICE}")
+    first_drive, first = formats[0]
+    drives: dict[str, Drive] = {}
+    for drive, one in formats:
+        if one.id != first.id:
+            raise VolumeError(
+                f"{first_drive.path} and {drive.path} belong to different MinIO deployments: "
+                "give the drives of one deployment"
+            )
+        if other := drives.get(one.xl.this):
+            raise VolumeError(f"{other.path} and {drive.path} are the same drive: {_ADVICE}")
+        drives[one.xl.this] = drive
+    pools = sorted({one.xl.sets for _, one in formats})
+    sets = tuple(
+        ErasureSet(len(names), tuple(drives[name] for name in names if name in drives))
+        for pool in pools
+        for names in pool
+    )
+    drive_count = sum(one.size for one in sets)
+    if len(paths) != drive_count:
+        raise VolumeError(f"the volume's drive count is {drive_count}, not {len(paths)}: {_ADVICE}")
+    for size, present in sets:
+        complete_count = sum(not drive.is_healing for drive in present)
+        if 2 * complete_count < size:
+            raise VolumeError(
+                f"only {complete_count} of the {size} drives of an erasure set hold their data: "
+                "check that every drive is mounted"
+            )
+    return Deployment(first.id, len(pools), sets)
+
+
+def _read_format(path: Path) -> tuple[Drive, _Format] | None:
+    """Return None for an empty folder, which stands for a lost drive."""
+    try:
+        file = open_file(path, _FORMAT_FILE)
+        if file is None:
+            if bucket_folders(path):
+                raise VolumeError(f"{path} has no {_FORMAT_FILE}: {_ADVICE}")
+            return None
+        with file:
+            found = msgspec.json.decode(file.read(MIB), type=_Format)
+        drive = Drive(path, has_file(path, _HEALING_FILE))
+    except OSError as error:
+        raise cannot_read(path / _FORMAT_FILE, error) from error
+    except Fault as error:
+        raise VolumeError(f"{error} is a symbolic link: replace it with its target") from error
+    except (ValueError, RecursionError) as error:
+        raise VolumeError(f"{path / _FORMAT_FILE} is invalid ({error}): {_ADVICE}") from error
+    if found.format == "fs":
+        raise FilesystemMode(f"{path} holds plain files: import this folder alone")
+    is_member = any(found.xl.this in names for names in found.xl.sets)
+    if found.format not in ("xl", "xl-single") or not is_member:
+        raise VolumeError(
+            f"{path / _FORMAT_FILE} has an unknown format: "
+            "start MinIO on the volume, and use `sos import --from URL`"
+        )
+    return drive, found

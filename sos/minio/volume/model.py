@@ -1,0 +1,106 @@
+"""The versions that a MinIO volume holds, and the reasons why one cannot be read."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from enum import Enum
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from sos.base.errors import SosError
+
+SYSTEM_BUCKET: Final = ".minio.sys"
+
+
+class Problem(Enum):
+    ENCRYPTED = "encrypted"
+    COMPRESSED = "compressed"
+    TIERED = "in a remote tier"
+    LEGACY = "in an unsupported format"
+    DAMAGED = "damaged"
+    LINK = "behind a symbolic link"
+
+
+_IMPORT_OVER_S3: Final = "start MinIO on the volume, and use `sos import --from URL`"
+_REMEDIES: Final = {
+    Problem.ENCRYPTED: f"{_IMPORT_OVER_S3}; for SSE-C, copy the object with its key instead",
+    Problem.COMPRESSED: _IMPORT_OVER_S3,
+    Problem.TIERED: _IMPORT_OVER_S3,
+    Problem.LEGACY: _IMPORT_OVER_S3,
+    Problem.DAMAGED: "restore it from a backup",
+    Problem.LINK: "replace the link with what it points to",
+}
+
+
+class VolumeError(SosError):
+    """A volume cannot be read. The message gives the cause and the next step."""
+
+
+class FilesystemMode(VolumeError):
+    """The drive holds plain files, as MinIO's former filesystem mode wrote them."""
+
+
+class Fault(VolumeError):
+    """A problem with a file or a body, before the object's name is attached."""
+
+    def __init__(self, detail: str, problem: Problem = Problem.DAMAGED) -> None:
+        super().__init__(detail)
+        self.problem = problem
+
+
+class Unreadable(VolumeError):
+    """A version cannot be read, or a whole key if ``version_id`` is empty."""
+
+    def __init__(self, fault: Fault, bucket: str, key: str, version_id: str = "") -> None:
+        self.bucket, self.key, self.version_id = bucket, key, version_id
+        self.problem, self.detail, self.remedy = fault.problem, str(fault), _REMEDIES[fault.problem]
+        name = repr(f"{bucket}/{key}")
+        if version_id not in ("", "null"):
+            name = f"version {version_id} of {name}"
+        super().__init__(f"{name} is {self.problem.value} ({self.detail}): {self.remedy}")
+
+
+class Part(NamedTuple):
+    number: int  # The numbers of an object's parts can have gaps.
+    size_bytes: int
+
+
+class Shard(NamedTuple):
+    """One drive's share of a body."""
+
+    number: int  # From 0, with the data shards first.
+    drive: Path
+    inline_offset: int | None  # The position in xl.meta, or None if each part has a file.
+
+
+class Layout(NamedTuple):
+    """Where a body is stored."""
+
+    folder: str  # The key's folder on each drive.
+    data_id: bytes  # The UUID that names the subfolder with the parts.
+    data_count: int
+    block_bytes: int
+    shards: tuple[Shard, ...]
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Version:
+    """A version or a delete marker. Header names are in lower case."""
+
+    bucket: str
+    key: str
+    version_id: str
+    modified_ns: int
+    is_marker: bool = False
+    size_bytes: int = 0
+    etag: str = ""  # Random if MinIO ran with --no-compat.
+    parts: tuple[Part, ...] = ()
+    headers: dict[str, str] = field(default_factory=dict)
+    checksums: dict[str, str] = field(default_factory=dict)  # By header name.
+    tags: dict[str, str] = field(default_factory=dict)
+    unreadable: Unreadable | None = None  # Only what is known without reading the body.
+    layout: Layout | None = None
+
+    @property
+    def is_multipart(self) -> bool:
+        return "-" in self.etag or len(self.parts) > 1

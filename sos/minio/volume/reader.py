@@ -1,0 +1,162 @@
+"""Lists and reads the objects of a stopped MinIO."""
+
+from __future__ import annotations
+
+import heapq
+from collections import Counter
+from collections.abc import Generator, Iterator, Sequence
+from pathlib import Path
+
+import msgspec
+
+from sos.minio.volume.bodies import read_body
+from sos.minio.volume.drives import Drive, ErasureSet, arrange, bucket_folders
+from sos.minio.volume.drives import is_drive as is_drive
+from sos.minio.volume.files import file_error, has_file, open_file, sorted_union, subfolders
+from sos.minio.volume.metadata import METADATA_FILE, parse_metadata
+from sos.minio.volume.model import SYSTEM_BUCKET, Fault, Problem, Unreadable, Version, VolumeError
+from sos.minio.volume.versions import FOLDER_SUFFIX, Replica, agreed_versions, folder_of
+
+
+class _PoolList(msgspec.Struct):
+    pools: list[msgspec.Raw] = msgspec.field(name="pls")
+
+
+class Volume:
+    """All drives of one deployment, in any order.
+
+    Every method blocks, is safe in any thread, and raises only VolumeError.
+    """
+
+    def __init__(self, paths: Sequence[Path]) -> None:
+        self.deployment_id, pool_count, self._sets = arrange(paths)
+        self.drives = tuple(drive.path for one in self._sets for drive in one.drives)
+        self._require_all_pools(pool_count)
+
+    def buckets(self) -> list[str]:
+        """Return the buckets in order, except those that a majority of every set lacks."""
+        names: set[str] = set()
+        for size, drives in self._sets:
+            voters = [drive for drive in drives if not drive.is_healing]
+            counts = Counter(name for drive in voters for name in bucket_folders(drive.path))
+            names.update(name for name in counts if 2 * (len(voters) - counts[name]) <= size)
+        return sorted(names)
+
+    def walk(
+        self, bucket: str, prefix: str = "", after: str = ""
+    ) -> Iterator[list[Version] | Unreadable]:
+        """Yield the versions of each key in S3's order, or the reason why they are unknown."""
+        for key in self._possible_keys(bucket, prefix, after):
+            is_wanted = key.startswith(prefix) and key > after
+            try:
+                if (versions := self.versions(bucket, key)) and is_wanted:
+                    yield versions
+            except Unreadable as unreadable:
+                # A link also hides the wanted keys below it.
+                if is_wanted or (
+                    unreadable.problem is Problem.LINK and (not after or key != after)
+                ):
+                    yield unreadable
+
+    def versions(self, bucket: str, key: str) -> list[Version]:
+        """Return a key's versions, newest first. Raises: Unreadable."""
+        if key.endswith(FOLDER_SUFFIX):
+            return []  # This folder belongs to the key that ends in a slash.
+        try:
+            found = [version for one in self._sets for version in _read_set(one, bucket, key)]
+        except Fault as fault:
+            raise Unreadable(fault, bucket, key) from fault
+        # Two pools hold the same version while MinIO moves it.
+        found.sort(key=lambda one: (-one.modified_ns, one.unreadable is not None))
+        distinct: dict[str, Version] = {}
+        for version in found:
+            distinct.setdefault(version.version_id, version)
+        return list(distinct.values())
+
+    def read(self, version: Version) -> Generator[bytes, None, None]:
+        """Yield a body in blocks that never span parts. Raises: Unreadable, before the last."""
+        return read_body(version)
+
+    def read_system(self, key: str) -> bytes | None:
+        """Return an object below ``.minio.sys``, if it exists. Raises: Unreadable."""
+        versions = self.versions(SYSTEM_BUCKET, key)
+        if not versions or versions[0].is_marker:
+            return None
+        return b"".join(read_body(versions[0]))
+
+    def _require_all_pools(self, given_count: int) -> None:
+        """A drive's format names only its own pool, so compare with MinIO's list of pools."""
+        stored = self.read_system("pool.bin")
+        if stored is None:
+            return
+        try:
+            count = len(msgspec.msgpack.decode(stored[4:], type=_PoolList).pools)
+        except (ValueError, RecursionError) as error:
+            raise Unreadable(Fault(str(error)), SYSTEM_BUCKET, "pool.bin") from error
+        if given_count < count:
+            raise VolumeError(
+                f"the volume has {count} pools, not {given_count}: give the drives of every pool"
+            )
+
+    def _possible_keys(self, bucket: str, prefix: str, after: str) -> Iterator[str]:
+        """Yield the key of each folder that can be or contain a wanted key, in order.
+
+        A depth-first walk would put ``a/b`` before ``a-b``. The heap instead merges the listings
+        of the open folders, and holds the next key of each.
+        """
+        heap: list[tuple[str, Iterator[str]]] = [("", iter(()))]
+        while heap:
+            key, siblings = heapq.heappop(heap)
+            listings = [siblings]
+            below = f"{key}/" if key else ""
+            fits_prefix = key.startswith(prefix) or prefix.startswith(below)
+            if fits_prefix and below >= after[: len(below)]:
+                yield key
+                if not key.endswith("/"):
+                    listings.append(self._children(folder_of(bucket, key), below))
+            for listing in listings:
+                if following := next(listing, None):
+                    heapq.heappush(heap, (following, listing))
+
+    def _children(self, folder: str, prefix: str) -> Iterator[str]:
+        names = sorted_union(_key_names(drive, folder) for drive in self.drives)
+        return (prefix + name for name in names)
+
+
+def _key_names(drive: Path, folder: str) -> Iterator[str]:
+    for name in subfolders(drive, folder):
+        yield name
+        if name.endswith(FOLDER_SUFFIX):
+            yield name.removesuffix(FOLDER_SUFFIX) + "/"
+
+
+def _read_set(erasure_set: ErasureSet, bucket: str, key: str) -> list[Version]:
+    """Raises: Fault, if the drives that cannot be read may hide a version."""
+    replicas: list[Replica] = []
+    faults: list[Fault] = []
+    voter_count = 0
+    for drive in erasure_set.drives:
+        try:
+            replicas += _read_drive(drive, folder_of(bucket, key))
+        except Fault as fault:
+            faults.append(fault)
+        else:
+            voter_count += not drive.is_healing
+    versions = list(agreed_versions(bucket, key, replicas, voter_count, erasure_set.size))
+    has_majority = 2 * voter_count > erasure_set.size
+    if faults and not has_majority and all(one.unreadable for one in versions):
+        raise faults[0]
+    return versions
+
+
+def _read_drive(drive: Drive, folder: str) -> list[Replica]:
+    path = f"{folder}/{METADATA_FILE}"
+    try:
+        if file := open_file(drive.path, path):
+            with file:
+                return [Replica(drive, entry, offset) for entry, offset in parse_metadata(file)]
+        if has_file(drive.path, f"{folder}/xl.json"):
+            raise Fault("it has xl.json instead of xl.meta", Problem.LEGACY)
+    except OSError as error:
+        raise file_error(drive.path / path, error) from error
+    return []

@@ -1,0 +1,166 @@
+"""Decides which versions of a key exist, from what each drive of an erasure set holds.
+
+MinIO acknowledges a write or a deletion once a majority of the set has it. A version that a
+majority lacks is therefore left over from a deletion or a failed write. Any other version exists,
+and is reported as damaged if too few drives hold it.
+"""
+
+from __future__ import annotations
+
+import base64
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+from typing import Final, NamedTuple
+from urllib.parse import parse_qsl
+
+from sos.minio.volume.drives import Drive
+from sos.minio.volume.metadata import Entry, ObjectEntry
+from sos.minio.volume.model import Fault, Layout, Part, Problem, Shard, Unreadable, Version
+
+FOLDER_SUFFIX: Final = "__XLDIR__"  # Stands for the slash at the end of a key.
+_INTERNAL: Final = "x-minio-internal-"
+_TRANSFORMATIONS: Final = {
+    "server-side-encryption": (Problem.ENCRYPTED, "only MinIO can decrypt it"),
+    "compression": (Problem.COMPRESSED, "only MinIO can expand it"),
+    "transition-status": (Problem.TIERED, "the body is not on these drives"),
+}
+# The flags in front of a stored checksum, with the length of each digest.
+_CHECKSUMS: Final = {
+    2: ("sha256", 32),
+    4: ("sha1", 20),
+    8: ("crc32", 4),
+    16: ("crc32c", 4),
+    256: ("crc64nvme", 8),
+}
+_MULTIPART: Final = 64
+_FULL_OBJECT: Final = 512
+
+
+class Replica(NamedTuple):
+    drive: Drive
+    entry: Entry
+    inline_offset: int | None
+
+
+def folder_of(bucket: str, key: str) -> str:
+    if key.endswith("/"):
+        return f"{bucket}/{key[:-1]}{FOLDER_SUFFIX}"
+    return f"{bucket}/{key}" if key else bucket
+
+
+def agreed_versions(
+    bucket: str, key: str, replicas: Sequence[Replica], voter_count: int, set_size: int
+) -> Iterator[Version]:
+    """Yield the versions that exist. Raises: Fault.
+
+    ``voter_count`` is the number of drives that could be read and are not being healed.
+    """
+    by_version: defaultdict[bytes, list[Replica]] = defaultdict(list)
+    for replica in replicas:
+        if not _is_deleted(replica.entry):
+            by_version[replica.entry.uuid].append(replica)
+    for holders in by_version.values():
+        lacking_count = voter_count - sum(not one.drive.is_healing for one in holders)
+        if 2 * lacking_count <= set_size:
+            yield _elect(bucket, key, holders, set_size)
+
+
+def _elect(bucket: str, key: str, holders: list[Replica], set_size: int) -> Version:
+    """Return the state of a version that most drives hold, and the newer write in a tie."""
+    states = [_state(one.entry) for one in holders]
+    state = max(states, key=lambda one: (states.count(one), one[0]))
+    entry = holders[states.index(state)].entry
+    # A drive that missed only a change of tags or locks still holds a valid shard.
+    current = [one for one in holders if one.entry.modified_ns == entry.modified_ns]
+    version = _describe(bucket, key, entry, current)
+    fault = _transformation(entry)
+    shards_min = entry.data_count if isinstance(entry, ObjectEntry) else 0
+    if states.count(state) < set_size // 2 or (fault is None and len(current) < shards_min):
+        fault = Fault(f"only {states.count(state)} of {set_size} drives agree on it")
+    if fault is None:
+        return version
+    return replace(version, unreadable=Unreadable(fault, bucket, key, version.version_id))
+
+
+def _state(entry: Entry) -> tuple[int, object]:
+    if isinstance(entry, ObjectEntry):
+        return entry.modified_ns, (entry.data_id, entry.raw_headers, _is_tiered(entry))
+    return entry.modified_ns, None
+
+
+def _is_tiered(entry: Entry) -> bool:
+    return f"{_INTERNAL}transition-status" in (entry.internal or ())
+
+
+def _is_deleted(entry: Entry) -> bool:
+    """Whether the entry only remains until a remote tier has deleted the body."""
+    return f"{_INTERNAL}free-version" in (entry.internal or ())
+
+
+def _transformation(entry: Entry) -> Fault | None:
+    names = " ".join(entry.internal or ()).lower()
+    for name, (problem, detail) in _TRANSFORMATIONS.items():
+        if _INTERNAL + name in names:
+            return Fault(detail, problem)
+    return None
+
+
+def _describe(bucket: str, key: str, entry: Entry, holders: list[Replica]) -> Version:
+    if not isinstance(entry, ObjectEntry):
+        return Version(
+            bucket=bucket,
+            key=key,
+            version_id=entry.version_id,
+            modified_ns=entry.modified_ns,
+            is_marker=True,
+        )
+    headers = entry.headers()
+    etag = headers.pop("etag", "")
+    tags = headers.pop("x-amz-tagging", "")
+    parts = tuple(map(Part, entry.part_numbers or (), entry.part_sizes or ()))
+    shards = {
+        one.shard_position: Shard(one.shard_position - 1, drive.path, offset)
+        for drive, one, offset in holders
+        if isinstance(one, ObjectEntry)
+    }
+    return Version(
+        bucket=bucket,
+        key=key,
+        version_id=entry.version_id,
+        modified_ns=entry.modified_ns,
+        size_bytes=entry.size_bytes,
+        etag=etag,
+        parts=parts,
+        # A retention that was removed leaves empty headers.
+        headers={
+            name: value
+            for name, value in headers.items()
+            if value or name.startswith("x-amz-meta-")
+        },
+        checksums={} if _transformation(entry) else _checksums(entry, len(parts)),
+        tags=dict(parse_qsl(tags, keep_blank_values=True)) if tags else {},
+        layout=Layout(
+            folder_of(bucket, key),
+            entry.data_id,
+            entry.data_count,
+            entry.block_bytes,
+            tuple(sorted(shards.values())),
+        ),
+    )
+
+
+def _checksums(entry: Entry, part_count: int) -> dict[str, str]:
+    """Decode the S3 checksum: flags as a varint of one or two bytes, and then the digest."""
+    stored = (entry.internal or {}).get(f"{_INTERNAL}crc") or b""
+    if len(stored) < 2:
+        return {}
+    flags, digest = stored[0], stored[1:]
+    if flags & 0x80:
+        flags, digest = flags & 0x7F | stored[1] << 7, stored[2:]
+    suffix = f"-{part_count}" if flags & _MULTIPART and not flags & _FULL_OBJECT else ""
+    return {
+        f"x-amz-checksum-{name}": base64.b64encode(digest[:size_bytes]).decode() + suffix
+        for flag, (name, size_bytes) in _CHECKSUMS.items()
+        if flags & flag and len(digest) >= size_bytes
+    }
