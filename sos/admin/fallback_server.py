@@ -1,4 +1,4 @@
-"""Answers on the admin port while a node is stopped because its disk is full.
+"""Answers on a port while no node runs: its disk is full, or a volume is being converted.
 
 This server runs in the supervisor, which has no event loop and must never block on a client. It
 therefore does not use aiohttp: it sends a fixed response to the requests that have already arrived.
@@ -10,6 +10,7 @@ import json
 import socket
 import ssl
 import time
+from collections.abc import Callable
 from contextlib import suppress
 from typing import Final
 
@@ -36,17 +37,25 @@ USE_HTTPS: Final = _fixed_response(
 )
 
 
+def waiting_for_space(message: str) -> Callable[[bytes], bytes]:
+    """Return a responder that answers every request with 503 and ``message``."""
+    return lambda _: _fixed_response("503 Service Unavailable", message, WAITING_FIELD)
+
+
 class FallbackServer:
-    """Answers every request with 503 and ``message``. Takes ownership of ``listener``."""
+    """Answers each request with ``respond(request)``. Takes ownership of ``listener``."""
 
     def __init__(
-        self, listener: socket.socket, message: str, tls: ssl.SSLContext | None = None
+        self,
+        listener: socket.socket,
+        respond: Callable[[bytes], bytes],
+        tls: ssl.SSLContext | None = None,
     ) -> None:
         listener.setblocking(False)
         listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_DEFER_ACCEPT, _DEFER_ACCEPT_S)
         self._listener = listener
         self._tls = tls
-        self._response = _fixed_response("503 Service Unavailable", message, WAITING_FIELD)
+        self._response = respond
         self._deadlines_s: dict[ssl.SSLSocket, float] = {}  # of TLS clients, oldest first
 
     def answer(self) -> None:
@@ -61,7 +70,7 @@ class FallbackServer:
                 if self._tls is None:
                     _respond(client, self._response)
                 elif client.recv(1, socket.MSG_PEEK) != TLS_FIRST_BYTE:
-                    _respond(client, USE_HTTPS)
+                    _respond(client, lambda _: USE_HTTPS)
                 else:
                     secured = self._tls.wrap_socket(
                         client, server_side=True, do_handshake_on_connect=False
@@ -88,7 +97,6 @@ class FallbackServer:
         return True
 
 
-def _respond(client: socket.socket, response: bytes) -> None:
+def _respond(client: socket.socket, respond: Callable[[bytes], bytes]) -> None:
     # Closing a socket with unread data sends a reset, which would discard the response.
-    client.recv(REQUEST_BYTES_MAX)
-    client.send(response)
+    client.send(respond(client.recv(REQUEST_BYTES_MAX)))

@@ -7,6 +7,7 @@ import re
 from collections.abc import Sequence
 from typing import Final
 
+from sos.config.drive_paths import store_of
 from sos.host.volumes import existing_parent, missing_mount, volume_of
 
 ONE_DIRECTORY: Final = (
@@ -48,11 +49,15 @@ def check_data_path(
     findings = []
     if len(set(given)) > 1:
         findings.append(f"--data is given {len(given)} times, but {ONE_DIRECTORY}")
-    if os.path.isdir(os.path.join(path, ".minio.sys")):
+    if (store := store_of(path)) != path:
         findings.append(
-            f"--data {path!r} holds a MinIO store (.minio.sys), which SOS cannot read; give SOS "
-            "a directory of its own, run MinIO beside it, and copy the data with `sos import "
-            "--from URL` (docs/guides/minio.md). MinIO's files are unchanged"
+            f"--data {path!r} is a converted volume: use `sos minio server`, or give {store!r}"
+        )
+    elif os.path.isdir(os.path.join(path, ".minio.sys")):
+        findings.append(
+            f"--data {path!r} holds a MinIO store (.minio.sys). `sos minio server` converts it if "
+            "its format.json is readable; or give SOS a directory of its own, and copy the data "
+            "with `sos import` (docs/guides/minio.md). MinIO's files are unchanged"
         )
     if problem := missing_mount(path):
         findings.append(f"--data {path!r} {problem}")

@@ -10,21 +10,24 @@ from typing import Final
 from sos.base.errors import ConfigProblems
 
 RECORD_NAME: Final = "drives.json"
+STORE_NAME: Final = ".sos"  # The data directory inside a converted MinIO volume.
+CONVERSION_NAME: Final = ".conversion"  # The conversion's own files, inside that directory.
+UNFINISHED_CONVERSION: Final = f"{CONVERSION_NAME}/unfinished"
 INSIDE_RESTORE: Final = "SOS_INSIDE_RESTORE"  # Set only for the store that `sos restore` runs.
 DRIVES_MAX: Final = 32  # Their default ports end below the default admin port.
 _NUMBERS: Final = re.compile(r"\{(\d{1,9})\.\.\.?(\d{1,9})\}")
 _LETTERS: Final = re.compile(r"\{([a-z])\.\.\.?([a-z])\}")
 
 
-def expand_paths(arguments: Iterable[str]) -> list[str]:
+def expand_paths(arguments: Iterable[str], limit: int = DRIVES_MAX) -> list[str]:
     """Expand ``d{1...4}`` and ``sd{a...d}``, unless that name exists. Raises: ConfigProblems."""
     paths: list[str] = []
     pending = list(arguments)
     while pending:
-        if len(paths) + len(pending) > DRIVES_MAX:
-            raise ConfigProblems([f"too many drives are given: the limit is {DRIVES_MAX}"])
+        if len(paths) + len(pending) > limit:
+            raise ConfigProblems([f"too many drives are given: the limit is {limit}"])
         path = pending.pop(0)
-        if (expanded := _expand_one_range(path)) is None:
+        if (expanded := _expand_one_range(path, limit)) is None:
             paths.append(path)
         elif expanded:
             pending[:0] = expanded
@@ -33,11 +36,11 @@ def expand_paths(arguments: Iterable[str]) -> list[str]:
     return paths
 
 
-def _expand_one_range(path: str) -> list[str] | None:
+def _expand_one_range(path: str, limit: int) -> list[str] | None:
     """Return None if ``path`` is the name of one directory."""
     if (found := _NUMBERS.search(path)) and not os.path.exists(path):
         first, last = found.groups()
-        numbers = range(int(first), int(last) + 1)[: DRIVES_MAX + 1]
+        numbers = range(int(first), int(last) + 1)[: limit + 1]
         items = [str(number).zfill(len(first)) for number in numbers]
         is_padding_unclear = last.startswith("0") and len(last) > len(first)
         if is_padding_unclear and not any(_exists_with(found, item) for item in items):
@@ -58,6 +61,18 @@ def _exists_with(found: re.Match[str], item: str) -> bool:
 def has_store(path: str) -> bool:
     """Whether a node has used the directory, alone or as one of several drives."""
     return os.path.isfile(os.path.join(path, "identity")) or is_drive(path)
+
+
+def store_of(path: str) -> str:
+    """Return the data directory inside a converted MinIO volume, and any other path as it is."""
+    inner = os.path.join(path, STORE_NAME)
+    return inner if os.path.isdir(inner) and not has_store(path) else path
+
+
+def create_inner_store(path: str) -> None:
+    """Create the data directory on an empty drive of a converted store. Raises: OSError."""
+    if os.path.basename(path) == STORE_NAME and not os.path.lexists(path):
+        os.mkdir(path, 0o700)
 
 
 def is_drive(path: str) -> bool:

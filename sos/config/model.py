@@ -694,7 +694,14 @@ class Config:
     warnings: tuple[str, ...] = ()  # The supervisor logs these when the node starts.
     demo_directory: str = ""  # Set only by `sos demo`, whose control socket is in it.
     provisioning: Provisioning | None = None  # Set only by `sos minio server`.
+    is_converting: bool = False  # Set only for the store into which a MinIO volume is copied.
     drive: DriveConfig | None = None  # Set only with several drives.
+    hosts: tuple[Seed, ...] = ()  # Every node, if the URLs of `sos minio server` list several.
+
+    @property
+    def has_generated_key(self) -> bool:
+        """Whether the hosts generate their cluster key and deliver it to each other."""
+        return bool(self.hosts) and not self.secrets.cluster_key
 
 
 SETTINGS: Final = tuple(declared_settings(Config))

@@ -16,7 +16,7 @@ from functools import cache
 from math import inf
 from typing import Final
 
-from sos.admin.fallback_server import FallbackServer
+from sos.admin.fallback_server import FallbackServer, waiting_for_space
 from sos.base.clock import SystemClock
 from sos.base.errors import (
     DAMAGE_NOTE_NAME,
@@ -107,7 +107,7 @@ def _open_fallback(config: Config) -> FallbackServer | None:
     try:
         tls = tls_context(admin.tls_cert, admin.tls_key, "admin") if admin.tls_cert else None
         listener = open_listener(admin.listen, purpose="administration", flag="--admin")
-        return FallbackServer(listener, reason, tls)
+        return FallbackServer(listener, waiting_for_space(reason), tls)
     except (StartRefused, OSError):
         return None
 

@@ -13,11 +13,20 @@ from sos.base.node_id import name_of
 from sos.cli.options import warn
 from sos.cluster.bootstrap.identity import lock_stopped
 from sos.cluster.recovery.force_recover import Survey, survey_directory
+from sos.config.drive_paths import expand_paths, store_of
 from sos.host.disk import OwnerPreservingDisk
 from sos.node.drives.files import Inspector
 from sos.node.drives.layout import recorded_layout
 from sos.node.drives.returning import StoredNode, read_node
 from sos.node.drives.settings import absolute_paths
+
+
+def data_paths(arguments: Sequence[str]) -> list[str]:
+    """Expand ranges, and find the stores in converted MinIO volumes. Raises: ConfigProblems."""
+    if len(paths := expand_paths(arguments)) == 1:
+        return [store_of(paths[0])]
+    stores = Inspector().ask(paths, store_of, "")
+    return [stores[path] or path for path in paths]
 
 
 def stored_nodes(paths: Sequence[str]) -> dict[str, StoredNode]:

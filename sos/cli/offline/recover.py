@@ -16,13 +16,12 @@ from sos.base.node_id import name_of
 from sos.base.roles import Role
 from sos.base.text_input import split_list
 from sos.cli.confirmation import confirm
-from sos.cli.offline.drives import choose_survivors, survey_drives
+from sos.cli.offline.drives import choose_survivors, data_paths, survey_drives
 from sos.cli.options import DIRECTORY, UserPath, fail
 from sos.cli.target.directories import cluster_of
 from sos.cli.target.resolver import describe_cluster
 from sos.cluster.recovery.force_recover import RecoveryPlan, Survey
 from sos.cluster.recovery.force_recover import recover as recover_directory
-from sos.config.drive_paths import expand_paths
 from sos.host.disk import OwnerPreservingDisk
 from sos.net.address import parse_address
 from sos.raft.epochs import count_of
@@ -88,7 +87,7 @@ def recover(
     For a store on several drives, give the paths of `sos serve`. The command then finds the
     surviving drives, and recovers all of them.
     """
-    paths, names, waiting = expand_paths(directories), split_list(only), split_list(never_admitted)
+    paths, names, waiting = data_paths(directories), split_list(only), split_list(never_admitted)
     if are_drives := len(paths) > 1:
         surveys = survey_drives(paths)
         kept = choose_survivors(surveys, names)

@@ -15,7 +15,7 @@ from sos.base.clock import SystemClock, SystemIds
 from sos.base.limits import READ_BARRIER_S_MAX
 from sos.catalog.schema.model import Member, NodeId
 from sos.cli.confirmation import confirm
-from sos.cli.offline.drives import stored_nodes
+from sos.cli.offline.drives import data_paths, stored_nodes
 from sos.cli.options import DIRECTORY, TRIMMED, warn
 from sos.cli.target.directories import cluster_of
 from sos.cli.target.resolver import describe_cluster
@@ -23,7 +23,6 @@ from sos.cluster.bootstrap.identity import lock_stopped
 from sos.cluster.disks.ownership import disown_if_copied
 from sos.cluster.recovery.force_recover import member_list
 from sos.cluster.recovery.rebuild import declare_moved, rejoin_empty
-from sos.config.drive_paths import expand_paths
 from sos.host.disk import OwnerPreservingDisk
 from sos.net.address import parse_address, reachable_address
 from sos.node.drives.returning import newest_roster
@@ -63,7 +62,7 @@ def rejoin(
     For a store on several drives, give the paths of `sos serve`. With --moved, the command accepts
     all drives. Otherwise it resets only those that `sos recover` has left out.
     """
-    paths = expand_paths(directories)
+    paths = data_paths(directories)
     if len(paths) > 1:
         if name is not None:
             raise click.UsageError("--name is the name of one node: give only its directory")

@@ -13,7 +13,7 @@ from rich.console import Console
 from sos.base.errors import EXIT_USAGE
 from sos.cli.options import UserPath, fail
 from sos.cli.progress import LiveLine
-from sos.config.drive_paths import expand_paths
+from sos.config.drive_paths import expand_paths, store_of
 from sos.tools.verify.directory import NotVerifiable, VerifyReport, verify_directory
 from sos.tools.verify.findings import Finding, Progress
 from sos.tools.verify.supply import count_unavailable
@@ -38,7 +38,7 @@ def verify(directories: tuple[str, ...], as_json: bool) -> None:
     coding. That is no damage. Several directories or drives of one store, such as '/mnt/d{1...4}',
     are counted together.
     """
-    paths = list(dict.fromkeys(str(Path(path)) for path in expand_paths(directories)))
+    paths = list(dict.fromkeys(store_of(str(Path(path))) for path in expand_paths(directories)))
     console = Console(stderr=as_json, width=None if Console().is_terminal else 140)
 
     def say(text: str) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import socket
 from contextlib import suppress
 from pathlib import Path
@@ -13,7 +14,7 @@ from sos.base.text_input import trim
 from sos.cli.minio.variables import Variables
 from sos.config.addresses_file import FILE_NAME as ADDRESSES_NAME
 from sos.config.addresses_file import NodeAddresses, read_addresses
-from sos.config.drive_paths import RECORD_NAME, expand_paths
+from sos.config.drive_paths import RECORD_NAME, expand_paths, store_of
 from sos.config.root_keys_file import FILE_NAME as ROOT_KEYS_NAME
 from sos.host.atomic_file import decode_document
 from sos.host.user_files import read_file
@@ -38,6 +39,7 @@ def container_directory() -> str | None:
     volumes = []
     with suppress(ConfigProblems):
         volumes = Variables(os.environ).take("VOLUMES").split()
+    volumes = [re.sub(r"^https?://[^/]*", "", volume) for volume in volumes]
     for data in map(_intact_drive, [*volumes, "/data", "/data{1...9}"]):
         if (addresses := read_addresses(data)) and addresses.is_minio_server:
             return data
@@ -47,13 +49,13 @@ def container_directory() -> str | None:
 def _intact_drive(data: str) -> str:
     """Return ``data``, or the most complete drive of the range or the store that it names."""
     try:
-        drives = expand_paths([data])
+        drives = [store_of(path) for path in expand_paths([data])]
     except ConfigProblems:
         return data
     if len(drives) == 1 and not all(_completeness(drives[0])):
         drives += _drives_of_store(drives[0])
     best = max(drives, key=_completeness)
-    return best if any(_completeness(best)) else data
+    return best if any(_completeness(best)) else store_of(data)
 
 
 def _completeness(data: str) -> tuple[bool, ...]:

@@ -47,8 +47,10 @@ class LeaderTasks:
         self._transfer_policy = LeaderTransferPolicy(clock)
         self._gc_samples = WatermarkSamples(clock=clock, age_s=config.test.orphan_age_s)
         self._hold_leases = HoldLeases(clock)
+        # A lifecycle rule must not delete versions that a resumed conversion would copy again.
+        jobs = () if config.is_converting else LEADER_JOBS
         self._jobs = [
-            LeaderJobScheduler(job, member.jobs, clock, job.pause_s(config)) for job in LEADER_JOBS
+            LeaderJobScheduler(job, member.jobs, clock, job.pause_s(config)) for job in jobs
         ]
         self.table = LeaderTable()  # The result of the last ``run``.
         # What the last reports of the members call for.

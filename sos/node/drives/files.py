@@ -27,7 +27,7 @@ from sos.cluster.bootstrap.identity_file import parse_identity
 from sos.cluster.health.drive_types import DriveState
 from sos.cluster.node_tls import key_file
 from sos.config import addresses_file
-from sos.config.drive_paths import RECORD_NAME
+from sos.config.drive_paths import CONVERSION_NAME, RECORD_NAME
 from sos.config.https_files import HttpsFiles
 from sos.host.atomic_file import decode_document, encode_document, read_file, write_file
 from sos.host.disk import SystemDisk
@@ -39,7 +39,13 @@ from sos.raft.transport.boot_numbers import BOOTS_NAME
 
 _ANSWER_S_MAX: Final = 10.0
 _POLL_S: Final = 0.01
-_NOT_DATA: Final = ("lost+found", CONFIRMATION_NAME, RESTORING_NAME, f"{RECORD_NAME}.tmp")
+_NOT_DATA: Final = (
+    "lost+found",
+    CONFIRMATION_NAME,
+    CONVERSION_NAME,
+    RESTORING_NAME,
+    f"{RECORD_NAME}.tmp",
+)
 _RUNNING_STATE: Final = (addresses_file.FILE_NAME, key_file.FILE_NAME, BOOTS_NAME)
 _RUNNING_STATE_BYTES_MAX: Final = 1 << 20
 _NO_ANSWER: Final = Finding(problem="does not respond (see `dmesg`)", state=DriveState.HUNG)

@@ -13,7 +13,7 @@ from sos.base.values import value
 from sos.cluster.bootstrap.formation_rules import Phase
 from sos.cluster.health.drive_types import DriveState
 from sos.cluster.health.shared_disks import describe_sharing
-from sos.config.drive_paths import DRIVES_MAX
+from sos.config.drive_paths import DRIVES_MAX, STORE_NAME
 from sos.host.volumes import Volume
 
 CONFIRMATION_NAME: Final = "use-this-drive"
@@ -139,6 +139,8 @@ def check_new_store(findings: Mapping[str, Finding]) -> None:
 
 
 def _describe_content(found: Finding) -> str:
+    if found.content == STORE_NAME:
+        return f"holds a converted store: use `sos minio server`, or add /{STORE_NAME} to each path"
     if found.node_name or found.content == ".minio.sys":
         return (
             f"holds the data of {f'node {found.node_name}' if found.node_name else 'MinIO'}: give "

@@ -22,6 +22,7 @@ from sos.base.telemetry import log, make_lossy
 from sos.cluster.bootstrap.formation_rules import Phase
 from sos.cluster.health.drive_plan import voter_count
 from sos.cluster.health.drive_types import DriveState
+from sos.config.drive_paths import create_inner_store
 from sos.config.model import Config
 from sos.host.memory_file import new_memory_file
 from sos.host.process.fork import Process, fork_call, share_heap
@@ -209,7 +210,7 @@ class _Supervisor:
         self._reap_orphan()
         self._health.choose_admin(self._running())
         due = [path for path, one in self._slots.items() if not one.process and one.due_at <= now]
-        findings = self._inspector.inspect(due)
+        findings = self._inspector.inspect(due, create_inner_store)
         reviews = [self._needs_review(path, found) for path, found in findings.items()]
         self._start_usable(findings if any(reviews) else {})
 

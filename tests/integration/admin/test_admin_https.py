@@ -11,7 +11,7 @@ import click
 import pytest
 from click.testing import CliRunner
 
-from sos.admin.fallback_server import FallbackServer
+from sos.admin.fallback_server import FallbackServer, waiting_for_space
 from sos.base.errors import ConfigProblems, SosError
 from sos.cli.commands import sos
 from sos.config.loader import load
@@ -341,7 +341,7 @@ def test_node_with_a_full_disk_answers_over_https(served):
     listener = socket.create_server(("127.0.0.1", 0))
     address = f"127.0.0.1:{listener.getsockname()[1]}"
     tls = tls_context(str(served.certificate), str(served.key))
-    with closing(FallbackServer(listener, "n1 waits for room", tls)) as server:
+    with closing(FallbackServer(listener, waiting_for_space("n1 waits for room"), tls)) as server:
         for flags, expected in (
             (("--admin-ca", served.ca), "n1 waits for room"),
             ((), "uses HTTPS"),
