@@ -40,7 +40,8 @@ def container_directory() -> str | None:
     with suppress(ConfigProblems):
         volumes = Variables(os.environ).take("VOLUMES").split()
     volumes = [re.sub(r"^https?://[^/]*", "", volume) for volume in volumes]
-    for data in map(_intact_drive, [*volumes, "/data", "/data{1...9}"]):
+    bitnami = os.environ.get("MINIO_DATA_DIR") or "/bitnami/minio/data"
+    for data in map(_intact_drive, [*volumes, "/data", "/data{1...9}", bitnami]):
         if (addresses := read_addresses(data)) and addresses.is_minio_server:
             return data
     return None
