@@ -1,7 +1,7 @@
 """The file ``node-tls``, which stores a node's ``KeyState`` once its cluster requires TLS.
 
 The file holds a cluster key only during a rotation, and afterwards until the node's settings have
-the new key. With a master key, those keys are wrapped.
+the new key. A generated key is in no settings, so it stays. A master key wraps those keys.
 """
 
 from __future__ import annotations

@@ -112,7 +112,13 @@ class LocalTls:
     @property
     def are_settings_outdated(self) -> bool:
         """Whether a rotation has replaced the key in this node's settings."""
-        return self._given.digest != self.state.current.digest
+        return bool(self._given.text) and self._given.digest != self.state.current.digest
+
+    def adopt_first_key(self, text: str, cluster_id: str) -> None:
+        """Store a key for a node whose settings have none, as if a rotation had replaced that."""
+        assert not self.cluster_key()
+        key, former = ClusterKey(text), (self._given.digest,)
+        self.adopt(KeyState(current=key, former=former, is_required=True, cluster_id=cluster_id))
 
     def adopt(self, state: KeyState) -> None:
         """Store ``state`` and use it. Call this periodically. Raises: StartRefused, FatalStop."""

@@ -1,0 +1,65 @@
+"""The role of the root password on a node whose command line lists all hosts."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from typing import Final
+
+from sos.admin.stores.catalog import OperatorCatalog
+from sos.base.clock import Clock
+from sos.base.errors import Unavailable
+from sos.base.node_id import name_of
+from sos.catalog.schema.master_keys import with_plain_secret
+from sos.cluster.local_member import LocalMember
+from sos.cluster.node_tls.key_delivery import KeyDelivery, slow_hash
+from sos.config.model import Config
+from sos.config.root_keys_file import RootPair
+from sos.host.atomic_file import read_file, write_file
+from sos.host.disk import SystemDisk
+
+_LOGIN_FILE: Final = "root-login.hash"
+
+
+class HostAdmission:
+    """The leader offers the cluster key to absent hosts that have the current root password."""
+
+    def __init__(self, member: LocalMember, config: Config, clock: Clock) -> None:
+        self._member = member
+        self._delivery = KeyDelivery(config, member.consensus.node_tls.local, clock)
+        self._round: asyncio.Task[list[str]] | None = None
+
+    def lead(self) -> None:
+        connected = set(map(name_of, self._member.connected()))
+        absent = [host for host in self._delivery.others if host.name not in connected]
+        if absent and (self._round is None or self._round.done()):
+            self._round = asyncio.create_task(self._delivery.offer(absent, self._current_root))
+
+    async def _current_root(self) -> RootPair:
+        """Read behind a barrier, because a deposed leader may still have a former password."""
+        with await OperatorCatalog(self._member).view() as view:
+            root = with_plain_secret(view.root_key(), self._member.master_keys.wrapper)
+        if not root.enabled:
+            raise Unavailable("the root key is revoked")
+        return RootPair(root.access_key, root.secret_key)
+
+
+class LastLogin:
+    """A hash of the root pair that this host was last started with.
+
+    Only a host whose own pair has changed replaces the cluster's. Otherwise each restart of a host
+    with outdated variables would bring a former password back.
+    """
+
+    def __init__(self, config: Config) -> None:
+        """Record the pair if this is the first start. This blocks. Raises: OSError, FatalStop."""
+        root = RootPair(config.secrets.root_access_key, config.secrets.root_secret_key)
+        self._directory = config.node.data
+        self._given = slow_hash(root, f"last login {config.node.name}").encode()
+        stored = read_file(SystemDisk(), os.path.join(self._directory, _LOGIN_FILE))
+        self.has_changed = stored not in (None, self._given)
+        if stored is None:
+            self.record()
+
+    def record(self) -> None:
+        write_file(SystemDisk(), self._directory, _LOGIN_FILE, self._given)
