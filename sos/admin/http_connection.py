@@ -111,7 +111,7 @@ class Connection(web.RequestHandler):
         self._is_tls = transport.get_extra_info("ssl_object") is not None
         # A write waits for its last byte. TLS pauses at its limit, and a socket above its limit.
         transport.set_write_buffer_limits(int(self._is_tls), 0)
-        self.host = (transport.get_extra_info("peername") or ("",))[0]
+        self.host = (transport.get_extra_info("peername") or ("",))[0].removeprefix("::ffff:")
         super().connection_made(transport)
 
     def connection_lost(self, exc: BaseException | None) -> None:

@@ -40,8 +40,8 @@ def validity(pem: bytes) -> tuple[datetime, datetime] | None:
     return certificate.not_valid_before_utc, certificate.not_valid_after_utc
 
 
-def certificate_hosts(pem: bytes) -> list[str]:
-    """The names and addresses of a chain's first certificate (RFC 5280 4.2.1.6), less wildcards."""
+def certificate_hosts(pem: bytes, *, with_wildcards: bool = False) -> list[str]:
+    """The names and addresses of a chain's first certificate (RFC 5280 4.2.1.6)."""
     from cryptography import x509
 
     try:
@@ -56,7 +56,7 @@ def certificate_hosts(pem: bytes) -> list[str]:
     ):
         return []
     hosts = [*names.get_values_for_type(x509.DNSName), *names.get_values_for_type(x509.IPAddress)]
-    return [str(host) for host in hosts if "*" not in str(host)]
+    return [str(host) for host in hosts if with_wildcards or "*" not in str(host)]
 
 
 def is_self_signed(pem: bytes) -> bool:

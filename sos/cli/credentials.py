@@ -111,7 +111,7 @@ def _minio_pair(data: str) -> RootPair:
     if (node := read_addresses(data)) and node.is_minio_server:
         with suppress(ConfigProblems, ValueError):
             user, password = root_login(Variables(os.environ))
-            return RootPair(user, parse_root_secret(password) if password.isascii() else "")
+            return RootPair(user, parse_root_secret(password) if password.isprintable() else "")
     return RootPair("", "")
 
 

@@ -44,7 +44,7 @@ from sos.host.user_files import read_file
 from sos.net.address import ANY_HOSTS, Address, is_loopback
 
 NODE_PORT_DEFAULT: Final = 9300
-ACCESS_KEY_PATTERN: Final = re.compile(r"[A-Za-z0-9_.+=@-]{3,128}\Z")
+ACCESS_KEY_PATTERN: Final = re.compile(r"[A-Za-z0-9_.+=@/-]{3,128}\Z")
 SECRET_KEY_CHARS_MIN: Final = 8
 _EPHEMERAL_PORT_PROBLEM: Final = (
     "node ports must be outside 32768-60999, the range that Linux uses for outgoing connections"
@@ -291,7 +291,7 @@ def _assemble_certificates(draft: Draft) -> None:
         if {certificate, key} <= {"", generated}:
             given["tls_cert"] = given["tls_key"] = generated
         else:
-            _check_certificate(port, certificate, key, draft.problems)
+            _check_certificate(port, certificate, key, draft)
     if node.get("https_names") and not generated:
         draft.problems.append("--https-names needs --https true")
     in_use = {draft.given[port].get("tls_cert") for port in ("s3", "admin")}
@@ -299,8 +299,9 @@ def _assemble_certificates(draft: Draft) -> None:
         draft.problems.append("--https has no effect: both ports have their own certificate")
 
 
-def _check_certificate(port: str, certificate: str, key: str, problems: list[str]) -> None:
+def _check_certificate(port: str, certificate: str, key: str, draft: Draft) -> None:
     """Check the TLS files now. A listener would load them only after the node began to write."""
+    problems = draft.problems
     if not (certificate and key):
         if certificate or key:
             problems.append(f"--{port}-tls-cert and --{port}-tls-key: give both or none")
@@ -316,7 +317,7 @@ def _check_certificate(port: str, certificate: str, key: str, problems: list[str
     from sos.net.tls import tls_context  # Imported late: it costs 1 MiB of memory.
 
     try:
-        tls_context(certificate, key, port)
+        tls_context(certificate, key, port, draft.given["secrets"].get("tls_key_password", ""))
     except StartRefused as error:
         problems.append(str(error))
 
@@ -333,11 +334,9 @@ def _assemble_secrets(draft: Draft, *, is_alone: bool) -> Secrets | None:
         problems.append("SOS_ROOT_ACCESS_KEY and SOS_ROOT_SECRET_KEY: give both or none")
     if access and not ACCESS_KEY_PATTERN.match(access):
         problems.append(
-            "SOS_ROOT_ACCESS_KEY: expected 3 to 128 characters of A-Z a-z 0-9 _ . + = @ -"
+            "SOS_ROOT_ACCESS_KEY: expected 3 to 128 characters of A-Z a-z 0-9 _ . + = @ / -"
         )
-    if secret and (
-        len(secret) < SECRET_KEY_CHARS_MIN or not secret.isprintable() or not secret.isascii()
-    ):
+    if secret and (not secret.isprintable() or len(secret.encode()) < SECRET_KEY_CHARS_MIN):
         problems.append(
             f"SOS_ROOT_SECRET_KEY: expected at least {SECRET_KEY_CHARS_MIN} printable characters"
         )

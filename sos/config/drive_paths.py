@@ -16,6 +16,7 @@ UNFINISHED_CONVERSION: Final = f"{CONVERSION_NAME}/unfinished"
 INSIDE_RESTORE: Final = "SOS_INSIDE_RESTORE"  # Set only for the store that `sos restore` runs.
 DRIVES_MAX: Final = 32  # Their default ports end below the default admin port.
 _NUMBERS: Final = re.compile(r"\{(\d{1,9})\.\.\.?(\d{1,9})\}")
+_HEXADECIMAL: Final = re.compile(r"\{([0-9a-f]{1,9})\.\.\.([0-9a-f]{1,9})\}")
 _LETTERS: Final = re.compile(r"\{([a-z])\.\.\.?([a-z])\}")
 
 
@@ -47,6 +48,9 @@ def _expand_one_range(path: str, limit: int) -> list[str] | None:
             raise ConfigProblems([f"{path!r}: pad both ends of the range, as in {{01...04}}"])
     elif (found := _LETTERS.search(path)) and not _exists_with(found, found[0]):
         items = [chr(code) for code in range(ord(found[1]), ord(found[2]) + 1)]
+    elif (found := _HEXADECIMAL.search(path)) and not _exists_with(found, found[0]):
+        numbers = range(int(found[1], 16), int(found[2], 16) + 1)[: limit + 1]
+        items = [f"{number:x}".zfill(len(found[1])) for number in numbers]
     else:
         return None
     return [path.replace(found[0], item, 1) for item in items]

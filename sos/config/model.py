@@ -249,7 +249,7 @@ class S3Config:
         Option(
             DOMAIN_FLAG,
             parsers.DOMAIN,
-            "Also serve each bucket as BUCKET.DOMAIN.",
+            "Also serve each bucket as BUCKET.DOMAIN. Commas separate several domains.",
             is_compared=True,
         ),
     ] = ""
@@ -332,10 +332,16 @@ class S3Config:
         ),
     ] = ""
     tls_key: Annotated[
-        str, Option("--s3-tls-key", parsers.FILE, "The certificate's unencrypted PEM private key.")
+        str, Option("--s3-tls-key", parsers.FILE, "The certificate's PEM private key.")
     ] = ""
-    # Where a browser at the root is sent. Set only by `sos minio server`.
-    console_url: str = ""
+    # Only `sos minio server` sets the remaining fields.
+    console_url: str = ""  # Where a browser at the root is sent.
+    cors_origins: tuple[str, ...] = ("*",)  # Patterns, for buckets without CORS rules.
+    serves_metrics: bool = False  # Anyone may read the metrics at MinIO's paths.
+
+    @property
+    def domains(self) -> tuple[str, ...]:
+        return tuple(filter(None, self.domain.split(",")))
 
 
 @value()
@@ -381,6 +387,15 @@ class AdminConfig:
 class Secrets:
     """Keys. They never appear in output, on a command line or in a child's environment."""
 
+    tls_key_password: Annotated[
+        str,
+        Option(
+            "--tls-key-password",
+            parsers.ROOT_SECRET,
+            "The password of an encrypted private key of the S3 or admin port.",
+            is_secret=True,
+        ),
+    ] = field(default="", repr=False)
     root_access_key: Annotated[
         str,
         Option(
@@ -396,7 +411,7 @@ class Secrets:
         Option(
             "--root-secret-key",
             parsers.ROOT_SECRET,
-            "The root secret: at least 8 printable ASCII characters.",
+            "The root secret: at least 8 printable characters.",
             default_text="generated",
             is_secret=True,
         ),
@@ -668,6 +683,8 @@ class Provisioning:
     buckets: dict[str, str]  # The policy, or "", with which each missing bucket is created.
     encrypts_by_default: bool | None  # None keeps the cluster's setting.
     webhooks: tuple[DeclaredWebhook, ...]
+    volumes: tuple[str, ...] = ()  # Each folder in these directories becomes a bucket,
+    kept_folders: tuple[str, ...] = ()  # except those with these names.
 
 
 @value()
@@ -695,6 +712,9 @@ class Config:
     demo_directory: str = ""  # Set only by `sos demo`, whose control socket is in it.
     provisioning: Provisioning | None = None  # Set only by `sos minio server`.
     is_converting: bool = False  # Set only for the store into which a MinIO volume is copied.
+    dual_stack_ports: tuple[int, ...] = ()  # On these ports, 0.0.0.0 includes IPv6.
+    # Further certificate and key files of the S3 and admin ports, chosen by the requested name.
+    other_certificates: tuple[tuple[str, str], ...] = ()
     drive: DriveConfig | None = None  # Set only with several drives.
     hosts: tuple[Seed, ...] = ()  # Every node, if the URLs of `sos minio server` list several.
 

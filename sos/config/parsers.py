@@ -144,9 +144,11 @@ def _parse_region(text: str) -> str:
 
 
 def _parse_domain(text: str) -> str:
-    if text and not _DOMAIN.fullmatch(text):
-        raise ValueError("expected a host name, as clients send it")
-    return text.lower()
+    """The longest domain comes first, because another one may be its suffix."""
+    domains = {each.strip() for each in text.lower().split(",")}
+    if text and not all(map(_DOMAIN.fullmatch, domains)):
+        raise ValueError("expected a host name, as clients send it, or several with commas")
+    return ",".join(sorted(domains, key=lambda domain: (-len(domain), domain)))
 
 
 def parse_certificate_host(text: str) -> str:

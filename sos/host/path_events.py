@@ -1,15 +1,21 @@
-"""Reports that a directory may have been emptied, moved, unmounted or covered by a mount."""
+"""Reports changes of a directory: new folders, or that it was emptied, moved or unmounted."""
 
 from __future__ import annotations
 
+import asyncio
 import ctypes
 import os
 import select
-from contextlib import suppress
+import struct
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager, suppress
 from typing import Final
 
 # IN_MOVED_FROM, IN_DELETE, IN_DELETE_SELF and IN_MOVE_SELF of inotify(7).
 _REMOVALS: Final = 0x40 | 0x200 | 0x400 | 0x800
+_ARRIVALS: Final = 0x80 | 0x100  # IN_MOVED_TO and IN_CREATE
+_FOLDER_OR_OVERFLOW: Final = 0x40000000 | 0x4000  # IN_ISDIR and IN_Q_OVERFLOW
+_EVENT: Final = struct.Struct("iIII")  # The watch, the mask, a cookie and the length of the name.
 _POLL_S: Final = 1.0  # A failed file system and a renamed parent cause no event.
 _POLL_WITHOUT_EVENTS_S: Final = 0.1
 
@@ -39,3 +45,25 @@ class PathEvents:
         """Discard the events so far. Call this before each check."""
         if self._inotify in dict(self._sources.poll(0)):
             os.read(self._inotify, 65536)
+
+
+@contextmanager
+def folder_events(path: str) -> Iterator[asyncio.Event]:
+    """Yield an event that is set when ``path`` gains or loses a folder, if inotify is available."""
+    changed, loop, libc = asyncio.Event(), asyncio.get_running_loop(), ctypes.CDLL(None)
+
+    def read() -> None:
+        events = os.read(inotify, 4096)
+        while events:
+            _, mask, _, name_bytes = _EVENT.unpack_from(events)
+            if mask & _FOLDER_OR_OVERFLOW:
+                changed.set()
+            events = events[_EVENT.size + name_bytes :]
+
+    with ExitStack() as stack:
+        if (inotify := libc.inotify_init1(os.O_NONBLOCK | os.O_CLOEXEC)) >= 0:
+            stack.callback(os.close, inotify)
+            libc.inotify_add_watch(inotify, os.fsencode(path), _ARRIVALS | _REMOVALS)
+            loop.add_reader(inotify, read)
+            stack.callback(loop.remove_reader, inotify)
+        yield changed

@@ -8,6 +8,7 @@ import itertools
 import signal
 import socket
 import time
+from collections.abc import Callable
 from contextlib import ExitStack
 from types import FrameType
 from typing import Any, Final
@@ -15,7 +16,7 @@ from typing import Any, Final
 from sos.base.errors import StartRefused
 from sos.base.limits import LISTEN_BACKLOG
 from sos.base.telemetry import log
-from sos.net.address import Address
+from sos.net.address import ANY_HOSTS, Address
 
 LOOKUP_INTERVAL_S: Final = 0.5  # Between DNS lookups while a node waits for its own name.
 _BIND_RETRY_S: Final = 0.05
@@ -64,23 +65,30 @@ def wait_for_own_name(address: Address) -> None:
 
     Raises: SystemExit(0) on SIGTERM or SIGINT.
     """
-    if _is_ip(address.host) or (reason := _why_not_local(address)) is None:
+    if not _is_ip(address.host):
+        setting = "--seeds or --listen"
+        wait_for_dns(lambda: why_not_local(address), host=address.host, setting=setting)
+
+
+def wait_for_dns(obstacle: Callable[[], str | None], *, host: str, setting: str) -> None:
+    """Block until ``obstacle`` returns None. Raises: SystemExit(0) on SIGTERM or SIGINT."""
+    if (reason := obstacle()) is None:
         return
     previous = {number: signal.signal(number, _exit) for number in (signal.SIGTERM, signal.SIGINT)}
     try:
         for attempt in itertools.count():
             if attempt % _LOOKUPS_PER_LOG_LINE == 0:
-                advice = "waiting for DNS; if the name is wrong, correct --seeds or --listen"
-                log.warning("node.name.waiting", host=address.host, why=reason, do=advice)
+                advice = f"waiting for DNS; if the name is wrong, correct {setting}"
+                log.warning("node.name.waiting", host=host, why=reason, do=advice)
             time.sleep(LOOKUP_INTERVAL_S)
-            if (reason := _why_not_local(address)) is None:
+            if (reason := obstacle()) is None:
                 return
     finally:
         for number, handler in previous.items():
             signal.signal(number, handler)
 
 
-def _why_not_local(address: Address) -> str | None:
+def why_not_local(address: Address) -> str | None:
     try:
         first = resolve(address)[0]
     except socket.gaierror as error:
@@ -101,7 +109,12 @@ def _exit(number: int, frame: FrameType | None) -> None:
 
 
 def open_listener(
-    address: Address, *, purpose: str, flag: str, patience_s: float = 0.0
+    address: Address,
+    *,
+    purpose: str,
+    flag: str,
+    patience_s: float = 0.0,
+    dual_stack_ports: tuple[int, ...] = (),
 ) -> socket.socket:
     """Open an exclusive listening socket. Raises: StartRefused that names ``flag``.
 
@@ -115,11 +128,16 @@ def open_listener(
             f"{flag} {address}: the host is not known here: {error.strerror}"
         ) from error
     family, local = resolved[0]
+    wants_both = address.host in ANY_HOSTS and address.port in dual_stack_ports
+    if is_dual_stack := wants_both and socket.has_dualstack_ipv6():
+        family, local = socket.AF_INET6, ("::", address.port)
     try:
         with ExitStack() as on_failure:
             listener = on_failure.enter_context(socket.socket(family, socket.SOCK_STREAM))
             # Allow binding while old connections are in TIME_WAIT.
             listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+            if is_dual_stack:
+                listener.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 0)
             _bind(listener, local, patience_s)
             listener.listen(LISTEN_BACKLOG)
             on_failure.pop_all()

@@ -6,12 +6,12 @@ import asyncio
 import os
 import ssl
 import sys
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager, suppress
 from datetime import UTC, datetime, timedelta
 from typing import Final
 
-from sos.base.cipher import validity
+from sos.base.cipher import certificate_hosts, validity
 from sos.base.clock import Clock
 from sos.base.errors import StartRefused
 from sos.base.telemetry import log
@@ -25,7 +25,9 @@ _RENEW_WITHIN: Final = timedelta(days=14)
 _Stamps = tuple[tuple[int, ...] | None, ...]
 
 
-def tls_context(certificate_path: str, key_path: str, port: str = "s3") -> ssl.SSLContext:
+def tls_context(
+    certificate_path: str, key_path: str, port: str = "s3", password: str = ""
+) -> ssl.SSLContext:
     """A server context for TLS 1.2 and later with the given files. Raises: StartRefused.
 
     ``port``, here and below, is the first word of the port's flags and log events.
@@ -35,11 +37,12 @@ def tls_context(certificate_path: str, key_path: str, port: str = "s3") -> ssl.S
     context.set_alpn_protocols(["http/1.1"])
     try:
         with _pem_path(certificate_path) as certificate, _pem_path(key_path) as key:
-            context.load_cert_chain(certificate, key, password=_no_password)
+            context.load_cert_chain(certificate, key, password=password or _no_password)
     except (OSError, ValueError) as error:  # This includes ssl.SSLError.
+        doubt = ", or the key's password is wrong" if password else ""
         raise StartRefused(
             f"cannot use the certificate --{port}-tls-cert {certificate_path} with "
-            f"--{port}-tls-key {key_path}: {_reason(error)}"
+            f"--{port}-tls-key {key_path}: {_reason(error)}{doubt}"
         ) from error
     return context
 
@@ -66,12 +69,23 @@ class Certificate:
     use.
     """
 
-    def __init__(self, certificate_path: str, key_path: str, port: str = "s3") -> None:
+    def __init__(
+        self,
+        certificate_path: str,
+        key_path: str,
+        port: str = "s3",
+        password: str = "",
+        others: Sequence[tuple[str, str]] = (),
+    ) -> None:
+        """``others`` are further pairs, for clients that ask for a name that only they have."""
+        self._others = [Certificate(*pair, port, password) for pair in others]
+        self._password = password
         self._paths = (certificate_path, key_path)
         self._port = port
         self._stamp: _Stamps | None = None  # Identifies the pair in use.
         self._refused: tuple[_Stamps, str] | None = None  # The failure that was logged last.
         self._newest: ssl.SSLContext | None = None
+        self._hosts: set[str] | None = None  # Read on first use, because parsing costs memory.
         self._is_usable = asyncio.Event()
 
     async def context(self) -> ssl.SSLContext:
@@ -86,10 +100,21 @@ class Certificate:
         return self._newest
 
     def _choose(
-        self, connection: ssl.SSLObject | ssl.SSLSocket, _name: str, _context: ssl.SSLContext
+        self, connection: ssl.SSLObject | ssl.SSLSocket, name: str | None, _context: ssl.SSLContext
     ) -> None:
         assert self._newest is not None
-        connection.context = self._newest
+        candidates = (self, *self._others) if self._others else ()
+        matching = filter(None, (each.context_for(name or "") for each in candidates))
+        connection.context = next(matching, self._newest)
+
+    def context_for(self, name: str) -> ssl.SSLContext | None:
+        """The newest context, if its certificate covers the host ``name``."""
+        if self._hosts is None:
+            with suppress(ValueError):
+                pem = clean_pem(read_file(self._paths[0]))
+                self._hosts = {host.lower() for host in certificate_hosts(pem, with_wildcards=True)}
+        wanted = {name.lower(), "*." + name.lower().partition(".")[2]}
+        return None if wanted.isdisjoint(self._hosts or ()) else self._newest
 
     async def watch(self) -> None:
         """Poll the files until cancelled."""
@@ -99,11 +124,13 @@ class Certificate:
 
     def reload(self) -> None:
         """Load the files if they have changed and are valid."""
+        for other in self._others:
+            other.reload()
         stamp = _stamps(self._paths)
         if stamp == self._stamp:
             return
         try:
-            self._newest = tls_context(*self._paths, self._port)
+            self._newest = tls_context(*self._paths, self._port, self._password)
         except StartRefused as error:
             # Retry even if the files stay unchanged: the cause may be a descriptor shortage.
             if self._refused != (stamp, str(error)):
@@ -115,6 +142,7 @@ class Certificate:
             event = "s3.tls.reloaded"
             self._log(log.info, event, certificate=self._paths[0])
         self._stamp, self._refused = stamp, None
+        self._hosts = None
         self._is_usable.set()
 
     def _log(self, write: Callable[..., None], s3_event: str, **fields: str) -> None:
@@ -125,8 +153,14 @@ class CertificateWarnings:
     """Warns about invalid or expiring certificate files before clients or a restart fail."""
 
     def __init__(
-        self, certificate_path: str, key_path: str, clock: Clock, port: str = "s3"
+        self,
+        certificate_path: str,
+        key_path: str,
+        clock: Clock,
+        port: str = "s3",
+        password: str = "",
     ) -> None:
+        self._password = password
         self._paths = (certificate_path, key_path)
         self.port = port
         self._clock = clock
@@ -168,7 +202,7 @@ class CertificateWarnings:
         if stamp == self._stamp and self._error is None:
             return
         try:
-            tls_context(*self._paths, self.port)
+            tls_context(*self._paths, self.port, self._password)
             self._validity = validity(clean_pem(read_file(self._paths[0])))
         except (StartRefused, ValueError) as error:
             self._error = str(error)
@@ -191,7 +225,9 @@ def _stamp(path: str) -> tuple[int, ...] | None:
 
 def _no_password() -> str:
     """Reject an encrypted key. Otherwise OpenSSL would prompt for a password in each process."""
-    raise ValueError("the key is encrypted: store it without a password")
+    raise ValueError(
+        "the key is encrypted: store it without a password, or set SOS_TLS_KEY_PASSWORD"
+    )
 
 
 def _reason(error: OSError | ValueError) -> str:

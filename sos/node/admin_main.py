@@ -41,7 +41,13 @@ def main() -> int:
     log.configure(level=config.log.level, node=config.node.name, process="admin")
     certificate = None
     if config.admin.tls_cert:
-        certificate = Certificate(config.admin.tls_cert, config.admin.tls_key, "admin")
+        certificate = Certificate(
+            config.admin.tls_cert,
+            config.admin.tls_key,
+            "admin",
+            config.secrets.tls_key_password,
+            config.other_certificates,
+        )
         certificate.reload()  # The files may be invalid by the time of the first client.
     # Loading aiohttp waits for the first client, so it does not compete with the start of S3.
     _wait_until_needed(inheritance)

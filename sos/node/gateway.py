@@ -1,7 +1,7 @@
 """The life cycle of a gateway process (``python -m sos.node.gateway``): start, serve, drain.
 
 The supervisor starts a gateway with inherited sockets, and restarts it if it dies. The S3 port
-responds from the start, with 503 until the cluster is formed. A gateway never writes the catalog.
+answers 503, or holds requests, until the cluster is formed. A gateway never writes the catalog.
 ``gateway_services`` builds its components, and ``gateway_jobs`` its background work.
 """
 
@@ -47,6 +47,7 @@ from sos.link.address import LinkAddress
 from sos.net.tls import Certificate
 from sos.node.device_probe import DeviceProbe
 from sos.node.drives.health import GatewayHealth
+from sos.node.folder_buckets import FolderBuckets
 from sos.node.gateway_bulk import open_bulk
 from sos.node.gateway_jobs import open_jobs, run_in_background
 from sos.node.gateway_services import Gateway, GatewayPlatform, memory_sizes, open_app, open_gateway
@@ -130,7 +131,7 @@ async def _run(inheritance: Inheritance, health: GatewayHealth | None) -> None:
         link.on_metrics(metrics.samples)
         settings = S3Settings(
             region=config.s3.region,
-            domains=(config.s3.domain,) if config.s3.domain else (),
+            domains=config.s3.domains,
             scheme="https" if config.s3.tls_cert else "http",
             opens_new_buckets=config.s3.new_bucket_acl == "open",
             superset=config.s3.superset,
@@ -139,7 +140,8 @@ async def _run(inheritance: Inheritance, health: GatewayHealth | None) -> None:
             sigv2=config.s3.sigv2,
             iam_api=config.s3.iam_api,
             console_url=config.s3.console_url,
-            delays_minio_liveness=config.provisioning is not None,
+            cors_origins=config.s3.cors_origins,
+            holds_early_requests=config.provisioning is not None,
         )
         sizes = memory_sizes(config)
         memory = MemoryMonitor(sizes.short_at, forget_unneeded)
@@ -163,7 +165,13 @@ async def _run(inheritance: Inheritance, health: GatewayHealth | None) -> None:
         )
         tls = None
         if config.s3.tls_cert:
-            certificate = Certificate(config.s3.tls_cert, config.s3.tls_key)
+            certificate = Certificate(
+                config.s3.tls_cert,
+                config.s3.tls_key,
+                "s3",
+                config.secrets.tls_key_password,
+                config.other_certificates,
+            )
             run_in_background(certificate.watch, stack)
             tls = await _unless_stopped(certificate.context(), stop)
             if tls is None:
@@ -185,6 +193,7 @@ async def _run(inheritance: Inheritance, health: GatewayHealth | None) -> None:
         await server.listen(inheritance.sockets["s3"], tls, health.may_accept if health else None)
         server.listen_privately(inheritance.sockets["private-s3"])
         stack.push_async_callback(server.close, _DRAIN_S)
+        stack.callback(app.start_ended.set)
         link.on_state(lambda state: stop.set() if state.is_removed else None)
         provisioned = asyncio.Event()
         link.on_state(lambda state: provisioned.set() if state.is_provisioned else None)
@@ -213,7 +222,13 @@ async def _run(inheritance: Inheritance, health: GatewayHealth | None) -> None:
         if config.provisioning and not await _unless_stopped(provisioned.wait(), stop):
             _exit_if_removed(link)
             return
-        services = open_app(app, gateway, settings, stack)
+        folders = None
+        if config.provisioning:
+            folders = FolderBuckets(config, gateway.access, clock)
+            await folders.scan()
+            if gateway.number == 0:
+                run_in_background(folders.watch, stack)
+        services = open_app(app, gateway, settings, stack, folders)
         serving.set_result(services)
         open_bulk(gateway, services, inheritance.sockets["private-bulk"], stack)
         link.set_serving()

@@ -53,7 +53,7 @@ from sos.minio.admin.api import MinioAdminApi
 from sos.node.gateway_identities import IdentityServices
 from sos.node.inheritance import Inheritance
 from sos.peer.credentials import NodeCredentials
-from sos.s3.app import S3App
+from sos.s3.app import Folders, S3App
 from sos.s3.auth.authenticate import Authenticator
 from sos.s3.dispatch import Handlers
 from sos.s3.http.upload_admission import UploadAdmission
@@ -381,7 +381,13 @@ async def _open_files(
     return files
 
 
-def open_app(app: S3App, gateway: Gateway, settings: S3Settings, stack: AsyncExitStack) -> Services:
+def open_app(
+    app: S3App,
+    gateway: Gateway,
+    settings: S3Settings,
+    stack: AsyncExitStack,
+    folders: Folders | None = None,
+) -> Services:
     """Connect the S3 handlers to ``app``, which then starts serving requests."""
     executor = ThreadPool(_HASH_THREADS, thread_name_prefix="hash")
     stack.callback(executor.shutdown)
@@ -407,9 +413,15 @@ def open_app(app: S3App, gateway: Gateway, settings: S3Settings, stack: AsyncExi
         cors=handlers.settings,
         forms=handlers.forms,
         other_apis=[query_api, minio_api],
+        folders=folders,
         host_id_prefix=host_id_prefix(gateway.link.state.cluster_id),
     )
-    app.probes.open(gateway.access)
+    scrape = None
+    if gateway.config.s3.serves_metrics:
+        from sos.node.minio_metrics import PublicMetrics  # Imported late, to save idle memory.
+
+        scrape = PublicMetrics(gateway.config).scrape
+    app.probes.open(gateway.access, scrape)
     return services
 
 

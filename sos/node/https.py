@@ -110,8 +110,8 @@ def _hosts(config: Config) -> Iterator[str]:
     hosts = ["localhost", "127.0.0.1", "::1", *listening, *config.node.https_names]
     hosts += [socket.gethostname(), config.node.address.host]
     hosts.append(urlsplit(s3.public_url).hostname or "")
-    if s3.domain:
-        hosts += [s3.domain, f"*.{s3.domain}"]
+    for domain in s3.domains:
+        hosts += [domain, f"*.{domain}"]
     if any(host in ANY_HOSTS for host in listening):
         hosts += list(dict.fromkeys(_machine_addresses()))[:_ADDRESSES_MAX]
     for host in hosts:

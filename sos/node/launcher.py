@@ -139,7 +139,11 @@ class SystemLauncher:
                 ("blob", reachable_wildcard(node.blob_listen, node.address), "blobs"),
             ):
                 self._sockets[role] = self._sockets.get(role) or open_listener(
-                    address, purpose=purpose, flag=self._flags[role], patience_s=patience_s
+                    address,
+                    purpose=purpose,
+                    flag=self._flags[role],
+                    patience_s=patience_s,
+                    dual_stack_ports=config.dual_stack_ports,
                 )
             _check_reachable(config, self._sockets["node"])
             check_new_flags(node)

@@ -102,10 +102,14 @@ def _open_fallback(config: Config) -> FallbackServer | None:
     """Open the fallback admin server. The next start reports a taken port or a bad certificate."""
     from sos.net.tls import tls_context  # Imported late: it costs 1 MiB of memory.
 
-    admin = config.admin
+    admin, password = config.admin, config.secrets.tls_key_password
     reason = f"{config.node.name} has stopped and waits for room on the disk of {config.node.data}"
     try:
-        tls = tls_context(admin.tls_cert, admin.tls_key, "admin") if admin.tls_cert else None
+        tls = (
+            tls_context(admin.tls_cert, admin.tls_key, "admin", password)
+            if admin.tls_cert
+            else None
+        )
         listener = open_listener(admin.listen, purpose="administration", flag="--admin")
         return FallbackServer(listener, waiting_for_space(reason), tls)
     except (StartRefused, OSError):

@@ -7,9 +7,10 @@ on the catalog. See docs/internals/s3-rules.md.
 
 from __future__ import annotations
 
+import asyncio
 import time
-from contextlib import aclosing
-from typing import TYPE_CHECKING, Final
+from contextlib import aclosing, suppress
+from typing import TYPE_CHECKING, Final, Protocol
 
 from sos.base.errors import BlobLost, Corruption, NotAllowed, OutcomeUnknown, Unavailable
 from sos.base.limits import GIB, MIB, STREAMED_BYTES_MAX
@@ -41,7 +42,7 @@ from sos.s3.protocol.retries import attempt_number
 from sos.s3.protocol.xml import render_error
 from sos.s3.request_log import RequestRecord
 from sos.s3.routing.addressing import host_bucket, may_name_bucket
-from sos.s3.routing.target import parse_target
+from sos.s3.routing.target import Target, parse_target
 from sos.s3.tracer import Tracer
 from sos.service.encryption.key_requests import CustomerKeyError
 
@@ -68,6 +69,7 @@ _STATUSES_WITH_REGION: Final = (400, 403)
 _BODYLESS: Final = frozenset({204, 304})  # RFC 9110, 15.3.5, 15.4.5
 # AWS SDKs ignore Retry-After. They read this header, in milliseconds, and retry twice by default.
 _WAIT_FOR_START: Final = (("x-amz-retry-after", "3000"),)
+_HOLD_S_MAX: Final = 30.0
 _BLOB_LOST: Final = (
     "The object's data is missing or damaged on every node. An operator can restore it from a "
     "backup with `sos restore --missing`."
@@ -75,8 +77,18 @@ _BLOB_LOST: Final = (
 _OUT_OF_MEMORY: Final = "This node is out of memory. Please try again, or ask another node."
 
 
+class Folders(Protocol):
+    """The folders in a volume that stand for buckets."""
+
+    def may_affect(self, target: Target) -> bool:
+        """Whether a new folder could change the request's outcome."""
+
+    async def scan(self) -> None:
+        """Create the buckets of new folders, and remove the folders of deleted buckets."""
+
+
 class S3App:
-    """Answers S3 requests. Until ``open`` is called, the answer is 503.
+    """Answers S3 requests. Until ``open`` is called, a request gets 503 or is held.
 
     ``shows_index`` is for tests: it adds the served log index to responses as ``x-sos-index``.
     """
@@ -100,7 +112,9 @@ class S3App:
 
         ``other_domains`` returns the virtual-host domains that only other members serve.
         """
-        self.probes = Probes(settings.domains, delays_minio_liveness=settings.delays_minio_liveness)
+        self.probes = Probes(settings.domains)
+        self.start_ended = asyncio.Event()  # The gateway serves, or is stopping.
+        self._folders: Folders | None = None
         self._proxies = TrustedProxies(trusted_proxies)
         self._has_proxies = bool(trusted_proxies)
         self._other_domains = other_domains
@@ -135,6 +149,7 @@ class S3App:
         forms: PostHandlers,
         other_apis: Sequence[OtherApi] = (),
         host_id_prefix: str = "",
+        folders: Folders | None = None,
     ) -> None:
         """Start serving requests. Call this once the cluster is formed."""
         self._authenticator = authenticator
@@ -143,6 +158,8 @@ class S3App:
         self._forms = forms
         self._other_apis = other_apis
         self._ids.start_host_ids_with(host_id_prefix)
+        self._folders = folders
+        self.start_ended.set()
 
     # --- called by a connection -------------------------------------------------------------------
     async def handle(self, wire: WireHead, body: RequestBody, connection: Connection) -> None:
@@ -177,6 +194,8 @@ class S3App:
                 connection.write_soon(head)
         except ClientGone:
             status = 499  # only logged, because the client has disconnected
+            if self._dispatch is None:
+                connection.abort()  # The request was held in vain.
         except (Corruption, Unavailable) as error:
             log.warning("s3.stream.cut", resource=record.resource, reason=str(error))
             status, record.error_code = 500, InternalError.code
@@ -262,6 +281,8 @@ class S3App:
     async def _serve(self, wire: WireHead, body: RequestBody, record: RequestRecord) -> Response:
         head = record.head = parse_head(wire)
         record.resource = printable(head.path)
+        if self._dispatch is None and self._holds(head.path, record):
+            await self._wait_for_start(body)
         if head.path in PROBE_PATHS and (probed := await self.probes.answer(head)) is not None:
             record.is_probe = True
             return probed
@@ -292,6 +313,8 @@ class S3App:
         if self._authenticator is None or self._dispatch is None:
             raise _starting()
         body.is_throttled = True  # until its TLS memory is reserved
+        if self._folders is not None and self._folders.may_affect(target):
+            await self._folders.scan()
         if "origin" in head.headers and self._cors is not None:
             record.cors = await self._cors.cors_headers(head, target)
             if target.is_preflight:
@@ -313,7 +336,7 @@ class S3App:
             verified, caller = await self._authenticator.authenticate(head, target)
             if verified.access_key != ANONYMOUS:
                 record.note_caller(caller)
-            return await self._dispatch(
+            response = await self._dispatch(
                 Exchange(
                     head,
                     target,
@@ -327,6 +350,22 @@ class S3App:
             )
         finally:
             self._tls_bytes_left += ahead_bytes
+        if self._folders is not None and target.label == "DeleteBucket":
+            await self._folders.scan()
+        return response
+
+    def _holds(self, path: str, record: RequestRecord) -> bool:
+        """Health checks for MinIO take any answer as readiness. SOS's clients read the status."""
+        is_own = record.is_private or path.startswith("/_sos/")
+        return self._settings.holds_early_requests and not is_own
+
+    async def _wait_for_start(self, body: RequestBody) -> None:
+        """Raises: ClientGone, which leaves the request unanswered."""
+        body.is_throttled = True
+        with suppress(TimeoutError):
+            await asyncio.wait_for(self.start_ended.wait(), _HOLD_S_MAX)
+        if self._dispatch is None:
+            raise ClientGone
 
     async def _check_host(self, host: str) -> None:
         """Reject a virtual-hosted request for a domain that only other members serve.

@@ -11,18 +11,28 @@ from sos.s3.exchange import Response
 from sos.s3.routing.addressing import host_bucket
 
 if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable
+
     from sos.s3.http.head import RequestHead
     from sos.service.catalog_client import CatalogClient
 
 _MINIO_BUCKET: Final = "minio"
 # "_sos" is not a valid bucket name, so these paths hide no object.
 _LIVENESS_PATHS: Final = frozenset({"/_sos/healthz", "/minio/health/live"})
-PROBE_PATHS: Final = _LIVENESS_PATHS | {
-    "/_sos/readyz",
-    "/minio/health/ready",
-    "/minio/health/cluster",
-    "/minio/health/cluster/read",
-}
+_METRICS_PATHS: Final = frozenset(
+    {f"/minio/v2/metrics/{kind}" for kind in ("cluster", "node", "bucket", "resource")}
+    | {"/minio/metrics/v3", "/minio/prometheus/metrics"}
+)
+PROBE_PATHS: Final = (
+    _LIVENESS_PATHS
+    | _METRICS_PATHS
+    | {
+        "/_sos/readyz",
+        "/minio/health/ready",
+        "/minio/health/cluster",
+        "/minio/health/cluster/read",
+    }
+)
 # On the private socket, this header keeps a request out of the metrics and the request log.
 UNCOUNTED_HEADER: Final = "x-sos-uncounted"
 _SIGNATURE_PARAMETERS: Final = ("X-Amz-Signature", "Signature")
@@ -42,15 +52,18 @@ _NO_MAINTENANCE: Final = Response(
 class Probes:
     """Answers probes from the start of the process. The node is not ready before ``open``."""
 
-    def __init__(self, domains: tuple[str, ...], *, delays_minio_liveness: bool) -> None:
-        self._delays_minio_liveness = delays_minio_liveness
+    def __init__(self, domains: tuple[str, ...]) -> None:
         self._domains = domains
         self._access: CatalogClient | None = None
         self._check: asyncio.Task[bool] | None = None
         self._reuse_until_s = 0.0
+        self._scrape: Callable[[], Awaitable[Response]] | None = None
 
-    def open(self, access: CatalogClient) -> None:
-        """Mark the gateway as serving S3 requests."""
+    def open(
+        self, access: CatalogClient, scrape: Callable[[], Awaitable[Response]] | None = None
+    ) -> None:
+        """Mark the gateway as serving S3 requests. ``scrape`` returns the public metrics."""
+        self._scrape = scrape
         self._access = access
 
     async def answer(self, head: RequestHead) -> Response | None:
@@ -60,10 +73,10 @@ class Probes:
         """
         if not self._is_probe(head):
             return None
+        if head.path in _METRICS_PATHS:
+            return await self._scrape() if self._scrape else None
         if head.path in _LIVENESS_PATHS:
-            # Compose files start their applications as soon as MinIO's liveness probe passes.
-            is_delayed = self._delays_minio_liveness and head.path.startswith("/minio/")
-            return _NOT_READY if is_delayed and self._access is None else _ALIVE
+            return _ALIVE
         # A script would take a 200 as permission to stop the node.
         if head.params.get("maintenance", "false") != "false":
             return _NO_MAINTENANCE

@@ -19,4 +19,5 @@ class S3Settings:
     sigv2: bool = True  # accept Signature Version 2
     iam_api: bool = True  # serve the IAM API
     console_url: str = ""  # where browsers are sent; "{host}" stands for the requested host
-    delays_minio_liveness: bool = False  # /minio/health/live fails until the gateway serves
+    holds_early_requests: bool = False  # instead of answering 503 until the gateway serves
+    cors_origins: tuple[str, ...] = ("*",)  # what MinIO mode allows on a bucket without CORS rules

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import json
+import os
 import re
-from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
@@ -12,8 +12,8 @@ from sos.admin.routes.webhooks import NewWebhook
 from sos.base.bucket_names import check_bucket_name
 from sos.base.text_input import split_list
 from sos.cli.minio.variables import Variables
-from sos.cluster.bootstrap.identity import IDENTITY_NAME, PARTS
-from sos.cluster.bootstrap.quarantine import QUARANTINE_NAME
+from sos.cluster.bootstrap.identity import OWN_FOLDERS
+from sos.config.drive_paths import has_store
 from sos.config.model import DeclaredWebhook
 
 # The actions on the bucket and on its objects that `mc anonymous set` allows to everyone.
@@ -27,7 +27,6 @@ _GRANTS: Final = {
     "upload": _UPLOAD,
     "public": (_DOWNLOAD[0] + _UPLOAD[0], _DOWNLOAD[1] + _UPLOAD[1]),
 }
-_OWN_FOLDERS: Final = (*PARTS, QUARANTINE_NAME)
 _WEBHOOK: Final = re.compile(r"NOTIFY_WEBHOOK_(?:ENABLE|ENDPOINT)(_.+|)")
 
 
@@ -68,20 +67,10 @@ def _anonymous_policy(bucket: str, access: str) -> str:
     return json.dumps({"Version": "2012-10-17", "Statement": statements})
 
 
-def folder_buckets(data: str, warnings: list[str]) -> list[str]:
-    """Return the empty folders in ``data``, because `mkdir /data/NAME` makes a bucket in MinIO."""
-    folders = sorted(Path(data).glob("*/"))
-    is_new = not any(Path(data).glob(IDENTITY_NAME))
-    names = []
-    for folder in folders:
-        with suppress(OSError, ValueError):  # such as lost+found
-            check_bucket_name(folder.name)
-            is_empty = not any(folder.iterdir())
-            if is_empty and (is_new or folder.name not in _OWN_FOLDERS):
-                names.append(folder.name)
-            elif is_new:
-                warnings.append(f"the files in {folder} are not served: upload them through S3")
-    return names
+def reserved_folders(data: str) -> list[str]:
+    """Return the empty folders that ask for a bucket, but that a new store will take over."""
+    folders = [] if has_store(data) else [Path(data, name) for name in OWN_FOLDERS]
+    return [each.name for each in folders if os.path.isdir(each) and not any(each.glob("*"))]
 
 
 def webhooks(variables: Variables) -> tuple[DeclaredWebhook, ...]:
@@ -96,6 +85,7 @@ def webhooks(variables: Variables) -> tuple[DeclaredWebhook, ...]:
         if is_enabled is None:
             variables.warnings.append(f"MINIO_{endpoint} is ignored without MINIO_{enable}=on")
         if not is_enabled:
+            variables.take(*(f"NOTIFY_WEBHOOK_CLIENT_{kind}{suffix}" for kind in ("CERT", "KEY")))
             continue
         try:
             origin = NewWebhook(name=name, url=url, auth_token=token).origin  # checks all fields

@@ -6,14 +6,18 @@ import os
 import re
 import shlex
 from dataclasses import replace
-from typing import Any, Final
+from typing import Any, Final, NoReturn
 
 import click
 
+from sos import __version__
+from sos.cli.minio import other_flags
+from sos.cli.minio.distributed import HostList
 from sos.cli.minio.translation import ServerFlags, data_directories, translate
 from sos.cli.minio.variables import Variables
 from sos.config.model import Config
 
+_SWITCH: Final = "--(?:quiet|json|anonymous)"
 _PORT_FLAGS: Final = {
     "s3": "--address",
     "admin": "--console-address",
@@ -27,17 +31,20 @@ class _GoFlags(click.Group):
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         args = [re.sub(r"^-(?=[a-z]{2})", "--", argument) for argument in args]
+        args = [re.sub(rf"^({_SWITCH})=true$", r"\1", each) for each in args]
+        args = [each for each in args if not re.fullmatch(f"{_SWITCH}=false", each)]
         if "server" in args:
             args.insert(0, args.pop(args.index("server")))
         return super().parse_args(ctx, args)
 
 
-@click.group(cls=_GoFlags)
+@click.group(cls=_GoFlags, context_settings={"help_option_names": ["-h", "--help"]})
+@click.version_option(__version__, "--version", "-v", prog_name="sos")
 def minio() -> None:
     """Run a node with MinIO's command line and variables."""
 
 
-@minio.command()
+@minio.command(params=other_flags.options())
 @click.argument("directories", metavar="DIR...", nargs=-1)
 @click.option("--address", metavar="[HOST]:PORT", help="The S3 address. [default: :9000]")
 @click.option(
@@ -52,10 +59,14 @@ def minio() -> None:
     metavar="DIR",
     help="Serve HTTPS with public.crt and private.key from here. [default: ~/.minio/certs]",
 )
+@click.option("--config-dir", "-C", metavar="DIR", help="Make DIR/certs the default --certs-dir.")
+@click.option("--anonymous", is_flag=True, help="Do not log requests, as with --quiet.")
 @click.option("--quiet", is_flag=True, help="Log only warnings and errors.")
 @click.option("--json", is_flag=True, help="Log JSON lines, also on a terminal.")
 def server(**given: Any) -> None:  # noqa: ANN401
     """Run one node in MinIO mode that keeps its data in DIR, or one for each of several drives.
+
+    URLs such as http://minio{1...4}/data{1...2} form a cluster with a node on each host.
 
     MINIO_ROOT_USER and MINIO_ROOT_PASSWORD are required. See docs/reference/minio-server.md for
     the other variables.
@@ -65,7 +76,16 @@ def server(**given: Any) -> None:  # noqa: ANN401
         options = server.make_context("server", shlex.split(variables.take("OPTS"))).params
     except (ValueError, click.UsageError) as error:
         raise click.UsageError(f"MINIO_OPTS: {error}") from error
-    flags = ServerFlags(**{name: given[name] or options[name] for name in given})
+    given = {name: given[name] or options[name] for name in given}
+    other_flags.report(given, variables)
+    flags = ServerFlags(**given)
+    volumes = flags.directories or tuple(variables.take("VOLUMES").split())
+    flags = replace(flags, directories=volumes)
+    if any("://" in volume for volume in volumes):
+        listed = HostList(volumes, flags, variables)
+        if len(listed.hosts) > 1:
+            _serve_node(listed.member_config())
+        flags = listed.local_flags
     if len(paths := data_directories(flags, variables)) > 1:
         from sos.node.drives.supervisor import serve_drives
 
@@ -74,6 +94,10 @@ def server(**given: Any) -> None:  # noqa: ANN401
 
         raise SystemExit(serve_drives(paths, load, _PORT_FLAGS))
     config = translate(replace(flags, directories=tuple(paths)), variables)
+    _serve_node(config)
+
+
+def _serve_node(config: Config) -> NoReturn:
     from sos.node.supervisor import serve
 
     raise SystemExit(serve(config, _PORT_FLAGS))

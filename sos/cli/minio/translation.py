@@ -8,9 +8,9 @@ from dataclasses import replace
 from typing import Final
 
 from sos.base.errors import ConfigProblems
-from sos.base.text_input import trim
+from sos.base.text_input import split_list, trim
 from sos.base.values import value
-from sos.cli.minio import resources
+from sos.cli.minio import certificates, resources
 from sos.cli.minio.variables import Variables, master_keys, root_login
 from sos.config.drive_paths import expand_paths, has_store
 from sos.config.loader import load
@@ -28,8 +28,6 @@ _SOURCES: Final = {
     "SOS_S3_DOMAIN": "MINIO_DOMAIN",
     "SOS_S3_PUBLIC_URL": "MINIO_SERVER_URL",
 }
-# Compose files mount certificates in root's home, because MinIO's image runs as root.
-_CERTS_DIRECTORIES: Final = ("~/.minio/certs", "/root/.minio/certs")
 _URL: Final = re.compile(r"https?://[\w.:\[\]-]+(?P<path>/[!-~]*)?", re.ASCII)
 
 
@@ -43,44 +41,70 @@ class ServerFlags:
     certs_dir: str | None
     quiet: bool
     json: bool
+    anonymous: bool
+    config_dir: str | None
+    url_scheme: str = ""  # "http" or "https" if the drives were given as URLs.
 
 
 def translate(flags: ServerFlags, variables: Variables) -> Config:
     """MinIO's settings override ``SOS_*`` variables. Raises: ConfigProblems."""
     address = variables.take("ADDRESS")
-    console = _console_settings(flags, variables)
+    serves_metrics = _has_public_metrics(variables)
+    console = _console_settings(flags, variables, has_public_metrics=serves_metrics)
+    pairs = certificates.find_pairs(_certs_dir(flags, variables), variables)
     settings = {
         "SOS_DATA": data_directories(flags, variables)[0],
         "SOS_S3": (flags.address or address).strip("\"'"),
         "SOS_REGION": variables.take("SITE_REGION", "REGION", "REGION_NAME"),
-        "SOS_S3_DOMAIN": _domain(variables),
+        "SOS_S3_DOMAIN": ",".join(
+            re.sub(r":\d+\Z", "", each) for each in _listed(variables, "DOMAIN")
+        ),
+        "SOS_TLS_KEY_PASSWORD": variables.take("CERT_PASSWD"),
         "SOS_S3_PUBLIC_URL": variables.take("SERVER_URL"),
         "SOS_MASTER_KEY": master_keys(variables),
-        "SOS_LOG_LEVEL": "warning" if flags.quiet else "",
+        "SOS_LOG_LEVEL": "warning" if flags.quiet or flags.anonymous else "",
         "SOS_LOG_FORMAT": "json" if flags.json else "",
         **console,
         **_root_settings(variables),
-        **_tls_settings(flags, variables, ("S3", "ADMIN") if console else ("S3",)),
+        **_tls_settings(pairs, ("S3", "ADMIN") if console else ("S3",)),
     }
     buckets = resources.default_buckets(variables)
     webhooks = resources.webhooks(variables)
     encrypts = variables.switch("KMS_AUTO_ENCRYPTION")
     redirect = _redirect_url(variables)
     redirects = variables.switch("BROWSER_REDIRECT") is not False and bool(console)
+    # The brackets of an IPv6 address are no pattern.
+    origins = [each.replace("[", "[[]") for each in _listed(variables, "API_CORS_ALLOW_ORIGIN")]
+    if flags.anonymous:
+        variables.warnings.append("--anonymous: warnings and errors can still name keys and hosts")
     variables.report_unused()
     config = _load({name: text for name, text in settings.items() if text}, variables)
+    if flags.url_scheme == "https" and not config.s3.tls_cert:
+        raise ConfigProblems(["https:// URLs need public.crt and private.key in --certs-dir"])
+    if flags.url_scheme == "http" and config.s3.tls_cert:
+        raise ConfigProblems([f"{config.s3.tls_cert} turns on HTTPS: give https:// URLs"])
     if encrypts and not config.secrets.master_key:
         raise ConfigProblems(["MINIO_KMS_AUTO_ENCRYPTION needs MINIO_KMS_SECRET_KEY"])
-    folders = resources.folder_buckets(config.node.data, variables.warnings)
+    folders = resources.reserved_folders(config.node.data)
+    s3_address = settings["SOS_S3"] or (_DEFAULTS | variables.others)["SOS_S3"]
+    addresses = (s3_address, console.get("SOS_ADMIN", ""))
     scheme = "https" if config.admin.tls_cert else "http"
     redirect = redirect or f"{scheme}://{{host}}:{config.admin.listen.port}/console/"
     return replace(
         config,
-        s3=replace(config.s3, console_url=redirect if redirects else ""),
+        s3=replace(
+            config.s3,
+            console_url=redirect if redirects else "",
+            cors_origins=tuple(origins or ["*"]),
+            serves_metrics=serves_metrics,
+        ),
+        dual_stack_ports=tuple(int(each[1:]) for each in addresses if re.fullmatch(r":\d+", each)),
+        other_certificates=tuple(pairs[1:]),
         provisioning=Provisioning(
             buckets=dict.fromkeys((*config.s3.buckets, *folders), "") | buckets,
             encrypts_by_default=encrypts,
             webhooks=webhooks,
+            volumes=tuple(variables.volumes),
         ),
         warnings=(*variables.warnings, *config.warnings),
     )
@@ -100,7 +124,7 @@ def _load(settings: dict[str, str], variables: Variables) -> Config:
             "set both MINIO_ROOT_USER and MINIO_ROOT_PASSWORD: SOS has no default password"
         )
     if variables.problems:
-        raise ConfigProblems(variables.problems)
+        raise ConfigProblems(variables.absent_files + variables.problems)
     return config
 
 
@@ -110,18 +134,14 @@ def data_directories(flags: ServerFlags, variables: Variables) -> list[str]:
     directories = flags.directories or volumes
     if not directories:
         problem = "give the data directory, as in `server /data`, or MINIO_VOLUMES"
-        raise ConfigProblems([*variables.doubts, problem])
-    if any("://" in directory for directory in directories):
-        problem = (
-            "MinIO's distributed mode is not translated: form a cluster with `sos serve --seeds` "
-            "(docs/operating/deploying.md)"
-        )
-        raise ConfigProblems([problem])
+        raise ConfigProblems([*variables.absent_files, *variables.doubts, problem])
     paths = expand_paths(directories)
     doubts, variables.doubts = variables.doubts, []
     if doubts and not any(has_store(os.path.expanduser(trim(path))) for path in paths):
         raise ConfigProblems(doubts)
     variables.warnings += doubts
+    if not variables.volumes:  # Later calls name only one of the drives.
+        variables.volumes = [os.path.abspath(os.path.expanduser(trim(path))) for path in paths]
     return paths
 
 
@@ -134,27 +154,29 @@ def _root_settings(variables: Variables) -> dict[str, str]:
     return {"SOS_ROOT_ACCESS_KEY": user, "SOS_ROOT_SECRET_KEY": password}
 
 
-def _domain(variables: Variables) -> str:
-    domain = variables.take("DOMAIN")
-    if "," in domain:  # A request for an ignored domain would address the wrong bucket.
-        variables.problems.append("MINIO_DOMAIN has several domains, but SOS serves only one")
-        return ""
-    return re.sub(r":\d+\Z", "", domain)
+def _listed(variables: Variables, name: str) -> list[str]:
+    return list(split_list(variables.take(name).strip("\"'")))
 
 
-def _console_settings(flags: ServerFlags, variables: Variables) -> dict[str, str]:
+def _has_public_metrics(variables: Variables) -> bool:
+    if kind := variables.take("PROMETHEUS_AUTH_TYPE").strip("\"'").lower():
+        variables.warnings.append(
+            "MINIO_PROMETHEUS_AUTH_TYPE: SOS's metrics have their own names. `public` opens them, "
+            "and /status and /scrub on the console's port; otherwise set SOS_ADMIN_TOKEN, and "
+            "scrape /metrics there"
+        )
+    return kind == "public"
+
+
+def _console_settings(
+    flags: ServerFlags, variables: Variables, *, has_public_metrics: bool
+) -> dict[str, str]:
     """Return the settings that publish the admin port, or none if there is no console."""
     variable = variables.take("CONSOLE_ADDRESS")
     address = flags.console_address or variable
-    metrics = variables.take("PROMETHEUS_AUTH_TYPE").strip("\"'").lower()
-    if metrics:
-        variables.warnings.append(
-            "MINIO_PROMETHEUS_AUTH_TYPE: SOS serves its own metrics at /metrics on the console's "
-            "port. `public` opens /metrics, /status and /scrub; otherwise set SOS_ADMIN_TOKEN"
-        )
     if variables.switch("BROWSER") is False or not address:
         return {}
-    implied = {"SOS_CONSOLE_HTTP": "true", "SOS_ADMIN_AUTH": "" if metrics == "public" else "all"}
+    implied = {"SOS_CONSOLE_HTTP": "true", "SOS_ADMIN_AUTH": "" if has_public_metrics else "all"}
     chosen = {name: variables.others.get(name, text) for name, text in implied.items()}
     return chosen | {"SOS_ADMIN": address.strip("\"'")}
 
@@ -172,25 +194,14 @@ def _redirect_url(variables: Variables) -> str:
     return url
 
 
-def _tls_settings(
-    flags: ServerFlags, variables: Variables, ports: tuple[str, ...]
-) -> dict[str, str]:
-    directories = [flags.certs_dir] if flags.certs_dir else _CERTS_DIRECTORIES
-    for directory in map(os.path.expanduser, directories):
-        try:
-            names = set(os.listdir(directory))
-            if "CAs" in names and os.listdir(os.path.join(directory, "CAs")):
-                variables.warnings.append(f"{directory}/CAs is ignored: set SSL_CERT_FILE instead")
-        except OSError as error:
-            if os.path.lexists(directory) or (flags.certs_dir and type(error) is PermissionError):
-                variables.problems.append(f"--certs-dir {error.filename}: {error.strerror}")
-            continue
-        if names & {"public.crt", "private.key"}:
-            return {
-                f"SOS_{port}_TLS_{kind}": os.path.abspath(os.path.join(directory, name))
-                for port in ports
-                for kind, name in (("CERT", "public.crt"), ("KEY", "private.key"))
-            }
-    if flags.certs_dir:
-        variables.warnings.append(f"--certs-dir {flags.certs_dir} has no public.crt, and is unused")
-    return {}
+def _certs_dir(flags: ServerFlags, variables: Variables) -> str | None:
+    if flags.config_dir:
+        variables.warnings.append("--config-dir is ignored, except for its folder certs")
+        if not flags.certs_dir and os.path.lexists(path := f"{flags.config_dir}/certs"):
+            return path
+    return flags.certs_dir
+
+
+def _tls_settings(pairs: list[tuple[str, str]], ports: tuple[str, ...]) -> dict[str, str]:
+    files = dict(zip(("CERT", "KEY"), pairs[0], strict=True)) if pairs else {}
+    return {f"SOS_{port}_TLS_{kind}": path for port in ports for kind, path in files.items()}

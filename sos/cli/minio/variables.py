@@ -24,11 +24,19 @@ _PROTECTIONS: Final = {
     r"KMS_": "SOS has no external KMS; set MINIO_KMS_SECRET_KEY=NAME:BASE64",
     r"SSE_": "set MINIO_KMS_SECRET_KEY and MINIO_KMS_AUTO_ENCRYPTION",
     r"POLICY_(PLUGIN|OPA)_|IAM_OPA_": "only SOS's own policies decide access; see `sos policy`",
-    r"AUDIT_": "collect the request log from standard error",
+    r"AUDIT_([A-Z]+_ENABLE|LOGGER_)": "collect the request log from standard error",
     r"NOTIFY_WEBHOOK_CLIENT_": "webhooks get no client certificate; use an AUTH_TOKEN",
-    r"API_CORS_ALLOW_ORIGIN$": "give each bucket CORS rules, with `mc cors set`",
     r"WORM$": "create buckets with object lock",
 }
+# What replaces a variable that is ignored with a warning.
+_ALTERNATIVES: Final = {
+    r"IDENTITY_(OPENID|LDAP|PLUGIN|TLS)_": "for sign-on with OpenID Connect, see `sos issuer`",
+    r"NOTIFY_(?!WEBHOOK)": "events go only to webhooks",
+    r"LOGGER_|LOG_": "collect the log from standard error",
+}
+# MinIO's image names these files, whether they exist or not.
+_IMAGE_FILES: Final = ("access_key", "secret_key", "kms_master_key", "config.env")
+_NEEDLESS: Final = ("UPDATE_MINISIGN_PUBKEY",)  # MinIO's image sets this too.
 
 
 class Variables:
@@ -39,8 +47,11 @@ class Variables:
         self.problems: list[str] = []
         self.warnings: list[str] = []
         self.doubts: list[str] = []  # Problems for a new store, and warnings for an existing one.
+        self.absent_files: list[str] = []  # Warnings, which also explain a missing setting.
+        self.volumes: list[str] = []  # The directories of all drives.
         given = dict(environment)
-        if path := given.pop("MINIO_CONFIG_ENV_FILE", ""):
+        path = given.pop("MINIO_CONFIG_ENV_FILE", "")
+        if path and not self._is_absent("CONFIG_ENV_FILE", path):
             try:
                 lines = decode_text(read_file(path))
             except ValueError as error:
@@ -72,25 +83,56 @@ class Variables:
         if not path:
             return text
         mounted = os.path.join(_SECRETS_DIRECTORY, path)
+        path = mounted if os.path.exists(mounted) else path
+        if (text or path in _IMAGE_FILES) and self._is_absent(f"{name}_FILE", path):
+            return text
+        return _read_secret(f"MINIO_{name}_FILE", path)
+
+    def _is_absent(self, name: str, path: str) -> bool:
         try:
-            return read_secret_file(mounted if os.path.exists(mounted) else path).strip()
-        except ValueError as error:
-            raise ConfigProblems([f"MINIO_{name}_FILE {path}: {error}"]) from error
+            os.stat(path)
+        except FileNotFoundError:
+            if path not in _IMAGE_FILES:
+                self.absent_files.append(f"MINIO_{name} {path} does not exist, and is ignored")
+            return True
+        except OSError:  # The working directory may be closed to this user.
+            return path in _IMAGE_FILES
+        return False
 
     def report_unused(self) -> None:
         """Add one warning or problem for each remaining variable, without its value."""
+        self.take(*_NEEDLESS)
+        self.warnings += self.absent_files
         for name, text in self.unused.items():
-            advice = [advice for start, advice in _PROTECTIONS.items() if re.match(start, name)]
-            if advice and text.lower() not in (*_OFF, "*"):
+            advice = _matching(_PROTECTIONS, name)
+            if advice and text.strip("\"' ").lower() not in _OFF:
                 self.refuse(name, advice[0])
             else:
-                self.warnings.append(f"MINIO_{name} has no equivalent in SOS, and is ignored")
+                ignored = f"MINIO_{name} has no equivalent in SOS, and is ignored"
+                self.warnings.append(": ".join([ignored, *_matching(_ALTERNATIVES, name)]))
 
     def refuse(self, name: str, advice: str) -> None:
         self.problems.append(
             f"MINIO_{name} has no equivalent in SOS, and ignoring it would weaken security. "
             f"Remove it: {advice}"
         )
+
+
+def _matching(advice: Mapping[str, str], name: str) -> list[str]:
+    return [text for start, text in advice.items() if re.match(start, name)]
+
+
+def _read_secret(source: str, path: str) -> str:
+    try:
+        return read_secret_file(path).strip()
+    except ValueError as error:
+        raise ConfigProblems([f"{source} {path}: {error}"]) from error
+
+
+def _docker_secret(name: str) -> str:
+    """Return a secret that MinIO's image finds without a variable, or ""."""
+    path = os.path.join(_SECRETS_DIRECTORY, name)
+    return _read_secret("the secret", path) if os.path.exists(path) else ""
 
 
 def root_login(variables: Variables) -> tuple[str, str]:
@@ -101,12 +143,15 @@ def root_login(variables: Variables) -> tuple[str, str]:
         variables.warnings.append(
             "MINIO_ACCESS_KEY and MINIO_SECRET_KEY are ignored beside MINIO_ROOT_USER"
         )
-    return pair if any(pair) else older
+    user, password = pair if any(pair) else older
+    if any(name.startswith("SOS_ROOT_") for name in variables.others):
+        return user, password
+    return user or _docker_secret("access_key"), password or _docker_secret("secret_key")
 
 
 def master_keys(variables: Variables) -> str:
     """Return MinIO's keys and then those of SOS_MASTER_KEY, because a rotation needs several."""
-    if not (text := variables.secret("KMS_SECRET_KEY")):
+    if not (text := variables.secret("KMS_SECRET_KEY") or _docker_secret("kms_master_key")):
         return ""
     encoded = [item.partition(":")[2].strip() for item in text.split(",")]
     try:

@@ -65,6 +65,7 @@ LOCK_NAME: Final = "lock"
 MARK_NAME: Final = "incarnation"
 RESTORING_NAME: Final = "restoring"  # This file exists until `sos restore` has finished.
 PARTS: Final = ("journal", "catalog", "blobs")
+OWN_FOLDERS: Final = (*PARTS, "quarantine", "tls")  # All that a node makes in its data directory.
 INCARNATION_BYTES: Final = 8
 NAME_PATTERN: Final = re.compile(r"[a-z0-9-]{1,32}")
 _MARK: Final = re.compile(rb"[0-9a-f]{16}\n")

@@ -79,7 +79,9 @@ class CoreAdminBackend:
         self._stop = stop
         self._stores: Stores | None = None
         self._certificates = [
-            CertificateWarnings(section.tls_cert, section.tls_key, clock, port)
+            CertificateWarnings(
+                section.tls_cert, section.tls_key, clock, port, config.secrets.tls_key_password
+            )
             for port, section in (("s3", config.s3), ("admin", config.admin))
             if section.tls_cert
         ]

@@ -104,7 +104,8 @@ class GatewayState:
             if (report := member.peers.report(NodeId(node))) is not None
         }
         if leader in domains or members.is_majority({member.node, *domains}):
-            return tuple(sorted(set(domains.values()) - {"", self._domain}))
+            served = set(",".join(domains.values()).split(","))
+            return tuple(sorted(served - {"", *self._domain.split(",")}))
         return None
 
     def _remove_old_generations(self) -> None:

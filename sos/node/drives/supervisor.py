@@ -65,7 +65,7 @@ def serve_drives(
     make_lossy()
     log.set_format(config.log.format)
     log.configure(level=config.log.level, node="drives", process="supervisor")
-    listen = partial(open_listener, patience_s=_INSPECT_S)
+    listen = partial(open_listener, patience_s=_INSPECT_S, dual_stack_ports=config.dual_stack_ports)
     ports = SharedPorts(
         s3=listen(config.s3.listen, purpose="S3", flag=flags["s3"]),
         admin=listen(config.admin.listen, purpose="administration", flag=flags["admin"]),

@@ -6,10 +6,12 @@ and not the bytes that the client sent.
 
 from __future__ import annotations
 
+from fnmatch import fnmatchcase
 from typing import TYPE_CHECKING, Any, Final
 
 from sos.base.errors import NotAllowed
 from sos.base.features import LEVEL_ACCESS_CONTROL
+from sos.base.telemetry import log
 from sos.base.values import value
 from sos.catalog.rules.feed.webhooks import webhook_names
 from sos.catalog.schema.bucket_aspects import SETTINGS
@@ -33,6 +35,7 @@ from sos.s3.access.bucket_settings import (
 )
 from sos.s3.access.policy.binding import bind_principals, shown_policy
 from sos.s3.access.policy.ineffective import refuse_mistakes
+from sos.s3.access.policy.minio_bucket import from_minio
 from sos.s3.access.policy.parser import parse_bucket_policy, split_bindings
 from sos.s3.access.policy.text import normalize_policy
 from sos.s3.documents.cors import (
@@ -349,6 +352,14 @@ class SettingHandlers:
         await self._checker.check_access(exchange, operation)
         bucket = operation.bucket
         data = await read_document(exchange, operation.body)
+        if operation.setting is BucketSetting.POLICY and self._settings.minio_compat:
+            translated, ignored = from_minio(data, exchange.caller.principal.number)
+            if ignored:
+                log.warning("s3.policy.parts_ignored", bucket=bucket, parts=", ".join(ignored))
+            if translated is None:
+                await self._remove(exchange, bucket, operation.setting)
+                return Response(status=kind.put_status)
+            data = translated
         document = kind.to_stored(data, bucket, self._settings.minio_compat)
         if operation.setting is BucketSetting.POLICY:
             document = await _bound_policy(exchange, bucket, document)
@@ -413,9 +424,11 @@ class SettingHandlers:
         return response_headers(rules, origin=head.headers["origin"], method=head.method)
 
     async def _cors_rules(self, head: RequestHead, target: Target) -> tuple[CorsRule, ...]:
-        """Return the bucket's CORS rules. If it has none, MinIO mode allows every origin."""
+        """Return the bucket's CORS rules. If it has none, MinIO mode allows its origins."""
         session = self._sessions.internal()  # CORS rules apply before authentication
         stored = await self._buckets.find_setting_of(session, target.bucket, BucketSetting.CORS)
         if stored is not None:
             return unpack_cors(stored)
-        return (allow_all_rule(head.headers["origin"]),) if self._settings.minio_compat else ()
+        origin, settings = head.headers["origin"], self._settings
+        is_listed = any(fnmatchcase(origin, pattern) for pattern in settings.cors_origins)
+        return (allow_all_rule(origin),) if settings.minio_compat and is_listed else ()

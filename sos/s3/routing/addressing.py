@@ -20,6 +20,8 @@ def host_bucket(host: str, domains: tuple[str, ...]) -> str:
     if not name.endswith("]"):  # only an IPv6 literal without a port ends with "]"
         name = name.rpartition(":")[0] or name
     for domain in domains:
+        if name == domain:
+            break
         if name.endswith(domain) and name[: -len(domain)].endswith("."):
             return name[: -len(domain) - 1]
     return ""

@@ -4,6 +4,8 @@ import base64
 import http.client
 import json
 import os
+import socket
+import ssl
 import subprocess
 import sys
 from contextlib import closing, contextmanager
@@ -14,12 +16,16 @@ from botocore import UNSIGNED
 from botocore.config import Config
 from botocore.exceptions import ClientError
 from click.testing import CliRunner
+from cryptography.hazmat.primitives import serialization
 
 from sos.cli.commands import sos
+from sos.net.address import parse_listener
+from sos.net.binding import open_listener
 from tests.support.cluster.identity import aws_client
 from tests.support.cluster.nodes import free_ports
 from tests.support.cluster.objects import until
 from tests.support.cluster.webhooks import Receiver
+from tests.support.s3.tls import make_signed_certificate
 
 KMS_KEY = "my-key:" + base64.b64encode(bytes(range(32))).decode()
 BROWSER = {"User-Agent": "Mozilla/5.0", "Host": "nas.example:19001"}
@@ -34,9 +40,11 @@ def request(port, method, path, body=None, headers=None):
 
 
 class Container:
-    def __init__(self, directory):
+    def __init__(self, directory, drives=""):
         self.data, self.log = directory / "data", directory / "log"
-        self.s3_port, self.console_port, *self._node_ports = free_ports(4)
+        self._drives = drives
+        (first,) = free_ports(1, in_a_row=11 if drives else 4)
+        self.s3_port, self.console_port, *self._node_ports = range(first, first + 4)
 
     @contextmanager
     def process(self, user, password, **variables):
@@ -49,7 +57,7 @@ class Container:
             "MINIO_ROOT_PASSWORD": password,
             **{f"MINIO_{name}": text for name, text in variables.items()},
         }
-        command = [sys.executable, "-m", "sos", "minio", "server", self.data]
+        command = [sys.executable, "-m", "sos", "minio", "server", f"{self.data}{self._drives}"]
         command += ["--address", f"127.0.0.1:{self.s3_port}", "--certs-dir", self.data.parent]
         command += ["--console-address", f"127.0.0.1:{self.console_port}"]
         with (
@@ -72,9 +80,12 @@ class Container:
     def _is_live(self, process):
         assert process.poll() is None, self.log.read_text()
         try:
-            return request(self.s3_port, "GET", "/minio/health/live").status == 200
+            status = request(self.s3_port, "GET", "/minio/health/live").status
         except OSError:
             return False
+        if status != 200:
+            pytest.fail(f"the port's first answer was {status}")
+        return True
 
     def client(self, user, password, service="s3"):
         return aws_client(self, service, {"AccessKeyId": user, "SecretAccessKey": password})
@@ -139,6 +150,93 @@ def test_everything_declared_is_in_place_when_the_node_is_live(tmp_path):
         assert "PRIMARY" not in webhooks
 
 
+@pytest.mark.timeout(300)
+@pytest.mark.parametrize("drives", ["", "/{1...3}"])
+def test_a_folder_becomes_a_bucket_until_that_is_deleted(tmp_path, drives):
+    node = Container(tmp_path, drives)
+    volumes = [node.data / name for name in "123"] if drives else [node.data]
+    for volume in volumes:
+        (volume / "early").mkdir(parents=True)
+    with node.running("abc", "8-chars!", DEFAULT_BUCKETS="site:public") as s3:
+        assert request(node.s3_port, "PUT", "/site/k", bytes(300_000)).status == 200
+        s3.delete_bucket(Bucket="early")
+        for volume in volumes * 3:
+            (volume / "late").mkdir()
+            s3.head_bucket(Bucket="late")
+            s3.delete_bucket(Bucket="late")
+        (volumes[-1] / "unasked/inside").mkdir(parents=True)
+        until(lambda: "unasked" in node.log.read_text(), "a bucket without a request", 60)
+        assert request(node.s3_port, "GET", "/unasked").status == 403
+        s3.delete_bucket(Bucket="unasked")
+    with node.running("abc", "8-chars!") as s3:
+        assert [bucket["Name"] for bucket in s3.list_buckets()["Buckets"]] == ["site"]
+    assert (volumes[-1] / "unasked/inside").exists()
+
+
+def test_lists_in_variables_and_unusual_credentials_take_effect(tmp_path):
+    node = Container(tmp_path)
+    with node.running(
+        "a/b+c",
+        "grüne-wiese",
+        DOMAIN="one.test,s3.one.test:9000",
+        API_CORS_ALLOW_ORIGIN="https://a.test,https://*.b.test",
+        PROMETHEUS_AUTH_TYPE="public",
+        DEFAULT_BUCKETS="site:download",
+    ) as s3:
+        s3.put_object(Bucket="site", Key="k")
+        for url in ("site.one.test/k", "site.s3.one.test/k", "s3.one.test/site/k"):
+            host, _, path = url.partition("/")
+            assert request(node.s3_port, "GET", f"/{path}", headers={"Host": host}).status == 200
+        for host, is_allowed in {"a.test": True, "x.b.test": True, "a.test.c": False}.items():
+            headers = {"Origin": f"https://{host}", "Access-Control-Request-Method": "PUT"}
+            for method in ("OPTIONS", "GET"):
+                answer = request(node.s3_port, method, "/site/k", headers=headers)
+                assert ("Access-Control-Allow-Origin" in answer.headers) == is_allowed
+        assert request(node.s3_port, "GET", "/minio/v2/metrics/cluster").status == 200
+        assert "site" in node.exec("bucket", "list")
+        session = node.client("a/b+c", "grüne-wiese", "sts").get_session_token()["Credentials"]
+        aws_client(node, "s3", session).head_bucket(Bucket="site")
+        form = json.dumps({"access_key": "a/b+c", "secret_key": "grüne-wiese"})
+        sent = BROWSER | {"Origin": "http://nas.example:19001", "Content-Type": "application/json"}
+        assert request(node.console_port, "POST", "/console/api/session", form, sent).status == 200
+
+
+def test_the_requested_name_chooses_among_certificates_with_encrypted_keys(tmp_path):
+    node, authorities = Container(tmp_path), {}
+    for domain, folder in {"main.test": tmp_path, "other.test": tmp_path / "second"}.items():
+        folder.mkdir(exist_ok=True)
+        authorities[domain], certificate, key = make_signed_certificate(folder, domain)
+        certificate.rename(folder / "public.crt")
+        encrypted = serialization.load_pem_private_key(key.read_bytes(), None).private_bytes(
+            serialization.Encoding.PEM,
+            serialization.PrivateFormat.TraditionalOpenSSL,
+            serialization.BestAvailableEncryption(b"sesame"),
+        )
+        (folder / "private.key").write_bytes(encrypted)
+    with node.process("abc", "8-chars!", CERT_PASSWD="wrong") as process:
+        assert process.wait() == 2
+    assert "password is wrong" in node.log.read_text()
+    paths = {node.s3_port: b"/minio/metrics/v3", node.console_port: b"/healthz"}
+    with node.process("abc", "8-chars!", CERT_PASSWD="sesame", PROMETHEUS_AUTH_TYPE="public"):
+        until(lambda: "core.ready" in node.log.read_text(), "the start", 60)
+        for domain, authority in authorities.items():
+            trust = ssl.create_default_context(cafile=authority)
+            for port, path in paths.items():
+                plain = socket.create_connection(("127.0.0.1", port), 60)
+                with trust.wrap_socket(plain, server_hostname=f"a.{domain}") as secure:
+                    secure.sendall(b"GET %b HTTP/1.1\r\nHost: localhost\r\n\r\n" % path)
+                    assert secure.recv(12) == b"HTTP/1.1 200"
+
+
+@pytest.mark.skipif(not socket.has_dualstack_ipv6(), reason="needs IPv6")
+def test_a_dual_stack_port_still_accepts_ipv4():
+    (port,) = free_ports(1)
+    address = parse_listener(f":{port}")
+    with open_listener(address, purpose="S3", flag="", dual_stack_ports=(port,)) as listener:
+        assert listener.family == socket.AF_INET6
+        socket.create_connection(("127.0.0.1", port), 10).close()
+
+
 def check_anonymous_multipart_upload(node, owner):
     config = Config(signature_version=UNSIGNED)
     anyone = boto3.client("s3", "us-east-1", endpoint_url=owner.meta.endpoint_url, config=config)
@@ -158,6 +256,7 @@ def check_console(node):
     redirect = request(node.s3_port, "GET", "/", headers=BROWSER)
     assert redirect.headers["Location"] == f"http://nas.example:{node.console_port}/console/"
     assert request(node.s3_port, "GET", "/").status == 403
+    assert request(node.s3_port, "GET", "/minio/v2/metrics/cluster").status == 403
     for path in ("/status", "/metrics"):
         assert request(node.console_port, "GET", path).status == 401
     form = json.dumps({"access_key": "abc", "secret_key": "8-chars!"})

@@ -2,6 +2,8 @@
 
 import base64
 import os
+import re
+import subprocess
 
 import pytest
 from click.testing import CliRunner
@@ -10,8 +12,10 @@ from sos.base.errors import ConfigProblems
 from sos.cli.commands import sos
 from sos.cli.credentials import root_secret
 from sos.cli.transfer.backup_options import read_passphrase
+from sos.config.drive_paths import expand_paths
 from sos.config.loader import load
 from sos.node.inheritance import from_plain, to_plain
+from tests.support.s3.minio import PROGRAM
 from tests.support.s3.tls import make_certificate
 
 ROOT = {"ROOT_USER": "minio", "ROOT_PASSWORD": "minio123"}
@@ -123,7 +127,11 @@ def test_the_certificates_serve_both_ports(configure, tmp_path):
     [
         ("data", dict.fromkeys(ROOT, ""), "MINIO_ROOT_USER and MINIO_ROOT_PASSWORD"),
         ("data", {"ROOT_PASSWORD": "hunter2"}, "MINIO_ROOT_PASSWORD: expected at least 8"),
-        ("data", {"ROOT_PASSWORD_FILE": "missing"}, "MINIO_ROOT_PASSWORD_FILE missing"),
+        ("data", {"ROOT_PASSWORD": "", "ROOT_PASSWORD_FILE": "missing"}, "PASSWORD_FILE missing"),
+        ("data", {"KMS_SECRET_KEY_FILE": "missing"}, "MINIO_KMS_SECRET_KEY_FILE missing"),
+        ("data", {**dict.fromkeys(ROOT, ""), "CONFIG_ENV_FILE": "typo"}, "typo does not exist"),
+        ("data", {"AUDIT_WEBHOOK_ENABLE_A": "on"}, "weaken security"),
+        ("data", {"INTERFACE": "lo"}, "IP address in --address"),
         ("data", {"KMS_SECRET_KEY": "key:hunter2"}, "expected NAME:KEY"),
         ("data", {"KMS_AUTO_ENCRYPTION": "on"}, "needs MINIO_KMS_SECRET_KEY"),
         ("data", {"KMS_KES_API_KEY": "hunter2"}, "weaken security"),
@@ -133,7 +141,7 @@ def test_the_certificates_serve_both_ports(configure, tmp_path):
         ("data", {"NOTIFY_WEBHOOK_ENABLE": "on"}, "MINIO_NOTIFY_WEBHOOK_ENDPOINT"),
         ("", {}, "give the data directory"),
         ("data{4...1}", {}, "lower number"),
-        ("http://minio{1...4}/data", {}, "distributed mode"),
+        ("http://minio{1...4}", {}, "directory after the host"),
         ("old", {}, "sos import"),
     ],
 )
@@ -145,6 +153,65 @@ def test_a_refusal_names_its_cause_and_writes_nothing(
         configure(f"server {directories}", **variables)
     assert "hunter2" not in str(refusal.value)
     assert [path.name for path in tmp_path.rglob("*")] == ["old", ".minio.sys"]
+
+
+@pytest.mark.skipif(not PROGRAM.exists(), reason="run scripts/clients.py --install")
+def test_every_flag_in_the_real_help_is_accepted_or_refused_with_advice(configure, tmp_path):
+    environment = {"HOME": str(tmp_path), "MINIO_UPDATE": "off"}
+    text = subprocess.check_output([PROGRAM, "server", "--help"], env=environment, text=True)
+    flags = dict(re.findall(r"(?m)(?:^  |, )(--?\w[\w-]*)( value)?", text))
+    assert {"--address", "-S", "--sftp"} < flags.keys()
+    for flag, takes_value in flags.items():
+        line = f"server data {flag} {':1' if takes_value else ''}"
+        if flag in ("--config", "--help", "-h"):
+            expected = "on the command line" if takes_value else "--certs-dir"
+            assert expected in CliRunner().invoke(sos, f"minio {line}").output
+        else:
+            assert configure(line) != configure(), f"{flag} has no effect and no warning"
+
+
+def test_harmless_settings_only_warn(configure):
+    config = configure(
+        "-C old --compat server data --quiet=true --json=false --ftp a=1 --ftp b=2",
+        AUDIT_WEBHOOK_ENABLE="off",
+        AUDIT_WEBHOOK_ENDPOINT="http://audit.test",
+        IDENTITY_OPENID_CLIENT_ID="app",
+        ROOT_PASSWORD_FILE="typo",
+    )
+    for word in ("--config-dir", "--compat", "--ftp", "ENDPOINT", "sos issuer", "typo"):
+        assert any(word in warning for warning in config.warnings)
+
+
+def test_the_defaults_of_minios_image_apply(configure, tmp_path, monkeypatch):
+    monkeypatch.setattr("sos.cli.minio.variables._SECRETS_DIRECTORY", str(tmp_path))
+    assert configure() == configure(
+        ACCESS_KEY_FILE="access_key",
+        ROOT_PASSWORD_FILE="secret_key",
+        KMS_SECRET_KEY_FILE="kms_master_key",
+        CONFIG_ENV_FILE="config.env",
+    )
+    for name in ("access_key", "secret_key"):
+        (tmp_path / name).write_text(f"my-{name}\n")
+    assert configure().secrets.root_secret_key == "minio123"
+    assert configure(**dict.fromkeys(ROOT, "")).secrets.root_secret_key == "my-secret_key"
+
+
+@pytest.mark.parametrize("name", ["tls.crt", "fullchain.pem", "example.com/public.crt"])
+def test_certificates_under_other_names_do_not_lead_to_http(configure, tmp_path, name):
+    (tmp_path / "certs/example.com").mkdir(parents=True)
+    (tmp_path / "certs" / name).touch()
+    for flag in ("-S certs", "--config-dir ."):
+        with pytest.raises(ConfigProblems, match=f"{name}, but HTTPS needs"):
+            configure(f"server data {flag}")
+
+
+def test_only_an_address_without_a_host_includes_ipv6(configure):
+    assert configure("server data --console-address :9001").dual_stack_ports == (9000, 9001)
+    assert configure("server data --address 0.0.0.0:9000").dual_stack_ports == ()
+
+
+def test_a_range_can_be_hexadecimal():
+    assert expand_paths(["d{09...0b}"]) == ["d09", "d0a", "d0b"]
 
 
 def test_serve_warns_about_minio_credentials(tmp_path):
