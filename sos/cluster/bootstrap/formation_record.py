@@ -40,6 +40,8 @@ class FormationConfig:
     # The path and cluster id of each used blob disk beside a new data directory. Such a node only
     # joins that cluster.
     marked_disks: tuple[tuple[str, bytes], ...] = ()
+    # Whether the operator can choose another root pair, which the formation record does not show.
+    may_change_root: bool = False
 
     @property
     def master_key_ids(self) -> tuple[str, ...]:
@@ -195,7 +197,10 @@ def config_mismatch(founder: FormationConfig, record: FormationRecord) -> str | 
             f"{MASTER_KEY_SETTING} as the other nodes"
         )
     keys = founder.master_keys
-    if access_key and secret_key and not is_root_pair_of(record, access_key, secret_key, keys):
+    is_other_root = (
+        access_key and secret_key and not is_root_pair_of(record, access_key, secret_key, keys)
+    )
+    if is_other_root and not founder.may_change_root:
         return (
             "the root keys of this node are not those of the cluster that it joins: unset "
             "SOS_ROOT_ACCESS_KEY and SOS_ROOT_SECRET_KEY (the cluster keeps its keys)"

@@ -15,7 +15,7 @@ from sos.raft.member_list import MemberList
 
 def listen_duration_s(config: Config) -> float:
     """Return how long an empty node listens for former peers. Without a cluster key it had none."""
-    return config.test.alone_s if config.secrets.cluster_key else 0.0
+    return config.test.alone_s if config.secrets.cluster_key or config.hosts else 0.0
 
 
 def warnings(config: NodeConfig, members: MemberList) -> list[str]:

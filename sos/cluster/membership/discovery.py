@@ -423,7 +423,7 @@ class PeerDiscovery:
             address=self._own.node,
             blob_address=self._own.blob,
             s3_address=str(config.s3.listen),
-            asks=bool(config.node.join) and config.membership.admit == "auto",
+            asks=bool(config.node.join or config.hosts) and config.membership.admit == "auto",
             version=__version__,
             level=features.LEVEL,
             role=Role(config.node.role),

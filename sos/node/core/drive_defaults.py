@@ -1,4 +1,4 @@
-"""Gives a store on several drives its first number of replicas and erasure scheme."""
+"""Gives a store on several drives or hosts its first number of replicas and erasure scheme."""
 
 from __future__ import annotations
 

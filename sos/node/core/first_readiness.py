@@ -70,6 +70,8 @@ class FirstReadiness:
         print_banner(self._config, root, self._member.drives())
         if self._config.drive:
             await apply_drive_defaults(self._member, self._config.drive.count)
+        elif self._config.hosts:
+            await apply_drive_defaults(self._member, len(self._config.hosts))
 
     async def _attempt(self) -> RootPair | None:
         """Return the root keys if the node serves and has its buckets, or None to try again."""

@@ -39,6 +39,7 @@ from sos.cluster.disks.monitor import DiskMonitor
 from sos.cluster.disks.requests import NodeDisks
 from sos.cluster.disks.survey import check_flagged_disks
 from sos.cluster.health.disk_latency import MeasuredDisk
+from sos.cluster.node_tls.key_delivery import KeyDelivery
 from sos.cluster.node_tls.local import LocalTls
 from sos.cluster.recovery import rebuild
 from sos.cluster.recovery.directory_checks import OpenDirectory
@@ -58,6 +59,7 @@ from sos.node.core import startup
 from sos.node.core.admin_backend import CoreAdminBackend
 from sos.node.core.epoch_fencing import stop_left_behind
 from sos.node.core.link_handler import CoreLinkHandler
+from sos.node.core.listed_hosts import LastLogin
 from sos.node.core.state import CoreState
 from sos.node.core.wiring import CoreResources, build_replica
 from sos.node.inheritance import Inheritance
@@ -206,6 +208,12 @@ class CoreProcess:
         config, directory = self._config, self._directory
         was_formed = directory.is_formed
         marked_disks = await check_flagged_disks(config, directory)
+        if config.hosts:
+            await asyncio.to_thread(LastLogin, config)
+        if config.has_generated_key:
+            delivery = KeyDelivery(config, self._tls, self._clock)
+            await delivery.obtain(self._ids, self._on_waiting)
+            self._key_offers = asyncio.create_task(delivery.offer_until_formed())
         if not was_formed:
             await self._transport.start()
         record = await self._formation_record(marked_disks)
@@ -305,6 +313,7 @@ class CoreProcess:
                 alone_s=single_node.listen_duration_s(config),
                 master_keys=MasterKeys(config.secrets.master_key),
                 marked_disks=tuple(marked_disks.items()),
+                may_change_root=bool(config.hosts),
             ),
             clock=self._clock,
             ids=self._ids,

@@ -25,6 +25,7 @@ from sos.config.model import Config
 from sos.node.core.gateway_state import GatewayState
 from sos.node.core.idle_rounds import IdleRounds
 from sos.node.core.leader_tasks import LeaderTasks
+from sos.node.core.listed_hosts import HostAdmission
 from sos.node.core.member_list_watcher import MemberListWatcher
 from sos.node.core.watchdogs import GatewayWatchdog
 
@@ -88,6 +89,7 @@ class Reporter:
         self._settings = settings
         self._config = config
         self._idle_rounds = IdleRounds(member, clock)
+        self._admission = HostAdmission(member, config, clock) if config.has_generated_key else None
 
     def report(self) -> None:
         """Send one round of reports. Runs twice a second, and when an apply backlog clears."""
@@ -125,6 +127,8 @@ class Reporter:
             self._leader_tasks.run(disk)
             if not member.consensus.proposer.is_blocked_by_full_disks:
                 member.consensus.node_tls.lead()
+            if self._admission is not None:
+                self._admission.lead()
             self._gateway_state.publish()  # The learners may have changed since the refresh.
 
     def _node_report(self) -> NodeReport:

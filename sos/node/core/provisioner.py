@@ -24,6 +24,7 @@ from sos.cluster.bootstrap.formation_record import rotated_access_key
 from sos.cluster.local_member import LocalMember
 from sos.cluster.root_key_sync import RootKeySync
 from sos.config.model import Config, DeclaredWebhook, Provisioning
+from sos.node.core.listed_hosts import LastLogin
 
 
 class Provisioner:
@@ -40,7 +41,13 @@ class Provisioner:
 
     async def apply(self, wanted: Provisioning, config: Config) -> None:
         """Raises: StartRefused; Unavailable, OutcomeUnknown or Conflict, which need a retry."""
-        await self._set_root(config)
+        if not config.hosts:
+            await self._set_root(config)
+        elif (login := LastLogin(config)).has_changed:
+            await self._set_root(config)
+            login.record()
+        else:
+            await self._warn_of_outdated_root(config)
         encrypts = wanted.encrypts_by_default
         if encrypts is not None and encrypts != await self._buckets.has_default_encryption():
             await self._buckets.set_default_encryption(is_enabled=encrypts)
@@ -52,6 +59,17 @@ class Provisioner:
                 access = "public" if is_public else "private"
                 text = f"the existing bucket {name} stays {access}: `mc anonymous set` changes that"
                 log.warning("config.warning", text=text)
+
+    async def _warn_of_outdated_root(self, config: Config) -> None:
+        with await self._catalog.view() as view:
+            root = view.root_key()
+        given = (config.secrets.root_access_key, config.secrets.root_secret_key)
+        if given != (root.access_key, self._secret_of(root)):
+            log.warning(
+                "config.warning",
+                text="this host's MINIO_ROOT_USER and MINIO_ROOT_PASSWORD are not the cluster's "
+                "current pair, and do not work: update them",
+            )
 
     async def _set_root(self, config: Config) -> None:
         access_key = AccessKeyId(config.secrets.root_access_key)
@@ -68,9 +86,8 @@ class Provisioner:
                 raise StartRefused(
                     "`sos key` has revoked or rotated this root pair: set a new MINIO_ROOT_PASSWORD"
                 )
-        # The running gateways of other members would keep the old secret in their caches. The
-        # nodes of one machine's drives all restart with the new pair.
-        if len(self._member.raft.members.members) > 1 and not config.drive:
+        # Members that `sos serve` started would refuse the new pair, or keep the old one cached.
+        if len(self._member.raft.members.members) > 1 and not (config.drive or config.hosts):
             raise StartRefused(
                 "MINIO_ROOT_USER and MINIO_ROOT_PASSWORD can change only on a single node: set "
                 "them to the cluster's pair, which `sos key rotate-root` replaces"

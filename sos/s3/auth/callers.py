@@ -68,7 +68,9 @@ class Callers:
         if caller.valid_at == view.position:
             return caller
         signer = caller.signer
-        if account_of(view, signer) is not None and not has_other_rights(view, signer):
+        is_current = account_of(view, signer) is not None and not has_other_rights(view, signer)
+        # The root key keeps its id when MINIO_ROOT_PASSWORD changes.
+        if is_current and (not caller.is_root or view.access_key(caller.access_key) == caller.key):
             caller.valid_at = view.position
             return caller
         caller.is_outdated = True
@@ -93,11 +95,11 @@ class Callers:
                 view, caller.access_key, caller.session, caller.secret_key, caller.seal_id
             )
         key = _usable_key(view, caller.access_key)
-        if key.incarnation != caller.key.incarnation:
+        if key.root or key.incarnation != caller.key.incarnation:
             # The request's signature is valid for a new key only if that has the same secret.
             secret_key = with_plain_secret(key, self._master_keys).secret_key
             is_same = hmac.compare_digest(secret_key.encode(), caller.secret_key.encode())
-            if not (is_same and key.incarnation and key.account == caller.account):
+            if not (is_same and (key.root or key.incarnation) and key.account == caller.account):
                 raise InvalidAccessKeyId(key.access_key, message="The access key was replaced.")
         return self._of_key(view, key, caller.secret_key)
 

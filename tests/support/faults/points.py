@@ -15,6 +15,7 @@ from typing import Final
 
 # A failpoint that involves more than one of a node's files is tested on real nodes.
 REACHED_BY: Final = {
+    "integration/minio/test_distributed.py": {"key_delivery.generated"},
     "integration/disks/test_growth.py": {"grow.checked", "grow.recorded", "grow.replicas_set"},
     "crash/test_erasure_failpoints.py": {
         "erasure.after_commit",
@@ -84,6 +85,9 @@ REACHED_BY: Final = {
         "restore.bucket.created",
         "restore.bucket.stored",
         "restore.rows.written",
+    },
+    "integration/minio/test_conversion.py": {
+        "convert.before_finish",
     },
     "integration/transfer/test_restore_drives.py": {
         "restore.drive.released",
