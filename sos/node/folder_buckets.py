@@ -13,6 +13,7 @@ import time
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
+from urllib.parse import quote
 
 from sos.admin.stores.catalog import signer_for
 from sos.base.bucket_names import check_bucket_name
@@ -22,6 +23,7 @@ from sos.base.telemetry import RateLimitedLog, log
 from sos.catalog.schema.commands import CreateBucket
 from sos.catalog.schema.results import Rejection
 from sos.cluster.bootstrap.identity import OWN_FOLDERS
+from sos.config.blob_dirs import home_directory
 from sos.config.drive_paths import has_store, store_of
 from sos.config.model import Config
 from sos.host.disk import SystemDisk
@@ -72,6 +74,9 @@ class _Volume:
         assert config.provisioning is not None
         self.path = path
         self._kept = frozenset(config.provisioning.kept_folders)
+        # A further drive of one node has no store, so its markers are in the data directory.
+        has_blobs = home_directory(str(path)) in config.node.blob_dirs
+        self._other_store = config.node.data if has_blobs and str(path) != config.node.data else ""
         self._is_open = config.s3.new_bucket_acl == "open"
         self._catalog = catalog
         self._clock = clock
@@ -101,15 +106,18 @@ class _Volume:
 
     def _prepare_markers(self) -> Path | None:
         """Return the directory of the markers, or None if there is nothing to do."""
-        store = store_of(str(self.path))
+        store = self._other_store or store_of(str(self.path))
         markers = Path(store, _MARKERS, self._catalog.link.state.cluster_id.hex())
+        if self._other_store:
+            markers = markers.with_name(markers.name + quote(str(self.path), safe=""))
         if not has_store(store) or not (markers.exists() or self._folders()):
             return None
         markers.mkdir(mode=0o700, parents=True, exist_ok=True)
         return markers
 
     def _folders(self) -> set[str]:
-        skipped = self._kept.union(OWN_FOLDERS if has_store(str(self.path)) else ())
+        has_own_folders = self._other_store or has_store(str(self.path))
+        skipped = self._kept.union(OWN_FOLDERS if has_own_folders else ())
         names = set()
         for name in set(os.listdir(self.path)) - skipped:
             with suppress(ValueError):  # such as lost+found
