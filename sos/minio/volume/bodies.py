@@ -9,6 +9,7 @@ the damaged piece, and for a body whose ETag is not its MD5.
 from __future__ import annotations
 
 import hashlib
+import re
 from collections.abc import Generator, Iterator
 from itertools import chain, islice
 from typing import Final, NamedTuple
@@ -21,6 +22,8 @@ from sos.minio.volume.metadata import METADATA_FILE
 from sos.minio.volume.model import Fault, Part, Shard, Unreadable, Version, VolumeError
 
 _HASH_KEY: Final = bytes.fromhex("4be734fa8e238acd263e83e6bb968552040f935da39f441497e09d1322de36a0")
+# With --no-compat, the ETag of a part or of a single upload is a UUID of version 4.
+_RANDOM_ETAG: Final = re.compile(r".{12}4...[89ab]")
 
 
 class _Piece(NamedTuple):
@@ -55,7 +58,7 @@ def read_body(version: Version) -> Generator[bytes, None, None]:
 
 def _verify_hashes(version: Version, computed_etag: str) -> None:
     """Read the body again with its hashes, and require the same content. Raises: Fault."""
-    if version.etag and not version.is_multipart:  # A random ETag always has a part count.
+    if version.etag and not version.is_multipart and not _RANDOM_ETAG.match(version.etag):
         raise Fault("the body does not match its ETag")
     body = _Body(version, checks_hashes=True)
     for _ in body.blocks():

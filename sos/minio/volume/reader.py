@@ -31,7 +31,8 @@ class Volume:
     def __init__(self, paths: Sequence[Path]) -> None:
         self.deployment_id, pool_count, self._sets = arrange(paths)
         self.drives = tuple(drive.path for one in self._sets for drive in one.drives)
-        self._require_all_pools(pool_count)
+        if len(paths) > 1:
+            self._require_all_pools(pool_count)
 
     def buckets(self) -> list[str]:
         """Return the buckets in order, except those that a majority of every set lacks."""

@@ -94,8 +94,11 @@ def _is_tiered(entry: Entry) -> bool:
 
 
 def _is_deleted(entry: Entry) -> bool:
-    """Whether the entry only remains until a remote tier has deleted the body."""
-    return f"{_INTERNAL}free-version" in (entry.internal or ())
+    """Whether the entry only remains until a remote tier or a replica has deleted it too."""
+    internal = entry.internal or {}
+    statuses = (internal.get(f"{_INTERNAL}purgestatus") or b"").split(b";")
+    is_purged = any(status.rpartition(b"=")[2] for status in statuses)  # Each is TARGET=STATE.
+    return is_purged or f"{_INTERNAL}free-version" in internal
 
 
 def _transformation(entry: Entry) -> Fault | None:
@@ -138,7 +141,7 @@ def _describe(bucket: str, key: str, entry: Entry, holders: list[Replica]) -> Ve
             for name, value in headers.items()
             if value or name.startswith("x-amz-meta-")
         },
-        checksums={} if _transformation(entry) else _checksums(entry, len(parts)),
+        checksums={} if _transformation(entry) else _checksums(entry, etag),
         tags=dict(parse_qsl(tags, keep_blank_values=True)) if tags else {},
         layout=Layout(
             folder_of(bucket, key),
@@ -150,7 +153,7 @@ def _describe(bucket: str, key: str, entry: Entry, holders: list[Replica]) -> Ve
     )
 
 
-def _checksums(entry: Entry, part_count: int) -> dict[str, str]:
+def _checksums(entry: Entry, etag: str) -> dict[str, str]:
     """Decode the S3 checksum: flags as a varint of one or two bytes, and then the digest."""
     stored = (entry.internal or {}).get(f"{_INTERNAL}crc") or b""
     if len(stored) < 2:
@@ -158,7 +161,11 @@ def _checksums(entry: Entry, part_count: int) -> dict[str, str]:
     flags, digest = stored[0], stored[1:]
     if flags & 0x80:
         flags, digest = flags & 0x7F | stored[1] << 7, stored[2:]
-    suffix = f"-{part_count}" if flags & _MULTIPART and not flags & _FULL_OBJECT else ""
+    suffix = ""
+    if flags & _MULTIPART and not flags & _FULL_OBJECT:
+        if "-" not in etag:
+            return {}  # Older releases leave the source's checksum on a copy that has no parts.
+        suffix = etag[etag.rindex("-") :]
     return {
         f"x-amz-checksum-{name}": base64.b64encode(digest[:size_bytes]).decode() + suffix
         for flag, (name, size_bytes) in _CHECKSUMS.items()
