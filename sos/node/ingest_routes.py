@@ -22,6 +22,7 @@ from sos.s3.errors import S3Error
 from sos.s3.imports import check_revision, check_target, check_version
 from sos.s3.protection.carrying import carry
 from sos.s3.protection.description import describe
+from sos.s3.protocol.version_ids import version_ids
 from sos.service.ingest.bodies import sha256_of
 from sos.service.ingest.messages import (
     ImportedVersion,
@@ -64,6 +65,7 @@ class IngestRoutes:
             "protection": self._protection,
             "carry": self._carry,
             "list": self._list,
+            "version_ids": self._version_ids,
             "sha256": self._sha256,
             "store": self._store,
             "revise": self._revise,
@@ -133,6 +135,13 @@ class IngestRoutes:
         start = None if after is None else decode(VersionPosition, after)
         listed, end = await self._ingest.list_versions(*await self._open(call), prefix, start)
         await call.send_message([[encode(one) for one in listed], end and encode(end)])
+
+    async def _version_ids(self, call: BulkCall) -> None:
+        (versions,) = call.arguments
+        if not all(isinstance(version, int) and version >= 0 for version in versions):
+            raise ValueError("invalid version number")
+        secret = await self._sessions.internal().read(lambda view: view.formation().token_secret)
+        await call.send_message([" ".join(version_ids(secret, versions)).encode()])
 
     async def _sha256(self, call: BulkCall) -> None:
         _, key, version = call.arguments

@@ -28,6 +28,8 @@ def _notes(report: Report, options: Options) -> list[str]:
     totals, notes = _totals(Counts, report.buckets), list(report.notes)
     if totals.copied:
         notes.append("Version ids change: SOS gives each version an id of its own.")
+        if options.version_map is None:
+            notes.append("--version-map FILE writes the old and new ids, also in a later run.")
     if totals.deletions_not_applied:
         notes.append(
             f"SOS keeps {totals.deletions_not_applied:,} versions that the source has deleted."
@@ -52,16 +54,6 @@ def _notes(report: Report, options: Options) -> list[str]:
         notes.append(
             "The comparison covers the order, sizes and ETags of versions."
             " --verify --deep also compares their bytes."
-        )
-    if report.comparisons:
-        notes.append(
-            "Objects that the source hides from all listings cannot be found. For example, MinIO"
-            " hides `a/b` while the key `a` exists."
-        )
-    if not options.buckets:
-        notes.append(
-            "This covers the buckets that the source lists for these keys. Those of other accounts"
-            " need their own keys, or --bucket."
         )
     if options.dry_run:
         notes.append(

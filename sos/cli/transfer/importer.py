@@ -3,33 +3,47 @@
 from __future__ import annotations
 
 import os
-from contextlib import closing
+from contextlib import AbstractAsyncContextManager, closing
+from dataclasses import replace
+from pathlib import Path
 from typing import Final
 
 import click
 
 from sos.base.bucket_names import is_bucket_name
+from sos.base.errors import StartRefused
+from sos.base.text_input import trim
 from sos.cli.confirmation import confirm, yes_option
 from sos.cli.credentials import data_option, list_as_root, root_secret
-from sos.cli.options import TRIMMED, CommandFailed
+from sos.cli.options import DIRECTORY, FILE, TRIMMED, CommandFailed
 from sos.cli.progress import TransferProgress
 from sos.cli.protection import namesakes_option, report_differences, strict_option
 from sos.cli.target.flags import admin_option
 from sos.cli.tool_runner import run_tool
 from sos.cli.transfer.import_report import print_json, print_text
+from sos.config.drive_paths import expand_paths
 from sos.net.address import Address
 from sos.tools.importer.bucket import Options
+from sos.tools.importer.local_store import open_directories
 from sos.tools.importer.report import Report
 from sos.tools.importer.run import run_import
+from sos.tools.importer.s3_store import open_endpoint
+from sos.tools.importer.source import SourceStore
 from sos.tools.transfer.s3_settings import settings_from_environment
 
 _IMPORT_INTERRUPTED: Final = "the import was interrupted: run it again to continue"
 _COMPARISON_INTERRUPTED: Final = "the comparison was interrupted"
 
 
-@click.command("import")
+# The extra arguments are the further drives of `--from /mnt/drive*`.
+@click.command("import", context_settings={"allow_extra_args": True})
 @click.option(
-    "--from", "url", metavar="URL", required=True, type=TRIMMED, help="The source's S3 endpoint."
+    "--from",
+    "sources",
+    metavar="URL|DIR...",
+    required=True,
+    multiple=True,
+    help="An S3 endpoint, all drives of a stopped MinIO, or a directory whose folders are buckets.",
 )
 @click.option(
     "--bucket",
@@ -73,6 +87,23 @@ _COMPARISON_INTERRUPTED: Final = "the comparison was interrupted"
     show_default=True,
     help="The number of objects that are read from the source at once.",
 )
+@click.option(
+    "--minio-policies",
+    is_flag=True,
+    help="Apply bucket policies only to anonymous callers, as MinIO does. Otherwise a Deny also"
+    " stops users and root.",
+)
+@click.option(
+    "--skip-unreadable",
+    is_flag=True,
+    help="Copy a key's newer versions without an unreadable older one, which is then given up.",
+)
+@click.option(
+    "--version-map",
+    metavar="FILE",
+    type=FILE,
+    help="Write the old and the new id of each version to this file, as lines of JSON.",
+)
 @namesakes_option
 @strict_option
 @admin_option
@@ -81,7 +112,7 @@ _COMPARISON_INTERRUPTED: Final = "the comparison was interrupted"
 @yes_option
 def import_buckets(
     *,
-    url: str,
+    sources: tuple[str, ...],
     buckets: tuple[str, ...],
     account: str | None,
     identities: bool,
@@ -92,21 +123,32 @@ def import_buckets(
     verify: bool,
     deep: bool,
     parallel: int,
+    skip_unreadable: bool,
+    version_map: str | None,
+    minio_policies: bool,
     allow_namesakes: bool,
     strict: bool,
     admin: Address,
     data: str | None,
     as_json: bool,
 ) -> None:
-    """Copy buckets from another S3 store, with their versions and settings.
+    """Copy buckets from an S3 store or from disk, with their versions and settings.
 
-    The source's keys are read from AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. A second run copies
+    An endpoint's keys are read from AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. For MinIO's
+    drives, MINIO_ROOT_USER names the root user, whose service accounts need it. A second run copies
     only the difference, and never overwrites what clients wrote to SOS. The command ends with a
     comparison of both sides and a report, and exits with 1 if anything was not carried over. See
     docs/operating/migration.md.
     """
-    if not url:
-        raise click.UsageError("--from is empty: give the source's endpoint, as http://HOST:PORT")
+    sources += tuple(click.get_current_context().args)
+    if not all(map(trim, sources)):
+        raise click.UsageError(
+            "--from is empty: give a directory, or an endpoint as http://HOST:PORT"
+        )
+    if dry_run and version_map is not None:
+        raise click.UsageError("--dry-run writes no map: use --verify --version-map FILE")
+    if verify and skip_unreadable:
+        raise click.UsageError("--verify only compares: leave out --skip-unreadable")
     if verify and (account is not None or decrypt or delete or dry_run):
         raise click.UsageError(
             "--verify only compares: leave out --account, --decrypt, --delete and --dry-run"
@@ -122,7 +164,7 @@ def import_buckets(
     for name in buckets:
         if not is_bucket_name(name):
             raise click.UsageError(f"--bucket {name!r} is not a valid bucket name")
-    settings = settings_from_environment(url, os.environ)
+    store = _open_source(sources, needs_admin_api=identities)
     options = Options(
         buckets=buckets,
         account=account,
@@ -131,24 +173,27 @@ def import_buckets(
         delete=delete,
         dry_run=dry_run,
         identities=identities,
+        minio_policies=minio_policies,
         recheck=recheck,
         verify=verify,
         deep=deep,
         parallel=parallel,
+        skip_unreadable=skip_unreadable,
+        version_map=None if version_map is None else Path(version_map),
     )
     secret = root_secret(data)
     accounts = list_as_root(admin, data, "accounts", by="number")
     if delete and not dry_run:
         confirm(
             f"Permanently delete each imported version in {', '.join(buckets) or 'any bucket'} "
-            f"that {settings.endpoint} no longer has (--dry-run counts them)?"
+            f"that {' '.join(sources)} no longer has (--dry-run counts them)?"
         )
     show = print_json if as_json else print_text
     with closing(Report()) as report:
         try:
             with TransferProgress() as meter:
                 run_tool(
-                    run_import(settings, admin, secret, accounts, options, report, meter),
+                    run_import(store, admin, secret, accounts, options, report, meter),
                     interrupted=_COMPARISON_INTERRUPTED if verify else _IMPORT_INTERRUPTED,
                 )
         except CommandFailed:
@@ -160,3 +205,24 @@ def import_buckets(
         report_differences(report.differences, strict=strict, as_json=as_json)
         if report.problem_count:
             raise SystemExit(1)
+
+
+def _open_source(
+    sources: tuple[str, ...], *, needs_admin_api: bool
+) -> AbstractAsyncContextManager[SourceStore]:
+    if any("://" in source for source in sources):
+        if len(sources) > 1:
+            raise click.UsageError("--from takes one endpoint, or only directories")
+        settings = settings_from_environment(trim(sources[0]), os.environ)
+        if needs_admin_api:  # MinIO's admin API has no host name of its own.
+            settings = replace(settings, is_virtual_hosted=False)
+        return open_endpoint(settings)
+    paths = [Path(DIRECTORY(path)) for path in expand_paths(sources)]
+    for path in paths:
+        if not os.path.isdir(path) or not os.access(path, os.R_OK | os.X_OK):
+            name = "--from" if "@" in str(path) else repr(str(path))  # It may hold a secret.
+            raise StartRefused(
+                f"{name} is not an S3 endpoint or a directory that this user may read: give an"
+                " endpoint as http://HOST:PORT"
+            )
+    return open_directories(paths, root_key=trim(os.environ.get("MINIO_ROOT_USER", "")))

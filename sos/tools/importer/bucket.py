@@ -7,6 +7,7 @@ from collections.abc import Awaitable, Callable
 from contextlib import closing
 from dataclasses import dataclass
 from itertools import islice
+from pathlib import Path
 from typing import Final
 
 from sos.admin.messages import JsonObject
@@ -23,14 +24,14 @@ from sos.tools.importer.comparison import Comparison
 from sos.tools.importer.copier import VersionImport, kind_of
 from sos.tools.importer.inventory import Inventory, State
 from sos.tools.importer.listing import is_outage
-from sos.tools.importer.protection import SourceProtection, read_protection
+from sos.tools.importer.protection import SourceProtection, describe_protection
 from sos.tools.importer.report import BucketReport, Kind, Report
 from sos.tools.importer.scan import Scan
-from sos.tools.importer.settings import SettingsImport, SourceSettings, read_settings
-from sos.tools.importer.source import SourceBucket
+from sos.tools.importer.settings import SettingsImport, SourceSettings
+from sos.tools.importer.source import SourceBucket, SourceStore
+from sos.tools.importer.version_map import VersionMap
 from sos.tools.transfer.ingest_client import IngestClient
 from sos.tools.transfer.meter import Meter
-from sos.tools.transfer.s3_client import S3Client
 from sos.tools.transfer.s3_replies import S3ClientError
 
 # Sends a signed request to an admin route, given its method, path and body.
@@ -51,30 +52,33 @@ _OBSTACLES: Final = {
 class Options:
     """The flags of `sos import`. Without ``buckets``, all buckets of the source are imported."""
 
-    buckets: tuple[str, ...]
-    account: str | None
-    allow_namesakes: bool
-    decrypt: bool
-    delete: bool
-    dry_run: bool
-    identities: bool
-    recheck: bool
-    verify: bool
-    deep: bool
-    parallel: int
+    buckets: tuple[str, ...] = ()
+    account: str | None = None
+    allow_namesakes: bool = False
+    decrypt: bool = False
+    delete: bool = False
+    dry_run: bool = False
+    identities: bool = False
+    recheck: bool = False
+    verify: bool = False
+    deep: bool = False
+    parallel: int = 32
     minio_policies: bool = False
+    skip_unreadable: bool = False
+    version_map: Path | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Job:
     """What the imports of all buckets share. ``owner`` is a canonical id, or "" for root."""
 
-    source: S3Client
+    source: SourceStore
     ingest: IngestClient
     admin: AdminRequest
     meter: Meter
     options: Options
     owner: str
+    version_map: VersionMap | None
 
 
 class BucketImport:
@@ -112,6 +116,7 @@ class BucketImport:
                 parallel=options.parallel,
                 recheck=options.recheck,
                 dry_run=options.dry_run,
+                skips_unreadable=options.skip_unreadable,
             )
             job.meter.begin(
                 f"copying {self._name}", total_bytes=size_bytes, total_count=count, unit="versions"
@@ -145,13 +150,13 @@ class BucketImport:
             await self._compare_protection(source, protection.description)
 
     async def _open_source(self, report: BucketReport) -> tuple[SourceBucket, SourceProtection]:
-        client, keeps_encryption = self._job.source, not self._job.options.decrypt
+        store, keeps_encryption = self._job.source, not self._job.options.decrypt
         self._job.meter.begin(f"reading the settings of {self._name}")
-        settings = await read_settings(client, self._name, report)
-        source = SourceBucket(
-            client, self._name, settings, self._report, keeps_encryption=keeps_encryption
+        settings, described = await store.configuration(self._name, report)
+        source = store.bucket(self._name, settings, self._report, keeps_encryption=keeps_encryption)
+        return source, describe_protection(
+            self._name, settings, described, report, minio_policies=self._job.options.minio_policies
         )
-        return source, await read_protection(client, self._name, settings, report)
 
     async def _set_quota(self, original: BucketProtection) -> None:
         """Set the quota unless the bucket has one. It follows the copy, which it could refuse."""
@@ -212,7 +217,10 @@ class BucketImport:
         )
         with closing(Inventory()) as inventory:
             scan = await self._list(source, inventory, has_target=has_target, earlier=earlier)
-            await comparison.run(scan, options.parallel)
+            pairs = inventory.pairs()
+            await comparison.run(scan, pairs, options.parallel)
+            if job.version_map is not None:
+                await job.version_map.add(self._name, pairs)
         return has_target and scan.is_complete and not comparison.has_new_problems
 
     async def _plan(self, inventory: Inventory) -> tuple[int, int]:

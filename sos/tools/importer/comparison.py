@@ -11,7 +11,7 @@ from sos.catalog.schema.model import ObjectLock
 from sos.service.ingest.messages import ListedVersion
 from sos.tools.importer.inventory import Inventory
 from sos.tools.importer.listing import SourceVersion, is_outage
-from sos.tools.importer.pairs import Pair
+from sos.tools.importer.pairs import Pair, Pairs
 from sos.tools.importer.report import BucketReport, ComparisonCounts, Kind, Sample
 from sos.tools.importer.scan import Scan
 from sos.tools.importer.source import SourceBucket
@@ -52,9 +52,9 @@ class Comparison:
         self._changed = Sample()
         self._bodies = asyncio.Semaphore(_BODIES_MAX)
 
-    async def run(self, scan: Scan, parallel: int) -> None:
+    async def run(self, scan: Scan, pairs: Pairs, parallel: int) -> None:
         """Compare the two sides of a finished scan's inventory. Raises: SosError."""
-        counts, pairs = self._counts, scan.inventory.pairs()
+        counts = self._counts
         counts.source_versions, size_bytes = pairs.source_totals()
         counts.target_versions = pairs.target_count()
         self._meter.begin(
@@ -138,8 +138,7 @@ class Comparison:
             return False
         if version.etag == copy.etag:
             return True
-        # Some stores list another ETag than they serve.
-        return pair.is_copy and await self._source.served_etag(version) == copy.etag
+        return pair.is_copy and await self._source.has_etag(version, copy.etag)
 
     async def _compare_bytes(self, version: SourceVersion, copy: ListedVersion) -> str:
         if not self._compares_bytes:

@@ -71,6 +71,7 @@ class VersionImport:
         parallel: int,
         recheck: bool,
         dry_run: bool,
+        skips_unreadable: bool,
     ) -> None:
         self.is_complete = True  # False if another run may copy versions that this one did not.
         self._source = source
@@ -80,6 +81,7 @@ class VersionImport:
         self._meter = meter
         self._recheck = recheck
         self._dry_run = dry_run
+        self._if_unreadable = Result.SKIPPED if skips_unreadable else Result.FAILED
         self._requests = asyncio.Semaphore(parallel)
         self._streams = asyncio.Semaphore(_STREAMS_MAX)
         self._copier = VersionCopier(ingest, source.name, lambda: failpoints.hit("import.stored"))
@@ -122,8 +124,10 @@ class VersionImport:
             outcome = Outcome(status=Status.INVALID, reason=error.message)
         except S3ClientError as error:
             if await self._report_unreadable(version, error):
+                if is_outage(error):
+                    return Result.FAILED
                 is_permanent = isinstance(error, S3Refused) and error.code in _PERMANENT_CODES
-                return Result.SKIPPED if is_permanent else Result.FAILED
+                return Result.SKIPPED if is_permanent else self._if_unreadable
             return Result.SKIPPED
         self._outages = 0
         if outcome.status is Status.NO_MASTER_KEY:  # The other versions would fail too.
@@ -135,6 +139,8 @@ class VersionImport:
             return Result.SKIPPED
         if not outcome.is_ok:
             self._problem(kind_of(outcome), version, outcome.reason)
+            if kind_of(outcome) is Kind.UNREADABLE:
+                return self._if_unreadable
             return Result.SKIPPED if outcome.status is Status.INVALID else Result.FAILED
         counts = self._report.counts
         counts.copied += 1
@@ -177,7 +183,10 @@ class VersionImport:
                 check = BodyCheck(version.etag, merge_headers(download.raw_headers), sizes)
                 async for chunk in self._chunks(version, download, None):
                     check.update(chunk)
-        return check.conclude()
+        try:
+            return check.conclude()
+        except S3ClientError as error:
+            raise S3ClientError(f"{error}{source.advice_on_mismatch}") from error
 
     async def _store(
         self, version: SourceVersion, follows: bytes | None, checked: Digests | None
@@ -197,9 +206,10 @@ class VersionImport:
                 else:
                     body = b"".join([one async for one in self._chunks(version, download, checked)])
         outcome = outcome or await self._copier.store(new, body)
+        is_verified = source.verifies_bodies or new.is_etag_digest or new.checksum is not None
         if outcome.is_ok and checked:
             self._report.counts.verified_by_second_read += 1
-        elif outcome.is_ok and not new.is_etag_digest and new.checksum is None:
+        elif outcome.is_ok and not is_verified:
             self._report.counts.verified_by_size_only += 1
         return outcome
 

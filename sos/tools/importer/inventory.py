@@ -72,11 +72,13 @@ FROM source s WHERE key = ?
 _CURRENT: Final = "SELECT origin, is_marker FROM target WHERE key = ? ORDER BY position LIMIT 1"
 _TARGET_KEYS: Final = "SELECT DISTINCT key FROM target ORDER BY key"
 # A null version that the source has overwritten is replaced by its copy, and is no deletion.
+# Neither is a key that was reported as a whole, because its versions could not be listed.
 _SURPLUS: Final = """
 SELECT version, origin FROM target t INDEXED BY target_by_key
 WHERE key = ?1 AND origin IS NOT NULL
     AND origin NOT IN (SELECT origin FROM source WHERE key = ?1)
     AND origin NOT IN (SELECT origin FROM confirmed WHERE key = ?1)
+    AND NOT EXISTS (SELECT 1 FROM reported WHERE key = ?1 AND version_id = '')
     AND NOT (version = 0 AND EXISTS (SELECT 1 FROM source WHERE key = ?1 AND version_id = ?2))
 ORDER BY position DESC
 """

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import heapq
 from collections import deque
-from collections.abc import AsyncGenerator, Mapping
+from collections.abc import AsyncGenerator, Mapping, Sequence
 from email.utils import parsedate_to_datetime
 from enum import Enum, auto
 from itertools import groupby
@@ -42,7 +42,7 @@ class SourceVersion(NamedTuple):
     etag: str
     size_bytes: int
     modified_ms: int
-    is_archived: bool  # Its storage class may need a restore before a read.
+    is_archived: bool  # It may be unreadable, as in an archive class, so a dry run tries it.
 
     @property
     def content(self) -> tuple[bool, str, int]:
@@ -66,11 +66,19 @@ class SourceBuckets(NamedTuple):
     created_ms: Mapping[str, int | None]
 
 
+class Unlisted(NamedTuple):
+    """A key or folder whose versions cannot be listed, with the cause and the remedy."""
+
+    key: str
+    message: str
+
+
 class Page(NamedTuple):
     """The entries and the common prefixes of one reply."""
 
     versions: list[SourceVersion]
     folders: list[str]
+    unlisted: Sequence[Unlisted] = ()
 
 
 class NoSuchListing(S3ClientError):

@@ -26,7 +26,6 @@ from sos.tools.importer.minio_source import (
     Attachment,
     Export,
     ServiceAccount,
-    read_quota,
 )
 from sos.tools.importer.report import BucketReport, IdentityCounts, Kind, Problem, Report, Sample
 
@@ -114,9 +113,7 @@ class IdentityImport:
             return
         policy = account.session_policy or {}
         if account.claims.get("sa-policy") != "inherited-policy" and not policy.get("Statement"):
-            self._leave_out(
-                entry, "it has a policy of its own, which is empty or not in the export"
-            )
+            self._leave_out(entry, "its own policy is empty or unknown: create it again in SOS")
             return
         arguments = {
             "AccessKeyId": name,
@@ -206,7 +203,7 @@ async def import_quota(job: Job, name: str, report: Report) -> None:
     """Set a bucket's quota, unless it has one. Run this after the copy, which it could refuse."""
     counts, part = report.identities["quota"], BucketReport(report, name)
     try:
-        wanted, current = await read_quota(job.source, name) or None, None
+        wanted, current = await job.source.quota(name) or None, None
         if (await job.ingest.find_bucket(name)).bucket is not None:
             current = (await job.admin("GET", "/buckets/info", {"name": name}))["quota"]["bytes"]
         if current not in (None, wanted):

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-import re
 from contextlib import suppress
 from typing import Final
 
+from sos.s3.access.policy.minio_bucket import MINIO_USER
 from sos.s3.access.policy.parser import load_policy_json
 from sos.s3.access.policy.references import UNIQUE_ID, Row
 from sos.s3.access.policy.text import normalize_policy, serialize_policy, statements_of
@@ -13,7 +13,6 @@ from sos.s3.errors import S3Error
 
 # MinIO's users have no account. This number stands for an account of unknown name.
 _NO_ACCOUNT: Final = "arn:aws:iam::000000000000"
-_USER: Final = re.compile(r"(?:arn:aws:iam:::user/)?(?!\d{12}$)([\w+=,.@-]+)", re.ASCII)
 
 
 def readable_policy(data: bytes, bucket: str) -> tuple[bytes | None, list[str], bool]:
@@ -62,5 +61,5 @@ def _as_arn(name: str) -> str:
     """Return "" for a deleted user or role, which a policy shows as its id."""
     if UNIQUE_ID.fullmatch(name):
         return ""
-    user = _USER.fullmatch(name)
+    user = MINIO_USER.fullmatch(name)
     return f"{_NO_ACCOUNT}:user/{user[1]}" if user else name

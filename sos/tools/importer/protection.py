@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from sos.base.errors import SosError
 from sos.base.packing import PackingError
 from sos.catalog.schema.bucket_aspects import IMPORTED_SETTINGS, SETTINGS
 from sos.catalog.schema.differences import Consequence
@@ -13,6 +14,7 @@ from sos.catalog.schema.protection import BucketProtection
 from sos.s3.errors import S3Error
 from sos.s3.handlers.bucket_config import stored_setting
 from sos.tools.importer.acls import stored_acl
+from sos.tools.importer.minio_policy import translate_policy
 from sos.tools.importer.policy import readable_policy
 from sos.tools.importer.report import BucketReport, Kind
 from sos.tools.transfer.s3_replies import S3Refused
@@ -29,11 +31,17 @@ class SourceProtection(NamedTuple):
     lacks_deny: bool  # Whether the source's policy may have a Deny that the description lacks.
 
 
-async def read_protection(
-    client: S3Client, bucket: str, source: SourceSettings, report: BucketReport
+def describe_protection(
+    bucket: str,
+    source: SourceSettings,
+    described: BucketProtection | None,
+    report: BucketReport,
+    *,
+    minio_policies: bool,
 ) -> SourceProtection:
-    """Also report the parts that a description cannot hold. Raises: S3ClientError."""
-    described = await _ask_sos(client, bucket, report) if source.is_sos else None
+    """Also report the parts that a description cannot hold. Raises: SosError."""
+    if minio_policies and source.is_sos:
+        raise SosError("the source is SOS and not MinIO: leave out --minio-policies")
     owner_id = source.owner_id if CANONICAL_ID.fullmatch(source.owner_id) else ""
     base = described or BucketProtection.of_settings(
         bucket, source.versioning or Versioning.NEVER, {}, owner_id
@@ -65,7 +73,16 @@ async def read_protection(
     if source.acl is not None:
         documents[BucketSetting.ACL] = stored_acl(source.acl.xml("AccessControlPolicy"))
     lacks_deny = False
-    if described is None and (policy := source.documents.get(BucketSetting.POLICY)):
+    policy = source.documents.get(BucketSetting.POLICY)
+    if policy and (source.is_minio or minio_policies):
+        policy, notes, differences = translate_policy(
+            policy, bucket, is_anonymous_only=minio_policies
+        )
+        for note in notes:
+            report.note(note)
+        for difference in differences:
+            report.differs("policy", *difference)
+    if described is None and policy:
         documents[BucketSetting.POLICY], omissions, lacks_deny = readable_policy(policy, bucket)
         for omission in omissions:
             message = f"SOS cannot evaluate a part of the policy, and omits {omission}"
@@ -78,7 +95,7 @@ async def read_protection(
     return SourceProtection(replace(description, settings=settings), lacks_deny)
 
 
-async def _ask_sos(client: S3Client, bucket: str, report: BucketReport) -> BucketProtection | None:
+async def ask_sos(client: S3Client, bucket: str, report: BucketReport) -> BucketProtection | None:
     """An older release ignores the argument, and answers with the policy or with a 404."""
     try:
         reply = await client.request("GET", bucket, query=[("policy", ""), ("x-protection", "1")])

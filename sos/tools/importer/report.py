@@ -116,6 +116,7 @@ class Report:
         self.notes: list[str] = []
         self.differences: dict[ProtectionDifference, None] = {}  # An ordered set.
         self.problem_count = 0
+        self.is_unfinished = False  # More may be missing than the problems name.
         self._file = tempfile.TemporaryFile("w+", encoding="ascii")  # noqa: SIM115 - see close()
 
     def close(self) -> None:
@@ -124,6 +125,7 @@ class Report:
     def add(self, problem: Problem) -> None:
         self._file.write(json.dumps(problem) + "\n")
         self.problem_count += 1
+        self.is_unfinished |= problem.kind is Kind.LISTING
 
     def problems(self) -> Iterator[Problem]:
         """Yield the problems in the order in which they were found. Call this after the import."""

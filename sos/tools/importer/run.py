@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import sqlite3
 from collections.abc import Sequence
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, closing
 from dataclasses import replace
 
 from sos.admin.client import AdminUnreachable, request_json
@@ -14,20 +15,19 @@ from sos.base.errors import SosError, StartRefused
 from sos.net.address import Address
 from sos.tools.importer.bucket import BucketImport, Job, Options
 from sos.tools.importer.copier import SourceDown
-from sos.tools.importer.listing import SourceBuckets, list_buckets
+from sos.tools.importer.listing import SourceBuckets
 from sos.tools.importer.minio_identities import IdentityImport, import_quota
-from sos.tools.importer.minio_source import read_export
 from sos.tools.importer.report import BucketReport, Kind, Problem, Report, Sample
+from sos.tools.importer.source import SourceStore
+from sos.tools.importer.version_map import VersionMap
 from sos.tools.transfer.bulk_client import BulkClient, BulkInterrupted
 from sos.tools.transfer.ingest_client import IngestClient
 from sos.tools.transfer.meter import Meter
-from sos.tools.transfer.s3_client import S3Client
-from sos.tools.transfer.s3_replies import CredentialsExpired, S3Refused, S3Unreachable
-from sos.tools.transfer.s3_settings import S3Settings
+from sos.tools.transfer.s3_replies import CredentialsExpired, S3Unreachable
 
 
 async def run_import(
-    settings: S3Settings,
+    store: AbstractAsyncContextManager[SourceStore],
     admin: Address,
     root_secret: str,
     accounts: Sequence[JsonObject],
@@ -40,9 +40,7 @@ async def run_import(
     Raises: SosError, only before anything was changed. Later failures go to ``report``.
     """
     owner = _find_owner(accounts, options.account)
-    if options.identities:  # MinIO's admin API has no host name of its own.
-        settings = replace(settings, is_virtual_hosted=False)
-    async with S3Client(settings) as source, BulkClient(admin, root_secret) as bulk:
+    async with store as source, BulkClient(admin, root_secret) as bulk, AsyncExitStack() as stack:
 
         async def request(method: str, path: str, body: JsonObject) -> JsonObject:
             async def attempt() -> JsonObject:
@@ -55,10 +53,10 @@ async def run_import(
 
             return await bulk.retrying(attempt)
 
-        found = await _find_buckets(source, options)
+        found = await source.buckets(are_named=bool(options.buckets))
         if any(account["canonical_id"] == found.owner_id for account in accounts):
             raise StartRefused(
-                f"{settings.endpoint} is the cluster at {admin}, or one of them was restored from"
+                f"{source.name} is the cluster at {admin}, or one of them was restored from"
                 " the other: give --from the endpoint of another store"
             )
         if options.verify and not (options.buckets or found.created_ms):
@@ -66,32 +64,48 @@ async def run_import(
                 "nothing was compared, because the source lists no bucket for these keys: use the"
                 " keys of the buckets' owner, or name the buckets with --bucket"
             )
+        ingest, version_map = IngestClient(bulk), None
+        if options.version_map is not None:
+            version_map = stack.enter_context(closing(VersionMap(options.version_map, ingest)))
+            await version_map.load()
         job = Job(
             source=source,
-            ingest=IngestClient(bulk),
+            ingest=ingest,
             admin=request,
             meter=meter,
             options=options,
             owner=owner,
+            version_map=version_map,
         )
         if options.identities:
             await _import_identities(job, found, report, root_secret)
             if not report.problem_count:  # Each of MinIO's users is here, with the same secret.
                 job = replace(job, options=replace(options, allow_namesakes=True))
         await _import_buckets(job, found, report)
+        _conclude(job, report)
+
+
+def _conclude(job: Job, report: Report) -> None:
+    try:
+        if job.version_map is not None:
+            job.version_map.save()
+            report.notes.append(f"The old and new version ids are in {job.options.version_map}.")
+        job.source.conclude(report, are_named=bool(job.options.buckets))
+    except SosError as error:
+        report.add(Problem(Kind.LISTING, "", None, None, str(error)))
 
 
 async def _import_identities(
     job: Job, found: SourceBuckets, report: Report, root_secret: str
 ) -> None:
-    source_key = await job.source.access_key()
-    export = await read_export(job.source)
+    export, source_key = await job.source.identities()
     if job.options.account is None:
         await _refuse_other_buckets(job, found)
     identities = IdentityImport(job, export, report, source_key=source_key, root_secret=root_secret)
     try:
         await identities.run()
     except SosError as error:
+        report.is_unfinished = True
         message = f"the import of identities did not finish: {error}"
         report.add(Problem(Kind.IDENTITY, "", None, None, message))
 
@@ -120,17 +134,6 @@ def _find_owner(accounts: Sequence[JsonObject], name: str | None) -> str:
     raise StartRefused(f"there is no account {name!r}: create it with `sos account create`")
 
 
-async def _find_buckets(source: S3Client, options: Options) -> SourceBuckets:
-    try:
-        return await list_buckets(source)
-    except S3Refused as error:
-        if error.code != "AccessDenied":
-            raise
-        if not options.buckets:
-            raise SosError(f"{error}, or name the buckets with --bucket") from error
-        return SourceBuckets("", {})
-
-
 async def _import_buckets(job: Job, found: SourceBuckets, report: Report) -> None:
     has_stopped = False
     work, done = ("comparison", "compared") if job.options.verify else ("import", "imported")
@@ -148,9 +151,11 @@ async def _import_buckets(job: Job, found: SourceBuckets, report: Report) -> Non
                 await import_quota(job, name, report)
         except SosError as error:
             part.problem(Kind.BUCKET, f"the {work} of the bucket did not finish: {error}")
+            report.is_unfinished = True
             has_stopped = isinstance(
                 error, SourceDown | CredentialsExpired | S3Unreachable | BulkInterrupted
             )
         except sqlite3.OperationalError as error:
+            report.is_unfinished = True
             message = f"cannot keep the listings in a temporary file: {error}; free space in TMPDIR"
             part.problem(Kind.BUCKET, message)

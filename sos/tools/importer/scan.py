@@ -18,12 +18,14 @@ from sos.tools.importer.listing import (
     Listing,
     NoSuchListing,
     SourceVersion,
+    Unlisted,
     header_time_ms,
     is_outage,
     is_utf8,
 )
 from sos.tools.importer.report import BucketReport, Kind, Sample
-from sos.tools.importer.source import VERSION_HEADER, SourceBucket
+from sos.tools.importer.s3_bucket import VERSION_HEADER, S3Bucket
+from sos.tools.importer.source import SourceBucket
 from sos.tools.transfer.meter import Meter
 from sos.tools.transfer.s3_replies import S3ClientError
 
@@ -59,6 +61,9 @@ class Scan:
 
     async def run(self) -> None:
         """Raises: S3ClientError if nothing can be listed, or the source stops answering."""
+        if not isinstance(self._source, S3Bucket):  # A walk of directories skips nothing.
+            await self._add_pages()
+            return
         await self._list_versions()
         earlier = self._earlier
         is_confirmed = earlier and earlier.is_consistent and earlier.fingerprint == self.fingerprint
@@ -77,9 +82,14 @@ class Scan:
             keys = self._without_history.describe("key")
             self._note(f"the version listing omits {keys}, whose older versions cannot be known")
 
+    @property
+    def _endpoint(self) -> S3Bucket:
+        assert isinstance(self._source, S3Bucket), "only an endpoint has several listings"
+        return self._source
+
     # --- the first listing ------------------------------------------------------------------------
     async def _list_versions(self) -> None:
-        source = self._source
+        source = self._endpoint
         try:
             await self._add_pages()
         except NoSuchListing as error:
@@ -94,7 +104,9 @@ class Scan:
         newest = None  # The first entry of the last key.
         page_size = PAGE_SIZE if self._earlier is None else _OTHER_PAGE_SIZE
         try:
-            async for page in self._source.pages(self._source.listing, page_size=page_size):
+            async for page in self._source.version_pages(page_size):
+                for unlisted in page.unlisted:
+                    self._report_unlisted(unlisted)
                 valid = self._with_valid_keys(page.versions)
                 for version in valid:
                     if newest is None or version.key != newest.key:
@@ -111,6 +123,11 @@ class Scan:
             self.inventory.forget_source(newest.key)
             self._fail(f"the listing failed at this key: {error}", newest.key)
 
+    def _report_unlisted(self, unlisted: Unlisted) -> None:
+        key = unlisted.key
+        if (self._earlier or self).inventory.mark_reported(key if is_utf8(key) else ascii(key), ""):
+            self._report.problem(Kind.UNREADABLE, unlisted.message, key)
+
     def _with_valid_keys(self, versions: list[SourceVersion]) -> list[SourceVersion]:
         self._meter.advance(count=len(versions))
         valid = []
@@ -124,7 +141,7 @@ class Scan:
     # --- the cross-check --------------------------------------------------------------------------
     async def _cross_check(self) -> None:
         for listing in (Listing.OBJECTS_V2, Listing.OBJECTS):
-            if listing is not self._source.listing and await self._list_current(listing):
+            if listing is not self._endpoint.listing and await self._list_current(listing):
                 break
         else:
             self._note("the source has no second listing, so keys that it omits cannot be found")
@@ -138,7 +155,7 @@ class Scan:
         """Add a plain listing to the inventory. Return False if the source lacks it."""
         last_key = ""
         try:
-            async for page in self._source.pages(listing):
+            async for page in self._endpoint.pages(listing):
                 valid = self._with_valid_keys(page.versions)
                 for version in valid:
                     self._is_in_key_order &= version.key > last_key
@@ -153,7 +170,7 @@ class Scan:
         inventory = self.inventory
 
         async def list_folder(prefix: str) -> None:
-            async for page in self._source.pages(Listing.VERSIONS, prefix=prefix, delimiter="/"):
+            async for page in self._endpoint.pages(Listing.VERSIONS, prefix=prefix, delimiter="/"):
                 inventory.add_folders(filter(is_utf8, page.folders))
                 versions = self._with_valid_keys(page.versions)
                 for key in dict.fromkeys(one.key for one in versions if not inventory.find(one)):
@@ -193,7 +210,7 @@ class Scan:
         key = plain.key.removesuffix("/")
         if key in ("", plain.key) or not plain.size_bytes or self.inventory.plain_entry(key):
             return plain
-        headers = await self._source.served_headers(key)
+        headers = await self._endpoint.served_headers(key)
         return plain._replace(key=key) if headers and etag_of(headers) == plain.etag else plain
 
     async def _take_current(self, plain: SourceVersion) -> None:
@@ -205,7 +222,7 @@ class Scan:
             self.inventory.forget_source(plain.key)
             self.inventory.add_source([plain])
             return
-        headers = await self._source.served_headers(plain.key)
+        headers = await self._endpoint.served_headers(plain.key)
         if not headers:
             return
         is_new = (header_time_ms(headers, "last-modified") or 0) >= self._source.settings.read_ms

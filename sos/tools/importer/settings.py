@@ -8,8 +8,8 @@ from __future__ import annotations
 
 import asyncio
 import re
-from collections.abc import Iterable, Mapping
-from dataclasses import dataclass
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass, replace
 from typing import Final
 
 from sos.base.clock import SystemClock
@@ -60,6 +60,7 @@ _LACKING: Final = {
     "metrics": rb"<Id>",
     "intelligent-tiering": rb"<Id>",
 }
+_OTHERS: Final = {name: used for name, used in _LACKING.items() if name not in _SELECTORS.values()}
 _NOT_NOTIFIED: Final = (
     "the notification configuration names targets of the source, and was not copied: after the "
     "import, run `sos webhook add` and set it again"
@@ -79,6 +80,7 @@ class SourceSettings:
     acl: Reply | None  # None if ACLs have no effect at the source.
     owner_id: str
     is_sos: bool
+    is_minio: bool = False
     read_ms: int  # When this was read, on the source's clock and rounded down to a second.
     uploading_keys: frozenset[str]  # From the first page of unfinished multipart uploads.
 
@@ -99,8 +101,7 @@ def _owner_id(acl: Reply) -> str:
 
 async def read_settings(client: S3Client, bucket: str, report: BucketReport) -> SourceSettings:
     """Read the configuration, and report the parts that SOS lacks. Raises: S3ClientError."""
-    others = {name: used for name, used in _LACKING.items() if name not in _SELECTORS.values()}
-    selectors = ["versioning", "acl", "uploads", *_SELECTORS.values(), *others]
+    selectors = ["versioning", "acl", "uploads", *_SELECTORS.values(), *_OTHERS]
     results = await asyncio.gather(
         *(_read(client, bucket, selector) for selector in selectors), return_exceptions=True
     )
@@ -113,18 +114,26 @@ async def read_settings(client: S3Client, bucket: str, report: BucketReport) -> 
             raise result
         elif result is not None:
             replies[selector] = result
-    if denied := [selector for selector in unreadable if selector != "uploads"]:
-        message = f"the source's keys may not read these configurations: {', '.join(denied)}"
-        report.problem(Kind.SETTING, message)
-    for selector, pattern in others.items():
-        if selector in replies and re.search(pattern, _COMMENT.sub(b"", replies[selector].body)):
-            lacking = f"SOS has no {selector} configuration"
-            report.problem(Kind.SETTING, _NOT_NOTIFIED if selector == "notification" else lacking)
-            report.differs(selector, Consequence.OTHER, "The configuration was not copied.")
+    settings = parse_settings(replies, unreadable, report)
     uploads = _parse_uploads(replies.get("uploads"))
     if await _has_upload(client, bucket, uploads):
         report.note("the source has unfinished multipart uploads, which are not objects yet")
         report.differs("uploads", Consequence.OTHER, "Unfinished uploads were not copied.")
+    return replace(settings, uploading_keys=frozenset(key for key, _ in uploads))
+
+
+def parse_settings(
+    replies: Mapping[str, Reply], unreadable: Sequence[str], report: BucketReport
+) -> SourceSettings:
+    """Interpret the documents, which are named by their selectors. Raises: S3ClientError."""
+    if denied := [selector for selector in unreadable if selector != "uploads"]:
+        message = f"the source's keys may not read these configurations: {', '.join(denied)}"
+        report.problem(Kind.SETTING, message)
+    for selector, pattern in _OTHERS.items():
+        if selector in replies and re.search(pattern, _COMMENT.sub(b"", replies[selector].body)):
+            lacking = f"SOS has no {selector} configuration"
+            report.problem(Kind.SETTING, _NOT_NOTIFIED if selector == "notification" else lacking)
+            report.differs(selector, Consequence.OTHER, "The configuration was not copied.")
     documents = {
         setting: replies[selector].body
         for setting, selector in _SELECTORS.items()
@@ -147,9 +156,16 @@ async def read_settings(client: S3Client, bucket: str, report: BucketReport) -> 
         acl=None if acl is None or are_acls_disabled or not _owner_id(acl) else acl,
         owner_id="" if acl is None else _owner_id(acl),
         is_sos=any(each.headers.get("server") == "SOS" for each in replies.values()),
+        is_minio=any(map(_is_from_minio, replies.values())),
         read_ms=_source_time_ms(replies.values()),
-        uploading_keys=frozenset(key for key, _ in uploads),
+        uploading_keys=frozenset(),
     )
+
+
+def _is_from_minio(reply: Reply) -> bool:
+    """A proxy replaces the Server header, but not the constant ACL that MinIO answers with."""
+    has_its_acl = b"<ID></ID>" in reply.body and b"<Type>CanonicalUser</Type>" in reply.body
+    return has_its_acl or reply.headers.get("server", "").startswith("MinIO")
 
 
 def _source_time_ms(replies: Iterable[Reply]) -> int:

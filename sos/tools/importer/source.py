@@ -1,205 +1,130 @@
-"""Reads the versions of one bucket from the source, with their attributes.
-
-An ordinary version costs one GET. Tags, an ACL and each part of a multipart version cost one more
-request. A download names the version's id or its ETag, so that it returns the listed bytes.
-"""
+"""What an import needs from its source, and how a version's attributes become those of SOS."""
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, AsyncIterator, Iterable, Mapping
-from contextlib import aclosing, asynccontextmanager
+from abc import ABC, abstractmethod
+from collections.abc import AsyncGenerator, Iterable, Mapping
+from contextlib import AbstractAsyncContextManager
 from dataclasses import replace
-from functools import partial
-from typing import Final
+from typing import Final, Protocol
 
-from sos.base.limits import PARTS_MAX
-from sos.catalog.schema.differences import Consequence
 from sos.catalog.schema.fields import Tags
-from sos.catalog.schema.model import ObjectLock, StoredHeaders, Versioning
+from sos.catalog.schema.model import ObjectLock, StoredHeaders
+from sos.catalog.schema.protection import BucketProtection
 from sos.s3.documents.object_lock import LOCK_HEADERS, parse_lock_headers
 from sos.s3.documents.tagging import OBJECT_TAGS_MAX, check_tags
 from sos.s3.errors import InvalidStorageClass, S3Error
 from sos.s3.protocol.metadata import STORAGE_CLASS_HEADER, parse_stored_headers
 from sos.service.ingest.messages import NewVersion
-from sos.tools.importer.acls import translate_acl
 from sos.tools.importer.digests import (
     ENCRYPTION_HEADER,
-    Contradiction,
     Digests,
-    etag_of,
-    part_count,
 )
 from sos.tools.importer.listing import (
-    Listing,
+    Page,
+    SourceBuckets,
     SourceVersion,
-    header_time_ms,
-    is_unsupported,
-    list_pages,
 )
-from sos.tools.importer.report import BucketReport, Kind
+from sos.tools.importer.minio_source import Export
+from sos.tools.importer.report import BucketReport, Kind, Report
 from sos.tools.importer.settings import SourceSettings
-from sos.tools.transfer.s3_client import Download, S3Client
-from sos.tools.transfer.s3_replies import Reply, S3ClientError, S3Refused
+from sos.tools.transfer.s3_client import Download
 
-VERSION_HEADER: Final = "x-amz-version-id"
-_PART_COUNT_HEADER: Final = "x-amz-mp-parts-count"
 _EVENT_HOLD_HEADER: Final = "x-amz-object-lock-event-hold"
-_NO_LOCK_CODES: Final = (
-    "NoSuchObjectLockConfiguration",
-    "NoSuchObjectLegalHold",
-    "ObjectLockConfigurationNotFoundError",
-)
 _LOST_HEADERS: Final = {
     "x-amz-missing-meta": "the source withholds metadata that is not valid in an HTTP header",
     "x-amz-website-redirect-location": "SOS does not store the website redirect location",
 }
-_KEY_PAGE_SIZE: Final = 100
 
 
-class SourceBucket:
+class SourceStore(Protocol):
+    """An S3 endpoint, or directories. The methods raise SosError.
+
+    ``are_named`` says that the user chose the buckets, so the source need not show all of them.
+    """
+
+    name: str
+
+    async def buckets(self, *, are_named: bool) -> SourceBuckets: ...
+
+    async def configuration(
+        self, name: str, report: BucketReport
+    ) -> tuple[SourceSettings, BucketProtection | None]:
+        """Read a bucket's settings, and the description of its protection that only SOS has."""
+
+    def bucket(
+        self, name: str, settings: SourceSettings, report: BucketReport, *, keeps_encryption: bool
+    ) -> SourceBucket: ...
+
+    async def identities(self) -> tuple[Export, str]:
+        """Return MinIO's identities, and the access key that is taken for its root user."""
+
+    async def quota(self, name: str) -> int:
+        """Return MinIO's limit for a bucket in bytes, or 0."""
+
+    def conclude(self, report: Report, *, are_named: bool) -> None:
+        """Report what lies outside the buckets that were read."""
+
+
+class SourceBucket(ABC):
     """A bucket at the source. The methods report lost attributes, and raise S3ClientError."""
 
+    verifies_bodies = False  # A download fails if the body is damaged, whatever its ETag is.
+    advice_on_mismatch = ""  # Ends the message about a body that does not fit its digests.
+
     def __init__(
-        self,
-        client: S3Client,
-        name: str,
-        settings: SourceSettings,
-        report: BucketReport,
-        *,
-        keeps_encryption: bool,
+        self, name: str, settings: SourceSettings, report: BucketReport, *, keeps_encryption: bool
     ) -> None:
         self.name = name
         self.settings = settings
-        self.listing = Listing.VERSIONS  # A scan changes this if the source lacks that listing.
         self.may_be_public = False  # Set once the settings that restrict public ACLs are stored.
-        self.pages = partial(list_pages, client, name)
-        self._client = client
-        self._owner_id = settings.owner_id
         self._report = report
         self._keeps_encryption = keeps_encryption
         self.has_clear_objects = self.has_decrypted_objects = False  # Among those read so far.
-        self._has_checked_permissions = False
 
-    # --- listings ---------------------------------------------------------------------------------
-    async def versions_of(self, key: str) -> AsyncGenerator[SourceVersion, None]:
-        """List one key again. It sorts before all other keys that have it as their prefix."""
-        # A store with directories may list everything below ``key/`` first.
-        delimiter = "" if key.endswith("/") else "/"
-        pages = self.pages(self.listing, prefix=key, delimiter=delimiter, page_size=_KEY_PAGE_SIZE)
-        async with aclosing(pages):
-            async for versions, folders in pages:
-                for version in versions:
-                    if version.key == key:
-                        yield version
-                is_past_key = versions[-1].key != key if versions else bool(folders)
-                if is_past_key:
-                    return
+    @abstractmethod
+    def version_pages(self, page_size: int) -> AsyncGenerator[Page, None]:
+        """List all versions, those of one key newest first."""
 
+    @abstractmethod
+    def versions_of(self, key: str) -> AsyncGenerator[SourceVersion, None]:
+        """List one key again."""
+
+    @abstractmethod
     async def is_gone(self, version: SourceVersion) -> bool:
         """Return whether the source has certainly deleted or overwritten a listed version."""
-        try:
-            if await self._is_listed(version):
-                return False
-            return version.is_marker or await self.served_etag(version) != version.etag
-        except S3ClientError:
-            return False
 
-    async def _is_listed(self, version: SourceVersion) -> bool:
-        async with aclosing(self.versions_of(version.key)) as versions:
-            async for listed in versions:
-                if listed.origin == version.origin:
-                    return True
-        return False
-
+    @abstractmethod
     async def exists(self, key: str) -> bool:
-        """Return whether the key has a current version other than a delete marker."""
-        try:
-            await self._client.request("HEAD", self.name, key)
-        except S3Refused as error:
-            if error.status == 404:
-                return False
-            raise
-        return True
+        """Return whether the source has a key for which ``versions_of`` yields nothing."""
 
-    async def served_headers(self, key: str, *query: tuple[str, str]) -> Mapping[str, str]:
-        """Return the headers of a GET, or none after a 404. Some stores answer HEAD differently."""
-        try:
-            async with self._client.download(self.name, key, query=query) as download:
-                return download.headers
-        except S3Refused as error:
-            if error.status == 404:
-                return {}
-            raise
-
+    @abstractmethod
     async def served_etag(self, version: SourceVersion) -> str:
-        """Return the ETag of a GET, which need not be the listed one, or "" after a 404."""
-        return etag_of(await self.served_headers(version.key, *self._query(version)))
+        """Return the ETag of a download, which need not be the listed one, or ""."""
 
-    # --- bodies -----------------------------------------------------------------------------------
-    @asynccontextmanager
-    async def download(
+    async def has_etag(self, version: SourceVersion, etag: str) -> bool:
+        """Return whether a copy may have this ETag. Some stores list another than they serve."""
+        return await self.served_etag(version) == etag
+
+    @abstractmethod
+    def download(
         self, version: SourceVersion, *, trusts_etag: bool
-    ) -> AsyncIterator[Download]:
-        """Start to read a version. The client resumes the body after a broken connection.
+    ) -> AbstractAsyncContextManager[Download]:
+        """Start to read a version. Without ``trusts_etag``, the caller checks the body itself."""
 
-        Without ``trusts_etag``, the reply may have another ETag than the listing if it has the
-        listed id, size and time. Raises: Contradiction if the reply may be of another version.
-        """
-        headers = {"x-amz-checksum-mode": "ENABLED", **(_condition(version) if trusts_etag else {})}
-        try:
-            async with self._client.download(
-                self.name,
-                version.key,
-                query=self._query(version),
-                headers=headers,
-                stored_bytes=version.size_bytes,
-            ) as download:
-                _check_identity(version, download, trusts_etag=trusts_etag)
-                yield download
-        except S3Refused as error:
-            if error.status == 412:
-                raise Contradiction("the source does not accept the version's ETag") from error
-            raise
-
+    @abstractmethod
     async def part_sizes(self, version: SourceVersion, etag: str) -> tuple[int, ...]:
-        """Return the sizes of the parts that ``etag`` states, or () if the source shows none.
+        """Return the sizes of the parts that ``etag`` states, or () if the source shows none."""
 
-        Raises: Contradiction if they fit neither the ETag nor the version's size.
-        """
-        count = part_count(etag)
-        if not 0 < count <= PARTS_MAX:
-            return ()
-        sizes, rest_bytes = [], version.size_bytes
-        for number in range(1, count):
-            try:
-                size_bytes = await self._part_size(version, number, count)
-            except S3Refused as error:
-                if error.status in (400, 404, 416, 501):
-                    return ()
-                raise
-            if size_bytes is None:
-                return ()
-            if not 0 < size_bytes <= rest_bytes:
-                raise Contradiction("its parts do not add up to its size")
-            sizes.append(size_bytes)
-            rest_bytes -= size_bytes
-        return (*sizes, rest_bytes)
+    @abstractmethod
+    async def tags(self, version: SourceVersion) -> Tags | None:
+        """Return the tags that SOS accepts, or None if the source does not show them."""
 
-    async def _part_size(self, version: SourceVersion, number: int, count: int) -> int | None:
-        query = [*self._query(version), ("partNumber", str(number))]
-        reply = await self._client.request("HEAD", self.name, version.key, query=query)
-        length, stated_count = map(reply.headers.get, ("content-length", _PART_COUNT_HEADER))
-        if not length or not length.isdecimal() or (reply.status != 206 and not stated_count):
-            return None
-        if stated_count not in (None, str(count)):
-            raise Contradiction("it has another number of parts than its ETag states")
-        if reply.status == 206 or int(length) < version.size_bytes:
-            return int(length)
-        # Some stores select the part only in a GET. Its body is left unread.
-        async with self._client.download(self.name, version.key, query=query) as download:
-            if download.status != 206:
-                raise Contradiction("each of its parts has the size of the whole")
-            return download.size
+    @abstractmethod
+    async def _lock_headers(self, version: SourceVersion) -> Mapping[str, str]: ...
+
+    @abstractmethod
+    async def _acl(self, version: SourceVersion) -> str: ...
 
     async def describe(
         self,
@@ -210,7 +135,6 @@ class SourceBucket:
     ) -> NewVersion:
         """Return what to store with the body. Raises: S3Error if SOS cannot store the metadata."""
         stored = self._stored_headers(version, headers)
-        await self._check_permissions(version)
         if digests.is_composite and not digests.parts:
             self._lost(version, "the checksum was replaced, because the part sizes are unknown")
             digests = replace(digests, checksum=None, is_composite=False)
@@ -229,7 +153,7 @@ class SourceBucket:
             is_null=version.is_null,
             size_bytes=version.size_bytes,
             etag=digests.etag,
-            is_etag_digest=digests.is_etag_digest,
+            is_etag_digest=digests.is_etag_digest and not self.verifies_bodies,
             checksum=digests.checksum,
             is_composite=digests.is_composite,
             parts=digests.parts,
@@ -240,15 +164,9 @@ class SourceBucket:
             needs_encryption=encryption is not None,
         )
 
-    # --- attributes -------------------------------------------------------------------------------
-    async def tags(self, version: SourceVersion) -> Tags | None:
-        """Return the tags that SOS accepts, or None if the source does not show them."""
-        reply = await self._subresource(version, "tagging")
-        if reply is None:
-            return None
+    def _accepted_tags(self, version: SourceVersion, given: Iterable[tuple[str, str]]) -> Tags:
         tags: Tags = ()
-        for element in reply.xml("Tagging").iterfind("TagSet/Tag"):
-            tag = (element.findtext("Key") or "", element.findtext("Value") or "")
+        for tag in given:
             try:
                 tags = check_tags((*tags, tag), OBJECT_TAGS_MAX)
             except S3Error as error:
@@ -259,10 +177,7 @@ class SourceBucket:
         """Return the retention and legal hold, or None if the bucket has no object lock."""
         if not self.settings.has_lock:
             return None
-        await self._check_permissions(version)
-        query = self._query(version)
-        reply = await self._client.request("HEAD", self.name, version.key, query=query)
-        return self._lock(version, merge_headers(reply.raw_headers)) or ObjectLock()
+        return self._lock(version, await self._lock_headers(version)) or ObjectLock()
 
     def _lock(self, version: SourceVersion, headers: Mapping[str, str]) -> ObjectLock | None:
         if headers.get(_EVENT_HOLD_HEADER, "").upper() not in ("", "OFF"):
@@ -291,71 +206,8 @@ class SourceBucket:
                 self._lost(version, message)
         return stored
 
-    async def _acl(self, version: SourceVersion) -> str:
-        reply = None if self.settings.acl is None else await self._subresource(version, "acl")
-        if reply is None:
-            return ""
-        document = reply.xml("AccessControlPolicy")
-        acl = translate_acl(document, self._owner_id, may_be_public=self.may_be_public)
-        if acl.lost:
-            message = f"these grants were not stored: {acl.lost}"
-            self._report.problem(Kind.ACL, message, version.key, version.version_id)
-            self._report.differs("object_acls", Consequence.STRICTER, "Some grants are missing.")
-        return acl.canned
-
-    async def _check_permissions(self, version: SourceVersion) -> None:
-        """Ask once for the attributes that a GET silently omits if the keys may not read them."""
-        if self._has_checked_permissions:
-            return
-        self._has_checked_permissions = True
-        for selector in ("tagging", *(("retention", "legal-hold") * self.settings.has_lock)):
-            await self._subresource(version, selector)
-
-    async def _subresource(self, version: SourceVersion, selector: str) -> Reply | None:
-        """Return a document of the version, or None if there is none or it may not be read."""
-        query = [*self._query(version), (selector, "")]
-        try:
-            return await self._client.request("GET", self.name, version.key, query=query)
-        except S3Refused as error:
-            if error.code == "AccessDenied":
-                message = f"the source's keys may not read the {selector} of some or all objects"
-                self._report.problem_once(Kind.ATTRIBUTE, message)
-                if selector in ("retention", "legal-hold"):
-                    lost = "The source's keys may not read the locks of objects."
-                    self._report.differs("object_locks", Consequence.MORE_DELETABLE, lost)
-            elif not is_unsupported(error) and error.code not in _NO_LOCK_CODES:
-                raise
-            return None
-
-    def _query(self, version: SourceVersion) -> list[tuple[str, str]]:
-        has_versions = self.listing is Listing.VERSIONS
-        is_versioned = has_versions and self.settings.versioning is not Versioning.NEVER
-        return [("versionId", version.version_id)] if is_versioned or not version.is_null else []
-
     def _lost(self, version: SourceVersion, message: str) -> None:
         self._report.problem(Kind.ATTRIBUTE, message, version.key, version.version_id)
-
-
-def _check_identity(version: SourceVersion, download: Download, *, trusts_etag: bool) -> None:
-    """Some stores ignore If-Match or the version id. Raises: Contradiction."""
-    headers = download.headers
-    if download.size not in (None, version.size_bytes):
-        raise Contradiction(
-            f"the source lists {version.size_bytes:,} bytes, but sends {download.size:,}"
-        )
-    if not version.etag or etag_of(headers) in ("", version.etag):
-        return
-    modified_ms = header_time_ms(headers, "last-modified") or version.modified_ms
-    has_other_time = abs(modified_ms - version.modified_ms) >= 1000
-    has_other_id = headers.get(VERSION_HEADER, version.version_id) != version.version_id
-    if trusts_etag or has_other_time or has_other_id:
-        raise Contradiction("the source sends another version than it lists")
-
-
-def _condition(version: SourceVersion) -> dict[str, str]:
-    """Only the null version can be overwritten."""
-    is_usable = version.etag and version.etag.isascii() and version.etag.isprintable()
-    return {"if-match": f'"{version.etag}"'} if version.is_null and is_usable else {}
 
 
 def merge_headers(raw_headers: Iterable[tuple[bytes, bytes]]) -> dict[str, str]:

@@ -131,6 +131,13 @@ class IngestClient:
             if after is None:
                 return
 
+    async def version_ids(self, versions: Sequence[int]) -> list[str]:
+        """Return the ids that clients see for up to ``CHANGES_MAX`` listed versions."""
+        ids = await self._if_offered("version_ids", [list(versions)])
+        if ids is None:
+            raise SosError("the node is too old for --version-map: upgrade it first")
+        return ids.decode().split()
+
     async def sha256(self, bucket: str, version: ListedVersion) -> bytes:
         """Have the node read a version, and return its SHA-256. Raises: UnreadableVersion."""
         arguments = [bucket, version.key, version.version]

@@ -1,0 +1,160 @@
+"""Directories as the source of an import: the drives of a stopped MinIO, or a folder tree."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import re
+from collections.abc import AsyncIterator, Iterator, Sequence
+from contextlib import asynccontextmanager, suppress
+from itertools import product
+from pathlib import Path
+from typing import Final
+
+from sos.base.errors import SosError, StartRefused
+from sos.catalog.schema.protection import BucketProtection
+from sos.config.drive_paths import expand_paths
+from sos.host.process.running import running_programs
+from sos.minio.volume.model import SYSTEM_BUCKET, FilesystemMode
+from sos.minio.volume.reader import Volume
+from sos.tools.importer.folder_tree import FolderTree
+from sos.tools.importer.listing import SourceBuckets
+from sos.tools.importer.local_bucket import LocalBucket
+from sos.tools.importer.local_tree import DriveTree, Tree
+from sos.tools.importer.minio_iam import read_identities
+from sos.tools.importer.minio_source import Export
+from sos.tools.importer.minio_system import (
+    BucketDocuments,
+    SystemFiles,
+    bucket_documents,
+    server_settings,
+)
+from sos.tools.importer.report import BucketReport, Kind, Problem, Report
+from sos.tools.importer.settings import SourceSettings, parse_settings
+from sos.tools.transfer.s3_replies import Reply
+
+_FORMER_SETTINGS: Final = ("policy.json", "lifecycle.xml", "notification.xml")
+
+
+@asynccontextmanager
+async def open_directories(
+    paths: Sequence[Path], *, root_key: str = ""
+) -> AsyncIterator[LocalStore]:
+    """``root_key`` names MinIO's root user, which its files do not. Raises: SosError."""
+    refuse_running_minio(paths)
+    yield await asyncio.to_thread(LocalStore, paths, root_key)
+
+
+def open_tree(paths: Sequence[Path]) -> Tree:
+    """Recognize the format of the directories. Raises: SosError."""
+    if len(paths) > 1 or _has_system_folder(paths[0]):
+        try:
+            return DriveTree(Volume(paths))
+        except FilesystemMode:
+            if len(paths) > 1:
+                raise
+            return FolderTree(paths[0], is_minio=True)
+    tree = FolderTree(paths[0], is_minio=False)
+    # As plain files, a drive's shards and secrets would become objects.
+    for near in (*paths[0].resolve().parents, *(paths[0] / name for name in tree.buckets())):
+        if _has_system_folder(near):
+            raise StartRefused(
+                f"{near} is a drive of MinIO: give --from the drives themselves, and choose"
+                " buckets with --bucket"
+            )
+    return tree
+
+
+def _has_system_folder(path: Path) -> bool:
+    return os.path.lexists(path / SYSTEM_BUCKET)
+
+
+def refuse_running_minio(paths: Sequence[Path]) -> None:
+    """MinIO locks no file, so this looks at the visible processes. Raises: StartRefused."""
+    for program in running_programs("minio"):
+        for drive, path in product(_drives_in(program.arguments), paths):
+            if program.is_same_file(drive, path):
+                raise StartRefused(
+                    f"MinIO is running on {path} as process {program.pid}: stop it first"
+                )
+
+
+def _drives_in(arguments: Sequence[str]) -> Iterator[str]:
+    for word in arguments if "server" in arguments else ():
+        with suppress(SosError):
+            yield from filter(None, expand_paths([re.sub(r"^https?://[^/]*", "", word)]))
+
+
+class LocalStore:
+    """A ``SourceStore`` in directories, which it never changes."""
+
+    def __init__(self, paths: Sequence[Path], root_key: str) -> None:
+        self.name = " ".join(map(str, paths))
+        self._paths = paths
+        self._root_key = root_key
+        self._activity = self._read_activity()
+        self._tree = open_tree(paths)
+        self._names = self._tree.buckets()
+        self._files = self._tree.system_files or SystemFiles(read=lambda _: None, list=lambda _: ())
+
+    async def buckets(self, *, are_named: bool) -> SourceBuckets:
+        created_ms: dict[str, int | None] = dict.fromkeys(self._names)
+        for name in self._names:
+            with suppress(SosError):  # The import of the bucket reports this.
+                created_ms[name] = (await self._documents(name)).created_ms
+        return SourceBuckets("", created_ms)
+
+    async def configuration(
+        self, name: str, report: BucketReport
+    ) -> tuple[SourceSettings, BucketProtection | None]:
+        if name not in self._names:
+            raise SosError(f"{self.name} has no such bucket")
+        found = await self._documents(name)
+        for message in found.not_carried:
+            report.problem(Kind.SETTING, message)
+        for file in _FORMER_SETTINGS:
+            if os.path.isfile(self._paths[0] / SYSTEM_BUCKET / "buckets" / name / file):
+                report.problem(Kind.SETTING, f"its {file} is in an old format: set it by hand")
+        replies = {
+            selector: Reply(status=200, headers={"server": "MinIO"}, raw_headers=(), body=document)
+            for selector, document in found.documents.items()
+        }
+        return parse_settings(replies, (), report), None
+
+    def bucket(
+        self, name: str, settings: SourceSettings, report: BucketReport, *, keeps_encryption: bool
+    ) -> LocalBucket:
+        return LocalBucket(self._tree, name, settings, report)
+
+    async def identities(self) -> tuple[Export, str]:
+        if self._tree.system_files is None:
+            raise StartRefused(f"{self.name} is no drive of MinIO: leave out --identities")
+        return await asyncio.to_thread(read_identities, self._files), self._root_key
+
+    async def quota(self, name: str) -> int:
+        return (await self._documents(name)).quota_bytes
+
+    async def _documents(self, name: str) -> BucketDocuments:
+        return await asyncio.to_thread(bucket_documents, self._files, name)
+
+    def conclude(self, report: Report, *, are_named: bool) -> None:
+        report.notes += server_settings(self._files)
+        if isinstance(self._tree, FolderTree):
+            report.notes.append("A plain file has no ETag, and is compared by its size and time.")
+            for name in () if are_named else self._tree.strays():
+                if name.startswith("."):
+                    report.notes.append(f"{name!r} is hidden, and was not imported.")
+                else:
+                    message = f"{name!r} is no folder, so it is in no bucket: move it into one"
+                    report.add(Problem(Kind.REFUSED, "", None, None, message))
+        if self._read_activity() != self._activity:
+            message = "MinIO used its drives during the run: stop it, and run the command again"
+            report.add(Problem(Kind.LISTING, "", None, None, message))
+
+    def _read_activity(self) -> list[int]:
+        """MinIO stages its writes in a folder, whose time shows a server in another container."""
+        times_ns = []
+        for path in self._paths:
+            with suppress(OSError):
+                times_ns.append((path / SYSTEM_BUCKET / "tmp").lstat().st_mtime_ns)
+        return times_ns
