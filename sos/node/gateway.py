@@ -190,7 +190,10 @@ async def _run(inheritance: Inheritance, health: GatewayHealth | None) -> None:
         )
         if health:
             run_in_background(partial(health.shed_clients_forever, server), stack)
-        await server.listen(inheritance.sockets["s3"], tls, health.may_accept if health else None)
+        if not config.is_converting:
+            await server.listen(
+                inheritance.sockets["s3"], tls, health.may_accept if health else None
+            )
         server.listen_privately(inheritance.sockets["private-s3"])
         stack.push_async_callback(server.close, _DRAIN_S)
         stack.callback(app.start_ended.set)

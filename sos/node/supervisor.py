@@ -28,7 +28,7 @@ from sos.base.errors import (
 )
 from sos.base.telemetry import log, make_lossy
 from sos.catalog.store.address_space import limit_malloc_arenas
-from sos.config.drive_paths import is_drive
+from sos.config.drive_paths import UNFINISHED_CONVERSION, is_drive
 from sos.config.model import Config
 from sos.host.disk import DirectoryMark
 from sos.host.imports import preload
@@ -198,6 +198,12 @@ def serve(
     config: Config, port_flags: Mapping[str, str] = PORT_FLAGS, shared: SharedPorts | None = None
 ) -> int:
     """Run one node until it stops, and return its exit code. Raises: StartRefused."""
+    is_partial = os.path.exists(os.path.join(config.node.data, UNFINISHED_CONVERSION))
+    if is_partial and not config.is_converting:
+        raise StartRefused(
+            f"{config.node.data} holds an unfinished conversion: start `sos minio server` with "
+            "MinIO's own paths to finish it"
+        )
     make_lossy()
     log.set_format(config.log.format)
     clock = SystemClock()

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import re
 import shlex
+from copy import deepcopy
 from dataclasses import replace
 from typing import Any, Final, NoReturn
 
@@ -63,8 +64,22 @@ def minio() -> None:
 @click.option("--anonymous", is_flag=True, help="Do not log requests, as with --quiet.")
 @click.option("--quiet", is_flag=True, help="Log only warnings and errors.")
 @click.option("--json", is_flag=True, help="Log JSON lines, also on a terminal.")
+@click.option(
+    "--accept-loss",
+    is_flag=True,
+    help="Convert a MinIO volume without the items that cannot be read or carried over. "
+    "Variable: SOS_ACCEPT_LOSS.",
+)
+@click.option(
+    "--ignore-minio-writes",
+    is_flag=True,
+    help="Serve a converted volume without what MinIO has written to it since. "
+    "Variable: SOS_IGNORE_MINIO_WRITES.",
+)
 def server(**given: Any) -> None:  # noqa: ANN401
     """Run one node in MinIO mode that keeps its data in DIR, or one for each of several drives.
+
+    A volume of MinIO is converted at the first start, into DIR/.sos. Its files stay unchanged.
 
     URLs such as http://minio{1...4}/data{1...2} form a cluster with a node on each host.
 
@@ -77,6 +92,8 @@ def server(**given: Any) -> None:  # noqa: ANN401
     except (ValueError, click.UsageError) as error:
         raise click.UsageError(f"MINIO_OPTS: {error}") from error
     given = {name: given[name] or options[name] for name in given}
+    for name in ("accept_loss", "ignore_minio_writes"):
+        given[name] |= _is_set(f"SOS_{name.upper()}", variables)
     other_flags.report(given, variables)
     flags = ServerFlags(**given)
     volumes = flags.directories or tuple(variables.take("VOLUMES").split())
@@ -86,15 +103,25 @@ def server(**given: Any) -> None:  # noqa: ANN401
         if len(listed.hosts) > 1:
             _serve_node(listed.member_config())
         flags = listed.local_flags
-    if len(paths := data_directories(flags, variables)) > 1:
+
+    def settings(path: str) -> Config:
+        return translate(replace(flags, directories=(path,)), deepcopy(variables))
+
+    from sos.cli.minio.conversion.start import open_volumes
+
+    paths, load = open_volumes(data_directories(flags, variables), settings, flags, _PORT_FLAGS)
+    if len(paths) > 1:
         from sos.node.drives.supervisor import serve_drives
 
-        def load(path: str) -> Config:
-            return translate(replace(flags, directories=(path,)), variables)
-
         raise SystemExit(serve_drives(paths, load, _PORT_FLAGS))
-    config = translate(replace(flags, directories=tuple(paths)), variables)
-    _serve_node(config)
+    _serve_node(load(paths[0]))
+
+
+def _is_set(name: str, variables: Variables) -> bool:
+    try:
+        return bool(click.BOOL(variables.others.get(name) or False))
+    except click.BadParameter as error:
+        raise click.UsageError(f"{name}: expected true or false") from error
 
 
 def _serve_node(config: Config) -> NoReturn:

@@ -12,7 +12,7 @@ from sos.base.text_input import split_list, trim
 from sos.base.values import value
 from sos.cli.minio import certificates, resources
 from sos.cli.minio.variables import Variables, master_keys, root_login
-from sos.config.drive_paths import expand_paths, has_store
+from sos.config.drive_paths import expand_paths, has_store, store_of
 from sos.config.loader import load
 from sos.config.model import Config, Provisioning
 
@@ -43,6 +43,8 @@ class ServerFlags:
     json: bool
     anonymous: bool
     config_dir: str | None
+    accept_loss: bool
+    ignore_minio_writes: bool
     url_scheme: str = ""  # "http" or "https" if the drives were given as URLs.
 
 
@@ -137,7 +139,7 @@ def data_directories(flags: ServerFlags, variables: Variables) -> list[str]:
         raise ConfigProblems([*variables.absent_files, *variables.doubts, problem])
     paths = expand_paths(directories)
     doubts, variables.doubts = variables.doubts, []
-    if doubts and not any(has_store(os.path.expanduser(trim(path))) for path in paths):
+    if doubts and not any(has_store(store_of(os.path.expanduser(trim(path)))) for path in paths):
         raise ConfigProblems(doubts)
     variables.warnings += doubts
     if not variables.volumes:  # Later calls name only one of the drives.

@@ -1,0 +1,377 @@
+"""`sos minio server` on volumes that real MinIO releases wrote."""
+
+import json
+import os
+import re
+import shutil
+import subprocess
+import sys
+from contextlib import contextmanager
+from dataclasses import replace
+from datetime import UTC, datetime
+
+import pytest
+
+from tests.integration.minio.test_server import request
+from tests.support.cluster.nodes import free_ports
+from tests.support.cluster.objects import until
+from tests.support.faults.points import armed
+from tests.support.s3.minio import Store, outcome, run_script, serve_minio
+from tests.support.s3.minio_volumes import (
+    NEWEST,
+    RELEASES,
+    content,
+    fill_rich,
+    make_volume,
+    program,
+    record,
+)
+
+KEYS = ("reader", "writer", "limited")
+
+
+class Server:
+    def __init__(self, directory, drives):
+        self.drives, self._log = drives, directory / "sos.log"
+        (self.port,) = free_ports(1, in_a_row=3 * len(drives) + 2)
+        self.admin_port, self._node_port = self.port + 1, self.port + 2
+        self.store = Store(port=self.port)
+
+    @property
+    def log(self):
+        return self._log.read_text()
+
+    @contextmanager
+    def process(self, *flags, **variables):
+        environment = {
+            "PATH": os.environ["PATH"],
+            "HOME": str(self._log.parent),
+            "SOS_GATEWAYS": "1",
+            "SOS_TEST_MODE": "1",
+            "SOS_LISTEN": f"127.0.0.1:{self._node_port}",
+            "MINIO_ROOT_USER": self.store.access_key,
+            "MINIO_ROOT_PASSWORD": self.store.secret_key,
+            **variables,
+        }
+        command = [sys.executable, "-m", "sos", "minio", "server", *self.drives, *flags]
+        command += ["--address", f"127.0.0.1:{self.port}"]
+        command += ["--console-address", f"127.0.0.1:{self.admin_port}"]
+        with (
+            self._log.open("w") as log,
+            subprocess.Popen(command, env=environment, stdout=log, stderr=log) as process,
+        ):
+            try:
+                yield process
+            finally:
+                process.terminate()
+
+    def status(self, path):
+        try:
+            return request(self.port, "GET", path).status
+        except OSError:
+            return None
+
+    def wait(self, process, condition):
+        until(lambda: process.poll() is not None or condition(), "the server", 180)
+        assert process.poll() is None, self.log
+
+    @contextmanager
+    def serving(self, *flags, **variables):
+        with self.process(*flags, **variables) as process:
+            self.wait(process, lambda: self.status("/minio/health/live") == 200)
+            yield self.store.client()
+        assert process.returncode == 0, self.log
+        assert "Traceback" not in self.log
+
+    @contextmanager
+    def paused(self, point, **variables):
+        """Yield the process, and the file whose removal lets it continue."""
+        pause = self._log.with_name(point)
+        with self.process(SOS_FAILPOINTS=armed(f"{point}=pause:{pause}"), **variables) as process:
+            try:
+                self.wait(process, pause.exists)
+                yield process, pause
+            finally:
+                pause.unlink(missing_ok=True)
+
+    def refusal(self, *flags, **variables):
+        with self.process(*flags, **variables) as process:
+            assert process.wait(120) != 0
+        assert "Traceback" not in self.log
+        return self.log
+
+    def advice(self, name):
+        return re.search(f"`({name} .*?)`", self.log)[1]
+
+
+def sos(*arguments, **variables):
+    command = [sys.executable, "-m", "sos", *arguments]
+    return subprocess.run(command, env=variables, capture_output=True, text=True, timeout=120)
+
+
+def stopped_volume(directory, fill, release=NEWEST, drive_count=1, **options):
+    """Make a volume whose MinIO stopped a minute ago, so that the conversion need not wait."""
+    written = make_volume(directory, release, drive_count, fill, **options)
+    for pattern in ("format.json", "tmp", "tmp/*"):
+        for path in directory.glob(f"*/.minio.sys/{pattern}"):
+            os.utime(path, (0, path.stat().st_mtime - 60))
+    return written
+
+
+def minio_files(drives):
+    return {
+        path: (path.stat().st_ctime_ns, path.is_file() and path.read_bytes())
+        for drive in drives
+        for path in drive.rglob("*")
+        if ".sos" not in path.parts
+    }
+
+
+def fill_small(store):
+    s3 = store.client()
+    for bucket in ("empty", "photos"):
+        s3.create_bucket(Bucket=bucket)
+    s3.put_bucket_versioning(Bucket="photos", VersioningConfiguration={"Status": "Enabled"})
+    for size in (300_000, 1):
+        s3.put_object(Bucket="photos", Key="cat", Body=content(size))
+
+
+def write_dog(store):
+    store.client().put_object(Bucket="photos", Key="dog", Body=b"later")
+
+
+def keys(s3):
+    return [version.key for version in record(s3)["photos"]]
+
+
+def assert_serves(s3, written):
+    """Compare with what MinIO served, under the version ids of the conversion's map."""
+    lines = (written.drives[0] / ".sos/.conversion/version-ids.jsonl").read_text().splitlines()
+    ids = {
+        (row["bucket"], row["key"], row["source_version_id"]): row["version_id"]
+        for row in map(json.loads, lines)
+    }
+    served = record(s3)
+    assert served.keys() == written.served.keys()
+    for bucket, versions in written.served.items():
+        found = {(new.key, new.version_id): new for new in served[bucket]}
+        for old in versions:
+            new = found.pop((old.key, ids.get((bucket, old.key, old.version_id), "null")))
+            assert new == replace(
+                old,
+                version_id=new.version_id,
+                modified_ms=old.modified_ms // 1000 * 1000,  # SOS lists whole seconds.
+                checksums=old.checksums or new.checksums,  # SOS adds one where there is none.
+            )
+        assert not found
+        latest = {old.key: old for old in reversed(versions)}
+        listed = s3.list_objects_v2(Bucket=bucket).get("Contents", [])
+        current = {row["Key"]: row["ETag"].strip('"') for row in listed}
+        assert current == {key: old.etag for key, old in latest.items() if not old.is_marker}
+
+
+def add_identities(store, home):
+    def policy(*statements):
+        return json.dumps({"Version": "2012-10-17", "Statement": statements})
+
+    read = {"Effect": "Allow", "Action": "s3:GetObject", "Resource": "arn:aws:s3:::plain/*"}
+    public = read | {"Principal": "*"}
+    denied = public | {"Effect": "Deny", "Resource": "arn:aws:s3:::plain/a0"}
+    store.client().put_bucket_policy(Bucket="plain", Policy=policy(public, denied))
+    (home / "limit.json").write_text(policy(read))
+    script = f"""
+        mc alias set old {store.endpoint} {store.access_key} {store.secret_key}
+        mc admin user add old reader reader-secret
+        mc admin user add old writer writer-secret
+        mc admin policy attach old readonly --user reader
+        mc admin policy attach old readwrite --user writer
+        mc admin user svcacct add old writer --policy limit.json \
+            --access-key limited --secret-key limited-secret
+    """
+    run_script(script, home, {})
+
+
+def rights(store):
+    found = {"": [request(store.port, "GET", f"/plain/{key}").status for key in ("a0", "aZ")]}
+    for name in KEYS:
+        s3 = replace(store, access_key=name, secret_key=f"{name}-secret").client()
+        found[name] = [
+            outcome(s3.get_object, Bucket="plain", Key="a0"),
+            outcome(s3.get_object, Bucket="versioned", Key="history"),
+            outcome(s3.delete_object, Bucket="plain", Key="absent"),
+        ]
+    return found
+
+
+@pytest.mark.parametrize("drive_count", [1, pytest.param(4, marks=pytest.mark.long)])
+@pytest.mark.parametrize("release", RELEASES)
+def test_sos_serves_what_minio_served_and_minio_still_does(tmp_path, release, drive_count):
+    granted = {}
+
+    def fill(store):
+        fill_rich(store)
+        add_identities(store, tmp_path)
+        granted.update(rights(store))
+
+    written = stopped_volume(tmp_path, fill, release, drive_count)
+    assert (granted[""], granted["limited"][:2]) == ([403, 200], ["ok", "AccessDenied"])
+    before, server = minio_files(written.drives), Server(tmp_path, written.drives)
+    with server.serving(MINIO_DEFAULT_BUCKETS="locked") as s3:
+        assert_serves(s3, written)
+        assert rights(server.store) == granted
+        s3.put_object(Bucket="plain", Key="later", Body=content(100_000))
+    assert minio_files(written.drives) == before
+    with serve_minio(tmp_path, program=program(release), drives=written.drives) as minio:
+        assert record(minio.client()) == written.served
+        until(lambda: rights(minio) == granted, "MinIO has loaded its users", 30)
+    with server.serving() as s3:  # MinIO has only done its housekeeping.
+        assert s3.get_object(Bucket="plain", Key="later")["Body"].read() == content(100_000)
+
+
+def test_a_converted_volume_works_before_and_after_the_advised_deletion(tmp_path):
+    (data,) = stopped_volume(tmp_path, fill_small).drives
+    server = Server(tmp_path, [data])
+    with server.serving() as s3:
+        removal = server.advice("rm")
+        assert str(server.admin_port) in (data / ".sos/addresses").read_text()
+        assert "photos" in sos("bucket", "list", SOS_DATA=str(data)).stdout
+        s3.delete_bucket(Bucket="empty")
+    shutil.rmtree(data / ".minio.sys")  # The deletion is interrupted.
+    (data / "fresh").mkdir()
+    with server.serving() as s3:
+        assert list(record(s3)) == ["fresh", "photos"]
+        subprocess.run(["sh", "-c", removal], check=True)
+        assert keys(s3) == ["cat", "cat"]
+    assert os.listdir(data) == [".sos"]
+    assert sos("verify", data).returncode == 0
+
+
+def test_a_conversion_answers_only_its_probes_and_survives_interruptions(tmp_path):
+    written = stopped_volume(tmp_path, fill_small)
+    server = Server(tmp_path, written.drives)
+    with server.paused("import.bucket_created") as (process, _):
+        paths = ("/_sos/healthz", "/_sos/readyz", "/minio/health/live", "/photos/cat")
+        assert list(map(server.status, paths)) == [200, 503, None, None]
+        assert request(server.admin_port, "GET", "/healthz").status == 200
+        until(lambda: " s: listing empty" in server.log, "a line of progress", 30)
+        process.terminate()
+    assert process.returncode == 0
+    assert "Traceback" not in server.log
+    ports = (
+        f"--{name}=127.0.0.1:{server.port + i}" for i, name in enumerate(("s3", "admin", "listen"))
+    )
+    assert "unfinished conversion" in sos("serve", written.drives[0] / ".sos", *ports).stderr
+    for point in ("import.stored", "convert.before_finish"):
+        with server.paused(point) as (process, _):
+            assert "rm -rf" not in server.log
+            process.kill()
+            process.wait()
+    with server.serving() as s3:
+        assert_serves(s3, written)
+
+
+def test_lifecycle_rules_wait_for_the_end_of_the_conversion(tmp_path):
+    def fill(store):
+        s3 = store.client()
+        for bucket in ("logs", "photos"):
+            s3.create_bucket(Bucket=bucket)
+            s3.put_object(Bucket=bucket, Key="old")
+        past = {"Date": datetime(2020, 1, 1, tzinfo=UTC)}
+        rules = {"Rules": [{"Status": "Enabled", "Filter": {"Prefix": ""}, "Expiration": past}]}
+        s3.put_bucket_lifecycle_configuration(Bucket="logs", LifecycleConfiguration=rules)
+
+    with serve_minio(tmp_path, program=program(NEWEST)) as minio:
+        fill(minio)
+    server = Server(tmp_path, [tmp_path / "drive"])
+    often, pause = {"SOS_TEST_SWEEP_PERIOD_S": "0.02"}, tmp_path / "pause"
+    with server.process(
+        SOS_FAILPOINTS=armed(f"import.bucket_created=pause:{pause}:2"), **often
+    ) as process:
+        server.wait(process, lambda: server.log.count(" s: listing photos") >= 2)
+        process.kill()
+    with server.serving(**often) as s3:
+        assert "logs: copied 0 versions (0 B), 1 unchanged" in server.log
+        until(lambda: not s3.list_objects_v2(Bucket="logs")["KeyCount"], "the rule acts", 60)
+
+
+def test_later_writes_of_minio_stop_the_start_until_one_side_is_chosen(tmp_path):
+    server = Server(tmp_path, stopped_volume(tmp_path, fill_small).drives)
+    with server.serving() as s3:
+        s3.put_object(Bucket="photos", Key="bird")
+    stopped_volume(tmp_path, write_dog)
+    assert "1 change ('objects of photos')" in server.refusal()
+    for variables in ({"SOS_IGNORE_MINIO_WRITES": "true"}, {}):
+        with server.serving(**variables) as s3:
+            assert keys(s3) == ["bird", "cat", "cat"]
+
+    def administer(store):
+        alias = f"http://{store.access_key}:{store.secret_key}@127.0.0.1:{store.port}"
+        script = "mc rb old/empty; mc admin user add old new new-secret"
+        run_script(script, tmp_path, {"MC_HOST_old": alias})
+
+    written = stopped_volume(tmp_path, administer)
+    assert "2 changes ('identities', 'settings of empty')" in server.refusal()
+    subprocess.run(["sh", "-c", server.advice("mv")], check=True)
+    with server.serving() as s3:
+        assert_serves(s3, written)
+
+
+def test_a_minio_that_runs_during_the_conversion_stops_it(tmp_path):
+    server = Server(tmp_path, stopped_volume(tmp_path, fill_small).drives)
+    with server.paused("import.stored") as (process, pause):
+        written = stopped_volume(tmp_path, write_dog)
+        pause.unlink()
+        assert process.wait(60) != 0
+    assert "MinIO is running" in server.log
+    assert "since the conversion began" in server.refusal("--accept-loss")
+    subprocess.run(["sh", "-c", server.advice("rm")], check=True)
+    with server.serving() as s3:
+        assert_serves(s3, written)
+
+
+def test_an_idle_minio_on_the_volume_stops_the_start(tmp_path):
+    with serve_minio(tmp_path, program=program(NEWEST)) as minio:
+        fill_small(minio)
+        assert re.search("MinIO.* running", Server(tmp_path, [tmp_path / "drive"]).refusal())
+
+
+def test_a_damaged_version_stops_every_start_until_the_loss_is_accepted(tmp_path):
+    (data,) = stopped_volume(tmp_path, fill_small).drives
+    (part,) = data.glob("photos/cat/*/part.1")
+    part.write_bytes(part.read_bytes()[:-4] + b"oops")
+    server = Server(tmp_path, [data])
+    for _ in range(2):
+        assert re.search("(?s)photos 'cat'.*--accept-loss", server.refusal())
+    with server.serving(SOS_ACCEPT_LOSS="true") as s3:
+        assert [version.size_bytes for version in record(s3)["photos"]] == [1]
+        assert "the only copy" in server.log
+    assert json.loads((data / ".sos/.conversion/losses.jsonl").read_text())["key"] == "cat"
+
+
+def test_compressed_objects_and_lack_of_space_are_found_before_anything_is_copied(tmp_path):
+    def fill(store):
+        fill_small(store)
+        store.client().put_object(Bucket="photos", Key="notes.txt", Body=bytes(100_000))
+
+    (data,) = stopped_volume(tmp_path, fill, settings={"MINIO_COMPRESSION_ENABLE": "on"}).drives
+    server = Server(tmp_path, [data])
+    assert re.search("notes.txt.*compress", server.refusal())
+    reserve = str(shutil.disk_usage(data).total)
+    assert "is free" in server.refusal("--accept-loss", SOS_TEST_DISK_RESERVE_BYTES=reserve)
+    assert os.listdir(data / ".sos") == []
+
+
+@pytest.mark.long
+def test_a_drive_of_a_converted_store_can_be_replaced(tmp_path):
+    written = stopped_volume(tmp_path, fill_small, drive_count=4)
+    server, replaced = Server(tmp_path, written.drives), written.drives[1]
+    drives = f"{tmp_path}/drive{{1...4}}"
+    with server.serving() as s3:
+        replaced.rename(tmp_path / "failed")
+        replaced.mkdir()
+        until((replaced / ".sos/addresses").exists, "the new drive runs", 90)
+        until(lambda: sos("status", "--data", drives).returncode == 0, "the store is healthy", 90)
+    with server.serving() as s3:
+        assert_serves(s3, written)
+    assert sos("verify", drives).returncode == 0
+    assert "needs no recovery" in sos("recover", drives).stderr
