@@ -41,6 +41,9 @@ policies: []
 # - {accessKey: app, existingSecret: app, existingSecretKey: password, policy: photos-only}
 # - {accessKey: reader, secretKey: a-long-secret, policy: read-only}
 users: []
+disableUnlistedUsers: false  # Disables the users that this chart created and no longer lists.
+# Allows changes that a rollback to a revision of chart 0.6.0 would undo without a check.
+allowUnguardedRevisions: false
 
 persistence:
   size: 100Gi

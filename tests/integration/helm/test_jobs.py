@@ -1,5 +1,6 @@
 """A node with TLS, the provisioning job and the backup job run from the rendered chart."""
 
+import copy
 import json
 
 import boto3
@@ -12,6 +13,7 @@ from sos.cli.operations.status import fetch
 from tests.support.cluster.helm import Kubelet, find, render
 from tests.support.cluster.nodes import MASTER_KEY, Cluster
 from tests.support.cluster.operator import error_code
+from tests.support.s3.minio import outcome
 from tests.support.s3.tls import make_signed_certificate
 
 pytestmark = pytest.mark.timeout(300)
@@ -125,6 +127,55 @@ def test_provisioning_can_be_repeated_and_follows_the_values(kubelet):
     assert done.stderr.startswith("Error: user reader: ")
     assert "misspelt" in done.stderr
     assert reader.list_objects_v2(Bucket="ledger")["KeyCount"] == 0
+
+
+def test_only_unlisted_users_that_the_chart_created_are_disabled(kubelet):
+    def listing(*names):
+        return [
+            {"accessKey": name, "secretKey": ODD_SECRET, "policy": "read-only"} for name in names
+        ]
+
+    def working():
+        calls = {name: client(kubelet, name, ODD_SECRET).list_objects_v2 for name in names}
+        return [name for name in names if outcome(calls[name], Bucket="photos") == "ok"]
+
+    def operator(*words):
+        job = copy.deepcopy(find(kubelet.resources, "Job"))
+        (container,) = job["spec"]["template"]["spec"]["containers"]
+        container |= {"command": ["python", "-m", "sos"], "args": [*words, container["args"][-1]]}
+        done = kubelet.run(job)
+        assert done.returncode == 0, done.stderr
+
+    names = ["adopted", "dropped", "suspended"]
+    operator("user", "create", "adopted")
+    provision(kubelet, users=listing(*names))
+    operator("user", "disable", "suspended")
+    provision(kubelet, users=[])
+    assert working() == ["adopted", "dropped"]
+
+    provision(kubelet, users=[], buckets=[], policies=[], disableUnlistedUsers=True)
+    assert working() == ["adopted"]
+
+    provision(kubelet, users=listing(*names) + VALUES["users"], disableUnlistedUsers=True)
+    assert working() == ["adopted", "dropped"]
+
+
+def test_conditions_in_the_form_of_minios_chart_all_apply(kubelet):
+    conditions = [
+        {"StringEquals": '"s3:prefix": "own/"'},
+        {"StringEquals": '"aws:username": "lister"'},
+        {"IpAddress": '"aws:SourceIp": [\n  "10.0.0.0/8",\n  "127.0.0.0/8"\n]\n'},
+    ]
+    statement = {"actions": ["s3:ListBucket"], "resources": ["*"], "conditions": conditions}
+    policies = [{"name": "own", "statements": [statement]}]
+    user = {"accessKey": "lister", "secretKey": ODD_SECRET, "policy": "own"}
+    provision(kubelet, policies=policies, users=[user])
+    conditions.append({"Bool": "no JSON"})
+    assert "policy own: write the condition Bool" in provision(kubelet, 1, policies=policies).stderr
+
+    listing = client(kubelet, "lister", ODD_SECRET).list_objects_v2
+    assert outcome(listing, Bucket="ledger", Prefix="own/") == "ok"
+    assert outcome(listing, Bucket="ledger", Prefix="other/") == "AccessDenied"
 
 
 def test_backup_job_leaves_a_backup_in_its_volume(kubelet):

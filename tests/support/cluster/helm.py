@@ -141,6 +141,9 @@ class Kubelet:
                     variables[variable["name"]] = fields[path]
                 case {"secretKeyRef": {"name": name, "key": key}}:
                     variables[variable["name"]] = self.secret(name)[key]
+                case {"configMapKeyRef": {"name": name, "key": key}}:
+                    data = find(self.resources, "ConfigMap", name)["data"]
+                    variables[variable["name"]] = data[key]
                 case _:
                     variables[variable["name"]] = resolve(variable["value"])
         python, *words = *container.get("command", ("python", "-m", "sos")), *container["args"]

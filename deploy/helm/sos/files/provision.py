@@ -1,6 +1,7 @@
 """Applies the chart's buckets, policies, users and replica count. A second run changes nothing.
 
-Whatever the values do not mention is left as it is.
+Whatever the values do not mention is left as it is, except with disableUnlistedUsers. After a
+rollback, the users and the replica count stay, so no old password returns and no replica is lost.
 """
 
 from __future__ import annotations
@@ -32,6 +33,8 @@ POLL_INTERVAL_S = 2
 WAIT_S_MAX = 600
 POLICY_VERSION = "2012-10-17"
 STATEMENT_ID = "HelmChart"
+# The values of the tag that marks the users that this release has created.
+CREATED, DISABLED = "created", "disabled"
 DOWNLOAD = ["s3:GetObject", "s3:ListBucket"]
 UPLOAD = ["s3:PutObject", "s3:AbortMultipartUpload", "s3:ListMultipartUploadParts"]
 ANONYMOUS_ACTIONS = {
@@ -152,6 +155,23 @@ def allow_anonymous(s3: BucketSettings, bucket: str, actions: list[str]) -> None
         s3.request("DELETE", bucket, "policy")
 
 
+def parse_conditions(entries: list[dict[str, str]]) -> JsonObject:
+    """Convert the form of MinIO's chart, which gives each operator JSON without its braces."""
+    condition: JsonObject = {}
+    for operator, text in (pair for entry in entries for pair in entry.items()):
+        try:
+            pairs = json.loads(f"{{{text}}}", object_pairs_hook=tuple)
+        except ValueError:
+            pairs = ()
+        if not pairs:
+            raise click.ClickException(f'write the condition {operator} as "KEY": "VALUE", in JSON')
+        for key, value in pairs:
+            if key in condition.setdefault(operator, {}):
+                raise click.ClickException(f"the condition {operator} has the key {key} twice")
+            condition[operator][key] = value
+    return condition
+
+
 def apply_policy(iam: Client, policy: JsonObject, *, is_minio: bool) -> None:
     fields = {
         "effect": "Effect",
@@ -163,33 +183,71 @@ def apply_policy(iam: Client, policy: JsonObject, *, is_minio: bool) -> None:
         {"Effect": "Allow"} | {fields[name]: value for name, value in statement.items()}
         for statement in policy["statements"]
     ]
+    for statement in statements:
+        is_list = isinstance(statement.get("Condition"), list)
+        if is_list and (condition := parse_conditions(statement.pop("Condition"))):
+            statement["Condition"] = condition
     document = json.dumps({"Version": POLICY_VERSION, "Statement": statements})
     put = "PutMinioPolicy" if is_minio else "PutPolicy"
     iam.run(put, PolicyName=policy["name"], PolicyDocument=document)
 
 
-def apply_user(iam: Client, user: JsonObject, secret: str) -> None:
+def read_tag(iam: Client, name: str, tag: str) -> str | None:
+    rows = iam.rows("ListUserTags", "Tags", UserName=name)
+    return next((row["Value"] for row in rows if row["Key"] == tag), None)
+
+
+def status_change(name: str, tag: str, state: str) -> list[JsonObject]:
+    return [
+        action("SetUserStatus", UserName=name, Enabled=state != DISABLED),
+        action("TagUser", UserName=name, Tags=[{"Key": tag, "Value": state}]),
+    ]
+
+
+def disable_unlisted(iam: Client, listed: set[str], tag: str) -> None:
+    for name in (row["UserName"] for row in iam.rows("ListUsers", "Users")):
+        if name in listed or read_tag(iam, name, tag) is None:
+            continue
+        # A user that an operator has disabled keeps its tag, so listing it again enables nothing.
+        if iam.run("DescribeUser", UserName=name)["User"]["Enabled"]:
+            iam.run_all(status_change(name, tag, DISABLED))
+            click.echo(f"user {name}: disabled")
+
+
+def apply_user(iam: Client, user: JsonObject, secret: str, tag: str) -> None:
     """Set the user's secret and attached policies in one atomic change."""
     name = user["accessKey"]
     attached = []
     similar = iam.rows("ListUsers", "Users", NamePrefix=name)
-    if "policy" in user and any(row["UserName"] == name for row in similar):
+    exists = any(row["UserName"] == name for row in similar)
+    if "policy" in user and exists:
         attached = iam.rows("ListAttachedUserPolicies", "AttachedPolicies", UserName=name)
     detach = [action("DetachUserPolicy", UserName=name, PolicyArn=p["PolicyArn"]) for p in attached]
     policies = user.get("policy", "").replace(",", " ").split()
     put = action("PutMinioUser", UserName=name, Policies=policies)
     put["sealed_arguments"] = {"SecretAccessKey": seal_for_node(None, secret)}
-    iam.run_all([*detach, put])
+    enables = not exists or read_tag(iam, name, tag) == DISABLED
+    iam.run_all([*detach, put, *(status_change(name, tag, CREATED) if enables else ())])
 
 
 @click.command(help=__doc__)
 @admins_option
 @click.option("--endpoint", required=True)
 @click.option("--values", "path", required=True, type=Path)
-def main(admins: Sequence[Address], endpoint: str, path: Path) -> None:
+@click.option("--revision", required=True, type=int)
+@click.option("--user-tag", "tag", required=True)
+def main(admins: Sequence[Address], endpoint: str, path: Path, revision: int, tag: str) -> None:
     values = json.loads(path.read_bytes())
+    if revision < int(os.environ.get("LATEST_REVISION", "0")):
+        click.echo("users and blobReplicas: not rolled back; `helm upgrade` changes them")
+        values |= {"users": [], "disableUnlistedUsers": False, "blobReplicas": None}
     replicas = values["blobReplicas"]
     admin = wait_for_cluster(admins, replicas if isinstance(replicas, int) else 1)
+    iam = Client(admin, data=None, account="root", as_json=False)
+    # This comes first, so that a mistake in another value does not prolong anyone's access.
+    if values.get("disableUnlistedUsers"):
+        with step("disableUnlistedUsers"):
+            disable_unlisted(iam, {user["accessKey"] for user in values["users"]}, tag)
     if replicas:
         with step("blobReplicas"):
             body = {"replicas": replicas, "confirm": True}
@@ -198,7 +256,6 @@ def main(admins: Sequence[Address], endpoint: str, path: Path) -> None:
     for bucket in values["buckets"]:
         with step(f"bucket {bucket['name']}"):
             apply_bucket(admin, s3, bucket)
-    iam = Client(admin, data=None, account="root", as_json=False)
     for policy in values["policies"]:
         with step(f"policy {policy['name']}"):
             apply_policy(iam, policy, is_minio=values["minioMode"])
@@ -207,7 +264,7 @@ def main(admins: Sequence[Address], endpoint: str, path: Path) -> None:
             secret = user.get("secretKey") or os.environ[f"USER_SECRET_{index}"].rstrip("\r\n")
             if not secret:
                 raise click.ClickException("the key in existingSecret is empty")
-            apply_user(iam, user, secret)
+            apply_user(iam, user, secret, tag)
 
 
 if __name__ == "__main__":

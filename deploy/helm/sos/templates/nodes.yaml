@@ -17,6 +17,12 @@ metadata:
   annotations:
     sos/revision: {{ include "sos.revision" . | quote }}
     sos/replicas: {{ quote $group.replicas }}
+    {{- if eq $role "voter" }}
+    sos/guarded-since: {{ include "sos.guardedSince" . | quote }}
+    {{- else if include "sos.unguardedRevisions" . }}
+    sos/kept: "true"  # See rollback.yaml.
+    helm.sh/resource-policy: keep
+    {{- end }}
 spec:
   serviceName: {{ include "sos.fullname" . }}-nodes
   replicas: {{ $group.replicas }}

@@ -1,4 +1,4 @@
-{{- if or .Values.buckets .Values.policies .Values.users .Values.blobReplicas }}
+{{- if or .Values.buckets .Values.policies .Values.users .Values.blobReplicas .Values.disableUnlistedUsers }}
 {{- $name := print (include "sos.fullname" .) "-provision" }}
 apiVersion: v1
 kind: Secret
@@ -6,7 +6,7 @@ metadata:
   {{- include "sos.metadata" (list . "-provision") | nindent 2 }}
 data:
   provision.py: {{ .Files.Get "files/provision.py" | b64enc }}
-  values.json: {{ pick .Values "buckets" "policies" "users" "blobReplicas" "region" "minioMode" | toJson | b64enc }}
+  values.json: {{ pick .Values "buckets" "policies" "users" "disableUnlistedUsers" "blobReplicas" "region" "minioMode" | toJson | b64enc }}
 ---
 # This is no hook. Under --wait, a hook would wait for an application that waits for its bucket.
 apiVersion: batch/v1
@@ -25,10 +25,15 @@ spec:
           command: [python, /etc/sos/job/provision.py]
           args:
             - --values=/etc/sos/job/values.json
+            - --revision={{ .Release.Revision }}
+            - --user-tag=helm/{{ .Release.Namespace }}/{{ include "sos.fullname" . }}
             - --endpoint={{ include "sos.endpoint" . }}
             {{- include "sos.adminArguments" . | indent 12 }}
           env:
             {{- include "sos.rootVariables" . | nindent 12 }}
+            - name: LATEST_REVISION
+              valueFrom:
+                configMapKeyRef: {name: {{ include "sos.fullname" . }}-latest, key: revision, optional: true}
             {{- range $index, $user := .Values.users }}
             {{- if .existingSecret }}
             {{- include "sos.secretVariable" (list (print "USER_SECRET_" $index) .existingSecret .existingSecretKey) | nindent 12 }}

@@ -1,0 +1,56 @@
+{{- /* A rollback applies a stored revision, so checks.yaml does not run. Only stored hooks do. */}}
+{{- $count := int .Values.storageNodes.replicas }}
+
+{{- /*
+Each storage node has an immutable ConfigMap. A rollback to this revision first creates the one of
+the next node. If that node exists, Kubernetes refuses, and Helm stops before any other change.
+*/}}
+{{- range $index := until (add1 $count | int) }}
+---
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  {{- include "sos.metadata" (list $ (printf "-node-%d-holds-data" $index)) | nindent 2 }}
+  {{- if eq $index $count }}
+  annotations: {helm.sh/hook: pre-rollback, helm.sh/hook-delete-policy: hook-succeeded}
+  {{- end }}
+immutable: true
+data:
+  storage-{{ $index }}: {{ ternary "absent" "member" (eq $index $count) }}
+{{- end }}
+---
+# A rollback does not restore a hook, so a provisioning job learns here that it is outdated.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  {{- include "sos.metadata" (list . "-latest") | nindent 2 }}
+  annotations: {helm.sh/hook: "pre-install,pre-upgrade"}
+data:
+  revision: {{ quote .Release.Revision }}
+
+{{- $live := lookup "apps/v1" "StatefulSet" .Release.Namespace (print (include "sos.fullname" .) "-storage") }}
+{{- $wasKept := dig "metadata" "annotations" "sos/kept" "" $live }}
+{{- if ternary (include "sos.unguardedRevisions" .) $wasKept (gt $count 0) }}
+---
+# Helm must keep the storage nodes while a revision lacks the hook above. After an uninstallation or
+# a confirmed shrink to zero, this empty StatefulSet replaces them, and is then deleted.
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  {{- include "sos.metadata" (list . "-storage") | nindent 2 }}
+  annotations:
+    helm.sh/hook: {{ ternary "post-delete" "post-upgrade" (gt $count 0) }}
+    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+spec:
+  replicas: 0
+  serviceName: {{ include "sos.fullname" . }}-nodes
+  selector: {matchLabels: {sos/role: none}}
+  template:
+    metadata: {labels: {sos/role: none}}
+    spec:
+      {{- include "sos.pod" . | nindent 6 }}
+      volumes: [{name: tmp, emptyDir: {}}, {name: tls, emptyDir: {}}]
+      containers:
+        - name: sos
+          {{- include "sos.container" . | nindent 10 }}
+{{- end }}

@@ -1,0 +1,146 @@
+"""`helm rollback` against a real Kubernetes API server takes away no storage node."""
+
+import re
+import shutil
+import subprocess
+
+import pytest
+
+from tests.support.cluster.control_plane import ControlPlane
+from tests.support.cluster.helm import CHART, Kubelet, find, helm
+from tests.support.cluster.nodes import REPOSITORY, Cluster, free_ports
+from tests.support.cluster.operator import s3_client
+from tests.support.cluster.releases import RELEASE_0_6_0
+from tests.support.s3.minio import outcome
+
+pytestmark = [
+    pytest.mark.long,
+    pytest.mark.skipif(not shutil.which("micromamba"), reason="needs micromamba, to install etcd"),
+    pytest.mark.timeout(900),
+]
+
+
+@pytest.fixture(scope="module")
+def plane(tmp_path_factory):
+    with ControlPlane(tmp_path_factory.mktemp("plane"), free_ports(3)) as plane:
+        plane.start()
+        yield plane
+
+
+@pytest.fixture(scope="module")
+def released_chart(tmp_path_factory):
+    path = tmp_path_factory.mktemp("released") / "sos.tgz"
+    tree = f"{RELEASE_0_6_0}:deploy/helm"
+    subprocess.run(["git", "archive", "--output", path, tree, "sos"], cwd=REPOSITORY, check=True)
+    return path
+
+
+class Release:
+    def __init__(self, plane, name):
+        self.plane, self.name = plane, name
+
+    def helm(self, command, *words, values=None, error=""):
+        done = helm(command, self.name, *words, values=values, kubeconfig=self.plane.kubeconfig)
+        assert bool(done.returncode) == bool(error), done.stderr
+        assert error in done.stderr
+        return done
+
+    def upgrade(self, count, chart=CHART, *, shrinks=False, error="", **values):
+        nodes = {"replicas": 3, "storageNodes": {"replicas": count, "allowScaleDown": shrinks}}
+        return self.helm("upgrade", chart, "--install", values=nodes | values, error=error)
+
+    def resources(self, kind, group="api/v1"):
+        path = f"{kind.lower()}s?labelSelector=app.kubernetes.io/instance={self.name}"
+        found = self.plane.request("GET", path, group=group)["items"]
+        return [{**one, "kind": kind} for one in found]
+
+    def sizes(self):
+        return [one["spec"]["replicas"] for one in self.resources("StatefulSet", "apis/apps/v1")]
+
+
+def app(password):
+    return [{"accessKey": "app", "secretKey": password, "policy": "read-only"}]
+
+
+def test_rollback_is_refused_until_the_nodes_are_removed(plane):
+    release = Release(plane, "grown")
+    for count in (0, 1, 3):
+        release.upgrade(count)
+    jobs = release.resources("Job", "apis/batch/v1")
+
+    for revision in ("1", "2"):
+        release.helm("rollback", revision, error="holds-data")
+        assert release.sizes() == [3, 3]
+    assert release.resources("Job", "apis/batch/v1") == jobs
+
+    plane.request("DELETE", "secrets?labelSelector=owner=helm,name=grown,status=pending-rollback")
+    release.upgrade(1, shrinks=True)
+    release.helm("rollback", "2")
+    assert release.sizes() == [3, 1]
+    release.upgrade(2)
+    release.helm("uninstall")
+    assert release.sizes() == []
+
+
+def test_nodes_outlive_a_rollback_to_the_released_chart(plane, released_chart):
+    release = Release(plane, "kept")
+    release.upgrade(0, released_chart)
+    release.upgrade(3)
+
+    release.helm("rollback", "1")
+    assert release.sizes() == [3, 3]
+
+    release.upgrade(0, error="sos member remove")
+    release.upgrade(3)
+    release.upgrade(0, shrinks=True)
+    assert release.sizes() == [3]
+    release.upgrade(1)
+    release.helm("uninstall")
+    assert release.sizes() == []
+
+
+def test_change_that_the_released_chart_would_undo_needs_its_revisions_gone(plane, released_chart):
+    release = Release(plane, "old")
+    before = {"blobReplicas": 2, "users": app("old-password")}
+    after = {"blobReplicas": 3, "users": app("new-password")}
+    release.upgrade(1, released_chart, **before)
+    release.upgrade(1, **before)
+    release.helm("rollback", "1")
+
+    changes = "the new storage nodes and the higher blobReplicas and the new password of app"
+    refusal = release.upgrade(2, **after, error=changes).stderr
+    release.upgrade(1, **before)
+    release.upgrade(2, **before, allowUnguardedRevisions=True)
+    for name in re.search("delete secret (.*?)`", refusal)[1].split():
+        plane.request("DELETE", f"secrets/{name}")
+    release.upgrade(3, **after)
+
+    release.helm("rollback", "1", error="no 1 version")
+    assert release.sizes() == [3, 3]
+    release.helm("uninstall")
+    assert release.sizes() == []
+
+
+def test_restored_job_keeps_passwords_and_replicas(plane, tmp_path):
+    release = Release(plane, "sos")
+    values = {"replicas": 1, "environment": {"SOS_GATEWAYS": 1}, "buckets": [{"name": "photos"}]}
+
+    def resources():
+        kinds = {"StatefulSet": "apis/apps/v1", "Job": "apis/batch/v1"}
+        kinds |= dict.fromkeys(("Secret", "ConfigMap"), "api/v1")
+        return [one for kind, group in kinds.items() for one in release.resources(kind, group)]
+
+    release.upgrade(0, **values, blobReplicas=1, users=app("old-password"))
+    release.upgrade(0, **values, users=app("new-password"))
+    with Cluster(tmp_path, count=1) as cluster:
+        kubelet = Kubelet(cluster, resources(), {})
+        kubelet.start("sos-0")
+        assert kubelet.run(find(kubelet.resources, "Job")).returncode == 0
+
+        release.helm("rollback")
+        kubelet.resources = resources()
+        done = kubelet.run(find(kubelet.resources, "Job"))
+
+        assert re.findall("(.*): applied", done.stdout) == ["bucket photos"], done.stderr
+        s3 = s3_client(cluster.nodes[0], "app", "new-password")
+        assert outcome(s3.list_objects_v2, Bucket="photos") == "ok"
