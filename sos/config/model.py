@@ -361,7 +361,7 @@ class AdminConfig:
     ] = ""
     tls_key: Annotated[
         str,
-        Option("--admin-tls-key", parsers.FILE, "The certificate's unencrypted PEM private key."),
+        Option("--admin-tls-key", parsers.FILE, "The certificate's PEM private key."),
     ] = ""
     auth: Annotated[
         str,
