@@ -54,6 +54,10 @@ _ACTIONS = {
     "`sos mirror add`, `promote`, `remove` or `set --access`, once every member supports it": [
         (tag, 2) for tag in (13, 14, 15)
     ],
+    "A policy with `jwt:groups` or `sts:DurationSeconds`, a user name with a space": [
+        (30, 8),
+        (49, 2),
+    ],
     "`sos cluster raise-level`": [(12, 12)],
     "Setting a new erasure scheme, once every member supports the level": [
         (124, 1),

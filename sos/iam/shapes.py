@@ -19,17 +19,47 @@ T = TypeVar("T")
 Row = TypeVar("Row")
 
 TAGS_MAX: Final = 50
-_TEXT: Final = r"\A[^\x00-\x08\x0b-\x1f\x7f-\x9f\ud800-\udfff\ufffe\uffff]*\Z"
-_NAME: Final = r"\A[A-Za-z0-9_+=,.@-]+\Z"
-_TAG: Final = r"\A[\w .:/=+@-]*\Z"
+NAME_CHARACTERS: Final = "letters, digits and _+=,.@-"
+_FORMS: Final[dict[str, str]] = {}  # How msgspec's errors name each pattern, and its description.
 
-Name = Annotated[str, Meta(pattern=_NAME, max_length=64)]
-PolicyName = Annotated[str, Meta(pattern=_NAME, max_length=128)]
-Path = Annotated[str, Meta(pattern=r"\A/([A-Za-z0-9_+=,.@-]+/)*\Z", max_length=512)]
-Text = Annotated[str, Meta(pattern=_TEXT, max_length=1000)]
-Word = Annotated[str, Meta(pattern=r"\A[!-~]+\Z", max_length=255)]
-Arn = Annotated[str, Meta(pattern=r"\A[!-~]+\Z", max_length=1000)]
-TagKey = Annotated[str, Meta(pattern=_TAG, min_length=1, max_length=128)]
+
+def text_form(pattern: str, description: str) -> Meta:
+    """Return the constraint that all of a text matches ``pattern``."""
+    pattern = rf"\A{pattern}\Z"
+    _FORMS[f"`str` matching regex {pattern!r}"] = description
+    return Meta(pattern=pattern)
+
+
+def readable(error: Exception) -> str:
+    """Return a validation error with the field first, and with a description for a pattern."""
+    problem, _, name = str(error).partition(" - at `$.")
+    for pattern, description in _FORMS.items():
+        problem = problem.replace(pattern, description)
+    return f"{name.rstrip('`')}: {problem}" if name else problem
+
+
+_UNPRINTABLE: Final = r"\x00-\x08\x0b-\x1f\x7f-\x9f\ud800-\udfff\ufffe\uffff"
+_TEXT: Final = text_form(f"[^{_UNPRINTABLE}]*", "text without control characters")
+_TAG: Final = text_form(r"[\w .:/=+@-]*", "letters, digits, spaces and _.:/=+@-")
+_PATH: Final = text_form("/([A-Za-z0-9_+=,.@-]+/)*", f"a path such as /a/b/, of {NAME_CHARACTERS}")
+_AWS_NAME: Final = text_form("[A-Za-z0-9_+=,.@-]+", NAME_CHARACTERS)
+# A policy from another cluster uses "unconfirmed:" for names that must match nobody.
+_NAME: Final = text_form(
+    rf"(?!\s|(?i:arn:|unconfirmed:))[^{_UNPRINTABLE}\t\n/*?]+(?<!\s)",
+    "a name without control characters, '/', '*', '?', outer spaces, or 'arn:' or 'unconfirmed:'"
+    " at its start",
+)
+
+# IAM creates only the names that AWS allows, but it also manages those that MinIO's calls create.
+NewName = Annotated[str, _AWS_NAME, Meta(max_length=64)]
+NewPolicyName = Annotated[str, _AWS_NAME, Meta(max_length=128)]
+Name = Annotated[str, _NAME, Meta(max_length=64)]
+PolicyName = Annotated[str, _NAME, Meta(max_length=128)]
+Path = Annotated[str, _PATH, Meta(max_length=512)]
+Text = Annotated[str, _TEXT, Meta(max_length=1000)]
+Word = Annotated[str, text_form("[!-~]+", "ASCII text without spaces"), Meta(max_length=255)]
+Arn = Annotated[str, _TEXT, Meta(min_length=1, max_length=1000)]
+TagKey = Annotated[str, _TAG, Meta(min_length=1, max_length=128)]
 
 _IRREGULAR_NAMES: Final = {
     "name": "{}Name",
@@ -112,7 +142,7 @@ def page_of(element: str, content: list[T], marker: str | None) -> Page[T]:
 # --- tags -----------------------------------------------------------------------------------------
 class Tag(Shape, frozen=True):
     key: TagKey
-    value: Annotated[str, Meta(pattern=_TAG, max_length=256)]
+    value: Annotated[str, _TAG, Meta(max_length=256)]
 
 
 Tags = Annotated[tuple[Tag, ...], Meta(max_length=TAGS_MAX)]

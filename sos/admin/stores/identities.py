@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable, Mapping, Sequence
-from typing import Final, TypeVar
+from typing import TypeVar
 
 import msgspec
 
@@ -24,13 +23,11 @@ from sos.iam.actions import ACTIONS
 from sos.iam.actors import Operator
 from sos.iam.declaration import Step
 from sos.iam.directory import Directory
-from sos.iam.shapes import Paging
+from sos.iam.shapes import Paging, readable
 from sos.s3.access.explain import Explanation, explain
 from sos.s3.errors import S3Error
 
 T = TypeVar("T")
-
-_MISMATCH: Final = re.compile(r"Expected `str` matching regex '\\\\A\[(A-Z[^]]*)]\+\\\\Z'")
 
 
 class Identities:
@@ -62,7 +59,7 @@ class Identities:
         try:
             arguments = msgspec.convert(fields, action.arguments)
         except msgspec.ValidationError as error:
-            raise ValueError(f"ValidationError: {_readable(error)}") from error
+            raise ValueError(f"ValidationError: {readable(error)}") from error
         if isinstance(arguments, Paging) and arguments.max_items > PAGE_ROWS:
             arguments = msgspec.structs.replace(arguments, max_items=PAGE_ROWS)
         return action.step(arguments)
@@ -103,10 +100,3 @@ class Identities:
             return explain(view, record, action, resource, context, now_ms=self._clock.wall_ms())
 
         return await self.read(decide)
-
-
-def _readable(error: msgspec.ValidationError) -> str:
-    """Put the field first, and replace the pattern of a name by the characters that it allows."""
-    problem, _, field = str(error).partition(" - at `$.")
-    problem = _MISMATCH.sub(r"Expected one or more of the characters \1", problem)
-    return f"{field.rstrip('`')}: {problem}" if field else problem

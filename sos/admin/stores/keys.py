@@ -318,6 +318,10 @@ class AccessKeys:
 
     async def revoke(self, access_key: str) -> bool:
         """Revoke ``access_key``. Returns False if it is unknown."""
+        if " " in access_key:  # Members below level 16 have no such key, and cannot decode its id.
+            with await self._current_view() as view:
+                if view.access_key(AccessKeyId(access_key)) is None:
+                    return False
         result = await self._member.propose(RevokeAccessKey(access_key=AccessKeyId(access_key)))
         return not isinstance(result, Rejection)
 

@@ -99,7 +99,7 @@ from sos.catalog.schema.history import (
     SetHistoryWindow,
     TrimHistory,
 )
-from sos.catalog.schema.identities import ChangeIdentities
+from sos.catalog.schema.identities import ChangeIdentities, has_level_16_keys, stored_id
 from sos.catalog.schema.layout import Computed, Layout, Registry, Version, codec_of
 from sos.catalog.schema.master_keys import RewrappedRow, wrapped_key_fields, wrapped_key_from
 from sos.catalog.schema.mirror_leases import EndMirrorLeases, LeaseCommand, SetMirrorLease
@@ -263,6 +263,11 @@ def _has_bindings(change: PutBucketSetting, start: bytes = BOUND_POLICY_START) -
         when=lambda c: c.setting is BucketSetting.NOTIFICATION and has_minio_rules(c.document),
     ),
     Version(7, LEVEL_PROTECTION, when=lambda c: _has_bindings(c, CARRIED_POLICY_START)),
+    Version(
+        8,
+        LEVEL_ENCODED_BODIES,
+        when=lambda c: _has_bindings(c) and has_level_16_keys(c.document.decode(errors="replace")),
+    ),
     fenced=True,
 )
 @value()
@@ -948,6 +953,8 @@ def _key_id(item: object) -> AccessKeyId:
 
 
 _KeyId = Annotated[AccessKeyId, Codec(_key_id)]
+# Only level 16 creates an id with spaces, so propose such an id only if its key exists.
+_ExistingKeyId = Annotated[AccessKeyId, Codec(stored_id)]
 _OptionalAccount = Annotated[
     AccountId,
     Codec(lambda item: "" if item is None else account_id(item), lambda account: account or None),
@@ -994,7 +1001,7 @@ class CreateAccessKey:
 class SetKeyLimits:
     """Replace the name and the limits of a key, unless they have changed since ``revision``."""
 
-    access_key: _KeyId
+    access_key: _ExistingKeyId
     revision: int
     name: str
     read_only: bool
@@ -1008,7 +1015,7 @@ class SetKeyLimits:
 class RevokeAccessKey:
     """Disable an access key permanently."""
 
-    access_key: _KeyId
+    access_key: _ExistingKeyId
 
 
 @command(
@@ -1043,7 +1050,12 @@ class CreateAccount:
     created_ms: int
 
 
-command(49, Version(1, LEVEL_IDENTITIES), fenced=False)(ChangeIdentities)
+command(
+    49,
+    Version(1, LEVEL_IDENTITIES),
+    Version(2, LEVEL_ENCODED_BODIES, when=ChangeIdentities.needs_level_16),
+    fenced=False,
+)(ChangeIdentities)
 
 
 # --- master keys ----------------------------------------------------------------------------------

@@ -52,7 +52,7 @@ _BLOB_BYTES_MAX: Final = 1 << 46
 
 # A key's id, and what ``signers`` adds for a revised id or an identity id.
 _ACCESS_KEY: Final = re.compile(
-    r"[!-~]{1,128}"
+    r"[!-~][!-~\t]{0,127}"
     r"( [0-9]{1,19}|( [0-9]{1,19}){3} @([0-9a-f]{64})?( [!-~]{1,128} [0-9]{1,19}){0,8})?"
 )
 

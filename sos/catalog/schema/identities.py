@@ -7,6 +7,7 @@ or have the key id "" in a cluster without one. See docs/internals/catalog.md, "
 
 from __future__ import annotations
 
+import json
 import re
 from enum import Enum
 from typing import Annotated, Final, NamedTuple
@@ -19,6 +20,8 @@ from sos.catalog.schema.model import AccessKeyId, AccessKeyRecord, AccountId
 
 NAME_BYTES_MAX: Final = 300  # Names and issuer URLs are parts of database keys.
 _ID: Final = re.compile(r"[!-~]{1,128}")
+_LEVEL_16_KEYS: Final = re.compile(r'"(?:jwt:groups|sts:durationseconds)"\s*:', re.IGNORECASE)
+_ESCAPE: Final = re.compile(r"\\u00[0-7][0-9a-fA-F]")
 
 
 def _id(item: object) -> str:
@@ -167,8 +170,14 @@ def id_of(record: AnyRecord) -> str:
 
 
 # --- the command ----------------------------------------------------------------------------------
+def stored_id(item: object) -> str:
+    """An id or an access key, which has spaces if it is the name of such a user."""
+    _id(text(item).replace(" ", "_"))
+    return text(item)
+
+
 def _key_id(item: object) -> str:
-    if _id(item).startswith("!"):  # ``signers`` reserves these ids.
+    if stored_id(item).startswith("!"):  # ``signers`` reserves these ids.
         raise refuse("access key")
     return text(item)
 
@@ -199,7 +208,7 @@ class SeenRows(NamedTuple):
 
 class DeletedRow(NamedTuple):
     table: bytes  # The table's prefix.
-    key: _Id
+    key: Annotated[str, Codec(stored_id)]
 
 
 @value()
@@ -221,3 +230,18 @@ class ChangeIdentities:
     @property
     def records(self) -> tuple[AnyRecord, ...]:
         return (*self.identities, *self.policies, *self.providers, *self.seals, *self.keys)
+
+    def needs_level_16(self) -> bool:
+        """Whether older nodes would refuse one of the access keys or policies."""
+        documents = [key.policy for key in self.keys]
+        documents += [version.document for each in self.policies for version in each.versions]
+        for each in self.identities:
+            documents += [each.trust_policy, *dict(each.inline_policies).values()]
+        has_space = any(" " in key.access_key for key in self.keys)
+        return has_space or any(map(has_level_16_keys, documents))
+
+
+def has_level_16_keys(policy: str) -> bool:
+    """Whether a policy has a condition key that nodes below level 16 cannot evaluate."""
+    unescaped = _ESCAPE.sub(lambda found: json.loads(f'"{found[0]}"'), policy)
+    return _LEVEL_16_KEYS.search(unescaped) is not None

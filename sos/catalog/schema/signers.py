@@ -23,6 +23,7 @@ from sos.catalog.schema.model import ANONYMOUS, AccessKeyId, AccessKeyRecord, Ac
 NO_KEY: Final = AccessKeyId("!session")  # The key in the identity id of a web identity.
 _OPERATOR_PREFIX: Final = "!operator:"
 _REVISION_SEPARATOR: Final = " "
+_ESCAPED_SPACE: Final = "\t"  # A managed key's id can have spaces, but no id has a tab.
 
 
 def operator_id(account: AccountId) -> AccessKeyId:
@@ -46,7 +47,7 @@ def revised_id(key: AccessKeyRecord) -> AccessKeyId:
 
 def plain_id(signer: AccessKeyId) -> AccessKeyId:
     """Return the id of the key that a revised id or an identity id names."""
-    return AccessKeyId(signer.partition(_REVISION_SEPARATOR)[0])
+    return AccessKeyId(signer.partition(_REVISION_SEPARATOR)[0].replace(_ESCAPED_SPACE, " "))
 
 
 class IdentitySigner(NamedTuple):
@@ -71,7 +72,9 @@ def identity_id(
     ``key`` signed the request or began its session. ``identities`` are the key's user and the
     session's role, as far as they exist.
     """
-    named = f"{NO_KEY} 0 0" if key is None else f"{key.access_key} {key.revision} {key.incarnation}"
+    named = f"{NO_KEY} 0 0"
+    if key is not None:
+        named = f"{key.access_key.replace(' ', _ESCAPED_SPACE)} {key.revision} {key.incarnation}"
     revisions = "".join(f" {record.unique_id} {record.revision}" for record in identities)
     return AccessKeyId(f"{named} {epoch} @{account}{revisions}")
 
@@ -83,7 +86,7 @@ def parse_identity_id(signer: AccessKeyId) -> IdentitySigner | None:
         return None
     key, revision, incarnation, epoch, account, *rest = signer.split(" ")
     return IdentitySigner(
-        access_key=AccessKeyId(key),
+        access_key=plain_id(AccessKeyId(key)),
         key_revision=int(revision),
         incarnation=int(incarnation),
         epoch=int(epoch),

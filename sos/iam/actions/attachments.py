@@ -10,7 +10,7 @@ from sos.catalog.schema.identities import IdentityKind, IdentityRecord, PolicyRe
 from sos.iam.declaration import GROUP, ROLE, USER, On, action
 from sos.iam.errors import LimitExceeded, NoSuchEntity
 from sos.iam.scope import Scope, noun
-from sos.iam.shapes import Arn, Name, Page, Paging, PolicyName, Shape, Text, named
+from sos.iam.shapes import Arn, Name, NewPolicyName, Page, Paging, PolicyName, Shape, Text, named
 
 ATTACHED_POLICIES_MAX: Final = 20
 INLINE_POLICY_BYTES_MAX: Final = 40 * KIB  # All names and documents of one identity.
@@ -37,7 +37,12 @@ def _other_policies(record: IdentityRecord, policy_name: str) -> tuple[tuple[str
 
 @action("Put{}Policy", On.IDENTITY, USER, GROUP, ROLE)
 def put_inline_policy(
-    scope: Scope, kind: IdentityKind, *, name: Name, policy_name: PolicyName, policy_document: str
+    scope: Scope,
+    kind: IdentityKind,
+    *,
+    name: Name,
+    policy_name: NewPolicyName,
+    policy_document: str,
 ) -> None:
     """Add or replace an inline policy of a {}."""
     record = scope.identity(kind, name)

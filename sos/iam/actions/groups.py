@@ -9,7 +9,7 @@ from sos.iam.actions.identities import Identity, add_identity, identity_result, 
 from sos.iam.declaration import GROUP, USER, On, action
 from sos.iam.errors import LimitExceeded, NoSuchEntity
 from sos.iam.scope import Scope
-from sos.iam.shapes import Name, Page, Paging, Path, Shape, Single
+from sos.iam.shapes import Name, NewName, Page, Paging, Path, Shape, Single
 
 GROUPS_PER_USER_MAX: Final = 20
 
@@ -22,7 +22,7 @@ class GroupPage(Shape, frozen=True):
 
 
 @action("CreateGroup", On.IDENTITY, GROUP)
-def create_group(scope: Scope, *, name: Name, path: Path = "/") -> Single[Identity]:
+def create_group(scope: Scope, *, name: NewName, path: Path = "/") -> Single[Identity]:
     """Create an empty group."""
     return identity_result(scope, add_identity(scope, GROUP, name, path))
 

@@ -7,6 +7,7 @@ from datetime import datetime
 from typing import Final
 
 from sos.catalog.schema.identities import IdentityKind, IdentityRecord
+from sos.catalog.schema.identity_tables import folded
 from sos.iam.actions.attachments import AttachedPolicy, attached_policy
 from sos.iam.actions.keys import AccessKey, shown_key
 from sos.iam.actors import SignedCaller
@@ -15,6 +16,7 @@ from sos.iam.errors import DeleteConflict, EntityAlreadyExists
 from sos.iam.scope import Scope, noun
 from sos.iam.shapes import (
     Name,
+    NewName,
     Page,
     Paging,
     Path,
@@ -94,7 +96,9 @@ def _require_free_name(scope: Scope, kind: IdentityKind, name: str) -> None:
 
 
 @action("CreateUser", On.IDENTITY, USER)
-def create_user(scope: Scope, *, name: Name, path: Path = "/", tags: Tags = ()) -> Single[Identity]:
+def create_user(
+    scope: Scope, *, name: NewName, path: Path = "/", tags: Tags = ()
+) -> Single[Identity]:
     """Create a user without permissions or keys."""
     return identity_result(scope, add_identity(scope, USER, name, path, tags))
 
@@ -122,14 +126,14 @@ def list_identities(
     records = scope.draft.identities(
         scope.account, kind, prefix=name_prefix, after=paging.marker, limit=paging.limit
     )
-    records, marker = paging.cut(records, lambda record: record.name.lower())
+    records, marker = paging.cut(records, lambda record: folded(record.name).decode())
     shown = [shown_identity(scope, row) for row in records if row.path.startswith(path_prefix)]
     return page_of(f"{kind.name.title()}s", shown, marker)
 
 
 @action("Update{}", On.IDENTITY, USER, GROUP)
 def rename(
-    scope: Scope, kind: IdentityKind, *, name: Name, new_name: Name = "", new_path: Path = ""
+    scope: Scope, kind: IdentityKind, *, name: Name, new_name: NewName = "", new_path: Path = ""
 ) -> None:
     """Change a {}'s name or path. The caller needs the permission for the new ARN too."""
     old = scope.identity(kind, name)

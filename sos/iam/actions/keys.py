@@ -13,13 +13,15 @@ from sos.catalog.schema.model import AccessKeyId, AccessKeyRecord
 from sos.iam.declaration import USER, On, action
 from sos.iam.errors import EntityAlreadyExists, InvalidInput, LimitExceeded, NoSuchEntity
 from sos.iam.scope import Scope
-from sos.iam.shapes import Name, Page, Paging, Shape, Single, Text, date_of, single
+from sos.iam.shapes import Name, Page, Paging, Shape, Single, Text, date_of, single, text_form
 
 KEYS_PER_USER_MAX: Final = 100
 _LIFETIME_MS_MAX: Final = 100 * 365 * 86400 * 1000
 
 # Signature Version 4 separates the fields of a credential with the characters that are left out.
-KeyId = Annotated[str, Meta(pattern=r"\A[A-Za-z0-9._@+:~-]{3,128}\Z")]
+KEY_ID_PATTERN: Final = "(?! )[A-Za-z0-9 ._@+:~-]{3,128}(?<! )"
+KEY_ID_CHARACTERS: Final = "ASCII letters, digits, inner spaces and ._@+:~-"
+KeyId = Annotated[str, text_form(KEY_ID_PATTERN, f"3 to 128 {KEY_ID_CHARACTERS}")]
 Secret = Annotated[str, Meta(min_length=8, max_length=128)]
 Time = Annotated[datetime, Meta(tz=True)]
 

@@ -8,6 +8,7 @@ they are first attached. Every action here can be repeated.
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Iterable
 from dataclasses import replace
 from datetime import datetime
@@ -96,8 +97,10 @@ def put_user(
     policies: tuple[PolicyName, ...] = (),
 ) -> None:
     """Create or update a user whose name is its access key, and attach policies."""
-    if len(name) < 3 or "=" in name or "," in name:
-        raise InvalidInput(message="A user name has at least 3 characters, and no '=' or ','.")
+    if not re.fullmatch(keys.KEY_ID_PATTERN, name):
+        raise InvalidInput(
+            message=f"A user name has at least 3 characters: {keys.KEY_ID_CHARACTERS}"
+        )
     user = _put_identity(scope, USER, name, enabled)
     store = keys.edit_key if _has_key(scope, user.unique_id, name) else keys.issue_key
     store(scope, name=name, access_key_id=name, secret_access_key=secret_access_key)

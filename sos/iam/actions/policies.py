@@ -6,12 +6,14 @@ from dataclasses import replace
 from datetime import datetime
 from typing import Final, Literal
 
-from sos.catalog.schema.identities import IdentityKind, PolicyRecord, PolicyVersion
+from sos.catalog.schema.identities import NAME_BYTES_MAX, IdentityKind, PolicyRecord, PolicyVersion
+from sos.catalog.schema.identity_tables import folded
 from sos.iam.declaration import GROUP, ROLE, USER, On, action
 from sos.iam.errors import DeleteConflict, EntityAlreadyExists, LimitExceeded, NoSuchEntity
 from sos.iam.scope import BUILTIN_RECORDS, Scope, noun
 from sos.iam.shapes import (
     Arn,
+    NewPolicyName,
     Page,
     Paging,
     Path,
@@ -73,13 +75,15 @@ def _shown(scope: Scope, record: PolicyRecord) -> Policy:
 def create_policy(
     scope: Scope,
     *,
-    policy_name: PolicyName,
+    policy_name: NewPolicyName,
     policy_document: str,
     path: Path = "/",
     description: Text = "",
     tags: Tags = (),
 ) -> Single[Policy]:
     """Create a managed policy. The names of the built-in policies are taken."""
+    if len(policy_name.encode()) > NAME_BYTES_MAX:
+        raise LimitExceeded(message=f"A policy's name has at most {NAME_BYTES_MAX} bytes.")
     if (other := scope.find_policy_named(policy_name)) is not None:
         what = "built-in policy" if other.unique_id in BUILTIN_RECORDS else "policy"
         raise EntityAlreadyExists(message=f"The {what} {other.name} already exists.")
@@ -125,7 +129,7 @@ def list_policies(
         records += scope.draft.policies(
             scope.account, prefix=name_prefix, after=paging.marker, limit=paging.limit
         )
-    records, marker = paging.cut(records, lambda record: record.name.lower())
+    records, marker = paging.cut(records, lambda record: folded(record.name).decode())
     if only_attached or policy_usage_filter:
         records = [record for record in records if _is_attached(scope, record)]
     shown = [_shown(scope, record) for record in records if record.path.startswith(path_prefix)]

@@ -28,6 +28,7 @@ from sos.iam.shapes import (
     date_of,
     shown_tags,
     single,
+    text_form,
     with_tags,
     without_tags,
 )
@@ -35,7 +36,7 @@ from sos.iam.shapes import (
 PROVIDERS_MAX: Final = 100
 AUDIENCES_MAX: Final = 100
 
-_Thumbprint = Annotated[str, Meta(pattern=r"\A[0-9A-Fa-f]{40}\Z")]
+_Thumbprint = Annotated[str, text_form("[0-9A-Fa-f]{40}", "40 hexadecimal digits")]
 _Thumbprints = Annotated[tuple[_Thumbprint, ...], Meta(max_length=5)]
 
 

@@ -10,7 +10,7 @@ from msgspec import Meta
 from sos.iam.actions.identities import Identity, add_identity, identity_result
 from sos.iam.declaration import ROLE, On, action
 from sos.iam.scope import Scope, policy_errors
-from sos.iam.shapes import Name, Path, Single, Tags, Text
+from sos.iam.shapes import Name, NewName, Path, Single, Tags, Text
 from sos.s3.access.policy.binding import bind_trust_policy
 from sos.s3.access.policy.ineffective import refuse_mistakes
 from sos.s3.access.policy.model import PolicyKind
@@ -23,7 +23,7 @@ _SessionSeconds = Annotated[int, Meta(ge=3600, le=12 * 3600)]
 def create_role(
     scope: Scope,
     *,
-    name: Name,
+    name: NewName,
     assume_role_policy_document: str,
     path: Path = "/",
     description: Text = "",

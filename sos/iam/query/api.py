@@ -62,6 +62,7 @@ class Handler:
     arguments: type
     run: Callable[[Call, Any], Awaitable[object]]
     is_signed: bool = True
+    respell: Callable[[dict[str, str]], dict[str, str]] = dict  # runs before the validation
 
 
 class QueryApi:
@@ -114,7 +115,8 @@ class QueryApi:
         call = Call(
             caller, record.address, global_context(head, record, self._settings, self._clock)
         )
-        result = await handler.run(call, decode_arguments(parameters, handler.arguments))
+        arguments = decode_arguments(handler.respell(parameters), handler.arguments)
+        result = await handler.run(call, arguments)
         document = encode_response(action, result, _NAMESPACES[service], record.request_id)
         return Response(headers=[TEXT_XML, ("Cache-Control", "no-store")], body=document)
 

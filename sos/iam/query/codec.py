@@ -16,6 +16,7 @@ import msgspec
 from msgspec import inspect
 
 from sos.iam.errors import ValidationError, excerpt
+from sos.iam.shapes import readable
 from sos.s3.protocol.xml import escape
 
 T = TypeVar("T")
@@ -34,7 +35,7 @@ def decode_arguments(parameters: dict[str, str], shape: type[T]) -> T:
     try:
         return msgspec.convert(tree or {}, shape, strict=False)
     except msgspec.ValidationError as error:
-        raise ValidationError(message=f"Invalid parameters: {error}.") from error
+        raise ValidationError(message=f"Invalid parameters: {readable(error)}.") from error
 
 
 def _take(unread: dict[str, str], name: str, kind: inspect.Type) -> object:

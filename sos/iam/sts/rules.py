@@ -22,11 +22,13 @@ from sos.s3.access.policy.context import (
     context_of_claims,
     context_of_web_session,
 )
-from sos.s3.access.policy.keys import PRINCIPAL_TAG_PREFIX
-from sos.s3.access.policy.model import PolicyKind
+from sos.s3.access.policy.keys import DURATION, PRINCIPAL_TAG_PREFIX
+from sos.s3.access.policy.model import Policy, PolicyKind, merge_policies
 from sos.s3.access.policy.parser import parse_policy
 from sos.s3.access.policy.text import in_minio_dialect
+from sos.s3.access.policy.trust import WEB_IDENTITY_ACTION
 from sos.s3.access.principal import principal_of
+from sos.s3.access.stored_principals import as_role
 from sos.s3.auth.session_token import SessionClaims, SessionKind
 from sos.s3.errors import AccessDenied, MalformedPolicy, PolicyTooLarge
 
@@ -38,7 +40,6 @@ if TYPE_CHECKING:
     from sos.catalog.store.views import View
     from sos.iam.oidc.tokens import WebIdentity
     from sos.iam.sts.messages import AssumeRole, AssumeRoleWithWebIdentity, SessionRequest
-    from sos.s3.access.policy.model import Policy
     from sos.s3.auth.caller import Caller
 
 _DEFAULT_SESSION_S: Final = 3600
@@ -78,6 +79,7 @@ class SessionRules:
         context = self._context | context_of_assume_role(
             request.role_session_name, request.external_id, tags
         )
+        context[DURATION] = str(request.duration_seconds or _DEFAULT_SESSION_S)
         arn = request.role_arn
         if arn is None or (minio_compat and self._is_placeholder(arn)):
             claims = self._own_session(caller, request, context)
@@ -92,6 +94,7 @@ class SessionRules:
         role = self._role(request.role_arn)
         trust = _trust_policy(role)
         context = self._context | context_of_assume_role(request.role_session_name)
+        context[DURATION] = str(request.duration_seconds or _DEFAULT_SESSION_S)
         decisions = {
             audience: decide_web_identity(
                 trust,
@@ -120,7 +123,23 @@ class SessionRules:
             subject=identity.subject,
             context=tuple(context_of_web_session(provider.url, identity.claims, audience).items()),
         )
+        self._check_duration(role, claims, context)
         return self._narrowed(claims, request)
+
+    def _check_duration(
+        self, role: IdentityRecord, claims: SessionClaims, context: Mapping[str, str]
+    ) -> None:
+        """MinIO has no trust policies, so a Deny among a session's rights limits its duration."""
+        account = principal_of(role.account, self._view.formation().owner_id)
+        session = as_role(account, self._reader, role, claims.name)
+        statements = merge_policies(session.policies or ()).statements
+        limits = tuple(each for each in statements if DURATION in each.condition_keys)
+        limited = account.with_context(session.context).narrowed(Policy(name="", statements=limits))
+        decision = decide(
+            limited, WEB_IDENTITY_ACTION, session.arn, dict(claims.context, **context)
+        )
+        if decision.is_explicit_deny:
+            raise AccessDenied(message=f"This DurationSeconds is not allowed: {decision.reason}.")
 
     def _own_session(
         self, caller: Caller, request: AssumeRole, context: Mapping[str, str]

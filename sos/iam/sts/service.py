@@ -50,9 +50,17 @@ class TokenService:
         self._minio_compat = minio_compat
 
     def handlers(self) -> dict[str, Handler]:
+        def respell(parameters: dict[str, str]) -> dict[str, str]:
+            return messages.from_minio(parameters) if self._minio_compat else parameters
+
         handlers = (
-            Handler(messages.AssumeRole, self.assume_role),
-            Handler(messages.AssumeRoleWithWebIdentity, self.exchange_token, is_signed=False),
+            Handler(messages.AssumeRole, self.assume_role, respell=respell),
+            Handler(
+                messages.AssumeRoleWithWebIdentity,
+                self.exchange_token,
+                is_signed=False,
+                respell=respell,
+            ),
             Handler(messages.GetCallerIdentity, self.get_caller_identity),
             Handler(messages.GetSessionToken, self.get_session_token),
         )

@@ -85,7 +85,10 @@ def set_policies(
     scope: Scope, *, user_or_group: str, is_group: bool = False, policy_name: str = ""
 ) -> None:
     holder = identity(scope, GROUP if is_group else USER, user_or_group)
-    _set(scope, holder, policy_name.replace(",", " ").split())
+    names = []
+    for part in map(str.strip, policy_name.split(",")):
+        names += [part] if minio.find_policy(scope, part) else part.split()
+    _set(scope, holder, names)
 
 
 def _holder(scope: Scope, user: str, group: str) -> IdentityRecord:

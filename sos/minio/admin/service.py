@@ -15,6 +15,7 @@ from sos.base.minio_payload import decrypt, encrypt
 from sos.catalog.schema.commands import SetBucketQuota
 from sos.catalog.schema.results import Rejection
 from sos.iam.actors import SignedCaller
+from sos.iam.shapes import readable
 from sos.minio.admin import policies, service_accounts, storage, users  # noqa: F401
 from sos.minio.admin.errors import XMinioAdminInvalidArgument
 from sos.minio.admin.routes import ROUTES, Reply, Route
@@ -59,7 +60,9 @@ class AdminService:
                 body = await self._with_secret(decrypt, body, call)
             step = route.step(_arguments(route, query, body))
         except (ValueError, RecursionError, msgspec.MsgspecError) as error:
-            raise XMinioAdminInvalidArgument(message=f"Invalid arguments: {error}") from error
+            raise XMinioAdminInvalidArgument(
+                message=f"Invalid arguments: {readable(error)}"
+            ) from error
         actor = SignedCaller(call.caller, self._callers, call.context)
         (reply,) = await self._directory.run_all(actor, [step], call.address, self._commit_quota)
         assert isinstance(reply, Reply)

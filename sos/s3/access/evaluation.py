@@ -196,14 +196,21 @@ class Evaluator:
             if is_read and record is not None and permission.version_id is None:
                 lookups.handed_over = (view, bucket, permission.key), record
         if self._copied_tags and isinstance(self._operation, ops.CopyObject):
-            self._check_permission(
-                view, bucket, Permission(PUT_TAGGING, bucket.name, self._operation.key)
-            )
+            tagging = Permission(PUT_TAGGING, bucket.name, self._operation.key)
+            self._check_permission(view, bucket, tagging, is_implied=self._implies_tagging(rules))
         if isinstance(self._operation, _WithAcl):
             self._authorize_new_acl(view, rules, self._operation)
         elif isinstance(self._operation, ops.SnapshotOperation):
             context = self.context_for(rules)
             check_snapshot_operation(self.principal, rules, self._operation, context)
+
+    def _implies_tagging(self, rules: BucketRules) -> bool:
+        """In MinIO mode, a copy keeps its tags without a grant, unless tags decide on access."""
+        return self._shared.minio_compat and not any(
+            each.uses_object_tags or each.uses_document_keys
+            for each in (self.principal, rules.policy)
+            if each is not None
+        )
 
     def check_snapshot(self, view: View, lookups: Lookups, alias: str) -> None:
         """Check that the caller may read the snapshot, and that it exists. Raises: NotAllowed."""
@@ -320,13 +327,16 @@ class Evaluator:
         tags_permission = source_tags_permission(self._operation)
         if tags_permission is None or not record.tags:
             return ()
-        self._check_permission(view, bucket, tags_permission)
+        self._check_permission(view, bucket, tags_permission, is_implied=self._shared.minio_compat)
         return record.tags
 
     def _check_permission(
-        self, view: View, bucket: BucketRecord, permission: Permission
+        self, view: View, bucket: BucketRecord, permission: Permission, *, is_implied: bool = False
     ) -> ObjectRecord | None:
-        """Check one permission. Return its object if the decision used it. Raises: NotAllowed."""
+        """Check one permission. Return its object if the decision used it. Raises: NotAllowed.
+
+        An implied permission needs no grant, but a Deny still applies.
+        """
         rules, principal = self.rules_of(view, bucket), self.principal
         policy = rules.policy
         is_past = permission.bucket != bucket.name
@@ -362,15 +372,16 @@ class Evaluator:
         if reads and record is not None and not is_owner:
             # The key may be gone in a newer view, and only a caller who may list it may learn that.
             self.depends_on_object = True
-        if reads and record is None and bucket.bucket_id != _NO_BUCKET:
-            # Exactly the callers who may list a key learn that it is missing (S3 API: GetObject). A
-            # conditional delete still needs its grant, because the key may exist when it is
-            # applied.
+        is_missing = reads and record is None and bucket.bucket_id != _NO_BUCKET
+        if is_missing and not (is_allowed and self._shared.minio_compat):
+            # The callers who may list a key learn that it is missing (S3 API: GetObject), and in
+            # MinIO mode so do those who may read it. A conditional delete still needs its grant,
+            # because the key may exist when it is applied.
             has_acl_grants = rules.has_acls and not principal.is_restricted
             if has_acl_grants or not isinstance(self._operation, ops.DeleteObject):
                 is_allowed |= not is_denied(principal, rules, permission, context)
             is_allowed = is_allowed and may_list_key(principal, rules, permission.key, context)
-        if not is_allowed and self._is_own_upload(view, bucket):
+        if not is_allowed and (is_implied or self._is_own_upload(view, bucket)):
             is_allowed = not is_denied(principal, rules, permission, context)
         if not is_allowed:
             raise NotAllowed(denial_error(principal, rules, permission, context, self._head.method))

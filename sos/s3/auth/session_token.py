@@ -18,6 +18,7 @@ import msgspec
 
 from sos.base.cipher import AESSIV, InvalidTag
 from sos.catalog.schema.model import AccessKeyId, AccountId
+from sos.s3.access.policy.keys import GROUPS
 from sos.s3.auth.signer import Credentials
 
 # Half of a request's 8 KiB of headers, which leaves room for 2 KiB of metadata and a signature.
@@ -77,6 +78,10 @@ def seal_token(claims: SessionClaims, seal: bytes, entropy: bytes) -> Credential
     sealed = _FORMAT + _cipher(seal).encrypt(packed, [_FORMAT, access_key.encode()])
     token = _encode(sealed)
     if len(token) > TOKEN_CHARS_MAX:
+        without_groups = tuple(each for each in claims.context if each[0] != GROUPS)
+        if without_groups != claims.context:  # Unknown groups cannot add a right.
+            smaller = msgspec.structs.replace(claims, context=without_groups)
+            return seal_token(smaller, seal, entropy)
         raise TokenTooLarge(
             f"the session token would have {len(token)} characters, and the limit is"
             f" {TOKEN_CHARS_MAX}; use a shorter session policy or fewer tags"

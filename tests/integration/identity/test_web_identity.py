@@ -12,6 +12,7 @@ from botocore.exceptions import ClientError
 from tests.support.cluster.identity import allow, create_role, create_user, policy, trust
 from tests.support.cluster.operator import error_code
 from tests.support.oidc.issuer import AUDIENCE, LoopbackIssuer
+from tests.support.s3.minio import outcome
 
 SUBJECT = "system:serviceaccount:data:loader"
 BUCKET = "web-identity"
@@ -83,6 +84,36 @@ def test_session_and_its_narrowing_end_with_the_issuer(iam, connect, issuer, pro
         assert error_code(client.get_object, Bucket=BUCKET, Key="a") == "InvalidToken"
     iam.create_open_id_connect_provider(Url=issuer.url, ClientIDList=[AUDIENCE])
     assert error_code(exchange, WebIdentityToken=token) == "AccessDenied"
+
+
+def test_conditions_on_groups_fail_closed(iam, connect, issuer, exchange, name):
+    def is_in(group):
+        return {"ForAnyValue:StringEquals": {"jwt:groups": group}}
+
+    document = policy(
+        allow("s3:GetObject", Condition=is_in("staff")),
+        allow("s3:PutObject"),
+        allow("s3:PutObject", Effect="Deny", Condition=is_in("guests")),
+    )
+    iam.put_role_policy(RoleName=name, PolicyName="own", PolicyDocument=document)
+    for groups, expected in (
+        (["staff", "guests"], ["ok", "AccessDenied"]),
+        ([], ["AccessDenied", "ok"]),
+        (["staff", "too long" * 300], ["AccessDenied", "AccessDenied"]),
+    ):
+        session = exchange(WebIdentityToken=issuer.kubernetes_token(groups=groups))
+        s3 = connect("s3", session["Credentials"])
+        read = outcome(s3.get_object, Bucket=BUCKET, Key="a")
+        assert [read, outcome(s3.put_object, Bucket=BUCKET, Key="c")] == expected
+
+
+def test_policy_of_the_role_limits_the_duration(iam, issuer, exchange, name):
+    is_long = {"NumericGreaterThan": {"sts:DurationSeconds": "1000"}}
+    deny = {"Effect": "Deny", "Action": "sts:AssumeRoleWithWebIdentity", "Condition": is_long}
+    iam.put_role_policy(RoleName=name, PolicyName="short", PolicyDocument=policy(deny))
+    ask = partial(outcome, exchange, WebIdentityToken=issuer.kubernetes_token())
+    assert ask(DurationSeconds=1000) == "ok"
+    assert ask(DurationSeconds=1001) == ask() == "AccessDenied"
 
 
 def test_refusal_names_the_check(issuer, exchange):

@@ -4,6 +4,8 @@ import json
 
 import pytest
 
+from tests.integration.minio.test_admin import grant, new_user, root_of
+from tests.integration.minio.test_policies import send
 from tests.integration.releases.test_upgrade_from_0_6_0 import (
     running_cluster,
     start_upgraded,
@@ -11,6 +13,7 @@ from tests.integration.releases.test_upgrade_from_0_6_0 import (
     stop_and_verify,
 )
 from tests.support.cluster.identity import allow, aws_client, policy
+from tests.support.cluster.nodes import Cluster
 from tests.support.cluster.objects import request
 from tests.support.cluster.operator import error_code, s3_client
 from tests.support.cluster.releases import RELEASE_0_6_0, checkout
@@ -58,6 +61,33 @@ def test_mistyped_deny_is_kept_and_reported(node, tmp_path):
         ("", "identities"),
         ("logs", "policy"),
     ]
+
+
+def test_minio_mode_opens_no_object_under_a_stored_policy(tmp_path):
+    no_version = {"StringEquals": {"s3:versionid": ""}}  # This never matches in 0.6.0.
+    reading = allow("s3:GetObject", "arn:aws:s3:::site/*", Condition=no_version)
+    deny = allow("s3:GetObject", "arn:aws:s3:::site/private", Effect="Deny", Principal="*")
+    text = policy(reading | {"Principal": "*"}, deny)
+    with Cluster(tmp_path / "node", count=1, flags=["--s3-compat", "minio"]) as cluster:
+        (node,) = cluster.nodes
+        node.program = checkout(RELEASE_0_6_0, tmp_path)
+        cluster.start()
+        root = root_of(node)
+        s3, user = root.client(), new_user(root)
+        grant(root, user, reading)
+        s3.create_bucket(Bucket="site")
+        for key in ("k", "private"):
+            s3.put_object(Bucket="site", Key=key)
+        s3.put_bucket_policy(Bucket="site", Policy=text)
+        stop(cluster, node)
+        start_upgraded(cluster, node)
+        assert send(user, "site", "GET /k") == send(user, "site", "GET /k", is_signed=False) == 403
+        assert send(root, "site", "GET /private") == 403
+        grant(root, user, reading)
+        assert send(user, "site", "GET /k") == 200
+        assert node.status()["level"] == 14
+        grant(root, user, reading | {"Condition": {"StringEquals": {"jwt:groups": "staff"}}})
+        assert node.status()["level"] == 16
 
 
 def test_only_tags_that_a_policy_reads_raise_the_level(node):

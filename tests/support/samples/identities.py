@@ -1,5 +1,7 @@
 """Sample records of the identity tables."""
 
+from dataclasses import replace
+
 from sos.base.key_wrapping import WrappedKey
 from sos.catalog.schema.commands import PutBucketSetting, RaiseLevel, RotateRootKey
 from sos.catalog.schema.identities import (
@@ -68,6 +70,15 @@ ELEVENTH_COMMANDS = {
         bucket="bucket",
         setting=BucketSetting.POLICY,
         document=b'{"Bindings":{"!',
+    ),
+    "policy_on_groups": PutBucketSetting(
+        access_key="ROOTKEY",
+        bucket="bucket",
+        setting=BucketSetting.POLICY,
+        document=b'{"Bindings":{},"JWT:\\u0067roups" :',
+    ),
+    "key_with_space": ChangeIdentities(
+        access_key="ROOTKEY", keys=(replace(KEY, access_key="my app"),)
     ),
     "change_identities": ChangeIdentities(
         access_key=identity_id("", KEY, [USER, ROLE], 3),

@@ -13,6 +13,7 @@ from datetime import UTC, datetime
 from typing import Final
 
 from sos.s3.access.policy.keys import (
+    GROUPS,
     SEPARATOR,
     KeyTypes,
     Kind,
@@ -71,12 +72,16 @@ class Condition:
     def holds(self, context: Mapping[str, str]) -> bool:
         """Whether the request matches any listed value or, for a negated operator, none."""
         value = context.get(self.key)
-        if value is None:
+        if value is None or (not value and self.key == GROUPS):
             return self.when_absent
         if not self.is_multivalued:
             return self._meets(value, context)
         results = (self._meets(each, context) for each in value.split(SEPARATOR))
         return all(results) if self.requires_all else any(results)
+
+    def is_undecided(self, context: Mapping[str, str]) -> bool:
+        """Whether the condition is on the groups of a web session that has not recorded them."""
+        return self.key == GROUPS and GROUPS not in context and "jwt:sub" in context
 
     def _meets(self, value: str, context: Mapping[str, str]) -> bool:
         matches = self._last.get(value)
@@ -243,6 +248,7 @@ def _parse_condition(
     kinds, make = _OPERATORS.get(_NEGATED.get(plain, plain), (frozenset(), _equal))
     if kind not in kinds or quantifier not in _QUANTIFIERS:
         raise MalformedPolicy(message=f"Invalid Condition type : {operator} of {key}")
+    is_of_token = is_claim(name) or name == GROUPS
     takes_variables = has_variables and make in _WITH_VARIABLES
     templates = {
         text: Template(text, key_types) for text in texts if takes_variables and "${" in text
@@ -262,7 +268,7 @@ def _parse_condition(
         is_negated=is_negated,
         when_absent=single != plain or _QUANTIFIERS[quantifier](is_negated),
         # A plain StringNotEquals on a list of groups means "in none of these groups".
-        requires_all=quantifier == _FOR_ALL or (is_negated and not quantifier and is_claim(name)),
+        requires_all=quantifier == _FOR_ALL or (is_negated and not quantifier and is_of_token),
         narrows=(
             name in _NARROWING
             and operator == plain

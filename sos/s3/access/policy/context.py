@@ -12,6 +12,7 @@ from sos.catalog.schema.lifecycle import DAY_MS
 from sos.catalog.schema.model import EncryptionMode
 from sos.s3.access.policy.keys import (
     EXISTING_TAG_PREFIX,
+    GROUPS,
     LOCK_KEY_PREFIX,
     REQUEST_TAG_PREFIX,
     SEPARATOR,
@@ -59,6 +60,7 @@ _HEADERS: Final = {
     "if-match": "s3:if-match",
     "if-none-match": "s3:if-none-match",
 }
+_GROUPS_BYTES_MAX: Final = 2048  # More would crowd the session token.
 _LISTING_PARAMETERS: Final = ("prefix", "delimiter", "max-keys")
 _CREATING: Final = (
     ops.PutObject,
@@ -181,7 +183,13 @@ def context_of_web_session(
     kept = {f"jwt:{name}": claims.get(name) for name in SESSION_CLAIMS}
     kept["jwt:aud"] = kept[claim_key(issuer_url, "aud")] = audience
     kept[claim_key(issuer_url, "sub")] = claims.get("sub")
-    return {key: value for key, value in kept.items() if isinstance(value, str) and value}
+    found = {key: value for key, value in kept.items() if isinstance(value, str) and value}
+    all_claims = context_of_claims(issuer_url, claims, audience)
+    groups = all_claims.get(claim_key(issuer_url, "groups"), "")
+    is_elsewhere = not groups and "_claim_names" in claims  # OpenID Connect Core, 5.6.2
+    if not is_elsewhere and len(groups.encode()) <= _GROUPS_BYTES_MAX:
+        found[GROUPS] = groups
+    return found
 
 
 def context_of_listing(operation: ops.BucketOperation, params: Mapping[str, str]) -> dict[str, str]:

@@ -93,8 +93,11 @@ SESSION_TAG_PREFIX: Final = "aws:requesttag/"
 SESSION_TAG_KEYS: Final = "aws:tagkeys"
 # A session keeps these claims of its web identity as "jwt:NAME", which is MinIO's spelling.
 SESSION_CLAIMS: Final = ("aud", "email", "iss", "preferred_username", "sub")
+# A web session's groups, or "" for none. A session that lacks the key has unknown groups.
+GROUPS: Final = "jwt:groups"
+DURATION: Final = "sts:durationseconds"
 _IDENTITY_KEYS: Final = frozenset(
-    {"iam:policyarn", "sts:externalid", "sts:rolesessionname"}
+    {"iam:policyarn", "sts:externalid", "sts:rolesessionname", GROUPS}
     | {f"jwt:{claim}" for claim in SESSION_CLAIMS}
 )
 # An issuer's URL without its scheme, and a claim. A service's name has no dot, port or path.
@@ -114,7 +117,7 @@ def permission_key_type(key: str) -> Kind | None:
     is_session_claim = is_claim(key) and key.endswith((":aud", ":sub"))
     if is_session_claim or key in _IDENTITY_KEYS or _is_tag(key, PRINCIPAL_TAG_PREFIX):
         return Kind.TEXT
-    return basic_key_type(key)
+    return Kind.NUMBER if key == DURATION else basic_key_type(key)
 
 
 def trust_key_type(key: str) -> Kind | None:
@@ -131,7 +134,7 @@ def is_claim(key: str) -> bool:
 def is_multivalued(key: str) -> bool:
     if is_claim(key):
         return not key.endswith((":aud", ":sub"))
-    return key in (TAG_KEYS, SESSION_TAG_KEYS)
+    return key in (TAG_KEYS, SESSION_TAG_KEYS, GROUPS)
 
 
 def claim_key(issuer: str, claim: str) -> str:

@@ -8,13 +8,15 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Iterator
 from dataclasses import replace
-from typing import Final
+from typing import Any, Final
 
 from sos.s3.access.actions import ACTIONS, OBJECT
 from sos.s3.access.policy.conditions import parse_conditions
-from sos.s3.access.policy.keys import basic_key_type
+from sos.s3.access.policy.keys import GROUPS, basic_key_type
 from sos.s3.access.policy.model import S3_SCOPE, Effect, Resource, Statement
 from sos.s3.access.policy.patterns import Pattern
+from sos.s3.access.policy.references import values_of
+from sos.s3.errors import MalformedPolicy
 
 DIALECT_FIELD: Final = "Dialect"
 MINIO: Final = "MinIO"
@@ -26,6 +28,30 @@ _ADMIN_RESOURCE: Final = Resource(Pattern("arn:aws:iam::*"), Pattern("*"))
 _DURING_UPLOAD: Final = parse_conditions(
     {"Null": {"s3:ObjectCreationOperation": "false"}}, basic_key_type, has_variables=False
 )
+# For a request that lacks one of these keys, MinIO compares the empty string.
+_EMPTY_IF_ABSENT: Final = ("aws:referer", "aws:useragent", "s3:versionid")
+
+
+def with_aws_conditions(row: dict[str, Any]) -> dict[str, Any]:
+    """Respell the conditions of an unchecked statement, so that they mean what they do in MinIO.
+
+    This changes the text to store and not its evaluation, so stored policies keep their meaning.
+    """
+    given = row.get("Condition")
+    if not isinstance(given, dict) or not all(isinstance(v, dict) and v for v in given.values()):
+        return row  # The parser names the mistake.
+    block: dict[str, dict[str, Any]] = {}
+    for operator, keys in given.items():
+        for key, values in keys.items():
+            quantifier = ""
+            means_absent = key.lower() in _EMPTY_IF_ABSENT and "" in values_of(keys, key)
+            if means_absent and operator.startswith("String"):
+                # Without the key, ForAnyValue is false and ForAllValues is true.
+                quantifier = "ForAnyValue:" if "Not" in operator else "ForAllValues:"
+            name = GROUPS if key.lower() == "aws:groups" else key
+            if block.setdefault(quantifier + operator, {}).setdefault(name, values) != values:
+                raise MalformedPolicy(message=f"The condition {operator} on {name} is repeated")
+    return row | {"Condition": block}
 
 
 def whole_buckets(arns: Iterable[str]) -> list[str]:
@@ -35,7 +61,7 @@ def whole_buckets(arns: Iterable[str]) -> list[str]:
 
 def in_aws_terms(statement: Statement, buckets: Iterable[Resource]) -> Iterator[Statement]:
     """Yield the statements that replace ``statement``. ``buckets`` are its ``whole_buckets``."""
-    covered = [name for name in _PATTERNS if _covers(statement, name)]
+    covered = [name for name in _PATTERNS if covers_in_minio(statement, name)]
     on_objects = [name for name in covered if ACTIONS.get(name) is OBJECT]
     on_buckets = _with_actions(statement, [name for name in covered if name not in on_objects])
     yield _with_actions(statement, on_objects)
@@ -78,7 +104,7 @@ def _without_implied_iam(actions: Iterable[Pattern]) -> Iterator[Pattern]:
             yield action
 
 
-def _covers(statement: Statement, action: str) -> bool:
+def covers_in_minio(statement: Statement, action: str) -> bool:
     """An action, such as s3:GetObject, includes its counterpart for versions."""
     other = action.replace("objectversion", "object").replace("bucketversions", "bucket")
     if action == "s3:getobject":  # For reads, the reverse holds too.

@@ -126,7 +126,13 @@ class Statement:
                 break
         if is_listed is self.is_not_resources:
             return False
-        return not self.conditions or all(each.holds(request.context) for each in self.conditions)
+        for condition in self.conditions:
+            if condition.is_undecided(request.context):
+                if self.effect is Effect.ALLOW:  # In doubt, only a Deny applies.
+                    return False
+            elif not condition.holds(request.context):
+                return False
+        return True
 
     def _names(self, request: PolicyRequest) -> bool:
         if self.principals is None or request.identity_id in self.principals:

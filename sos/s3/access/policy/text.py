@@ -12,7 +12,7 @@ from contextlib import suppress
 from typing import Any, Final
 
 from sos.base.text_input import decode_text
-from sos.s3.access.policy.minio import DIALECT_FIELD, MINIO
+from sos.s3.access.policy.minio import DIALECT_FIELD, MINIO, with_aws_conditions
 from sos.s3.access.policy.parser import (
     POLICY_BYTES_MAX,
     POLICY_FIELDS,
@@ -53,6 +53,11 @@ def normalize_policy(data: bytes, bucket: str, *, minio_compat: bool) -> bytes:
             message = f"{error.message}. SOS accepts this spelling with --s3-compat minio."
             raise MalformedPolicy(message=message) from error
         raise
+
+
+def load_minio_policy(data: bytes) -> dict[str, Any]:
+    """Decode a bucket policy, with AWS's field names. Raises: PolicyTooLarge, MalformedPolicy."""
+    return _with_aws_spelling(load_policy_json(_to_utf8(data)))
 
 
 def _to_utf8(data: bytes) -> bytes:
@@ -124,7 +129,7 @@ def in_minio_dialect(text: str) -> str:
     given = _set_fields(load_policy_json(text.encode(errors="surrogatepass")), POLICY_FIELDS)
     policy = {"Version": WITH_VARIABLES, **given, DIALECT_FIELD: MINIO}
     policy["Statement"] = [
-        _set_fields(row, STATEMENT_FIELDS) if isinstance(row, dict) else row
+        with_aws_conditions(_set_fields(row, STATEMENT_FIELDS)) if isinstance(row, dict) else row
         for row in statements_of(policy)
     ]
     return json.dumps(policy, ensure_ascii=False, separators=(",", ":"))
