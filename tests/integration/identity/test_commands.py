@@ -144,7 +144,7 @@ def test_policy_file_may_come_from_any_editor(sos, name, encoding):
         ("policy update read-only -", READ, 1, "built"),
         ("policy delete read-only --force", None, 1, "built"),
         ("policy explain absent s3:GetObject bucket/key", None, 1, "no user absent"),
-        ("user create 'two words'", None, 1, "UserName: Expected one or more of the char"),
+        ("user create 'two words'", None, 1, "UserName: Expected letters, digits and"),
         ("user key create ''", None, 1, "UserName"),
         ("user list --account absent", None, 1, "no account absent"),
         ("user list --account ''", None, 1, "no account"),
