@@ -13,8 +13,9 @@ from datetime import UTC, datetime
 import pytest
 
 from tests.integration.minio.test_server import request
-from tests.support.cluster.nodes import free_ports
+from tests.support.cluster.nodes import REPOSITORY, free_ports
 from tests.support.cluster.objects import until
+from tests.support.cluster.releases import RELEASE_0_6_0, checkout
 from tests.support.faults.points import armed
 from tests.support.s3.minio import Store, outcome, run_script, serve_minio
 from tests.support.s3.minio_volumes import (
@@ -36,6 +37,7 @@ class Server:
         (self.port,) = free_ports(1, in_a_row=3 * len(drives) + 2)
         self.admin_port, self._node_port = self.port + 1, self.port + 2
         self.store = Store(port=self.port)
+        self.tree = REPOSITORY
 
     @property
     def log(self):
@@ -58,7 +60,9 @@ class Server:
         command += ["--console-address", f"127.0.0.1:{self.admin_port}"]
         with (
             self._log.open("w") as log,
-            subprocess.Popen(command, env=environment, stdout=log, stderr=log) as process,
+            subprocess.Popen(
+                command, cwd=self.tree, env=environment, stdout=log, stderr=log
+            ) as process,
         ):
             try:
                 yield process
@@ -242,7 +246,7 @@ def test_a_converted_volume_works_before_and_after_the_advised_deletion(tmp_path
         assert list(record(s3)) == ["fresh", "photos"]
         subprocess.run(["sh", "-c", removal], check=True)
         assert keys(s3) == ["cat", "cat"]
-    assert os.listdir(data) == [".sos"]
+    assert sorted(os.listdir(data)) == [".sos", "fresh"]
     assert sos("verify", data).returncode == 0
 
 
@@ -335,17 +339,19 @@ def test_an_idle_minio_on_the_volume_stops_the_start(tmp_path):
         assert re.search("MinIO.* running", Server(tmp_path, [tmp_path / "drive"]).refusal())
 
 
-def test_a_damaged_version_stops_every_start_until_the_loss_is_accepted(tmp_path):
+def test_damage_stops_every_start_until_the_loss_is_accepted(tmp_path):
     (data,) = stopped_volume(tmp_path, fill_small).drives
     (part,) = data.glob("photos/cat/*/part.1")
     part.write_bytes(part.read_bytes()[:-4] + b"oops")
+    (data / ".minio.sys/buckets/empty/.metadata.bin/xl.meta").write_bytes(b"oops")
     server = Server(tmp_path, [data])
     for _ in range(2):
         assert re.search("(?s)photos 'cat'.*--accept-loss", server.refusal())
     with server.serving(SOS_ACCEPT_LOSS="true") as s3:
         assert [version.size_bytes for version in record(s3)["photos"]] == [1]
         assert "the only copy" in server.log
-    assert json.loads((data / ".sos/.conversion/losses.jsonl").read_text())["key"] == "cat"
+    losses = map(json.loads, (data / ".sos/.conversion/losses.jsonl").read_text().splitlines())
+    assert [(row["bucket"], row["key"]) for row in losses] == [("empty", None), ("photos", "cat")]
 
 
 def test_compressed_objects_and_lack_of_space_are_found_before_anything_is_copied(tmp_path):
@@ -375,3 +381,17 @@ def test_a_drive_of_a_converted_store_can_be_replaced(tmp_path):
         assert_serves(s3, written)
     assert sos("verify", drives).returncode == 0
     assert "needs no recovery" in sos("recover", drives).stderr
+
+
+def test_a_store_of_0_6_0_opens_as_before_even_beside_files_of_minio(tmp_path):
+    server = Server(tmp_path, [data := tmp_path / "data"])
+    server.tree = checkout(RELEASE_0_6_0, tmp_path)
+    with server.serving() as s3:
+        fill_small(server.store)
+        served = record(s3)
+    (data / ".minio.sys").mkdir()
+    (data / ".minio.sys/format.json").touch()
+    server.tree = REPOSITORY
+    with server.serving() as s3:
+        assert record(s3) == served
+    assert not (data / ".sos").exists()

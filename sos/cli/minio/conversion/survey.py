@@ -40,6 +40,7 @@ class Survey:
 
     digests: dict[str, int] = field(default_factory=dict)
     buckets: list[str] = field(default_factory=list)
+    lost_buckets: dict[str, str] = field(default_factory=dict)  # Why the settings are unreadable.
     version_count: int = 0
     unreadable_count: int = 0
     size_bytes: int = 0
@@ -77,7 +78,12 @@ def survey_volume(volumes: Sequence[str], former: Collection[str], *, names_loss
         msgspec.structs.replace(read_identities(files), notes=[])
     )
     for name in sorted({*survey.buckets, *former}):
-        digest = _settings_digest(files, name, has_folder=name in survey.buckets)
+        try:
+            digest = _settings_digest(files, name, has_folder=name in survey.buckets)
+        except SosError as error:
+            digest = _digest("unreadable")
+            if name in survey.buckets:
+                survey.lost_buckets[name] = f"the whole bucket is left out: {error}"
         survey.digests[f"settings of {name}"] = digest
     with TransferProgress() as meter:
         meter.begin("checking MinIO's volume", unit="versions")
@@ -93,10 +99,7 @@ def survey_volume(volumes: Sequence[str], former: Collection[str], *, names_loss
 
 
 def _settings_digest(files: SystemFiles, bucket: str, *, has_folder: bool) -> int:
-    try:
-        found = bucket_documents(files, bucket)
-    except SosError:  # The import reports the cause.
-        return _digest("unreadable")
+    found = bucket_documents(files, bucket)
     if not has_folder and found.created_ms is None:
         return _digest("deleted")
     settings = found.documents, found.quota_bytes

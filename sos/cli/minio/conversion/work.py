@@ -72,12 +72,12 @@ class Conversion:
             state.write_record(record, volume)
         with closing(PrivateStore(self._stores, config, port_flags)) as store:
             store.wait_ready()
-            loss_count = self._copy(store, config)
+            loss_count = self._copy(store, config, survey)
         self._wait_for_silence()
-        self._conclude(survey, loss_count)
         for volume in self._volumes:
             failpoints.hit("convert.before_finish")
             state.mark_finished(volume)
+        self._conclude(survey, loss_count)
 
     def review(self) -> None:
         """Refuse the start if the MinIO that ran after the conversion has changed anything."""
@@ -149,9 +149,11 @@ class Conversion:
             time.sleep(wait_s)
         self._refuse_running_minio()
 
-    def _copy(self, store: PrivateStore, config: Config) -> int:
+    def _copy(self, store: PrivateStore, config: Config, survey: Survey) -> int:
         """Run the import, print its report, and return the number of accepted losses."""
+        readable = tuple(name for name in survey.buckets if name not in survey.lost_buckets)
         options = Options(
+            buckets=readable if survey.lost_buckets else (),
             account="root",
             identities=True,
             minio_policies=True,
@@ -173,6 +175,8 @@ class Conversion:
             await running
 
         with closing(_LastingReport(self._files / "lost-attributes.jsonl")) as report:
+            for name, cause in survey.lost_buckets.items():
+                report.add(Problem(Kind.BUCKET, name, None, None, cause))
             with TransferProgress() as meter:
                 run_tool(watched_import(), interrupted="the next start continues the conversion")
             print_text(report, options, is_finished=not report.is_unfinished)
