@@ -113,7 +113,7 @@ class LocalStore:
         for message in found.not_carried:
             report.problem(Kind.SETTING, message)
         for file in _FORMER_SETTINGS:
-            if os.path.isfile(self._paths[0] / SYSTEM_BUCKET / "buckets" / name / file):
+            if await asyncio.to_thread(self._files.read, f"buckets/{name}/{file}"):
                 report.problem(Kind.SETTING, f"its {file} is in an old format: set it by hand")
         replies = {
             selector: Reply(status=200, headers={"server": "MinIO"}, raw_headers=(), body=document)
@@ -145,7 +145,7 @@ class LocalStore:
                 if name.startswith("."):
                     report.notes.append(f"{name!r} is hidden, and was not imported.")
                 else:
-                    message = f"{name!r} is no folder, so it is in no bucket: move it into one"
+                    message = f"{name!r} is a file or link outside the buckets: put it in a folder"
                     report.add(Problem(Kind.REFUSED, "", None, None, message))
         if self._read_activity() != self._activity:
             message = "MinIO used its drives during the run: stop it, and run the command again"

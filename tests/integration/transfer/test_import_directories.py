@@ -96,11 +96,20 @@ def test_killed_import_of_four_drives_resumes_with_a_complete_map(node, s3, tmp_
     ids = {"null": "null"} | {row["source_version_id"]: row["version_id"] for row in rows}
     copied = record(s3)
     for bucket, versions in volume.served.items():
-        for old, new in zip(versions, copied[bucket], strict=True):
+        copies = {(one.key, one.version_id): one for one in copied[bucket]}
+        for old in versions:
+            new = copies.pop((old.key, ids[old.version_id]))
             headers = {name: text for name, text in old.headers.items() if text}
-            checksums = old.checksums or new.checksums
-            version_id = ids[old.version_id]
-            assert new == replace(old, version_id=version_id, headers=headers, checksums=checksums)
+            # MinIO gives a copy the checksum of parts that it lacks, so SOS replaces that one.
+            keeps_checksum = old.checksums and old.key != "copy"
+            assert new == replace(
+                old,
+                version_id=new.version_id,
+                modified_ms=old.modified_ms // 1000 * 1000,  # SOS lists whole seconds.
+                headers=headers,
+                checksums=old.checksums if keeps_checksum else new.checksums,
+            )
+        assert not copies
     assert "s3:GetObject" in s3.get_bucket_policy(Bucket="plain")["Policy"]
     (rule,) = s3.get_bucket_lifecycle_configuration(Bucket="versioned")["Rules"]
     assert rule["Expiration"] == {"Days": 900}
@@ -207,7 +216,7 @@ def test_links_special_files_and_invalid_names_are_reported(node, s3, tmp_path):
     done = run_import(node, str(root), {})
 
     assert done.returncode == 1
-    names = ("latin-", "udcff", long_key, "to-file", "to-folder", "pipe", "stray", "'linked'")
+    names = ("latin-", "udcff", long_key, "to-file", "to-folder", "'pipe'", "stray", "'linked'")
     assert [done.stdout.count(name) for name in (*names, "] No Bucket")] == [1] * 9, done.stdout
     assert bodies(s3, "odd") == {"good": b"1"}
     assert problems(import_from(node, root, "linked")) == [("bucket", "")]
