@@ -32,6 +32,8 @@ SCENARIOS = {
     "backup": "backup and import, beside rclone",
     "drive_restore": "a restore onto four drives beside an upload, and its memory as data grows",
     "imports": "an import's time beside the last release, and its memory as keys grow",
+    "conversion": "a first start on the drive of a MinIO, beside an import over S3",
+    "conversion_memory": "the memory of that start with 20,000 and 200,000 objects",
     "encryption": "the cost of node TLS and of SSE-S3",
     "medium": "64 KiB objects and ranges on five nodes, also with SSE-S3, beside the last release",
     "identity": "the CPU time of a GET with temporary credentials, and with keys",
@@ -72,7 +74,7 @@ def parse_arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(
         prog="scripts/bench.py",
         description=__doc__,
-        epilog="scenarios:\n" + "\n".join(f"  {n:14}{text}" for n, text in scenarios.items()),
+        epilog="scenarios:\n" + "\n".join(f"  {n:19}{text}" for n, text in scenarios.items()),
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
     add = parser.add_argument

@@ -24,7 +24,7 @@ from tests.support.cluster.releases import RELEASE_0_6_0, checkout
 from tests.support.s3.load_client import Connection, Credentials
 from tests.support.s3.minio import PROGRAM, Store, serve_minio
 
-_BUCKET: Final = "objects"
+BUCKET: Final = "objects"
 
 
 def _import(parent: Path, tree: Path, url: str, keys: Mapping[str, str] | None = None) -> Cost:
@@ -34,14 +34,14 @@ def _import(parent: Path, tree: Path, url: str, keys: Mapping[str, str] | None =
         return measure_command(target, *command, *admin, variables=keys, tree=tree)
 
 
-async def _fill_minio(minio: Store, count: int) -> None:
+async def fill_minio(minio: Store, count: int, size_bytes: int) -> None:
     keys = Credentials(access_key=minio.access_key, secret_key=minio.secret_key)
 
     async def write(numbers: Iterator[int]) -> None:
         connection = Connection("127.0.0.1", minio.port, keys)
         for number in numbers:
-            path = f"/{_BUCKET}/{number:08d}"
-            answer = await connection.request("PUT", path, body=random.randbytes(4 * KIB))
+            path = f"/{BUCKET}/{number:08d}"
+            answer = await connection.request("PUT", path, body=random.randbytes(size_bytes))
             assert answer.status == 200, answer
         connection.close()
 
@@ -59,8 +59,8 @@ def _measure_time(figures: Figures, options: Options) -> None:
     label = f"import of {count:,} x 4 KiB from MinIO"
     say(f"  {label}")
     with serve_minio(directory / "minio") as minio:
-        minio.client().create_bucket(Bucket=_BUCKET)
-        asyncio.run(_fill_minio(minio, count))
+        minio.client().create_bucket(Bucket=BUCKET)
+        asyncio.run(fill_minio(minio, count, 4 * KIB))
         for run in range(options.runs):
             seconds = {}
             for name in sorted(trees, reverse=run % 2 == 0):
@@ -78,7 +78,7 @@ def _measure_memory(figures: Figures, options: Options) -> None:
         label = f"import of {count:,} keys"
         say(f"  {label}")
         with new_cluster(options.directory, count=1) as source:
-            asyncio.run(fill(source, {_BUCKET: count}))
+            asyncio.run(fill(source, {BUCKET: count}))
             cost = _import(options.directory, ROOT, source.nodes[0].endpoint)
         figures.add(label, cost.seconds, "s")
         figures.add(f"{label}: peak memory of the command", cost.peak_mib, "MiB")
