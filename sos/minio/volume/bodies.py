@@ -11,6 +11,7 @@ from __future__ import annotations
 import hashlib
 import re
 from collections.abc import Generator, Iterator
+from functools import lru_cache
 from itertools import chain, islice
 from typing import Final, NamedTuple
 from uuid import UUID
@@ -19,7 +20,7 @@ from sos.blob.erasure.codec import CodecMissing, Coder, load_library
 from sos.minio.volume.files import file_error, open_file
 from sos.minio.volume.highway_hash import HASH_BYTES, highway_hash
 from sos.minio.volume.metadata import METADATA_FILE
-from sos.minio.volume.model import Fault, Part, Shard, Unreadable, Version, VolumeError
+from sos.minio.volume.model import Fault, Layout, Part, Shard, Unreadable, Version, VolumeError
 
 _HASH_KEY: Final = bytes.fromhex("4be734fa8e238acd263e83e6bb968552040f935da39f441497e09d1322de36a0")
 # With --no-compat, the ETag of a part or of a single upload is a UUID of version 4.
@@ -41,14 +42,17 @@ def read_body(version: Version) -> Generator[bytes, None, None]:
             raise Fault("the parts do not add up to its size")
         if version.size_bytes == 0:
             return
-        body = _Body(version, checks_hashes=False)
+        assert version.layout is not None
+        body = _Body(version.layout, version.parts, checks_hashes=False)
         blocks = body.blocks()
         withheld = next(blocks)
         for block in blocks:
             yield withheld
             withheld = block
-        if body.etag() != version.etag:
-            _verify_hashes(version, body.etag())
+        if _etag(version, body.digests) != version.etag:
+            is_md5 = version.etag and not (version.is_multipart or _RANDOM_ETAG.match(version.etag))
+            if is_md5 or body.digests != _verified_digests(version.layout, version.parts):
+                raise Fault("the body does not match its ETag")
         yield withheld
     except Fault as fault:
         raise Unreadable(fault, version.bucket, version.key, version.version_id) from fault
@@ -56,31 +60,36 @@ def read_body(version: Version) -> Generator[bytes, None, None]:
         raise VolumeError(str(error)) from error
 
 
-def _verify_hashes(version: Version, computed_etag: str) -> None:
-    """Read the body again with its hashes, and require the same content. Raises: Fault."""
-    if version.etag and not version.is_multipart and not _RANDOM_ETAG.match(version.etag):
-        raise Fault("the body does not match its ETag")
-    body = _Body(version, checks_hashes=True)
+def _etag(version: Version, digests: bytes) -> str:
+    if not version.is_multipart:
+        return digests.hex()
+    return f"{hashlib.md5(digests, usedforsecurity=False).hexdigest()}-{len(version.parts)}"
+
+
+@lru_cache(maxsize=1024)
+def _verified_digests(layout: Layout, parts: tuple[Part, ...]) -> bytes:
+    """Read a body with every hash checked, and return the MD5s of its parts. Raises: Fault.
+
+    An upload can time out while it waits for this pass. The cache lets its retry succeed.
+    """
+    body = _Body(layout, parts, checks_hashes=True)
     for _ in body.blocks():
         pass
-    if body.etag() != computed_etag:
-        raise Fault("the body does not match its hashes")
+    return body.digests
 
 
 class _Body:
     """One pass over a body."""
 
-    def __init__(self, version: Version, *, checks_hashes: bool) -> None:
-        assert version.layout is not None
-        self._version, self._layout = version, version.layout
-        self._checks_hashes = checks_hashes
-        self._shards = list(version.layout.shards)  # In the order of preference.
-        self._digests: list[bytes] = []
+    def __init__(self, layout: Layout, parts: tuple[Part, ...], *, checks_hashes: bool) -> None:
+        self.digests = b""  # The MD5 of each part that has been read.
+        self._layout, self._parts, self._checks_hashes = layout, parts, checks_hashes
+        self._shards = list(layout.shards)  # In the order of preference.
         self._failure: VolumeError | None = None
 
     def blocks(self) -> Iterator[bytes]:
         block_bytes = self._layout.block_bytes
-        for part in self._version.parts:
+        for part in self._parts:
             md5, offset = hashlib.md5(usedforsecurity=False), 0
             for start in range(0, part.size_bytes, block_bytes):
                 size_bytes = min(block_bytes, part.size_bytes - start)
@@ -89,13 +98,7 @@ class _Body:
                 md5.update(block)
                 offset += HASH_BYTES + piece_bytes
                 yield block
-            self._digests.append(md5.digest())
-
-    def etag(self) -> str:
-        digests = b"".join(self._digests)
-        if not self._version.is_multipart:
-            return digests.hex()
-        return f"{hashlib.md5(digests, usedforsecurity=False).hexdigest()}-{len(self._digests)}"
+            self.digests += md5.digest()
 
     def _choose(self, available: Iterator[_Piece]) -> list[_Piece]:
         """Return as many pieces as a block needs, without those that are found damaged."""

@@ -51,7 +51,7 @@ def is_drive(path: Path) -> bool:
 
 
 def bucket_folders(drive: Path) -> set[str]:
-    return {name for name in subfolders(drive, ".") if name[0] != "." and name != "lost+found"}
+    return {name for name in subfolders(drive, "") if name[0] != "." and name != "lost+found"}
 
 
 def arrange(paths: Sequence[Path]) -> Deployment:
@@ -103,7 +103,7 @@ def _read_format(path: Path) -> tuple[Drive, _Format] | None:
     except OSError as error:
         raise cannot_read(path / _FORMAT_FILE, error) from error
     except Fault as error:
-        raise VolumeError(f"{error} is a symbolic link: replace it with its target") from error
+        raise VolumeError(f"in {path}, {error}: replace it with its target") from error
     except (ValueError, RecursionError) as error:
         raise VolumeError(f"{path / _FORMAT_FILE} is invalid ({error}): {_ADVICE}") from error
     if found.format == "fs":

@@ -8,13 +8,15 @@ import os
 import re
 import stat
 from collections.abc import Iterable, Iterator
+from contextlib import nullcontext
 from itertools import groupby, islice
 from pathlib import Path
 from typing import BinaryIO, Final
 
+from sos.host.below import open_below
 from sos.minio.volume.model import Fault, Problem, VolumeError
 
-_FLAGS: Final = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK  # A named pipe must not block.
+_ABSENT: Final = (errno.ENOENT, errno.ENOTDIR, errno.ENAMETOOLONG)
 _BUFFER_BYTES: Final = 8192
 _RUN_NAMES: Final = 4096
 _NAME: Final = re.compile(rb"[^\0]+")
@@ -22,13 +24,16 @@ _NAME: Final = re.compile(rb"[^\0]+")
 
 def open_file(drive: Path, path: str) -> BinaryIO | None:
     """Open a regular file, or return None if there is none. Raises: Fault, OSError."""
-    descriptor = _open(drive, path, _FLAGS)
-    if descriptor is None:
-        return None
-    if not stat.S_ISREG(os.fstat(descriptor).st_mode):
-        os.close(descriptor)
-        return None
-    return open(descriptor, "rb", _BUFFER_BYTES)
+    try:
+        with open_below(drive, path) as descriptor:
+            if stat.S_ISREG(os.fstat(descriptor).st_mode):
+                return open(os.dup(descriptor), "rb", _BUFFER_BYTES)
+    except OSError as error:
+        if error.errno == errno.ELOOP:
+            raise Fault(str(error.strerror), Problem.LINK) from error
+        if not _is_absent(drive, error):
+            raise
+    return None
 
 
 def has_file(drive: Path, path: str) -> bool:
@@ -40,19 +45,14 @@ def has_file(drive: Path, path: str) -> bool:
 
 def subfolders(drive: Path, path: str) -> Iterator[str]:
     """Yield the names of the folders and links in a folder. Raises: VolumeError."""
-    descriptor = None
     try:
-        descriptor = _open(drive, path, _FLAGS | os.O_DIRECTORY)
-        if descriptor is not None:
-            with os.scandir(descriptor) as entries:
-                yield from (one.name for one in entries if one.is_symlink() or one.is_dir())
-    except Fault:
-        return  # Reading the metadata of the same folder reports the link.
+        opening = open_below(drive, f"{path}/") if path else nullcontext(str(drive))
+        with opening as folder, os.scandir(folder) as entries:
+            yield from (one.name for one in entries if one.is_symlink() or one.is_dir())
     except OSError as error:
-        raise cannot_read(drive / path, error) from error
-    finally:
-        if descriptor is not None:
-            os.close(descriptor)
+        # Reading the metadata of the same folder reports a link.
+        if error.errno != errno.ELOOP and not _is_absent(drive, error):
+            raise cannot_read(drive / path, error) from error
 
 
 def file_error(path: Path, error: OSError) -> VolumeError:
@@ -69,27 +69,8 @@ def cannot_read(path: Path, error: OSError) -> VolumeError:
     return VolumeError(f"cannot read {str(path)!r}: {error.strerror}; {advice}")
 
 
-def _open(drive: Path, path: str, last_flags: int) -> int | None:
-    names = path.split("/")
-    if ".." in names or "\0" in path:
-        return None
-    descriptor = os.open(drive, os.O_RDONLY | os.O_DIRECTORY)
-    for depth, name in enumerate(names, 1):
-        parent = descriptor
-        flags = last_flags if depth == len(names) else _FLAGS | os.O_DIRECTORY
-        try:
-            descriptor = os.open(name, flags, dir_fd=parent)
-        except OSError as error:
-            if error.errno in (errno.ENOENT, errno.ENAMETOOLONG):
-                return None
-            if stat.S_ISLNK(os.lstat(name, dir_fd=parent).st_mode):
-                raise Fault(repr(str(drive.joinpath(*names[:depth]))), Problem.LINK) from error
-            if error.errno == errno.ENOTDIR:
-                return None
-            raise
-        finally:
-            os.close(parent)
-    return descriptor
+def _is_absent(drive: Path, error: OSError) -> bool:
+    return error.errno in _ABSENT and os.path.isdir(drive)
 
 
 def sorted_union(listings: Iterable[Iterator[str]]) -> Iterator[str]:

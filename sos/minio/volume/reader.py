@@ -54,9 +54,7 @@ class Volume:
                     yield versions
             except Unreadable as unreadable:
                 # A link also hides the wanted keys below it.
-                if is_wanted or (
-                    unreadable.problem is Problem.LINK and (not after or key != after)
-                ):
+                if is_wanted or unreadable.problem is Problem.LINK:
                     yield unreadable
 
     def versions(self, bucket: str, key: str) -> list[Version]:

@@ -2,7 +2,7 @@
 
 A target takes bytes and returns a comparable value. For an incremental parser, the value must not
 depend on how the input is split. A target may raise only ``S3Error`` or ``WireError``; any other
-exception would cause a 500 or a dropped connection.
+exception would cause a 500 or a dropped connection. The reader of MinIO's files raises ``Fault``.
 """
 
 from __future__ import annotations
@@ -15,6 +15,7 @@ from typing import Final
 from sos.catalog.schema.lifecycle import pack_rules, unpack_rules
 from sos.catalog.schema.model import ObjectLock
 from sos.catalog.schema.object_lock import pack_retention, unpack_retention
+from sos.minio.volume.model import Fault
 from sos.s3.access.acl import parse_acl_document, render_acl
 from sos.s3.access.bucket_settings import (
     parse_block,
@@ -61,6 +62,7 @@ from sos.s3.routing.parsing import parse_operation
 from sos.s3.routing.target import parse_target
 from sos.s3.settings import S3Settings
 from tests.support.fuzz.frames import DECODERS
+from tests.support.fuzz.minio_metadata import read_file, read_journal
 from tests.support.s3.chunks import TRAILER, decode
 
 NOW_MS: Final = 1_790_000_000_000
@@ -83,6 +85,8 @@ def verdict(parser: Callable[[bytes], object], data: bytes) -> str:
         return error.code
     except WireError:
         return "WireError"
+    except Fault as fault:
+        return str(fault).partition(":")[0]
     return "read"
 
 
@@ -329,6 +333,8 @@ PARSERS: Final[dict[str, Callable[[bytes], object]]] = {
     "ids": _ids,
     "lifecycle": _lifecycle,
     "locks": _locks,
+    "minio_journal": read_journal,
+    "minio_metadata": read_file,
     "operation": _operation,
     "policy": _policy,
     "policy_field": _policy_field,
