@@ -17,6 +17,7 @@ def test_help_offers_every_setting_except_secrets_and_test_settings():
     assert {key for key in hidden if not key.startswith("test.")} == {
         "secrets.root_access_key",
         "secrets.root_secret_key",
+        "secrets.tls_key_password",
         "secrets.cluster_key",
         "secrets.master_key",
         "secrets.admin_token",
