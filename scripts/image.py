@@ -2,10 +2,9 @@
 
     sudo python3 scripts/image.py [-k EXPRESSION]
 
-The base image is made from Debian's packages. The containers have no network but their own
-loopback. The script needs root, and the packages buildah, podman, runc and mmdebstrap. It keeps the
-base and the layers in build/image; delete that directory to start afresh. Other arguments go to
-pytest.
+The base image is made from Debian's packages. The containers can reach only each other. The script
+needs root, and the packages buildah, podman, runc, mmdebstrap and iproute2. It keeps the base and
+the layers in build/image; delete that directory to start afresh. Other arguments go to pytest.
 """
 
 from __future__ import annotations

@@ -12,6 +12,7 @@ import pytest
 import yaml
 
 from tests.support.cluster.objects import until
+from tests.support.cluster.podman import LIMITS, podman
 from tests.support.faults.tmpfs import small_disk
 from tests.support.s3.tls import make_certificate
 
@@ -27,16 +28,7 @@ SIGNED_CURL = (
     *("--aws-sigv4", "aws:amz:us-east-1:s3", "--user", "admin:a-long-password"),
     *("--header", "x-amz-content-sha256: UNSIGNED-PAYLOAD"),
 )
-# Podman's defaults can exceed the hard limits of the machine.
-LIMITS = ("--ulimit=nofile=4096:4096", "--ulimit=nproc=4096:4096")
 RUN = ("run", "--pull=never", "--network=none", "--cap-drop=all", "--read-only", *LIMITS)
-
-
-def podman(*arguments, check=True):
-    command = [*shlex.split(os.environ["PODMAN"]), *arguments]
-    done = subprocess.run(command, capture_output=True, text=True, timeout=180)
-    assert not check or done.returncode == 0, done.stdout + done.stderr
-    return done
 
 
 @contextmanager

@@ -1,4 +1,4 @@
-"""The programs in deploy/bin, outside a container."""
+"""The programs in deploy/bin and deploy/minio/bin, outside a container."""
 
 import os
 import shutil
@@ -93,3 +93,65 @@ def test_mc_refuses_the_rest_and_says_what_it_is(environment, arguments):
 
     assert done.returncode == 2
     assert "This is not MinIO's client" in done.stderr
+
+
+@pytest.fixture
+def start_minio_target(tmp_path, environment):
+    """Run the entry point of the target `minio` with a `sos` that prints its arguments."""
+    (tmp_path / "sos").write_text('#!/bin/sh\nprintf "%s\\n" "$@"\n')
+    (tmp_path / "sos").chmod(0o755)
+    environment["PATH"] = f"{PROGRAMS.parent}/minio/bin:{environment['PATH']}"
+
+    def start(*arguments, **given):
+        given = {"SKIP_CLIENT": "yes", "DATA_DIR": "/my data"} | given
+        variables = {f"MINIO_{name}": text for name, text in given.items()}
+        return run(environment | variables, "docker-entrypoint.sh", *arguments)
+
+    return start
+
+
+@pytest.mark.parametrize(
+    ("given", "passed"),
+    [
+        ([], ["minio", "server", "/my data"]),
+        (["--version"], ["minio", "--version"]),
+        (["server", "/data"], ["minio", "server", "/data"]),
+        (["sos", "status"], ["status"]),
+    ],
+)
+def test_minio_target_runs_minio_or_a_program(start_minio_target, given, passed):
+    assert start_minio_target(*given).stdout.splitlines() == passed
+
+
+@pytest.mark.parametrize(
+    ("nodes", "urls"),
+    [
+        ("a,b; c:1", ["http://a:9100/d", "http://b:9100/d", "http://c:1/d"]),
+        ("m{0...1}/e{0...1}", ["http://m{0...1}:9100/e{0...1}"]),
+    ],
+)
+def test_bitnami_nodes_become_urls(start_minio_target, nodes, urls):
+    done = start_minio_target(
+        DISTRIBUTED_MODE_ENABLED="Yes",
+        DISTRIBUTED_NODES=nodes,
+        API_PORT_NUMBER="9100",
+        DATA_DIR="/d",
+    )
+
+    assert done.stdout.splitlines() == ["minio", "server", *urls]
+
+
+@pytest.mark.parametrize(
+    ("name", "text"),
+    [
+        ("SCHEME", "https"),
+        ("SCHEME", "tls"),
+        ("DISTRIBUTED_MODE_ENABLED", "yes"),
+        ("DISTRIBUTED_MODE_ENABLED", "yse"),
+    ],
+)
+def test_unusable_bitnami_variable_stops_the_start(start_minio_target, name, text):
+    done = start_minio_target(**{name: text})
+
+    assert (done.returncode, done.stdout) == (2, "")
+    assert f"MINIO_{name}" in done.stderr
