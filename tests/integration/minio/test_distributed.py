@@ -126,7 +126,7 @@ def test_every_host_serves_and_a_lost_second_drive_is_replaced(make_hosts):
     hosts = make_hosts(3)
     (hosts[1].disk / "premade").mkdir(parents=True)
     form(hosts)
-    hosts[0].s3().head_bucket(Bucket="premade")
+    hosts[1].s3().head_bucket(Bucket="premade")
     until(lambda: "2+1" in hosts[0].exec("cluster", "show").output, "the scheme", DEADLINE_S)
     for host in hosts:
         assert "node ports depend on MINIO_ROOT_PASSWORD" in host.log.read_text()
