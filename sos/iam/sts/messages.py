@@ -1,4 +1,4 @@
-"""The arguments, results and errors of STS (AWS STS API Reference)."""
+"""The arguments, results and errors of STS (AWS STS API Reference). Pure."""
 
 from __future__ import annotations
 
@@ -9,7 +9,6 @@ from typing import Annotated, Final
 
 from msgspec import Meta, Struct
 
-from sos.base.telemetry import log
 from sos.iam.shapes import NAME_CHARACTERS, text_form
 from sos.s3.errors import S3Error
 
@@ -22,14 +21,14 @@ _Arn = Annotated[str, Meta(max_length=2048)]
 _Duration = Annotated[int, Meta(ge=SESSION_S_MIN, le=SESSION_S_MAX)]
 _SESSION_NAME: Final = "[A-Za-z0-9_+=,.@-]{2,64}"
 _SessionName = Annotated[str, text_form(_SESSION_NAME, f"2 to 64 {NAME_CHARACTERS}")]
-_IGNORED_BY_MINIO: Final = ("ProviderId", "SerialNumber", "SourceIdentity", "TokenCode")
+IGNORED_BY_MINIO: Final = ("ProviderId", "SerialNumber", "SourceIdentity", "TokenCode")
 
 
 def from_minio(parameters: dict[str, str]) -> dict[str, str]:
     """Return the parameters that a client of MinIO sends for a role, as AWS would accept them."""
-    kept = {name: text for name, text in parameters.items() if text}
-    if ignored := [name for name in _IGNORED_BY_MINIO if kept.pop(name, None)]:
-        log.warning("sts.parameters.ignored", parameters=" ".join(ignored))
+    kept = {
+        name: text for name, text in parameters.items() if text and name not in IGNORED_BY_MINIO
+    }
     name = kept.get("RoleSessionName")
     if name and not re.fullmatch(_SESSION_NAME, name):
         # A policy can give each session name a folder, so different names must stay different.

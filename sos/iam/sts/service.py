@@ -51,7 +51,11 @@ class TokenService:
 
     def handlers(self) -> dict[str, Handler]:
         def respell(parameters: dict[str, str]) -> dict[str, str]:
-            return messages.from_minio(parameters) if self._minio_compat else parameters
+            if not self._minio_compat:
+                return parameters
+            if ignored := [name for name in messages.IGNORED_BY_MINIO if parameters.get(name)]:
+                log.warning("sts.parameters.ignored", parameters=" ".join(ignored))
+            return messages.from_minio(parameters)
 
         handlers = (
             Handler(messages.AssumeRole, self.assume_role, respell=respell),
