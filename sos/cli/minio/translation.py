@@ -12,9 +12,11 @@ from sos.base.text_input import split_list, trim
 from sos.base.values import value
 from sos.cli.minio import certificates, resources
 from sos.cli.minio.variables import Variables, master_keys, root_login
+from sos.config.assembly import NODE_PORT_DEFAULT
 from sos.config.drive_paths import expand_paths, has_store, store_of
 from sos.config.loader import load
 from sos.config.model import Config, Provisioning
+from sos.net.address import ANY_HOSTS
 
 _DEFAULTS: Final = {"SOS_S3": ":9000", "SOS_S3_COMPAT": "minio", "SOS_S3_ANY_REGION": "true"}
 # How messages name the source of a translated setting.
@@ -28,6 +30,7 @@ _SOURCES: Final = {
     "SOS_S3_DOMAIN": "MINIO_DOMAIN",
     "SOS_S3_PUBLIC_URL": "MINIO_SERVER_URL",
 }
+_PORTS_PER_NODE: Final = 3
 _URL: Final = re.compile(r"https?://[\w.:\[\]-]+(?P<path>/[!-~]*)?", re.ASCII)
 
 
@@ -80,6 +83,7 @@ def translate(flags: ServerFlags, variables: Variables) -> Config:
     if flags.anonymous:
         variables.warnings.append("--anonymous: warnings and errors can still name keys and hosts")
     variables.report_unused()
+    settings["SOS_LISTEN"] = _moved_node_address(settings, variables)
     config = _load({name: text for name, text in settings.items() if text}, variables)
     if flags.url_scheme == "https" and not config.s3.tls_cert:
         raise ConfigProblems(["https:// URLs need public.crt and private.key in --certs-dir"])
@@ -110,6 +114,18 @@ def translate(flags: ServerFlags, variables: Variables) -> Config:
         ),
         warnings=(*variables.warnings, *config.warnings),
     )
+
+
+def _moved_node_address(settings: dict[str, str], variables: Variables) -> str:
+    """Return a node address if S3 or the console has a default node port, which MinIO lacks."""
+    if variables.others.keys() & {"SOS_LISTEN", "SOS_BLOB_LISTEN", "SOS_SEEDS"}:
+        return ""
+    public = [settings.get(name, "").rpartition(":") for name in ("SOS_S3", "SOS_ADMIN")]
+    taken = {port for host, _, port in public if host in ("", "127.0.0.1", "localhost", *ANY_HOSTS)}
+    port = NODE_PORT_DEFAULT
+    while taken & {str(port), str(port + 1)}:
+        port += _PORTS_PER_NODE
+    return "" if port == NODE_PORT_DEFAULT else f"127.0.0.1:{port}"
 
 
 def _load(settings: dict[str, str], variables: Variables) -> Config:

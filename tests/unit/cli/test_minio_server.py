@@ -229,3 +229,17 @@ def test_nodes_and_commands_read_secrets_from_files(tmp_path, monkeypatch):
     monkeypatch.setenv("SOS_ROOT_SECRET_KEY", "another-secret")
     with pytest.raises(ConfigProblems, match="give one of them"):
         load({"data": str(tmp_path)})
+
+
+@pytest.mark.parametrize(
+    ("flags", "port"),
+    [
+        ("--address :9301", 9303),
+        ("--address 127.0.0.1:9300 --console-address :9304", 9306),
+        ("--address 127.0.0.2:9301", 9300),
+    ],
+)
+def test_default_node_ports_avoid_the_public_ports(configure, flags, port):
+    node = configure(f"server data {flags}").node
+
+    assert (node.listen.port, node.blob_listen.port) == (port, port + 1)
