@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import shlex
 from contextlib import ExitStack
 from pathlib import Path
@@ -154,15 +155,16 @@ def test_bitnami_variables_with_tls_a_secret_file_and_no_privileges(network, tmp
 
 
 def test_health_check_fails_while_the_server_hangs(network):
-    script = "setsid minio server /data & echo $! >/tmp/group; sleep infinity"
+    script = "minio server /data & sleep infinity"
     server = network.start("minio", *environment(ROOT_KEYS), IMAGE, "sh", "-c", script)
     shell(server, "mc ready local")
+    listeners = " ".join(set(re.findall(r"pid=(\d+)", shell(server, "ss -ltnp"))))
 
-    shell(server, "kill -STOP -- -$(cat /tmp/group)")
+    shell(server, f"kill -STOP {listeners}")
     assert not is_healthy(server)
 
-    shell(server, "kill -CONT -- -$(cat /tmp/group)")
-    assert is_healthy(server)
+    shell(server, f"kill -CONT {listeners}")
+    wait_for(server, "sos-health")
 
 
 def test_container_without_a_server_is_healthy_and_has_the_license_of_mc(network):
