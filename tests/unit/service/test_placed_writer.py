@@ -33,7 +33,7 @@ class Peers:
         self.asked = []
 
     @asynccontextmanager
-    async def put(self, peer, blob_id):
+    async def put(self, peer, blob_id, claim=None):
         self.asked.append(peer.node)
         data = bytearray()
 
