@@ -130,6 +130,10 @@ FEATURES: Final = {
         quick="unit/cli/test_minio_server.py compat/test_minio_mode.py",
         fault="integration/disks/test_drives.py::test_minio_server_keeps_its_authority_*",
     ),
+    "MinIO's volumes": Feature(
+        quick="unit/tools/test_folder_tree.py unit/tools/test_minio_system.py",
+        fault="integration/minio/test_conversion.py::*_and_survives_interruptions",
+    ),
     "status and monitoring": Feature(
         quick="unit/admin unit/cluster/health unit/cli/test_doctor.py",
         fault="integration/admin/test_monitoring.py::test_leaderless_node_*",

@@ -133,7 +133,7 @@ def test_servers_read_the_wall_clock_only_through_the_injected_clock() -> None:
     exempt = ("sos.base.clock", "sos.base.telemetry", "sos.cli.", "sos.tools.prove.")
     reads = re.compile(
         r"\btime\.(time|time_ns|gmtime|localtime)\(|date\w*\.(now|utcnow|today)\("
-        r"|from time import .*\btime|import uuid|from uuid "
+        r"|from time import .*\btime|import uuid|from uuid import (?!UUID\n)"
     )
     found = [name for name, tree in MODULES.items() if reads.search(ast.unparse(tree))]
 
