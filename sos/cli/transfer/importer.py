@@ -140,6 +140,8 @@ def import_buckets(
     comparison of both sides and a report, and exits with 1 if anything was not carried over. See
     docs/operating/migration.md.
     """
+    if "://" in sources[-1] and not any(map(os.path.isdir, sources)):
+        sources = sources[-1:]  # As with other options, the last endpoint wins.
     sources += tuple(click.get_current_context().args)
     if not all(map(trim, sources)):
         raise click.UsageError(
@@ -217,7 +219,7 @@ def _open_source(
         if needs_admin_api:  # MinIO's admin API has no host name of its own.
             settings = replace(settings, is_virtual_hosted=False)
         return open_endpoint(settings)
-    paths = [Path(DIRECTORY(path)) for path in expand_paths(sources)]
+    paths = [Path(os.fsdecode(DIRECTORY(path))) for path in expand_paths(sources)]
     for path in paths:
         if not os.path.isdir(path) or not os.access(path, os.R_OK | os.X_OK):
             name = "--from" if "@" in str(path) else repr(str(path))  # It may hold a secret.

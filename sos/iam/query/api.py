@@ -115,7 +115,7 @@ class QueryApi:
         call = Call(
             caller, record.address, global_context(head, record, self._settings, self._clock)
         )
-        arguments = decode_arguments(handler.respell(parameters), handler.arguments)
+        arguments: object = decode_arguments(handler.respell(parameters), handler.arguments)
         result = await handler.run(call, arguments)
         document = encode_response(action, result, _NAMESPACES[service], record.request_id)
         return Response(headers=[TEXT_XML, ("Cache-Control", "no-store")], body=document)
