@@ -42,8 +42,8 @@ policies: []
 # - {accessKey: reader, secretKey: a-long-secret, policy: read-only}
 users: []
 disableUnlistedUsers: false  # Disables the users that this chart created and no longer lists.
-# Allows changes that a rollback to a revision of chart 0.6.0 would undo without a check.
-allowUnguardedRevisions: false
+# Keeps the revisions of chart 0.6.0 in Helm's history, even if they have fewer storage nodes.
+keepUnguardedRevisions: false
 
 persistence:
   size: 100Gi

@@ -99,21 +99,21 @@ def test_nodes_outlive_a_rollback_to_the_released_chart(plane, released_chart):
     assert release.sizes() == []
 
 
-def test_change_that_the_released_chart_would_undo_needs_its_revisions_gone(plane, released_chart):
-    release = Release(plane, "old")
-    before = {"blobReplicas": 2, "users": app("old-password")}
-    after = {"blobReplicas": 3, "users": app("new-password")}
-    release.upgrade(1, released_chart, **before)
-    release.upgrade(1, **before)
+def test_new_password_and_more_replicas_keep_the_way_back(plane, released_chart):
+    release = Release(plane, "changed")
+    release.upgrade(1, released_chart, blobReplicas=2, users=app("old-password"))
+    release.upgrade(1, blobReplicas=3, users=app("new-password"))
     release.helm("rollback", "1")
 
-    changes = "the new storage nodes and the higher blobReplicas and the new password of app"
-    refusal = release.upgrade(2, **after, error=changes).stderr
-    release.upgrade(1, **before)
-    release.upgrade(2, **before, allowUnguardedRevisions=True)
-    for name in re.search("delete secret (.*?)`", refusal)[1].split():
-        plane.request("DELETE", f"secrets/{name}")
-    release.upgrade(3, **after)
+
+@pytest.mark.parametrize("name", ["at-once", "later"])
+def test_growth_prunes_the_revisions_that_would_undo_it(plane, released_chart, name):
+    release = Release(plane, name)
+    release.upgrade(1, released_chart)
+    if name == "later":
+        release.upgrade(3, keepUnguardedRevisions=True)
+        release.helm("status", "--revision=1")
+    assert "removed from Helm's history" in release.upgrade(3).stdout
 
     release.helm("rollback", "1", error="no 1 version")
     assert release.sizes() == [3, 3]

@@ -18,28 +18,17 @@
 {{- end }}
 {{- end }}
 
-{{/* The changes of this upgrade that a rollback to such a revision would undo with harm. */}}
-{{- define "sos.lastingChanges" -}}
-{{- $changes := list }}
-{{- $name := include "sos.fullname" . }}
-{{- with lookup "apps/v1" "StatefulSet" .Release.Namespace (print $name "-storage") }}
-{{- if gt (int $.Values.storageNodes.replicas) (int .spec.replicas) }}
-{{- $changes = append $changes "the new storage nodes" }}
+{{/* The number of storage nodes that chart 0.6.0 left. */}}
+{{- define "sos.unguardedReplicas" -}}
+{{- with lookup "apps/v1" "StatefulSet" .Release.Namespace (print (include "sos.fullname" .) "-storage") }}
+{{- dig "annotations" "sos/unguarded-replicas" .spec.replicas .metadata }}
+{{- else }}0{{ end }}
 {{- end }}
+
+{{/* Those revisions, if they would take away storage nodes. One without any leaves them running. */}}
+{{- define "sos.prunedRevisions" -}}
+{{- $before := include "sos.unguardedReplicas" . | int }}
+{{- if and $before (gt (int .Values.storageNodes.replicas) $before) (not .Values.keepUnguardedRevisions) }}
+{{- include "sos.unguardedRevisions" . }}
 {{- end }}
-{{- with lookup "v1" "Secret" .Release.Namespace (print $name "-provision") }}
-{{- $old := get .data "values.json" | b64dec | fromJson }}
-{{- /* "all" converts to 0, and a cluster has at most 64 nodes. */}}
-{{- if and $.Values.blobReplicas (gt (int $.Values.blobReplicas | default 64) (int $old.blobReplicas | default 64)) }}
-{{- $changes = append $changes "the higher blobReplicas" }}
-{{- end }}
-{{- range $user := $.Values.users }}
-{{- range $old.users }}
-{{- if and (eq .accessKey $user.accessKey) (not (deepEqual (omit . "policy") (omit $user "policy"))) }}
-{{- $changes = append $changes (print "the new password of " .accessKey) }}
-{{- end }}
-{{- end }}
-{{- end }}
-{{- end }}
-{{- join " and " $changes }}
 {{- end }}

@@ -47,9 +47,3 @@
 {{- fail "the surplus storage nodes hold data: run `sos member remove` for each, and then set storageNodes.allowScaleDown" }}
 {{- end }}
 {{- end }}
-{{- $revisions := include "sos.unguardedRevisions" . }}
-{{- if and $revisions (not .Values.allowUnguardedRevisions) }}
-{{- with include "sos.lastingChanges" . }}
-{{- fail (printf "a rollback to a revision of chart 0.6.0 would take away %s: first upgrade without that change, then run `kubectl -n %s delete secret%s`; or accept the risk with allowUnguardedRevisions=true" . $.Release.Namespace $revisions) }}
-{{- end }}
-{{- end }}

@@ -20,6 +20,7 @@ metadata:
     {{- if eq $role "voter" }}
     sos/guarded-since: {{ include "sos.guardedSince" . | quote }}
     {{- else if include "sos.unguardedRevisions" . }}
+    sos/unguarded-replicas: {{ include "sos.unguardedReplicas" . | quote }}
     sos/kept: "true"  # See rollback.yaml.
     helm.sh/resource-policy: keep
     {{- end }}

@@ -28,6 +28,19 @@ metadata:
 data:
   revision: {{ quote .Release.Revision }}
 
+{{- range include "sos.prunedRevisions" . | splitList " " | compact }}
+---
+# A stored revision cannot get a hook. This Secret replaces Helm's record of it, and is then deleted.
+apiVersion: v1
+kind: Secret
+metadata:
+  name: {{ . }}
+  namespace: {{ quote $.Release.Namespace }}
+  annotations:
+    helm.sh/hook: post-upgrade
+    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+{{- end }}
+
 {{- $live := lookup "apps/v1" "StatefulSet" .Release.Namespace (print (include "sos.fullname" .) "-storage") }}
 {{- $wasKept := dig "metadata" "annotations" "sos/kept" "" $live }}
 {{- if ternary (include "sos.unguardedRevisions" .) $wasKept (gt $count 0) }}
