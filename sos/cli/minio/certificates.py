@@ -37,7 +37,7 @@ def _pairs_in(directory: Path, variables: Variables) -> list[tuple[str, str]]:
     subfolders = [directory / name for name in names if name != "CAs"]
     if set(_NAMES).isdisjoint(names):
         if found := [file for each in (directory, *subfolders) for file in _tls_files(each)]:
-            variables.problems.append(
+            variables.doubts.append(
                 f"--certs-dir has {found[0]}, but HTTPS needs public.crt and private.key in "
                 f"{directory}: rename or link the files. For HTTP, give an empty --certs-dir"
             )

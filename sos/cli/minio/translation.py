@@ -154,12 +154,12 @@ def data_directories(flags: ServerFlags, variables: Variables) -> list[str]:
         problem = "give the data directory, as in `server /data`, or MINIO_VOLUMES"
         raise ConfigProblems([*variables.absent_files, *variables.doubts, problem])
     paths = expand_paths(directories)
-    doubts, variables.doubts = variables.doubts, []
-    if doubts and not any(has_store(store_of(os.path.expanduser(trim(path)))) for path in paths):
-        raise ConfigProblems(doubts)
-    variables.warnings += doubts
     if not variables.volumes:  # Later calls name only one of the drives.
         variables.volumes = [os.path.abspath(os.path.expanduser(trim(path))) for path in paths]
+    doubts, variables.doubts = variables.doubts, []
+    if doubts and not any(has_store(store_of(path)) for path in variables.volumes):
+        raise ConfigProblems(doubts)
+    variables.warnings += doubts
     return paths
 
 

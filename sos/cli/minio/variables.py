@@ -64,6 +64,7 @@ class Variables:
             for name, text in sorted(given.items())
             if text and name not in self.others and not is_service_variable(name, text)
         }
+        self._has_default_secrets = self.switch("DEFAULT_SECRETS")
 
     def take(self, *names: str) -> str:
         """Return the first of ``names`` that is set, and mark them all as used."""
@@ -87,6 +88,13 @@ class Variables:
         if (text or path in _IMAGE_FILES) and self._is_absent(f"{name}_FILE", path):
             return text
         return _read_secret(f"MINIO_{name}_FILE", path)
+
+    def default_secret(self, name: str, *, unless: str) -> str:
+        """Return a secret that MinIO's image finds, unless a variable starts with ``unless``."""
+        if not self._has_default_secrets or any(each.startswith(unless) for each in self.others):
+            return ""
+        path = os.path.join(_SECRETS_DIRECTORY, name)
+        return _read_secret("the secret", path) if os.path.exists(path) else ""
 
     def _is_absent(self, name: str, path: str) -> bool:
         try:
@@ -129,12 +137,6 @@ def _read_secret(source: str, path: str) -> str:
         raise ConfigProblems([f"{source} {path}: {error}"]) from error
 
 
-def _docker_secret(name: str) -> str:
-    """Return a secret that MinIO's image finds without a variable, or ""."""
-    path = os.path.join(_SECRETS_DIRECTORY, name)
-    return _read_secret("the secret", path) if os.path.exists(path) else ""
-
-
 def root_login(variables: Variables) -> tuple[str, str]:
     """Return the root user and the password. Raises: ConfigProblems."""
     pair = variables.secret("ROOT_USER"), variables.secret("ROOT_PASSWORD")
@@ -144,14 +146,16 @@ def root_login(variables: Variables) -> tuple[str, str]:
             "MINIO_ACCESS_KEY and MINIO_SECRET_KEY are ignored beside MINIO_ROOT_USER"
         )
     user, password = pair if any(pair) else older
-    if any(name.startswith("SOS_ROOT_") for name in variables.others):
-        return user, password
-    return user or _docker_secret("access_key"), password or _docker_secret("secret_key")
+    return (
+        user or variables.default_secret("access_key", unless="SOS_ROOT_"),
+        password or variables.default_secret("secret_key", unless="SOS_ROOT_"),
+    )
 
 
 def master_keys(variables: Variables) -> str:
     """Return MinIO's keys and then those of SOS_MASTER_KEY, because a rotation needs several."""
-    if not (text := variables.secret("KMS_SECRET_KEY") or _docker_secret("kms_master_key")):
+    named = variables.secret("KMS_SECRET_KEY")
+    if not (text := named or variables.default_secret("kms_master_key", unless="SOS_MASTER_KEY")):
         return ""
     encoded = [item.partition(":")[2].strip() for item in text.split(",")]
     try:

@@ -202,8 +202,8 @@ def test_volume_of_minio_is_converted_and_left_unchanged(network, tmp_path):
 
     server = network.start("minio", *options, IMAGE, "server", "/data")
     wait_for(server, "curl -f localhost:9000/_sos/healthz")
-    assert is_healthy(server)
-    wait_for(server, "curl -f localhost:9000/minio/health/live")
+    wait_for(server, "sos-health")
+    shell(server, "curl -f localhost:9000/_sos/readyz")
 
     shell(server, "mc cat app/files/a | cmp - <(seq 100000); echo later | mc pipe app/files/b")
     assert len(shell(server, "mc ls --versions app/files/a").splitlines()) == 2

@@ -11,6 +11,7 @@ from click.testing import CliRunner
 from sos.base.errors import ConfigProblems
 from sos.cli.commands import sos
 from sos.cli.credentials import root_secret
+from sos.cli.minio.variables import Variables, master_keys, root_login
 from sos.cli.transfer.backup_options import read_passphrase
 from sos.config.drive_paths import expand_paths
 from sos.config.loader import load
@@ -192,8 +193,30 @@ def test_the_defaults_of_minios_image_apply(configure, tmp_path, monkeypatch):
     )
     for name in ("access_key", "secret_key"):
         (tmp_path / name).write_text(f"my-{name}\n")
-    assert configure().secrets.root_secret_key == "minio123"
-    assert configure(**dict.fromkeys(ROOT, "")).secrets.root_secret_key == "my-secret_key"
+    assert configure(DEFAULT_SECRETS="on").secrets.root_secret_key == "minio123"
+    (tmp_path / "kms_master_key").write_text(f"key:{'A' * 43}=")
+    secrets = configure(DEFAULT_SECRETS="on", **dict.fromkeys(ROOT, "")).secrets
+    assert (secrets.root_secret_key, secrets.master_key) == ("my-secret_key", "00" * 32)
+
+
+@pytest.mark.parametrize("text", ["of another program", f"key:{'A' * 43}="])
+def test_unnamed_secrets_change_no_keys(tmp_path, monkeypatch, text):
+    monkeypatch.setattr("sos.cli.minio.variables._SECRETS_DIRECTORY", str(tmp_path))
+    for name in ("access_key", "secret_key", "kms_master_key"):
+        (tmp_path / name).write_text(text)
+    own_keys = {"SOS_MASTER_KEY_FILE": "own", "SOS_ROOT_ACCESS_KEY": "own"}
+    for variables in map(Variables, ({}, {"MINIO_DEFAULT_SECRETS": "on", **own_keys})):
+        assert (master_keys(variables), *root_login(variables)) == ("", "", "")
+        assert not variables.problems
+
+
+def test_existing_store_starts_beside_certificates_under_other_names(
+    configure, tmp_path, monkeypatch
+):
+    monkeypatch.setattr("sos.cli.minio.translation.has_store", lambda _: True)
+    (tmp_path / "certs").mkdir()
+    (tmp_path / "certs/tls.crt").touch()
+    assert any("HTTPS needs" in each for each in configure("server data -S certs").warnings)
 
 
 @pytest.mark.parametrize("name", ["tls.crt", "fullchain.pem", "example.com/public.crt"])
