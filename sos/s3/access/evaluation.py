@@ -189,7 +189,7 @@ class Evaluator:
         self, view: View, lookups: Lookups, bucket: BucketRecord, rules: BucketRules
     ) -> None:
         """Check the operation, its source and the ACL of a new object. Raises: NotAllowed."""
-        self._copied_tags = self._authorize_source(view, lookups, bucket.access_epoch)
+        self._copied_tags = self._authorize_source(view, lookups, bucket)
         for permission in required_permissions(self._operation):
             record = self._check_permission(view, bucket, permission)
             is_read = isinstance(self._operation, PLAIN_READS)
@@ -296,7 +296,7 @@ class Evaluator:
             if account is None or account.account != canonical_id:
                 raise NotAllowed(unknown_grantee(canonical_id))
 
-    def _authorize_source(self, view: View, lookups: Lookups, access_epoch: int) -> Tags:
+    def _authorize_source(self, view: View, lookups: Lookups, target: BucketRecord) -> Tags:
         """Authorize the source of a copy, and return the copied tags that need a permission.
 
         Raises: NotAllowed.
@@ -317,7 +317,7 @@ class Evaluator:
             self.override_context({"s3:x-amz-copy-source": f"{bucket.name}/{permission.key}"})
         self.source_epoch = bucket.access_epoch
         record = self._check_permission(view, bucket, permission)
-        if not (access_epoch or self.source_epoch or self.principal.is_restricted):
+        if not (target.access_epoch or self.source_epoch or self.principal.is_restricted):
             return ()
         # The decision used this version's tags and ACL, so apply must copy exactly this version.
         self._seen_index = 0 if record is None else record.commit_index
@@ -327,8 +327,19 @@ class Evaluator:
         tags_permission = source_tags_permission(self._operation)
         if tags_permission is None or not record.tags:
             return ()
-        self._check_permission(view, bucket, tags_permission, is_implied=self._shared.minio_compat)
+        is_implied = self._shared.minio_compat and not self._reveals(view, target, record.tags)
+        self._check_permission(view, bucket, tags_permission, is_implied=is_implied)
         return record.tags
+
+    def _reveals(self, view: View, target: BucketRecord, tags: Tags) -> bool:
+        """Whether the caller could read the source's tags from its copy."""
+        assert isinstance(self._operation, ops.CopyObject)
+        rules, key = self.rules_of(view, target), self._operation.key
+        context = {**self.context_for(rules), **context_of_object(tags)}
+        return any(
+            may(self.principal, rules, Permission(action, target.name, key), context)
+            for action in ("s3:getobjecttagging", "s3:getobjectversiontagging")
+        )
 
     def _check_permission(
         self, view: View, bucket: BucketRecord, permission: Permission, *, is_implied: bool = False

@@ -23,7 +23,7 @@ from tests.support.cluster.identity import allow, aws_client, policy
 from tests.support.cluster.nodes import REPOSITORY
 from tests.support.cluster.operator import run
 from tests.support.s3.imports import import_report, versioned_bucket
-from tests.support.s3.minio import outcome
+from tests.support.s3.minio import outcome, run_script
 from tests.support.s3.source_proxy import source_proxy, with_headers
 
 node, root = test_admin.node, test_admin.root
@@ -253,6 +253,18 @@ def test_reader_sees_a_missing_key_and_copies_tags(server):
     assert send(user, "usual", "GET /a/k?tagging=") == 403
 
 
+@pytest.mark.parametrize("action", ["s3:GetObjectTagging", "s3:GetObjectVersionTagging", "s3:*"])
+def test_copy_does_not_reveal_tags_to_the_caller(root, action):
+    s3, user = root.client(), new_user(root)
+    s3.create_bucket(Bucket=(bucket := f"hidden-{len(action)}"))
+    s3.put_object(Bucket=bucket, Key="k", Tagging="x=y")
+    own = allow(["s3:PutObject", action], f"{ARN}{bucket}/own/*")
+    grant(root, user, allow("s3:GetObject"), own)
+    copy = {"x-amz-copy-source": f"{bucket}/k"}
+    assert send(user, bucket, "PUT /own/k", copy) == 403
+    assert send(user, bucket, "PUT /own/k", copy | {"x-amz-tagging-directive": "REPLACE"}) == 200
+
+
 def test_parts_without_effect_grant_nothing(server):
     s3, user = server.client(), new_user(server)
     s3.create_bucket(Bucket="parts")
@@ -349,3 +361,31 @@ def test_import_reports_whom_a_policy_now_affects(minio, node, root):
     assert [send(root, "site", line) for line in lines] == [200, 200, 200]
     assert [send(root, "site", line, is_signed=False) for line in lines] == [200, 403, 403]
     assert [send(stranger, "site", line) for line in lines] == [403, 403, 403]
+
+
+@pytest.mark.parametrize("actions", [["s3:GetObject"], ["s3:GetObject", "s3:GetObjectVersion"]])
+def test_an_imported_policy_keeps_its_meaning_under_mc(minio, node, root, tmp_path, actions):
+    s3, stranger, bucket = minio.client(), new_user(root), f"scripted-{len(actions)}"
+    s3.create_bucket(Bucket=bucket)
+    for key in ("k", "private/k"):
+        s3.put_object(Bucket=bucket, Key=key)
+    public = allow(actions, f"{ARN}{bucket}/*", Principal="*")
+    deny = allow("s3:GetObject", f"{ARN}{bucket}/private/*", Principal="*", Effect="Deny")
+    (tmp_path / "policy.json").write_text(policy(public, deny))
+    s3.put_bucket_policy(Bucket=bucket, Policy=policy(public, deny))
+    import_report(node, minio.endpoint, minio.variables, bucket, "--minio-policies")
+
+    def answers(store, command):
+        alias = f"mc alias set s {store.endpoint} {store.access_key} {store.secret_key}"
+        run_script(f"{alias}; mc anonymous {command} s/{bucket}", tmp_path, {})
+        lines = ("GET /k", "GET /private/k", "GET /private/k?versionId=null")
+        return [send(store, bucket, line, is_signed=way) for way in (False, True) for line in lines]
+
+    for command in ("set none", "set-json policy.json", "set download", "set none"):
+        # mc leaves s3:GetObjectVersion, with which only MinIO still serves the plain request.
+        expected = [403 if command == "set none" else 200, *answers(minio, command)[1:]]
+        assert answers(root, command) == expected, command
+        assert send(stranger, bucket, "GET /private/k") == 403
+    another = deny | {"Resource": f"{ARN}{bucket}/k"}
+    root.client().put_bucket_policy(Bucket=bucket, Policy=policy(public, deny, another))
+    assert send(root, bucket, "GET /k") == 403
