@@ -100,6 +100,13 @@ class IdentityImport:
     async def _import_service_account(self, name: str, account: ServiceAccount) -> None:
         entry, parent = ("service account", name), account.parent
         has_user = parent in self._export.users or ("user", parent) in self._left_out
+        if account.claims is None:
+            reason = (
+                "this MinIO does not export whether it expires: import from the stopped MinIO's"
+                " drives with --identities, or create it again in SOS"
+            )
+            self._leave_out(entry, reason)
+            return
         if account.claims.keys() & EXTERNAL_CLAIMS:
             self._leave_out(entry, "its rights come from LDAP or OpenID Connect")
             return

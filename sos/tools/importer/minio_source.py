@@ -36,7 +36,7 @@ class ServiceAccount(Struct, frozen=True, rename="camel"):
     secret_key: str
     status: str
     session_policy: dict[str, Any] | None
-    claims: dict[str, Any]
+    claims: dict[str, Any] | None  # MinIO 2023.08 exports neither these nor the expiration.
     expiration: str | None = None
     name: str = ""
     description: str = ""

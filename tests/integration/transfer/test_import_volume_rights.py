@@ -133,6 +133,27 @@ def test_rights_and_settings_are_those_of_minio(release, tmp_path, request):
     assert "secret-of" not in json.dumps(report)
 
 
+@pytest.mark.long
+def test_export_without_claims_makes_no_key_permanent(node, tmp_path):
+    script = """
+        mc mb old/shop
+        mc admin user add old app secret-of-app
+        mc admin user svcacct add old app --access-key brief --secret-key password --expiry $EXPIRY
+    """
+
+    def import_live(store):
+        configure(store, tmp_path, script)
+        report = import_report(node, store.endpoint, store.variables, "shop", "--identities")
+        (problem,) = report["problems"]
+        assert "does not export whether it expires" in json.dumps(problem)
+        assert "brief" not in json.dumps(sos_json("user", "show", "app", *admin_of(node)))
+
+    written = make_volume(tmp_path, "2023.08", fill=import_live)
+
+    assert import_volume(node, written)["problems"] == []
+    assert EXPIRY in json.dumps(sos_json("user", "show", "app", *admin_of(node)))
+
+
 def test_encrypted_identities_are_named_with_the_remedy(node, tmp_path):
     script = "mc mb old/shop; mc admin user add old app secret-of-app"
     written = make_volume(
