@@ -33,6 +33,7 @@ from sos.s3.access.bucket_settings import (
     render_block,
     render_ownership,
 )
+from sos.s3.access.policy.anonymous_only import with_former_limit, without_limit
 from sos.s3.access.policy.binding import bind_principals, shown_policy
 from sos.s3.access.policy.ineffective import refuse_mistakes
 from sos.s3.access.policy.minio_bucket import from_minio
@@ -267,6 +268,15 @@ def _has_bindings(setting: BucketSetting, stored: bytes) -> bool:
     return setting is BucketSetting.POLICY and stored.startswith(BOUND_POLICY_START)
 
 
+async def _keeping_limit(exchange: Exchange, bucket: str, data: bytes) -> bytes:
+    def query(view: View) -> str:
+        record = view.bucket(bucket)
+        previous = view.setting(record.bucket_id, BucketSetting.POLICY) if record else None
+        return shown_policy(view, previous.decode()) if previous else "{}"
+
+    return with_former_limit(data, await exchange.session.read(query), bucket)
+
+
 async def _bound_policy(exchange: Exchange, bucket: str, document: bytes) -> bytes:
     """Check a bucket policy for mistakes, and bind its principals. Raises: MalformedPolicy."""
     policy = parse_bucket_policy(document, bucket)
@@ -339,6 +349,9 @@ class SettingHandlers:
         if _has_bindings(operation.setting, stored):
             text = stored.decode()
             stored = await exchange.session.read(lambda view: shown_policy(view, text).encode())
+        is_minio_client = exchange.head.headers.get("user-agent", "").startswith("MinIO ")
+        if operation.setting is BucketSetting.POLICY and is_minio_client:
+            stored = without_limit(stored)
         return Response(
             headers=[("Content-Type", kind.content_type), *kind.headers],
             body=kind.to_document(stored),
@@ -360,6 +373,8 @@ class SettingHandlers:
                 await self._remove(exchange, bucket, operation.setting)
                 return Response(status=kind.put_status)
             data = translated
+        if operation.setting is BucketSetting.POLICY:
+            data = await _keeping_limit(exchange, bucket, data)
         document = kind.to_stored(data, bucket, self._settings.minio_compat)
         if operation.setting is BucketSetting.POLICY:
             document = await _bound_policy(exchange, bucket, document)

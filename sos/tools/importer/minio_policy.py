@@ -1,7 +1,7 @@
 """Carries a bucket policy over from MinIO, which applies it only to anonymous callers. Pure.
 
 SOS applies a bucket policy to every caller. An import either reports whom that affects, or limits
-the statements with a condition, which every release evaluates and every copy of the policy keeps.
+the statements to anonymous callers.
 """
 
 from __future__ import annotations
@@ -9,25 +9,28 @@ from __future__ import annotations
 from typing import Final, NamedTuple
 
 from sos.catalog.schema.differences import Consequence
-from sos.s3.access.actions import ACTIONS, OBJECT
-from sos.s3.access.policy.minio import covers_in_minio
+from sos.s3.access.policy.anonymous_only import (
+    CALLER_TYPE,
+    denies_of_versions,
+    for_anonymous,
+    is_for_everyone,
+    principals_of,
+)
 from sos.s3.access.policy.minio_bucket import translated_statement
-from sos.s3.access.policy.model import Effect
-from sos.s3.access.policy.parser import load_policy_json, parse_bucket_policy
+from sos.s3.access.policy.parser import load_policy_json
 from sos.s3.access.policy.references import Row, values_of
 from sos.s3.access.policy.text import serialize_policy, statements_of
 from sos.s3.errors import S3Error
 from sos.tools.importer.policy import readable_policy
 
-_CALLER_TYPE: Final = "aws:PrincipalType"
 _REMEDY: Final = (
     "MinIO applies a bucket policy only to anonymous callers. For the same effect, delete the"
     " policy in SOS and import again with --minio-policies."
 )
 _PUBLIC: Final = "every user may also do what its policy allows anonymous callers, unlike in MinIO"
 _LIMITED: Final = (
-    f"its policy has a new condition on {_CALLER_TYPE}, and applies only to anonymous callers:"
-    " change it with `mc anonymous set-json`, because `mc anonymous set` keeps such statements"
+    f"its policy has a new condition on {CALLER_TYPE}, and applies only to anonymous callers:"
+    " storing it again keeps that, unless it has a new Deny or names a user"
 )
 
 
@@ -50,13 +53,13 @@ def translate_policy(data: bytes, bucket: str, *, is_anonymous_only: bool) -> Tr
         return Translation(data, [], [])
     notes, differences = [], []
     if is_anonymous_only:
-        ignored += [f"the {r['Effect']} for {_whom(r)}" for r in rows if not _is_for_everyone(r)]
-        rows = [row | {"Principal": {"AWS": ["*"]}} for row in rows if _is_for_everyone(row)]
+        ignored += [f"the {r['Effect']} for {_whom(r)}" for r in rows if not is_for_everyone(r)]
+        rows = [row | {"Principal": {"AWS": ["*"]}} for row in rows if is_for_everyone(row)]
     if all(map(_is_plainly_public, rows)):
-        # Users gain only what anyone may do. With a condition, mc could not make it private again.
+        # Users gain only what anyone may do.
         notes += [_PUBLIC] if rows else []
     elif is_anonymous_only:
-        rows = [_for_anonymous(row) for row in rows]
+        rows = [for_anonymous(row) for row in rows]
         notes.append(_LIMITED)
     else:
         differences = [_difference(row) for row in rows]
@@ -64,7 +67,8 @@ def translate_policy(data: bytes, bucket: str, *, is_anonymous_only: bool) -> Tr
         notes.append(f"its policy omits what has no effect in MinIO: {', '.join(ignored)}")
     if not rows:
         return Translation(None, notes, differences)
-    rows += _denies_of_versions(serialize_policy(document | {"Statement": rows}), bucket)
+    stored, _, _ = readable_policy(serialize_policy(document | {"Statement": rows}), bucket)
+    rows += denies_of_versions(stored, bucket) if stored else []
     policy = data if rows == given else serialize_policy(document | {"Statement": rows})
     return Translation(policy, notes, differences)
 
@@ -76,32 +80,15 @@ def _is_well_formed(row: object) -> bool:
     return isinstance(block, dict) and all(isinstance(keys, dict) for keys in block.values())
 
 
-def _principals(row: Row) -> list[str]:
-    given = row.get("Principal")
-    return list(map(str, values_of(given, "AWS"))) if isinstance(given, dict) else [str(given)]
-
-
-def _is_for_everyone(row: Row) -> bool:
-    return any(not name.strip("*") for name in _principals(row))
-
-
 def _whom(row: Row) -> str:
-    return "every user and root" if _is_for_everyone(row) else ", ".join(sorted(_principals(row)))
+    return "every user and root" if is_for_everyone(row) else ", ".join(sorted(principals_of(row)))
 
 
 def _is_plainly_public(row: Row) -> bool:
     """Whether the statement is of the kind that `mc anonymous set` writes."""
     keys = {key for each in row.get("Condition", {}).values() for key in each}
     is_same_for_all = keys <= {"s3:prefix"} and b"${" not in serialize_policy(row)
-    return row["Effect"] == "Allow" and _is_for_everyone(row) and is_same_for_all
-
-
-def _for_anonymous(row: Row) -> Row:
-    block = row.get("Condition", {})
-    equal = block.get("StringEquals", {})
-    is_excluded = _CALLER_TYPE in equal and "Anonymous" not in values_of(equal, _CALLER_TYPE)
-    equal = equal | {_CALLER_TYPE: ["Nobody" if is_excluded else "Anonymous"]}
-    return row | {"Condition": block | {"StringEquals": equal}}
+    return row["Effect"] == "Allow" and is_for_everyone(row) and is_same_for_all
 
 
 def _difference(row: Row) -> tuple[Consequence, str]:
@@ -114,19 +101,3 @@ def _difference(row: Row) -> tuple[Consequence, str]:
 def _listed(row: Row, field: str) -> str:
     names = ", ".join(sorted(map(str, values_of(row, field) or values_of(row, f"Not{field}"))))
     return names if row.get(field) else f"all but {names}"
-
-
-def _denies_of_versions(data: bytes, bucket: str) -> list[Row]:
-    """In MinIO, a Deny also covers versions. Spell that out where an Allow would open them."""
-    stored, _, _ = readable_policy(data, bucket)
-    statements = parse_bucket_policy(stored, bucket).statements if stored else ()
-    public = [each for each in statements if each.principals is None]
-    allows = [each for each in public if each.effect is Effect.ALLOW]
-    on_objects = [name for name, kind in ACTIONS.items() if kind is OBJECT]
-    allowed = sorted(name for name in on_objects if any(each.covers(name) for each in allows))
-    rows = []
-    for deny in (each for each in public if each.effect is Effect.DENY):
-        uncovered = [name for name in allowed if not deny.covers(name)]
-        if missed := [name for name in uncovered if covers_in_minio(deny, name)]:
-            rows.append(_for_anonymous(load_policy_json(deny.text.encode()) | {"Action": missed}))
-    return rows
