@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
+from collections import deque
 from collections.abc import AsyncGenerator, AsyncIterator
 from contextlib import nullcontext
 from functools import partial
@@ -301,6 +302,13 @@ class VersionImport:
         async with self._requests:
             return await self._source.is_gone(version)
 
+    def _hides_older(self, version: SourceVersion) -> bool:
+        """Whether SOS lacks this newest version, and the one before it is an object."""
+        steps = deque(self._inventory.history(version.key), maxlen=2)
+        return len(steps) == 2 and steps[1].copy is None and not steps[0].version.is_marker
+
     def _problem(self, kind: Kind, version: SourceVersion, message: str) -> None:
+        if kind is Kind.UNREADABLE and version.is_latest and self._hides_older(version):
+            message += "; without it, an older version becomes the current one in SOS"
         self._report.problem(kind, message, version.key, version.version_id)
         self._inventory.mark_reported(version.key, version.version_id)

@@ -13,7 +13,7 @@ from typing import Final
 
 from sos.base.errors import SosError, StartRefused
 from sos.catalog.schema.protection import BucketProtection
-from sos.config.drive_paths import expand_paths
+from sos.config.drive_paths import STORE_NAME, UNFINISHED_CONVERSION, expand_paths, has_store
 from sos.host.process.running import running_programs
 from sos.minio.volume.model import SYSTEM_BUCKET, FilesystemMode
 from sos.minio.volume.reader import Volume
@@ -85,6 +85,19 @@ def _drives_in(arguments: Sequence[str]) -> Iterator[str]:
             yield from filter(None, expand_paths([re.sub(r"^https?://[^/]*", "", word)]))
 
 
+def _left_behind(drive: Path) -> Iterator[str]:
+    """Describe the data on a drive that no listing shows."""
+    with suppress(OSError):
+        if any(drive.glob(f"{SYSTEM_BUCKET}/multipart/*/*/*")):
+            yield "MinIO has unfinished multipart uploads, which are not copied: upload them again."
+    store = drive / STORE_NAME
+    if has_store(str(store)) and not os.path.exists(store / UNFINISHED_CONVERSION):
+        yield (
+            "What SOS has written to this volume since its conversion is not copied: to include it,"
+            " serve the volume and import from its URL."
+        )
+
+
 class LocalStore:
     """A ``SourceStore`` in directories, which it never changes."""
 
@@ -139,6 +152,7 @@ class LocalStore:
 
     def conclude(self, report: Report, *, are_named: bool) -> None:
         report.notes += server_settings(self._files)
+        report.notes += dict.fromkeys(note for path in self._paths for note in _left_behind(path))
         if isinstance(self._tree, FolderTree):
             report.notes.append("A plain file has no ETag, and is compared by its size and time.")
             for name in () if are_named else self._tree.strays():

@@ -288,3 +288,26 @@ def test_bad_input_is_refused_before_any_change(node, s3, tmp_path, words, messa
     assert message in done.stderr
     assert (tmp_path / "tree/kept/file").read_bytes() == b"mine"
     assert "kept" not in [bucket["Name"] for bucket in s3.list_buckets()["Buckets"]]
+
+
+def test_the_report_says_what_clients_will_miss(node, s3, tmp_path):
+    def fill(store):
+        old = store.client()
+        versioned_bucket(old, "missed")
+        old.put_object(Bucket="missed", Key="replaced", Body=b"older")
+        for key in ("replaced", "single"):
+            old.put_object(Bucket="missed", Key=key, Body=content(MIB // 2))
+        old.create_multipart_upload(Bucket="missed", Key="unfinished")
+
+    (drive,) = make_volume(tmp_path, fill=fill).drives
+    for part in drive.glob("missed/*/*/part.1"):
+        flip_byte(part)
+    (drive / ".sos").mkdir()
+    (drive / ".sos/identity").touch()
+
+    report = import_from(node, drive, "missed", "--skip-unreadable")
+
+    assert bodies(s3, "missed") == {"replaced": b"older"}
+    stale = [one["key"] for one in report["problems"] if "an older version" in one["message"]]
+    notes = [text in str(report["notes"]) for text in ("multipart uploads", "since its conversion")]
+    assert (stale, notes) == (["replaced"], [True, True])

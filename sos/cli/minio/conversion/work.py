@@ -134,7 +134,7 @@ class Conversion:
             raise StartRefused(
                 f"{count:,} item(s) cannot be converted, as listed above. MinIO's files are "
                 "unchanged. Apply the remedies, or serve without these items with --accept-loss "
-                "(SOS_ACCEPT_LOSS=true)"
+                "(SOS_ACCEPT_LOSS=true). A key that loses its newest version serves an older one"
             )
 
     def _refuse_running_minio(self) -> None:
