@@ -161,11 +161,17 @@ def assert_serves(s3, written):
         found = {(new.key, new.version_id): new for new in served[bucket]}
         for old in versions:
             new = found.pop((old.key, ids.get((bucket, old.key, old.version_id), "null")))
+            # MinIO can leave the checksum of a source's parts on a copy that has no parts.
+            checksums = {
+                name: value
+                for name, value in old.checksums.items()
+                if "-" not in value or "-" in old.etag
+            }
             assert new == replace(
                 old,
                 version_id=new.version_id,
                 modified_ms=old.modified_ms // 1000 * 1000,  # SOS lists whole seconds.
-                checksums=old.checksums or new.checksums,  # SOS adds one where there is none.
+                checksums=checksums or new.checksums,  # SOS adds one where there is none.
             )
         assert not found
         latest = {old.key: old for old in reversed(versions)}
@@ -395,3 +401,14 @@ def test_a_store_of_0_6_0_opens_as_before_even_beside_files_of_minio(tmp_path):
     with server.serving() as s3:
         assert record(s3) == served
     assert not (data / ".sos").exists()
+
+
+def test_a_misplaced_volume_does_not_start_an_empty_store(tmp_path):
+    (data,) = stopped_volume(tmp_path / "parent", fill_small).drives
+    shutil.copytree(data / "photos", tmp_path / "copy/photos")  # `cp -r data/*` skips .minio.sys.
+    for wrong in (data.parent, tmp_path / "copy"):
+        before, server = os.listdir(wrong), Server(tmp_path, [wrong])
+        with server.process() as process:
+            until(lambda s=server, p=process: p.poll() or s.status("/"), "the outcome", 120)
+        assert "has no .minio.sys" in server.log
+        assert (process.returncode, os.listdir(wrong)) == (2, before)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import os
 import re
 import signal
@@ -40,6 +41,8 @@ def start_child(work: Callable[[], int | None], name: str) -> Forked:
             return work()
         except (SosError, OSError, CommandFailed) as error:
             say(str(error))
+            if isinstance(error, OSError) and error.errno in (errno.ENOSPC, errno.EDQUOT):
+                say("add space, and start again to continue. Do not delete MinIO's files yet")
             return getattr(error, "exit_code", 1)
 
     return fork_call(main, name=name, descriptors=())

@@ -8,10 +8,17 @@ from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 
-from sos.base.errors import FatalStop
+from sos.base.errors import FatalStop, StartRefused
 from sos.base.text_input import trim
 from sos.cli.minio.conversion.probes import run_behind_probes
-from sos.cli.minio.conversion.state import DriveState, Record, own_files, read_state, write_record
+from sos.cli.minio.conversion.state import (
+    DriveState,
+    Record,
+    own_files,
+    read_state,
+    stray_object,
+    write_record,
+)
 from sos.cli.minio.translation import ServerFlags
 from sos.config.drive_paths import STORE_NAME
 from sos.config.model import Config
@@ -31,6 +38,8 @@ def open_volumes(
     inspector = Inspector()
     states = _read_states(volumes, inspector)
     if not _uses_inner_store(states):
+        if not any(state.has_own_store for state in states):
+            _refuse_stray_objects(volumes, inspector)
         return paths, load
     stores = [
         volume if state.has_own_store else os.path.join(volume, STORE_NAME)
@@ -72,6 +81,17 @@ def _read_states(volumes: Sequence[str], inspector: Inspector) -> list[DriveStat
         return [read_state(volumes[0])]
     states = inspector.ask(volumes, read_state, DriveState())  # One of several drives may hang.
     return [states[volume] for volume in volumes]
+
+
+def _refuse_stray_objects(volumes: Sequence[str], inspector: Inspector) -> None:
+    """A new store would serve empty buckets, and prevent the conversion."""
+    for volume, found in inspector.ask(volumes, stray_object, "").items():
+        if found:
+            raise StartRefused(
+                f"{found} is an object of MinIO, but {volume} has no .minio.sys. Give the "
+                "directory that MinIO used, or copy that hidden folder too. For a new store, "
+                "give an empty directory"
+            )
 
 
 def _uses_inner_store(states: Sequence[DriveState]) -> bool:

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import os
 from contextlib import suppress
 from dataclasses import field
+from itertools import islice
 from pathlib import Path
 from typing import Final
 
@@ -16,6 +18,7 @@ from sos.host.disk import SystemDisk
 
 SYSTEM_FOLDER: Final = ".minio.sys"
 _RECORD_NAME: Final = "record"
+_SEARCHED_FOLDERS_MAX: Final = 200
 
 
 @value()
@@ -67,6 +70,17 @@ def last_activity_ns(volume: str) -> int:
         for path in (system / "tmp", *(system / "tmp").iterdir()):
             latest = max(latest, path.lstat().st_mtime_ns)
     return latest
+
+
+def stray_object(volume: str) -> str:
+    """Return the folder of an object of MinIO in a directory that is not its drive, or ""."""
+    if os.path.lexists(Path(volume, SYSTEM_FOLDER)):
+        return ""
+    for folder, subfolders, files in islice(os.walk(volume), _SEARCHED_FOLDERS_MAX):
+        subfolders[:] = [name for name in subfolders if not name.startswith(".")]
+        if "xl.meta" in files:
+            return folder
+    return ""
 
 
 def write_record(record: Record, volume: str) -> None:
