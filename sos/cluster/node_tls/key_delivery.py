@@ -11,10 +11,10 @@ import asyncio
 import hashlib
 import socket
 import ssl
-from collections.abc import Awaitable, Callable, Iterable
-from contextlib import closing, suppress
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
+from contextlib import asynccontextmanager, closing, suppress
 from dataclasses import replace
-from functools import lru_cache
+from functools import lru_cache, partial
 from typing import Final
 
 import msgspec
@@ -23,11 +23,14 @@ from sos.base import failpoints
 from sos.base.clock import Clock, IdSource
 from sos.base.errors import Unavailable
 from sos.base.telemetry import RateLimitedLog, log
+from sos.cluster.bootstrap.identity import DataDirectory
 from sos.cluster.node_tls.local import LocalTls
 from sos.config.model import Config
 from sos.config.parsers import Seed
 from sos.config.root_keys_file import RootPair
 from sos.net.binding import open_listener, reachable_wildcard
+from sos.net.connection_limits import choose_evictions
+from sos.net.listener import Listener
 from sos.net.resolver import Resolver
 from sos.net.tls_state import TlsState
 from sos.peer.credentials import NodeCredentials
@@ -35,6 +38,7 @@ from sos.peer.dialer import connect
 
 _PORT_OFFSET: Final = 2
 _EXCHANGE_S_MAX: Final = 5.0
+_CONNECTIONS_MAX: Final = 16
 _RETRY_S: Final = 0.5
 _WAITING: Final = (
     "this host has no cluster key yet. A new cluster needs all its hosts, with the same URLs and "
@@ -63,6 +67,7 @@ class KeyDelivery:
         self._local = local
         self._seldom = RateLimitedLog(clock)
         self._hashing = asyncio.Lock()  # Concurrent offers share one cached hash.
+        self._senders: dict[asyncio.Task[None], str] = {}  # IP addresses, oldest first
         self.others = [host for host in config.hosts if host.name != config.node.name]
         self._resolvers = {
             host: Resolver(host.address.host, host.address.port + _PORT_OFFSET)
@@ -78,14 +83,7 @@ class KeyDelivery:
             return
         node = self._config.node
         reported: tuple[str, ...] = ()
-        context = (await self._credentials(await self._given_root())).server_context()
-        listen = reachable_wildcard(node.listen, node.address)
-        address = replace(listen, port=listen.port + _PORT_OFFSET)
-        listener = open_listener(address, purpose="the cluster key", flag="SOS_LISTEN")
-        server = await asyncio.start_server(
-            self._receive, sock=listener, ssl=context, ssl_handshake_timeout=_EXCHANGE_S_MAX
-        )
-        with closing(server):
+        async with self._listening():
             while not self._local.cluster_key():
                 failures = []
                 if node.name == self._config.hosts[0].name:
@@ -100,9 +98,12 @@ class KeyDelivery:
                     on_waiting(reported := obstacles)
                 await asyncio.sleep(_RETRY_S)
 
-    async def offer_until_formed(self) -> None:
-        """Pass the key on under the configured password, because no catalog has one yet."""
-        while not self._local.state.cluster_id:
+    async def offer_until_formed(self, directory: DataDirectory) -> None:
+        """Pass the key on under the configured password, while no catalog can have a newer one.
+
+        Only a seed that has made no promise knows that, because formation needs its promise.
+        """
+        while self._config.node.seeds and directory.is_new and not self._local.state.cluster_id:
             await self.offer(self.others, self._given_root)
             await asyncio.sleep(_RETRY_S)
 
@@ -138,9 +139,39 @@ class KeyDelivery:
             writer.write(msgspec.json.encode(offer) + b"\n")
             await reader.readexactly(1)
 
-    async def _receive(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        with closing(writer), suppress(OSError, ValueError, msgspec.DecodeError):
-            line = await asyncio.wait_for(reader.readline(), _EXCHANGE_S_MAX)
+    @asynccontextmanager
+    async def _listening(self) -> AsyncIterator[None]:
+        context = (await self._credentials(await self._given_root())).server_context()
+        listen = reachable_wildcard(self._config.node.listen, self._config.node.address)
+        address = replace(listen, port=listen.port + _PORT_OFFSET)
+        with open_listener(address, purpose="the cluster key", flag="SOS_LISTEN") as sock:
+            accept = partial(self._accept, context)
+            listener = Listener(sock, accept, name="node_tls.key", accepts_per_turn=1)
+            listener.start(asyncio.get_running_loop())
+            try:
+                yield
+            finally:
+                await listener.stop()
+
+    async def _accept(self, context: ssl.SSLContext, sock: socket.socket) -> None:
+        task, senders = asyncio.current_task(), self._senders
+        assert task is not None
+        with sock, suppress(OSError, ValueError, msgspec.DecodeError):
+            senders[task] = sock.getpeername()[0]
+            for evicted in choose_evictions(senders, senders.__getitem__, most=_CONNECTIONS_MAX):
+                del senders[evicted]
+                evicted.cancel()
+            async with asyncio.timeout(_EXCHANGE_S_MAX):
+                await self._receive(context, sock)
+        senders.pop(task, None)
+
+    async def _receive(self, context: ssl.SSLContext, sock: socket.socket) -> None:
+        reader = asyncio.StreamReader()
+        writer, _ = await asyncio.get_running_loop().connect_accepted_socket(
+            lambda: asyncio.StreamReaderProtocol(reader), sock.dup(), ssl=context
+        )
+        with closing(writer):
+            line = await reader.readline()
             if not self._local.cluster_key():
                 self._store(msgspec.json.decode(line, type=_Offer))
                 writer.write(b"\n")

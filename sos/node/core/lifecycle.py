@@ -213,7 +213,7 @@ class CoreProcess:
         if config.has_generated_key:
             delivery = KeyDelivery(config, self._tls, self._clock)
             await delivery.obtain(self._ids, self._on_waiting)
-            self._key_offers = asyncio.create_task(delivery.offer_until_formed())
+            self._key_offers = asyncio.create_task(delivery.offer_until_formed(directory))
         if not was_formed:
             await self._transport.start()
         record = await self._formation_record(marked_disks)

@@ -47,19 +47,24 @@ class HostAdmission:
 class LastLogin:
     """A hash of the root pair that this host was last started with.
 
-    Only a host whose own pair has changed replaces the cluster's. Otherwise each restart of a host
-    with outdated variables would bring a former password back.
+    Only a host that had the cluster's current pair replaces it. Otherwise a host with outdated
+    variables would bring a former password back.
     """
 
     def __init__(self, config: Config) -> None:
         """Record the pair if this is the first start. This blocks. Raises: OSError, FatalStop."""
         root = RootPair(config.secrets.root_access_key, config.secrets.root_secret_key)
         self._directory = config.node.data
-        self._given = slow_hash(root, f"last login {config.node.name}").encode()
-        stored = read_file(SystemDisk(), os.path.join(self._directory, _LOGIN_FILE))
-        self.has_changed = stored not in (None, self._given)
-        if stored is None:
+        self._purpose = f"last login {config.node.name}"
+        self._given = slow_hash(root, self._purpose).encode()
+        self._stored = read_file(SystemDisk(), os.path.join(self._directory, _LOGIN_FILE))
+        self.has_changed = self._stored not in (None, self._given)
+        if self._stored is None:
             self.record()
+
+    def was(self, root: RootPair) -> bool:
+        """Whether the previous start had this pair. This blocks."""
+        return self._stored == slow_hash(root, self._purpose).encode()
 
     def record(self) -> None:
         write_file(SystemDisk(), self._directory, _LOGIN_FILE, self._given)

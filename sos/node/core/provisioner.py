@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import base64
 import hmac
 
@@ -24,6 +25,7 @@ from sos.cluster.bootstrap.formation_record import rotated_access_key
 from sos.cluster.local_member import LocalMember
 from sos.cluster.root_key_sync import RootKeySync
 from sos.config.model import Config, DeclaredWebhook, Provisioning
+from sos.config.root_keys_file import RootPair
 from sos.node.core.listed_hosts import LastLogin
 
 
@@ -41,13 +43,10 @@ class Provisioner:
 
     async def apply(self, wanted: Provisioning, config: Config) -> None:
         """Raises: StartRefused; Unavailable, OutcomeUnknown or Conflict, which need a retry."""
-        if not config.hosts:
-            await self._set_root(config)
-        elif (login := LastLogin(config)).has_changed:
-            await self._set_root(config)
-            login.record()
+        if config.hosts:
+            await self._set_root_unless_outdated(config)
         else:
-            await self._warn_of_outdated_root(config)
+            await self._set_root(config)
         encrypts = wanted.encrypts_by_default
         if encrypts is not None and encrypts != await self._buckets.has_default_encryption():
             await self._buckets.set_default_encryption(is_enabled=encrypts)
@@ -60,16 +59,24 @@ class Provisioner:
                 text = f"the existing bucket {name} stays {access}: `mc anonymous set` changes that"
                 log.warning("config.warning", text=text)
 
-    async def _warn_of_outdated_root(self, config: Config) -> None:
+    async def _set_root_unless_outdated(self, config: Config) -> None:
+        login = await asyncio.to_thread(LastLogin, config)
         with await self._catalog.view() as view:
-            root = view.root_key()
-        given = (config.secrets.root_access_key, config.secrets.root_secret_key)
-        if given != (root.access_key, self._secret_of(root)):
+            key = view.root_key()
+        current = RootPair(key.access_key, self._secret_of(key))
+        # No host was started with a pair that `sos key rotate-root` generated.
+        is_generated = key.access_key == rotated_access_key(self._member.record, current.secret_key)
+        if login.has_changed and (is_generated or await asyncio.to_thread(login.was, current)):
+            await self._set_root(config)
+        elif current != RootPair(config.secrets.root_access_key, config.secrets.root_secret_key):
             log.warning(
                 "config.warning",
                 text="this host's MINIO_ROOT_USER and MINIO_ROOT_PASSWORD are not the cluster's "
-                "current pair, and do not work: update them",
+                "current pair, and do not work. Only a host that has the current pair can change "
+                "it. If that pair is lost, run `sos key rotate-root`, then set another password",
             )
+        if login.has_changed:
+            login.record()
 
     async def _set_root(self, config: Config) -> None:
         access_key = AccessKeyId(config.secrets.root_access_key)

@@ -2,11 +2,13 @@
 
 import json
 import os
+import select
 import shutil
 import signal
+import socket
 import subprocess
 import sys
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 
 import pytest
 from botocore.exceptions import ClientError
@@ -109,6 +111,10 @@ def restart(hosts, password=FIRST, **variables):
         host.wait_for(READY)
 
 
+def first_key_port(hosts):
+    return "127.0.0.1", int(hosts[0].variables["SOS_LISTEN"][1:]) + 2
+
+
 def form(hosts):
     restart(hosts)
     hosts[0].s3().put_object(Bucket="files", Key="k", Body=BODY)
@@ -165,6 +171,46 @@ def test_the_password_changes_on_all_hosts_or_on_one_and_never_returns(make_host
     check_password(hosts, THIRD, former=SECOND)
 
 
+def test_a_host_that_missed_two_changes_brings_no_former_password_back(make_hosts):
+    form(hosts := make_hosts(2))
+    changed, late = hosts
+    for host, password in ((changed, SECOND), (changed, THIRD), (late, SECOND)):
+        host.start(hosts, password)
+        host.wait_for(READY)
+    check_password(hosts, THIRD, former=SECOND)
+    assert "sos key rotate-root" in late.log.read_text()
+
+    rotated = late.exec("key", "rotate-root", "--yes")
+    assert rotated.exit_code == 0, rotated.output
+    late.start(hosts, "fourth-password")
+    late.wait_for(READY)
+    check_password(hosts, "fourth-password", former=THIRD)
+
+
+def test_a_host_that_missed_the_end_of_formation_offers_no_key(make_hosts):
+    """The others may have formed the cluster, and changed its password since."""
+    first, second = hosts = make_hosts(2)
+    first.start(hosts)
+    second.start(hosts, SOS_FAILPOINTS=armed("join.before_formed=kill"))
+    second.process.wait(DEADLINE_S)
+    first.kill()
+    with socket.create_server(first_key_port(hosts)) as waiting:
+        second.start(hosts)
+        second.wait_for("formation.waiting")
+        assert not select.select([waiting], [], [], 2)[0]
+
+
+def test_a_waiting_host_keeps_few_idle_connections(make_hosts):
+    hosts = make_hosts(2)
+    hosts[0].start(hosts)
+    hosts[0].wait_for("node_tls.key.waiting")
+    with ExitStack() as stack:
+        port = first_key_port(hosts)
+        oldest, *_ = (stack.enter_context(socket.create_connection(port)) for _ in range(40))
+        oldest.settimeout(4)  # The handshake itself times out later.
+        assert oldest.recv(1) == b""
+
+
 def test_a_host_without_its_first_drive_needs_the_current_password(make_hosts):
     form(hosts := make_hosts(3))
     wiped = hosts[0]
@@ -186,6 +232,7 @@ def test_a_host_without_its_first_drive_needs_the_current_password(make_hosts):
     check_password(hosts, SECOND, former=FIRST)
 
 
+@pytest.mark.long
 def test_hosts_with_the_password_join_only_once_the_cluster_lists_them(make_hosts):
     hosts = make_hosts(6)
     listed, unlisted = hosts[:2], hosts[2]
