@@ -205,7 +205,12 @@ def _fetch(s3: Any, bucket: str, entry: dict[str, Any]) -> Served:
         etag=entry["ETag"].strip('"'),
         sha256=hashlib.sha256(reply["Body"].read()).hexdigest(),
         headers={name: value for name, value in headers if name.startswith(_OBJECT_HEADERS)},
-        checksums={name: value for name, value in headers if name.startswith(_CHECKSUM_HEADERS)},
+        checksums={
+            name: value
+            for name, value in headers
+            # MinIO leaves the checksum of a source's parts on a copy that has no parts.
+            if name.startswith(_CHECKSUM_HEADERS) and ("-" not in value or "-" in entry["ETag"])
+        },
         tags={tag["Key"]: tag["Value"] for tag in s3.get_object_tagging(**name)["TagSet"]},
     )
 
