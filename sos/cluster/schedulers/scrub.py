@@ -93,11 +93,11 @@ class ScrubScheduler:
     def start_now(self, request: str | None = None) -> str:
         """Ask every connected node to scrub all its replicas now, and return the request id.
 
-        If a requested pass is already running here, its id is returned and no second pass starts.
+        A running pass misses new damage to the files that it has read, so another one follows it.
         ``request`` resends an earlier id, which only affects nodes that have not seen it.
         """
         if request is None:
-            request = self._new_request() if self._is_done() else self._requests[-1]
+            request = self._new_request()
         if request not in self._requests:
             self._enqueue(request)
         self._repeated = (request, self._clock.monotonic() + _REPEAT_S)

@@ -66,11 +66,11 @@ def test_background_scrub_runs_whenever_there_is_a_gateway() -> None:
 
 
 def test_a_request_reaches_every_node_and_runs_once() -> None:
-    """Neither a repeated request nor the same request from a peer starts a second pass."""
+    """Neither a resent request nor the same request from a peer starts a second pass."""
     harness = Harness()
     request = harness.scrubs.start_now()
     assert messages.ScrubRequest(request) in harness.sent
-    assert harness.scrubs.start_now() == request
+    assert harness.scrubs.start_now(request) == request
     harness.scrubs.take_request(request)
     harness.scrubs.update()
     assert harness.kinds().count("ScrubNow") == 1
@@ -104,6 +104,23 @@ def test_another_request_waits_for_the_running_pass() -> None:
     assert scrub_problems([row | {"name": "n1"}], first) == [], (
         "the first request was reported as unserved"
     )
+
+
+def test_pass_that_began_before_a_request_does_not_satisfy_it():
+    """P27: a replica may have become corrupt after the running pass read it."""
+    harness = Harness()
+    requests = [harness.scrubs.start_now() for _ in range(3)]
+
+    def problems(request):
+        return scrub_problems([harness.scrubs.own() | {"name": "n1"}], request)
+
+    harness.gateway.finish({})
+    assert problems(requests[-1]), "the scrub succeeded without a pass after its request"
+
+    harness.scrubs.update()
+    harness.gateway.finish({})
+    assert not any(map(problems, requests))
+    assert harness.kinds().count("ScrubNow") == 2  # The waiting requests share one pass.
 
 
 def test_scrub_request_is_resent_for_a_while() -> None:
