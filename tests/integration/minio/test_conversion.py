@@ -161,17 +161,11 @@ def assert_serves(s3, written):
         found = {(new.key, new.version_id): new for new in served[bucket]}
         for old in versions:
             new = found.pop((old.key, ids.get((bucket, old.key, old.version_id), "null")))
-            # MinIO can leave the checksum of a source's parts on a copy that has no parts.
-            checksums = {
-                name: value
-                for name, value in old.checksums.items()
-                if "-" not in value or "-" in old.etag
-            }
             assert new == replace(
                 old,
                 version_id=new.version_id,
                 modified_ms=old.modified_ms // 1000 * 1000,  # SOS lists whole seconds.
-                checksums=checksums or new.checksums,  # SOS adds one where there is none.
+                checksums=old.checksums or new.checksums,  # SOS adds one where there is none.
             )
         assert not found
         latest = {old.key: old for old in reversed(versions)}
