@@ -55,7 +55,9 @@ _ACTIONS = {
         (tag, 2) for tag in (13, 14, 15)
     ],
     "A policy with `jwt:groups` or `sts:DurationSeconds`, a user name with a space": [
+        (10, 2),
         (30, 8),
+        (45, 2),
         (49, 2),
     ],
     "`sos cluster raise-level`": [(12, 12)],

@@ -947,14 +947,34 @@ class ResumeLifecycle:
 def _key_id(item: object) -> AccessKeyId:
     """Validate a field that names a key and not a signer."""
     access_key = access_key_id(item)
-    if parse_identity_id(access_key) is not None:
+    if parse_identity_id(access_key) is not None or "\t" in access_key:
         raise refuse("access key")
     return access_key
 
 
+def _names_key_with_spaces(change: SetKeyLimits | RevokeAccessKey) -> bool:
+    try:
+        access_key_id(change.access_key)
+    except ValueError:
+        return " " in change.access_key
+    return False
+
+
+def _key_versions(level: int) -> tuple[Version, Version]:
+    """The versions of a command that changes a key. Only the second takes an id with spaces."""
+    return (
+        Version(1, level, check=lambda fields: _key_id(fields["access_key"])),
+        Version(
+            2,
+            LEVEL_ENCODED_BODIES,
+            when=_names_key_with_spaces,
+            check=lambda fields: stored_id(fields["access_key"]),
+        ),
+    )
+
+
 _KeyId = Annotated[AccessKeyId, Codec(_key_id)]
-# Only level 16 creates an id with spaces, so propose such an id only if its key exists.
-_ExistingKeyId = Annotated[AccessKeyId, Codec(stored_id)]
+_ExistingKeyId = Annotated[AccessKeyId, Codec(text)]  # ``_key_versions`` validates it.
 _OptionalAccount = Annotated[
     AccountId,
     Codec(lambda item: "" if item is None else account_id(item), lambda account: account or None),
@@ -996,7 +1016,7 @@ class CreateAccessKey:
     sealed_secret: WrappedKey | None = None
 
 
-@command(45, Version(1, LEVEL_QUOTAS), fenced=False)
+@command(45, *_key_versions(LEVEL_QUOTAS), fenced=False)
 @value()
 class SetKeyLimits:
     """Replace the name and the limits of a key, unless they have changed since ``revision``."""
@@ -1010,7 +1030,7 @@ class SetKeyLimits:
     prefixes: tuple[str, ...]
 
 
-@command(10, Version(1, LEVEL_BASE), fenced=False)
+@command(10, *_key_versions(LEVEL_BASE), fenced=False)
 @value()
 class RevokeAccessKey:
     """Disable an access key permanently."""

@@ -55,13 +55,15 @@ class Version(NamedTuple):
 
     The encoder selects a version if a field that the version added differs from its default, if
     ``when`` returns True, or if the field in ``implies`` has the given value. An implied field is
-    not stored: the version number stands for it.
+    not stored: the version number stands for it. ``check`` refuses decoded fields that this
+    version cannot hold.
     """
 
     number: int
     level: int
     when: Callable[[Any], bool] | None = None
     implies: tuple[str, object] | None = None
+    check: Callable[[dict[str, Any]], object] | None = None
 
 
 class Computed(NamedTuple):
@@ -331,12 +333,14 @@ class Registry(Generic[_Value]):
 def _decoder(
     cls: type, layout: Layout, version: Version, finish: Callable[[dict[str, Any]], None] | None
 ) -> Callable[[list[Any]], Any]:
-    implies = version.implies
+    implies, check = version.implies, version.check
 
     def decode(array: list[Any]) -> object:
         fields = layout.decode(array)
         if implies is not None:
             fields[implies[0]] = implies[1]
+        if check is not None:
+            check(fields)
         if finish is not None:
             finish(fields)
         return cls(**fields)

@@ -3,7 +3,13 @@
 from dataclasses import replace
 
 from sos.base.key_wrapping import WrappedKey
-from sos.catalog.schema.commands import PutBucketSetting, RaiseLevel, RotateRootKey
+from sos.catalog.schema.commands import (
+    PutBucketSetting,
+    RaiseLevel,
+    RevokeAccessKey,
+    RotateRootKey,
+    SetKeyLimits,
+)
 from sos.catalog.schema.identities import (
     ChangeIdentities,
     DeletedRow,
@@ -76,6 +82,16 @@ ELEVENTH_COMMANDS = {
         bucket="bucket",
         setting=BucketSetting.POLICY,
         document=b'{"Bindings":{},"JWT:\\u0067roups" :',
+    ),
+    "revoke_key_with_space": RevokeAccessKey(access_key="my app"),
+    "limit_key_with_space": SetKeyLimits(
+        access_key="my app",
+        revision=1,
+        name="ci",
+        read_only=False,
+        objects_only=True,
+        buckets=(),
+        prefixes=(),
     ),
     "key_with_space": ChangeIdentities(
         access_key="ROOTKEY", keys=(replace(KEY, access_key="my app"),)
