@@ -32,7 +32,7 @@ from sos.config.https_files import HttpsFiles
 from sos.host.atomic_file import decode_document, encode_document, read_file, write_file
 from sos.host.disk import SystemDisk
 from sos.host.memory_file import new_memory_file
-from sos.host.process.fork import Process, fork_call
+from sos.host.process.fork import Process, can_fork, fork_call
 from sos.host.volumes import missing_mount, volume_of
 from sos.node.drives.layout import CONFIRMATION_NAME, Finding, Layout, Mount, Record
 from sos.raft.transport.boot_numbers import BOOTS_NAME
@@ -69,6 +69,8 @@ class Inspector:
         self, paths: Iterable[str], read: Callable[[str], _Answer], default: _Answer
     ) -> dict[str, _Answer]:
         """Return ``read(path)`` for each path, or ``default`` if that hangs. Raises: OSError."""
+        if not can_fork():  # A process with threads must risk the wait.
+            return {path: read(path) for path in paths}
         findings = dict.fromkeys(paths, default)
         with ExitStack() as stack:
             answers = {}
