@@ -4,6 +4,7 @@ import base64
 import os
 import re
 import subprocess
+import sys
 
 import pytest
 from click.testing import CliRunner
@@ -166,7 +167,10 @@ def test_every_flag_in_the_real_help_is_accepted_or_refused_with_advice(configur
         line = f"server data {flag} {':1' if takes_value else ''}"
         if flag in ("--config", "--help", "-h"):
             expected = "on the command line" if takes_value else "--certs-dir"
-            assert expected in CliRunner().invoke(sos, f"minio {line}").output
+            # click keeps the help option of a command's first context, which other tests make.
+            command = [sys.executable, "-m", "sos", "minio", *line.split()]
+            done = subprocess.run(command, capture_output=True, text=True, check=False)
+            assert expected in done.stdout + done.stderr
         else:
             assert configure(line) != configure(), f"{flag} has no effect and no warning"
 

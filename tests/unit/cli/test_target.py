@@ -37,6 +37,7 @@ VALUES = {
     "node": "n2=127.0.0.1:{port}",
     "path": "/abc",
     "scheme": "off",
+    "sources": "http://127.0.0.1:{port}",
     "url": "http://127.0.0.1:{port}",
 }
 MORE_WORDS = {

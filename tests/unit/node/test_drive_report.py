@@ -109,7 +109,7 @@ def test_catalogs_are_seldom_read_for_a_waiting_drive_until_something_changes(
     found = Finding(node="d1@a", content="blobs", record=Record(index=0, layout=LAYOUT))
     replaced = StoredNode(node="d1@a", epoch=0, roster=Roster(removed=frozenset({"d1@a"})))
     inspector = Mock(**{"ask.return_value": {"/a": replaced}})
-    inspector.inspect = lambda paths: dict.fromkeys(paths, found)
+    inspector.inspect = lambda paths, _: dict.fromkeys(paths, found)
     monkeypatch.setattr("sos.node.drives.supervisor.time", clock := Mock())
     monkeypatch.setattr(_Supervisor, "_reap_orphan", Mock())
     monkeypatch.setattr(_Supervisor, "_start", start := Mock())
