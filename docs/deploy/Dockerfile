@@ -72,9 +72,11 @@ RUN cd /usr/bin \
 
 # mc needs a writable directory, and a user id that the image does not know has no home.
 ENV SOS_CONFIG=/etc/sos-defaults.toml MC_CONFIG_DIR=/tmp/.mc
+ENV MINIO_DEFAULT_SECRETS=on
 VOLUME /data
 EXPOSE 9000
-HEALTHCHECK --interval=10s --timeout=15s --start-period=5m CMD ["sos-health"]
+# The start period leaves time for a conversion. The first success ends it.
+HEALTHCHECK --interval=10s --timeout=15s --start-period=168h CMD ["sos-health"]
 ENTRYPOINT ["docker-entrypoint.sh"]
 
 # A build without a target makes the last stage.

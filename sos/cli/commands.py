@@ -61,7 +61,7 @@ _LAZY: Final = {
     "import": _Lazy(
         "transfer.importer",
         "import_buckets",
-        "Copy buckets from another S3 store, with their versions and settings.",
+        "Copy buckets from an S3 store or from disk, with their versions and settings.",
     ),
     "issuer": _Lazy(
         "identity.issuer", "issuer", "Register OpenID Connect issuers, and set up single sign-on."

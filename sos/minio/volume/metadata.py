@@ -1,7 +1,7 @@
 """Parses ``xl.meta``, which lists a key's versions on one drive.
 
 After an 8-byte signature come MessagePack values: the journal as a byte string, its checksum, and
-a map of the inline shards. MinIO describes the journal in ``docs/bucket/versioning/DESIGN.md``.
+a map of the inline shards. MinIO describes the journal in its Bucket Versioning Design Guide.
 """
 
 from __future__ import annotations
