@@ -53,7 +53,7 @@ class IdleRounds:
         return (
             member.leader is not None
             and nodes == {member.node, *member.connected()}
-            and all(member.peers.is_up_to_date(NodeId(node)) for node in nodes)
+            and all(member.peers.is_up_to_date(NodeId(node)) for node in sorted(nodes))
             and all(row.in_sync and not row.leaving for row in rows)
             and not member.membership.changes.is_waited_for
             and not member.consensus.transport.superseded_by
