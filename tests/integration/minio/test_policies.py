@@ -335,20 +335,20 @@ def test_sts_accepts_what_minio_ignores(node):
 
 
 def test_import_reports_whom_a_policy_now_affects(minio, node, root):
-    s3, stranger = minio.client(), new_user(root)
+    s3, other_user = minio.client(), new_user(root)
     s3.create_bucket(Bucket="site")
     for key in ("k", "private/k"):
         s3.put_object(Bucket="site", Key=key)
     public = allow("s3:*", f"{ARN}site/*", Principal="*")
     deny = allow("s3:GetObject", f"{ARN}site/private/*", Principal="*", Effect="Deny")
-    named = public | {"Principal": {"AWS": stranger.access_key}}
+    named = public | {"Principal": {"AWS": other_user.access_key}}
     s3.put_bucket_policy(Bucket="site", Policy=policy(public, deny, named))
 
     with source_proxy(minio, lambda sent: with_headers(sent.forward(), {"server": "nginx"})) as url:
         report = json.dumps(import_report(node, url, minio.variables, "site"))
 
     assert "site/private/* now stops every user and root" in report
-    assert f"now covers {stranger.access_key}" in report
+    assert f"now covers {other_user.access_key}" in report
     assert send(root, "site", "GET /private/k") == 403
 
     root.client().delete_bucket_policy(Bucket="site")
@@ -360,12 +360,12 @@ def test_import_reports_whom_a_policy_now_affects(minio, node, root):
     lines = ("GET /k", "GET /private/k", "GET /private/k?versionId=null")
     assert [send(root, "site", line) for line in lines] == [200, 200, 200]
     assert [send(root, "site", line, is_signed=False) for line in lines] == [200, 403, 403]
-    assert [send(stranger, "site", line) for line in lines] == [403, 403, 403]
+    assert [send(other_user, "site", line) for line in lines] == [403, 403, 403]
 
 
 @pytest.mark.parametrize("actions", [["s3:GetObject"], ["s3:GetObject", "s3:GetObjectVersion"]])
 def test_an_imported_policy_keeps_its_meaning_under_mc(minio, node, root, tmp_path, actions):
-    s3, stranger, bucket = minio.client(), new_user(root), f"scripted-{len(actions)}"
+    s3, other_user, bucket = minio.client(), new_user(root), f"scripted-{len(actions)}"
     s3.create_bucket(Bucket=bucket)
     for key in ("k", "private/k"):
         s3.put_object(Bucket=bucket, Key=key)
@@ -385,7 +385,7 @@ def test_an_imported_policy_keeps_its_meaning_under_mc(minio, node, root, tmp_pa
         # mc leaves s3:GetObjectVersion, with which only MinIO still serves the plain request.
         expected = [403 if command == "set none" else 200, *answers(minio, command)[1:]]
         assert answers(root, command) == expected, command
-        assert send(stranger, bucket, "GET /private/k") == 403
+        assert send(other_user, bucket, "GET /private/k") == 403
     another = deny | {"Resource": f"{ARN}{bucket}/k"}
     root.client().put_bucket_policy(Bucket=bucket, Policy=policy(public, deny, another))
     assert send(root, bucket, "GET /k") == 403
