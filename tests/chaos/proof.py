@@ -7,6 +7,7 @@ a consumer of the change feed.
 from __future__ import annotations
 
 import asyncio
+import time
 from collections.abc import Sequence
 from typing import Final
 
@@ -23,6 +24,7 @@ from tests.support.s3.load_client import Credentials
 _BUCKET: Final = "proof"
 _REQUESTS_S: Final = 80.0  # low, because the mixed load is the main workload
 _LIGHT_REQUESTS_S: Final = 10.0
+_COVERAGE_S_MAX: Final = 150.0
 
 
 def make_proof_bucket(node: TestNode) -> None:
@@ -55,6 +57,7 @@ class BackgroundProve:
 
     async def end(self) -> list[str]:
         """Stop, and return each violation with its minimal history, and each gap in coverage."""
+        await self._wait_for_multipart()
         self._run.may_end.set()
         report = await self._report
         self.operations = report.operations
@@ -68,6 +71,14 @@ class BackgroundProve:
         if not self._run.judge.answers[Property.MULTIPART]:
             problems.append(f"proof: no multipart upload was checked: {report.notes}")
         return problems + self._extension_problems()
+
+    async def _wait_for_multipart(self) -> None:
+        """Keep the load running, because a few hundred random requests may complete no upload."""
+        deadline = time.monotonic() + _COVERAGE_S_MAX
+        while not self._run.judge.answers[Property.MULTIPART] and time.monotonic() < deadline:
+            finished, _ = await asyncio.wait([self._report], timeout=0.5)
+            if finished:
+                return
 
     def _extension_problems(self) -> list[str]:
         evidence = self._run.evidence
