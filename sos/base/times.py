@@ -1,4 +1,4 @@
-"""Parses times, in listed forms only. Pure.
+"""Formats times for people, and parses them in listed forms only.
 
 ``datetime.fromisoformat`` alone reads "14.30" as 14:00, and "2027-01-05+02:00" as two o'clock.
 """
@@ -6,7 +6,7 @@
 from __future__ import annotations
 
 import re
-from datetime import datetime
+from datetime import UTC, datetime
 from typing import Final
 
 _ISO: Final = re.compile(
@@ -30,3 +30,19 @@ def parse_iso_time(text: str) -> datetime:
     if not is_iso_time(text):
         raise ValueError("expected a time such as 2027-01-05T14:30:00Z")
     return datetime.fromisoformat(text)
+
+
+def format_time(time_ms: float) -> str:
+    """Return a Unix time as all text output shows it: "2027-01-05 14:30:00+01:00", in local time.
+
+    Every flag that takes a time accepts this form.
+    """
+    try:
+        return datetime.fromtimestamp(time_ms // 1000, UTC).astimezone().isoformat(" ")
+    except (ValueError, OverflowError, OSError):
+        return "before 1970" if time_ms < 0 else "in the far future"
+
+
+def format_iso_time(text: str) -> str:
+    """Return an ISO 8601 time of a reply in the form of ``format_time``."""
+    return format_time(parse_iso_time(text).timestamp() * 1000)
