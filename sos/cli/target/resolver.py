@@ -80,7 +80,7 @@ class Target:
         if "SOS_ADMIN" in os.environ:
             endpoint = self._endpoint(os.environ["SOS_ADMIN"])
             if self.data_flag:
-                return (replace(endpoint, check=partial(self._warn_of_override, endpoint)),)
+                return (replace(endpoint, check=partial(self._check_override, endpoint)),)
             return (endpoint,)
         if not self.directory:
             return (self._endpoint(str(ADMIN_DEFAULT)),)
@@ -131,13 +131,18 @@ class Target:
         if found:
             self._checked_s = time.monotonic()
 
-    def _warn_of_override(self, endpoint: AdminEndpoint, _method: str, timeout_s: float) -> None:
-        """Beside SOS_ADMIN, ``--data`` provides only the keys, which is easy to overlook."""
+    def _check_override(self, endpoint: AdminEndpoint, method: str, timeout_s: float) -> None:
+        """Raise AdminRefused before a change if SOS_ADMIN and ``--data`` name two clusters."""
         assert self.directory is not None
         if self._checked_s == -math.inf and (own := directories.cluster_of(self.directory)):
             found, self._checked_s = cluster_at(endpoint, timeout_s), time.monotonic()
             if found not in (None, own):
-                warn(f"SOS_ADMIN selects {describe_cluster(found, endpoint)}, not that of --data")
+                selected = describe_cluster(found, endpoint)
+                self.conflict = f"SOS_ADMIN selects {selected}, not that of --data"
+                if method == "GET":
+                    warn(self.conflict)
+        if self.conflict and method != "GET":
+            raise AdminRefused(f"{self.conflict}: unset SOS_ADMIN, or give --admin")
 
     def _endpoint(self, text: str) -> AdminEndpoint:
         try:

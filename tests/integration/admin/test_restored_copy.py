@@ -120,6 +120,12 @@ def test_sos_admin_overrides_the_directory_with_a_warning(sites):
     assert sites.run(line, SOS_ADMIN=f":{sites.original.admin_port}").err == ""
 
 
+def test_a_stale_sos_admin_never_changes_another_cluster_than_that_of_the_directory(sites):
+    line = f"bucket create stray --data {sites.root / 'unstarted'}"
+    assert "unset SOS_ADMIN" in sites.run(line, 1, SOS_ADMIN=f":{sites.original.admin_port}").err
+    assert "stray" not in sites.run("bucket list", **SECRET).out
+
+
 def test_snapshot_commands_follow_the_admin_address(sites):
     sites.run("snapshot create photos one", SOS_ADMIN=f":{sites.original.admin_port}", **SECRET)
     flag = f"--admin {sites.copy.admin_address}"
