@@ -50,8 +50,8 @@ _ACTIONS = {
     "Being the source of a mirror": [(122, 1), (123, 1)],
     "Any setting of erasure coding": [(tag, 1) for tag in range(111, 119)],
     "An import or a bucket restore whose policy names users or other accounts": [(30, 7)],
-    "`sos mirror add`": [(tag, 1) for tag in (*range(13, 20), 24)],
-    "`sos mirror add`, `promote`, `remove` or `set --access`, once every member supports it": [
+    "`sos mirror create`": [(tag, 1) for tag in (*range(13, 20), 24)],
+    "`sos mirror create`, `promote`, `delete` or `set --access`, once every member supports it": [
         (tag, 2) for tag in (13, 14, 15)
     ],
     "A policy with `jwt:groups` or `sts:DurationSeconds`, a user name with a space": [

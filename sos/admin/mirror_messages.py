@@ -45,7 +45,7 @@ class Connection(Selection, frozen=True):
     ca: Annotated[_Pem | None, Meta(description="Trusted PEM certificates, or empty.")] = None
     bandwidth_bytes_per_s: Annotated[_Rate | None, Meta(description="0 means no limit.")] = None
     access: Annotated[
-        Literal["source", "own"] | None, Meta(description="As `--access` of `sos mirror add`.")
+        Literal["source", "own"] | None, Meta(description="As `--access` of `sos mirror create`.")
     ] = None
 
 

@@ -66,7 +66,7 @@ _LAZY: Final = {
     "issuer": _Lazy(
         "identity.issuer", "issuer", "Register OpenID Connect issuers, and set up single sign-on."
     ),
-    "key": _Lazy("security.key", "key", "List, create, limit, rotate and revoke access keys."),
+    "key": _Lazy("security.key", "key", "List, create, limit, rotate and delete access keys."),
     "lifecycle": _Lazy("buckets.lifecycle", "lifecycle", "Pause and resume lifecycle rules."),
     "master-key": _Lazy(
         "security.master_key", "master_key", "Show and rotate the key for encryption at rest."
@@ -125,7 +125,7 @@ _LAZY: Final = {
         "buckets.watch", "watch", "Print the changes to a bucket's objects as they happen."
     ),
     "webhook": _Lazy(
-        "buckets.webhook", "webhook", "Add, list and remove the targets of event notifications."
+        "buckets.webhook", "webhook", "Create, list and delete the targets of event notifications."
     ),
 }
 # The sections of `sos --help`.

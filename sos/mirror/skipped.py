@@ -62,7 +62,7 @@ def skipped_buckets(view: View, search: MirrorRecord) -> list[SkippedBucket]:
     skipped = [SkippedBucket(bucket=name, reason=reason) for name, reason in found.skipped]
     for name in sorted({*search.excluded} - {*found.deleted}):
         adopt = "" if view.bucket(name) is None else " --adopt"
-        command = f"sos mirror add {name} --from {search.source.url}{adopt}"
+        command = f"sos mirror create {name} --from {search.source.url}{adopt}"
         reason = f"its mirror was removed or promoted: `{command}` includes it again"
         skipped.append(SkippedBucket(bucket=name, reason=reason, is_excluded=True))
     return [one for one in skipped if view.get(MIRRORS, one.bucket) is None]

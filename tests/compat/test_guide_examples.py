@@ -196,7 +196,7 @@ def test_examples_work_after_the_quick_start(reader, page):
 
 @needs("jail")
 def test_a_wrong_example_fails_and_only_loopback_exists(reader):
-    for command in ("sos bucket info absent | cat", "curl $AWS_ENDPOINT_URL/photos", "echo $KEY"):
+    for command in ("sos bucket show absent | cat", "curl $AWS_ENDPOINT_URL/photos", "echo $KEY"):
         with pytest.raises(AssertionError):
             reader.follow(parse_blocks("", f"```sh\n{command}\ntrue\n```\n"))
     assert reader.run("tail -n +2 /proc/net/route") == ""

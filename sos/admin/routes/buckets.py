@@ -84,7 +84,7 @@ async def list_buckets(call: Call, page: Page) -> Response:
     "GET", "/buckets/info", body=ExistingBucket, audit=Audit("bucket.info", arguments=("name",))
 )
 async def describe_bucket(call: Call, bucket: ExistingBucket) -> Response:
-    """Return a bucket as `sos bucket info --json` shows it. An unknown bucket gives 404."""
+    """Return a bucket as `sos bucket show --json` shows it. An unknown bucket gives 404."""
     return await _described(call, bucket.name)
 
 
@@ -202,7 +202,7 @@ async def _feed(call: Call, name: str) -> Response:
     audit=Audit("bucket.changes.status", arguments=("name",)),
 )
 async def describe_feed(call: Call, bucket: ExistingBucket) -> Response:
-    """Return the state of a bucket's change feed, as `sos bucket changes status --json` does."""
+    """Return the state of a bucket's change feed, as `sos bucket changes show --json` does."""
     return await _feed(call, bucket.name)
 
 

@@ -79,7 +79,7 @@ class BucketDeletion:
                     raise Conflict(f"{name} was deleted and created again: the new bucket is kept")
                 left = bucket.object_count + bucket.version_count
                 if bucket.is_mirror:
-                    raise Conflict(f"{name} is a mirror: run `sos mirror remove {name}` first")
+                    raise Conflict(f"{name} is a mirror: run `sos mirror delete {name}` first")
                 if pinned_snapshots(view, bucket):
                     raise Conflict(
                         f"a rollback or fork of {name} is running: try again when "

@@ -64,7 +64,7 @@ _REASONS: Final = {
     Rejection.MASTER_KEY_NOT_IN_USE: "the master key was rotated meanwhile: try again",
     Rejection.BUCKET_SWITCHING: "a round or a rollback is being applied: try again",
     Rejection.MIRROR_INCOMPLETE: (
-        "the first copy is incomplete, so there is nothing to promote: `sos mirror remove` ends it"
+        "the first copy is incomplete, so there is nothing to promote: `sos mirror delete` ends it"
     ),
 }
 

@@ -88,7 +88,7 @@ SESSIONS: Final = _of_cluster(
 )._replace(if_missing=Consequence.STRICTER)
 # A restored copy must not call the webhooks of a cluster that may still run.
 WEBHOOKS: Final = _of_cluster(
-    "webhooks", omitted("Events wait until `sos webhook add` adds each webhook again.")
+    "webhooks", omitted("Events wait until `sos webhook create` adds each webhook again.")
 )
 PLACEMENT: Final = _of_cluster(
     "placement", omitted("The one node starts with the defaults of `sos cluster set`.")

@@ -22,6 +22,7 @@ from sos.cli.options import TRIMMED, Function, fail
 from sos.cli.progress import LiveLine
 from sos.cli.quantities import COUNT_LIMIT, DURATION_S, SIZE_LIMIT
 from sos.cli.target.flags import admin_option
+from sos.cli.verbs import Verbs
 from sos.cluster.health.mirror_types import RemoteMirror
 from sos.net.address import Address
 
@@ -49,7 +50,7 @@ def _check_name(context: click.Context, parameter: click.Parameter, name: str) -
 _name_argument = click.argument("name", type=TRIMMED, callback=_check_name)
 
 
-@click.group()
+@click.group(cls=Verbs)
 def bucket() -> None:
     """Show, create, delete and configure the buckets of every account."""
 
@@ -93,7 +94,7 @@ def _cells(row: JsonObject) -> tuple[str, ...]:
 @bucket.command()
 @_common_options
 @_name_argument
-def info(admin: Address, data: str | None, as_json: bool, name: str) -> None:
+def show(admin: Address, data: str | None, as_json: bool, name: str) -> None:
     """Show the usage and the settings of the bucket NAME."""
     row = _read(admin, data, "info", name)
     counting = ", still counting" if row["is_counting"] else ""
@@ -326,10 +327,10 @@ def disable(admin: Address, data: str | None, as_json: bool, name: str) -> None:
     _print(feed, as_json, f"change feed of {name}: {_feed(feed)}")
 
 
-@changes.command()
+@changes.command("show")
 @_common_options
 @_name_argument
-def status(admin: Address, data: str | None, as_json: bool, name: str) -> None:
+def show_changes(admin: Address, data: str | None, as_json: bool, name: str) -> None:
     """Show whether NAME records its changes, and which events it keeps."""
     feed = _read(admin, data, "changes", name)
     lines = [f"change feed of {name}: {_feed(feed)}"]

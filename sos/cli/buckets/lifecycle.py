@@ -13,6 +13,7 @@ from sos.cli.confirmation import confirm, yes_option
 from sos.cli.credentials import data_option, list_as_root, request_as_root
 from sos.cli.options import TRIMMED
 from sos.cli.target.flags import admin_option
+from sos.cli.verbs import Verbs
 from sos.net.address import Address
 
 _CAUSES: Final = {
@@ -27,7 +28,7 @@ _json_option = click.option("--json", "as_json", is_flag=True, help="Print a JSO
 _bucket_argument = click.argument("bucket", type=TRIMMED, required=False)
 
 
-@click.group()
+@click.group(cls=Verbs)
 def lifecycle() -> None:
     """Pause and resume lifecycle rules."""
 
@@ -37,7 +38,7 @@ def lifecycle() -> None:
 @data_option
 @_json_option
 @_bucket_argument
-def status(admin: Address, data: str | None, as_json: bool, bucket: str | None) -> None:
+def show(admin: Address, data: str | None, as_json: bool, bucket: str | None) -> None:
     """Show the pauses of the cluster and of every bucket, or those that affect BUCKET."""
     if bucket is not None:  # This fails if the bucket does not exist.
         request_as_root(admin, data, "GET", "/buckets/info", {"name": bucket})

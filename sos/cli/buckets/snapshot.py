@@ -29,6 +29,7 @@ from sos.cli.quantities import COUNT_LIMIT, DURATION_S, PAST_TIME_S
 from sos.cli.target.flags import endpoint_options
 from sos.cli.target.s3_port import s3_settings
 from sos.cli.text import columns
+from sos.cli.verbs import Verbs
 from sos.tools.transfer.s3_replies import S3Refused
 
 
@@ -81,7 +82,7 @@ _keep_encryption_option = click.option(
 )
 
 
-@click.group()
+@click.group(cls=Verbs)
 def snapshot() -> None:
     """Keep, compare and return to past states of a bucket.
 

@@ -14,15 +14,16 @@ from sos.cli.confirmation import confirm, yes_option
 from sos.cli.credentials import data_option, request_as_root, seal_for_node
 from sos.cli.options import TRIMMED, UserPath, fail
 from sos.cli.target.flags import admin_option
+from sos.cli.verbs import Verbs
 from sos.host.user_files import read_file
 from sos.net.address import Address
 
 _LINE_BYTES_MAX: Final = 4096
 
 
-@click.group()
+@click.group(cls=Verbs)
 def webhook() -> None:
-    """Add, list and remove the targets of event notifications."""
+    """Create, list and delete the targets of event notifications."""
 
 
 @webhook.command()
@@ -45,7 +46,7 @@ def webhook() -> None:
 @click.option("--json", "as_json", is_flag=True, help="Print a JSON object.")
 @click.argument("name", type=TRIMMED)
 @click.argument("url", type=TRIMMED)
-def add(
+def create(
     *,
     admin: Address,
     data: str | None,
@@ -109,7 +110,7 @@ def list_webhooks(admin: Address, data: str | None, as_json: bool) -> None:
         click.echo(json.dumps(rows, indent=2))
         return
     if not rows:
-        click.echo("There are no webhooks. `sos webhook add NAME URL` registers one.")
+        click.echo("There are no webhooks. `sos webhook create NAME URL` registers one.")
         return
     heads = ("name", "arn", "target", "lag", "gaps", "buckets", "skipped", "token", "last error")
     lines = [heads, *map(_cells, rows)]
@@ -144,8 +145,8 @@ def _cells(row: dict[str, Any]) -> tuple[str, ...]:
 @click.option("--json", "as_json", is_flag=True, help="Print a JSON object.")
 @click.argument("name", type=TRIMMED)
 @yes_option
-def remove(admin: Address, data: str | None, force: bool, as_json: bool, name: str) -> None:
-    """Remove the webhook NAME.
+def delete(admin: Address, data: str | None, force: bool, as_json: bool, name: str) -> None:
+    """Delete the webhook NAME.
 
     After --force, buckets keep their configuration. Their events wait, as for a target that is
     down, until a webhook of the same name is added.

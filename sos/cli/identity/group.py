@@ -7,9 +7,10 @@ import click
 from sos.cli.identity.client import Client, action, name_argument, pass_client
 from sos.cli.identity.shared_commands import GROUP, add_shared_commands, policy_options
 from sos.cli.options import TRIMMED
+from sos.cli.verbs import Verbs
 
 
-@click.group()
+@click.group(cls=Verbs)
 def group() -> None:
     """Manage groups, whose policies apply to all their members."""
 
@@ -34,10 +35,10 @@ def create(client: Client, policies: tuple[str, ...], policy_file: str | None, n
 @pass_client
 @name_argument
 @click.argument("users", type=TRIMMED, nargs=-1, required=True)
-def add(client: Client, name: str, users: tuple[str, ...]) -> None:
+def add_user(client: Client, name: str, users: tuple[str, ...]) -> None:
     """Add users to the group NAME.
 
-    Example: `sos group add analysts alice bob`
+    Example: `sos group add-user analysts alice bob`
     """
     client.run_all(action("AddUserToGroup", GroupName=name, UserName=user) for user in users)
     client.report_change(f"added {', '.join(users)} to group {name}")
@@ -47,7 +48,7 @@ def add(client: Client, name: str, users: tuple[str, ...]) -> None:
 @pass_client
 @name_argument
 @click.argument("users", type=TRIMMED, nargs=-1, required=True)
-def remove(client: Client, name: str, users: tuple[str, ...]) -> None:
+def remove_user(client: Client, name: str, users: tuple[str, ...]) -> None:
     """Remove users from the group NAME, with immediate effect."""
     client.run_all(action("RemoveUserFromGroup", GroupName=name, UserName=user) for user in users)
     client.report_change(f"removed {', '.join(users)} from group {name}")

@@ -14,6 +14,7 @@ from sos.cli.credentials import from_environment, seal_for_node
 from sos.cli.identity.client import Client, action, pass_client, pass_cluster_client
 from sos.cli.options import TRIMMED, fail
 from sos.cli.text import TEXT_FILE, columns, read_secret, read_text
+from sos.cli.verbs import Verbs
 from sos.host.user_files import clean_pem
 
 _SECRET_VARIABLE: Final = "SOS_OIDC_CLIENT_SECRET"  # noqa: S105 - a name
@@ -46,7 +47,7 @@ def _set_ca(url: str, path: str | None) -> JsonObject:
     return _on_issuer("SetOpenIDConnectProviderCertificate", url, Certificate=text)
 
 
-@click.group()
+@click.group(cls=Verbs)
 def issuer() -> None:
     """Register OpenID Connect issuers, and set up single sign-on."""
 
@@ -56,12 +57,12 @@ def issuer() -> None:
 @_audience_option(required=True, help="Accept tokens for this audience (repeatable).")
 @_ca_option
 @_url_argument
-def add(client: Client, audiences: tuple[str, ...], ca_file: str | None, url: str) -> None:
+def create(client: Client, audiences: tuple[str, ...], ca_file: str | None, url: str) -> None:
     """Register the issuer URL, and print the ARN by which trust policies name it.
 
     All accounts share the issuers. --account selects the account number in the ARN.
 
-    Example: `sos issuer add https://login.example.com --audience sos`
+    Example: `sos issuer create https://login.example.com --audience sos`
     """
     actions = [action("CreateOpenIDConnectProvider", Url=url, ClientIDList=audiences)]
     if ca_file is not None:
@@ -70,7 +71,7 @@ def add(client: Client, audiences: tuple[str, ...], ca_file: str | None, url: st
     client.report(created, f"added issuer {url}", f"arn {created['OpenIDConnectProviderArn']}")
 
 
-@issuer.command()
+@issuer.command("set")
 @pass_cluster_client
 @_audience_option(help="Replace the accepted audiences (repeatable).")
 @_ca_option
@@ -132,8 +133,8 @@ def show(client: Client, url: str) -> None:
 @pass_cluster_client
 @_url_argument
 @yes_option
-def remove(client: Client, url: str) -> None:
-    """Remove the issuer URL, which ends the sessions that began with its tokens."""
+def delete(client: Client, url: str) -> None:
+    """Delete the issuer URL, which ends the sessions that began with its tokens."""
     confirm(f"Remove the issuer {url}, and permanently end all of its sessions?")
     client.run("DeleteOpenIDConnectProvider", OpenIDConnectProviderArn=url)
     client.report_change(f"removed issuer {url}")

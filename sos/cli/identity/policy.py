@@ -20,9 +20,10 @@ from sos.cli.identity.client import (
 from sos.cli.identity.shared_commands import GROUP, ROLE, USER
 from sos.cli.options import TRIMMED
 from sos.cli.text import TEXT_FILE, columns
+from sos.cli.verbs import Verbs
 
 
-@click.group()
+@click.group(cls=Verbs)
 def policy() -> None:
     """Manage policies, and explain why a request is allowed or denied."""
 
@@ -77,7 +78,7 @@ def create(client: Client, description: str | None, name: str, file: str) -> Non
     client.report(created, f"created policy {name}")
 
 
-@policy.command()
+@policy.command("set")
 @pass_client
 @name_argument
 @click.argument("file", type=TEXT_FILE)

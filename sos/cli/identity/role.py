@@ -18,6 +18,7 @@ from sos.cli.identity.client import (
 from sos.cli.identity.shared_commands import ROLE, add_shared_commands, policy_options
 from sos.cli.quantities import DURATION_S
 from sos.cli.text import TEXT_FILE
+from sos.cli.verbs import Verbs
 
 
 def _check_max_session(_: click.Context, __: click.Parameter, seconds: int | None) -> int | None:
@@ -42,7 +43,7 @@ _max_session_option = click.option(
 )
 
 
-@click.group()
+@click.group(cls=Verbs)
 def role() -> None:
     """Manage roles, which users and workloads assume for temporary credentials."""
 
@@ -80,7 +81,7 @@ def create(
     client.report(created, f"created role {name}", f"arn {created['Role']['Arn']}")
 
 
-@role.command()
+@role.command("set")
 @pass_client
 @_trust_option()
 @_max_session_option
@@ -99,7 +100,7 @@ def update(client: Client, trust: str | None, max_session_s: int | None, name: s
     client.report_change(f"updated role {name}")
 
 
-@click.group()
+@click.group(cls=Verbs)
 def session() -> None:
     """Rotate the seal of temporary credentials, or end all sessions."""
 

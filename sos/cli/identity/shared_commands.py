@@ -190,7 +190,7 @@ def detach(client: Client, kind: Kind, name: str, policies: tuple[str, ...]) -> 
     client.report_change(f"detached {', '.join(policies)} from {kind} {name}")
 
 
-@_templates.command("put-policy")
+@_templates.command("set-policy")
 @pass_client
 @name_argument
 @click.argument("policy", type=TRIMMED)
@@ -200,7 +200,7 @@ def put_policy(client: Client, kind: Kind, name: str, policy: str, file: str) ->
 
     FILE has the policy as JSON, or is - for standard input.
 
-    Example: `sos {kind} put-policy reports uploads uploads.json`
+    Example: `sos {kind} set-policy reports uploads uploads.json`
     """
     text = read_policy(file)
     client.run_all([kind.action("Put{}Policy", name, PolicyName=policy, PolicyDocument=text)])

@@ -14,9 +14,10 @@ from sos.cli.options import TRIMMED
 from sos.cli.quantities import DURATION_S
 from sos.cli.security.key import import_options, print_pair, sealed_import
 from sos.cli.text import columns
+from sos.cli.verbs import Verbs
 
 
-@click.group()
+@click.group(cls=Verbs)
 def user() -> None:
     """Manage users, their policies and their access keys."""
 

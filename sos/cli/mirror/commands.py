@@ -30,6 +30,7 @@ from sos.cli.protection import namesakes_option, report_differences, strict_opti
 from sos.cli.quantities import DURATION_S, SIZE_LIMIT
 from sos.cli.target.flags import admin_option
 from sos.cli.text import TEXT_FILE, columns, read_text
+from sos.cli.verbs import Verbs
 from sos.cluster.health.mirror_types import RemoteMirror, describe_reached
 from sos.net.address import Address
 
@@ -82,7 +83,7 @@ def _link_options(function: Function) -> Function:
     return click.option("--ca-file", metavar="FILE", type=TEXT_FILE, help=ca_help)(function)
 
 
-@click.group()
+@click.group(cls=Verbs)
 def mirror() -> None:
     """Mirror another cluster's buckets, and fail over.
 
@@ -106,7 +107,7 @@ def mirror() -> None:
 @_link_options
 @_access_option
 @strict_option
-def add(
+def create(
     client: MirrorClient,
     url: str,
     adopt: bool,
@@ -137,7 +138,7 @@ def add(
 
 
 @mirror.command("set")
-@_on_mirrors("The mirrors of `sos mirror add --all`, including future ones.")
+@_on_mirrors("The mirrors of `sos mirror create --all`, including future ones.")
 @click.option("--from", "url", metavar="URL", type=TRIMMED, help="A new URL of the same source.")
 @click.option("--new-key", is_flag=True, help="Use AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.")
 @_link_options
@@ -177,7 +178,7 @@ def list_mirrors(admin: Address, data: str | None, as_json: bool) -> None:
         table = columns([heads, *map(_cells, rows)]) if rows else []
         click.echo("\n".join([*table, *(one.describe() for one in remote)]))
     else:
-        click.echo("There are no mirrors. `sos mirror add BUCKET --from URL` creates one.")
+        click.echo("There are no mirrors. `sos mirror create BUCKET --from URL` creates one.")
     warn_of_skipped(rows)
 
 
@@ -312,7 +313,7 @@ def promote(
 @_on_mirrors()
 @_yes_option
 @strict_option
-def remove(client: MirrorClient, yes: bool) -> None:
+def delete(client: MirrorClient, yes: bool) -> None:
     """End a mirror. Its bucket stays, and becomes writable without the source's settings.
 
     The Denies that applied to the mirror become the bucket's policy.

@@ -19,6 +19,7 @@ from sos.cli.credentials import data_option, request_as_root, root_secret
 from sos.cli.operations.cluster_settings import set_setting, show
 from sos.cli.options import UserPath, fail
 from sos.cli.target.flags import admin_option
+from sos.cli.verbs import Verbs
 from sos.config.assembly import read_cluster_key
 from sos.config.cluster_key import check_new_key
 
@@ -34,7 +35,7 @@ _PHASES: Final = {
 }
 
 
-@click.group()
+@click.group(cls=Verbs)
 def cluster() -> None:
     """Manage what all nodes share."""
 

@@ -20,6 +20,7 @@ from sos.cli.confirmation import confirm, require_terminal
 from sos.cli.credentials import data_option, request_as_root
 from sos.cli.quantities import UP_TO_A_YEAR_S
 from sos.cli.target.flags import admin_option
+from sos.cli.verbs import Verbs
 
 _UNCHANGED: Final = "The cluster already had this setting, so nothing was changed."
 _SURVIVAL_LABELS: Final = {
@@ -47,7 +48,7 @@ def show(admin: AdminEndpoint, data: str | None, as_json: bool) -> None:
     _print(settings, as_json, *lines)
 
 
-@click.group("set")
+@click.group("set", cls=Verbs)
 def set_setting() -> None:
     """Change a setting of the whole cluster, online."""
 

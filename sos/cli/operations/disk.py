@@ -19,6 +19,7 @@ from sos.cli.operations.status import fetch, wide_console
 from sos.cli.options import TRIMMED, CommandFailed, fail
 from sos.cli.progress import LiveLine
 from sos.cli.target.flags import admin_option
+from sos.cli.verbs import Verbs
 from sos.cluster.health.status_types import parse_status
 from sos.net.address import Address
 
@@ -27,7 +28,7 @@ _json_option = click.option("--json", "as_json", is_flag=True, help="Print JSON.
 _path_argument = click.argument("path", type=TRIMMED)
 
 
-@click.group()
+@click.group(cls=Verbs)
 def disk() -> None:
     """List, add, drain and remove the disks of a node.
 

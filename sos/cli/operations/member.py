@@ -33,6 +33,7 @@ from sos.cli.options import TRIMMED, CommandFailed, fail
 from sos.cli.progress import LiveLine
 from sos.cli.target.directories import default_directory
 from sos.cli.target.flags import admin_option
+from sos.cli.verbs import Verbs
 from sos.cluster.health.status_types import parse_status
 from sos.cluster.health.stop_check import reasons_not_to_stop
 from sos.cluster.membership.change_types import ROLES_NEED_UPGRADE
@@ -89,7 +90,7 @@ wait_option = click.option(
 json_option = click.option("--json", "as_json", is_flag=True, help="Print the result as JSON.")
 
 
-@click.group()
+@click.group(cls=Verbs)
 def member() -> None:
     """List, add, remove, replace, move, promote or demote members."""
 

@@ -19,6 +19,7 @@ from sos.cli.target.flags import admin_option, endpoint_options
 from sos.cli.target.resolver import current_target
 from sos.cli.target.s3_port import s3_settings
 from sos.cli.text import columns
+from sos.cli.verbs import Verbs
 from sos.net.address import Address
 
 _POLL_S: Final = 0.2
@@ -27,7 +28,7 @@ _COLUMNS: Final = ("id", "kind", "bucket", "target", "state")
 _json_option = click.option("--json", "as_json", is_flag=True, help="Print JSON.")
 
 
-@click.group()
+@click.group(cls=Verbs)
 def task() -> None:
     """List background work, and cancel a rollback or fork."""
 

@@ -9,10 +9,11 @@ import click
 from sos.cli.credentials import data_option, list_as_root, request_as_root
 from sos.cli.options import TRIMMED
 from sos.cli.target.flags import admin_option
+from sos.cli.verbs import Verbs
 from sos.net.address import Address
 
 
-@click.group()
+@click.group(cls=Verbs)
 def account() -> None:
     """List and create accounts."""
 

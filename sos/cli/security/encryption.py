@@ -10,6 +10,7 @@ from sos.admin.messages import JsonObject
 from sos.cli.credentials import data_option, request_as_root
 from sos.cli.options import Function
 from sos.cli.target.flags import admin_option
+from sos.cli.verbs import Verbs
 from sos.net.address import Address
 
 
@@ -18,14 +19,14 @@ def _common_options(function: Function) -> Function:
     return admin_option(data_option(as_json(function)))
 
 
-@click.group()
+@click.group(cls=Verbs)
 def encryption() -> None:
     """Encrypt new objects in every bucket by default."""
 
 
 @encryption.command()
 @_common_options
-def status(admin: Address, data: str | None, as_json: bool) -> None:
+def show(admin: Address, data: str | None, as_json: bool) -> None:
     """Show whether the cluster-wide default is on."""
     _print(request_as_root(admin, data, "GET", "/encryption", {}), as_json=as_json)
 

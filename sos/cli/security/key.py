@@ -38,6 +38,7 @@ from sos.cli.quantities import DURATION_S
 from sos.cli.target.directories import default_directory
 from sos.cli.target.flags import admin_option
 from sos.cli.text import TEXT_FILE, columns, read_secret
+from sos.cli.verbs import Verbs
 from sos.config import root_keys_file
 from sos.net.address import Address
 
@@ -73,9 +74,9 @@ def sealed_import(data: str | None, access_key: str | None, path: str | None) ->
     return seal_for_node(data, read_secret("--secret-key-file", path, "secret key"))
 
 
-@click.group()
+@click.group(cls=Verbs)
 def key() -> None:
-    """List, create, limit, rotate and revoke access keys."""
+    """List, create, limit, rotate and delete access keys."""
 
 
 @key.command("list")
@@ -280,7 +281,7 @@ def rotate(admin: Address, data: str | None, revoke: bool, as_json: bool, access
         except SosError as error:
             fail(
                 f"the new key works, but {access_key} may still be valid: "
-                f"run `sos key revoke {access_key}` ({error})"
+                f"run `sos key delete {access_key}` ({error})"
             )
 
 
@@ -339,8 +340,8 @@ def print_pair(body: JsonObject, as_json: bool) -> None:
 @data_option
 @click.argument("access_key", type=TRIMMED)
 @yes_option
-def revoke(admin: Address, data: str | None, access_key: str) -> None:
-    """Revoke ACCESS_KEY on every node, with immediate effect."""
+def delete(admin: Address, data: str | None, access_key: str) -> None:
+    """Delete ACCESS_KEY on every node, with immediate effect."""
     confirm(f"Permanently revoke the key {access_key}?")
     result = request_as_root(admin, data, "POST", "/keys/revoke", {"access_key": access_key})
     click.echo(f"revoked {access_key}")

@@ -18,6 +18,7 @@ from sos.cli.operations.status import fetch
 from sos.cli.options import fail
 from sos.cli.progress import LiveLine
 from sos.cli.target.flags import admin_option
+from sos.cli.verbs import Verbs
 from sos.cluster.health.status_types import ClusterStatus, MasterKeyStatus, parse_status
 
 _POLL_S: Final = 0.2
@@ -28,7 +29,7 @@ _NO_KEY: Final = f"this cluster has no master key: start every node with {MASTER
 _json_option = click.option("--json", "as_json", is_flag=True, help="Print a JSON object.")
 
 
-@click.group("master-key")
+@click.group("master-key", cls=Verbs)
 def master_key() -> None:
     """Show and rotate the key for encryption at rest."""
 
@@ -37,7 +38,7 @@ def master_key() -> None:
 @admin_option
 @data_option
 @_json_option
-def status(admin: AdminEndpoint, data: str | None, as_json: bool) -> None:
+def show(admin: AdminEndpoint, data: str | None, as_json: bool) -> None:
     """Show the ids of the cluster's master keys, and which of them each member has."""
     _show(_status_of(admin), as_json=as_json)
 

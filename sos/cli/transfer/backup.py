@@ -20,6 +20,7 @@ from sos.cli.progress import TransferProgress
 from sos.cli.tool_runner import run_tool
 from sos.cli.transfer.backup_create import create
 from sos.cli.transfer.backup_options import destination_options, open_repository, read_passphrase
+from sos.cli.verbs import Verbs
 from sos.s3.protocol.dates import format_iso_ms
 from sos.tools.backup.damaged_objects import DamagedObject
 from sos.tools.backup.errors import DamagedFile
@@ -32,7 +33,7 @@ from sos.tools.backup.verify import Verification, verify_backups
 from sos.tools.transfer.locks import WAIT_S_DEFAULT, LockKind, hold_lock
 
 
-@click.group(short_help="Create, list, verify and prune backups.")
+@click.group(short_help="Create, list, verify and prune backups.", cls=Verbs)
 def backup() -> None:
     """Back up the whole cluster while it serves, and maintain the backups.
 

@@ -24,7 +24,7 @@ def check_master_keys(keys: MasterKeyStatus | None) -> Iterator[Finding]:
                 what = f"{row.name} is not configured with master key {key_id}, which is in use"
                 yield _about_key(Severity.AT_RISK, what, f"add the key to its {MASTER_KEY_SETTING}")
     if keys.is_rewrapping:
-        do = "wait, and keep all keys; `sos master-key status` shows the progress"
+        do = "wait, and keep all keys; `sos master-key show` shows the progress"
         yield _about_key(Severity.NOTE, keys.describe(), do)
     for key_id in keys.removable:
         do = "remove it from every node, and keep a copy for older backups"

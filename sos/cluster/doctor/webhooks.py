@@ -26,7 +26,7 @@ def check_webhooks(webhooks: list[WebhookStatus]) -> Iterator[Finding]:
                 severity=Severity.NOTE,
                 runbook=Runbook.WEBHOOK_BEHIND,
                 what=f"a bucket sends events to webhook {webhook.name}, which is not registered",
-                do=f"run `sos webhook add {webhook.name} URL`, or change the bucket's "
+                do=f"run `sos webhook create {webhook.name} URL`, or change the bucket's "
                 "notification configuration",
             )
         elif webhook.last_error is not None:

@@ -166,7 +166,9 @@ def _provider(view: View, url: str) -> ProviderRecord:
     reader, bare = IdentityReader(view), url.removesuffix("/")
     provider = reader.provider_named(bare) or reader.provider_named(f"{bare}/")
     if provider is None:
-        raise TokenRefused(f"The token's issuer {url!r} is not registered. See `sos issuer add`.")
+        raise TokenRefused(
+            f"The token's issuer {url!r} is not registered. See `sos issuer create`."
+        )
     return provider
 
 

@@ -157,6 +157,6 @@ class Provisioner:
                 )
 
     def _signing_secret(self, name: str) -> str:
-        """The derived secret distinguishes a declared webhook from one of `sos webhook add`."""
+        """The derived secret distinguishes a declared webhook from one of `sos webhook create`."""
         key = hmac.digest(self._member.record.token_secret, f"webhook {name}".encode(), "sha256")
         return SECRET_PREFIX + base64.b64encode(key).decode()

@@ -136,7 +136,7 @@ def unknown_destination(arn: str) -> InvalidArgument:
         arn,
         message="Unable to validate the following destination configurations:"
         f" {arn[:_EXCERPT_CHARS_MAX]} is not a registered webhook. The operator registers one with"
-        " `sos webhook add NAME URL`, which prints its ARN.",
+        " `sos webhook create NAME URL`, which prints its ARN.",
     )
 
 

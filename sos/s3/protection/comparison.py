@@ -355,7 +355,7 @@ def _pause(old: _Side, new: _Side) -> Iterator[_Finding]:
     if not has_rules or is_paused == old.protection.is_lifecycle_paused:
         return
     if is_paused:
-        yield _STRICTER, "The lifecycle rules are paused. See `sos lifecycle status`."
+        yield _STRICTER, "The lifecycle rules are paused. See `sos lifecycle show`."
     else:
         advice = f"To do the same: sos lifecycle pause {bucket}"
         yield Consequence.MORE_DELETABLE, f"The original has paused its rules. {advice}"

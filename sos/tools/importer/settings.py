@@ -63,7 +63,7 @@ _LACKING: Final = {
 _OTHERS: Final = {name: used for name, used in _LACKING.items() if name not in _SELECTORS.values()}
 _NOT_NOTIFIED: Final = (
     "the notification configuration names targets of the source, and was not copied: after the "
-    "import, run `sos webhook add` and set it again"
+    "import, run `sos webhook create` and set it again"
 )
 _COMMENT: Final = re.compile(rb"<!--.*?-->", re.DOTALL)  # MinIO sends an example in a comment.
 _OWNERSHIP: Final = re.compile(rb"ObjectOwnership>\s*\w")  # Some stores send an empty element.

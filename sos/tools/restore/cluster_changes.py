@@ -45,7 +45,7 @@ class ClusterChanges:
         """Return the commands that start the webhooks and the mirrors again."""
         found = [
             f"the webhook {name} was not restored, so its events wait: "
-            f"`sos webhook add {name} URL` resumes delivery"
+            f"`sos webhook create {name} URL` resumes delivery"
             for name in sorted({name for bucket in self._before for name in self._webhooks(bucket)})
         ]
         paused = "all mirrors are paused: continue with `sos mirror resume` or `sos mirror promote`"
@@ -66,7 +66,7 @@ class ClusterChanges:
 
     def _of_bucket(self, rows: RowReader, bucket: BucketRecord) -> Iterator[AspectDifference]:
         if names := ", ".join(self._webhooks(bucket.name)):
-            text = f"Events wait until `sos webhook add` adds {names} again."
+            text = f"Events wait until `sos webhook create` adds {names} again."
             yield "notification", Consequence.OTHER, text
         if not self._was_paused and (bucket.window or rows.get(SCHEDULES, bucket.name)):
             text = "Old states and scheduled snapshots are kept until `sos lifecycle resume`."

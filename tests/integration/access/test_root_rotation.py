@@ -51,7 +51,7 @@ def test_single_node_recovers_from_a_revoked_root(tmp_path):
         (node,) = cluster.nodes
         cluster.start()
         client(cluster, 0, FIRST.access_key, FIRST.secret_key).create_bucket(Bucket="kept")
-        assert run(node, f"key revoke {FIRST.access_key} --data {node.data}").exit_code == 0
+        assert run(node, f"key delete {FIRST.access_key} --data {node.data}").exit_code == 0
         assert post(node, "/keys", FIRST).status == 403
 
         cluster.stop_node(node)

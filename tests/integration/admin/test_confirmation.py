@@ -19,13 +19,13 @@ LOSSES = {
         "bucket history {0} --keep 30d",
         "bucket history {0} --keep 1m",
         "keeps 30 days of history. Keep only 1 minute",
-        "bucket info {0}",
+        "bucket show {0}",
     ),
     "history-off": (
         "bucket history {0} --keep 1h",
         "bucket history {0} --off",
         "keeps 1 hour of history. Permanently discard all",
-        "bucket info {0}",
+        "bucket show {0}",
     ),
     "snapshot": (
         "snapshot create {0} one",
@@ -37,17 +37,17 @@ LOSSES = {
         "bucket changes enable {0}",
         "bucket changes enable {0} --keep 6m",
         "7 days of events. Keep only 6 minutes",
-        "bucket changes status {0}",
+        "bucket changes show {0}",
     ),
     "feed-off": (
         "bucket changes enable {0}",
         "bucket changes disable {0}",
         "discard all events",
-        "bucket changes status {0}",
+        "bucket changes show {0}",
     ),
-    "pause": ("lifecycle pause {0}", "lifecycle resume {0}", "0 object(s)", "lifecycle status"),
-    "cluster": ("lifecycle pause", "lifecycle resume", "The cluster holds", "lifecycle status"),
-    "revoked": (f"key create {KEY}", "key revoke {0}", "the key revoked", "key list"),
+    "pause": ("lifecycle pause {0}", "lifecycle resume {0}", "0 object(s)", "lifecycle show"),
+    "cluster": ("lifecycle pause", "lifecycle resume", "The cluster holds", "lifecycle show"),
+    "revoked": (f"key create {KEY}", "key delete {0}", "the key revoked", "key list"),
     "rotated": (f"key create {KEY}", "key rotate {0} --revoke", "the key rotated", "key list"),
     "alice": ("user create {0} --no-key", "user delete {0}", "the user alice", "user list"),
     "bob": (
@@ -63,7 +63,7 @@ LOSSES = {
         "group show {0}",
     ),
     "reader": ("policy create {0} policy", "policy delete {0}", "the policy reader", "policy list"),
-    "hook": ("webhook add {0} {1}", "webhook remove {0}", "signing secret", "webhook list"),
+    "hook": ("webhook create {0} {1}", "webhook delete {0}", "signing secret", "webhook list"),
 }
 
 
@@ -115,7 +115,7 @@ def test_a_loss_needs_a_yes(run, node, name):
     [
         "key rotate-root",
         "session rotate-seal --end-sessions",
-        "issuer remove {0}",
+        "issuer delete {0}",
         "member remove n9 --lost 5",
         "member replace n9 n8=127.0.0.1:{1} --lost 5",
         "import --from {0} --delete",
@@ -174,7 +174,7 @@ def test_a_script_is_not_asked(run, flag, terminals, setting):
 
 
 def test_a_mistyped_variable_is_refused(run):
-    run("key revoke absent", 2, terminals=BOTH, typed="y\n", SOS_CONFIRM="of")
+    run("key delete absent", 2, terminals=BOTH, typed="y\n", SOS_CONFIRM="of")
 
 
 def test_a_required_question_is_asked_in_a_script_too(run, node):

@@ -129,7 +129,7 @@ def copy_with(node, directory, **addresses):
 def test_only_the_flag_falls_back_from_a_stopped_member(usual, tmp_path):
     stopped = f"127.0.0.1:{free_ports(1)[0]}"
     copy_with(usual, tmp_path, admin_address=stopped, admin_url=f"http://{stopped}")
-    done = run(f"bucket info usual --data {tmp_path}")
+    done = run(f"bucket show usual --data {tmp_path}")
     assert f"is not at {stopped}" in done.stderr
     assert stopped in str(run("bucket list", code=1, SOS_DATA=tmp_path).exception)
 

@@ -111,7 +111,7 @@ def test_the_directory_of_a_copy_never_changes_the_original(sites, tmp_path, sta
 def test_a_stopped_member_still_provides_the_keys_of_its_own_cluster(sites, tmp_path):
     for name in ("identity", "root-keys"):
         shutil.copy(sites.original.data / name, tmp_path)
-    assert "is used" in sites.run(f"bucket info photos --data {tmp_path}").err
+    assert "is used" in sites.run(f"bucket show photos --data {tmp_path}").err
 
 
 def test_sos_admin_overrides_the_directory_with_a_warning(sites):

@@ -136,7 +136,7 @@ def test_minio_server_keeps_its_authority_and_changes_its_password_without_a_dri
         assert "photos" in machine.sos("bucket", "list").stdout
         assert "history of photos" in machine.sos("bucket", "history", "photos").stdout
         for data in (machine.drives[2], command[2]):
-            for line in ("bucket info photos", "snapshot list photos"):
+            for line in ("bucket show photos", "snapshot list photos"):
                 done = shell.run(f"{line} --data {data}", default_port=machine.s3_port + 1)
                 assert (done.code, done.err) == (0, "")
 

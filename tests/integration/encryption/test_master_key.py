@@ -157,7 +157,7 @@ def test_existing_cluster_adopts_a_key_once_every_member_has_it(tmp_path):
             cluster.wait_ready()
 
         restart_with_key(n1)
-        cluster.wait(lambda: "n2 has none" in run(n1, "master-key status").stdout, "n2's report")
+        cluster.wait(lambda: "n2 has none" in run(n1, "master-key show").stdout, "n2's report")
         assert "master-key-needs-attention" in run(n1, "doctor --json").stdout
         with pytest.raises(ClientError, match="NotImplemented"):
             root_client(cluster).put_object(Key="key", Body=b"body", **SSE)
@@ -166,7 +166,7 @@ def test_existing_cluster_adopts_a_key_once_every_member_has_it(tmp_path):
         cluster.wait(lambda: keys_of(n1).get("rows_rewrapped") == 2, "both secrets are sealed")
         s3 = client(cluster, 1, created["access_key"], created["secret_key"])
         s3.put_object(Key="key", Body=b"body", **SSE)
-        assert "sos key rotate-root" in run(n1, "master-key status").stdout
+        assert "sos key rotate-root" in run(n1, "master-key show").stdout
 
         n3 = cluster.new_node("n3", join=[n1, n2])
         give_keys(n3, NEW_KEY)
@@ -257,5 +257,5 @@ def test_rotation_survives_writes_and_a_killed_leader(tmp_path):
         for (key, version), body in bodies.items():
             assert s3.get_object(Bucket="bucket", Key=key, VersionId=version)["Body"].read() == body
         cluster.wait((n4.data / "root-keys").exists, "the new node writes root-keys")
-        status = json.loads(run(n4, "master-key status --json").stdout)
+        status = json.loads(run(n4, "master-key show --json").stdout)
         assert (status["current"], status["retired"]) == (NEW_ID, [OLD_ID])

@@ -187,7 +187,7 @@ def test_restores_call_no_webhook_of_the_original(node, name, tmp_path):
     with Cluster(tmp_path / "new", count=1) as cluster:
         (new,) = cluster.nodes
         restored = sos_json("restore", tmp_path / "backup", "--data", new.data, "--name", new.name)
-        assert any(f"sos webhook add {name} URL" in line for line in restored["warnings"])
+        assert any(f"sos webhook create {name} URL" in line for line in restored["warnings"])
         give_keys(new, MASTER_KEY)
         new.origin = ("--listen", address_of(new))
         cluster.start()

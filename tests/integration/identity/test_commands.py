@@ -125,7 +125,7 @@ def test_policy_file_may_come_from_any_editor(sos, name, encoding):
     Path("p.json").write_text(text, encoding=encoding, newline="\r\n")
     sos(f"policy create {name} p.json")
     assert json.loads(sos(f"policy show {name} --document")) == document
-    sos(f"policy update {name} -", stdin=READ.encode(encoding))
+    sos(f"policy set {name} -", stdin=READ.encode(encoding))
     assert json.loads(sos(f"policy show {name} --document")) == json.loads(READ)
     sos(f"policy delete {name}")
     assert name not in sos("policy list")
@@ -140,18 +140,18 @@ def test_policy_file_may_come_from_any_editor(sos, name, encoding):
         ("policy create p -", "[" * 100_000, 2, "not valid JSON"),
         ("policy create p -", json.dumps("a" * 100_000), 2, "too large"),
         ("policy create p -", policy(allow("s3:GetObject", Colour="red")), 1, "Colour"),
-        ("policy update absent -", READ, 1, "absent"),
-        ("policy update read-only -", READ, 1, "built"),
+        ("policy set absent -", READ, 1, "absent"),
+        ("policy set read-only -", READ, 1, "built"),
         ("policy delete read-only --force", None, 1, "built"),
         ("policy explain absent s3:GetObject bucket/key", None, 1, "no user absent"),
         ("user create 'two words'", None, 1, "UserName: Expected letters, digits and"),
         ("user key create ''", None, 1, "UserName"),
         ("user list --account absent", None, 1, "no account absent"),
         ("user list --account ''", None, 1, "no account"),
-        ("role update r", None, 2, "nothing to change"),
-        ("role update r --max-session 15m", None, 2, "from 1h to 12h"),
-        ("issuer add https://127.0.0.1 --audience a --ca-file -", "", 2, "expected PEM"),
-        ("issuer add http://login.invalid --audience a", None, 1, "HTTPS"),
+        ("role set r", None, 2, "nothing to change"),
+        ("role set r --max-session 15m", None, 2, "from 1h to 12h"),
+        ("issuer create https://127.0.0.1 --audience a --ca-file -", "", 2, "expected PEM"),
+        ("issuer create http://login.invalid --audience a", None, 1, "HTTPS"),
     ],
     ids=lambda value: str(value)[:30],
 )
@@ -176,7 +176,7 @@ def test_listings_follow_every_page(sos, post, name):
     sos(f"group create {name}")
     for half in (users[:60], users[60:]):
         post(*({"action": "CreateUser", "arguments": {"UserName": user}} for user in half))
-        sos(f"group add {name} {' '.join(half)}")
+        sos(f"group add-user {name} {' '.join(half)}")
     assert [row["UserName"] for row in sos(f"user list --prefix {name} --json")] == users
     assert sorted(row["UserName"] for row in sos(f"group show {name} --json")["Users"]) == users
     listing = {"action": "ListUsers", "arguments": {"MaxItems": 1000}}
@@ -199,8 +199,8 @@ def test_route_needs_the_root_secret_and_takes_secrets_only_sealed(sos, post, na
 
 def test_issuer_keeps_its_settings_and_never_shows_the_client_secret(sos, node, name, monkeypatch):
     url = f"http://127.0.0.1:{node.s3_port}/{name}"
-    assert "oidc-provider/" in sos(f"issuer add {url} --audience a --audience b")
-    sos(f"issuer update {url} --audience b --audience c --system-ca")
+    assert "oidc-provider/" in sos(f"issuer create {url} --audience a --audience b")
+    sos(f"issuer set {url} --audience b --audience c --system-ca")
     monkeypatch.setenv("SOS_OIDC_CLIENT_SECRET", "the-client-secret")
     enabled = sos(f"issuer enable-sign-in {url} --client-id console --policy-claim groups")
     assert "with a client secret" in enabled
@@ -210,7 +210,7 @@ def test_issuer_keeps_its_settings_and_never_shows_the_client_secret(sos, node, 
     assert "the-client-secret" not in json.dumps(sos("issuer list --json"))
     sos(f"issuer disable-sign-in {url}")
     assert re.search(f"{name} +off", sos("issuer list"))
-    sos(f"issuer remove {url}")
+    sos(f"issuer delete {url}")
     assert name not in sos("issuer list")
 
 

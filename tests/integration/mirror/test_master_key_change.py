@@ -1,4 +1,4 @@
-"""The target's master key changes while `sos mirror add` or `set` asks the source."""
+"""The target's master key changes while `sos mirror create` or `set` asks the source."""
 
 import pytest
 

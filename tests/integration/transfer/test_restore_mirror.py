@@ -26,7 +26,7 @@ def test_mirror_with_a_locked_object_is_restored(tmp_path):
         sites.add("data")
         sites.wait_equal("data")
         refused = sos("bucket", "delete", "data", "--force", *admin_of(node))
-        assert "sos mirror remove data" in refused.stderr
+        assert "sos mirror delete data" in refused.stderr
         back_up(node, backup)
 
         sos_json("restore", backup, "--bucket", "data", "--into", "plain", *admin_of(node))

@@ -171,7 +171,7 @@ def test_lost_answer_says_where_the_new_pair_is():
     assert "root-keys on each node has the new pair" in result.stderr
 
 
-@pytest.mark.parametrize(("words", "code"), [("key revoke ROOT", 0), ("key rotate ROOT", 1)])
+@pytest.mark.parametrize(("words", "code"), [("key delete ROOT", 0), ("key rotate ROOT", 1)])
 def test_commands_on_the_root_key_point_to_rotate_root(words, code):
     node = Node(core=Follower())
 

@@ -251,7 +251,7 @@ def test_rotation_prints_the_new_secret_before_it_revokes() -> None:
     result = _command(Node().serve, "key rotate --revoke SOSOLD")
 
     assert (_NEW in result.stdout, result.exit_code) == (True, 1)
-    assert "run `sos key revoke SOSOLD`" in result.stderr
+    assert "run `sos key delete SOSOLD`" in result.stderr
     assert "the request may have been applied" in result.stderr
 
 
@@ -332,7 +332,7 @@ def test_scrub_with_a_wrong_secret_omits_only_object_names() -> None:
 
 
 @pytest.mark.parametrize(
-    "words", ["status", "doctor", "scrub", "member list", "member remove n1", "key revoke SOSX"]
+    "words", ["status", "doctor", "scrub", "member list", "member remove n1", "key delete SOSX"]
 )
 @pytest.mark.parametrize(
     ("status", "body"),

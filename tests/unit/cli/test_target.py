@@ -43,15 +43,15 @@ VALUES = {
 MORE_WORDS = {
     "backup create": "--no-encryption",
     "cluster rotate-key": "--new-key-file cluster.key",
-    "issuer update": "--audience abc",
+    "issuer set": "--audience abc",
     "key limit": "--name abc",
     "mirror set": "--bandwidth 1MiB",
-    "role update": "--max-session 1h",
+    "role set": "--max-session 1h",
 }
 # Commands whose name suggests a loss, and why they ask nothing.
 REVERSIBLE = {
     "disk remove": "the files stay, for `disk add --take-back`",
-    "group remove": "`group add` undoes it",
+    "group remove-user": "`group add-user` undoes it",
 }
 
 
@@ -140,7 +140,7 @@ def test_a_command_that_deletes_can_be_confirmed():
 def test_a_node_that_cannot_be_identified_gets_no_request(other, tmp_path):
     other.status = 503
     make_directory(tmp_path, other.server_port)
-    done = shell.run(f"key revoke abc --data {tmp_path}", default_port=other.server_port)
+    done = shell.run(f"key delete abc --data {tmp_path}", default_port=other.server_port)
     assert (done.code, other.requests) == (1, {"GET /status"})
 
 
@@ -148,7 +148,7 @@ def test_a_node_that_cannot_be_identified_gets_no_request(other, tmp_path):
 def test_an_empty_unfinished_or_damaged_directory_selects_no_cluster(other, tmp_path, files):
     for name in files:
         (tmp_path / name).write_text("SOS_ROOT_SECRET_KEY=root-secret")
-    line = f"key revoke abc --data {tmp_path}"
+    line = f"key delete abc --data {tmp_path}"
     done = shell.run(line, default_port=other.server_port, SOS_ROOT_SECRET_KEY="root-secret")
     assert (done.code, str(tmp_path) in done.err) == (1, True)
     assert other.requests <= {"GET /status"}

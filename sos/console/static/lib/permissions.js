@@ -3,7 +3,7 @@
 import { api } from "./api.js";
 import { toast } from "./toast.js";
 
-export const MIRROR_DELETION = "This bucket is a mirror. Run `sos mirror remove` first.";
+export const MIRROR_DELETION = "This bucket is a mirror. Run `sos mirror delete` first.";
 const QUESTIONS_MAX = 50; // in one request, as in sos/admin/console_messages.py
 
 /**

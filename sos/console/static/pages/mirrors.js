@@ -59,7 +59,7 @@ export function render(container, _params, signal) {
 }
 
 function noMirrors() {
-  const text = withCode("On the cluster for the copy, run `sos mirror add BUCKET --from URL`.");
+  const text = withCode("On the cluster for the copy, run `sos mirror create BUCKET --from URL`.");
   return h("div", { class: "card" }, emptyState("copy", "No mirrors yet", text));
 }
 

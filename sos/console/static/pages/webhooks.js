@@ -76,7 +76,7 @@ export function render(container, _params, signal) {
 }
 
 function noWebhooks() {
-  const text = withCode("Add one here, or with `sos webhook add NAME URL`.");
+  const text = withCode("Add one here, or with `sos webhook create NAME URL`.");
   return h("div", { class: "card" }, emptyState("link", "No webhooks yet", text));
 }
 
