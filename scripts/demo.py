@@ -10,8 +10,10 @@ The script needs only Python 3.11+ and a package index.
 from __future__ import annotations
 
 import argparse
+import base64
 import hashlib
 import http.client
+import json
 import os
 import sys
 import time
@@ -27,6 +29,7 @@ if TYPE_CHECKING:
 
 BUCKET = "walk"
 LARGE_BYTES = 64 * 1024 * 1024
+SNAPSHOT = "before-the-accident"
 STAY = -1  # result of the walkthrough that keeps the cluster running
 _NAMESPACE = "{http://s3.amazonaws.com/doc/2006-03-01/}"
 
@@ -36,7 +39,7 @@ class StepFailed(Exception):
 
 
 class Walkthrough:
-    """Stores files through one node, reads them through another, and kills and restarts a node."""
+    """Stores files, undoes an accident, commits a transaction, and kills and restarts a node."""
 
     def __init__(self, *, once: bool) -> None:
         self._once = once
@@ -71,6 +74,8 @@ class Walkthrough:
         )
         self._step("read every one byte for byte through node 2", lambda: self._read(2))
         self._step("listed them through node 3", lambda: self._list(3))
+        self._undo_an_accident()
+        self._commit_a_transaction()
         self._step("killed node 1 (SIGKILL)", lambda: self._control.kill(1))
         self._step(
             "stored another file through node 2",
@@ -80,6 +85,64 @@ class Walkthrough:
         self._step("started node 1 again; it is ready", lambda: self._restart(1))
         self._step("read everything through node 1", lambda: self._read(1))
         self._step("node 1 holds every blob again", lambda: self._in_sync("n1"))
+
+    def _undo_an_accident(self) -> None:
+        before = dict(self._stored)
+        guides = [key for key in before if key.startswith("docs/guides/")]
+
+        def take_snapshot() -> None:
+            self._call(1, "PUT", {"sos-snapshots": "", "name": SNAPSHOT})
+
+        def damage() -> None:
+            for key in guides:
+                self._call(1, "DELETE", {}, key=key, expected=204)
+                del self._stored[key]
+            self._store(1, {"large.bin": b"oops\n", "stray.tmp": b"oops\n"})
+            self._verify(2)
+
+        self._step(f"took the snapshot {SNAPSHOT}", take_snapshot)
+        self._step(f"an accident: deleted {len(guides)} files, overwrote one, added one", damage)
+        self._step("rolled the bucket back to the snapshot", self._roll_back)
+        self._stored = before
+        self._step("every file is back byte for byte, and no other", lambda: self._verify(3))
+
+    def _roll_back(self) -> None:
+        task = json.loads(self._call(2, "POST", {"sos-rollback": "", "snapshot": SNAPSHOT}))
+        end = time.monotonic() + 60
+        while task["state"] != "done":
+            if task["state"] == "refused" or time.monotonic() > end:
+                raise StepFailed(f"the rollback did not finish: {task}")
+            time.sleep(0.1)
+            task = json.loads(self._call(2, "GET", {"sos-task": "", "id": task["id"]}))
+
+    def _commit_a_transaction(self) -> None:
+        def commit() -> None:
+            self._publish("first.csv", expected=200)
+            self._stored["table/first.csv"] = self._stored.pop("staging/first.csv")
+            self._stored["table/manifest"] = hashlib.sha256(b"first.csv").hexdigest()
+            self._verify(2, "table/")
+
+        def conflict() -> None:
+            self._publish("second.csv", expected=412)
+            self._verify(3, "table/")
+
+        self._step("one transaction moved a file into a table and wrote its manifest", commit)
+        self._step("a conflicting transaction was refused, and changed nothing", conflict)
+
+    def _publish(self, name: str, *, expected: int) -> None:
+        """Stage a file, and move it into the table unless the table has a manifest already."""
+        self._store(1, {f"staging/{name}": f"rows of {name}\n".encode()})
+        manifest = base64.b64encode(name.encode()).decode()
+        transaction = {
+            "conditions": [{"key": "table/manifest", "if_none_match": "*"}],
+            "operations": [
+                {"op": "move", "key": f"table/{name}", "from": f"staging/{name}"},
+                {"op": "put", "key": "table/manifest", "data": manifest},
+            ],
+            "token": name,
+        }
+        body = json.dumps(transaction).encode()
+        self._call(1, "POST", {"sos-transaction": ""}, body=body, expected=expected)
 
     def _step(self, what: str, action: Callable[[], None]) -> None:
         start = time.monotonic()
@@ -95,17 +158,24 @@ class Walkthrough:
                 raise StepFailed(f"PUT {key} through node {node}: {status}")
             self._stored[key] = hashlib.sha256(body).hexdigest()
 
-    def _read(self, node: int) -> None:
+    def _verify(self, node: int, prefix: str = "") -> None:
+        """Check the names of all objects, and the bytes of those below ``prefix``."""
+        self._list(node)
+        self._read(node, prefix)
+
+    def _read(self, node: int, prefix: str = "") -> None:
         for key, digest in self._stored.items():
+            if not key.startswith(prefix):
+                continue
             status, body, _ = self._retried(node, "GET", key)
             if status != 200 or hashlib.sha256(body).hexdigest() != digest:
                 raise StepFailed(f"GET {key} through node {node}: {status}, {len(body)} bytes")
 
     def _list(self, node: int) -> None:
-        status, body, _ = self._retried(node, "GET", "", query=(("list-type", "2"),))
+        body = self._call(node, "GET", {"list-type": "2"})
         keys = {e.text for e in ElementTree.fromstring(body).iter(f"{_NAMESPACE}Key")}
-        if status != 200 or not keys.issuperset(self._stored):
-            raise StepFailed(f"node {node} lists {len(keys)} of {len(self._stored)} keys")
+        if wrong := keys.symmetric_difference(self._stored):
+            raise StepFailed(f"the listing of node {node} has missing or extra keys: {wrong}")
 
     def _restart(self, node: int) -> None:
         self._control.restart_node(node)
@@ -122,6 +192,22 @@ class Walkthrough:
         raise StepFailed(f"{name} is not in sync after 60 s")
 
     # --- requests ---
+    def _call(
+        self,
+        node: int,
+        method: str,
+        query: dict[str, str],
+        *,
+        key: str = "",
+        body: bytes = b"",
+        expected: int = 200,
+    ) -> bytes:
+        """Return the body of the response, which must have the status ``expected``."""
+        status, answer, _ = self._retried(node, method, key, body, tuple(query.items()))
+        if status != expected:
+            raise StepFailed(f"{method} {key or query} through node {node}: {status} {answer!r}")
+        return answer
+
     def _retried(
         self,
         node: int,

@@ -174,7 +174,8 @@ def test_demo_script_completes_its_walkthrough(machine, demo):
     if not _environment._is_current("run"):
         pytest.skip("the script would rebuild its environment: run python3 scripts/check.py first")
     with machine.running(f"{demo.strip()} {machine.demo_ports}", cwd=ROOT):
-        for step in ("one of 64 MiB", "killed node 1", "every step passed", "secret key"):
+        steps = ("one of 64 MiB", "every file is back", "one transaction", "killed node 1")
+        for step in (*steps, "every step passed", "secret key"):
             machine.wait_for_output(step)
 
 
