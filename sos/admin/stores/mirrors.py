@@ -134,7 +134,8 @@ class Mirrors:
         if name == ALL_BUCKETS:
             await self._record_skipped(offered)
         chained = sorted(dict(offered.mirrors).keys() & new)
-        return await self._outcome(name, {name, *new}, refused) | {"chained": chained}
+        outcome = await self._outcome(name, {name, *new}, refused)
+        return outcome | {"chained": chained, "uses_root_key": offered.is_root_key}
 
     async def _record_skipped(self, offered: Buckets) -> None:
         with await self._catalog.view() as view:
@@ -146,8 +147,9 @@ class Mirrors:
     async def set_source(self, name: str, change: Connection) -> JsonObject:
         with await self._catalog.view() as view:
             source = self._changed(_find(view, name).source, change)
+        checked = {}
         if change.url or change.access_key or change.ca is not None:
-            await self._check(name, source)
+            checked["uses_root_key"] = (await self._check(name, source)).is_root_key
         for _ in range(2):  # Another master key can become current after the secret is sealed.
             with await self._catalog.view() as view:
                 selected = _select(view, name)
@@ -162,7 +164,7 @@ class Mirrors:
             refused = await self._propose(commands)
             if Rejection.MASTER_KEY_NOT_IN_USE not in refused.values():
                 break
-        return await self._outcome(name, {one.bucket for one in chosen}, refused)
+        return await self._outcome(name, {one.bucket for one in chosen}, refused) | checked
 
     async def _keep_former_denies(self, chosen: list[MirrorRecord]) -> None:
         """These Denies apply already, so access stays the same if the switch then fails."""

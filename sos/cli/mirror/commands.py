@@ -125,6 +125,7 @@ def create(
     client.await_settings({row["id"] for row in result["mirrors"]})
     _add_differences(result["mirrors"], client.protection("add"))
     warn_of_skipped(result["mirrors"])
+    _warn_of_root_key(client, result)
     for name in result["chained"]:
         warn(f"the source's {name} is itself a mirror, and its own lag is not reported here")
     lines = []
@@ -156,7 +157,9 @@ def set_source(
     fields |= _given(access=access)
     if all(value is None for value in fields.values()):
         raise click.UsageError("give --from, --new-key, --ca-file, --bandwidth or --access")
-    _report(client.post("/set", **fields))
+    result = client.post("/set", **fields)
+    _warn_of_root_key(client, result)
+    _report(result)
 
 
 @mirror.command("list")
@@ -372,6 +375,17 @@ def _source_key(client: MirrorClient) -> JsonObject:
     if from_environment("AWS_SESSION_TOKEN"):
         fail("a mirror needs a permanent key, but AWS_SESSION_TOKEN is set", 2)
     return {"access_key": access_key, "sealed_secret_key": seal_for_node(client.data, secret)}
+
+
+def _warn_of_root_key(client: MirrorClient, result: JsonObject) -> None:
+    if result.get("uses_root_key"):
+        chosen = "--all" if client.bucket == ALL_BUCKETS else client.bucket
+        warn(
+            "this cluster now stores the source's root key, so whoever controls it can destroy "
+            "both copies. At the source, run `sos user create mirror --policy SOSMirrorAccess`. "
+            "With its key in AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, run "
+            f"`sos mirror set {chosen} --new-key` here"
+        )
 
 
 def _report(

@@ -79,6 +79,8 @@ class RemoteMirror(Struct, frozen=True, kw_only=True):
             behind = f"at most {approximate_duration(self.lag_s)} behind"
             lag = behind if self.lag_s else "up to date"
             facts.append(lag if self.is_confirmed else f"{lag} if its first copy has ended")
+        if self.state != "silent":  # The source does not record every request of an idle mirror.
+            facts.append(f"pulled within the last {approximate_duration(self.contact_s + 1)}")
         subject = f"{self.bucket} with the key {self.access_key}" if self.bucket else "1 bucket"
         if self.bucket_count > 1:
             subject = f"{self.bucket_count:,} buckets, at worst"

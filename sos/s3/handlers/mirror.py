@@ -52,7 +52,9 @@ class MirrorHandlers:
             offered = describe_buckets(view, names)
             if not operation.names_skipped:
                 return offered
-            return replace(offered, skipped=(*skipped.items(),))
+            return replace(
+                offered, skipped=(*skipped.items(),), is_root_key=exchange.caller.is_root
+            )
 
         return _message(await exchange.session.read(query))
 

@@ -84,6 +84,7 @@ class Buckets:
     mirrors: tuple[tuple[str, str], ...] = ()
     # The other buckets that the caller may know, each with the reason. Sent only on request.
     skipped: tuple[tuple[str, str], ...] | None = field(default=None, metadata=SINCE_V2)
+    is_root_key: bool = field(default=False, metadata=SINCE_V2)  # Sent together with ``skipped``.
 
     def names_for(self, cluster: str) -> list[str]:
         """Return the names without the mirrors that may follow ``cluster`` itself."""

@@ -1,6 +1,7 @@
 """What both sites report before a disaster: skipped buckets, a source's mirrors, and findings."""
 
 import json
+import re
 from pathlib import Path
 
 import pytest
@@ -133,6 +134,7 @@ def test_source_shows_who_mirrors_it_and_how_far_behind(tmp_path):
         succeed(sites, "set", "photos", "--bandwidth", "0")
         sites.source.wait(lambda: remote()[0]["lag_s"] == 0, "the copy is confirmed", deadline_s=90)
         line = f"{cluster_id} mirrors photos with the key {ROOT_ACCESS_KEY}: following, up to date"
+        line += ", pulled within the last "
         assert line in run(source, "mirror", "list").stdout
         assert line in run(source, "bucket", "info", "photos").stdout
         assert f"{cluster_id} mirrors 1 bucket: following" in run(source, "status").stdout
@@ -218,3 +220,18 @@ def test_all_works_with_0_6_0_at_either_site(tmp_path, old_site):
                 if source is new:
                     status = new.nodes[0].status
                     new.wait(lambda: status()["mirrored_by"][0]["lag_s"] == 0, "it is confirmed")
+
+
+def test_only_the_root_key_of_the_source_gets_a_warning(tmp_path):
+    with two_sites(tmp_path) as sites:
+        source = sites.source.nodes[0]
+        sites.source_s3.create_bucket(Bucket="photos")
+        warning = "the source's root key"
+        added = sites.mirror("create", "photos", "--from", sites.link.url)
+        assert (added.exit_code, warning in added.stderr) == (0, True)
+        assert warning in sites.mirror("set", "photos", "--new-key").stderr
+
+        create, replace = (text.split() for text in re.findall("`sos (.*?)`", added.stderr)[:2])
+        user = run_json(source, *create)
+        changed = sites.mirror(*replace[1:], key=(user["access_key"], user["secret_key"]))
+        assert (changed.exit_code, warning in changed.stderr) == (0, False)

@@ -1,5 +1,6 @@
 /** The components that every page uses. css/components.css has their styles. */
 
+import { bucketLabels } from "./bucket-labels.js";
 import { fill, h, uniqueId } from "./dom.js";
 import { icon } from "./icons.js";
 import { bucketHref } from "./router.js";
@@ -92,14 +93,15 @@ export function card({ title, description, actions }, ...content) {
 
 /**
  * The heading of a page, which also names the browser tab.
- * @type {(title: string, options?: {description?: any, actions?: any}) => HTMLElement}
+ * @type {(title: string, options?: {description?: any, actions?: any, labels?: any}) => HTMLElement}
  */
-export function pageHeader(title, { description, actions } = {}) {
+export function pageHeader(title, { description, actions, labels } = {}) {
   document.title = `${title} · SOS`;
+  const heading = h("div", { class: "row" }, h("h1", {}, title), labels);
   return h(
     "header",
     { class: "page-header" },
-    h("div", {}, h("h1", {}, title), description && h("p", {}, description)),
+    h("div", {}, heading, description && h("p", {}, description)),
     actions && h("div", { class: "row" }, actions),
   );
 }
@@ -113,7 +115,7 @@ export function bucketHeader(bucket, current, actions) {
     "div",
     {},
     h("a", { class: "back", href: "#/buckets" }, icon("chevron-left"), "All buckets"),
-    pageHeader(bucket, { actions }),
+    pageHeader(bucket, { actions, labels: bucketLabels(bucket) }),
     h("nav", { class: "tabs", "aria-label": "Bucket" }, tabs),
   );
 }

@@ -1,8 +1,9 @@
 /** The list of buckets, with their usage and quotas. */
 
 import { api, session } from "../lib/api.js";
+import { mirrorLabels } from "../lib/bucket-labels.js";
 import { fill, h } from "../lib/dom.js";
-import { formatBytes, formatCount, formatTime, plural } from "../lib/format.js";
+import { formatBytes, formatCount, formatTime, plural, visible } from "../lib/format.js";
 import { icon } from "../lib/icons.js";
 import { denials, disable, MIRROR_DELETION } from "../lib/permissions.js";
 import { bucketHref } from "../lib/router.js";
@@ -29,7 +30,7 @@ export async function render(container, _params, signal) {
 
   async function list() {
     const { buckets, may_list: mayList = true } = await api("GET", "buckets", { signal });
-    if (!mayList) {
+    if (!mayList && buckets.length === 0) {
       const text = "That needs s3:ListAllMyBuckets. You can still open a bucket that you may use.";
       const open = button("Open a bucket by name", { kind: "primary", onclick: openBucketDialog });
       return h("div", { class: "card" }, emptyState("lock", "You cannot list buckets", text, open));
@@ -56,10 +57,10 @@ export async function render(container, _params, signal) {
 }
 
 function totals(buckets) {
-  const visible = buckets.filter(hasUsage);
-  const sum = (name) => visible.reduce((total, bucket) => total + (bucket[name] ?? 0), 0);
+  const counted = buckets.filter(hasUsage);
+  const sum = (name) => counted.reduce((total, bucket) => total + (bucket[name] ?? 0), 0);
   return (
-    visible.length > 0 &&
+    counted.length > 0 &&
     h(
       "div",
       { class: "stats tiles" },
@@ -97,11 +98,14 @@ function columns(buckets, remove) {
 }
 
 function nameCell(bucket) {
+  const folderHref = (prefix) => bucketHref(bucket.name, "objects", { prefix });
+  const folders = bucket.prefixes ?? [];
   return h(
     "div",
     { class: "row" },
-    h("a", { class: "bucket-link", href: bucketHref(bucket.name) }, icon("bucket"), bucket.name),
-    bucket.is_mirror && badge("Read-only mirror", "accent"),
+    h("a", { class: "bucket-link", href: folderHref(folders[0]) }, icon("bucket"), bucket.name),
+    folders.map((prefix) => h("a", { href: folderHref(prefix) }, visible(prefix))),
+    mirrorLabels(bucket),
     bucket.is_public && badge("Public", "warning"),
     bucket.versioning === "enabled" && badge("Versioned"),
     bucket.snapshots > 0 && badge(plural(bucket.snapshots, "snapshot")),

@@ -60,10 +60,16 @@ function skipped(mirrors) {
 }
 
 function remote(mirrors) {
-  const lines = mirrors.map((one) =>
-    line(one.state, one.bucket, `${progress(one)}; cluster ${one.cluster}, key ${one.access_key}`),
-  );
+  const lines = mirrors.map(remoteLine);
   return lines.length > 0 && card({ title: "Mirrored by other clusters" }, lines);
+}
+
+/** Describes one item of `mirrored_by`. The source does not record every request of a mirror. */
+export function remoteLine(mirror) {
+  const { state, bucket, cluster, access_key: accessKey } = mirror;
+  const age = duration(mirror.contact_s + 1);
+  const contact = state === "silent" ? `last pulled about ${age} ago` : `pulled within the last ${age}`;
+  return line(state, bucket, `${progress(mirror)}, ${contact}; cluster ${cluster}, key ${accessKey}`);
 }
 
 function progress({ lag_s: lagS, is_confirmed: isConfirmed }) {

@@ -70,4 +70,6 @@ def test_new_key_continues_the_mirror_and_can_end_it(catalog):
 
 def test_source_below_level_15_does_not_claim_a_complete_copy(catalog):
     take(catalog, now_ms=1000)
-    assert remote(catalog, 2)[0].describe().endswith("up to date if its first copy has ended")
+    assert (
+        "up to date if its first copy has ended, pulled within" in remote(catalog, 2)[0].describe()
+    )

@@ -8,6 +8,7 @@ import { bucketHref, navigate } from "../../lib/router.js";
 import { s3 } from "../../lib/s3.js";
 import { toast } from "../../lib/toast.js";
 import { field, notice } from "../../lib/ui.js";
+import { remoteLine } from "../mirror-reports.js";
 import { showField } from "../settings/fields.js";
 import { setVersioning } from "../settings/versioning.js";
 import { listAccountNames } from "../shared/listing.js";
@@ -21,6 +22,10 @@ const PROTECTIONS = [
 ];
 const LOCK_HEADERS = { "x-amz-bucket-object-lock-enabled": "true" };
 const PROTECTION_HINT = "Versioning keeps old versions. Object lock cannot be turned off again.";
+const HISTORY_LOSS =
+  "Its contents include snapshots or a history window. They are deleted too, and cannot restore it.";
+const UNKNOWN_CONTENTS = "SOS refuses the deletion if the bucket has objects or snapshots.";
+const MIRRORS_STOP = "This bucket is mirrored. Each mirror keeps its last copy, and stops following.";
 
 export function createBucketDialog() {
   const name = textInput({ required: true, maxlength: 63 });
@@ -87,7 +92,7 @@ export function openBucketDialog() {
 }
 
 export function deleteBucketDialog(bucket) {
-  const { name } = bucket;
+  const { name, mirrored_by: mirrors = [] } = bucket;
   const typed = textInput({ required: true });
   const [force, forceLabel] = checkbox("Also delete everything in the bucket");
   const progress = h("p", { class: "slot hint", role: "status" });
@@ -100,7 +105,9 @@ export function deleteBucketDialog(bucket) {
     title: "Delete bucket",
     content: [
       h("p", {}, "Deleting ", h("b", {}, name), " cannot be undone. ", contents),
-      hasHistory && notice("warning", "Its contents include snapshots or a history window."),
+      hasHistory && notice("warning", HISTORY_LOSS),
+      mirrors.length > 0 && notice("warning", h("p", {}, MIRRORS_STOP), mirrors.map(remoteLine)),
+      isEmpty && !("objects" in bucket && "snapshots" in bucket) && h("p", {}, UNKNOWN_CONTENTS),
       !isEmpty && (session.is_root ? forceLabel : h("p", {}, "Delete its contents first.")),
       field("Type the bucket's name to confirm", typed),
       progress,

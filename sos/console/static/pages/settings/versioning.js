@@ -8,7 +8,9 @@ import { attempt } from "../shared/widgets.js";
 import { section } from "./section.js";
 
 const EXPLANATIONS = {
-  Off: "Overwriting or deleting an object is permanent. Versioning can later only be suspended.",
+  Off:
+    "Overwriting or deleting an object is permanent, unless a snapshot or the history holds it. " +
+    "Versioning can later only be suspended.",
   Enabled: "Every overwrite and delete keeps the previous version, which you can restore.",
   Suspended: "Existing versions are kept, but new writes create no further versions.",
 };

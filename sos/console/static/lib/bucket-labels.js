@@ -1,0 +1,28 @@
+/** The labels that say whether a bucket is a mirror, or is mirrored by another cluster. */
+
+import { api, encodeQuery } from "./api.js";
+import { fill, h } from "./dom.js";
+
+const REUSE_MS = 10000; // Each folder draws the heading again.
+let latest = { name: "", at: 0, row: Promise.resolve({}) };
+
+/** `bucket` is a row of `GET buckets`. */
+export function mirrorLabels(bucket) {
+  const label = (text) => h("span", { class: "badge accent" }, text);
+  return [
+    bucket.is_mirror && label("Read-only mirror"),
+    bucket.mirrored_by?.length > 0 && label("Mirrored"),
+  ];
+}
+
+/** Returns an element that gets the labels later. It stays empty if the login may not know them. */
+export function bucketLabels(name) {
+  if (latest.name !== name || performance.now() - latest.at > REUSE_MS) {
+    const listing = api("GET", `buckets?${encodeQuery({ name })}`);
+    const row = listing.then(({ buckets }) => buckets[0] ?? {}).catch(() => ({}));
+    latest = { name, at: performance.now(), row };
+  }
+  const element = h("div", { class: "row" });
+  latest.row.then((bucket) => fill(element, mirrorLabels(bucket)));
+  return element;
+}
