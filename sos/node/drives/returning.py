@@ -155,6 +155,27 @@ def check_not_copies(nodes: Mapping[str, StoredNode]) -> None:
         )
 
 
+def check_not_divided(nodes: Mapping[str, StoredNode]) -> None:
+    """Raise StartRefused if a recovery left out drives that are a majority by themselves.
+
+    Either side may have served since then, and only an operator knows which one is the store.
+    """
+    epoch = newest_roster(nodes.values()).epoch
+    readable = {path: one for path, one in nodes.items() if one.roster.members}
+    left_out = {path: one for path, one in readable.items() if one.roster.epoch < epoch}
+    members = newest_roster(left_out.values()).members
+    present = members & {one.node for one in left_out.values()}
+    if 2 * len(present) > len(members):
+        recovered = ", ".join(path for path, one in nodes.items() if one.epoch == epoch)
+        rejoin = " and ".join(f"`sos rejoin --force {shlex.quote(path)}`" for path in left_out)
+        raise StartRefused(
+            f"`sos recover` on {recovered} left out a majority of the drives, which may have later "
+            f"writes. To continue with that majority, unmount {recovered}. To continue with the "
+            f"recovered store, unmount the others, or give up their later writes with {rejoin}. "
+            "If `sos recover` was interrupted, repeat it"
+        )
+
+
 def _check_renewal(path: str, stored: StoredNode, roster: Roster, *, is_serving: bool) -> None:
     """Raise UnusableDrive unless this non-member may give up its log and catalog now."""
     rejoin = f"`sos rejoin --force {shlex.quote(path)}`"

@@ -265,6 +265,7 @@ class _Supervisor:
         nodes = self._read_nodes(findings)
         if not any(slot.started_at for slot in self._slots.values()):
             returning.check_not_copies(nodes)
+            returning.check_not_divided(nodes)
         members = returning.newest_roster(nodes.values()).members
 
         def precedence(path: str) -> tuple[bool, bool, bool]:

@@ -136,3 +136,31 @@ def test_copied_drives_are_verified_accepted_and_recovered_together(tmp_path):
     with machine.running():
         machine.wait_ready(2)
         check(machine)
+
+
+@pytest.mark.long
+def test_drive_that_was_recovered_alone_does_not_replace_the_store(tmp_path):
+    machine = Machine(tmp_path, 3)
+    with machine.running():
+        machine.wait_ready(3)
+        wait_in_sync(machine, 3)
+        shelf = pull(machine, machine.drives[2])
+        write(machine)
+    assert machine.sos("recover", shelf, "--only", "d3", "--yes").returncode == 0
+    shelf.rename(machine.drives[2])
+
+    with machine.running(exit_code=2):
+        machine.process.wait(WAIT_S)
+
+    assert f"unmount {machine.drives[2]}" in machine.log.read_text()
+    machine.drives[2].rename(shelf)
+    with machine.running():
+        machine.wait_ready(2)
+        check(machine)
+
+    shelf.rename(machine.drives[2])
+    for drive in machine.drives[:2]:
+        done = machine.sos("rejoin", "--force", drive, "--yes")
+        assert done.returncode == 0, done.stderr
+    with machine.running():
+        machine.wait_ready(3)
