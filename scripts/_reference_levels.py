@@ -60,6 +60,7 @@ _ACTIONS = {
         (45, 2),
         (49, 2),
     ],
+    "`sos issuer map`, or an issuer's internal URL, keys, plain HTTP or `azp`": [(49, 2)],
     "`sos cluster raise-level`": [(12, 12)],
     "Setting a new erasure scheme, once every member supports the level": [
         (124, 1),

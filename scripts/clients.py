@@ -19,6 +19,7 @@ its first failed check.
 from __future__ import annotations
 
 import argparse
+import hashlib
 import json
 import os
 import shutil
@@ -158,9 +159,11 @@ def install(group: str) -> Path:
         return home
     shutil.rmtree(home, ignore_errors=True)
     say(f"installing the clients of {pins.name}")
-    if group in ("conda", "stores", "opentofu", "helm", "control-plane", *OLDER_MINIO):
+    if group in ("conda", "stores", "opentofu", "helm", "control-plane", "jdk", *OLDER_MINIO):
         channel = ("--override-channels", "-c", "conda-forge")
         _run(["micromamba", "create", "-y", "-q", "-p", str(home), *channel, "-f", str(pins)])
+    elif group == "keycloak":
+        _unpack_from_maven(pins, home)
     elif group in NPM_LOCKS:
         home.mkdir(parents=True)
         for file in (pins, pins.with_name("package.json")):
@@ -172,6 +175,28 @@ def install(group: str) -> Path:
         _run([*pip, "install", "--no-compile", "-r", str(pins)])
     (home / "installed").write_text(pins.read_text())
     return home
+
+
+def java_home() -> Path:
+    """Install the pinned JDK and Maven if necessary, and return the value for JAVA_HOME."""
+    return install("jdk") / "lib" / "jvm"
+
+
+def _unpack_from_maven(pins: Path, home: Path) -> None:
+    _comment, artifact, digest = pins.read_text().splitlines()
+    maven = ["mvn"]  # The machine's own Maven knows its mirrors and certificate authorities.
+    if shutil.which("mvn") is None:
+        maven = ["env", f"JAVA_HOME={java_home()}", str(HOME / "jdk" / "bin" / "mvn")]
+    home.mkdir(parents=True)
+    _run(
+        [*maven, "-q", "-B", "dependency:copy", f"-Dartifact={artifact}", "-DoutputDirectory=."],
+        cwd=home,
+    )
+    [archive] = home.glob("*.tar.gz")
+    if hashlib.sha256(archive.read_bytes()).hexdigest() != digest:
+        raise NotInstalled(f"{artifact} does not have the SHA-256 in {pins.name}")
+    _run(["tar", "-xzf", archive.name, "--strip-components=1"], cwd=home)
+    archive.unlink()
 
 
 def install_for_checks(groups: tuple[str, ...] = CHECKED_GROUPS) -> None:

@@ -21,12 +21,14 @@ from sos.admin.messages import JsonObject
 from sos.base.clock import Clock
 from sos.base.metrics import Metrics
 from sos.base.telemetry import log
+from sos.base.validation import text_form
 from sos.console.admin_client import AdminClient
 from sos.console.call import read_json
 from sos.console.logins import Logins, cookie_of, is_equal, require_privacy, set_cookie
 from sos.console.origin import Browser
 from sos.console.responses import ConsoleError, NotSignedIn, respond_json
 from sos.iam.oidc.code_flow import Attempt, Client, CodeFlow
+from sos.iam.oidc.grants import claim_values
 from sos.iam.oidc.issuers import Issuers, IssuerUnavailable
 from sos.iam.oidc.tokens import TokenRefused, WebIdentity
 from sos.s3.access.policy.context import context_of_web_session
@@ -36,11 +38,10 @@ ATTEMPT_S_MAX: Final = 600
 _COOKIE: Final = "sos_sign_in"
 _NAME_CLAIMS: Final = ("preferred_username", "email", "name")
 _NAME_CHARS_MAX: Final = 64
-_CLAIM_VALUES_MAX: Final = 1000  # The core looks up each one.
 
 
 class _Start(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    provider: Annotated[str, msgspec.Meta(pattern=r"\A[A-Za-z0-9]{1,128}\Z")]
+    provider: Annotated[str, text_form("[A-Za-z0-9]{1,128}", "1 to 128 letters or digits")]
 
 
 class _Answer(msgspec.Struct, frozen=True):
@@ -157,11 +158,10 @@ class SingleSignOn:
 
 def _person(client: Client, identity: WebIdentity) -> Person:
     names = (name for claim in _NAME_CLAIMS for name in identity.values(claim) if name)
-    policies = identity.values(client.policy_claim)
-    if isinstance(listed := identity.claim(client.policy_claim), str):
-        policies = tuple(name.strip() for name in listed.split(","))
-    if len(policies) > _CLAIM_VALUES_MAX:
-        raise NotSignedIn(f"Your policy claim has more than {_CLAIM_VALUES_MAX} values.")
+    try:
+        policies = claim_values(identity, client.policy_claim)
+    except TokenRefused as error:
+        raise NotSignedIn(str(error)) from error
     return Person(
         provider_id=client.provider_id,
         client_id=client.client_id,

@@ -13,6 +13,7 @@ from sos.base.clock import IdSource
 from sos.base.key_wrapping import KeyWrapper
 from sos.catalog.rules.identity_draft import IdentityDraft
 from sos.catalog.schema.identities import (
+    LEVEL_16_POLICIES,
     IdentityKind,
     IdentityRecord,
     PolicyRecord,
@@ -22,6 +23,7 @@ from sos.catalog.schema.identities import (
 from sos.catalog.schema.model import AccountId, account_number
 from sos.iam.actors import Actor, Operator, SignedCaller
 from sos.iam.errors import InvalidInput, LimitExceeded, MalformedPolicyDocument, NoSuchEntity
+from sos.iam.oidc.issuers import issuer_url
 from sos.s3.access.policy.builtin import BUILTIN_POLICIES
 from sos.s3.access.policy.ineffective import refuse_mistakes
 from sos.s3.access.policy.model import PolicyKind
@@ -133,14 +135,19 @@ class Scope:
         raise NoSuchEntity(message=f"The {noun(kind)} {name} does not exist.")
 
     def find_policy_named(self, name: str) -> PolicyRecord | None:
-        return _BUILTIN_BY_NAME.get(name.lower()) or self.draft.policy_named(self.account, name)
+        """Return the policy that occupies a name. The newer built-in policies occupy none."""
+        builtin = _BUILTIN_BY_NAME.get(name.lower())
+        if builtin is not None and builtin.name not in LEVEL_16_POLICIES:
+            return builtin
+        return self.draft.policy_named(self.account, name)
 
     def find_policy(self, arn: str) -> PolicyRecord | None:
         """The operator can give a name in place of the ARN."""
         if self.is_operator and not arn.startswith("arn:"):
-            return self.find_policy_named(arn)
-        record = self.find_policy_named(arn.rpartition("/")[2])
-        return record if record and self.arn_of(record).lower() == arn.lower() else None
+            return self.find_policy_named(arn) or _BUILTIN_BY_NAME.get(arn.lower())
+        name = arn.rpartition("/")[2]
+        named = filter(None, (self.find_policy_named(name), _BUILTIN_BY_NAME.get(name.lower())))
+        return next((each for each in named if self.arn_of(each).lower() == arn.lower()), None)
 
     def policy(self, arn: str) -> PolicyRecord:
         if (record := self.find_policy(arn)) is None:
@@ -158,6 +165,7 @@ class Scope:
         """The operator can give a URL in place of the ARN."""
         url = arn.removeprefix(self.arn("oidc-provider/"))
         record = self.draft.provider_named(url.rstrip("/"))
+        record = record or self.draft.provider_named(issuer_url(url))
         if record is None or not (self.is_operator or self.arn_of(record) == arn):
             raise NoSuchEntity(message=f"The OpenID Connect provider {arn} does not exist.")
         return record

@@ -3,14 +3,17 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterator
 from functools import partial
 from typing import TYPE_CHECKING, Final
+from urllib.parse import unquote
 
+from sos.admin.authentication import Login
 from sos.admin.console_messages import CLUSTER_ACTION, SESSION_S_MAX, Person, Profile, Questions
-from sos.admin.messages import JsonObject
+from sos.admin.messages import JsonObject, Request
+from sos.admin.signing import ACCESS_KEY_HEADER, TOKEN_HEADER
 from sos.admin.stores import keys
 from sos.admin.stores.catalog import OperatorCatalog
+from sos.base.admin_actions import Admin
 from sos.base.clock import Clock, IdSource
 from sos.base.errors import Conflict, NotFound, Refusal
 from sos.base.limits import KEY_BYTES_MAX
@@ -21,9 +24,12 @@ from sos.catalog.schema.model import AccountId
 from sos.catalog.schema.tables import ACCOUNTS
 from sos.catalog.store.views import View
 from sos.cluster.local_member import LocalMember
+from sos.iam.oidc.grants import granted_policies
+from sos.iam.oidc.issuers import Issuer
+from sos.iam.oidc.tokens import TokenRefused
 from sos.iam.sessions import SessionIssuer
+from sos.s3.access.administration import admin_denials
 from sos.s3.access.decisions import decide
-from sos.s3.access.policy.builtin import BUILTIN_POLICIES
 from sos.s3.access.policy.context import context_of_connection
 from sos.s3.access.prediction import OPERATIONS, Predictor, Target
 from sos.s3.access.rules_cache import RulesCache
@@ -36,7 +42,6 @@ from sos.s3.errors import S3Error
 if TYPE_CHECKING:
     from sos.iam.directory import Catalog
 
-POLICIES_MAX: Final = 50  # Their ids must fit in a session token.
 _ROOT_ACCOUNT_ID: Final = AccountId("")
 _LISTING_BARRIER_S: Final = 2.0
 
@@ -60,6 +65,21 @@ class ConsoleLogins:
         self._master_keys = member.master_keys.wrapper
         self._callers = Callers(self._master_keys, clock)
 
+    def named_by(self, request: Request) -> Login | None:
+        """Return the valid key or session that an admin request names, whatever its signature."""
+        access_key = unquote(request.headers[ACCESS_KEY_HEADER])
+        token, now_ms = unquote(request.headers.get(TOKEN_HEADER, "")), self._clock.wall_ms()
+        try:
+            with self._member.store.view() as view:
+                caller = self._caller(view, access_key, token)
+            caller.check_expiry(now_ms)
+        except (_NotSignedIn, S3Error):
+            return None
+        context = context_of_connection(
+            request.client, request.scheme, region=self._region, now_ms=now_ms
+        )
+        return Login(caller=caller, context=context, denials=admin_denials(caller, context))
+
     def profile(self, access_key: str, session_token: str, address: str, scheme: str) -> Profile:
         """Describe credentials that a gateway has accepted, for a browser at ``address``."""
         with self._member.store.view() as view:
@@ -69,6 +89,7 @@ class ConsoleLogins:
                 return Profile(
                     is_plain_key=True,
                     may_see_cluster=True,
+                    admin_actions=tuple(Admin) if key.root else (),
                     buckets=key.buckets,
                     prefixes=key.prefixes,
                     expires_ms=key.expires_ms,
@@ -82,9 +103,12 @@ class ConsoleLogins:
         context = context_of_connection(
             address, scheme, region=self._region, now_ms=self._clock.wall_ms()
         )
+        actions = tuple(name for name, why in admin_denials(caller, context).items() if not why)
+        has_server_info = decide(caller.principal, CLUSTER_ACTION, "*", context).is_allowed
         return Profile(
             is_plain_key=False,
-            may_see_cluster=decide(caller.principal, CLUSTER_ACTION, "*", context).is_allowed,
+            may_see_cluster=has_server_info or bool(actions),
+            admin_actions=actions,
             buckets=caller.key.buckets,
             prefixes=caller.key.prefixes,
             expires_ms=caller.expires_ms,
@@ -138,7 +162,7 @@ class ConsoleLogins:
         secret = settings.client_secret
         return {
             "provider_id": provider_id,
-            "issuer": (provider.url, provider.ca_certificate),
+            "issuer": tuple(Issuer.of(provider)),
             "client_id": settings.client_id,
             "client_secret": plain_secret(secret, self._master_keys).decode() if secret else "",
             "scopes": settings.scopes,
@@ -150,23 +174,23 @@ class ConsoleLogins:
         sessions = SessionIssuer(catalog, self._master_keys, self._ids)
         try:
             _, credentials = await sessions.issue(partial(self._claims, person))
+        except TokenRefused as error:
+            raise _NotSignedIn(str(error)) from error
         except TokenTooLarge as error:
             raise _NotSignedIn("Your claims are too long for a session token.") from error
         return credentials
 
     def _claims(self, person: Person, view: View) -> SessionClaims:
-        _, settings = _provider(view, person.provider_id)
+        provider, settings = _provider(view, person.provider_id)
         if (settings.client_id, settings.policy_claim) != (person.client_id, person.policy_claim):
             raise Conflict("The issuer's settings have just changed. Sign in again.")
-        policy_ids = tuple(_policy_ids(IdentityReader(view), person.policy_names))
+        policy_ids = tuple(granted_policies(IdentityReader(view), provider, person.policy_names))
         if not policy_ids:
             found = ", ".join(person.policy_names) or "missing or empty"
             raise _NotSignedIn(
                 f"The issuer knows you as {person.name}, but your claim {person.policy_claim!r} "
-                f"names no policy of this cluster ({found:.300}). Ask an administrator for access."
+                f"names no policy or mapped group ({found:.300}). Ask an administrator for access."
             )
-        if len(policy_ids) > POLICIES_MAX:
-            raise _NotSignedIn(f"Your claim names more than {POLICIES_MAX} policies.")
         now_ms = self._clock.wall_ms()
         return SessionClaims(
             kind=SessionKind.SIGN_IN,
@@ -198,17 +222,3 @@ def _provider(view: View, provider_id: str) -> tuple[ProviderRecord, SignInSetti
 
 def _display_name(provider: ProviderRecord, settings: SignInSettings) -> str:
     return settings.display_name or provider.name
-
-
-def _policy_ids(reader: IdentityReader, names: tuple[str, ...]) -> Iterator[str]:
-    """Names must match exactly, because an issuer can have groups that differ only in case.
-
-    The path must be ``/``, so that the right to create policies under a path grants no access.
-    """
-    for name in dict.fromkeys(names):
-        if name in BUILTIN_POLICIES:
-            yield name
-            continue
-        policy = reader.policy_named(_ROOT_ACCOUNT_ID, name)
-        if policy is not None and (policy.path, policy.name) == ("/", name):
-            yield policy.unique_id

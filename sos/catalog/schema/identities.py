@@ -9,19 +9,28 @@ from __future__ import annotations
 
 import json
 import re
+from dataclasses import field, fields
 from enum import Enum
 from typing import Annotated, Final, NamedTuple
 
+from sos.base.admin_actions import ADMIN_ACTIONS, ADMINISTRATOR_POLICY
 from sos.base.key_wrapping import WrappedKey
 from sos.base.values import value
-from sos.catalog.schema.fields import Codec, account_id, items, refuse, text
+from sos.catalog.schema.fields import SINCE_V2, Codec, account_id, items, refuse, text
 from sos.catalog.schema.layout import Computed, Layout
 from sos.catalog.schema.model import AccessKeyId, AccessKeyRecord, AccountId
 
 NAME_BYTES_MAX: Final = 300  # Names and issuer URLs are parts of database keys.
+# Built-in policies that older nodes lack. A stored policy can have one of these names.
+LEVEL_16_POLICIES: Final = frozenset({ADMINISTRATOR_POLICY, "SOSSnapshotReadAccess"})
 _ID: Final = re.compile(r"[!-~]{1,128}")
-_LEVEL_16_KEYS: Final = re.compile(r'"(?:jwt:groups|sts:durationseconds)"\s*:', re.IGNORECASE)
-_ESCAPE: Final = re.compile(r"\\u00[0-7][0-9a-fA-F]")
+LEVEL_16_MARK: Final = "sos:level16"  # Among the bindings of a trust policy that needs the level.
+_LEVEL_16_KEYS: Final = re.compile(
+    rf'"(?:jwt:groups|sts:durationseconds|{LEVEL_16_MARK})"\s*:'
+    r"|(?:aws|s3):resourceaccount|s3:locationconstraint",  # These can also be variables.
+    re.IGNORECASE,
+)
+_ESCAPE: Final = re.compile(r"\\u[0-9a-fA-F]{4}")
 
 
 def _id(item: object) -> str:
@@ -123,10 +132,23 @@ class ProviderRecord:
     ca_certificate: str = ""  # PEM.
     sign_in: SignInSettings | None = None
     tags: tuple[tuple[str, str], ...] = ()
+    internal_url: str = field(default="", metadata=SINCE_V2)  # Where nodes reach the issuer.
+    keys: str = field(default="", metadata=SINCE_V2)  # A JWK set that replaces the published one.
+    allows_http: bool = field(default=False, metadata=SINCE_V2)
+    accepts_azp: bool = field(default=False, metadata=SINCE_V2)
+    # Each group with the ids of the policies that its members get when they sign in.
+    grants: tuple[tuple[str, tuple[str, ...]], ...] = field(default=(), metadata=SINCE_V2)
 
     @property
     def name(self) -> str:
         return provider_name(self.url)
+
+    @property
+    def mapped_policy_ids(self) -> set[str]:
+        return {policy_id for _, policy_ids in self.grants for policy_id in policy_ids}
+
+    def needs_level_16(self) -> bool:
+        return any(getattr(self, each.name) for each in fields(self) if each.metadata == SINCE_V2)
 
 
 def provider_name(url: str) -> str:
@@ -233,15 +255,21 @@ class ChangeIdentities:
 
     def needs_level_16(self) -> bool:
         """Whether older nodes would refuse one of the access keys or policies."""
+        if any(provider.needs_level_16() for provider in self.providers):
+            return True
         documents = [key.policy for key in self.keys]
         documents += [version.document for each in self.policies for version in each.versions]
         for each in self.identities:
+            if not LEVEL_16_POLICIES.isdisjoint(each.attached_policies):
+                return True
             documents += [each.trust_policy, *dict(each.inline_policies).values()]
         has_space = any(" " in key.access_key for key in self.keys)
         return has_space or any(map(has_level_16_keys, documents))
 
 
 def has_level_16_keys(policy: str) -> bool:
-    """Whether a policy has a condition key that nodes below level 16 cannot evaluate."""
+    """Whether a policy has a condition key or an action that nodes below level 16 cannot evaluate."""
     unescaped = _ESCAPE.sub(lambda found: json.loads(f'"{found[0]}"'), policy)
+    if any(f'"{action}"' in unescaped.lower() for action in ADMIN_ACTIONS):
+        return True
     return _LEVEL_16_KEYS.search(unescaped) is not None

@@ -149,6 +149,12 @@ def delete_policy(scope: Scope, *, policy_arn: Arn) -> None:
             message=f"The policy {record.name} is attached to the {noun(holders[0].kind)} "
             f"{holders[0].name}. Detach it first."
         )
+    for provider in scope.draft.providers():
+        if record.unique_id in provider.mapped_policy_ids:
+            raise DeleteConflict(
+                message=f"The policy {record.name} is mapped to people of the issuer "
+                f"{provider.url}. Unmap it first."
+            )
     # The operator's commands have no notion of versions.
     if len(record.versions) > 1 and not scope.is_operator:
         raise DeleteConflict(message=f"Delete the other versions of {record.name} first.")

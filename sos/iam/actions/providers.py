@@ -9,10 +9,12 @@ from typing import Annotated, Final
 from msgspec import Meta
 
 from sos.base.limits import KIB
+from sos.base.validation import text_form
 from sos.catalog.schema.identities import ProviderRecord, SignInSettings
 from sos.iam.declaration import On, action
-from sos.iam.errors import EntityAlreadyExists, InvalidInput, LimitExceeded
-from sos.iam.oidc.issuers import Issuer, check_issuer
+from sos.iam.errors import EntityAlreadyExists, InvalidInput, LimitExceeded, NoSuchEntity
+from sos.iam.oidc.grants import POLICIES_MAX, policy_names
+from sos.iam.oidc.issuers import Issuer, check_issuer, issuer_url
 from sos.iam.scope import Scope
 from sos.iam.shapes import (
     Arn,
@@ -28,13 +30,13 @@ from sos.iam.shapes import (
     date_of,
     shown_tags,
     single,
-    text_form,
     with_tags,
     without_tags,
 )
 
 PROVIDERS_MAX: Final = 100
 AUDIENCES_MAX: Final = 100
+MAPPED_GROUPS_MAX: Final = 200
 
 _Thumbprint = Annotated[str, text_form("[0-9A-Fa-f]{40}", "40 hexadecimal digits")]
 _Thumbprints = Annotated[tuple[_Thumbprint, ...], Meta(max_length=5)]
@@ -47,6 +49,18 @@ class SignIn(Shape, frozen=True):
     display_name: str
 
 
+class Options(Shape, frozen=True):
+    internal_url: str
+    keys: str
+    allow_http: bool
+    accept_azp: bool
+
+
+class Grant(Shape, frozen=True):
+    group: str
+    policy_names: list[str]
+
+
 class Provider(Shape, frozen=True):
     url: str
     client_id_list: tuple[str, ...]
@@ -55,6 +69,8 @@ class Provider(Shape, frozen=True):
     tags: list[Tag]
     certificate: str | None = None
     sign_in: SignIn | None = None
+    options: Options | None = None
+    sign_in_policies: list[Grant] | None = None
 
 
 class NewProvider(Shape, frozen=True):
@@ -67,7 +83,7 @@ def _store(scope: Scope, record: ProviderRecord) -> None:
     if len(audiences) > AUDIENCES_MAX:
         raise LimitExceeded(message=f"A provider has at most {AUDIENCES_MAX} client ids.")
     try:
-        check_issuer(Issuer(record.url, record.ca_certificate))
+        check_issuer(Issuer.of(record))
     except ValueError as error:
         raise InvalidInput(message=str(error)) from error
     scope.draft.put(replace(record, audiences=audiences))
@@ -81,11 +97,13 @@ def create_provider(
     client_id_list: tuple[Word, ...] = (),
     thumbprint_list: _Thumbprints = (),
     tags: Tags = (),
+    allow_http: bool = False,
 ) -> NewProvider:
     """Register an issuer, and the audiences that its tokens may have."""
     record = ProviderRecord(
         unique_id=scope.new_id("AOPA"),
-        url=url.rstrip("/"),
+        url=issuer_url(url),
+        allows_http=allow_http,
         created_ms=scope.now_ms,
         audiences=client_id_list,
         thumbprints=thumbprint_list,
@@ -101,11 +119,15 @@ def create_provider(
 
 @action("GetOpenIDConnectProvider", On.PROVIDER)
 def get_provider(scope: Scope, *, provider_arn: Arn) -> Provider:
-    """Return a provider. The operator also gets its CA certificate and sign-in settings."""
+    """Return a provider. The operator also gets the settings that AWS does not have."""
     record = scope.provider(provider_arn)
     sign_in = None
     if scope.is_operator and (stored := record.sign_in):
         sign_in = SignIn(stored.client_id, stored.scopes, stored.policy_claim, stored.display_name)
+    options = Options(record.internal_url, record.keys, record.allows_http, record.accepts_azp)
+    grants = [
+        Grant(group, list(policy_names(scope.draft, ids).values())) for group, ids in record.grants
+    ]
     # AWS omits the scheme. Terraform cannot parse that with a port, and would replace the provider.
     has_port = ":" in record.name.partition("/")[0]
     return Provider(
@@ -116,6 +138,8 @@ def get_provider(scope: Scope, *, provider_arn: Arn) -> Provider:
         tags=shown_tags(record.tags),
         certificate=(record.ca_certificate or None) if scope.is_operator else None,
         sign_in=sign_in,
+        options=options if scope.is_operator else None,
+        sign_in_policies=grants if scope.is_operator else None,
     )
 
 
@@ -180,6 +204,50 @@ def set_certificate(
 ) -> None:
     """Set the issuer's CA certificate, in PEM format. An empty one selects the system's CAs."""
     _store(scope, replace(scope.provider(provider_arn), ca_certificate=certificate))
+
+
+@action("SetOpenIDConnectProviderOptions", On.OPERATOR_ONLY)
+def set_options(
+    scope: Scope,
+    *,
+    provider_arn: Arn,
+    internal_url: Text | None = None,
+    keys: Annotated[str, Meta(max_length=32 * KIB)] | None = None,
+    allow_http: bool | None = None,
+    accept_azp: bool | None = None,
+) -> None:
+    """Change how nodes reach an issuer and check its tokens. An empty text clears its option."""
+    old = scope.provider(provider_arn)
+    new = replace(
+        old,
+        internal_url=old.internal_url if internal_url is None else issuer_url(internal_url),
+        keys=old.keys if keys is None else keys,
+        allows_http=old.allows_http if allow_http is None else allow_http,
+        accepts_azp=old.accepts_azp if accept_azp is None else accept_azp,
+    )
+    _store(scope, new)
+
+
+@action("SetSignInPolicies", On.OPERATOR_ONLY)
+def set_sign_in_policies(
+    scope: Scope,
+    *,
+    provider_arn: Arn,
+    group: Text,
+    policy_names: Annotated[tuple[Arn, ...], Meta(max_length=POLICIES_MAX)],
+) -> None:
+    """Replace the policies of an issuer's group. The empty group stands for everyone."""
+    if scope.account:
+        raise InvalidInput(message="People sign in to the root account, so use its policies.")
+    record = scope.provider(provider_arn)
+    grants = dict(record.grants)
+    if policy_names:
+        grants[group] = tuple(sorted({scope.policy(name).unique_id for name in policy_names}))
+    elif grants.pop(group, None) is None:
+        raise NoSuchEntity(message=f"No policy is mapped to {group or 'everyone'}.")
+    if len(grants) > MAPPED_GROUPS_MAX:
+        raise LimitExceeded(message=f"An issuer has at most {MAPPED_GROUPS_MAX} mapped groups.")
+    _store(scope, replace(record, grants=tuple(sorted(grants.items()))))
 
 
 @action("EnableSignIn", On.OPERATOR_ONLY)

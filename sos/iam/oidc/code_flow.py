@@ -79,7 +79,7 @@ class CodeFlow:
 
     async def redeem(self, client: Client, attempt: Attempt, code: str, iss: str) -> WebIdentity:
         """Exchange the ``code`` and ``iss`` that the browser has brought back for an identity."""
-        issuer = client.issuer
+        issuer = client.issuer._replace(accepts_azp=False)  # An ID token has its client in `aud`.
         discovery = (await self._issuers.cached(issuer)).discovery
         has_iss = iss or discovery.authorization_response_iss_parameter_supported
         if has_iss and not issuer.is_named(iss):

@@ -18,6 +18,7 @@ from sos.base.clock import Clock
 from sos.base.errors import SosError
 from sos.base.metrics import Metrics
 from sos.base.telemetry import log
+from sos.catalog.schema.identities import ProviderRecord
 from sos.net.trust import context_trusting
 
 Document = TypeVar("Document")
@@ -31,6 +32,8 @@ FETCH_BURST: Final = 3
 FETCH_INTERVAL_S: Final = 10.0
 KEYS_MAX: Final = 100
 _DISCOVERY_PATH: Final = "/.well-known/openid-configuration"
+_GOOGLE: Final = "accounts.google.com"  # Google documents this `iss` beside the one with a scheme.
+CHOOSE_A_KEY: Final = "At the issuer, choose an RSA or EC signing key for this client."
 
 
 class IssuerUnavailable(SosError):
@@ -42,9 +45,20 @@ class Issuer(NamedTuple):
 
     url: str
     ca_pem: str = ""
+    internal_url: str = ""
+    keys: str = ""
+    allows_http: bool = False
+    accepts_azp: bool = False
+
+    @classmethod
+    def of(cls, record: ProviderRecord) -> Issuer:
+        options = (record.internal_url, record.keys, record.allows_http, record.accepts_azp)
+        return cls(record.url, record.ca_certificate, *options)
 
     def is_named(self, url: str) -> bool:
         """A final slash is ignored, because a provider's ARN cannot tell the two forms apart."""
+        if url == _GOOGLE:
+            url = f"https://{url}"
         return url.removesuffix("/") == self.url.removesuffix("/")
 
 
@@ -56,12 +70,13 @@ class Discovery(msgspec.Struct, frozen=True):
     authorization_endpoint: str = ""
     token_endpoint: str = ""
     userinfo_endpoint: str = ""
+    scopes_supported: tuple[str, ...] | None = None
     token_endpoint_auth_methods_supported: tuple[str, ...] = ("client_secret_basic",)
     authorization_response_iss_parameter_supported: bool = False
 
 
 class _KeySet(msgspec.Struct, frozen=True):
-    keys: list[Jwk]
+    keys: list[Jwk] | None = None
 
 
 class _Failure(msgspec.Struct, frozen=True):
@@ -131,7 +146,8 @@ class Issuers:
 
     async def _update(self, issuer: Issuer, entry: _Entry) -> None:
         try:
-            entry.published = await _fetch_published(issuer)
+            discovery = await fetch_discovery(issuer)
+            entry.published = Published(discovery, await fetch_keys(issuer, discovery))
             entry.fetched_s, entry.failure = self._clock.monotonic(), ""
         except IssuerUnavailable as error:
             entry.failed_s, entry.failure = self._clock.monotonic(), str(error)
@@ -141,16 +157,40 @@ class Issuers:
             entry.fetching = None
 
 
+def issuer_url(url: str) -> str:
+    """Return an issuer's URL, given that or the URL of its discovery document."""
+    return url.rstrip("/").removesuffix(_DISCOVERY_PATH).rstrip("/")
+
+
+def parse_keys(text: str) -> list[Jwk]:
+    """Return the public keys in a JWK set (RFC 7517, section 5). Raises: ValueError."""
+    try:
+        keys = msgspec.json.decode(text, type=_KeySet).keys or []
+    except (msgspec.MsgspecError, UnicodeError, RecursionError):
+        keys = []
+    if any("d" in key or "k" in key for key in keys):
+        raise ValueError("The key set contains a secret key. Give only public keys.")
+    are_keys = all("kty" in key and ("n" in key or "x" in key) for key in keys)
+    if not are_keys or not 0 < len(keys) <= KEYS_MAX:
+        raise ValueError(f'Expected a JWK set, {{"keys": [...]}}, of 1 to {KEYS_MAX} public keys.')
+    return keys
+
+
 def check_issuer(issuer: Issuer) -> None:
     """Check an issuer before it is registered, without contacting it. Raises: ValueError."""
-    if not _is_private_url(issuer.url) or "?" in issuer.url:
+    urls = (issuer.url, issuer.internal_url or issuer.url)
+    if any(not _is_allowed_url(url, issuer.allows_http) or "?" in url for url in urls):
         raise ValueError(
-            "An issuer's URL must start with https://, or with http:// for a loopback address, "
-            "and cannot have a user, a query or a fragment."
+            "An issuer's URL must start with https://, and cannot have a user, a query or a "
+            "fragment. Without HTTPS, it needs a loopback address or --allow-http."
         )
+    if urlsplit(issuer.internal_url).path not in ("", urlsplit(issuer.url).path):
+        raise ValueError("The internal URL must have the path of the issuer's URL, or no path.")
+    if issuer.keys:
+        parse_keys(issuer.keys)
     if not issuer.ca_pem:
         return
-    if not issuer.url.startswith("https://"):
+    if not any(url.startswith("https://") for url in urls):
         raise ValueError("A CA certificate needs an issuer whose URL starts with https://.")
     if "PRIVATE KEY" in issuer.ca_pem:
         raise ValueError("The CA file contains a private key. Give only the certificate.")
@@ -163,7 +203,7 @@ def check_issuer(issuer: Issuer) -> None:
 def check_endpoint(issuer: Issuer, url: str) -> None:
     """Only an issuer that uses plain HTTP itself may refer to it. Raises: IssuerUnavailable."""
     is_downgrade = issuer.url.startswith("https://") and not url.startswith("https://")
-    if is_downgrade or not _is_private_url(url):
+    if is_downgrade or not _is_allowed_url(url, issuer.allows_http):
         raise IssuerUnavailable(f"The issuer's endpoint {url!r:.200} is not an HTTPS URL.")
 
 
@@ -176,9 +216,10 @@ async def request(
     authorization: str = "",
 ) -> Document:
     """Request a JSON document from an endpoint of ``issuer``. Raises: IssuerUnavailable."""
-    check_endpoint(issuer, url)
+    url, headers = _route(issuer, url)
     module = await asyncio.to_thread(importlib.import_module, "sos.iam.oidc.fetch")
-    headers = {"Authorization": authorization} if authorization else {}
+    if authorization:
+        headers["Authorization"] = authorization
     failed = f"The request to {url:.200} failed"
     try:
         status, body = await module.fetch(url, issuer.ca_pem, form, headers)
@@ -190,24 +231,49 @@ async def request(
         cause = f"HTTP {status}, {msgspec.json.decode(body, type=_Failure).error!r:.100}"
     except (msgspec.MsgspecError, UnicodeError, RecursionError) as error:
         cause = f"the response is not valid: {error}" if status == 200 else f"HTTP {status}"
+    if status in (401, 403) and kind in (Discovery, _KeySet):
+        cause += ". If the issuer requires a login, register its keys with --keys-file"
     raise IssuerUnavailable(f"{failed}: {cause}.")
 
 
-async def _fetch_published(issuer: Issuer) -> Published:
+def _route(issuer: Issuer, url: str) -> tuple[str, dict[str, str]]:
+    """Return the URL at which this node reaches an endpoint, and the headers for that."""
+    if issuer.internal_url and _is_allowed_url(url, allows_http=True):
+        public, internal, endpoint = map(urlsplit, (issuer.url, issuer.internal_url, url))
+        if endpoint.netloc in (public.netloc, internal.netloc):
+            # Many issuers derive their name from the request, so send what their proxy would.
+            headers = {"Host": public.netloc, "X-Forwarded-Proto": public.scheme}
+            endpoint = endpoint._replace(scheme=internal.scheme, netloc=internal.netloc)
+            return endpoint.geturl(), headers
+    check_endpoint(issuer, url)
+    return url, {}
+
+
+async def fetch_discovery(issuer: Issuer) -> Discovery:
+    """Raises: IssuerUnavailable."""
     discovery = await request(issuer, issuer.url.removesuffix("/") + _DISCOVERY_PATH, Discovery)
     if not issuer.is_named(discovery.issuer):
         raise IssuerUnavailable(
             f"The issuer at {issuer.url} calls itself {discovery.issuer!r:.200}. "
-            "Register it under that URL."
+            "Register it under that URL, with --internal-url if nodes reach it at another address."
         )
+    return discovery
+
+
+async def fetch_keys(issuer: Issuer, discovery: Discovery) -> list[Jwk]:
+    """Return the registered keys, or else the published ones. Raises: IssuerUnavailable."""
+    if issuer.keys:
+        return parse_keys(issuer.keys)
     keys = (await request(issuer, discovery.jwks_uri, _KeySet)).keys
+    if keys is None:  # An empty list is no outage: it withdraws the cached keys.
+        raise IssuerUnavailable(f"The issuer {issuer.url} publishes no keys. {CHOOSE_A_KEY}")
     if len(keys) > KEYS_MAX:
         raise IssuerUnavailable(f"The issuer {issuer.url} publishes more than {KEYS_MAX} keys.")
-    return Published(discovery, keys)
+    return keys
 
 
-def _is_private_url(url: str) -> bool:
-    """Whether ``url`` is well formed, and uses HTTPS or stays on this machine."""
+def _is_allowed_url(url: str, allows_http: bool) -> bool:
+    """Whether ``url`` is well formed. Plain HTTP must be allowed, or stay on this machine."""
     if not (url.isascii() and url.isprintable()) or any(each in url for each in " \\#"):
         return False
     try:
@@ -215,7 +281,8 @@ def _is_private_url(url: str) -> bool:
         if not parts.hostname or "@" in parts.netloc or parts.port == 0:
             return False
         if url.startswith("http://"):
-            return parts.hostname == "localhost" or ip_address(parts.hostname).is_loopback
+            host = parts.hostname
+            return allows_http or host == "localhost" or ip_address(host).is_loopback
     except ValueError:
         return False
     return url.startswith("https://")

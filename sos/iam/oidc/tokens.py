@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import base64
 import re
+import warnings
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
 from typing import Annotated, Any, Final
@@ -12,14 +13,16 @@ import msgspec
 
 from sos.base.clock import Clock
 from sos.base.errors import SosError
-from sos.iam.oidc.issuers import Document, Issuer, Issuers, Jwk
+from sos.iam.oidc.issuers import CHOOSE_A_KEY, Document, Issuer, Issuers, Jwk, parse_keys
 
 TOKEN_CHARS_MAX: Final = 20_000  # as in AssumeRoleWithWebIdentity
 CLOCK_SKEW_S_MAX: Final = 60  # by which an issuer's clock may be ahead
 # With a symmetric algorithm, anyone could sign with the key that the issuer publishes.
-ALGORITHMS: Final = tuple(
-    f"{kind}{bits}" for kind in ("RS", "PS", "ES") for bits in (256, 384, 512)
+ALGORITHMS: Final = (
+    *(f"{kind}{bits}" for kind in ("RS", "PS", "ES") for bits in (256, 384, 512)),
+    "EdDSA",
 )
+_KEY_TYPES: Final = {"RS": "RSA", "PS": "RSA", "ES": "EC", "Ed": "OKP"}
 _RSA_MODULUS_CHARS_MIN: Final = 342  # 2,048 bits in base64
 _COMPACT: Final = re.compile(r"([\w-]+)\.([\w-]+)\.[\w-]*", re.ASCII)
 
@@ -43,8 +46,8 @@ class _Header(msgspec.Struct, frozen=True):
 class _StandardClaims(msgspec.Struct, frozen=True):
     iss: Annotated[str, msgspec.Meta(min_length=1, max_length=255)]
     sub: Annotated[str, msgspec.Meta(min_length=1, max_length=255)]
-    aud: str | tuple[str, ...]
     exp: _Time
+    aud: str | tuple[str, ...] = ()
     nbf: _Time = 0
     iat: _Time = 0
 
@@ -95,7 +98,8 @@ def parse_token(text: str) -> UnverifiedToken:
     header = _decode(found[1], _Header, "header")
     if header.alg not in ALGORITHMS:
         raise TokenRefused(
-            f"The token's algorithm {header.alg!r:.40} is not one of {', '.join(ALGORITHMS)}."
+            f"The token's algorithm {header.alg!r:.40} is not one of {', '.join(ALGORITHMS)}. "
+            + CHOOSE_A_KEY
         )
     if header.crit:
         raise TokenRefused("The token's header has critical extensions, which are not supported.")
@@ -115,25 +119,47 @@ async def verify(
     clock: Clock,
 ) -> WebIdentity:
     """Check issuer, signature, lifetime and audience. Raises: TokenRefused, IssuerUnavailable."""
+    check_name(token, issuer)
+    if issuer.keys:
+        check_signature(token, parse_keys(issuer.keys))
+    else:
+        try:
+            check_signature(token, (await issuers.cached(issuer)).keys)
+        except TokenRefused:
+            # The issuer may have rotated its key. Some issuers keep the key's id when they do.
+            check_signature(token, (await issuers.refreshed(issuer)).keys)
+    check_lifetime(token, clock)
+    return identity_for(token, issuer, audiences)
+
+
+def check_name(token: UnverifiedToken, issuer: Issuer) -> None:
     if not issuer.is_named(token.issuer):
         raise TokenRefused(f"The token's issuer {token.issuer!r} is not {issuer.url}.")
-    try:
-        _check_signature(token, (await issuers.cached(issuer)).keys)
-    except TokenRefused:
-        # The issuer may have rotated its key. Some issuers keep the key's id when they do.
-        _check_signature(token, (await issuers.refreshed(issuer)).keys)
+
+
+def check_lifetime(token: UnverifiedToken, clock: Clock) -> None:
     claims, now_s = token.standard, clock.wall_ms() / 1000
     if now_s >= claims.exp:
         raise TokenExpired(f"The token expired {now_s - claims.exp:.0f} s ago.")
     if (early_s := max(claims.nbf, claims.iat) - now_s) > CLOCK_SKEW_S_MAX:
         raise TokenRefused(f"The token is not valid for another {early_s:.0f} s. Check the clocks.")
-    named = (claims.aud,) if isinstance(claims.aud, str) else claims.aud
-    matched = tuple(audience for audience in named if audience in audiences)
+
+
+def identity_for(token: UnverifiedToken, issuer: Issuer, audiences: Collection[str]) -> WebIdentity:
+    """Check the audience of a token that has passed the other checks. Raises: TokenRefused."""
+    aud, azp = token.standard.aud, token.claims.get("azp")
+    named = [aud] if isinstance(aud, str) else list(aud)
+    if issuer.accepts_azp and isinstance(azp, str):
+        named.append(azp)
+    matched = tuple(audience for audience in dict.fromkeys(named) if audience in audiences)
     if not matched:
-        raise TokenRefused(
+        problem = (
             f"The token's audience {', '.join(named)!r:.300} is not registered for its issuer."
         )
-    return WebIdentity(subject=claims.sub, audiences=matched, claims=token.claims)
+        if isinstance(azp, str) and azp in audiences:
+            problem += f" Its client (azp) {azp!r} counts only for an issuer with --accept-azp."
+        raise TokenRefused(problem)
+    return WebIdentity(subject=token.standard.sub, audiences=matched, claims=token.claims)
 
 
 def _decode(part: str, kind: type[Document], name: str) -> Document:
@@ -143,12 +169,13 @@ def _decode(part: str, kind: type[Document], name: str) -> Document:
         raise TokenRefused(f"The token's {name} is not valid: {error}.") from error
 
 
-def _check_signature(token: UnverifiedToken, published: list[Jwk]) -> None:
+def check_signature(token: UnverifiedToken, published: list[Jwk]) -> None:
     header = token.header
     keys = [key for key in published if _is_candidate(key, header)]
     if not keys:
         raise TokenRefused(
-            f"The issuer publishes no {header.alg} signing key with the id {header.kid!r:.100}."
+            f"The issuer publishes no {header.alg} signing key with the id {header.kid!r:.100}, "
+            "or its --keys-file is out of date."
         )
     if header.kid is None and len(keys) > 1:
         raise TokenRefused("The token's header names no key (kid), and the issuer has several.")
@@ -159,7 +186,7 @@ def _check_signature(token: UnverifiedToken, published: list[Jwk]) -> None:
 def _is_candidate(key: Jwk, header: _Header) -> bool:
     return (
         header.kid in (None, key.get("kid"))
-        and key.get("kty") == ("EC" if header.alg.startswith("ES") else "RSA")
+        and key.get("kty") == _KEY_TYPES[header.alg[:2]]
         and key.get("alg") in (None, header.alg)
         and key.get("use") in (None, "sig")
     )
@@ -168,7 +195,7 @@ def _is_candidate(key: Jwk, header: _Header) -> bool:
 def _is_signed_by(token: UnverifiedToken, key: Jwk) -> bool:
     # Imported on first use, because most nodes never see a token.
     from joserfc import jwk, jws
-    from joserfc.errors import BadSignatureError, JoseError
+    from joserfc.errors import BadSignatureError, JoseError, SecurityWarning
 
     if key["kty"] == "RSA" and len(str(key.get("n"))) < _RSA_MODULUS_CHARS_MIN:
         raise TokenRefused("The issuer's RSA key is shorter than 2,048 bits.")
@@ -176,7 +203,9 @@ def _is_signed_by(token: UnverifiedToken, key: Jwk) -> bool:
     registry.max_header_length = TOKEN_CHARS_MAX  # A header may carry a certificate chain.
     public: Jwk = {name: key[name] for name in ("kty", "n", "e", "crv", "x", "y") if name in key}
     try:
-        jws.deserialize_compact(token.text, jwk.import_key(public), registry=registry)
+        # joserfc warns that RFC 9864 has renamed EdDSA, but issuers still use that name.
+        with warnings.catch_warnings(action="ignore", category=SecurityWarning):
+            jws.deserialize_compact(token.text, jwk.import_key(public), registry=registry)
     except BadSignatureError:
         return False
     except (JoseError, ValueError, TypeError, KeyError, RecursionError) as error:

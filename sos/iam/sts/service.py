@@ -120,7 +120,7 @@ class TokenService:
         try:
             token = parse_token(text)
             provider = await self._catalog.read(lambda view: _provider(view, token.issuer))
-            issuer = Issuer(provider.url, provider.ca_certificate)
+            issuer = Issuer.of(provider)
             identity = await verify(token, issuer, provider.audiences, self._issuers, self._clock)
         except TokenExpired as error:
             raise messages.ExpiredTokenException(message=str(error)) from error

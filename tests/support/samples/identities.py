@@ -57,6 +57,9 @@ PROVIDER = ProviderRecord(
     audiences=("sos",),
     sign_in=SignInSettings(client_id="console", client_secret=WrappedKey("", b"hidden-client")),
 )
+PROVIDER_WITH_OPTIONS = replace(
+    PROVIDER, internal_url="http://id", keys="{}", allows_http=True, grants=(("/a b", ("id",)),)
+)
 SEAL = TokenSeal(number=1, secret=WrappedKey("", b"hidden-seal"), created_ms=1)
 RECORDS = (POLICY, GROUP, USER, ROLE, KEY, PROVIDER, SEAL)
 
@@ -96,6 +99,7 @@ ELEVENTH_COMMANDS = {
     "key_with_space": ChangeIdentities(
         access_key="ROOTKEY", keys=(replace(KEY, access_key="my app"),)
     ),
+    "issuer_options": ChangeIdentities(access_key="ROOTKEY", providers=(PROVIDER_WITH_OPTIONS,)),
     "change_identities": ChangeIdentities(
         access_key=identity_id("", KEY, [USER, ROLE], 3),
         seen=(SeenRows(IDENTITIES.row_key("a"), IDENTITIES.row_key("b"), bytes(16)),),

@@ -14,7 +14,14 @@ from sos.catalog.schema.model import Scheme, StoredHeaders
 from sos.catalog.schema.node_tls import NodeTlsRecord, RotationPhase
 from sos.catalog.schema.replicas import drop_tables, erasure, erasure_tables, holder_sets, placement
 from tests.support.samples.catalog import NODES, blob_id
-from tests.support.samples.identities import KEY, POLICY, PROVIDER, SEAL, USER
+from tests.support.samples.identities import (
+    KEY,
+    POLICY,
+    PROVIDER,
+    PROVIDER_WITH_OPTIONS,
+    SEAL,
+    USER,
+)
 
 _POSITION = changes.EventPosition(9 << 16, 2)
 _EVENT = changes.Event(
@@ -157,6 +164,7 @@ TABLE_ROWS = {
         PROVIDER.unique_id,
         replace(PROVIDER, thumbprints=("t",), ca_certificate="ca"),
     ),
+    "oidc_provider_options": (identity_tables.PROVIDERS, PROVIDER.unique_id, PROVIDER_WITH_OPTIONS),
     "token_seal": (identity_tables.TOKEN_SEALS, SEAL.unique_id, replace(SEAL, created_ms=2)),
     "managed_key": (
         identity_tables.ACCESS_KEYS,
