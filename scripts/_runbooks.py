@@ -3,38 +3,69 @@
 from __future__ import annotations
 
 import json
-import posixpath
 import re
 from collections.abc import Iterator
+from pathlib import Path
 
 PAGE = "docs/operating/runbooks.md"
 TARGET = "sos/console/static/runbooks.json"
+# The sections of neighbouring pages that messages cite as `sos help ANCHOR`.
+_CITED = {
+    "disks.md": ("when-the-data-directory-is-lost",),
+    "drives.md": ("shared-disks", "two-drives"),
+    "other-stores.md": ("profiles",),
+    "recovery.md": (
+        "what-is-safe",
+        "damaged-data-directory",
+        "lost-majority",
+        "undo-a-recovery",
+        "rolled-back-disks",
+        "lost-blobs",
+    ),
+}
 
 
-def runbooks_json(page: str) -> str:
+def runbooks_json(page: Path) -> str:
     """Map each section's anchor to its title and paragraphs. `Code` and **bold** stay marked."""
-    sections = re.findall(r"^### (.+)\n((?:(?!##).*\n)*)", page, re.MULTILINE)
-    runbooks = {
-        title.lower().replace(" ", "-"): {"title": title, "steps": list(_paragraphs(body))}
-        for title, body in sections
-    }
+    sections = _sections(page, "###")
+    for name, anchors in _CITED.items():
+        found = _sections(page.with_name(name), "##+")
+        sections |= {anchor: found[anchor] for anchor in anchors}
+
+    def link_as_text(link: re.Match[str]) -> str:
+        text, path, anchor = link.groups()
+        if anchor in sections:
+            return f"{text} (`sos help {anchor}`)"
+        if not path:
+            return text
+        title = (page.parent / path).read_text(encoding="utf-8").partition("\n")[0].lstrip("# ")
+        return f'{text} ("{title}" in the manual)'
+
+    runbooks = {}
+    for anchor, (title, body) in sections.items():
+        text = re.sub(r"\[([^]]+)\]\(([^)#]*)#?([^)]*)\)", link_as_text, body)
+        runbooks[anchor] = {"title": title, "steps": list(_paragraphs(text))}
     return json.dumps(runbooks, indent=1, ensure_ascii=False) + "\n"
+
+
+def _sections(page: Path, marks: str) -> dict[str, tuple[str, str]]:
+    found = re.findall(rf"(?m)^{marks} (.+)\n((?:(?!##).*\n)*)", page.read_text(encoding="utf-8"))
+    return {title.lower().replace(" ", "-"): (title, body) for title, body in found}
 
 
 def _paragraphs(body: str) -> Iterator[str]:
     body = re.sub(r"^\|.*\n\|-.*\n", "", body, flags=re.MULTILINE)  # the heads of tables
-    body = re.sub(r"\[([^]]+)\]\(([^)#]*)[^)]*\)", _link_as_text, body)
-    for block in re.split(r"\n\n|\n(?=- |\|)", body):
+    body = re.sub(r"(?s)<!--.*?-->", "", body)
+    body = re.sub(r"(?s)```\w*\n(.*?)```", _code_as_paragraphs, body)
+    for block in re.split(r"\n\n|\n(?=- |\||\d\. )", body):
         text = " ".join(block.split()).removeprefix("- ")
         if text.startswith("|"):
             first, *others = text.strip("| ").split(" | ")
-            yield f"**{first}:** {' '.join(others)}"
+            yield f"**{first.rstrip('.')}:** {' '.join(others)}"
         elif text:
             yield text
 
 
-def _link_as_text(link: re.Match[str]) -> str:
-    text, path = link.groups()
-    if not path:
-        return text
-    return f"{text} (`{posixpath.normpath(posixpath.join(posixpath.dirname(PAGE), path))}`)"
+def _code_as_paragraphs(block: re.Match[str]) -> str:
+    lines = map(str.strip, block[1].replace("\\\n", "").splitlines())
+    return "".join(f"\n\n`{line}`\n\n" for line in lines if line)

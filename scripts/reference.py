@@ -31,8 +31,7 @@ def _current_texts() -> Iterator[tuple[str, str]]:
         if not end:
             fail(f"{page} needs the line {BEGIN} and, after it, the line {END}")
         yield page, f"{before}{BEGIN}\n\n{generate()}\n\n{END}{after}"
-    runbooks = (ROOT / _runbooks.PAGE).read_text(encoding="utf-8")
-    yield _runbooks.TARGET, _runbooks.runbooks_json(runbooks)
+    yield _runbooks.TARGET, _runbooks.runbooks_json(ROOT / _runbooks.PAGE)
 
 
 def main() -> int:

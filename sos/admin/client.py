@@ -64,6 +64,10 @@ class AdminResponse:
     status: int
     body: Any
 
+    def describe(self, address: Address) -> str:
+        """Return the error message for this response from ``address``."""
+        return describe_refusal(address, self.status, self.message)
+
     @property
     def message(self) -> str:
         """The error or the body as one short, printable line. Any server may have sent it."""
@@ -147,8 +151,9 @@ def send_signed(
             proof = RequestSignature.of(
                 secret, challenge=challenge, nonce=nonce, method=method, path=path, body=payload
             )
+            headers = proof.headers | AdminEndpoint.of(address).signers.get(secret, {})
             try:
-                status, body = connection.request(method, path, payload, proof.headers)
+                status, body = connection.request(method, path, payload, headers)
             except AdminUnreachable as error:
                 raise ResponseLost(f"{error}; the request may have been applied") from error
     plaintext = proof.unseal(body) if status == 200 else body
@@ -157,6 +162,11 @@ def send_signed(
             f"the server at {address} is not a node of this cluster: {_ADDRESS_ADVICE}"
         )
     return decode_response(status, plaintext)
+
+
+def describe_refusal(address: Address, status: int, cause: str) -> str:
+    """Word an error response. The cause comes first, because the reader acts on it."""
+    return f"{cause or 'the request failed'} (HTTP {status} from {address})"
 
 
 def request_json(
@@ -181,7 +191,7 @@ def request_json(
     )
     if response.status != 200:
         kind = AdminUnavailable if response.status == 503 else AdminRefused
-        raise kind(f"the node at {address} answered {response.status}: {response.message}")
+        raise kind(response.describe(address))
     if not isinstance(response.body, dict) or (has is not None and has not in response.body):
         raise not_a_node(address)
     return response.body

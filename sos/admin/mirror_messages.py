@@ -7,9 +7,10 @@ from typing import Annotated, Literal
 from msgspec import Meta, Struct
 
 from sos.base.bucket_names import check_bucket_name
+from sos.base.validation import text_form
 from sos.catalog.schema.mirrors import ALL_BUCKETS, CA_CHARS_MAX
 
-_AccessKey = Annotated[str, Meta(pattern=r"\A[!-~]{1,128}\Z")]
+_AccessKey = Annotated[str, text_form("[!-~]{1,128}", "1 to 128 ASCII characters without spaces")]
 _Secret = Annotated[str, Meta(min_length=1, max_length=1024)]
 _Pem = Annotated[str, Meta(max_length=CA_CHARS_MAX)]
 _Rate = Annotated[int, Meta(ge=0, le=2**62)]

@@ -26,7 +26,7 @@ OTHER_REPLICAS_ADVICE: Final = (
 # For a node that holds acknowledged writes which a majority has lost.
 KEEP_ADVICE: Final = (
     "keep this directory, it may have the only copy of acknowledged writes. What to do: "
-    "docs/operating/recovery.md#rolled-back-disks"
+    "`sos help rolled-back-disks`"
 )
 
 

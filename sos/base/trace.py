@@ -12,11 +12,18 @@ from typing import Annotated, Final
 
 from msgspec import Meta, Struct
 
+from sos.base.validation import text_form
+
 TRACES_MAX: Final = 8  # At one time, in each process.
 LEASE_S: Final = 20.0  # A trace ends after this long without a poll.
 
 TraceId = Annotated[
-    str, Meta(pattern=r"\A[0-9a-f]{1,64}\Z", description="A random hexadecimal id of the trace.")
+    str,
+    text_form(
+        "[0-9a-f]{1,64}",
+        "1 to 64 hexadecimal digits",
+        description="A random hexadecimal id of the trace.",
+    ),
 ]
 _Text = Annotated[str, Meta(max_length=1024)]
 _Status = Annotated[int, Meta(ge=100, le=599)]

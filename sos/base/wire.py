@@ -12,10 +12,11 @@ from typing import Annotated, Any, Final
 from msgspec import DecodeError, Meta, Struct, msgpack
 
 from sos.base.node_id import NODE_ID
+from sos.base.validation import text_form
 
 Number = Annotated[int, Meta(ge=0, le=2**63 - 1)]
 Id = Annotated[bytes, Meta(min_length=16, max_length=16)]  # Of a request or a cluster.
-Node = Annotated[str, Meta(pattern=rf"\A{NODE_ID.pattern}\Z")]
+Node = Annotated[str, text_form(NODE_ID.pattern, "a node id, as NAME@INCARNATION")]
 
 encode: Final = msgpack.Encoder().encode
 

@@ -8,12 +8,12 @@ from importlib import import_module
 from typing import Final, NamedTuple
 
 import click
-from click.exceptions import NoSuchCommand
 from click.shell_completion import CompletionItem
 
 from sos import __version__
 from sos.base.errors import ConfigProblems, SosError, StartRefused
-from sos.cli.options import given_flags, node_options, require_linux
+from sos.cli.options import NodeCommand, given_flags, node_options, require_linux
+from sos.cli.verbs import Verbs
 from sos.config.drive_paths import expand_paths
 from sos.config.model import Config
 from sos.config.rendering import describe
@@ -57,7 +57,7 @@ _LAZY: Final = {
     "group": _Lazy(
         "identity.group", "group", "Manage groups, whose policies apply to all their members."
     ),
-    "help": _Lazy("usage", "show_help", "Show the help of a command."),
+    "help": _Lazy("usage", "show_help", "Show the help of a command, or a runbook."),
     "import": _Lazy(
         "transfer.importer",
         "import_buckets",
@@ -108,7 +108,7 @@ _LAZY: Final = {
     ),
     "scrub": _Lazy("operations.scrub", "scrub", "Show or start the verification of replicas."),
     "session": _Lazy(
-        "identity.role", "session", "Rotate the seal of temporary credentials, or end all sessions."
+        "identity.role", "session", "End sessions, or rotate the seal of temporary credentials."
     ),
     "snapshot": _Lazy(
         "buckets.snapshot", "snapshot", "Keep, compare and return to past states of a bucket."
@@ -151,7 +151,7 @@ _MINIO_FLAGS: Final = {
 }
 
 
-class _Commands(click.Group):
+class _Commands(Verbs):
     """Imports a command's module on first use, so that `sos serve` and `sos --help` start fast."""
 
     # These run a node, or open a node's data directory.
@@ -160,11 +160,7 @@ class _Commands(click.Group):
     def resolve_command(
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
-        try:
-            name, command, rest = super().resolve_command(ctx, args)
-        except NoSuchCommand as error:  # click suggests only commands that are already loaded.
-            names = self.list_commands(ctx)
-            raise NoSuchCommand(error.command_name, possibilities=names, ctx=ctx) from None
+        name, command, rest = super().resolve_command(ctx, args)
         wants_help = ctx.resilient_parsing or not set(rest).isdisjoint(ctx.help_option_names)
         if name in self._LINUX_ONLY and not wants_help:
             require_linux(f"sos {name}")
@@ -206,7 +202,7 @@ def sos() -> None:
     """
 
 
-@sos.command()
+@sos.command(cls=NodeCommand)
 @node_options
 def serve(config_file: str | None, **flags: tuple[str, ...]) -> None:
     """Run one node that keeps its data in DIR, which is the same as --data.
@@ -215,11 +211,10 @@ def serve(config_file: str | None, **flags: tuple[str, ...]) -> None:
     first start writes the root keys to DIR/root-keys, and generates them unless
     SOS_ROOT_ACCESS_KEY and SOS_ROOT_SECRET_KEY are set.
 
-    With a DIR on each of three or more drives, the store survives the loss of any drive. See
-    docs/operating/drives.md.
+    With a DIR on each of three or more drives, the store survives the loss of any drive.
 
-    Each flag can also be set as an SOS_* variable or in the TOML file. See
-    docs/reference/configuration.md.
+    Each flag can also be set as an SOS_* variable or in the TOML file. `sos config check` prints
+    that file. A flag that takes true|false means true if it has no value.
     """
     load = partial(_load, config_file, flags)
     if len(paths := expand_paths(flags["directories"])) > 1:
@@ -234,12 +229,12 @@ def serve(config_file: str | None, **flags: tuple[str, ...]) -> None:
     raise SystemExit(serve_node(config))
 
 
-@sos.group()
+@sos.group(cls=Verbs)
 def config() -> None:
     """Inspect a node's configuration."""
 
 
-@config.command("check")
+@config.command("check", cls=NodeCommand)
 @node_options
 def config_check(config_file: str | None, **flags: tuple[str, ...]) -> None:
     """Check the settings and print them as TOML, without secrets."""

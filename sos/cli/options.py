@@ -13,6 +13,7 @@ import click
 from sos.base.errors import StartRefused
 from sos.base.text_input import trim
 from sos.config.model import SETTINGS
+from sos.config.parsers import BOOLEAN
 from sos.config.rendering import flag_help
 from sos.host.user_files import resolve_path
 
@@ -41,6 +42,32 @@ class _Trimmed(click.ParamType[str]):
 DIRECTORY = UserPath(readable=False)
 TRIMMED = _Trimmed()
 FILE = UserPath(readable=False)
+
+
+class NodeCommand(click.Command):
+    """A command with ``node_options``, whose true|false flags may omit the value true."""
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        switches = {each.option.flag for each in SETTINGS if each.option.format is BOOLEAN}
+        words = list(args)
+        for at, word in enumerate(args):
+            if word == "--" or ctx.resilient_parsing:
+                break
+            if word in switches and (at + 1 == len(args) or not _is_value(word, args[at + 1])):
+                words[at] = f"{word}=true"
+        return super().parse_args(ctx, words)
+
+
+def _is_value(switch: str, word: str) -> bool:
+    """Tell a switch's value from a flag or DIR. A mistyped value must not become a new drive."""
+    try:
+        BOOLEAN.parse(trim(word))
+    except ValueError as error:
+        if word.startswith("-") or "/" in word or os.path.isdir(word):
+            return False
+        if trim(word):
+            fail(f"{switch} {word!r}: {error}; put a new directory before {switch}", 2)
+    return True
 
 
 def node_options(function: Function) -> Function:

@@ -55,6 +55,13 @@ def _parse_duration_s(text: str, years_max: int = 100) -> int:
     return int(seconds)
 
 
+def _parse_days(text: str) -> int:
+    days, rest_s = divmod(_parse_duration_s(text), 24 * 60 * 60)
+    if rest_s:
+        raise ValueError("expected whole days, such as 30d")
+    return days
+
+
 def _parse_time_s(text: str) -> float:
     """Return the Unix time of a local time, or of one with an offset or the name of its zone.
 
@@ -89,5 +96,6 @@ def _parse_past_time_s(text: str) -> int:
 SIZE_LIMIT: Final = _Quantity("size", _parse_size)
 COUNT_LIMIT: Final = _Quantity("n", _parse_count)
 DURATION_S: Final = _Quantity("duration", _parse_duration_s)
+DAYS: Final = _Quantity("duration", _parse_days)
 UP_TO_A_YEAR_S: Final = _Quantity("duration", partial(_parse_duration_s, years_max=1))
 PAST_TIME_S: Final = _Quantity("time", _parse_past_time_s)

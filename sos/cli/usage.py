@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import json
+from importlib.resources import files
+
 import click
 from click.shell_completion import get_completion_class
 
@@ -12,7 +15,11 @@ from sos import __version__
 @click.argument("words", metavar="[COMMAND]...", nargs=-1)
 @click.pass_context
 def show_help(context: click.Context, words: tuple[str, ...]) -> None:
-    """Show the help of a command."""
+    """Show the help of a command, or a runbook."""
+    runbooks = json.loads(files("sos").joinpath("console/static/runbooks.json").read_bytes())
+    if runbook := runbooks.get(" ".join(words)):
+        click.echo("\n\n".join([runbook["title"], *runbook["steps"]]).replace("**", ""))
+        return
     context = context.find_root()
     for word in words:
         if not isinstance(context.command, click.Group):

@@ -21,6 +21,7 @@ from sos.base.packing import PackingError, unpack
 from sos.base.roles import Role
 from sos.base.snapshot_progress import SnapshotProgress
 from sos.base.trace import Batch, Poll
+from sos.base.validation import in_words
 from sos.catalog.schema.model import Member, NodeId
 from sos.cluster.health.capacity_types import StorageReport
 from sos.cluster.health.status_types import LeaderTable, to_released_document
@@ -503,4 +504,4 @@ def _convert(sent: object, schema: type[_Schema]) -> _Schema:
     try:
         return msgspec.convert(sent, schema, builtin_types=(bytes,))
     except msgspec.ValidationError as error:
-        raise InvalidMessage(f"invalid {schema.__name__}: {error}") from error
+        raise InvalidMessage(f"invalid {schema.__name__}: {in_words(error)}") from error

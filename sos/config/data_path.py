@@ -58,7 +58,7 @@ def check_data_path(
             f"--data {path!r} holds a MinIO store (.minio.sys). `sos minio server` converts it if "
             "its format.json is readable and SOS has no store there yet; "
             "or give SOS a directory of its own, and copy the data "
-            "with `sos import` (docs/guides/minio.md). MinIO's files are unchanged"
+            "with `sos import`. MinIO's files are unchanged"
         )
     if problem := missing_mount(path):
         findings.append(f"--data {path!r} {problem}")

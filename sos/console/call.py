@@ -11,6 +11,7 @@ import msgspec
 from aiohttp import web
 
 from sos.base.limits import KIB
+from sos.base.validation import in_words
 from sos.console.origin import Browser
 from sos.console.responses import ConsoleError
 from sos.console.sessions import Session
@@ -64,7 +65,7 @@ async def read_json(
     try:
         return msgspec.json.decode(await read_body(raw, bytes_max), type=kind)
     except (msgspec.MsgspecError, UnicodeError, RecursionError) as error:
-        raise ConsoleError(400, f"The request is not valid: {error}") from error
+        raise ConsoleError(400, f"The request is not valid: {in_words(error)}") from error
 
 
 async def read_body(raw: web.BaseRequest, bytes_max: int) -> bytes:

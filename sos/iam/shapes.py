@@ -13,6 +13,7 @@ from typing import Annotated, Any, Final, Generic, TypeVar, cast
 
 from msgspec import Meta, Struct, defstruct, field, structs
 
+from sos.base.validation import text_form
 from sos.iam.errors import InvalidInput, LimitExceeded
 
 T = TypeVar("T")
@@ -20,23 +21,6 @@ Row = TypeVar("Row")
 
 TAGS_MAX: Final = 50
 NAME_CHARACTERS: Final = "letters, digits and _+=,.@-"
-_FORMS: Final[dict[str, str]] = {}  # How msgspec's errors name each pattern, and its description.
-
-
-def text_form(pattern: str, description: str) -> Meta:
-    """Return the constraint that all of a text matches ``pattern``."""
-    pattern = rf"\A{pattern}\Z"
-    _FORMS[f"`str` matching regex {pattern!r}"] = description
-    return Meta(pattern=pattern)
-
-
-def readable(error: Exception) -> str:
-    """Return a validation error with the field first, and with a description for a pattern."""
-    problem, _, name = str(error).partition(" - at `$.")
-    for pattern, description in _FORMS.items():
-        problem = problem.replace(pattern, description)
-    return f"{name.rstrip('`')}: {problem}" if name else problem
-
 
 _UNPRINTABLE: Final = r"\x00-\x08\x0b-\x1f\x7f-\x9f\ud800-\udfff\ufffe\uffff"
 _TEXT: Final = text_form(f"[^{_UNPRINTABLE}]*", "text without control characters")

@@ -11,6 +11,8 @@ from sos.admin.stores.catalog import OperatorCatalog, signer_for
 from sos.base.clock import Clock
 from sos.base.errors import Conflict, FeatureNotEnabled, Unavailable
 from sos.base.limits import UPLOADS_AT_ONCE_MAX
+from sos.base.times import format_time
+from sos.base.validation import text_form
 from sos.catalog.rules.history.leased_snapshots import has_own_history, leases_of
 from sos.catalog.rules.history.reads import snapshots_of
 from sos.catalog.rules.task_state import pinned_snapshots
@@ -25,12 +27,11 @@ from sos.catalog.schema.results import DeletedMany, Rejection, VersionPosition
 from sos.catalog.schema.tables import SCHEDULES
 from sos.catalog.store.views import View
 from sos.cluster.clocks import ClusterClock
-from sos.s3.protocol.dates import format_iso_ms
 
 _STEP_VERSIONS: Final = 200  # read or deleted between two yields to Raft
 _REQUEST_STEPS: Final = 5
 # JavaScript clients would round a 63-bit number.
-_Digits = Annotated[str, Meta(pattern=r"\A[0-9]{1,19}\Z")]
+_Digits = Annotated[str, text_form("[0-9]{1,19}", "1 to 19 digits")]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -222,4 +223,4 @@ def _contents(bucket: BucketRecord) -> str:
 def _describe(lock: ObjectLock) -> str:
     if lock.legal_hold or lock.mode is None:
         return "legal hold"
-    return f"{lock.mode.name} retention until {format_iso_ms(lock.until_ms)}"
+    return f"{lock.mode.name} retention until {format_time(lock.until_ms)}"

@@ -81,7 +81,9 @@ def _uses(view: View, bucket: BucketRecord) -> Iterator[_Use]:
     )
     remedies = {}
     if bucket.window:
-        remedies["history"] = f"run `sos bucket history {name} --off`, or choose a shorter --keep"
+        remedies["history"] = (
+            f"run `sos bucket history {name} --disable`, or choose a shorter --keep"
+        )
     if usage.snapshot_count:
         remedies["snapshots"] = (
             f"see `sos snapshot list {name}`, and run `sos snapshot delete {name} NAME`"

@@ -15,6 +15,7 @@ from sos.base.durations import format_duration
 from sos.base.errors import SosError
 from sos.base.units import format_bytes
 from sos.cli.buckets import losses
+from sos.cli.buckets.retention import expiry, versioning
 from sos.cli.buckets.snapshot import fork, history
 from sos.cli.confirmation import confirm, yes_option
 from sos.cli.credentials import data_option, list_as_root, request_as_root
@@ -57,6 +58,8 @@ def bucket() -> None:
 
 bucket.add_command(fork)
 bucket.add_command(history)
+bucket.add_command(versioning)
+bucket.add_command(expiry)
 
 
 @bucket.command("list")
@@ -240,7 +243,7 @@ def allow_namesakes(admin: Address, data: str | None, as_json: bool, name: str) 
 @click.option(
     "--objects", type=COUNT_LIMIT, help="The limit for objects, old versions and delete markers."
 )
-@click.option("--clear", is_flag=True, help="Remove both limits.")
+@click.option("--disable", "clear", is_flag=True, help="Remove both limits.")
 @_name_argument
 def quota(
     admin: Address,
@@ -255,7 +258,7 @@ def quota(
     limits = {"bytes": size_bytes, "objects": objects}
     given = {field: limit for field, limit in limits.items() if limit is not None}
     if clear and given:
-        raise click.UsageError("--clear contradicts --bytes and --objects: give one or the other")
+        raise click.UsageError("--disable contradicts --bytes and --objects: give one or the other")
     route = ("POST", "/buckets/quota") if clear or given else ("GET", "/buckets/info")
     row = request_as_root(admin, data, *route, {"name": name, **(limits if clear else given)})
     _print(row, as_json, f"quota of {name}: {_quota(row)}")
@@ -264,17 +267,19 @@ def quota(
 @bucket.command()
 @_common_options
 @_name_argument
-@click.argument("setting", type=click.Choice(["on", "off"], case_sensitive=False), required=False)
+@click.argument(
+    "setting", type=click.Choice(["enable", "disable"], case_sensitive=False), required=False
+)
 def erasure(
     admin: Address, data: str | None, as_json: bool, name: str, setting: str | None
 ) -> None:
     """Set or show whether the blobs of NAME may be erasure-coded.
 
-    With on, the default, the bucket follows `sos cluster set erasure`. With off, its blobs stay
-    replicated. Blobs that are already encoded stay encoded.
+    With enable, the default, the bucket follows `sos cluster set erasure`. With disable, its blobs
+    stay replicated. Blobs that are already encoded stay encoded.
     """
     if setting is not None:
-        body = {"name": name, "enabled": setting == "on"}
+        body = {"name": name, "enabled": setting == "enable"}
         with LiveLine(Console(stderr=True)) as line:
             while request_as_root(admin, data, "POST", "/buckets/erasure", body)["state"] != "done":
                 body["resume"] = True

@@ -6,7 +6,6 @@ import functools
 import json
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
-from datetime import UTC, datetime
 from operator import itemgetter
 from typing import NamedTuple
 
@@ -16,6 +15,7 @@ from rich.console import Console
 from sos.admin.client import for_terminal
 from sos.admin.messages import JsonObject
 from sos.base.durations import format_duration
+from sos.base.times import format_time
 from sos.base.units import format_bytes
 from sos.catalog.schema.differences import ProtectionDifference
 from sos.cli.buckets import losses
@@ -33,7 +33,7 @@ from sos.cli.verbs import Verbs
 from sos.tools.transfer.s3_replies import S3Refused
 
 
-class _Output(NamedTuple):
+class Output(NamedTuple):
     """What a command prints with and without ``--json``."""
 
     document: object
@@ -41,7 +41,7 @@ class _Output(NamedTuple):
     differences: Sequence[JsonObject] | None = ()  # None if the node is too old to report them.
 
 
-def _on_bucket(function: Callable[..., _Output]) -> Callable[..., None]:
+def on_bucket(function: Callable[..., Output]) -> Callable[..., None]:
     """Add BUCKET and the shared options, pass the bucket's API, and print the output."""
 
     @click.argument("bucket", type=BUCKET)
@@ -69,7 +69,7 @@ def _check_prefix(_: click.Context, __: click.Parameter, prefix: str | None) -> 
     return prefix
 
 
-_prefix_option = click.option(
+prefix_option = click.option(
     "--prefix",
     type=KEY_TEXT,
     callback=_check_prefix,
@@ -92,7 +92,7 @@ def snapshot() -> None:
 
 
 @snapshot.command()
-@_on_bucket
+@on_bucket
 @click.argument("name", type=SNAPSHOT)
 @click.option(
     "--at",
@@ -101,7 +101,7 @@ def snapshot() -> None:
     help='A past state that `sos bucket history` keeps: an age such as 10m, or "2027-01-05 14:30". '
     "A time without Z or an offset is in this machine's time zone.",
 )
-def create(api: SnapshotApi, name: str, at_s: int | None) -> _Output:
+def create(api: SnapshotApi, name: str, at_s: int | None) -> Output:
     """Keep the current objects of BUCKET as the snapshot NAME."""
     arguments: JsonObject = {"name": name}
     if at_s is not None:
@@ -111,13 +111,13 @@ def create(api: SnapshotApi, name: str, at_s: int | None) -> _Output:
         asked_s = row["created_ms"] // 1000 + at_s if at_s < 0 else at_s
         if row["time_ms"] < asked_s * 1000:
             warn("a rollback was running at that time: the snapshot has the state before it began")
-    created = f"created the snapshot {name} of {api.bucket} as of {_local_time(row['time_ms'])}"
-    return _Output(row, [created, f"any S3 client reads it at s3://{row['alias']}/"])
+    created = f"created the snapshot {name} of {api.bucket} as of {format_time(row['time_ms'])}"
+    return Output(row, [created, f"any S3 client reads it at s3://{row['alias']}/"])
 
 
 @snapshot.command("list")
-@_on_bucket
-def list_snapshots(api: SnapshotApi) -> _Output:
+@on_bucket
+def list_snapshots(api: SnapshotApi) -> Output:
     """Show the snapshots of BUCKET, the space that they retain, and running operations."""
     listing = _listing(api)
     lines = _table(listing) or [f"no snapshots: `sos snapshot create {api.bucket} NAME` takes one"]
@@ -127,54 +127,54 @@ def list_snapshots(api: SnapshotApi) -> _Output:
         ("schedule", _schedule(listing["schedule"])),
         *(("running", f"{describe_task(task)} (task {task['id']})") for task in listing["tasks"]),
     ]
-    return _Output(listing, [*lines, "", *columns(facts)])
+    return Output(listing, [*lines, "", *columns(facts)])
 
 
 @snapshot.command()
-@_on_bucket
+@on_bucket
 @click.argument("key", type=KEY_TEXT)
-def find(api: SnapshotApi, key: str) -> _Output:
+def find(api: SnapshotApi, key: str) -> Output:
     """Show the snapshots of BUCKET that hold an object with exactly this KEY."""
     listing = _listing(api, key)
     lines = _table(listing) or [f"no snapshot of {api.bucket} holds {key!r}"]
     if listing["history"]:
         lines.append(f"the bucket's history may hold the key: it {_window(listing['history'])}")
-    return _Output(listing, lines)
+    return Output(listing, lines)
 
 
 @snapshot.command()
-@_on_bucket
+@on_bucket
 @click.argument("name", type=SNAPSHOT)
 @yes_option
-def delete(api: SnapshotApi, name: str) -> _Output:
+def delete(api: SnapshotApi, name: str) -> Output:
     """Delete the snapshot NAME of BUCKET. Objects that only this snapshot holds are lost."""
     confirm(lambda: _deletion_question(api, name))
     api.change("DELETE", "snapshots", {"name": name})
-    return _Output({"name": name}, [f"deleted the snapshot {name} of {api.bucket}"])
+    return Output({"name": name}, [f"deleted the snapshot {name} of {api.bucket}"])
 
 
 @snapshot.command()
-@_on_bucket
+@on_bucket
 @click.argument("old", type=SNAPSHOT)
 @click.argument("new", type=SNAPSHOT, required=False)
-@_prefix_option
-def diff(api: SnapshotApi, old: str, new: str | None, prefix: str | None) -> _Output:
+@prefix_option
+def diff(api: SnapshotApi, old: str, new: str | None, prefix: str | None) -> Output:
     """Show the keys that differ between the snapshot OLD and the snapshot NEW, or the present."""
     changes = sorted(_changes(api, old, new, prefix), key=itemgetter("key"))
     lines = [f"{row['change']:7}  {format_bytes(row['size']):>10}  {row['key']}" for row in changes]
-    return _Output(changes, lines or [f"no differences{_under(prefix)}"])
+    return Output(changes, lines or [f"no differences{_under(prefix)}"])
 
 
 @snapshot.command()
-@_on_bucket
+@on_bucket
 @click.argument("name", type=SNAPSHOT)
-@_prefix_option
+@prefix_option
 @click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 @_keep_encryption_option
 @strict_option
 def rollback(
     api: SnapshotApi, name: str, prefix: str | None, yes: bool, keep_encryption: bool
-) -> _Output:
+) -> Output:
     """Return BUCKET to the snapshot NAME. This also deletes the objects that were added since.
 
     SOS first takes a snapshot with which the rollback can be undone. Readers see the old state or
@@ -190,7 +190,7 @@ def rollback(
         if not counts and not given["strict"]:
             same = f"nothing to roll back: {scope} does not differ from {name} in content"
             advice = "locks and ACLs were not compared: --yes restores or reports them"
-            return _Output(None, [same, advice])
+            return Output(None, [same, advice])
         confirm(
             f"This restores {counts['deleted']:,} deleted and {counts['changed']:,} changed "
             f"object(s), and deletes {counts['added']:,} added since. Roll back {scope} to {name}?",
@@ -202,19 +202,19 @@ def rollback(
     undo = command_line("snapshot", "rollback", api.bucket, task["undo_snapshot"], *flags)
     effect = f"restored {task['restored']:,} and deleted {task['deleted']:,} object(s)"
     lines = [f"rolled back {scope} to {name}: {effect}", f"undo: {undo}"]
-    return _Output(task, lines, task.get("protection_differences"))
+    return Output(task, lines, task.get("protection_differences"))
 
 
 @snapshot.command()
-@_on_bucket
+@on_bucket
 @click.option("--every", "every_s", type=DURATION_S, help="The interval, such as 1h or 1d.")
 @click.option("--keep", type=COUNT_LIMIT, help="How many scheduled snapshots to keep.")
-@click.option("--off", is_flag=True, help="End the schedule. Its snapshots stay.")
+@click.option("--disable", "off", is_flag=True, help="End the schedule. Its snapshots stay.")
 @yes_option
-def schedule(api: SnapshotApi, every_s: int | None, keep: int | None, off: bool) -> _Output:
+def schedule(api: SnapshotApi, every_s: int | None, keep: int | None, off: bool) -> Output:
     """Set or show the schedule of regular snapshots of BUCKET."""
     if (every_s is None) != (keep is None) or (off and every_s):
-        raise click.UsageError("give both --every and --keep, or only --off")
+        raise click.UsageError("give both --every and --keep, or only --disable")
     if every_s and keep:
         confirm(lambda: losses.shorter_schedule(api.bucket, _readable_listing(api), every_s, keep))
     if off or every_s:
@@ -222,38 +222,38 @@ def schedule(api: SnapshotApi, every_s: int | None, keep: int | None, off: bool)
         plan = None if off else {"every_s": every_s, "keep": keep}
     else:
         plan = api.overview()["schedule"]
-    return _Output({"schedule": plan}, [f"schedule of {api.bucket}: {_schedule(plan)}"])
+    return Output({"schedule": plan}, [f"schedule of {api.bucket}: {_schedule(plan)}"])
 
 
 @click.command()
-@_on_bucket
+@on_bucket
 @click.option("--keep", "keep_s", type=DURATION_S, help="How long to keep each state, such as 7d.")
-@click.option("--off", is_flag=True, help="Discard the states that no snapshot holds.")
+@click.option("--disable", "off", is_flag=True, help="Discard the states that no snapshot holds.")
 @yes_option
-def history(api: SnapshotApi, keep_s: int | None, off: bool) -> _Output:
+def history(api: SnapshotApi, keep_s: int | None, off: bool) -> Output:
     """Set or show how long BUCKET keeps every past state, for `sos snapshot create --at`."""
     if off and keep_s:
-        raise click.UsageError("--off contradicts --keep: give one or the other")
+        raise click.UsageError("--disable contradicts --keep: give one or the other")
     if off or keep_s:
         confirm(lambda: losses.shorter_history(api.bucket, _readable_listing(api), keep_s or 0))
         api.change("PUT", "history", {"keep-s": keep_s or 0})
     window = api.overview()["history"]
-    return _Output({"history": window}, [f"history of {api.bucket}: {_window(window)}"])
+    return Output({"history": window}, [f"history of {api.bucket}: {_window(window)}"])
 
 
 @click.command()
-@_on_bucket
+@on_bucket
 @click.argument("new", type=BUCKET)
 @click.option("--snapshot", "name", type=SNAPSHOT, help="Fork this snapshot, not the present.")
 @_keep_encryption_option
 @strict_option
-def fork(api: SnapshotApi, new: str, name: str | None, keep_encryption: bool) -> _Output:
+def fork(api: SnapshotApi, new: str, name: str | None, keep_encryption: bool) -> Output:
     """Create the private, independent bucket NEW with the objects of BUCKET, copying no data."""
     keeps = "true" if keep_encryption else None
     task = api.run_task("fork", {"target": new, "snapshot": name, "keep-encryption": keeps})
     source = f"the snapshot {name} of {api.bucket}" if name else api.bucket
     line = f"created {new} with {task['restored']:,} object(s) from {source}"
-    return _Output(task, [line], task.get("protection_differences"))
+    return Output(task, [line], task.get("protection_differences"))
 
 
 def _listing(api: SnapshotApi, key: str | None = None) -> JsonObject:
@@ -280,7 +280,7 @@ def _deletion_question(api: SnapshotApi, name: str) -> str | None:
     for row in listing["snapshots"]:
         if row["name"] == name:
             return (
-                f"The state of {_local_time(row['time_ms'])} is lost, with up to "
+                f"The state of {format_time(row['time_ms'])} is lost, with up to "
                 f"{format_bytes(listing['retained_bytes'])} of past objects. {question}"
             )
     return None
@@ -299,7 +299,7 @@ def _changes(
 
 def _table(listing: JsonObject) -> list[str]:
     rows = [
-        (row["name"], _local_time(row["time_ms"]), row["creator"] or "-", f"s3://{row['alias']}/")
+        (row["name"], format_time(row["time_ms"]), row["creator"] or "-", f"s3://{row['alias']}/")
         for row in listing["snapshots"]
     ]
     return columns([("name", "state of", "creator", "read at"), *rows]) if rows else []
@@ -308,7 +308,7 @@ def _table(listing: JsonObject) -> list[str]:
 def _window(window: JsonObject | None) -> str:
     if window is None:
         return "off"
-    oldest = _local_time(window["since_ms"] + 999)  # The first whole second that --at accepts.
+    oldest = format_time(window["since_ms"] + 999)  # The first whole second that --at accepts.
     return f"keeps every state for {format_duration(window['keep_s'])}, now back to {oldest}"
 
 
@@ -318,7 +318,3 @@ def _schedule(plan: JsonObject | None) -> str:
 
 def _under(prefix: str | None) -> str:
     return f" under {prefix!r}" if prefix else ""
-
-
-def _local_time(time_ms: int) -> str:
-    return datetime.fromtimestamp(time_ms // 1000, UTC).astimezone().isoformat(" ")

@@ -1,4 +1,4 @@
-"""The requests of the snapshot commands, which go to a node's S3 port."""
+"""The requests about snapshots and bucket settings, which go to a node's S3 port."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from sos.cli.progress import LiveLine
 from sos.cli.target.resolver import current_target
 from sos.cli.target.s3_port import RETRY
 from sos.tools.transfer.s3_client import S3Client
-from sos.tools.transfer.s3_replies import S3Refused
+from sos.tools.transfer.s3_replies import Reply, S3Refused
 from sos.tools.transfer.s3_settings import S3Settings
 
 _FIRST_POLL_S: Final = 0.05
@@ -64,6 +64,13 @@ class SnapshotApi:
             if error.code != "AccessDenied":  # A key may create snapshots without reading them.
                 raise
         return self._send(method, resource, arguments)
+
+    def setting(self, method: str, resource: str, body: bytes = b"") -> Reply:
+        """Read, write or delete one of S3's bucket settings, such as ``lifecycle``."""
+        if method != "GET":
+            current_target().refuse_conflict()
+        request = self._client.request(method, self.bucket, query=[(resource, "")], body=body)
+        return self._runner.run(request)
 
     def run_task(self, kind: str, arguments: JsonObject) -> JsonObject:
         """Start a rollback or a fork, show its progress, and return the finished task."""

@@ -99,7 +99,7 @@ class HostList:
                 f"MinIO's data in {', '.join(used)} cannot be converted on several hosts, and is "
                 "unchanged. Start SOS on empty volumes. Then run `sos import --from DIR... "
                 "--identities` with all drives of all hosts on one machine, or `sos import --from "
-                "URL --identities` while MinIO runs (docs/guides/minio.md)"
+                "URL --identities` while MinIO runs (see `sos help import`)"
             )
         if problems:
             raise ConfigProblems(problems)

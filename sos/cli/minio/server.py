@@ -83,7 +83,7 @@ def server(**given: Any) -> None:  # noqa: ANN401
 
     URLs such as http://minio{1...4}/data{1...2} form a cluster with a node on each host.
 
-    MINIO_ROOT_USER and MINIO_ROOT_PASSWORD are required. See docs/reference/minio-server.md for
+    MINIO_ROOT_USER and MINIO_ROOT_PASSWORD are required. The manual's reference lists
     the other variables.
     """
     variables = Variables(os.environ)

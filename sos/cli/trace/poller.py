@@ -108,4 +108,4 @@ class Poller:
                 f"the node at {admin} runs an older release without traces: ask an upgraded node"
             )
         failure = AdminUnreachable if response.status >= 500 else AdminRefused
-        raise failure(f"the node at {admin} answered {response.status}: {response.message}")
+        raise failure(response.describe(admin))

@@ -137,8 +137,7 @@ def import_buckets(
     An endpoint's keys are read from AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. For MinIO's
     drives, MINIO_ROOT_USER names the root user, whose service accounts need it. A second run copies
     only the difference, and never overwrites what clients wrote to SOS. The command ends with a
-    comparison of both sides and a report, and exits with 1 if anything was not carried over. See
-    docs/operating/migration.md.
+    comparison of both sides and a report, and exits with 1 if anything was not carried over.
     """
     if "://" in sources[-1] and not any(map(os.path.isdir, sources)):
         sources = sources[-1:]  # As with other options, the last endpoint wins.

@@ -410,7 +410,7 @@ class FormationDriver:
             return (
                 "this node came back as an empty member of its cluster: it is waiting for a "
                 "member that still has its data directory (if none does, see "
-                "docs/operating/recovery.md#damaged-data-directory)",
+                "`sos help damaged-data-directory`)",
             )
         if self._founder.only_joins:
             return self._join_obstacles()

@@ -221,7 +221,7 @@ def lost_directory_message(founder: FormationConfig, data: str) -> str:
         f"{cluster_id.hex()}, so this node forms no new cluster: check that the data directory is "
         "mounted and that its path is right. If it is lost, keep the disks: the node needs a "
         "running member to join (--join), or a backup "
-        "(docs/operating/disks.md#when-the-data-directory-is-lost)"
+        "(`sos help when-the-data-directory-is-lost`)"
     )
 
 

@@ -449,7 +449,7 @@ def left_behind_message(path: str) -> str:
         f"{path} stayed behind a `sos recover`, and its cluster goes on without it: if that "
         f"command names this node, run it here too; otherwise `sos rejoin {path}` makes it an "
         "empty member (if the recovery was a mistake, see "
-        "docs/operating/recovery.md#undo-a-recovery)"
+        "`sos help undo-a-recovery`)"
     )
 
 

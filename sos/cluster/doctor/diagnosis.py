@@ -40,7 +40,7 @@ _BY_WARNING_CODE: Final[dict[str, tuple[Severity, Runbook, str]]] = {
         Severity.AT_RISK,
         Runbook.NO_REDUNDANCY,
         "check that every drive is mounted, and give each a disk of its own "
-        "(docs/operating/drives.md#shared-disks); for a test set-up, set SOS_ALLOW_SHARED_DISKS=1",
+        "(`sos help shared-disks`); for a test set-up, set SOS_ALLOW_SHARED_DISKS=1",
     ),
     WarningCode.WRITES_STALLED: (
         Severity.BROKEN,
@@ -165,7 +165,7 @@ def _check_availability(status: ClusterStatus) -> Iterator[Finding]:
         yield Finding(
             severity=Severity.BROKEN,
             runbook=Runbook.NOT_READY,
-            what=f"{status.node} does not serve requests, although the cluster has a leader",
+            what=f"{own_name(status)} does not serve requests, although the cluster has a leader",
             do=f"{make_room}it is starting, catching up, or its gateway died: look at its log; "
             "clients can use another node",
         )

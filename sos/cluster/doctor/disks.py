@@ -87,6 +87,6 @@ def _check_single_node(row: MemberStatus) -> Iterator[Finding]:
             runbook=Runbook.NO_REDUNDANCY,
             what=f"the disks of {row.name} give no redundancy: a lost blob disk loses its objects, "
             "and a lost data directory loses all objects",
-            do="move to a store on several drives (docs/operating/drives.md), put the data "
+            do="move to a store on several drives (`sos help serve`), put the data "
             "directory and the blobs on RAID or a redundant ZFS pool, or add nodes; keep a backup",
         )

@@ -260,7 +260,7 @@ def _check_disk_space(row: MemberStatus, status: ClusterStatus) -> Iterator[Find
             what=f"{row.name} is not a member yet, and its disk is nearly full",
             do="free space on that file system, or enlarge it. If its own files from before a "
             "`sos recover` use the space, deleting objects does not help: "
-            "docs/operating/recovery.md#lost-majority says when it may be emptied",
+            "`sos help lost-majority` says when it may be emptied",
         )
     elif row.disk_full:
         yield Finding(

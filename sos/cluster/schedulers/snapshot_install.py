@@ -155,7 +155,7 @@ class SnapshotFetch:
         return [
             "this node needs a copy of the catalog, and got none from "
             f"{name_of(failure.source)} ({failure.why}): "
-            "if disk space is short, see docs/operating/runbooks.md#member-is-not-in-sync"
+            "if disk space is short, see `sos help member-is-not-in-sync`"
         ]
 
     def _recent_failure(self) -> _Failure | None:

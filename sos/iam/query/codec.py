@@ -15,8 +15,8 @@ from typing import Final, TypeVar
 import msgspec
 from msgspec import inspect
 
+from sos.base.validation import readable
 from sos.iam.errors import ValidationError, excerpt
-from sos.iam.shapes import readable
 from sos.s3.protocol.xml import escape
 
 T = TypeVar("T")

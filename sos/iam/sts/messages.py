@@ -9,7 +9,8 @@ from typing import Annotated, Final
 
 from msgspec import Meta, Struct
 
-from sos.iam.shapes import NAME_CHARACTERS, text_form
+from sos.base.validation import text_form
+from sos.iam.shapes import NAME_CHARACTERS
 from sos.s3.errors import S3Error
 
 SESSION_S_MIN: Final = 900

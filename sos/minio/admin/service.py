@@ -12,10 +12,10 @@ import msgspec
 
 from sos.base.errors import Unavailable
 from sos.base.minio_payload import decrypt, encrypt
+from sos.base.validation import readable
 from sos.catalog.schema.commands import SetBucketQuota
 from sos.catalog.schema.results import Rejection
 from sos.iam.actors import SignedCaller
-from sos.iam.shapes import readable
 from sos.minio.admin import policies, service_accounts, storage, users  # noqa: F401
 from sos.minio.admin.errors import XMinioAdminInvalidArgument
 from sos.minio.admin.routes import ROUTES, Reply, Route

@@ -201,6 +201,6 @@ def redundancy_warnings(findings: Mapping[str, Finding]) -> list[str]:
         warnings.append(
             "two drives each hold all data, but one of two is no majority: if either fails, reads "
             "and writes stop until it returns or you run `sos recover` "
-            "(docs/operating/drives.md#two-drives). Three drives keep serving"
+            "(`sos help two-drives`). Three drives keep serving"
         )
     return warnings

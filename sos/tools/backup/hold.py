@@ -71,7 +71,7 @@ def _error_of(admin: Address, response: AdminResponse) -> SosError:
             f"the node at {admin} runs an older release: a backup needs every member upgraded"
         )
     kind = AdminUnreachable if response.status >= 500 or response.status == 429 else AdminRefused
-    return kind(f"the node at {admin} answered {response.status}: {response.message}")
+    return kind(response.describe(admin))
 
 
 class Hold:

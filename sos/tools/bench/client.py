@@ -173,4 +173,6 @@ class Client:
             )
 
     def _describe(self, method: str, key: str) -> str:
-        return f"{method} {self._endpoint}/{self._bucket}/{key}".removesuffix("/")
+        return f"the store failed a {method} of {self._endpoint}/{self._bucket}/{key}".removesuffix(
+            "/"
+        )

@@ -31,6 +31,7 @@ from sos.admin.client import (
     TlsFailed,
     challenge_of,
     decode_response,
+    describe_refusal,
     for_terminal,
     not_a_node,
 )
@@ -295,7 +296,7 @@ class BulkClient:
 
 
 def _failure(address: Address, status: int, text: str) -> BulkInterrupted | BulkRefused:
-    message = f"the node at {address} answered {status}: {text}"
+    message = describe_refusal(address, status, text)
     return BulkInterrupted(message) if status in (502, 503, 504) else BulkRefused(message, status)
 
 

@@ -208,7 +208,7 @@ class S3Client:
             response = await self._open(replace(request, query=query, headers=headers))
             if _range_of(response)[0] != offset or response.headers.get("etag") != etag:
                 response.release()
-                raise S3Unreachable(f"{self._describe(request)}: cannot resume the download")
+                raise S3Unreachable(f"cannot resume the download ({self._describe(request)})")
 
     async def _open(self, request: _Request) -> aiohttp.ClientResponse:
         backoff = Backoff(self._retry.first_pause_s, self._retry.pause_s_max)
@@ -362,7 +362,7 @@ class S3Client:
             cause = f"cannot connect ({error.os_error.strerror or error.os_error})"
         else:
             cause = "the connection broke, or the reply is not valid HTTP"
-        return S3Unreachable(f"{self._describe(request)}: {printable(cause)}; {step}")
+        return S3Unreachable(f"{printable(cause)} for {self._describe(request)}; {step}")
 
     def _describe(self, request: _Request) -> str:
         path = f"{request.bucket}/{request.key}" if request.key else request.bucket

@@ -78,7 +78,7 @@ def choose_key_source(environ: Mapping[str, str], profile: Profile, endpoint: st
     raise StartRefused(
         f"no keys for {endpoint} are given, and the AWS profile {profile.name!r} has none: set"
         " AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or AWS_PROFILE. For the role of an instance"
-        " or a pod, see docs/operating/other-stores.md"
+        " or a pod, see `sos help profiles`"
     )
 
 

@@ -69,9 +69,9 @@ class S3Refused(S3ClientError):
         self.headers = reply.headers
         self.code = _error_field(reply.body, "Code")
         self.region = reply.headers.get("x-amz-bucket-region") or _error_field(reply.body, "Region")
-        text = f"{request}: {reply.status} {self.code}".rstrip()
-        if message := _error_field(reply.body, "Message"):
-            text += f": {message.rstrip('.')}"
+        cause = _error_field(reply.body, "Message").rstrip(".") or "the request failed"
+        answer = f"{reply.status} {self.code}".rstrip()
+        text = f"{cause} ({answer} for {request})"
         self.without_advice = text
         if self.code in _NEXT_STEPS:
             text += f"; {_NEXT_STEPS[self.code].format(keys=keys)}"

@@ -136,7 +136,7 @@ def test_doctor_reports_a_healthy_cluster_and_then_a_dead_node(cluster: Cluster)
     unreachable = _sos("doctor", "--admin", f"127.0.0.1:{victim.admin_port}")
     assert unreachable.returncode == 1
     assert "no answer from the admin listener" in unreachable.stdout
-    assert "    runbook: docs/operating/runbooks.md#node-is-down\n" in unreachable.stdout
+    assert "    runbook: sos help node-is-down\n" in unreachable.stdout
 
     cluster.start_node(victim)
     cluster.wait_in_sync()

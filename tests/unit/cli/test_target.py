@@ -41,6 +41,7 @@ VALUES = {
     "url": "http://127.0.0.1:{port}",
 }
 MORE_WORDS = {
+    "bucket expiry set": "--objects 1d",
     "backup create": "--no-encryption",
     "cluster rotate-key": "--new-key-file cluster.key",
     "issuer set": "--audience abc",
@@ -128,7 +129,7 @@ def test_a_command_only_identifies_another_cluster(name, other, tmp_path, monkey
 
 
 def test_a_command_that_deletes_can_be_confirmed():
-    verbs = ("delete", "delete-policy", "remove", "revoke", "prune", "forget", "purge")
+    verbs = ("delete", "delete-policy", "remove", "remove-user", "prune", "forget", "purge")
     silent = {
         name
         for name, command in COMMANDS.items()

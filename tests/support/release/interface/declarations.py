@@ -16,6 +16,11 @@ from sos.minio.admin.service import ROUTES as MINIO_ROUTES
 from sos.tools.importer.report import IdentityCounts
 from tests.support.cluster.nodes import REPOSITORY
 
+try:
+    from sos.cli.verbs import RELEASED
+except ImportError:  # This module also runs on the package of 0.6.0, to pin it.
+    RELEASED = {}
+
 MINIO_PREFIX = "/minio/admin/v3/"
 
 
@@ -29,8 +34,16 @@ def output_of(*words, variables=None):
 
 
 def command_facts(*words):
-    """Commands, arguments and flags, as `--help` shows them."""
+    """Commands, arguments and flags, as `--help` shows them, and with their hidden spellings."""
     text = output_of(*words, "--help")
+    yield from _help_facts(words, text)
+    if words and words[-1] in RELEASED:
+        for old, new in RELEASED[words[-1]].items():
+            text = re.sub(rf"\b{new}(?![\w-])", old, text)
+        yield from _help_facts(words, text)
+
+
+def _help_facts(words, text):
     name = " ".join(("sos", *words))
     usage = text.partition("\n\n")[0].partition("[OPTIONS]")[2].split()
     yield " ".join(("command", name, *usage))

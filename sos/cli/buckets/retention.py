@@ -1,0 +1,195 @@
+"""`sos bucket versioning` and `sos bucket expiry`: what a bucket keeps, and for how long."""
+
+from __future__ import annotations
+
+import hashlib
+from dataclasses import asdict, replace
+from typing import Final
+
+import click
+
+from sos.base.times import format_time
+from sos.base.units import format_bytes
+from sos.catalog.schema.lifecycle import LifecycleRule, Rules
+from sos.cli.buckets.snapshot import Output, on_bucket, prefix_option
+from sos.cli.buckets.snapshot_api import SnapshotApi
+from sos.cli.confirmation import confirm, yes_option
+from sos.cli.options import fail
+from sos.cli.quantities import DAYS
+from sos.cli.text import columns
+from sos.cli.verbs import Verbs
+from sos.s3.documents.lifecycle import parse_lifecycle, render_lifecycle
+from sos.s3.protocol.xml import document, element
+from sos.tools.transfer.s3_replies import S3Refused
+
+_VERSIONING: Final = "VersioningConfiguration"
+
+
+@click.group(cls=Verbs)
+def versioning() -> None:
+    """Enable, disable and show the versioning of a bucket."""
+
+
+@versioning.command("show")
+@on_bucket
+def show_versioning(api: SnapshotApi) -> Output:
+    """Show whether BUCKET keeps the old versions of its objects."""
+    return _versioning_output(api, _read_versioning(api))
+
+
+@versioning.command()
+@on_bucket
+def enable(api: SnapshotApi) -> Output:
+    """Keep the old version when an object of BUCKET is overwritten or deleted."""
+    api.setting("PUT", "versioning", document(_VERSIONING, element("Status", "Enabled")))
+    return _versioning_output(api, "enabled")
+
+
+@versioning.command()
+@on_bucket
+@yes_option
+def disable(api: SnapshotApi) -> Output:
+    """Suspend the versioning of BUCKET. The versions that were written with it stay."""
+    if (state := _read_versioning(api)) != "enabled":
+        return _versioning_output(api, state)
+    confirm(
+        f"A write or delete in {api.bucket} will replace the key's version that was written "
+        "without versioning, even if it is an old version by now. Suspend versioning?"
+    )
+    api.setting("PUT", "versioning", document(_VERSIONING, element("Status", "Suspended")))
+    return _versioning_output(api, "suspended")
+
+
+def _read_versioning(api: SnapshotApi) -> str:
+    return (api.setting("GET", "versioning").xml(_VERSIONING).findtext("Status") or "never").lower()
+
+
+def _versioning_output(api: SnapshotApi, state: str) -> Output:
+    line = f"versioning of {api.bucket}: {'off' if state == 'never' else state}"
+    return Output({"versioning": state}, [line])
+
+
+@click.group(cls=Verbs)
+def expiry() -> None:
+    """Show, set and delete the lifecycle rules of a bucket. `sos lifecycle` pauses them."""
+
+
+@expiry.command("show")
+@on_bucket
+def show_expiry(api: SnapshotApi) -> Output:
+    """Show every lifecycle rule of BUCKET, also those that other clients have set."""
+    return _rules_output(api, _read_rules(api))
+
+
+@expiry.command("set")
+@on_bucket
+@prefix_option
+@click.option("--objects", "days", type=DAYS, help="Delete objects at this age, such as 90d.")
+@click.option(
+    "--old-versions",
+    "noncurrent_days",
+    type=DAYS,
+    help="Delete a version this long after it was overwritten or deleted.",
+)
+@click.option("--uploads", "abort_days", type=DAYS, help="Abort unfinished uploads at this age.")
+@yes_option
+def set_expiry(
+    api: SnapshotApi,
+    prefix: str | None,
+    days: int | None,
+    noncurrent_days: int | None,
+    abort_days: int | None,
+) -> Output:
+    """Set when the data in BUCKET expires.
+
+    This command keeps one rule for each prefix. Other rules stay, and so does an age that is not
+    given. Where rules overlap, the earliest expiry applies.
+    """
+    if not (days or noncurrent_days or abort_days):
+        raise click.UsageError("give --objects, --old-versions or --uploads")
+    if prefix == "":  # An unset shell variable must not expire the whole bucket.
+        raise click.UsageError("--prefix is empty: leave it out for the whole bucket")
+    prefix = prefix or ""
+    name = f"sos-{hashlib.sha256(prefix.encode()).hexdigest()[:12]}" if prefix else "sos-expiry"
+    rules = _read_rules(api)
+    old = rules.get(name, LifecycleRule(name=name, is_enabled=True, prefix=prefix))
+    if (old.prefix or "") != prefix or not old.is_enabled:
+        fail(f"another client has changed or disabled the rule {name}: delete that rule first")
+    new = replace(old, abort_days=abort_days or old.abort_days)
+    if days:  # S3 allows only one of these three fields.
+        new = replace(new, days=days, date_ms=None, removes_markers=None)
+    if noncurrent_days:
+        removes_markers = None if new.days or new.date_ms else True
+        new = replace(new, noncurrent_days=noncurrent_days, removes_markers=removes_markers)
+    if new != old:
+        confirm(
+            f"For {_scope(new)} in {api.bucket}, this deletes {_actions(new)}. Data that is "
+            "already older can be lost permanently within an hour. Set this expiry?"
+        )
+        rules = _read_rules(api) | {name: new}  # Rules may have changed during the question.
+        _write_rules(api, rules)
+    return _rules_output(api, rules)
+
+
+@expiry.command()
+@on_bucket
+@click.argument("rule")
+@yes_option
+def delete(api: SnapshotApi, rule: str) -> Output:
+    """Delete the lifecycle rule RULE of BUCKET. No object is deleted."""
+    if rule not in _read_rules(api):
+        fail(f"{api.bucket} has no rule {rule!r}: `sos bucket expiry show {api.bucket}` lists them")
+    confirm(f"Delete the lifecycle rule {rule!r} of {api.bucket}?")
+    rules = {name: each for name, each in _read_rules(api).items() if name != rule}
+    _write_rules(api, rules)
+    return _rules_output(api, rules)
+
+
+def _read_rules(api: SnapshotApi) -> dict[str, LifecycleRule]:
+    try:
+        reply = api.setting("GET", "lifecycle")
+    except S3Refused as error:
+        if error.code != "NoSuchLifecycleConfiguration":
+            raise
+        return {}
+    return {rule.name: rule for rule in parse_lifecycle(reply.body, minio_compat=True)}
+
+
+def _write_rules(api: SnapshotApi, rules: dict[str, LifecycleRule]) -> None:
+    if rules:
+        api.setting("PUT", "lifecycle", render_lifecycle(Rules(rules.values())))
+    else:
+        api.setting("DELETE", "lifecycle")
+
+
+def _rules_output(api: SnapshotApi, rules: dict[str, LifecycleRule]) -> Output:
+    documents = [asdict(rule) for rule in rules.values()]
+    for each in documents:
+        del each["form"]
+    rows = [(name, _scope(rule), _actions(rule)) for name, rule in rules.items()]
+    table = columns([("rule", "applies to", "deletes"), *rows])
+    return Output({"rules": documents}, table if rules else [f"nothing expires in {api.bucket}"])
+
+
+def _scope(rule: LifecycleRule) -> str:
+    parts = [f"keys that start with {rule.prefix!r}" if rule.prefix else "all keys"]
+    parts += [f"tagged {key}={value}" for key, value in rule.tags]
+    sizes = {"over": rule.larger_than, "under": rule.smaller_than}
+    parts += [f"{word} {format_bytes(size)}" for word, size in sizes.items() if size is not None]
+    return ", ".join(parts)
+
+
+def _actions(rule: LifecycleRule) -> str:
+    kept = f" beyond the newest {rule.newer_noncurrent}" if rule.newer_noncurrent else ""
+    ages = {
+        "objects": rule.days,
+        f"old versions{kept}": rule.noncurrent_days,
+        "unfinished uploads": rule.abort_days,
+    }
+    parts = [f"{what} after {days}d" for what, days in ages.items() if days is not None]
+    if rule.date_ms is not None:
+        parts.append(f"all objects from {format_time(rule.date_ms)} on")
+    if rule.removes_markers:
+        parts.append("delete markers without versions")
+    text = ", ".join(parts) or "nothing"
+    return text if rule.is_enabled else f"nothing while disabled ({text})"

@@ -1,0 +1,106 @@
+"""The help has one verb for each meaning, and every released spelling still works."""
+
+import re
+
+import click
+import pytest
+
+from sos.cli.commands import sos
+from sos.cli.verbs import RELEASED, Verbs
+from tests.support.cluster import shell
+from tests.support.cluster.nodes import REPOSITORY
+
+PINNED = REPOSITORY / "tests/support/release/interface/pinned/commands.txt"
+SYNONYMS = {"add", "remove", "revoke", "rm", "info", "status", "get", "ls", "update", "on", "off"}
+# A node or a disk exists before it is added, and after it is removed.
+EXCEPTIONS = {"status", "member add", "member remove", "disk add", "disk remove"}
+
+
+def find(line):
+    command = sos
+    for word in line.split():
+        _, command, _ = command.resolve_command(click.Context(command), [word])
+    return command
+
+
+def visible(path=""):
+    command = find(path)
+    yield path, command
+    if isinstance(command, click.Group):
+        for name in command.list_commands(click.Context(command)):
+            yield from visible(f"{path} {name}".strip())
+
+
+def test_every_released_command_accepts_its_released_flags():
+    facts = PINNED.read_text()
+    names = re.findall(r"(?m)^command sos((?: [a-z][\w-]*)+)", facts)
+    assert len(names) > 130
+    for name in names:
+        command = find(name)
+        parser = command.make_parser(click.Context(command, **command.context_settings))
+        for flag in re.findall(rf"(?m)^flag sos{name} (--\S+(?: VALUE)?)$", facts):
+            parser.parse_args(flag.split())
+
+
+@pytest.mark.parametrize(("word", "meaning"), [("on", "enable"), ("OFF", "disable")])
+def test_a_released_choice_keeps_its_meaning(word, meaning):
+    context = find("bucket erasure").make_context("erasure", ["photos", word])
+    assert context.params["setting"] == meaning
+
+
+def test_the_help_shows_no_synonym():
+    commands = dict(visible())
+    assert {path for path in commands if path.rpartition(" ")[2] in SYNONYMS} == EXCEPTIONS
+    for path, command in commands.items():
+        flags = {flag for each in command.params for flag in each.opts}
+        assert not flags & {"--on", "--off", "--clear"}, path
+        if isinstance(command, click.Group) and path != "minio":
+            assert isinstance(command, Verbs), path
+
+
+def test_no_message_or_page_advises_a_hidden_spelling():
+    hidden = "|".join(f"{noun} {verb}" for noun, verbs in RELEASED.items() for verb in verbs)
+    spelling = re.compile(rf"sos (?:bucket )?(?:{hidden})(?![\w-])")
+    kinds = ("sos/**/*.py", "sos/**/*.js", "docs/guides/*.md", "docs/operating/*.md")
+    files = [file for kind in kinds for file in REPOSITORY.glob(kind)]
+    assert [(file, found) for file in files for found in spelling.findall(file.read_text())] == []
+
+
+@pytest.mark.parametrize(
+    ("guess", "hint"),
+    [
+        ("snapshot restore", "mean 'rollback'?"),
+        ("user remove", "mean 'delete'?"),
+        ("user key rm", "mean 'delete'?"),
+        ("member delete", "mean 'remove'?"),
+        ("mirror status", "mean 'list'?"),
+        ("encryption off", "mean 'disable'?"),
+        ("bucket versioning suspend", "mean 'disable'?"),
+        ("bucket lifecycle", "mean 'expiry'?"),
+        ("lifecycle set", "mean `sos bucket expiry set`?"),
+        ("backup restore", "mean `sos restore`?"),
+        ("account rotate", "The commands are: create, list"),
+    ],
+)
+def test_a_guess_gets_a_hint(guess, hint):
+    done = shell.run(guess, default_port=0)
+    assert done.code == 2
+    assert hint in done.err
+
+
+@pytest.mark.parametrize(
+    ("words", "expected"),
+    [
+        ("new --https", "https = true"),
+        ("--https ./new", "https = true"),
+        ("--https --data new", "https = true"),
+        ("--https on new", "https = true"),
+        ("--https false new", "https = false"),
+        ("--https=false new", "https = false"),
+        ("new --https flase", "expected true or false"),
+    ],
+)
+def test_a_switch_needs_no_value(words, expected, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    done = shell.run(f"config check {words}", default_port=0)
+    assert expected in done.out + done.err
