@@ -144,15 +144,23 @@ def _routes() -> str:
         if not isinstance(route, Route):
             public.append((f"`{method} {path}`", purpose))
             continue
-        blocks += [f"### {method} {path}", purpose, f"Signed with {_credentials(route.auth)}."]
+        blocks += [
+            f"### {method} {path}",
+            purpose,
+            f"Signed with {_credentials(route.auth, route.needs)}.",
+        ]
         if fields := getattr(msgspec.inspect.type_info(route.body), "fields", ()):
             blocks.append(_table(("Field", "Type", "Default", "Meaning"), map(_field, fields)))
     table = _table(("Route", "Purpose"), public)
     return "\n\n".join(["## Public routes", table, "## Signed routes", *blocks])
 
 
-def _credentials(policy: AuthPolicy) -> str:
+def _credentials(policy: AuthPolicy, needs: str | None) -> str:
     names = ["the root secret key"]
+    if needs:
+        names.append(f"a key that has `{needs}`")
+    if policy.accepts_any_key:
+        names = ["a user's key"]
     if policy.accepts_cluster_key:
         names.append("the cluster key")
     if policy.directory is DirectoryAccess.ALWAYS:

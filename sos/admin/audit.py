@@ -40,6 +40,7 @@ class AuditLog:
             "action": audit.action,
             "credential": caller.credential.value,
             "access_key": caller.access_key,
+            **caller.log_fields,
             "client": request.client,
             "status": response.status,
         }
@@ -64,7 +65,7 @@ class AuditLog:
 
     def _is_repeated_poll(self, audit: Audit, line: JsonObject) -> bool:
         now_s = self._clock.monotonic()
-        poller = line.get("arguments", {}).get(audit.poller, "")
+        poller = f"{line['access_key']} {line.get('arguments', {}).get(audit.poller, '')}"
         recent = {
             name: (last, at_s)
             for name, (last, at_s) in self._last_polls.items()

@@ -1,4 +1,4 @@
-"""Decides which credential signed an admin request, and whether it is still valid.
+"""Decides which credential signed an admin request, whether it is valid, and what it may do.
 
 A node's catalog may be stale, so a read barrier precedes the decision. If no majority confirms the
 barrier, the request fails as unavailable. A route can relax both rules in its ``AuthPolicy``.
@@ -9,18 +9,27 @@ from __future__ import annotations
 import enum
 import hashlib
 import hmac
-from collections.abc import Callable, Iterator
-from dataclasses import dataclass
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, ClassVar, Final
 
 from sos.admin import directory_proof
 from sos.admin.messages import Request
-from sos.admin.signing import CHALLENGE_HEADER, SIGNATURE_HEADER, Challenges, RequestSignature
+from sos.admin.signing import (
+    ACCESS_KEY_HEADER,
+    CHALLENGE_HEADER,
+    SIGNATURE_HEADER,
+    Challenges,
+    RequestSignature,
+)
+from sos.base.admin_actions import ADMINISTRATOR_POLICY, Admin
 from sos.config.cluster_key import plain_key
 
 if TYPE_CHECKING:  # The command line imports this module, and must not load the cluster.
     from sos.admin.stores.keys import AccessKeys
+    from sos.admin.stores.logins import ConsoleLogins
     from sos.catalog.schema.model import AccessKeyRecord
+    from sos.s3.auth.caller import Caller as S3Caller
 
 ROTATE_ROOT_PATH: Final = "/keys/rotate-root"
 # Anyone can send a wrong signature, and a connection that waits for a barrier cannot be evicted.
@@ -31,9 +40,10 @@ _UNKNOWN_SIGNER: Final = (
     "not signed with the root secret key: the secret is wrong, or `sos key rotate-root` has "
     "replaced it; DATA/root-keys on each node has the current one"
 )
+_UNKNOWN_KEY: Final = "the key, its secret or its token is wrong, or it is disabled or has expired"
 _NO_READ_CREDENTIAL: Final = (
     "this node runs with --admin-auth all: send its admin token as `Authorization: Bearer TOKEN`, "
-    "or sign the request with the root secret key or the cluster key"
+    "or sign the request with the root secret key, an administrator's key or the cluster key"
 )
 _OLDER_CLIENT: Final = (
     "this `sos` is of an older release than the node: use the one that the node runs"
@@ -52,6 +62,7 @@ class Credential(enum.StrEnum):
     """The kind of secret that signed a request."""
 
     ROOT_KEY = "root-key"
+    ACCESS_KEY = "access-key"
     CLUSTER_KEY = "cluster-key"
     DATA_DIRECTORY = "data-directory"
 
@@ -78,19 +89,53 @@ class AuthPolicy:
 
     barrier: Barrier = Barrier.REQUIRED
     accepts_cluster_key: bool = False
+    accepts_any_key: bool = False  # the handler authorizes ``Caller.login`` itself
     directory: DirectoryAccess = DirectoryAccess.NEVER
 
 
-ROOT_KEY_ONLY: Final = AuthPolicy()
+DEFAULT_AUTH: Final = AuthPolicy()
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Login:
+    """A valid access key or session, as this node's catalog has it."""
+
+    caller: S3Caller
+    context: Mapping[str, str]  # the condition keys of the request
+    denials: Mapping[Admin, str]  # the reason is "" for an action that is allowed
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Caller:
-    """The signer of a request. ``access_key`` is empty unless a root key signed."""
+    """The signer of a request. ``access_key`` is empty unless an access key signed."""
 
     credential: Credential
     proof: RequestSignature
+    secret: str = field(repr=False)  # also seals the secrets in the request's body
     access_key: str = ""
+    login: Login | None = None  # set exactly for ``Credential.ACCESS_KEY``
+
+    @property
+    def log_fields(self) -> dict[str, str]:
+        """The fields that name a signer other than root in the audit log."""
+        if self.login is None:
+            return {}
+        caller = self.login.caller
+        return {
+            "principal": caller.principal.arn,
+            "access_key": self.access_key,
+            **caller.log_fields,
+        }
+
+    def denial(self, needs: Admin | None) -> str:
+        """Return why the signer lacks an action, or "". None stands for the rights of root."""
+        if self.login is None:
+            return ""
+        if needs is None:
+            return "only the root key may do this"
+        if reason := self.login.denials[needs]:
+            return f"this needs the permission {needs}, as in {ADMINISTRATOR_POLICY}: {reason}"
+        return ""
 
 
 class NotAuthenticated(Exception):
@@ -129,6 +174,12 @@ def has_token(request: Request, token: str) -> bool:
     return hmac.compare_digest(*digests) and scheme.lower() == "bearer" and bool(token)
 
 
+def _verified(request: Request, secret: str) -> RequestSignature | None:
+    return RequestSignature.verified(
+        secret, method=request.method, path=request.path, headers=request.headers, body=request.body
+    )
+
+
 class AdminAuthenticator:
     """Authenticates the requests of one admin listener."""
 
@@ -142,7 +193,7 @@ class AdminAuthenticator:
         self._unverified_waiters = 0
 
     async def authenticate(
-        self, request: Request, policy: AuthPolicy, source: AccessKeys
+        self, request: Request, policy: AuthPolicy, source: AccessKeys, logins: ConsoleLogins | None
     ) -> Caller:
         """Consume the request's challenge and return its signer. Raises: NotAuthenticated."""
         headers = request.headers
@@ -150,30 +201,34 @@ class AdminAuthenticator:
             raise Forbidden(_OLDER_CLIENT if SIGNATURE_HEADER in headers else _NOT_SIGNED)
         if not self._challenges.is_open(headers[CHALLENGE_HEADER]):
             raise Forbidden(_NOT_SIGNED)
-        caller = self._signer(request, policy, source.root_key())
+        caller = self._signer(request, policy, source.root_key(), logins)
         if caller is None:
-            # The signer may be a new root key that this node has not applied yet.
+            # The signer may be a new key that this node has not applied yet.
             await self._catch_up_for_unverified(source)
         elif policy.barrier is not Barrier.ON_LEADER:
             is_current = await source.catch_up()
             if not is_current and policy.barrier is Barrier.REQUIRED:
                 raise Unconfirmed(_UNCONFIRMED, caller.access_key)
-        caller = self._signer(request, policy, source.root_key())
+        caller = self._signer(request, policy, source.root_key(), logins)
         if caller is None:
-            raise Forbidden(_UNKNOWN_SIGNER)
+            raise Forbidden(_UNKNOWN_KEY if ACCESS_KEY_HEADER in headers else _UNKNOWN_SIGNER)
         if not self._challenges.use(caller.proof.challenge):
             raise Forbidden(_NOT_SIGNED)
         return caller
 
-    def authenticate_reader(self, request: Request, root: AccessKeyRecord | None) -> Caller:
+    def authenticate_reader(
+        self, request: Request, root: AccessKeyRecord | None, logins: ConsoleLogins | None
+    ) -> Caller:
         """Return the signer of a read of the node's state. Raises: Forbidden.
 
         The state must be readable without a majority and before the cluster has formed. So there is
         no read barrier, and ``root`` may be unknown.
         """
-        caller = self._signer(request, AuthPolicy(accepts_cluster_key=True), root)
+        caller = self._signer(request, AuthPolicy(accepts_cluster_key=True), root, logins)
         if caller is None or not self._challenges.use(caller.proof.challenge):
             raise Forbidden(_NO_READ_CREDENTIAL)
+        if all(map(caller.denial, Admin)):
+            raise Forbidden(_NO_READ_CREDENTIAL, caller.access_key)
         return caller
 
     async def _catch_up_for_unverified(self, source: AccessKeys) -> None:
@@ -188,25 +243,34 @@ class AdminAuthenticator:
             self._unverified_waiters -= 1
 
     def _signer(
-        self, request: Request, policy: AuthPolicy, root: AccessKeyRecord | None
+        self,
+        request: Request,
+        policy: AuthPolicy,
+        root: AccessKeyRecord | None,
+        logins: ConsoleLogins | None,
     ) -> Caller | None:
         """Return the signer, if it is known. Raises: Forbidden, if a revoked ``root`` signed."""
         for credential, secret in self._secrets(request, policy, root):
-            proof = RequestSignature.verified(
-                secret,
-                method=request.method,
-                path=request.path,
-                headers=request.headers,
-                body=request.body,
-            )
+            proof = _verified(request, secret)
             if proof is None:
                 continue
             if root is None or credential is not Credential.ROOT_KEY:
-                return Caller(credential=credential, proof=proof)
+                return Caller(credential=credential, proof=proof, secret=secret)
             if not root.enabled:
                 raise Forbidden(_REVOKED.format(access_key=root.access_key), root.access_key)
-            return Caller(credential=credential, proof=proof, access_key=root.access_key)
-        return None
+            return Caller(
+                credential=credential, proof=proof, secret=secret, access_key=root.access_key
+            )
+        login = logins.named_by(request) if logins else None
+        if login is None or (proof := _verified(request, login.caller.secret_key)) is None:
+            return None
+        return Caller(
+            credential=Credential.ACCESS_KEY,
+            proof=proof,
+            secret=login.caller.secret_key,
+            access_key=login.caller.access_key,
+            login=login,
+        )
 
     def _secrets(
         self, request: Request, policy: AuthPolicy, root: AccessKeyRecord | None

@@ -19,7 +19,15 @@ from sos.base.telemetry import log
 from sos.net.listener import Listener, adopt
 
 _LENGTH: Final = struct.Struct(">I")
-_REQUEST_FIELDS: Final = ("method", "path", "headers", "body", "client", "is_console_call")
+_REQUEST_FIELDS: Final = (
+    "method",
+    "path",
+    "headers",
+    "body",
+    "client",
+    "scheme",
+    "is_console_call",
+)
 _REQUEST_BYTES_MAX: Final = 1024 * 1024
 _RESPONSE_BYTES_MAX: Final = 1024 * 1024 * 1024
 _ACCEPTS_PER_TURN: Final = 8  # so that a burst of probes cannot delay a heartbeat

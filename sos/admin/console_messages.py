@@ -33,12 +33,14 @@ class Profile:
 
     is_plain_key: bool  # a key of `sos key`, to which no identity policy applies
     may_see_cluster: bool
+    admin_actions: tuple[str, ...]
     buckets: tuple[str, ...]  # the key's limits, which tell the page where to start
     prefixes: tuple[str, ...]
     expires_ms: int  # 0 for never
     name: str = ""  # of a user or a person
     issuer: str = ""  # the display name of a person's issuer
     account: str = ""  # empty for a plain key
+    sessions_ended_ms: int | None = None  # only for a user's key; 0 for never
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

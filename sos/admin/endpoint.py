@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import ssl
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from dataclasses import field
 from typing import Final
 
@@ -30,6 +30,8 @@ class AdminEndpoint(Address):
     tls: ssl.SSLContext | None = None
     token: str = field(default="", repr=False)
     secrets: tuple[str, ...] = field(default=(), repr=False)  # a root secret or a cluster key
+    # For a secret that is not root's, the headers that name its access key.
+    signers: Mapping[str, dict[str, str]] = field(default_factory=dict, repr=False, compare=False)
     # Clients call this with their method and timeout before they connect. It raises AdminRefused if
     # the wrong cluster answers, and AdminUnreachable if none does.
     check: Callable[[str, float], None] | None = field(default=None, repr=False, compare=False)

@@ -178,6 +178,7 @@ class HttpServer:
             headers={name.lower(): value for name, value in raw.headers.items()},
             body=body,
             client=connection.host,
+            scheme="http" if raw.get_extra_info("ssl_object") is None else "https",
         )
         if self._is_coalesced(request):
             return encode(await self._share(request))

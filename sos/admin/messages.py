@@ -25,6 +25,7 @@ class Request:
     headers: dict[str, str]  # ASCII, with lower-case names
     body: bytes
     client: str = ""  # the peer's IP address
+    scheme: str = "http"
     is_console_call: bool = False  # see console_calls.py; no HTTP request can set this
 
 

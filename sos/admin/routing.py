@@ -11,9 +11,11 @@ from typing import TYPE_CHECKING, Any, Final, Generic, NoReturn, Protocol, TypeV
 import msgspec
 
 from sos.admin.audit import Audit
-from sos.admin.authentication import ROOT_KEY_ONLY, AuthPolicy, Caller
+from sos.admin.authentication import DEFAULT_AUTH, AuthPolicy, Caller
 from sos.admin.messages import READ_METHODS, JsonObject, Response, error_response
 from sos.admin.signing import Challenges
+from sos.base.admin_actions import Admin
+from sos.base.validation import in_words
 
 if TYPE_CHECKING:
     from sos.admin.stores.backups import GcHolds, LifecyclePauses
@@ -127,7 +129,8 @@ class Route(Generic[Body]):
     handler: Handler[Body]
     body: type[Body]
     audit: Audit
-    auth: AuthPolicy = ROOT_KEY_ONLY
+    needs: Admin | None = None  # without an action, no policy opens the route
+    auth: AuthPolicy = DEFAULT_AUTH
 
     def decode(self, payload: bytes) -> Body:
         """Decode and validate a body. An empty body counts as ``{}``. Raises: ValueError."""
@@ -144,7 +147,10 @@ class Route(Generic[Body]):
             if unknown:
                 # A newer client recognizes a node that is too old for a field by this wording.
                 raise ValueError(f"unknown: {', '.join(unknown)}")
-        return msgspec.convert(document, self.body)
+        try:
+            return msgspec.convert(document, self.body)
+        except msgspec.ValidationError as error:
+            raise ValueError(in_words(error)) from error
 
 
 async def _not_found(*_: object) -> Response:
@@ -155,7 +161,12 @@ async def _method_not_allowed(_: PublicCall) -> Response:
     return error_response(405, "only GET")
 
 
-_UNKNOWN_PROTECTED: Final = Route(handler=_not_found, body=JsonObject, audit=Audit("unknown"))
+_UNKNOWN_PROTECTED: Final = Route(
+    handler=_not_found,
+    body=JsonObject,
+    audit=Audit("unknown"),
+    auth=AuthPolicy(accepts_any_key=True),
+)
 
 
 class RouteTable:
@@ -172,13 +183,16 @@ class RouteTable:
         *,
         body: type[Body],
         audit: Audit,
-        auth: AuthPolicy = ROOT_KEY_ONLY,
+        needs: Admin | None = None,
+        auth: AuthPolicy = DEFAULT_AUTH,
     ) -> Callable[[Handler[Body]], Handler[Body]]:
         """Declare an authenticated route. A ValueError from its handler becomes a 400."""
 
         def declare(handler: Handler[Body]) -> Handler[Body]:
             assert (method, path) not in self._routes
-            self._routes[method, path] = Route(handler=handler, body=body, audit=audit, auth=auth)
+            self._routes[method, path] = Route(
+                handler=handler, body=body, audit=audit, needs=needs, auth=auth
+            )
             return handler
 
         return declare

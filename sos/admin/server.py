@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from sos.admin.audit import Audit, AuditLog
 from sos.admin.authentication import (
@@ -25,9 +25,12 @@ from sos.admin.messages import (
 )
 from sos.admin.routes import ROUTES
 from sos.admin.routing import AdminBackend, Body, Call, NotInCluster, PublicCall, PublicRoute, Route
-from sos.admin.signing import SIGNATURE_HEADER, Challenges
+from sos.admin.signing import ACCESS_KEY_HEADER, SIGNATURE_HEADER, Challenges
 from sos.base.clock import Clock, IdSource
 from sos.base.errors import FatalStop, OutcomeUnknown, Refusal, Unavailable, shortage_of
+
+if TYPE_CHECKING:
+    from sos.admin.stores.logins import ConsoleLogins
 
 _NOT_IN_CLUSTER: Final = "this node does not belong to a cluster yet: ask a member with --admin"
 _SEALED_TYPE: Final = "application/octet-stream"
@@ -79,8 +82,9 @@ class AdminServer:
         if (stores := self._backend.stores()) is not None:
             with suppress(Unavailable):
                 root = stores.keys.root_key()
+        logins = await self._logins(request)
         try:
-            caller = self._authenticator.authenticate_reader(request, root)
+            caller = self._authenticator.authenticate_reader(request, root, logins)
         except NotAuthenticated as error:
             # Commands first ask without a credential, which is not worth a warning.
             if request.headers.keys() & {"authorization", SIGNATURE_HEADER}:
@@ -95,8 +99,11 @@ class AdminServer:
         if stores is None:
             # A starting node does not know the root key yet. A 403 would make the client give up.
             raise NotInCluster
+        logins = await self._logins(request)
         try:
-            caller = await self._authenticator.authenticate(request, route.auth, stores.keys)
+            caller = await self._authenticator.authenticate(
+                request, route.auth, stores.keys, logins
+            )
         except NotAuthenticated as error:
             self._audit.refusal(route.audit, request, error)
             return error_response(error.status, str(error))
@@ -104,6 +111,11 @@ class AdminServer:
         response = await self._map_errors(request, _call_handler(route, call, request.body))
         self._audit.action(route.audit, request, caller, response)
         return _sealed(response, caller)
+
+    async def _logins(self, request: Request) -> ConsoleLogins | None:
+        """Load the policy evaluator only for a request that names an access key."""
+        stores = self._backend.stores()
+        return await stores.logins() if stores and ACCESS_KEY_HEADER in request.headers else None
 
     async def _map_errors(self, request: Request, work: Awaitable[Response]) -> Response:
         """Return the response of ``work``, or the response for the error that it raises."""
@@ -131,6 +143,8 @@ def _sealed(response: Response, caller: Caller) -> Response:
 
 
 async def _call_handler(route: Route[Body], call: Call, payload: bytes) -> Response:
+    if not route.auth.accepts_any_key and (denial := call.caller.denial(route.needs)):
+        return error_response(403, denial)
     try:
         return await route.handler(call, route.decode(payload))
     except Refusal as error:

@@ -19,6 +19,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from math import inf
 from typing import Final
+from urllib.parse import quote
 
 from sos.base.cipher import ChaCha20Poly1305, InvalidTag
 from sos.base.clock import Clock, IdSource
@@ -26,6 +27,8 @@ from sos.base.clock import Clock, IdSource
 CHALLENGE_PATH: Final = "/challenge"
 CHALLENGE_HEADER: Final = "x-sos-challenge"
 SIGNATURE_HEADER: Final = "x-sos-signature"
+ACCESS_KEY_HEADER: Final = "x-sos-access-key"
+TOKEN_HEADER: Final = "x-sos-session-token"  # noqa: S105 - a header's name
 RANDOM_BYTES: Final = 16  # the size of a challenge and of a nonce
 _NONCE_HEADER: Final = "x-sos-nonce"
 _CIPHER_NONCE: Final = bytes(12)  # constant, because each key seals only one message
@@ -86,6 +89,12 @@ class RequestSignature:
             return ChaCha20Poly1305(self.response_key).decrypt(_CIPHER_NONCE, sealed, None)
         except InvalidTag:
             return None
+
+
+def signer_headers(access_key: str, session_token: str) -> dict[str, str]:
+    """Return the headers that name a signer other than the root key."""
+    fields = {ACCESS_KEY_HEADER: access_key, TOKEN_HEADER: session_token}
+    return {name: quote(text, errors="replace") for name, text in fields.items() if text}
 
 
 def seal_secret(secret: str, text: str, *, salt: bytes) -> str:

@@ -1,4 +1,4 @@
-"""The credentials of admin commands, and requests that are signed with the root secret key.
+"""The credentials of admin commands, and requests that root or an administrator signs.
 
 A secret comes from a node's data directory or from the environment. It signs requests, and is never
 sent.
@@ -16,7 +16,7 @@ import click
 
 from sos.admin.client import AdminRefused, request_json
 from sos.admin.messages import JsonObject
-from sos.admin.signing import RANDOM_BYTES, seal_secret
+from sos.admin.signing import RANDOM_BYTES, seal_secret, signer_headers
 from sos.base.errors import ConfigProblems
 from sos.cli.minio.variables import Variables, root_login
 from sos.cli.options import DIRECTORY, CommandFailed, fail
@@ -50,7 +50,33 @@ def has_root_secret(data: str | None) -> bool:
     return data is not None or bool(environment_root_secret())
 
 
-def root_secret(data: str | None) -> str:
+def own_signer() -> dict[str, dict[str, str]]:
+    """Return the secret in the AWS variables, if any, with the headers that name its key.
+
+    The variables may be meant for another store, so they count only if an admin port is named.
+    """
+    context = click.get_current_context(silent=True)
+    is_admin_given = context is not None and getattr(context.obj, "is_admin_given", False)
+    access_key, secret, token = (
+        os.environ.get(f"AWS_{name}", "").strip()
+        for name in ("ACCESS_KEY_ID", "SECRET_ACCESS_KEY", "SESSION_TOKEN")
+    )
+    if not (is_admin_given and access_key and secret and secret.isprintable()):
+        return {}
+    return {secret: signer_headers(access_key, token)}
+
+
+def signing_secret(data: str | None) -> str:
+    """Return the root secret key, or else the user's own. Raises: CommandFailed."""
+    if not has_root_secret(data) and (signer := own_signer()):
+        return next(iter(signer))
+    alternative = (
+        ". With your own key, export SOS_ADMIN, AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"
+    )
+    return root_secret(data, alternative)
+
+
+def root_secret(data: str | None, alternative: str = "") -> str:
     """Return the root secret key. Raises: CommandFailed, if there is none."""
     if data is not None:
         return _stored_secret(node_directory(data))
@@ -60,7 +86,7 @@ def root_secret(data: str | None) -> str:
         tried = f" (no root keys can be read from {directory!r})" if directory else ""
         fail(
             "the root secret key is needed: give --data DIR of a node, or export SOS_DATA or "
-            f"SOS_ROOT_SECRET_KEY{tried}",
+            f"SOS_ROOT_SECRET_KEY{tried}{alternative}",
             2,
         )
     return secret
@@ -145,7 +171,7 @@ def from_environment(variable: str) -> str:
 
 def seal_for_node(data: str | None, secret: str) -> str:
     """Encrypt a secret for a request body, which is signed but may travel in clear."""
-    return seal_secret(root_secret(data), secret, salt=secrets.token_bytes(RANDOM_BYTES))
+    return seal_secret(signing_secret(data), secret, salt=secrets.token_bytes(RANDOM_BYTES))
 
 
 def request_as_root(
@@ -153,9 +179,9 @@ def request_as_root(
 ) -> JsonObject:
     """Send a signed request and return its JSON result. Any failure ends the command."""
     try:
-        return request_json(admin, method, path, body=body, root_secret_key=root_secret(data))
+        return request_json(admin, method, path, body=body, root_secret_key=signing_secret(data))
     except AdminRefused as error:
-        if not str(error).endswith(("404: no such route", "405: only GET")):
+        if not str(error).startswith(("no such route (HTTP 404", "only GET (HTTP 405")):
             raise
         raise AdminRefused(
             f"the node at {admin} runs an older release without this command: ask an upgraded node"

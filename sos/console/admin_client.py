@@ -8,7 +8,7 @@ from dataclasses import replace
 
 from sos.admin import console_calls
 from sos.admin.messages import JsonObject, Request, RequestHandler, Response
-from sos.admin.signing import CHALLENGE_PATH, RANDOM_BYTES, RequestSignature
+from sos.admin.signing import CHALLENGE_PATH, RANDOM_BYTES, RequestSignature, signer_headers
 from sos.console.call import Caller
 from sos.console.responses import ConsoleError, NodeUnavailable
 from sos.s3.auth.signer import Credentials
@@ -55,9 +55,17 @@ class AdminClient:
             path=path,
             body=payload,
         )
-        client = caller.browser.address
+        key, browser = caller.credentials, caller.browser
+        headers = proof.headers | signer_headers(key.access_key, key.session_token)
         response = await self._exchange(
-            Request(method=method, path=path, headers=proof.headers, body=payload, client=client)
+            Request(
+                method=method,
+                path=path,
+                headers=headers,
+                body=payload,
+                client=browser.address,
+                scheme=browser.scheme,
+            )
         )
         plaintext = proof.unseal(response.body)
         if plaintext is None:  # Errors and the responses of public routes are not sealed.

@@ -12,6 +12,7 @@ from aiohttp import web
 
 from sos.admin import console_calls
 from sos.admin.messages import JsonObject
+from sos.base.admin_actions import Admin
 from sos.console.admin_client import AdminClient
 from sos.console.call import Call, Caller, read_json
 from sos.console.logins import Logins
@@ -73,7 +74,7 @@ class BucketRoutes:
     async def list_buckets(self, call: Call) -> web.StreamResponse:
         """Return the buckets that the key may list, or only the one in the parameter ``name``."""
         name = call.raw.query.get("name", "")
-        if await self._admin.is_root(call.session.credentials):
+        if await self._logins.has(call, Admin.BUCKETS):
             return respond_json({"buckets": await self._rows_with_usage(name)})
         try:
             rows = await self._listed_rows(call.caller, name)

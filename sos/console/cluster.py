@@ -1,4 +1,4 @@
-"""The routes of the cluster page, and root's access to the admin API."""
+"""The routes of the cluster page, and the pages' access to the admin API."""
 
 from __future__ import annotations
 
@@ -15,8 +15,11 @@ from aiohttp import web
 
 from sos.admin.console_messages import CLUSTER_ACTION
 from sos.admin.messages import JsonObject
+from sos.admin.routes import ROUTES
+from sos.base.admin_actions import Admin
 from sos.base.clock import Clock
 from sos.base.errors import Unavailable
+from sos.base.validation import text_form
 from sos.cluster.doctor.diagnosis import diagnose
 from sos.cluster.doctor.findings import Finding
 from sos.config.model import Config
@@ -38,7 +41,7 @@ _BOUND: Final = re.compile(r'\ble="([^"]+)"')
 
 class _AdminRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     method: Literal["GET", "POST"]
-    path: Annotated[str, msgspec.Meta(pattern=r"\A/[a-z0-9/_-]{1,64}\Z")]
+    path: Annotated[str, text_form("/[a-z0-9/_-]{1,64}", "a path such as /status")]
     body: JsonObject | None = None
 
 
@@ -57,7 +60,7 @@ class ClusterRoutes:
         self._clock = clock
         self._traffic = Traffic()
         self._scraping = asyncio.Lock()
-        self._protection: list[Finding] = []  # Only root may see these.
+        self._protection: list[Finding] = []  # These need sos:AdminCluster.
         self._protection_due_s = 0.0
 
     async def overview(self, call: Call) -> web.StreamResponse:
@@ -84,9 +87,10 @@ class ClusterRoutes:
         return respond_json({"findings": await self._findings(call, status)})
 
     async def admin(self, call: Call) -> web.StreamResponse:
-        """Call one admin route. The core checks the session's secret again."""
-        await self._require_root(call)
+        """Call one admin route. The core authorizes it, unless it is public."""
         request = await read_json(call.raw, _AdminRequest)
+        if request.method == "GET" and request.path in ROUTES.state_paths():
+            await self._require_cluster_right(call)
         reply = await self._admin.send(
             call.caller, request.method, request.path, request.body or {}
         )
@@ -98,7 +102,7 @@ class ClusterRoutes:
         """Kill or start a node of `sos demo`."""
         if not is_demo(self._config):
             raise ConsoleError(404, "Nodes can be killed and started only under `sos demo`.")
-        await self._require_root(call)
+        await self._require_cluster_right(call)
         request = await read_json(call.raw, _DemoAction)
         try:
             await control_node(self._config, request.action, request.node)
@@ -108,9 +112,9 @@ class ClusterRoutes:
             raise NodeUnavailable(str(error)) from error
         return respond_json({})
 
-    async def _require_root(self, call: Call) -> None:
-        if not await self._admin.is_root(call.session.credentials):
-            raise ConsoleError(403, "Only the root key may manage keys, quotas and the cluster.")
+    async def _require_cluster_right(self, call: Call) -> None:
+        if not await self._logins.has(call, Admin.CLUSTER):
+            raise ConsoleError(403, f"This needs the permission {Admin.CLUSTER}.")
 
     async def _require_cluster_access(self, call: Call) -> None:
         if not (call.session.is_plain_key or (await self._logins.profile(call)).may_see_cluster):
@@ -118,8 +122,8 @@ class ClusterRoutes:
 
     async def _findings(self, call: Call, status: JsonObject) -> list[JsonObject]:
         findings = diagnose(status)
-        with suppress(ConsoleError):  # The status is worth showing without root's findings.
-            if await self._admin.is_root(call.session.credentials):
+        with suppress(ConsoleError):  # The status is worth showing without these findings.
+            if await self._logins.has(call, Admin.CLUSTER):
                 findings += await self._protection_findings(call)
         return [_finding_json(finding) for finding in findings]
 

@@ -12,6 +12,7 @@ from aiohttp import web
 
 from sos.admin import console_calls
 from sos.admin.console_messages import Profile
+from sos.base.admin_actions import Admin
 from sos.base.clock import Clock
 from sos.base.telemetry import RateLimitedLog, log
 from sos.console.admin_client import AdminClient
@@ -127,12 +128,23 @@ class Logins:
         answer = await self._admin.ask_core("GET", console_calls.PROFILE, call.login)
         profile = msgspec.convert(answer, Profile)
         call.session.is_plain_key = profile.is_plain_key
+        if call.session.sessions_ended_ms is None:
+            call.session.sessions_ended_ms = profile.sessions_ended_ms
+        elif (profile.sessions_ended_ms or 0) > call.session.sessions_ended_ms:
+            self._sessions.end(call.session)
+            raise NotSignedIn("An administrator has ended your sessions. Sign in again.")
         return profile
+
+    async def has(self, call: Call, action: Admin) -> bool:
+        """Whether the login has an administrative action. Raises: ConsoleError."""
+        return action in (await self.profile(call)).admin_actions
 
     async def _check_key(self, call: Call, timeout_s: float) -> None:
         if not await self._is_valid(call.caller, timeout_s):
             self._sessions.end(call.session)
             raise NotSignedIn("The login's credentials were revoked or replaced, or have expired.")
+        if call.session.sessions_ended_ms is not None:
+            await self.profile(call)
 
     async def _may_sign_in(self, caller: Caller) -> bool:
         credentials = caller.credentials

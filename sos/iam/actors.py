@@ -23,6 +23,7 @@ class Operator:
     """A client of the admin port, which may do anything in ``account``. "" is the root account."""
 
     account: AccountId
+    log_fields: Mapping[str, str] = field(default_factory=dict)  # of a named administrator
 
     @property
     def signer(self) -> AccessKeyId:

@@ -27,6 +27,7 @@ from sos.catalog.schema.model import account_number
 from sos.catalog.schema.results import Rejection, Result
 from sos.catalog.store.views import View
 from sos.iam.actors import Actor, SignedCaller
+from sos.iam.administrators import guard_administrators
 from sos.iam.declaration import Step
 from sos.iam.errors import ConcurrentModification, LimitExceeded
 from sos.iam.scope import Scope
@@ -122,6 +123,7 @@ class Directory:
             master_keys=self._master_keys,
         )
         results = [step.run(scope) for step in steps]
+        guard_administrators(actor, draft)
         return _Plan(results, draft.command(actor.signer) if draft.has_changes else None)
 
     async def _commit(self, command: ChangeIdentities) -> bool:
@@ -150,6 +152,8 @@ def _audit(actor: Actor, client: str, step: Step, plan: _Plan, outcome: str) -> 
     if isinstance(actor, SignedCaller):
         line |= {"principal": actor.caller.principal.arn, "access_key": actor.caller.access_key}
         line |= actor.caller.log_fields
+    else:
+        line |= actor.log_fields
     # The arguments of a refused request may hold a secret that was pasted in place of an id.
     if plan.results:
         line["arguments"] = {

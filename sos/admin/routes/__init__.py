@@ -1,8 +1,8 @@
 """Every route of the admin port, in one module for each topic.
 
 A declaration gives the method, the path, the type of the JSON body, the audit log entry and the
-handler. A route requires the root secret key unless it is declared with ``public_get``. Public
-routes must not reveal the name of a key or an object. The port listens on loopback by default.
+handler. A route requires the root secret key or the policy action that it ``needs``, unless it is
+declared with ``public_get``. Public routes must not reveal the name of a key or an object.
 
 scripts/reference.py copies the docstrings of handlers and the descriptions of fields to
 docs/reference/admin-api.md.

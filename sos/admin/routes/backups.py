@@ -12,8 +12,12 @@ from sos.admin.bulk.frames import PROTOCOL, SESSION_PATH
 from sos.admin.messages import HOLD_LEASE_S, Response, json_response
 from sos.admin.routes.table import ROUTES, NoArguments, Page
 from sos.admin.routing import Call
+from sos.base.admin_actions import Admin
+from sos.base.validation import text_form
 
-_HoldId = Annotated[str, Meta(pattern=r"\A[0-9a-f]{32}\Z", description="The id of the hold.")]
+_HoldId = Annotated[
+    str, text_form("[0-9a-f]{32}", "32 hexadecimal digits", description="The id of the hold.")
+]
 _Number = Annotated[int, Meta(ge=0, le=(1 << 63) - 1)]
 _Bucket = Annotated[
     Annotated[str, Meta(min_length=1, max_length=63)] | None,
@@ -93,7 +97,13 @@ class Resumption(Struct, frozen=True, forbid_unknown_fields=True):
     reason: Annotated[_Reason | None, Meta(description="End only a pause with this reason.")] = None
 
 
-@ROUTES.route("GET", "/lifecycle", body=Page, audit=Audit("lifecycle.status", is_polled=True))
+@ROUTES.route(
+    "GET",
+    "/lifecycle",
+    body=Page,
+    needs=Admin.BUCKETS,
+    audit=Audit("lifecycle.status", is_polled=True),
+)
 async def list_pauses(call: Call, page: Page) -> Response:
     """Return the pause of the `cluster` or null, and one page of the paused `buckets`."""
     cluster = await call.stores.pauses.of_cluster()
@@ -105,6 +115,7 @@ async def list_pauses(call: Call, page: Page) -> Response:
     "POST",
     "/lifecycle/pause",
     body=Pause,
+    needs=Admin.BUCKETS,
     audit=Audit("lifecycle.pause", arguments=("bucket", "reason"), result=("changed",)),
 )
 async def pause_lifecycle(call: Call, pause: Pause) -> Response:
@@ -116,6 +127,7 @@ async def pause_lifecycle(call: Call, pause: Pause) -> Response:
     "POST",
     "/lifecycle/resume",
     body=Resumption,
+    needs=Admin.BUCKETS,
     audit=Audit("lifecycle.resume", arguments=("bucket", "reason"), result=("changed",)),
 )
 async def resume_lifecycle(call: Call, resumption: Resumption) -> Response:

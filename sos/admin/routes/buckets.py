@@ -14,6 +14,7 @@ from sos.admin.routing import Call
 from sos.admin.stores.bucket_deletion import DeletionPosition
 from sos.admin.stores.buckets import QuotaChange
 from sos.admin.stores.keys import ROOT_ACCOUNT
+from sos.base.admin_actions import Admin
 from sos.base.errors import Conflict
 from sos.catalog.schema.feed.changes import KEEP_MAX_S
 
@@ -73,7 +74,9 @@ async def _described(call: Call, name: str) -> Response:
     return json_response(asdict(await call.stores.buckets.describe(name)))
 
 
-@ROUTES.route("GET", "/buckets", body=Page, audit=Audit("bucket.list", is_polled=True))
+@ROUTES.route(
+    "GET", "/buckets", body=Page, needs=Admin.BUCKETS, audit=Audit("bucket.list", is_polled=True)
+)
 async def list_buckets(call: Call, page: Page) -> Response:
     """Return one page of `buckets`, with their usage. An empty page ends the listing."""
     rows = await call.stores.buckets.list_buckets(page.after)
@@ -81,7 +84,11 @@ async def list_buckets(call: Call, page: Page) -> Response:
 
 
 @ROUTES.route(
-    "GET", "/buckets/info", body=ExistingBucket, audit=Audit("bucket.info", arguments=("name",))
+    "GET",
+    "/buckets/info",
+    body=ExistingBucket,
+    needs=Admin.BUCKETS,
+    audit=Audit("bucket.info", arguments=("name",)),
 )
 async def describe_bucket(call: Call, bucket: ExistingBucket) -> Response:
     """Return a bucket as `sos bucket show --json` shows it. An unknown bucket gives 404."""
@@ -89,7 +96,11 @@ async def describe_bucket(call: Call, bucket: ExistingBucket) -> Response:
 
 
 @ROUTES.route(
-    "POST", "/buckets", body=NewBucket, audit=Audit("bucket.create", arguments=("name", "account"))
+    "POST",
+    "/buckets",
+    body=NewBucket,
+    needs=Admin.BUCKETS,
+    audit=Audit("bucket.create", arguments=("name", "account")),
 )
 async def create_bucket(call: Call, bucket: NewBucket) -> Response:
     """Create a bucket as CreateBucket does, and return it. A name that is taken gives 409."""
@@ -103,6 +114,7 @@ async def create_bucket(call: Call, bucket: NewBucket) -> Response:
     "POST",
     "/buckets/delete",
     body=Deletion,
+    needs=Admin.BUCKETS,
     audit=Audit("bucket.delete", arguments=("name", "force"), result=("state",), is_polled=True),
 )
 async def delete_bucket(call: Call, deletion: Deletion) -> Response:
@@ -122,6 +134,7 @@ async def delete_bucket(call: Call, deletion: Deletion) -> Response:
     "POST",
     "/buckets/public",
     body=PublicPrefix,
+    needs=Admin.BUCKETS,
     audit=Audit("bucket.public", arguments=("name", "prefix")),
 )
 async def make_public(call: Call, public: PublicPrefix) -> Response:
@@ -134,6 +147,7 @@ async def make_public(call: Call, public: PublicPrefix) -> Response:
     "POST",
     "/buckets/private",
     body=ExistingBucket,
+    needs=Admin.BUCKETS,
     audit=Audit("bucket.private", arguments=("name",), result=("is_public",)),
 )
 async def make_private(call: Call, bucket: ExistingBucket) -> Response:
@@ -146,6 +160,7 @@ async def make_private(call: Call, bucket: ExistingBucket) -> Response:
     "POST",
     "/buckets/allow-namesakes",
     body=ExistingBucket,
+    needs=Admin.BUCKETS,
     audit=Audit("bucket.allow_namesakes", arguments=("name",), result=("allowed",)),
 )
 async def allow_namesakes(call: Call, bucket: ExistingBucket) -> Response:
@@ -158,6 +173,7 @@ async def allow_namesakes(call: Call, bucket: ExistingBucket) -> Response:
     "POST",
     "/buckets/quota",
     body=NewQuota,
+    needs=Admin.BUCKETS,
     audit=Audit("bucket.quota", arguments=NewQuota.__struct_fields__),
 )
 async def set_quota(call: Call, quota: NewQuota) -> Response:
@@ -175,6 +191,7 @@ async def set_quota(call: Call, quota: NewQuota) -> Response:
     "POST",
     "/buckets/erasure",
     body=BucketErasure,
+    needs=Admin.BUCKETS,
     audit=Audit("bucket.erasure", arguments=BucketErasure.__struct_fields__, result=("state",)),
 )
 async def set_bucket_erasure(call: Call, new: BucketErasure) -> Response:
@@ -199,6 +216,7 @@ async def _feed(call: Call, name: str) -> Response:
     "GET",
     "/buckets/changes",
     body=ExistingBucket,
+    needs=Admin.BUCKETS,
     audit=Audit("bucket.changes.status", arguments=("name",)),
 )
 async def describe_feed(call: Call, bucket: ExistingBucket) -> Response:
@@ -210,6 +228,7 @@ async def describe_feed(call: Call, bucket: ExistingBucket) -> Response:
     "POST",
     "/buckets/changes/enable",
     body=NewFeed,
+    needs=Admin.BUCKETS,
     audit=Audit("bucket.changes.enable", arguments=NewFeed.__struct_fields__),
 )
 async def enable_feed(call: Call, feed: NewFeed) -> Response:
@@ -222,6 +241,7 @@ async def enable_feed(call: Call, feed: NewFeed) -> Response:
     "POST",
     "/buckets/changes/disable",
     body=ExistingBucket,
+    needs=Admin.BUCKETS,
     audit=Audit("bucket.changes.disable", arguments=("name",)),
 )
 async def disable_feed(call: Call, bucket: ExistingBucket) -> Response:

@@ -5,24 +5,34 @@ from __future__ import annotations
 from dataclasses import asdict
 from typing import Annotated, Final
 
-from msgspec import Meta, Struct
+from msgspec import Struct
 
 from sos.admin.audit import Audit
 from sos.admin.authentication import AuthPolicy, Barrier
 from sos.admin.messages import JsonObject, Response, json_response
 from sos.admin.routes.table import ROUTES
 from sos.admin.routing import Call
+from sos.base.admin_actions import Admin
+from sos.base.validation import text_form
 
 # A compacting node applies no entries, so it may be unable to pass a read barrier.
 _WHILE_COMPACTING: Final = AuthPolicy(barrier=Barrier.BEST_EFFORT)
 
 
 class StartCompaction(Struct, frozen=True, forbid_unknown_fields=True):
-    name: Annotated[str, Meta(pattern=r"\A[a-z0-9-]{1,32}\Z", description="The member's name.")]
+    name: Annotated[
+        str,
+        text_form(
+            "[a-z0-9-]{1,32}",
+            "1 to 32 lowercase letters, digits or hyphens",
+            description="The member's name.",
+        ),
+    ]
     request: Annotated[
         str,
-        Meta(
-            pattern=r"\A[0-9a-f]{1,64}\Z",
+        text_form(
+            "[0-9a-f]{1,64}",
+            "1 to 64 hexadecimal digits",
             description="A random hexadecimal id. Repeating a request has no effect.",
         ),
     ]
@@ -32,6 +42,7 @@ class StartCompaction(Struct, frozen=True, forbid_unknown_fields=True):
     "GET",
     "/compaction",
     body=JsonObject,
+    needs=Admin.CLUSTER,
     audit=Audit("compaction.status", is_polled=True),
     auth=_WHILE_COMPACTING,
 )
@@ -44,6 +55,7 @@ async def compaction_progress(call: Call, _: JsonObject) -> Response:
     "POST",
     "/compaction",
     body=StartCompaction,
+    needs=Admin.CLUSTER,
     audit=Audit("compaction.start", arguments=("name", "request")),
 )
 async def start_compaction(call: Call, start: StartCompaction) -> Response:

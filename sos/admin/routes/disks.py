@@ -13,6 +13,7 @@ from sos.admin.authentication import AuthPolicy, Barrier
 from sos.admin.messages import Response, json_response
 from sos.admin.routes.table import ROUTES, NoArguments
 from sos.admin.routing import Call
+from sos.base.admin_actions import Admin
 
 # The list helps to diagnose a cluster that has no leader.
 _LOCAL = AuthPolicy(barrier=Barrier.BEST_EFFORT)
@@ -42,7 +43,12 @@ class NewDisk(NamedDisk, frozen=True, forbid_unknown_fields=True):
 
 
 @ROUTES.route(
-    "GET", "/disks", body=NoArguments, audit=Audit("disk.list", is_polled=True), auth=_LOCAL
+    "GET",
+    "/disks",
+    body=NoArguments,
+    needs=Admin.CLUSTER,
+    audit=Audit("disk.list", is_polled=True),
+    auth=_LOCAL,
 )
 async def list_disks(call: Call, _: NoArguments) -> Response:
     """List this node's disks, with their states, space and the progress of a drain."""

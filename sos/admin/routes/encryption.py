@@ -11,6 +11,7 @@ from sos.admin.messages import JsonObject, Response, json_response
 from sos.admin.routes.table import ROUTES, NoArguments
 from sos.admin.routing import Call
 from sos.admin.signing import unseal_secret
+from sos.base.admin_actions import Admin
 from sos.config.cluster_key import check_new_key
 
 
@@ -18,7 +19,9 @@ class DefaultEncryption(Struct, frozen=True, forbid_unknown_fields=True):
     is_enabled: Annotated[bool, Meta(description="Whether every new object is encrypted.")]
 
 
-@ROUTES.route("GET", "/encryption", body=JsonObject, audit=Audit("encryption.status"))
+@ROUTES.route(
+    "GET", "/encryption", body=JsonObject, needs=Admin.CLUSTER, audit=Audit("encryption.status")
+)
 async def show_default_encryption(call: Call, _: JsonObject) -> Response:
     """Return `is_enabled`, which says whether SSE-S3 is the default in every bucket."""
     return json_response({"is_enabled": await call.stores.buckets.has_default_encryption()})
@@ -28,6 +31,7 @@ async def show_default_encryption(call: Call, _: JsonObject) -> Response:
     "POST",
     "/encryption",
     body=DefaultEncryption,
+    needs=Admin.CLUSTER,
     audit=Audit("encryption.set", arguments=("is_enabled",)),
 )
 async def set_default_encryption(call: Call, wanted: DefaultEncryption) -> Response:

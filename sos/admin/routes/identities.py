@@ -10,7 +10,9 @@ from sos.admin.audit import Audit
 from sos.admin.messages import JsonObject, Response, json_response
 from sos.admin.routes.table import ROUTES
 from sos.admin.routing import Call
+from sos.admin.signing import unseal_secret
 from sos.admin.stores.keys import ROOT_ACCOUNT
+from sos.base.admin_actions import Admin
 from sos.catalog.schema.identities import IdentityKind
 
 # The actions of a request run without a pause, in the event loop that Raft shares.
@@ -40,7 +42,13 @@ class Actions(Struct, frozen=True, forbid_unknown_fields=True):
             raise ValueError(f"one request makes 1 to {_ACTIONS_MAX} changes")
 
 
-@ROUTES.route("POST", "/iam", body=Actions, audit=Audit("iam.run", arguments=("account",)))
+@ROUTES.route(
+    "POST",
+    "/iam",
+    body=Actions,
+    needs=Admin.IDENTITIES,
+    audit=Audit("iam.run", arguments=("account",)),
+)
 async def run_actions(call: Call, body: Actions) -> Response:
     """Run [IAM actions](iam-api.md) as one atomic change, and return their `results` in order.
 
@@ -50,9 +58,12 @@ async def run_actions(call: Call, body: Actions) -> Response:
     """
     identities = await call.stores.identities()
     steps = [
-        identities.step(one.action, one.arguments, one.sealed_arguments) for one in body.actions
+        identities.step(one.action, one.arguments, one.sealed_arguments, call.caller.secret)
+        for one in body.actions
     ]
-    return await identities.run(body.account, steps, client=call.client)
+    return await identities.run(
+        body.account, steps, client=call.client, log_fields=call.caller.log_fields
+    )
 
 
 class Question(Struct, frozen=True, forbid_unknown_fields=True):
@@ -73,6 +84,7 @@ class Question(Struct, frozen=True, forbid_unknown_fields=True):
     "POST",
     "/iam/explain",
     body=Question,
+    needs=Admin.IDENTITIES,
     audit=Audit("policy.explain", arguments=("account", "name", "action")),
 )
 async def explain_access(call: Call, question: Question) -> Response:
@@ -98,3 +110,26 @@ def _parse_context(pairs: tuple[str, ...]) -> dict[str, str]:
             raise ValueError(f"{pair!r}: give each condition key once, as KEY=VALUE")
         context[key] = value
     return context
+
+
+class IssuerQuestion(Struct, frozen=True, forbid_unknown_fields=True):
+    url: Annotated[str, Meta(max_length=300, description="By default, the token's issuer.")] = ""
+    sealed_token: Annotated[str, Meta(description="Encrypted like `sealed_secret_key`.")] = ""
+    account: _Account = ROOT_ACCOUNT
+
+
+@ROUTES.route(
+    "POST",
+    "/iam/check-issuer",
+    body=IssuerQuestion,
+    audit=Audit("issuer.check", arguments=("account", "url")),
+    needs=Admin.IDENTITIES,
+)
+async def check_issuer(call: Call, question: IssuerQuestion) -> Response:
+    """Check a registered issuer or a token. Each of the `steps` has `step`, `result`, `detail`."""
+    token = question.sealed_token and unseal_secret(call.caller.secret, question.sealed_token)
+    if token is None:
+        raise ValueError("sealed_token was not sealed with the caller's secret key")
+    identities = await call.stores.identities()
+    findings = await identities.check_issuer(question.account, question.url, token)
+    return json_response({"steps": [finding._asdict() for finding in findings]})

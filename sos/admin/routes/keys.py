@@ -20,6 +20,7 @@ from sos.admin.routes.table import ROUTES, NoArguments, Page
 from sos.admin.routing import Call
 from sos.admin.signing import unseal_secret
 from sos.admin.stores.keys import ROOT_ACCOUNT, KeyChange, KeyLimits, KeyPair, KeyRow
+from sos.base.admin_actions import Admin
 
 _NAME_CHARS_MAX: Final = 64
 _LIFETIME_S_MAX: Final = 100 * 365 * 86400
@@ -54,7 +55,7 @@ class NewKey(Struct, frozen=True, forbid_unknown_fields=True):
     ] = None
     access_key: Annotated[str | None, Meta(description="The id of a pair to import.")] = None
     sealed_secret_key: Annotated[
-        str | None, Meta(description="Its secret, encrypted with the root secret key.")
+        str | None, Meta(description="Its secret, encrypted with the signer's secret key.")
     ] = None
 
     def __post_init__(self) -> None:
@@ -98,7 +99,7 @@ class ExistingKey(Struct, frozen=True):
     access_key: Annotated[str, Meta(description="The id of an existing key.")]
 
 
-@ROUTES.route("GET", "/keys", body=Page, audit=Audit("key.list"))
+@ROUTES.route("GET", "/keys", body=Page, needs=Admin.IDENTITIES, audit=Audit("key.list"))
 async def list_keys(call: Call, page: Page) -> Response:
     """Return one page of `keys`, without secrets. An empty page ends the listing.
 
@@ -126,6 +127,7 @@ def _key_document(row: KeyRow) -> JsonObject:
     "POST",
     "/keys",
     body=NewKey,
+    needs=Admin.IDENTITIES,
     audit=Audit(
         "key.create",
         arguments=tuple(name for name in NewKey.__struct_fields__ if name != "sealed_secret_key"),
@@ -148,23 +150,21 @@ async def create_key(call: Call, key: NewKey) -> Response:
     )
     if key.access_key is None or key.sealed_secret_key is None:
         return json_response((await call.stores.keys.create(limits))._asdict())
-    pair = _imported_pair(
-        key.access_key, key.sealed_secret_key, call.stores.keys.root_key().secret_key
-    )
+    pair = _imported_pair(key.access_key, key.sealed_secret_key, call)
     await call.stores.keys.import_pair(pair, limits)
     return json_response({"access_key": pair.access_key})
 
 
-def _imported_pair(access_key: str, sealed: str, root_secret: str) -> KeyPair:
+def _imported_pair(access_key: str, sealed: str, call: Call) -> KeyPair:
     """Unseal and validate a pair. Errors quote neither half, which may have been swapped."""
     if not _IMPORTED_ID.fullmatch(access_key):
         raise ValueError("an access key has 3 to 128 of A-Z, a-z, 0-9 and . _ @ + : ~ -")
-    secret = unseal_secret(root_secret, sealed)
+    secret = unseal_secret(call.caller.secret, sealed)
     if secret is None:
-        raise ValueError("sealed_secret_key was not sealed with the root secret key")
+        raise ValueError("sealed_secret_key was not sealed with the signer's secret key")
     if len(secret) not in _SECRET_CHARS or not secret.isprintable():
         raise ValueError("a secret key is one line of 8 to 128 printable characters")
-    if secret == root_secret:
+    if secret == call.stores.keys.root_key().secret_key:
         raise ValueError("this is the root secret key, which would give the key every right")
     return KeyPair(access_key, secret)
 
@@ -173,6 +173,7 @@ def _imported_pair(access_key: str, sealed: str, root_secret: str) -> KeyPair:
     "POST",
     "/keys/limit",
     body=NewLimits,
+    needs=Admin.IDENTITIES,
     audit=Audit("key.limit", arguments=NewLimits.__struct_fields__),
 )
 async def limit_key(call: Call, limits: NewLimits) -> Response:
@@ -201,6 +202,7 @@ async def limit_key(call: Call, limits: NewLimits) -> Response:
     "POST",
     "/keys/rotate",
     body=ExistingKey,
+    needs=Admin.IDENTITIES,
     audit=Audit("key.rotate", arguments=("access_key",), result=("access_key",)),
 )
 async def rotate_key(call: Call, key: ExistingKey) -> Response:
@@ -218,13 +220,19 @@ async def rotate_key(call: Call, key: ExistingKey) -> Response:
 
 
 @ROUTES.route(
-    "POST", "/keys/revoke", body=ExistingKey, audit=Audit("key.revoke", arguments=("access_key",))
+    "POST",
+    "/keys/revoke",
+    body=ExistingKey,
+    needs=Admin.IDENTITIES,
+    audit=Audit("key.revoke", arguments=("access_key",)),
 )
 async def revoke_key(call: Call, key: ExistingKey) -> Response:
     """Revoke an access key on every node. An unknown key gives 404."""
+    is_root = key.access_key == call.stores.keys.root_key().access_key
+    if is_root and call.caller.login is not None:
+        return error_response(403, "only the root key may revoke the root key")
     if not await call.stores.keys.revoke(key.access_key):
         return error_response(404, f"no such access key: {key.access_key}")
-    is_root = key.access_key == call.stores.keys.root_key().access_key
     return json_response({"access_key": key.access_key, "root": is_root})
 
 
@@ -258,7 +266,7 @@ class NewAccount(Struct, frozen=True):
             )
 
 
-@ROUTES.route("GET", "/accounts", body=Page, audit=Audit("account.list"))
+@ROUTES.route("GET", "/accounts", body=Page, needs=Admin.IDENTITIES, audit=Audit("account.list"))
 async def list_accounts(call: Call, page: Page) -> Response:
     """Return one page of `accounts`. An empty page ends the listing."""
     rows = await call.stores.keys.list_accounts(page.after)
@@ -269,6 +277,7 @@ async def list_accounts(call: Call, page: Page) -> Response:
     "POST",
     "/accounts",
     body=NewAccount,
+    needs=Admin.IDENTITIES,
     audit=Audit("account.create", arguments=("name",), result=("number",)),
 )
 async def create_account(call: Call, account: NewAccount) -> Response:

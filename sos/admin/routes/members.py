@@ -12,6 +12,7 @@ from sos.admin.authentication import AuthPolicy, Barrier, DirectoryAccess
 from sos.admin.messages import JsonObject, Response, json_response
 from sos.admin.routes.table import ROUTES, NoArguments
 from sos.admin.routing import Call
+from sos.base.admin_actions import Admin
 from sos.catalog.schema.replicas.erasure import parse_scheme
 from sos.catalog.schema.replicas.placement import AWAY_MAX_S
 from sos.cluster.root_key_sync import DIRECTORY_SIGNER
@@ -79,7 +80,9 @@ class NewErasureAge(Struct, frozen=True, forbid_unknown_fields=True):
     ]
 
 
-@ROUTES.route("GET", "/cluster/settings", body=NoArguments, audit=Audit("cluster.show"))
+@ROUTES.route(
+    "GET", "/cluster/settings", body=NoArguments, needs=Admin.CLUSTER, audit=Audit("cluster.show")
+)
 async def show_settings(call: Call, _: NoArguments) -> Response:
     """Return `replicas`, `erasure`, their delays, the `write_quorum` and the losses survived."""
     return json_response(asdict(await call.stores.replication.show()))
@@ -89,6 +92,7 @@ async def show_settings(call: Call, _: NoArguments) -> Response:
     "POST",
     "/cluster/replicas",
     body=NewReplicas,
+    needs=Admin.CLUSTER,
     audit=Audit("cluster.set_replicas", arguments=("replicas", "confirm", "dry_run")),
 )
 async def set_replicas(call: Call, new: NewReplicas) -> Response:
@@ -105,6 +109,7 @@ async def set_replicas(call: Call, new: NewReplicas) -> Response:
     "POST",
     "/cluster/repair-after",
     body=NewRepairDelay,
+    needs=Admin.CLUSTER,
     audit=Audit("cluster.set_repair_after", arguments=("repair_after_s",)),
 )
 async def set_repair_delay(call: Call, new: NewRepairDelay) -> Response:
@@ -116,6 +121,7 @@ async def set_repair_delay(call: Call, new: NewRepairDelay) -> Response:
     "POST",
     "/cluster/erasure",
     body=NewErasure,
+    needs=Admin.CLUSTER,
     audit=Audit("cluster.set_erasure", arguments=NewErasure.__struct_fields__),
 )
 async def set_erasure(call: Call, new: NewErasure) -> Response:
@@ -134,6 +140,7 @@ async def set_erasure(call: Call, new: NewErasure) -> Response:
     "POST",
     "/cluster/erasure-after",
     body=NewErasureAge,
+    needs=Admin.CLUSTER,
     audit=Audit("cluster.set_erasure_after", arguments=("erasure_after_s",)),
 )
 async def set_erasure_age(call: Call, new: NewErasureAge) -> Response:
@@ -141,7 +148,13 @@ async def set_erasure_age(call: Call, new: NewErasureAge) -> Response:
     return json_response(asdict(await call.stores.replication.set_erasure_age(new.erasure_after_s)))
 
 
-@ROUTES.route("POST", "/cluster/raise-level", body=NoArguments, audit=Audit("cluster.raise_level"))
+@ROUTES.route(
+    "POST",
+    "/cluster/raise-level",
+    body=NoArguments,
+    needs=Admin.CLUSTER,
+    audit=Audit("cluster.raise_level"),
+)
 async def raise_level(call: Call, _: NoArguments) -> Response:
     """Activate this release's feature level for good, and return `level` and `previous`."""
     previous, level = await call.stores.replication.raise_level()

@@ -14,13 +14,15 @@ from sos.admin.authentication import (
 from sos.admin.messages import JsonObject, Response, json_response
 from sos.admin.routes.table import ROUTES
 from sos.admin.routing import Call, PublicCall, Scheduling
+from sos.base.admin_actions import Admin
+from sos.base.validation import text_form
 
 _DAMAGED_OBJECTS: Final = "damaged_objects"
 
 
 class StartScrub(Struct, frozen=True):
     request: Annotated[
-        Annotated[str, Meta(pattern=r"\A[0-9a-f]{1,64}\Z")] | None,
+        Annotated[str, text_form("[0-9a-f]{1,64}", "1 to 64 hexadecimal digits")] | None,
         Meta(description="The id of a running scrub, to announce it to members that missed it."),
     ] = None
 
@@ -37,7 +39,13 @@ async def scrub_progress(call: PublicCall) -> Response:
     return json_response({"nodes": rows, "taken_out": stores.member.decommissioned()})
 
 
-@ROUTES.route("POST", "/scrub", body=StartScrub, audit=Audit("scrub.start", result=("request",)))
+@ROUTES.route(
+    "POST",
+    "/scrub",
+    body=StartScrub,
+    needs=Admin.CLUSTER,
+    audit=Audit("scrub.start", result=("request",)),
+)
 async def start_scrub(call: Call, scrub: StartScrub) -> Response:
     """Start a scrub on every reachable member, and return its id as `request`."""
     scrubs = call.stores.member.replication.scrubs
@@ -48,6 +56,7 @@ async def start_scrub(call: Call, scrub: StartScrub) -> Response:
     "GET",
     "/damaged",
     body=JsonObject,
+    needs=Admin.CLUSTER,
     audit=Audit("damaged.list"),
     auth=AuthPolicy(barrier=Barrier.BEST_EFFORT),
 )

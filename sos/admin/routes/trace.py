@@ -10,6 +10,7 @@ from sos.admin.authentication import AuthPolicy, Barrier
 from sos.admin.messages import Response
 from sos.admin.routes.table import ROUTES
 from sos.admin.routing import Call
+from sos.base.admin_actions import Admin
 from sos.base.node_id import name_of
 from sos.base.trace import Poll
 
@@ -22,6 +23,7 @@ class StrictPoll(Poll, frozen=True, forbid_unknown_fields=True):
     "POST",
     "/trace",
     body=StrictPoll,
+    needs=Admin.CLUSTER,
     audit=Audit(
         "trace",
         arguments=("trace", "bucket", "key", "prefix", "stop"),

@@ -18,6 +18,7 @@ from sos.admin.messages import Response, json_response
 from sos.admin.routes.table import ROUTES, NoArguments
 from sos.admin.routing import Call
 from sos.admin.signing import unseal_secret
+from sos.base.admin_actions import Admin
 from sos.catalog.schema.feed.webhooks import SECRET_PREFIX, WEBHOOK_NAME
 
 _URL_CHARS_MAX: Final = 2048
@@ -125,7 +126,13 @@ def origin_of(url: str) -> str:
     return f"{parts.scheme}://{parts.netloc.rpartition('@')[2]}"
 
 
-@ROUTES.route("GET", "/webhooks", body=NoArguments, audit=Audit("webhook.list", is_polled=True))
+@ROUTES.route(
+    "GET",
+    "/webhooks",
+    body=NoArguments,
+    needs=Admin.BUCKETS,
+    audit=Audit("webhook.list", is_polled=True),
+)
 async def list_webhooks(call: Call, _: NoArguments) -> Response:
     """Return all `webhooks`. Of a URL, only the scheme, host and port are shown."""
     return json_response(
@@ -137,15 +144,16 @@ async def list_webhooks(call: Call, _: NoArguments) -> Response:
     "POST",
     "/webhooks",
     body=NewWebhook,
+    needs=Admin.BUCKETS,
     audit=Audit("webhook.add", arguments=("name", "replace"), result=("origin",)),
 )
 async def add_webhook(call: Call, new: NewWebhook) -> Response:
     """Register a webhook. Return its `arn`, and a new `secret`, which no other route returns."""
     token = new.auth_token
     if new.sealed_auth_token is not None:
-        token = unseal_secret(call.stores.keys.root_key().secret_key, new.sealed_auth_token)
+        token = unseal_secret(call.caller.secret, new.sealed_auth_token)
         if token is None:
-            raise ValueError("sealed_auth_token was not sealed with the root secret key")
+            raise ValueError("sealed_auth_token was not sealed with the signer's secret key")
         _check_token(token, new.url)
     added = await call.stores.webhooks.add(
         new.name,
@@ -160,7 +168,11 @@ async def add_webhook(call: Call, new: NewWebhook) -> Response:
 
 
 @ROUTES.route(
-    "POST", "/webhooks/test", body=ExistingWebhook, audit=Audit("webhook.test", arguments=("name",))
+    "POST",
+    "/webhooks/test",
+    body=ExistingWebhook,
+    needs=Admin.BUCKETS,
+    audit=Audit("webhook.test", arguments=("name",)),
 )
 async def send_test_event(call: Call, webhook: ExistingWebhook) -> Response:
     """Post one signed `s3:TestEvent` from this node. `failure` is null after a 2xx status."""
@@ -172,6 +184,7 @@ async def send_test_event(call: Call, webhook: ExistingWebhook) -> Response:
     "POST",
     "/webhooks/remove",
     body=WebhookRemoval,
+    needs=Admin.BUCKETS,
     audit=Audit("webhook.remove", arguments=("name", "force")),
 )
 async def remove_webhook(call: Call, removal: WebhookRemoval) -> Response:

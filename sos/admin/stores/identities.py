@@ -13,6 +13,7 @@ from sos.admin.stores.catalog import OperatorCatalog
 from sos.admin.stores.keys import PAGE_ROWS, AccessKeys
 from sos.base.clock import Clock, IdSource
 from sos.base.errors import NotFound
+from sos.base.validation import readable
 from sos.catalog.rules.identity_reader import IdentityReader
 from sos.catalog.schema.commands import Command
 from sos.catalog.schema.identities import IdentityKind
@@ -23,7 +24,8 @@ from sos.iam.actions import ACTIONS
 from sos.iam.actors import Operator
 from sos.iam.declaration import Step
 from sos.iam.directory import Directory
-from sos.iam.shapes import Paging, readable
+from sos.iam.issuer_check import Finding, IssuerCheck
+from sos.iam.shapes import Paging
 from sos.s3.access.explain import Explanation, explain
 from sos.s3.errors import S3Error
 
@@ -48,14 +50,14 @@ class Identities:
     async def propose(self, command: Command) -> Result:
         return await self._member.propose(command)
 
-    def step(self, name: str, plain: JsonObject, sealed: Mapping[str, str]) -> Step:
-        """Unseal and validate the arguments of the action ``name``."""
+    def step(self, name: str, plain: JsonObject, sealed: Mapping[str, str], key: str) -> Step:
+        """Unseal the arguments of the action ``name`` with ``key``, and validate them."""
         action = ACTIONS.get(name)
         if action is None:
             raise ValueError(f"InvalidAction: this node has no action {name}")
         if exposed := plain.keys() & action.secret_arguments:
             raise ValueError(f"ValidationError: {exposed.pop()} belongs in sealed_arguments")
-        fields = plain | {field: self._unseal(text) for field, text in sealed.items()}
+        fields = plain | {field: self._unseal(key, text) for field, text in sealed.items()}
         try:
             arguments = msgspec.convert(fields, action.arguments)
         except msgspec.ValidationError as error:
@@ -64,22 +66,28 @@ class Identities:
             arguments = msgspec.structs.replace(arguments, max_items=PAGE_ROWS)
         return action.step(arguments)
 
-    def _unseal(self, text: str) -> str:
-        secret = unseal_secret(self._keys.root_key().secret_key, text)
+    def _unseal(self, key: str, text: str) -> str:
+        secret = unseal_secret(key, text)
         if secret is None:
-            raise ValueError("sealed_arguments were not sealed with the root secret key")
+            raise ValueError("sealed_arguments were not sealed with the signer's secret key")
         return secret
 
-    async def run(self, account: str, steps: Sequence[Step], *, client: str) -> Response:
+    async def run(
+        self, account: str, steps: Sequence[Step], *, client: str, log_fields: Mapping[str, str]
+    ) -> Response:
         """Run ``steps`` as one change, and answer with their results or with IAM's error."""
         if sum(not step.action.is_write for step in steps) > 1:
             raise ValueError("only one action of a request may be a read")
-        operator = Operator(await self._keys.find_account(account))
+        operator = Operator(await self._keys.find_account(account), log_fields)
         try:
             results = await self._directory.run_all(operator, steps, client)
         except S3Error as error:
             return error_response(error.status, f"{error.code}: {error.message}")
         return json_response({"results": [msgspec.to_builtins(one) or {} for one in results]})
+
+    async def check_issuer(self, account: str, url: str, token: str) -> list[Finding]:
+        check = IssuerCheck(self, await self._keys.find_account(account), self._clock)
+        return await check.run(url, token)
 
     async def explain(
         self,

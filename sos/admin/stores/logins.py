@@ -35,6 +35,7 @@ from sos.s3.access.prediction import OPERATIONS, Predictor, Target
 from sos.s3.access.rules_cache import RulesCache
 from sos.s3.auth.caller import Caller
 from sos.s3.auth.callers import Callers
+from sos.s3.auth.session_endings import last_ended_ms
 from sos.s3.auth.session_token import SessionClaims, SessionKind, TokenTooLarge, decode_token
 from sos.s3.auth.signer import Credentials
 from sos.s3.errors import S3Error
@@ -99,6 +100,7 @@ class ConsoleLogins:
             if caller.session is not None:
                 name = caller.session.name
                 issuer = _display_name(*_provider(view, caller.session.provider_id))
+            ended_ms = last_ended_ms(reader, caller.user.unique_id) if caller.user else None
             account = view.get(ACCOUNTS, caller.principal.number)
         context = context_of_connection(
             address, scheme, region=self._region, now_ms=self._clock.wall_ms()
@@ -114,6 +116,7 @@ class ConsoleLogins:
             expires_ms=caller.expires_ms,
             name=name,
             issuer=issuer,
+            sessions_ended_ms=ended_ms,
             account=account.name if account else keys.ROOT_ACCOUNT,
         )
 

@@ -39,10 +39,15 @@ class IdentityDraft(IdentityReader):
         super().__init__(view)
         self._read_ranges: set[tuple[bytes, bytes]] = set()
         self._staged: dict[bytes, Any] = {}  # By database key. None stands for a deleted row.
+        self._replaced: dict[bytes, AnyRecord | None] = {}  # The stored form of staged records.
 
     @property
     def has_changes(self) -> bool:
         return bool(self._staged)
+
+    def changes(self) -> list[tuple[AnyRecord | None, AnyRecord | None]]:
+        """Return each changed record as it is stored, and as it will be. None means absent."""
+        return [(old, self._staged[row_key]) for row_key, old in self._replaced.items()]
 
     def put(self, record: AnyRecord) -> None:
         """Create or replace a record. The caller has checked that its name is free."""
@@ -100,6 +105,7 @@ class IdentityDraft(IdentityReader):
             self._staged[IDENTITY_INDEX.row_key(index_key)] = None
         for index_key in index_keys(record):
             self._staged[IDENTITY_INDEX.row_key(index_key)] = IndexEntry(key)
+        self._replaced.setdefault(table.row_key(key), old)
         self._staged[table.row_key(key)] = record
 
     def _get(self, table: Table[Key, Record], key: Key) -> Record | None:

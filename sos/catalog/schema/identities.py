@@ -156,6 +156,14 @@ def provider_name(url: str) -> str:
     return url.removeprefix("https://").removeprefix("http://")
 
 
+class SessionEnding(NamedTuple):
+    """An administrator has ended the sessions that one person had."""
+
+    owner_id: str  # The unique id of a user or an issuer.
+    subject: str  # At an issuer: a subject, an e-mail address or a user name.
+    ended_ms: int  # Above that of every earlier ending, whatever the clocks say.
+
+
 @value()
 class TokenSeal:
     """A secret that seals session tokens. New tokens use the seal with the highest number."""
@@ -163,6 +171,8 @@ class TokenSeal:
     number: int
     secret: WrappedKey
     created_ms: int
+    # Only the newest seal has these, oldest first. They apply to the tokens of all seals.
+    endings: tuple[SessionEnding, ...] = field(default=(), metadata=SINCE_V2)
 
     @property
     def unique_id(self) -> str:
@@ -257,6 +267,8 @@ class ChangeIdentities:
         """Whether older nodes would refuse one of the access keys or policies."""
         if any(provider.needs_level_16() for provider in self.providers):
             return True
+        if any(seal.endings for seal in self.seals):
+            return True
         documents = [key.policy for key in self.keys]
         documents += [version.document for each in self.policies for version in each.versions]
         for each in self.identities:
@@ -268,7 +280,7 @@ class ChangeIdentities:
 
 
 def has_level_16_keys(policy: str) -> bool:
-    """Whether a policy has a condition key or an action that nodes below level 16 cannot evaluate."""
+    """Whether a policy has a condition key or action that nodes below level 16 cannot evaluate."""
     unescaped = _ESCAPE.sub(lambda found: json.loads(f'"{found[0]}"'), policy)
     if any(f'"{action}"' in unescaped.lower() for action in ADMIN_ACTIONS):
         return True

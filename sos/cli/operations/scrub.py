@@ -23,7 +23,7 @@ from sos.admin.client import (
 )
 from sos.admin.messages import JsonObject
 from sos.base.advice import OTHER_REPLICAS_ADVICE
-from sos.cli.credentials import data_option, has_root_secret, root_secret
+from sos.cli.credentials import data_option, has_root_secret, own_signer, signing_secret
 from sos.cli.options import fail
 from sos.cli.progress import LiveLine
 from sos.cli.target.flags import admin_option
@@ -75,7 +75,7 @@ def scrub(admin: Address, data: str | None, now: bool, as_json: bool) -> None:
                 if row.get("last_unreadable"):
                     console.print(_unreadable(row), soft_wrap=True, markup=False)
         return
-    secret = root_secret(data)
+    secret = signing_secret(data)
     scrub_id = _start(admin, secret)
     rows = follow_scrub(console, admin, scrub_id, secret)
     _add_object_names(rows, admin, data)
@@ -114,7 +114,7 @@ def _start(admin: Address, secret: str) -> str:
             or response.field("needs_person")
             or time.monotonic() > deadline_s
         ):
-            fail(f"the node at {admin} answered {response.status}: {response.message}")
+            fail(response.describe(admin))
         time.sleep(POLL_INTERVAL_S)
 
 
@@ -126,11 +126,11 @@ def _add_object_names(rows: list[JsonObject], admin: Address, data: str | None) 
     """Add ``damaged_objects`` to each row, or print why the names are not available."""
     objects = {}
     if any(row.get("damaged_blobs") for row in rows):
-        if not has_root_secret(data):
+        if not (has_root_secret(data) or own_signer()):
             click.echo(_NAMES_ADVICE, err=True)
             return
         try:
-            objects = request_json(admin, "GET", "/damaged", root_secret_key=root_secret(data))
+            objects = request_json(admin, "GET", "/damaged", root_secret_key=signing_secret(data))
         except (AdminRefused, AdminUnreachable) as error:  # the rest is still worth showing
             click.echo(for_terminal(f"damaged objects could not be asked for: {error}"), err=True)
             return

@@ -27,7 +27,7 @@ from sos.admin.client import (
     send_request,
 )
 from sos.admin.endpoint import AdminEndpoint, client_context, pinned_context
-from sos.cli.credentials import available_secrets
+from sos.cli.credentials import available_secrets, own_signer
 from sos.cli.options import fail, warn
 from sos.cli.target import directories
 from sos.config.addresses_file import NodeAddresses, read_addresses
@@ -162,9 +162,15 @@ class Target:
         if may_pin and self.node and directories.is_admin_port(self.node, address):
             with suppress(ValueError):  # The node has no certificate, or this user cannot read it.
                 tls = pinned_context(self.node.admin_certificate)
-        secrets = available_secrets(self.directory)
+        signers = own_signer()
+        secrets = (*available_secrets(self.directory), *signers)
         return AdminEndpoint(
-            host=address.host, port=address.port, tls=tls, token=self._token, secrets=secrets
+            host=address.host,
+            port=address.port,
+            tls=tls,
+            token=self._token,
+            secrets=secrets,
+            signers=signers,
         )
 
     @cached_property
@@ -193,9 +199,7 @@ def cluster_at(admin: AdminEndpoint, timeout_s: float = PROBE_S_MAX) -> str | No
     except CredentialRefused:
         return None
     if response.status == 429 or response.status >= 500:
-        raise AdminUnreachable(
-            f"the node at {admin} answered {response.status}: {response.message}"
-        )
+        raise AdminUnreachable(response.describe(admin))
     if not response.field("node"):
         raise not_a_node(admin)
     cluster_id: str | None = response.field("cluster_id")

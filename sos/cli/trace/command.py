@@ -21,7 +21,7 @@ from sos.base.durations import parse_duration_s
 from sos.base.log_text import printable
 from sos.base.trace import Poll
 from sos.base.units import format_bytes
-from sos.cli.credentials import data_option, root_secret
+from sos.cli.credentials import data_option, signing_secret
 from sos.cli.live_output import PIPE_CHECK_S, is_output_closed, note
 from sos.cli.options import TRIMMED
 from sos.cli.target.flags import admins_option
@@ -137,7 +137,7 @@ def trace(
     poll = Poll(secrets.token_hex(8), bucket, key, prefix, access_key, statuses, slower_than_ms)
     for stop_signal in (signal.SIGINT, signal.SIGTERM):
         signal.signal(stop_signal, lambda number, _: sys.exit(128 + number))
-    with closing(Poller(admins, root_secret(data), poll)) as poller:
+    with closing(Poller(admins, signing_secret(data), poll)) as poller:
         try:
             _print_pages(poller, as_json=as_json)
         except SystemExit:

@@ -14,7 +14,12 @@ from dataclasses import replace
 from datetime import datetime
 from typing import Final
 
-from sos.catalog.schema.identities import IdentityKind, IdentityRecord, PolicyRecord
+from sos.catalog.schema.identities import (
+    LEVEL_16_POLICIES,
+    IdentityKind,
+    IdentityRecord,
+    PolicyRecord,
+)
 from sos.catalog.schema.model import AccessKeyRecord
 from sos.iam.actions import attachments, groups, identities, keys, policies
 from sos.iam.declaration import GROUP, USER, On, action
@@ -42,7 +47,9 @@ CANNED_POLICIES: Final = {
     "writeonly": _allowing(["s3:PutObject"]),
 }
 # Names such as "read-only" and "ReadWrite" are free in MinIO, so they are stored with a suffix.
-_RESERVED: Final = {name.lower() for name in (*BUILTIN_RECORDS, *CANNED_POLICIES)}
+_RESERVED: Final = {
+    name.lower() for name in {*BUILTIN_RECORDS, *CANNED_POLICIES} - LEVEL_16_POLICIES
+}
 _SUFFIX: Final = "@minio"
 
 

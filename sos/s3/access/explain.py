@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from sos.base.admin_actions import ADMIN_ACTIONS
 from sos.base.limits import KEY_BYTES_MAX
 from sos.base.snapshot_names import is_alias
 from sos.catalog.rules.history.reads import snapshot_as_bucket
@@ -21,6 +22,7 @@ from sos.s3.access.policy.conditions import check_value
 from sos.s3.access.policy.context import context_of_object, context_of_time, has_existing_tag_keys
 from sos.s3.access.policy.keys import (
     EXISTING_TAG_PREFIX,
+    RESOURCE_ACCOUNT_KEYS,
     normalize_key,
     permission_key_type,
     trust_key_type,
@@ -67,7 +69,7 @@ def explain(
     ``context`` holds condition keys of the request. Raises: ValueError.
     """
     name = action.lower() if ":" in action else f"s3:{action.lower()}"
-    if name not in IDENTITY_ACTIONS and not _OTHER_ACTION.fullmatch(name):
+    if not (name in IDENTITY_ACTIONS or name in ADMIN_ACTIONS or _OTHER_ACTION.fullmatch(name)):
         raise ValueError(f"unknown action {action!r}: name one action, such as s3:GetObject")
     principal = _principal(view, record).with_context(context_of_time(now_ms) | _checked(context))
     question = _Question(view, principal, name)
@@ -189,7 +191,7 @@ class _Question:
         used = {key for one in covering for key in one.condition_keys}
         absent = [
             f"a policy uses {key}, which was not given and counts as absent"
-            for key in sorted(used - self._principal.context.keys())
+            for key in sorted(used - self._principal.context.keys() - RESOURCE_ACCOUNT_KEYS)
             if not key.startswith(EXISTING_TAG_PREFIX)
         ]
         return (*self._notes, *absent)

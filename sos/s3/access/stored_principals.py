@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from functools import lru_cache
 from typing import TYPE_CHECKING, Final
 
+from sos.base.admin_actions import ADMIN_ACTIONS
 from sos.s3.access.policy.builtin import BUILTIN_POLICIES
 from sos.s3.access.policy.model import Effect, Policy, PolicyKind, merge_policies
 from sos.s3.access.policy.parser import parse_policy
@@ -21,13 +23,14 @@ if TYPE_CHECKING:
 _parsed = lru_cache(maxsize=1024)(parse_policy)
 # A deleted policy may have had a Deny, so a session that names one keeps no rights.
 _AFTER_DELETION: Final = Policy(name="a session with a deleted policy", statements=())
+_ADMIN_POLICIES: Final = "sos:adminpolicies"  # in the context of a session; no condition can use it
 
 
 def as_user(account: Principal, reader: IdentityReader, user: IdentityRecord) -> Principal:
     """Return ``user`` with its own policies and its groups'. A disabled group only denies."""
-    policies = list(_policies_of(reader, user))
+    policies = list(policies_of(reader, user))
     for group in filter(None, map(reader.identity, user.groups)):
-        attached = _policies_of(reader, group)
+        attached = policies_of(reader, group)
         policies += attached if group.enabled else map(_only_denials, attached)
     return account.as_user(
         unique_id=user.unique_id,
@@ -45,7 +48,7 @@ def as_role(
         unique_id=role.unique_id,
         arn=identity_arn(account, role),
         session_name=session_name,
-        policies=_policies_of(reader, role),
+        policies=policies_of(reader, role),
         tags=role.tags,
     )
 
@@ -55,7 +58,12 @@ def as_signed_in(account: Principal, reader: IdentityReader, claims: SessionClai
 
     There is no ``aws:username``, because a name at the issuer must not pass as that of a user.
     """
-    policies = list(_managed(reader, claims.granted_policy_ids))
+    mapped = dict(claims.context).get(_ADMIN_POLICIES, "").split()
+    policies = [
+        policy if unique_id in mapped else _without_administration(policy)
+        for unique_id in claims.granted_policy_ids
+        for policy in managed_policies(reader, [unique_id])
+    ]
     person = account.as_role(
         unique_id=f"{claims.provider_id}:sign-in",
         arn=f"arn:aws:sts::{account.number}:federated-user/{claims.subject}",
@@ -65,6 +73,27 @@ def as_signed_in(account: Principal, reader: IdentityReader, claims: SessionClai
     if len(policies) < len(claims.granted_policy_ids):
         person = person.narrowed(_AFTER_DELETION)
     return person.with_context({"aws:principaltype": "FederatedUser"})
+
+
+def administrator_context(reader: IdentityReader, mapped_ids: Iterable[str]) -> dict[str, str]:
+    """Record for a sign-in which administrative policies come from the issuer's group mapping."""
+    ids = [
+        one for one in mapped_ids for each in managed_policies(reader, [one]) if each.administers
+    ]
+    return {_ADMIN_POLICIES: " ".join(ids)} if ids else {}
+
+
+def _without_administration(policy: Policy) -> Policy:
+    """Whoever can name a group at the issuer can put any policy's name into a claim."""
+    if not policy.administers:
+        return policy
+    statements = [
+        replace(each, actions=tuple(one for one in each.actions if one.text not in ADMIN_ACTIONS))
+        if each.effect is Effect.ALLOW
+        else each
+        for each in policy.statements
+    ]
+    return Policy(name=policy.name, statements=tuple(statements))
 
 
 def narrowed_by_key(principal: Principal, key: AccessKeyRecord) -> Principal:
@@ -78,7 +107,7 @@ def narrowed_by_session(
 ) -> Principal:
     if not (claims.policy or claims.policy_ids):
         return principal
-    policies = list(_managed(reader, claims.policy_ids))
+    policies = list(managed_policies(reader, claims.policy_ids))
     if len(policies) < len(claims.policy_ids):
         return principal.narrowed(_AFTER_DELETION)
     if claims.policy:
@@ -95,14 +124,14 @@ def identity_arn(account: Principal, record: IdentityRecord) -> str:
     return f"arn:aws:iam::{account.number}:{record.kind.name.lower()}{record.path}{record.name}"
 
 
-def _policies_of(reader: IdentityReader, record: IdentityRecord) -> Iterator[Policy]:
+def policies_of(reader: IdentityReader, record: IdentityRecord) -> Iterator[Policy]:
     owner = f"{record.kind.name.lower()} {record.name}"
     for name, document in record.inline_policies:
         yield _parsed(document, PolicyKind.IDENTITY, f"inline policy {name} of {owner}")
-    yield from _managed(reader, record.attached_policies)
+    yield from managed_policies(reader, record.attached_policies)
 
 
-def _managed(reader: IdentityReader, unique_ids: Iterable[str]) -> Iterator[Policy]:
+def managed_policies(reader: IdentityReader, unique_ids: Iterable[str]) -> Iterator[Policy]:
     """Yield the managed policies that still exist."""
     for unique_id in unique_ids:
         if unique_id in BUILTIN_POLICIES:

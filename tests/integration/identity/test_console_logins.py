@@ -219,3 +219,42 @@ def test_attempt_expires(root, issuer, clock_file):
     clock_file.write_text("601")
     assert "over 10 minutes" in refusal(client, answer)
     clock_file.write_text("0")
+
+
+def test_tags_of_a_sign_in_can_only_deny(root, issuer):
+    tagged = {"Condition": {"StringEquals": {"aws:PrincipalTag/kind": "guest"}}}
+    statements = [
+        allow("s3:GetObject", "team/*"),
+        allow("s3:GetObject", "team/*", Effect="Deny", **tagged),
+        allow("s3:GetObject", "other/*", **tagged),
+    ]
+    document = json.dumps({"Version": "2012-10-17", "Statement": statements})
+    root.iam("CreatePolicy", PolicyName="by-tag", PolicyDocument=document)
+    tags = {"https://aws.amazon.com/tags": {"principal_tags": {"kind": ["guest"]}}}
+    guest = sign_in(root, issuer, policy="by-tag", **tags)
+    assert [guest.s3("GET", bucket, "file").status for bucket in ("team", "other")] == [403, 403]
+    assert sign_in(root, issuer, policy="by-tag").s3("GET", "team", "file").status == 200
+
+
+def test_ending_a_persons_sessions_signs_out_only_that_person(root, issuer):
+    claims = {"sub": "1", "email": "Ann@example.com"}
+    ann, ben = sign_in(root, issuer, **claims), sign_in(root, issuer, sub="2")
+    root.iam("EndSubjectSessions", OpenIDConnectProviderArn=issuer.url, Subject="ann@example.com")
+    assert ann.s3("GET", "team", "file").status == 401
+    assert ben.s3("GET", "team", "file").status == 200
+    assert sign_in(root, issuer, **claims).s3("GET", "team", "file").status == 200
+
+
+def test_only_a_mapped_group_makes_a_person_an_administrator(root, issuer):
+    statement = {"Effect": "Allow", "Action": "sos:AdminIdentities", "Resource": "*"}
+    document = json.dumps({"Version": "2012-10-17", "Statement": [statement]})
+    root.iam("CreatePolicy", PolicyName="keepers", PolicyDocument=document)
+    mapping = {"Group": "ops", "PolicyNames": ["keepers"]}
+    root.iam("SetSignInPolicies", OpenIDConnectProviderArn=issuer.url, **mapping)
+    claimant = sign_in(root, issuer, policy=["keepers", "SOSAdministrator"])
+    assert claimant.admin("GET", "/keys").status == 403
+    assert claimant.s3("GET", "team", "file").status == 403
+    member = sign_in(root, issuer, policy=["ops"], sub="carol-id")
+    member.iam("CreateUser", UserName="made-by-carol")
+    lines = root.node.log_path.read_text().splitlines()
+    assert any("made-by-carol" in line and "carol-id" in line for line in lines)

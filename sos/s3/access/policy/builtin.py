@@ -5,6 +5,8 @@ from __future__ import annotations
 import json
 from typing import Final
 
+from sos.base.admin_actions import ADMINISTRATOR_POLICY, Admin
+
 _READ: Final = (
     *("GetBucketLocation", "GetBucketObjectLockConfiguration", "GetBucketVersioning"),
     *("GetObject*", "ListAllMyBuckets", "ListBucket", "ListBucketVersions"),
@@ -22,7 +24,7 @@ _MANAGE: Final = (
 
 
 def _allowing(sid: str, *names: str, service: str = "s3") -> str:
-    actions = sorted({f"{service}:{name}" for name in names})
+    actions = sorted({name if ":" in name else f"{service}:{name}" for name in names})
     statement = {"Sid": sid, "Effect": "Allow", "Action": actions, "Resource": "*"}
     return json.dumps({"Version": "2012-10-17", "Statement": [statement]}, indent=2)
 
@@ -33,6 +35,7 @@ BUILTIN_POLICIES: Final = {
     "read-write": _allowing("ReadWrite", *_READ, *_WRITE, *_MANAGE),
     # A plain name such as "mirror" could be that of a user's policy, or of a single sign-on group.
     "SOSMirrorAccess": _allowing("Mirror", "MirrorBucket", service="sos"),
+    ADMINISTRATOR_POLICY: _allowing("Administrator", *Admin, "iam:*", "s3:*", "sos:*"),
     # Configurations that were written for AWS attach these two. They also cover bucket settings.
     "AmazonS3FullAccess": _allowing("FullAccess", "*"),
     "AmazonS3ReadOnlyAccess": _allowing("ReadOnlyAccess", "Get*", "List*"),

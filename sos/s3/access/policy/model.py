@@ -13,6 +13,7 @@ from enum import Enum
 from functools import cached_property
 from typing import Final, NamedTuple
 
+from sos.base.admin_actions import ADMIN_ACTIONS
 from sos.s3.access.policy.conditions import Condition
 from sos.s3.access.policy.keys import (
     EXISTING_TAG_PREFIX,
@@ -54,6 +55,7 @@ class PolicyRequest(NamedTuple):
     context: Mapping[str, str]  # the condition keys
     identity_id: str = ""  # the unique id of the user, role or OIDC provider
     scope: str = S3_SCOPE  # the first five fields of the ARN
+    restricting: Mapping[str, str] | None = None  # keys that can take rights away, but add none
 
 
 def split_arn(arn: str) -> tuple[str, str]:
@@ -112,12 +114,18 @@ class Statement:
             return self.effect is Effect.DENY and not matching
         if self.effect is Effect.DENY:
             return bool(matching) or any(each.text == "s3:*" for each in self.actions)
-        if action == MIRROR_BUCKET:  # It reads every object and data key, so no wildcard grants it.
+        # These reach every object and data key, so no wildcard grants them.
+        if action == MIRROR_BUCKET or action in ADMIN_ACTIONS:
             return action in matching
         return any(text.startswith(SOS_SERVICE) or not self.is_of_bucket for text in matching)
 
     def applies(self, request: PolicyRequest) -> bool:
         """Whether the principal, resource and all conditions match. ``covers`` tests the action."""
+        if request.restricting:
+            without = request._replace(restricting=None)
+            both = (without, without._replace(context={**request.context, **request.restricting}))
+            results = map(self.applies, both)
+            return any(results) if self.effect is Effect.DENY else all(results)
         if self._names(request) is self.is_not_principals:
             return False
         is_listed = False
@@ -200,6 +208,12 @@ class Policy:
     @cached_property
     def condition_keys(self) -> frozenset[str]:
         return frozenset().union(*(each.condition_keys for each in self.statements))
+
+    @cached_property
+    def administers(self) -> bool:
+        """Whether a statement allows an administrative action, under any condition."""
+        covering = (each for action in ADMIN_ACTIONS for each in self.covering(action))
+        return any(each.effect is Effect.ALLOW for each in covering)
 
     @cached_property
     def is_public(self) -> bool:

@@ -16,6 +16,7 @@ import re
 from collections.abc import Collection, Iterator, Mapping
 from typing import Any, Final, NamedTuple
 
+from sos.base.admin_actions import ADMIN_ACTIONS
 from sos.catalog.schema.model import BOUND_POLICY_START, CANONICAL_ID
 from sos.s3.access.actions import ACTIONS, IDENTITY_ACTIONS, LIST, LISTEN, OBJECT, WITH_SOS_ACTIONS
 from sos.s3.access.policy.conditions import parse_conditions
@@ -34,7 +35,7 @@ from sos.s3.access.policy.model import (
 )
 from sos.s3.access.policy.namesakes import BY_NAME, with_namesakes
 from sos.s3.access.policy.patterns import ESCAPE, Pattern, Template, search_cost
-from sos.s3.access.policy.trust import TRUST_ACTIONS, check_trust_statement
+from sos.s3.access.policy.trust import TRUST_ACTIONS, check_trust_statement, with_aws_audience
 from sos.s3.errors import MalformedPolicy, PolicyTooLarge
 from sos.s3.routing.operations import SOS_ACTIONS
 
@@ -261,14 +262,24 @@ def _parse_statement(row: object, position: int, grammar: _Grammar) -> Statement
         ),
         is_of_bucket=grammar.kind is PolicyKind.BUCKET,
     )
+    if "Action" in row and not ADMIN_ACTIONS.isdisjoint(map(str.lower, actions)):
+        _check_covers_cluster(statement)
     if statement.is_of_bucket:
         _check_past_is_private(statement)
     if grammar.kind is PolicyKind.TRUST:
         check_trust_statement(statement, principals or ())
+        statement = with_aws_audience(statement)
     denies_listening = effect is Effect.DENY and LISTEN in map(str.lower, actions)
     if denies_listening and statement.covers(LISTEN) and not statement.covers(LIST):
         raise MalformedPolicy(message="In SOS, listening needs s3:ListBucket. Deny that action.")
     return statement
+
+
+def _check_covers_cluster(statement: Statement) -> None:
+    if statement.is_not_resources or _EVERYTHING not in statement.resources:
+        raise MalformedPolicy(
+            message='The sos:Admin actions apply to the whole cluster. Use "Resource": "*".'
+        )
 
 
 def _check_past_is_private(statement: Statement) -> None:
@@ -377,7 +388,7 @@ def _check_action(text: str, kind: PolicyKind) -> None:
         raise MalformedPolicy(message=f"Policy has invalid action: {text!r}")
     if kind is PolicyKind.TRUST:
         _check_action_exists(text, TRUST_ACTIONS)
-    elif text.lower().startswith(("s3:", SOS_SERVICE)):
+    elif text.lower().startswith(("s3:", SOS_SERVICE)) and text.lower() not in ADMIN_ACTIONS:
         _check_action_exists(text, IDENTITY_ACTIONS)
 
 

@@ -1,0 +1,20 @@
+"""The policy actions that let a user administer the cluster. Pure."""
+
+from __future__ import annotations
+
+from enum import StrEnum
+from typing import Final
+
+ADMINISTRATOR_POLICY: Final = "SOSAdministrator"  # the built-in policy that allows all of them
+
+
+class Admin(StrEnum):
+    """An action that admin routes require. Only its full name in an Allow grants it."""
+
+    IDENTITIES = "sos:AdminIdentities"  # Its holder can grant every other right.
+    BUCKETS = "sos:AdminBuckets"
+    MIRRORS = "sos:AdminMirrors"
+    CLUSTER = "sos:AdminCluster"
+
+
+ADMIN_ACTIONS: Final = frozenset(action.lower() for action in Admin)  # as policies compare them

@@ -1,0 +1,95 @@
+"""Keeps other callers from creating, taking over or locking out an administrator. Pure.
+
+The guard examines the records that a change stores or deletes, and not the action that staged them.
+It therefore covers every API and every action.
+"""
+
+from __future__ import annotations
+
+from sos.base.admin_actions import ADMIN_ACTIONS, ADMINISTRATOR_POLICY, Admin
+from sos.catalog.rules.identity_draft import IdentityDraft
+from sos.catalog.rules.identity_reader import IdentityReader
+from sos.catalog.schema.identities import AnyRecord, IdentityRecord, PolicyRecord
+from sos.catalog.schema.model import AccessKeyRecord
+from sos.iam.actors import Actor, SignedCaller
+from sos.iam.errors import InvalidInput
+from sos.s3.access.administration import admin_denials
+from sos.s3.access.policy.model import Policy
+from sos.s3.access.stored_principals import managed_policies, policies_of
+from sos.s3.errors import AccessDenied
+
+
+def guard_administrators(actor: Actor, draft: IdentityDraft) -> None:
+    """Check the changes that ``actor`` has staged. Raises: AccessDenied, InvalidInput."""
+    if actor.account:
+        if any(_administers(draft, new) for _, new in draft.changes()):
+            raise InvalidInput(message="Only the root account can have administrators.")
+        return
+    if not isinstance(actor, SignedCaller):
+        return
+    denial = admin_denials(actor.caller, actor.context)[Admin.IDENTITIES]
+    if not denial:
+        return
+    stored = IdentityReader(draft.view)
+    for old, new in draft.changes():
+        if (
+            (old is not None and _is_protected(stored, old, actor))
+            or (new is not None and _is_protected(draft, new, actor))
+            or (old is None and _hides_builtin_policy(new))
+        ):
+            raise AccessDenied(
+                message="This change affects an administrator's rights or credentials, so it needs "
+                f"{Admin.IDENTITIES}: {denial}."
+            )
+
+
+def _is_protected(reader: IdentityReader, record: AnyRecord, actor: SignedCaller) -> bool:
+    """Whether an administrator's rights or credentials depend on ``record``."""
+    if isinstance(record, AccessKeyRecord):
+        caller = actor.caller
+        is_own = record.user == caller.key.user and caller.role is None
+        return not is_own and _administers(reader, reader.identity(record.user))
+    if not isinstance(record, IdentityRecord | PolicyRecord):
+        return True  # An issuer or a token seal can vouch for anybody.
+    if _administers(reader, record):
+        return True
+    policies = _policies(reader, record)
+    has_deny = any(each.covering(action) for each in policies for action in ADMIN_ACTIONS)
+    # A draft would list every member that it reads in its command.
+    stored = IdentityReader(reader.view)
+    return has_deny and (_is_held_by_administrator(stored, record) or _is_claimable(stored, record))
+
+
+def _is_held_by_administrator(
+    reader: IdentityReader, record: IdentityRecord | PolicyRecord
+) -> bool:
+    return any(
+        _administers(reader, holder) or _is_held_by_administrator(reader, holder)
+        for holder in reader.referrers(record.account, record.unique_id)
+    )
+
+
+def _is_claimable(reader: IdentityReader, record: AnyRecord) -> bool:
+    """The token of an administrator who signs in through an issuer can name any policy."""
+    if not isinstance(record, PolicyRecord):
+        return False
+    mapped = (each for provider in reader.providers() for each in provider.mapped_policy_ids)
+    return any(policy.administers for policy in managed_policies(reader, mapped))
+
+
+def _hides_builtin_policy(record: AnyRecord | None) -> bool:
+    return isinstance(record, PolicyRecord) and record.name.lower() == ADMINISTRATOR_POLICY.lower()
+
+
+def _administers(reader: IdentityReader, record: AnyRecord | None) -> bool:
+    """A Deny, a condition or a disabled state does not count, because a change could remove it."""
+    return any(policy.administers for policy in _policies(reader, record))
+
+
+def _policies(reader: IdentityReader, record: AnyRecord | None) -> list[Policy]:
+    if isinstance(record, PolicyRecord):
+        return list(managed_policies(reader, [record.unique_id]))
+    if not isinstance(record, IdentityRecord):
+        return []
+    holders = [record, *filter(None, map(reader.identity, record.groups))]
+    return [policy for holder in holders for policy in policies_of(reader, holder)]

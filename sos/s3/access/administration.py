@@ -1,0 +1,35 @@
+"""Decides which administrative actions a caller has. Pure."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from sos.base.admin_actions import Admin
+from sos.s3.access.decisions import decide
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+
+    from sos.s3.auth.caller import Caller
+
+
+def admin_denials(caller: Caller, context: Mapping[str, str]) -> dict[Admin, str]:
+    """Return for each action why the caller lacks it, or "" if the caller has it."""
+    return {action: _denial(caller, action, context) for action in Admin}
+
+
+def _denial(caller: Caller, action: Admin, context: Mapping[str, str]) -> str:
+    key = caller.key
+    if caller.is_root:
+        return ""
+    if caller.principal.policies is None:
+        return "the access key belongs to no user"
+    if caller.account:
+        return "only users of the root account can administer the cluster"
+    if key.read_only or key.objects_only or key.buckets or key.prefixes:
+        return "the access key is limited"
+    if caller.role is not None and caller.session is not None and caller.session.parent_key:
+        # With iam:* alone, a caller can become any ordinary user that the role trusts.
+        return "a session from AssumeRole cannot administer the cluster"
+    decision = decide(caller.principal, action, "*", context)
+    return "" if decision.is_allowed else decision.reason

@@ -1,0 +1,178 @@
+"""Named administrators on the admin port, in the console and on the command line."""
+
+from __future__ import annotations
+
+import json
+import os
+import subprocess
+import sys
+
+import boto3
+import pytest
+
+from sos.admin.client import send_request
+from sos.admin.endpoint import AdminEndpoint
+from sos.admin.routes import ROUTES
+from sos.admin.routing import Route
+from sos.admin.signing import RANDOM_BYTES, seal_secret, signer_headers
+from sos.base.admin_actions import Admin
+from tests.support.cluster.identity import allow, policy
+from tests.support.cluster.nodes import ROOT_ACCESS_KEY, Cluster
+from tests.support.console_client import ConsoleClient
+
+SIGNED = [row for row in ROUTES.declared() if isinstance(row[2], Route)]
+GUARDED = [row for row in SIGNED if not row[2].auth.accepts_any_key]
+WILDCARDS = ["*", "iam:*", "admin:*", "sos:*"]
+
+
+@pytest.fixture(scope="module")
+def root(tmp_path_factory):
+    with Cluster(
+        tmp_path_factory.mktemp("admins"), count=1, environment={"SOS_ADMIN_AUTH": "all"}
+    ) as cluster:
+        cluster.start()
+        yield ConsoleClient(cluster.nodes[0]).sign_in()
+
+
+@pytest.fixture(scope="module")
+def alice(root):
+    key = root.new_user("alice")
+    root.iam("AttachUserPolicy", UserName="alice", PolicyArn="SOSAdministrator")
+    return key
+
+
+def send(root, key, method="GET", path="/buckets", body=None):
+    secret = key["secret_key"]
+    signers = {secret: signer_headers(key["access_key"], key.get("token", ""))}
+    endpoint = AdminEndpoint(host=root.node.host, port=root.node.admin_port, signers=signers)
+    return send_request(endpoint, method, path, body=body, root_secret_key=secret)
+
+
+def session(root, key, call, **arguments):
+    sts = boto3.client(
+        "sts",
+        endpoint_url=f"http://{root.node.host}:{root.node.s3_port}",
+        region_name="us-east-1",
+        aws_access_key_id=key["access_key"],
+        aws_secret_access_key=key["secret_key"],
+    )
+    found = getattr(sts, call)(**arguments)["Credentials"]
+    return {
+        "access_key": found["AccessKeyId"],
+        "secret_key": found["SecretAccessKey"],
+        "token": found["SessionToken"],
+    }
+
+
+def test_routes_that_reach_the_clusters_secrets_or_hosts_have_no_action():
+    assert {path for _, path, route in GUARDED if route.needs is None} == {
+        *("/backup/begin", "/backup/renew", "/backup/abort", "/backup/end", "/bulk/session"),
+        *("/keys/rotate-root", "/master-key/rotate", "/cluster/rotate-key"),
+        *("/member", "/disks/add", "/disks/drain", "/disks/remove"),
+    }
+    assert {path for _, path, route in SIGNED if route.auth.accepts_any_key} == {"/iam/own"}
+
+
+@pytest.mark.parametrize("action", [*Admin, None])
+def test_every_route_refuses_a_caller_without_its_action(root, action):
+    others = [each for each in Admin if each is not action]
+    key = root.new_user(f"not-{action and action.name}", allow([*WILDCARDS, *others]))
+    console = ConsoleClient(root.node).sign_in(**key)
+    assert console.api("GET", "session").json["admin_actions"] == others
+    for method, path, route in GUARDED:
+        if route.needs is action:
+            direct, relayed = send(root, key, method, path), console.admin(method, path)
+            assert (direct.status, relayed.status) == (403, 403), path
+            assert (action or "only the root key") in direct.message
+            assert relayed.json == direct.body
+
+
+@pytest.mark.parametrize("action", Admin)
+def test_every_route_accepts_a_caller_with_only_its_action(root, action):
+    key = root.new_user(f"only-{action.name}", allow(action))
+    for method, path, route in GUARDED:
+        if route.needs is action:  # The invalid body keeps the handler from running.
+            assert "not a JSON object" in send(root, key, method, path, []).message, path
+
+
+def test_only_an_administrator_reads_the_state(root, alice):
+    key = root.new_user("reader")
+    console = ConsoleClient(root.node).sign_in(**key)
+    for path in ROUTES.state_paths():
+        assert (send(root, key, path=path).status, console.admin("GET", path).status) == (401, 403)
+        assert send(root, alice, path=path).status == 200
+    for route in ("cluster", "doctor"):
+        assert console.api("GET", route).status == 403
+        assert ConsoleClient(root.node).sign_in(**alice).api("GET", route).status == 200
+
+
+def test_commands_use_the_administrators_key_and_log_her_name(root, alice):
+    variables = {
+        name: text for name, text in os.environ.items() if name[:4] not in ("SOS_", "AWS_")
+    }
+    variables |= {
+        "SOS_ADMIN": f"{root.node.host}:{root.node.admin_port}",
+        "AWS_ACCESS_KEY_ID": alice["access_key"],
+        "AWS_SECRET_ACCESS_KEY": alice["secret_key"],
+    }
+    for command in ("user create bob", "bucket create photos", "snapshot create photos", "status"):
+        arguments = [sys.executable, "-m", "sos", *command.split()]
+        done = subprocess.run(arguments, env=variables, capture_output=True, text=True, check=False)
+        assert done.returncode == 0, done.stderr
+    lines = [
+        json.loads(line)
+        for line in root.node.log_path.read_text().splitlines()
+        if '"alice"' in line
+    ]
+    logged = {line.get("action") for line in lines if line.get("user") == "alice"}
+    assert logged >= {"CreateUser", "bucket.create"}
+
+
+def test_an_administrator_imports_a_key_but_cannot_revoke_root(root, alice):
+    sealed = seal_secret(alice["secret_key"], "imported-secret", salt=os.urandom(RANDOM_BYTES))
+    body = {"access_key": "imported", "sealed_secret_key": sealed}
+    assert send(root, alice, "POST", "/keys", body).status == 200
+    imported = {"access_key": "imported", "secret_key": "imported-secret"}
+    assert "belongs to no user" in send(root, imported).message
+    assert send(root, alice, "POST", "/keys/revoke", {"access_key": ROOT_ACCESS_KEY}).status == 403
+
+
+@pytest.mark.parametrize("field", ["access_key", "secret_key", "token"])
+@pytest.mark.parametrize("text", ["wrong", "x" * 2000, "\x00é\n"], ids=["wrong", "long", "binary"])
+def test_wrong_credentials_are_refused(root, alice, field, text):
+    assert send(root, alice | {field: text}).status == 403
+
+
+def test_conditions_limits_and_disabling_apply(root):
+    def when(name, **condition):
+        return root.new_user(name, allow(Admin.BUCKETS) | {"Condition": condition})
+
+    assert send(root, when("secure", Bool={"aws:SecureTransport": "true"})).status == 403
+    key = when("local", IpAddress={"aws:SourceIp": "127.0.0.0/8"})
+    assert send(root, key).status == 200
+    root.admin("POST", "/keys/limit", {"access_key": key["access_key"], "access": "read"})
+    assert "key is limited" in send(root, key).message
+    root.iam("SetUserStatus", UserName="local", Enabled=False)
+    assert "is disabled" in send(root, key).message
+
+
+def test_a_users_own_session_administers_but_an_assumed_role_does_not(root, alice):
+    assert send(root, session(root, alice, "get_session_token")).status == 200
+    key = root.new_user("trusted")
+    arn = root.iam("GetUser", UserName="trusted")["User"]["Arn"]
+    trust = policy({"Effect": "Allow", "Action": "sts:AssumeRole", "Principal": {"AWS": arn}})
+    role = root.iam("CreateRole", RoleName="ops", AssumeRolePolicyDocument=trust)["Role"]
+    root.iam("AttachRolePolicy", RoleName="ops", PolicyArn="SOSAdministrator")
+    assumed = session(root, key, "assume_role", RoleArn=role["Arn"], RoleSessionName="test")
+    assert "AssumeRole cannot administer" in send(root, assumed).message
+
+
+def test_another_account_has_no_administrators(root, alice):
+    assert send(root, alice, "POST", "/accounts", {"name": "other"}).status == 200
+    attached = {"UserName": "eve", "PolicyArn": "SOSAdministrator"}
+    actions = [
+        {"action": "CreateUser", "arguments": {"UserName": "eve"}},
+        {"action": "AttachUserPolicy", "arguments": attached},
+    ]
+    reply = send(root, alice, "POST", "/iam", {"account": "other", "actions": actions})
+    assert "Only the root account" in reply.message

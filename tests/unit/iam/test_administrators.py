@@ -1,0 +1,127 @@
+"""Who has the administrative actions, and who can give or take them."""
+
+import pytest
+
+from sos.base.admin_actions import Admin
+from sos.s3.access.administration import admin_denials
+from tests.support.cluster.identity import allow, policy
+from tests.unit.iam.directories import ARN, READ, TRUST
+
+BUILTIN = "arn:aws:iam::aws:policy/SOSAdministrator"
+GRANT = policy(allow(Admin.BUCKETS))
+DENY = policy({"Effect": "Deny", "Action": "*", "Resource": "*"})
+ALICE, BOB = {"UserName": "alice"}, {"UserName": "bob"}
+
+
+def actions(iam, actor):
+    denials = admin_denials(iam.signed(actor.caller.access_key).caller, {})
+    return {action for action, reason in denials.items() if not reason}
+
+
+def inline(document):
+    return {"PolicyName": "p", "PolicyDocument": document}
+
+
+def version(name, document):
+    return {"PolicyArn": f"{ARN}policy/{name}", "PolicyDocument": document, "SetAsDefault": True}
+
+
+@pytest.mark.parametrize(
+    "statement",
+    [
+        *map(allow, ("*", "*:*", "sos:*", "*:Admin*", "*:AdminBuckets", "iam:*", "admin:*")),
+        {"Effect": "Allow", "NotAction": "s3:GetObject", "Resource": "*"},
+    ],
+)
+def test_no_wildcard_grants_an_action(iam, statement):
+    assert actions(iam, iam.user("alice", statement)) == set()
+
+
+def test_a_key_policy_narrows_an_administrator(iam):
+    alice = iam.user("alice", allow(list(Admin)), PolicyDocument=GRANT)
+    assert actions(iam, alice) == {Admin.BUCKETS}
+
+
+@pytest.mark.parametrize("effect", ["Allow", "Deny"])
+def test_an_action_cannot_be_limited_to_a_bucket(iam, effect):
+    statement = {"Effect": effect, "Action": Admin.BUCKETS, "Resource": "arn:aws:s3:::photos"}
+    assert iam.error("CreatePolicy", **inline(policy(statement))) == "MalformedPolicyDocument"
+    iam("CreatePolicy", **inline(policy(statement | {"Resource": "*"})))
+
+
+def test_a_stored_policy_keeps_the_name_of_the_built_in_one(iam):
+    alice = iam.user("alice")
+    iam("CreatePolicy", PolicyName="SOSAdministrator", PolicyDocument=READ)
+    iam("AttachUserPolicy", **ALICE, PolicyArn="SOSAdministrator")
+    assert actions(iam, alice) == set()
+    iam("AttachUserPolicy", **ALICE, PolicyArn=BUILTIN)
+    assert actions(iam, alice) == set(Admin)
+
+
+def test_an_import_cannot_name_the_built_in_policy(iam):
+    user = ALICE | {"SecretAccessKey": "12345678", "Enabled": True}
+    assert iam.error("ImportMinioUser", **user, Policies=["SOSAdministrator"]) == "NoSuchEntity"
+
+
+def test_granting_an_action_needs_the_new_feature_level(iam, monkeypatch):
+    iam.user("alice")
+    proposed = []
+    monkeypatch.setattr(iam, "apply", proposed.append)
+    iam("PutUserPolicy", **ALICE, **inline(READ))
+    iam("PutUserPolicy", **ALICE, **inline(GRANT.replace("Admin", r"\u0041DMIN")))
+    iam("AttachUserPolicy", **ALICE, PolicyArn=BUILTIN)
+    assert [command.needs_level_16() for command in proposed] == [False, True, True]
+
+
+@pytest.fixture
+def manager(iam):
+    """A user with every wildcard. Alice is in "admins", but a Deny of "staff" holds her back."""
+    iam.user("alice", AccessKeyId="alice-key")
+    iam.user("bob")
+    for name, document in (("admins", GRANT), ("staff", DENY), ("readers", READ)):
+        iam("CreatePolicy", PolicyName=name, PolicyDocument=document)
+        iam("AttachGroupPolicy", **iam.create("Group", name), PolicyArn=name)
+        iam("AddUserToGroup", **ALICE, GroupName=name)
+    iam("CreatePolicyVersion", **version("readers", GRANT) | {"SetAsDefault": False})
+    iam("AttachRolePolicy", **iam.create("Role", "deploy"), PolicyArn=BUILTIN)
+    return iam.user("manager", allow(["*", "iam:*", "admin:*", "sos:*"]))
+
+
+@pytest.mark.parametrize(
+    ("action", "arguments"),
+    [
+        ("AttachUserPolicy", BOB | {"PolicyArn": BUILTIN}),
+        ("PutUserPolicy", {"UserName": "manager"} | inline(GRANT)),
+        ("AddUserToGroup", BOB | {"GroupName": "admins"}),
+        ("CreatePolicyVersion", version("readers", GRANT)),
+        ("SetDefaultPolicyVersion", {"PolicyArn": f"{ARN}policy/readers", "VersionId": "v2"}),
+        ("CreatePolicy", {"PolicyName": "sosadministrator", "PolicyDocument": READ}),
+        ("CreateAccessKey", ALICE),
+        ("DeleteAccessKey", ALICE | {"AccessKeyId": "alice-key"}),
+        ("TagUser", ALICE | {"Tags": [{"Key": "team", "Value": "ops"}]}),
+        ("RemoveUserFromGroup", ALICE | {"GroupName": "staff"}),
+        ("DetachGroupPolicy", {"GroupName": "staff", "PolicyArn": f"{ARN}policy/staff"}),
+        ("CreatePolicyVersion", version("staff", READ)),
+        ("CreatePolicyVersion", version("admins", READ)),
+        ("PutGroupPolicy", {"GroupName": "readers"} | inline(DENY)),
+        (
+            "UpdateAssumeRolePolicy",
+            {"RoleName": "deploy", "PolicyDocument": TRUST.replace("root", "user/bob")},
+        ),
+    ],
+)
+def test_only_an_administrator_changes_administrators(iam, manager, action, arguments):
+    assert iam.error(action, manager, **arguments) == "AccessDenied"
+    iam(action, iam.user("chief", allow(["iam:*", Admin.IDENTITIES])), **arguments)
+
+
+def test_other_identities_need_no_administrator(iam, manager):
+    iam("CreateAccessKey", manager, **BOB)
+    iam("AddUserToGroup", manager, **BOB, GroupName="staff")
+    iam("CreatePolicyVersion", manager, **version("readers", policy(allow("s3:*"))))
+
+
+def test_one_action_does_not_lead_to_the_others(iam):
+    alice = iam.user("alice", allow(["iam:*", Admin.BUCKETS]))
+    iam("CreateAccessKey", alice)
+    assert iam.error("AttachUserPolicy", alice, **ALICE, PolicyArn=BUILTIN) == "AccessDenied"
