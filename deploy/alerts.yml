@@ -45,7 +45,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "{{ $labels.member }} has been out of sync for 15 minutes: it lacks acknowledged writes or is being decommissioned"
-          action: "sos status shows the missing replicas. Look for resync.blob.failed in the logs of the leader and that node."
+          action: "sos status --verbose shows the missing replicas. Look for resync.blob.failed in the logs of the leader and that node."
           runbook: docs/operating/runbooks.md#member-is-not-in-sync
       # On one machine with several drives, scrape /metrics/drives. This alert then replaces those
       # about the failure's consequences. Its value is 2 while the drive's data may be needed.

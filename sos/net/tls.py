@@ -15,6 +15,7 @@ from sos.base.cipher import certificate_hosts, validity
 from sos.base.clock import Clock
 from sos.base.errors import StartRefused
 from sos.base.telemetry import log
+from sos.base.times import format_time
 from sos.host.memory_file import new_memory_file
 from sos.host.user_files import clean_pem, read_file
 
@@ -191,7 +192,8 @@ class CertificateWarnings:
         if left > min(_RENEW_WITHIN, (end - begin) / 10):
             return []
         ends = "ends" if left > timedelta() else "ended"
-        return [f"the certificate {self._paths[0]} {ends} at {end:%F %T}Z: replace it"]
+        when = format_time(end.timestamp() * 1000)
+        return [f"the certificate {self._paths[0]} {ends} at {when}: replace it"]
 
     def _check_if_due(self) -> None:
         if self._clock.monotonic() - self._checked_at >= _POLL_S:

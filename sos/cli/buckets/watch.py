@@ -13,6 +13,7 @@ import msgspec
 from sos.base.backoff import Backoff
 from sos.base.bucket_names import check_bucket_name
 from sos.base.log_text import printable
+from sos.base.times import format_iso_time
 from sos.cli.live_output import PIPE_CHECK_S, is_output_closed, note
 from sos.cli.options import TRIMMED, fail
 from sos.cli.target.flags import endpoint_options
@@ -180,5 +181,5 @@ def _line(row: dict[str, object]) -> str:
         f"version {event.version_id}" if event.version_id else "",
         f"transaction {event.transaction}" if event.transaction else "",
     ]
-    line = f"{event.time}  {event.type:7}  {size:>13}  {event.key}"
+    line = f"{format_iso_time(event.time)}  {event.type:7}  {size:>13}  {event.key}"
     return printable(f"{line}  ({', '.join(filter(None, details))})" if any(details) else line)

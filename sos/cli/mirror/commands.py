@@ -16,6 +16,7 @@ from sos.admin.client import for_terminal
 from sos.admin.messages import JsonObject
 from sos.base.durations import approximate_duration
 from sos.base.text_input import trim
+from sos.base.times import format_time
 from sos.base.units import format_bytes
 from sos.catalog.schema.differences import ProtectionDifference
 from sos.catalog.schema.mirrors import ALL_BUCKETS, CA_CHARS_MAX
@@ -31,7 +32,7 @@ from sos.cli.quantities import DURATION_S, SIZE_LIMIT
 from sos.cli.target.flags import admin_option
 from sos.cli.text import TEXT_FILE, columns, read_text
 from sos.cli.verbs import Verbs
-from sos.cluster.health.mirror_types import RemoteMirror, describe_reached
+from sos.cluster.health.mirror_types import RemoteMirror
 from sos.net.address import Address
 
 _REFRESH_S_MAX: Final = 10
@@ -413,7 +414,7 @@ def _possible_loss(row: JsonObject) -> str:
         return "has no complete copy"
     if row["caught_up"]:
         return "has every write that the source acknowledged before this command"
-    since, lag = describe_reached(row["reached_ms"]), approximate_duration(row["lag_s"])
+    since, lag = format_time(row["reached_ms"]), approximate_duration(row["lag_s"])
     cause = row["error"] or ("paused" if row["state"] == "paused" else "not caught up in time")
     return f"may lack the source's writes of the last {lag}, after {since} ({cause})"
 
@@ -424,7 +425,7 @@ def _cells(row: JsonObject) -> tuple[str, ...]:
         row["bucket"],
         row["source"],
         row["state"],
-        "-" if row["reached_ms"] is None else describe_reached(row["reached_ms"]),
+        "-" if row["reached_ms"] is None else format_time(row["reached_ms"]),
         "-" if row["lag_s"] is None else approximate_duration(row["lag_s"]),
         format_bytes(row["staged_bytes"]) if row["staged_objects"] else "-",
         f"{format_bytes(limit)}/s" if limit else "-",

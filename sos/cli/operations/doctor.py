@@ -10,7 +10,7 @@ from rich.console import Console
 from sos.admin.client import AdminRefused, AdminUnreachable, WaitingForDiskSpace
 from sos.catalog.schema.mirrors import ALL_BUCKETS
 from sos.cli.credentials import data_option, request_as_root
-from sos.cli.operations.status import fetch
+from sos.cli.operations.status import fetch, tolerance_lines
 from sos.cli.options import CommandFailed
 from sos.cli.target.flags import admin_option
 from sos.cluster.doctor.diagnosis import diagnose
@@ -18,7 +18,6 @@ from sos.cluster.doctor.findings import Finding, Severity, strict_note
 from sos.cluster.doctor.runbooks import Runbook
 from sos.cluster.health.mirror_types import OTHER_ACCOUNTS_NOTE
 from sos.cluster.health.status_types import ClusterStatus, parse_status
-from sos.cluster.health.tolerance import describe_disk_loss
 from sos.net.address import Address
 
 
@@ -78,12 +77,8 @@ def _protection_findings(admin: Address, data: str | None, *, is_expected: bool)
 
 
 def _show_facts(status: ClusterStatus, findings: list[Finding]) -> None:
-    if status.tolerance is not None and status.drives:
-        click.echo(status.tolerance.describe_for_drives())
-    elif status.tolerance is not None and status.is_member:
-        click.echo(status.tolerance.describe())
-    if risk := describe_disk_loss(status):
-        click.echo(risk)
+    for line in tolerance_lines(status):
+        click.echo(line)
     if any(mirror.bucket == ALL_BUCKETS for mirror in status.mirrors):
         click.echo(f"sos mirror {OTHER_ACCOUNTS_NOTE}")
     tls = status.node_tls if len(status.members) > 1 and not status.drives else None
@@ -98,4 +93,6 @@ def _show(findings: list[Finding], unit: str) -> None:
     for finding in findings:
         console.print(f"{finding.severity.value}: {finding.what}", markup=False, soft_wrap=True)
         console.print(f"    {finding.do}", markup=False, soft_wrap=True)
-        console.print(f"    runbook: {finding.runbook.location}", markup=False, soft_wrap=True)
+        console.print(
+            f"    runbook: sos help {finding.runbook.value}", markup=False, soft_wrap=True
+        )

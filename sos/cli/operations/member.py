@@ -23,6 +23,7 @@ from rich.table import Table
 from sos.admin.client import AdminUnreachable, send_request, send_signed
 from sos.admin.directory_proof import placed_secret
 from sos.admin.messages import JsonObject
+from sos.base.durations import approximate_duration
 from sos.base.features import LEVEL_TRANSACTIONS
 from sos.base.node_id import name_of
 from sos.base.roles import Role
@@ -31,10 +32,11 @@ from sos.cli.credentials import data_option, root_secret
 from sos.cli.operations.status import fetch, s3_address
 from sos.cli.options import TRIMMED, CommandFailed, fail
 from sos.cli.progress import LiveLine
+from sos.cli.replies import decode
 from sos.cli.target.directories import default_directory
 from sos.cli.target.flags import admin_option
 from sos.cli.verbs import Verbs
-from sos.cluster.health.status_types import parse_status
+from sos.cluster.health.status_types import MemberStatus, UnformedStatus, parse_status
 from sos.cluster.health.stop_check import reasons_not_to_stop
 from sos.cluster.membership.change_types import ROLES_NEED_UPGRADE
 from sos.net.address import Address
@@ -50,6 +52,7 @@ _INTERRUPTED: Final = (
     "interrupted: completed steps stay in effect, and a member that `sos member list` shows as "
     f"leaving is still removed; {_RESUMES}"
 )
+_LABELS: Final = {"blobs owed": "blobs left"}  # The released key of the JSON is jargon.
 _COLUMNS: Final = ("name", "address", "s3", "reachable", "in sync", "state")
 
 
@@ -66,9 +69,11 @@ class _Progress(msgspec.Struct, frozen=True):
     def describe(self) -> str:
         text = self.step or self.reason or "waiting"
         if self.progress:
-            counts = (f"{what} {count}" for what, count in self.progress.items())
+            counts = (
+                f"{_LABELS.get(what, what)} {count:,}" for what, count in self.progress.items()
+            )
             text += f" ({', '.join(counts)})"
-        return text if self.eta_s is None else f"{text}, {self.eta_s:.0f} s to go"
+        return text if self.eta_s is None else f"{text}, {approximate_duration(self.eta_s)} to go"
 
 
 lost_option = click.option(
@@ -102,10 +107,11 @@ def member() -> None:
 def list_members(admin: Address, data: str | None, as_json: bool) -> None:
     """Show the members, and the nodes that are waiting to join."""
     body = fetch(admin)
-    if body["cluster_id"] is None:
-        why = "; ".join(body["waiting"]) or "it is starting"
+    status = parse_status(body)
+    if isinstance(status, UnformedStatus):
+        why = "; ".join(status.waiting) or "it is starting"
         fail(f"the node at {admin} takes part in no cluster ({why}): ask another with --admin")
-    if not body["members"]:
+    if not status.members:
         fail(
             f"the node at {admin} is not a member yet and does not know the members: ask another "
             "with --admin"
@@ -117,29 +123,29 @@ def list_members(admin: Address, data: str | None, as_json: bool) -> None:
     table = Table(box=None, pad_edge=False)
     for column in _COLUMNS:
         table.add_column(column)
-    leader = name_of(str(body["leader"]))
-    for row in rows:
+    leader = name_of(str(status.leader))
+    for row in decode(rows, list[MemberStatus]):
         table.add_row(
-            row["name"],
-            escape(row["address"]),
+            row.name,
+            escape(row.address),
             escape(s3_address(row)),
-            "yes" if row["reachable"] else "NO",
-            "yes" if row["in_sync"] else "no",
+            "yes" if row.reachable else "NO",
+            "yes" if row.in_sync else "no",
             _state(row, leader),
         )
     Console(width=None if Console().is_terminal else 140).print(table)
 
 
-def _state(row: JsonObject, leader: str) -> str:
-    if row.get("leaving"):
+def _state(row: MemberStatus, leader: str) -> str:
+    if row.leaving:
         return "leaving"
-    if row.get("role") == Role.STORAGE.value:
+    if row.role == Role.STORAGE.value:
         return "storage"
-    if row.get("role") == Role.TEMPORARY_VOTER.value:
+    if row.role == Role.TEMPORARY_VOTER.value:
         return "temporary voter"
-    if not row["voter"]:
+    if not row.voter:
         return "waits to be admitted"
-    return "leader" if row["name"] == leader else "member"
+    return "leader" if row.name == leader else "member"
 
 
 @member.command("may-stop", short_help="Say whether a member may stop now.")
@@ -252,7 +258,7 @@ def demote(admin: Address, data: str | None, as_json: bool, name: str) -> None:
 
 def _require_roles(admin: Address) -> None:
     """Fail if a member is too old for roles. Such a node would ignore the role, and add a voter."""
-    levels = (row.get("level") for row in fetch(admin).get("members") or ())
+    levels = (row.level for row in parse_status(fetch(admin)).members)
     if any(level is not None and level < LEVEL_TRANSACTIONS for level in levels):
         fail(ROLES_NEED_UPGRADE)
 
@@ -346,11 +352,11 @@ def _request(admin: Address, secret: str, data: str | None, change: JsonObject) 
             )
             response = response if retry.status == 403 else retry
     if not isinstance(response.body, dict):
-        fail(f"the node at {admin} answered {response.status}: {response.message}")
+        fail(response.describe(admin))
     if response.status == 503:
         needs_person = bool(response.field("needs_person"))
         state = "waiting" if needs_person else "unknown"
         return _Progress(state=state, reason=response.message, needs_person=needs_person)
     if response.status != 200:
         fail(response.message, 2 if response.status == 400 else 1)
-    return msgspec.convert(response.body, _Progress)
+    return decode(response.body, _Progress)

@@ -1,4 +1,4 @@
-"""`sos status`: shows the health, the space, the leader and the state of each member."""
+"""`sos status`: shows the health, the space, what is at risk, and each member or drive."""
 
 from __future__ import annotations
 
@@ -10,13 +10,14 @@ from typing import Any, Final
 import click
 from rich.console import Console, Group, RenderableType
 from rich.live import Live
-from rich.markup import escape
 from rich.table import Table
 from rich.text import Text
 
 from sos.admin.client import RESPONSE_S_MAX, AdminUnreachable, for_terminal, request_json
 from sos.base.durations import approximate_duration
 from sos.base.log_text import printable
+from sos.base.node_id import name_of
+from sos.base.times import format_time
 from sos.base.units import format_bytes
 from sos.cli.credentials import data_option
 from sos.cli.operations.drive_table import drive_table
@@ -25,10 +26,11 @@ from sos.cli.target.directories import is_admin_port
 from sos.cli.target.flags import admin_option
 from sos.cli.target.resolver import current_target
 from sos.cluster.doctor.diagnosis import diagnose
-from sos.cluster.doctor.findings import Severity
+from sos.cluster.doctor.findings import Finding, Severity
+from sos.cluster.doctor.runbooks import Runbook
 from sos.cluster.health.capacity_types import BlobDisk, ReplicationStatus
 from sos.cluster.health.drive_plan import growth_note
-from sos.cluster.health.mirror_types import FAILING_STATES, MIRRORS_SHOWN_MAX, MirrorStatus
+from sos.cluster.health.mirror_types import MIRRORS_SHOWN_MAX, MirrorStatus
 from sos.cluster.health.status_types import (
     ClusterStatus,
     MemberStatus,
@@ -41,7 +43,7 @@ from sos.cluster.health.tolerance import describe_disk_loss
 from sos.net.address import Address, parse_address, reachable_address
 
 _HEALTH_STYLES: Final = {"healthy": "green", "degraded": "yellow", "unavailable": "red"}
-_MIB: Final = 1 << 20
+_FINDINGS_SHOWN_MAX: Final = 5
 _WATCH_TIMEOUT_S: Final = 3.0  # A live view shows a hung node's last status for at most this long.
 _PIPE_WIDTH: Final = 140  # The width of output that does not go to a terminal.
 _WIDE_COLUMNS: Final = 110  # The terminal width that the full table needs.
@@ -51,27 +53,30 @@ _WIDE_COLUMNS: Final = 110  # The terminal width that the full table needs.
 @admin_option
 @data_option
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON object.")
+@click.option("--verbose", is_flag=True, help="Add Raft's state, incarnations and blob counters.")
 @click.option("--watch", is_flag=True, help="Refresh the status until Ctrl-C.")
 @click.option(
     "--every", metavar="SECONDS", type=click.FloatRange(min=0.1), default=1.0, show_default=True,
     help="The refresh interval of --watch.",
 )  # fmt: skip
-def status(admin: Address, data: str | None, as_json: bool, watch: bool, every: float) -> None:
+def status(
+    admin: Address, data: str | None, as_json: bool, verbose: bool, watch: bool, every: float
+) -> None:
     """Show the cluster as one node sees it.
 
-    The first word is healthy, degraded (`sos doctor` says why) or unavailable. Usable space is how
-    much more fits, given the replicas, the erasure scheme and the zones. Balance compares a
-    member's replicas with its share by capacity.
+    The first word is healthy, degraded or unavailable. Usable space is how much more fits, given
+    the replicas, the erasure scheme and the zones. The next lines are what `sos doctor` finds
+    broken or at risk. Balance compares a member's replicas with its share by capacity.
     """
     if watch and as_json:
         raise click.UsageError("--watch and --json exclude each other: call --json in a loop")
     if watch:
-        _watch(admin, every)
+        _watch(admin, every, verbose)
     body = fetch(admin)
     if as_json:
         click.echo(json.dumps(body, indent=2))
     else:
-        show(body)
+        show(body, is_verbose=verbose)
         _show_addresses(admin)
 
 
@@ -87,10 +92,12 @@ def fetch(admin: Address, *, timeout_s: float = RESPONSE_S_MAX) -> dict[str, Any
     return request_json(admin, "GET", "/status", has="cluster_id", timeout_s=timeout_s)
 
 
-def show(body: dict[str, Any]) -> None:
+def show(body: dict[str, Any], *, is_verbose: bool = False) -> None:
     """Print the JSON of /status in readable form."""
     console = wide_console()
-    console.print(render(body, is_narrow=_is_narrow(console)), soft_wrap=True)
+    console.print(
+        render(body, is_narrow=_is_narrow(console), is_verbose=is_verbose), soft_wrap=True
+    )
 
 
 def wide_console() -> Console:
@@ -98,19 +105,19 @@ def wide_console() -> Console:
     return console if console.is_terminal else Console(width=_PIPE_WIDTH)
 
 
-def _watch(admin: Address, every_s: float) -> None:
+def _watch(admin: Address, every_s: float, is_verbose: bool) -> None:
     """Refresh the status until Ctrl-C. If the node is unreachable, show the error and keep
     polling.
     """
     console = wide_console()
     if not console.is_terminal:
         while True:
-            console.print(_poll(admin, console), soft_wrap=True)
+            console.print(_poll(admin, console, is_verbose), soft_wrap=True)
             time.sleep(every_s)
     with Live(console=console, auto_refresh=False, transient=True) as live:
         keep_cursor(console)
         while True:
-            live.update(_poll(admin, console), refresh=True)
+            live.update(_poll(admin, console, is_verbose), refresh=True)
             time.sleep(every_s)
 
 
@@ -118,63 +125,97 @@ def _is_narrow(console: Console) -> bool:
     return console.width < _WIDE_COLUMNS
 
 
-def _poll(admin: Address, console: Console) -> RenderableType:
-    stamp = Text(time.strftime("%H:%M:%S"))
+def _poll(admin: Address, console: Console, is_verbose: bool) -> RenderableType:
+    stamp = Text(format_time(time.time() * 1000))
     try:
-        return Group(
-            stamp, render(fetch(admin, timeout_s=_WATCH_TIMEOUT_S), is_narrow=_is_narrow(console))
-        )
+        body = fetch(admin, timeout_s=_WATCH_TIMEOUT_S)
     except AdminUnreachable as error:
         return Group(stamp, Text(str(error)))
+    return Group(stamp, render(body, is_narrow=_is_narrow(console), is_verbose=is_verbose))
 
 
-def render(body: dict[str, Any], *, is_narrow: bool = False) -> RenderableType:
+def render(body: dict[str, Any], *, is_narrow: bool = False, is_verbose: bool = False) -> Group:
     """Format the JSON of /status for a terminal. ``is_narrow`` leaves out some columns."""
-    state = parse_status(body)
-    if state.drives:
-        return Group(*_drive_parts(state), Text(_next_step(state, body)))
+    state, findings = parse_status(body), diagnose(body)
+    problems = [one for one in findings if _is_problem(one)]
     if isinstance(state, UnformedStatus):
-        what = "this node takes no part" if state.is_damaged else "the cluster is not formed yet"
-        reasons = Text("\n  ".join([f"{state.node}: {what}", *state.waiting]))
-        return Group(_health_word("unavailable"), reasons)
-    ready = "ready" if state.ready else "NOT ready"
-    gap = "\n" if is_narrow else "  "
+        return Group(_health_word("unavailable"), *_unformed_parts(state, problems, is_verbose))
+    if not problems and state.warnings:  # A note explains why the health is degraded.
+        problems = findings
     parts: list[RenderableType] = [
-        _summary_line(state),
-        *(Text(line, style="yellow") for line in _failing_mirror_lines(state)),
-        Text(
-            f"cluster {state.cluster_id}  node {state.node} ({ready}){gap}"
-            f"leader {state.leader or 'none'}  term {state.term}  "
-            f"commit {state.commit_index}  applied {state.applied_index}"
-        ),
+        _summary_line(state, has_problems=bool(problems)),
+        *_finding_lines(problems),
+        *map(Text, tolerance_lines(state) if state.leader else ()),
+        Text(),
+        *([drive_table(state.drives)] if state.drives else _member_parts(state, is_narrow)),
+        *map(Text, _redundancy_lines(state)),
+        *map(Text, _feature_lines(state)),
     ]
-    if state.quorum_impossible:  # This comes first, because a small terminal may show no more.
-        names = ", ".join(state.quorum_impossible)
-        parts.append(
-            Text(f"no majority is possible without: {names}: `sos doctor` says what to do")
-        )
+    if state.drives and not problems:
+        parts.append(Text(state.advice or growth_note(state) or "no drive needs attention"))
+    return Group(*parts, *(_internal_parts(state) if is_verbose else ()))
+
+
+def _is_problem(finding: Finding) -> bool:
+    """A silent mirror of this cluster is a note only because it makes no restart unsafe."""
+    return finding.severity is not Severity.NOTE or finding.runbook is Runbook.MIRROR_SILENT
+
+
+def _unformed_parts(
+    state: UnformedStatus, problems: list[Finding], is_verbose: bool
+) -> list[RenderableType]:
+    if state.drives:
+        return [*_finding_lines(problems), Text(), drive_table(state.drives)]
+    node = state.node if is_verbose else name_of(state.node)
+    what = "this node takes no part" if state.is_damaged else "the cluster is not formed yet"
+    return [Text("\n  ".join([f"{node}: {what}", *state.waiting]))]
+
+
+def _finding_lines(findings: list[Finding]) -> Iterator[Text]:
+    """List the findings as `sos doctor` does, with the remedy for the most urgent one."""
+    for finding in findings[:_FINDINGS_SHOWN_MAX]:
+        style = "red" if finding.severity is Severity.BROKEN else "yellow"
+        yield Text(for_terminal(f"{finding.severity.value}: {finding.what}"), style=style)
+        if finding is findings[0]:
+            yield Text(for_terminal(f"    {finding.do}"))
+    if len(findings) > _FINDINGS_SHOWN_MAX:
+        yield Text(f"`sos doctor` shows {len(findings) - _FINDINGS_SHOWN_MAX} more")
+
+
+def tolerance_lines(state: ClusterStatus) -> Iterator[str]:
+    """Say which further failures the data survives."""
+    if state.tolerance is not None and state.drives:
+        yield state.tolerance.describe_for_drives()
+    elif state.tolerance is not None and state.is_member:
+        yield state.tolerance.describe()
+    if risk := describe_disk_loss(state):
+        yield risk
+
+
+def _member_parts(state: ClusterStatus, is_narrow: bool) -> Iterator[RenderableType]:
     rows = state.members
+    leader = name_of(state.leader) if state.leader else "none"
+    identity = f"cluster {state.cluster_id}  node {name_of(state.node)}"
+    yield Text(identity if len(rows) == 1 and state.leader else f"{identity}  leader {leader}")
     if rows:
-        parts.append(_member_table(rows, is_narrow=is_narrow))
+        yield _member_table(rows, is_narrow=is_narrow)
         if is_narrow:
-            parts.append(Text(_version_line(rows)))
-    parts += capacity_parts(state)
-    parts += [
-        Text(f"{row.name}: {row.catalog_copy.describe()}") for row in rows if row.catalog_copy
-    ]
-    parts += [Text(_resync_line(row, row.resync)) for row in rows if row.resync]
-    parts += [
-        Text(f"{name} is in no list: it went down during a rebuild, or `sos recover` left it out")
-        for name in state.may_come_back
-    ]
+            yield Text(_version_line(rows))
+    is_placed = state.replication is not None and state.replication.is_placed
+    if is_placed or any(row.zone or row.role == "storage" for row in rows):
+        yield _balance_table(rows)
+    if any(_has_notable_disks(row) for row in rows):
+        yield _disk_table(rows)
+    for row in rows:
+        if row.catalog_copy:
+            yield Text(f"{row.name}: {row.catalog_copy.describe()}")
+        if row.resync:
+            yield Text(_resync_line(row, row.resync))
     if (tls := state.node_tls) is not None:
-        if len(state.members) > 1 or tls.key_rotation is not None:
-            parts.append(Text(tls.describe()))
+        if len(rows) > 1 or tls.key_rotation is not None:
+            yield Text(tls.describe())
         if tls.outdated_key and tls.key_rotation is None:
-            parts.append(Text(f"started with a former cluster key: {', '.join(tls.outdated_key)}"))
-    parts += map(Text, _feature_lines(state))
-    parts += [Text(f"warning: {warning}") for warning in state.warnings]
-    return Group(*parts)
+            yield Text(f"started with a former cluster key: {', '.join(tls.outdated_key)}")
 
 
 def _feature_lines(state: ClusterStatus) -> Iterator[str]:
@@ -187,34 +228,11 @@ def _feature_lines(state: ClusterStatus) -> Iterator[str]:
         yield state.master_key.describe()
 
 
-def _drive_parts(state: ClusterStatus | UnformedStatus) -> Iterator[RenderableType]:
-    if isinstance(state, UnformedStatus):
-        yield from (_health_word("unavailable"), drive_table(state.drives))
-        return
-    yield _summary_line(state)
-    yield from (Text(line, style="yellow") for line in _failing_mirror_lines(state))
-    yield drive_table(state.drives)
-    if (replication := state.replication) and state.tolerance and state.leader:
-        yield Text(f"{_erasure_line(replication)}; {state.tolerance.describe_for_drives()}")
-        if replication.progress is not None:
-            yield Text(replication.progress.describe())
-    yield from map(Text, _feature_lines(state))
-
-
-def _next_step(state: ClusterStatus | UnformedStatus, body: dict[str, Any]) -> str:
-    """Return the one sentence on what to do: the most urgent finding of `sos doctor`."""
-    for finding in diagnose(body):
-        if finding.severity is not Severity.NOTE or state.warnings:
-            return printable(f"{finding.what}: {finding.do}")
-    note = growth_note(state) if isinstance(state, ClusterStatus) else ""
-    return state.advice or note or "no drive needs attention"
-
-
 def _health_word(health: str) -> Text:
     return Text.assemble((health, f"bold {_HEALTH_STYLES[health]}"))
 
 
-def _summary_line(state: ClusterStatus) -> Text:
+def _summary_line(state: ClusterStatus, *, has_problems: bool) -> Text:
     """The health and the space. A node of an earlier release reports no usable space."""
     health = health_of(state)
     facts = [
@@ -223,7 +241,7 @@ def _summary_line(state: ClusterStatus) -> Text:
     ]
     if state.usable_bytes is not None:
         facts.append(f"{format_bytes(state.usable_bytes)} usable")
-    advice = "" if health == "healthy" else "  (see `sos doctor`)"
+    advice = "" if health == "healthy" and not has_problems else "  (see `sos doctor`)"
     return _health_word(health).append(f"  {', '.join(facts)}{advice}")
 
 
@@ -231,7 +249,7 @@ def _backup_line(state: ClusterStatus) -> str:
     facts = []
     if (last := state.last_backup) is not None:
         size = format_bytes(last.size_bytes)
-        facts.append(f"last backup {last.describe_age()}: {size} at index {last.index}")
+        facts.append(f"last backup {format_time(last.finished_ms)} ({last.describe_age()}): {size}")
     if count := state.backups_running:
         facts.append("a backup is running" if count == 1 else f"{count} backups are running")
     return "; ".join(facts)
@@ -248,16 +266,6 @@ def _history_lines(state: ClusterStatus) -> Iterator[str]:
         yield f"{task.kind} of {task.bucket}: {task.state}, {task.done:,} of {task.total:,} keys"
 
 
-def _failing_mirror_lines(state: ClusterStatus) -> Iterator[str]:
-    """The health summary is about serving requests, so it does not cover mirrors."""
-    if failing := [one for one in state.mirrors if one.state in FAILING_STATES]:
-        count = "a mirror is" if len(failing) == 1 else f"{len(failing):,} mirrors are"
-        worst = max(failing, key=MirrorStatus.urgency)
-        yield f"{count} failing (see `sos doctor`): {worst.describe()}"
-    if remote := [one for one in state.mirrored_by if one.state in FAILING_STATES]:
-        yield f"a mirror of this cluster is failing (see `sos doctor`): {remote[0].describe()}"
-
-
 def _mirror_lines(mirrors: list[MirrorStatus]) -> Iterator[str]:
     shown = sorted(mirrors, key=MirrorStatus.urgency, reverse=True)[:MIRRORS_SHOWN_MAX]
     yield from sorted(mirror.describe() for mirror in shown)
@@ -266,12 +274,9 @@ def _mirror_lines(mirrors: list[MirrorStatus]) -> Iterator[str]:
 
 
 def _resync_line(row: MemberStatus, resync: ResyncProgress) -> str:
-    left = "" if row.eta_s is None else f", about {row.eta_s:.0f} s left"
-    return (
-        f"{row.name} gets blobs: {resync.blobs_done} of {resync.blobs_total}, "
-        f"{resync.bytes_done / _MIB:.1f} of {resync.bytes_total / _MIB:.1f} MiB, "
-        f"{resync.bytes_s / _MIB:.1f} MiB/s{left}"
-    )
+    left = "" if row.eta_s is None else f", about {approximate_duration(row.eta_s)} left"
+    done, total, rate = map(format_bytes, (resync.bytes_done, resync.bytes_total, resync.bytes_s))
+    return f"{row.name} is catching up: {done} of {total} at {rate}/s{left}"
 
 
 def _version_line(rows: list[MemberStatus]) -> str:
@@ -284,17 +289,12 @@ def _version_line(rows: list[MemberStatus]) -> str:
     )
 
 
-def s3_address(row: dict[str, Any]) -> str:
-    """Return the S3 address that clients dial, for a member row of the status JSON."""
-    return _dialable(row["s3"], row["address"])
-
-
-def _dialable(s3_listener: str, node_address: str) -> str:
-    """Replace a wildcard host in ``s3_listener`` with the host of ``node_address``."""
+def s3_address(row: MemberStatus) -> str:
+    """Return the S3 address that clients dial: the node's host replaces a wildcard."""
     try:
-        return str(reachable_address(parse_address(s3_listener), parse_address(node_address).host))
+        return str(reachable_address(parse_address(row.s3), parse_address(row.address).host))
     except ValueError:  # A member list need not contain an S3 address.
-        return s3_listener
+        return row.s3
 
 
 def _role_suffix(row: MemberStatus) -> str:
@@ -313,53 +313,64 @@ def _free_space(row: MemberStatus) -> str:
 
 
 def _member_table(rows: list[MemberStatus], *, is_narrow: bool) -> Table:
-    table = Table(box=None, pad_edge=False)
-    columns = ("member", "address", "reachable", "in sync", "blobs owed", "eta", "free")
-    for column in columns if is_narrow else (*columns, "applied", "s3", "version"):
-        table.add_column(column, overflow="fold")  # A truncated address would be useless.
+    columns = ("member", "address", "reachable", "in sync", "free")
+    table = _table(*columns) if is_narrow else _table(*columns, "s3", "version")
     for row in rows:
         cells = [
             row.name + _role_suffix(row),
             row.address,
             "yes" if row.reachable else "NO",
             "yes" if row.in_sync else "no",
-            "?" if row.blobs_missing is None else str(row.blobs_missing),
-            "" if row.eta_s is None else f"{row.eta_s:.0f} s",
             _free_space(row),
-            "?" if row.applied_index is None else str(row.applied_index),
-            _dialable(row.s3, row.address),
+            s3_address(row),
             row.version or "?",
         ]
-        # The brackets of an IPv6 address would be read as rich markup.
-        table.add_row(*map(escape, cells[: len(table.columns)]))
+        _add_row(table, *cells[: len(table.columns)])
     return table
 
 
-def capacity_parts(state: ClusterStatus) -> Iterator[RenderableType]:
-    """Yield the lines and tables. A node of a release before 0.5.0 reports none of them."""
-    replication = state.replication
-    if replication is None:
+def _redundancy_lines(state: ClusterStatus) -> Iterator[str]:
+    """State the settings, and the work that an operator may have to wait for."""
+    if (replication := state.replication) is None or len(state.members) < 2:
         return
-    yield Text(_replication_line(state, replication))
-    if replication.uses_erasure:
-        yield Text(_erasure_line(replication))
+    facts = [f"replicas {replication.replicas}", f"erasure {replication.erasure}"]
+    counts = {"under-replicated": replication.under_replicated_blobs}
+    if replication.may_have_fragments:
+        counts["to convert"] = replication.blobs_to_convert
+    facts += [f"{count:,} blob(s) {what}" for what, count in counts.items() if count]
+    if None in counts.values():
+        facts.append("the blobs are not counted yet")
+    yield ", ".join(facts)
     if replication.progress is not None:
-        yield Text(replication.progress.describe())
-    if state.tolerance is not None and state.leader is not None:
-        yield Text(state.tolerance.describe())
-    if risk := describe_disk_loss(state):
-        yield Text(risk)
-    rows = state.members
-    if replication.is_placed or any(row.zone or row.role == "storage" for row in rows):
-        yield _balance_table(rows)
-    if any(_has_notable_disks(row) for row in rows):
-        yield _disk_table(rows)
+        yield replication.progress.describe()
+
+
+def _internal_parts(state: ClusterStatus) -> Iterator[RenderableType]:
+    """What --verbose adds. The findings leave out the warnings that repeat another finding."""
+    yield Text(
+        f"\nnode {state.node}  leader {state.leader or 'none'}  term {state.term}  "
+        f"commit {state.commit_index}  applied {state.applied_index}"
+    )
+    table = _table("incarnation", "applied", "replicas", "missing replicas")
+    for row in state.members:
+        counts = (row.applied_index, row.replica_count, row.blobs_missing)
+        _add_row(table, row.node, *("?" if count is None else str(count) for count in counts))
+    yield table
+    if state.replication is not None:
+        yield Text(_replication_line(state, state.replication))
+        if state.replication.uses_erasure:
+            yield Text(_erasure_line(state.replication))
+    if (spare := state.tolerance) and None not in (spare.blobs, spare.catalog):
+        yield Text(f"failures survived: {spare.blobs} by blobs, {spare.catalog} by the catalog")
+    if state.last_backup is not None:
+        yield Text(f"last backup at index {state.last_backup.index}")
     if (own := state.storage) is not None:
         yield Text(
             f"this node: catalog {format_bytes(own.catalog_bytes)}, retained journal "
             f"{format_bytes(own.journal_bytes)}, "
             f"preallocated reserves {format_bytes(own.preallocated_bytes)}"
         )
+    yield from (Text(f"warning: {warning}") for warning in state.warnings)
 
 
 def _replication_line(state: ClusterStatus, replication: ReplicationStatus) -> str:
@@ -400,14 +411,13 @@ def _erasure_line(replication: ReplicationStatus) -> str:
 
 
 def _balance_table(rows: list[MemberStatus]) -> Table:
-    table = _table("member", "role", "zone", "replicas", "stored", "capacity", "balance")
+    table = _table("member", "role", "zone", "stored", "capacity", "balance")
     for row in rows:
         _add_row(
             table,
             row.name + (" (out)" if row.out else ""),
             row.role or "?",
             row.zone or "-",
-            "?" if row.replica_count is None else f"{row.replica_count:,}",
             "?" if row.replica_bytes is None else format_bytes(row.replica_bytes),
             "?" if row.storage is None else format_bytes(row.storage.capacity_bytes),
             "" if row.balance is None else f"{round((row.balance - 1) * 100):+d}%",

@@ -13,6 +13,7 @@ import click
 
 from sos.base.log_text import printable
 from sos.base.snapshot_names import history_note
+from sos.base.times import format_time
 from sos.base.units import format_bytes
 from sos.cli.confirmation import confirm, yes_option
 from sos.cli.options import TRIMMED, fail
@@ -21,7 +22,6 @@ from sos.cli.tool_runner import run_tool
 from sos.cli.transfer.backup_create import create
 from sos.cli.transfer.backup_options import destination_options, open_repository, read_passphrase
 from sos.cli.verbs import Verbs
-from sos.s3.protocol.dates import format_iso_ms
 from sos.tools.backup.damaged_objects import DamagedObject
 from sos.tools.backup.errors import DamagedFile
 from sos.tools.backup.inventory import Manifests, read_manifests
@@ -63,7 +63,7 @@ def list_backups(
     elif intact:
         heading = (
             "id",
-            "taken (UTC)",
+            "taken",
             "index",
             "buckets",
             "objects",
@@ -99,7 +99,7 @@ async def _read(location: str, endpoint: str | None, passphrase_file: str | None
 def _cells(manifest: Manifest) -> tuple[str, ...]:
     return (
         manifest.backup_id,
-        format_iso_ms(manifest.created_ms).partition(".")[0].replace("T", " "),
+        format_time(manifest.created_ms),
         str(manifest.index),
         f"{manifest.bucket_count:,}",
         f"{manifest.object_count:,}",

@@ -6,7 +6,6 @@ import json
 import shlex
 from collections.abc import Iterator
 from dataclasses import asdict
-from datetime import UTC, datetime
 from typing import IO, TYPE_CHECKING, Any
 
 import click
@@ -14,6 +13,7 @@ import click
 from sos.base.features import LEVEL_SNAPSHOTS
 from sos.base.key_wrapping import MASTER_KEY_SETTING
 from sos.base.snapshot_names import history_note
+from sos.base.times import format_time
 from sos.base.units import format_bytes
 from sos.catalog.schema.differences import ProtectionDifference
 from sos.catalog.schema.replicas.placement import FULL_REPLICATION
@@ -97,7 +97,7 @@ def _describe_omission(omission: Omission) -> str:
 
 def _describe_backup(manifest: Manifest) -> str:
     try:
-        taken = f"{datetime.fromtimestamp(manifest.created_ms / 1000, UTC):%Y-%m-%d %H:%M:%S} UTC"
+        taken = format_time(manifest.created_ms)
     except (ValueError, OverflowError, OSError):
         taken = "an unknown time"
     return f"backup {manifest.backup_id} of {taken}"

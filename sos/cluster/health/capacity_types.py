@@ -184,10 +184,7 @@ class FailureTolerance(Struct, frozen=True, kw_only=True):
                 "blobs are still being counted"
             )
         zones = "" if self.zones is None else f"; zones that may fail: {self.zones}"
-        return (
-            f"the data survives {_failures(min(self.blobs, self.catalog), 'node')} "
-            f"(blobs: {self.blobs}, catalog: {self.catalog}){zones}"
-        )
+        return f"the data survives {_failures(min(self.blobs, self.catalog), 'node')}{zones}"
 
     def describe_for_drives(self) -> str:
         if self.catalog is None or self.blobs is None:

@@ -64,8 +64,11 @@ def without_failed_drives(
     }
     if (fewest := replication.fewest_replicas) is not None:
         replication = replace(replication, fewest_replicas=max(fewest - len(failed), 0))
-    corrected = [replace(row, reachable=False) if row.node in failed else row for row in rows]
-    return corrected, replication
+    return [_as_unreachable(row) if row.node in failed else row for row in rows], replication
+
+
+def _as_unreachable(row: MemberStatus) -> MemberStatus:
+    return replace(row, reachable=False, storage=None, free_bytes=None)
 
 
 def _has_failed(drive: DriveStatus, row: MemberStatus) -> bool:

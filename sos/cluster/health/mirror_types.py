@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from datetime import UTC, datetime
 from typing import Final
 
 from msgspec import Struct
 
 from sos.base.durations import approximate_duration
 from sos.base.log_text import printable
+from sos.base.times import format_time
 from sos.base.units import format_bytes
 from sos.catalog.schema.mirrors import ALL_BUCKETS
 
@@ -20,7 +20,6 @@ OTHER_ACCOUNTS_NOTE: Final = (
 FAILING_STATES: Final = ("behind", "retrying", "silent", "stopped")
 _STATES: Final = ("following", "copying", "paused", *FAILING_STATES)
 _URGENCY: Final = {state: rank for rank, state in enumerate(_STATES)}
-_YEAR_9999_S: Final = 253_402_300_799
 
 
 class MirrorStatus(Struct, frozen=True, kw_only=True):
@@ -41,7 +40,7 @@ class MirrorStatus(Struct, frozen=True, kw_only=True):
     def describe(self) -> str:
         facts = [self.state]
         if self.reached_ms is not None and self.lag_s is not None:
-            reached = describe_reached(self.reached_ms)
+            reached = format_time(self.reached_ms)
             facts.append(f"reached {reached}, lag {approximate_duration(self.lag_s)}")
         elif self.bucket != ALL_BUCKETS:
             facts.append("no complete copy yet")
@@ -97,7 +96,3 @@ class SkippedBucket(Struct, frozen=True, kw_only=True):
     def describe(self) -> str:
         effect = f"skips {self.bucket}" if self.bucket else "may skip further buckets"
         return f"--all {effect}: {self.reason}"
-
-
-def describe_reached(time_ms: int) -> str:
-    return f"{datetime.fromtimestamp(min(time_ms // 1000, _YEAR_9999_S), UTC):%F %T} UTC"

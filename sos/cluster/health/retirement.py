@@ -13,6 +13,7 @@ from sos.base.values import value
 from sos.catalog.schema.model import Scheme
 from sos.catalog.schema.replicas.erasure import parse_scheme
 from sos.cluster.health.drive_plan import REPLICAS, default_scheme, promotions
+from sos.cluster.health.drives import without_failed_drives
 from sos.cluster.health.shared_disks import room_by_member
 from sos.cluster.health.status_types import ClusterStatus, MemberStatus
 
@@ -27,7 +28,9 @@ class Retirement:
 def plan_retirement(status: ClusterStatus, drive: MemberStatus, erasure: str | None) -> Retirement:
     """``erasure`` is the operator's choice, if any. Raises: Conflict."""
     assert status.replication is not None
-    rest = [one for one in status.members if one.is_listed and one.name != drive.name]
+    rows, _ = without_failed_drives(status.members, status.replication, status.drives)
+    drive = rows[status.members.index(drive)]
+    rest = [one for one in rows if one.is_listed and one.name != drive.name]
     working = [one for one in rest if one.reachable]
     _check_others(status, drive, rest)
     if len(working) < 2:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from sos.cluster.health.drives import without_failed_drives
 from sos.cluster.health.status_types import ClusterStatus, MemberStatus, UnformedStatus
 
 
@@ -12,7 +13,10 @@ def reasons_not_to_stop(status: ClusterStatus | UnformedStatus, name: str) -> li
     tolerance, replication = status.tolerance, status.replication
     if tolerance is None or tolerance.catalog is None or replication is None:
         return ["the node that was asked has no replica counts from a leader"]
-    members = [row for row in status.members if row.is_listed]
+    # A drive whose blob directory has failed may still be needed for its vote.
+    other_drives = [drive for drive in status.drives if drive.name != name]
+    rows, replication = without_failed_drives(status.members, replication, other_drives)
+    members = [row for row in rows if row.is_listed]
     if not any(row.name == name and row.reachable for row in members):
         return []
 

@@ -9,6 +9,7 @@ from sos.base.cipher import validity
 from sos.base.clock import Clock, IdSource
 from sos.base.errors import StartRefused
 from sos.base.telemetry import RateLimitedLog, log
+from sos.base.times import format_time
 from sos.cluster.node_tls.key_file import KeyFile
 from sos.cluster.node_tls.key_state import ClusterKey, KeyState
 from sos.config.master_key import MasterKeys
@@ -66,7 +67,8 @@ class CertificateFiles:
         if left <= min(_RENEW_WITHIN, (self._end - self._begin) / 10):
             found.append(
                 f"--node-tls-cert {self._paths[1]} {'expires' if left > timedelta() else 'expired'}"
-                f" at {self._end:%F %T}Z: replace it, or peers refuse this node's new connections"
+                f" at {format_time(self._end.timestamp() * 1000)}: replace it, or peers refuse "
+                "this node's new connections"
             )
         return found
 

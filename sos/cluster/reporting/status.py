@@ -209,21 +209,21 @@ def capacity_summary(member: LocalMember, rows: list[MemberStatus]) -> CapacityS
         replication = _table(member).replication or replication_from_rows(member, rows)
     else:
         replication = configured_replication(member)
-    raw_bytes, raw_used_bytes = raw_space(rows)
+    working, counts = without_failed_drives(rows, replication, member.drives())
+    raw_bytes, raw_used_bytes = raw_space(working)
     reserve_bytes = member.storage.disk.reserve_bytes
-    working = without_failed_drives(rows, replication, member.drives())
     return CapacitySummary(
         raw_bytes=raw_bytes,
         raw_used_bytes=raw_used_bytes,
         usable_bytes=usable_bytes(
-            rows,
+            working,
             reserve_bytes=reserve_bytes,
             replicas=replication.number,
             scheme=replication.scheme,
         ),
         replication=replication,
-        tolerance=failure_tolerance(*working) if has_leader else FailureTolerance(),
-        survives_disk_loss=survives_disk_loss(*working),
+        tolerance=failure_tolerance(working, counts) if has_leader else FailureTolerance(),
+        survives_disk_loss=survives_disk_loss(working, counts),
     )
 
 

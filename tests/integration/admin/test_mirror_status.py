@@ -57,7 +57,7 @@ def test_reports_follow_a_mirror_from_its_first_copy_to_the_loss_of_its_source(t
         sites.link.cut()
         mirror = _wait_for(sites.target, "retrying")
         assert mirror["error"]
-        assert "a mirror is failing" in _run(node, "status").splitlines()[1]
+        assert "at risk: mirror of photos" in _run(node, "status").splitlines()[1]
         gauges = _gauges(node)
         assert gauges["failing"] == 1
         assert round(gauges["reached_timestamp_seconds"] * 1000) == mirror["reached_ms"]

@@ -312,7 +312,7 @@ def test_replacement_waits_while_the_new_member_lacks_space(tmp_path: Path) -> N
         process = stack.enter_context(start_member(old, *command))
         assert process.stderr is not None
 
-        output_text = next(line for line in process.stderr if "blobs owed" in line)
+        output_text = next(line for line in process.stderr if "blobs left" in line)
         row = member_row(running, "n2")
         process.send_signal(signal.SIGINT)
         output, _ = process.communicate(timeout=20)

@@ -1,5 +1,6 @@
 """An idle store writes nothing to its drives, and still notices when one of them fails."""
 
+import json
 import os
 import subprocess
 import sys
@@ -102,10 +103,15 @@ def hang_an_idle_drive(directory):
             machine.wait_ready(3)
             wait_for_status("tolerates 1 further drive failure")
             assert_writes_end(machine.drives)
+            before = json.loads(machine.sos("status", "--json").stdout)
             drive.set_condition(Condition.HUNG)
             try:
                 wait_for_status("does not respond")
                 assert "tolerates no further drive failure" in machine.sos("status").stdout
+                now = json.loads(machine.sos("status", "--json").stdout)
+                assert now["raw_bytes"] == before["raw_bytes"] * 2 // 3
+                assert now["usable_bytes"] < before["usable_bytes"] * 0.6
+                assert "too few voters" in machine.sos("member", "may-stop", "d1").stdout
             finally:
                 drive.set_condition(Condition.WORKING)
             wait_for_status("tolerates 1 further drive failure")

@@ -88,7 +88,8 @@ def test_hold_outlives_its_leader_and_its_garbage_is_collected_afterwards(cluste
     assert (last["index"], last["size_bytes"]) == (index, 40_000)
     seconds = metric(leader, "sos_backup_last_success_timestamp_seconds")
     assert seconds == pytest.approx(last["finished_ms"] / 1000, abs=1)
-    assert f"39.1 KiB at index {index}" in run(leader, "status").stdout
+    assert "ago): 39.1 KiB" in run(leader, "status").stdout
+    assert f"last backup at index {index}" in run(leader, "status", "--verbose").stdout
 
 
 def test_hold_of_a_dead_backup_expires(cluster):

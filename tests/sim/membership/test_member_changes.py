@@ -172,7 +172,7 @@ def test_doctor_advises_restarting_a_node_that_died_mid_rebuild(
     show(status(other))
 
     assert f"start {wiped.name} again" in found.do
-    assert f"{wiped.name} is in no list" in capsys.readouterr().out
+    assert f"{found.what}\n    {found.do}" in capsys.readouterr().out
     cluster.machines[wiped.name] = wiped
     run.until(cluster.is_whole)
     assert status(leader)["may_come_back"] == []

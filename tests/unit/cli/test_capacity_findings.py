@@ -150,8 +150,8 @@ def test_status_shows_progress_balance_and_disks_as_text():
     with console.capture() as captured:
         console.print(render(to_document(state)))
     text = " ".join(captured.get().split())
-    assert "replicas 3, 7 under-replicated blobs repair: 3 of 10 blobs" in text
-    assert "n5 storage - ? 100 B 1000 B +5%" in text
+    assert "replicas 3, erasure off, 7 blob(s) under-replicated repair: 3 of 10 blobs" in text
+    assert "n5 storage - 100 B 1000 B +5%" in text
     assert "n5 /a active 1000 B 900 B 10% n5 /[b]\\x1b FAILED" in text
 
 

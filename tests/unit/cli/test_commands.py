@@ -235,7 +235,7 @@ def test_status_of_an_unformed_node_says_once_that_it_waits(
     show(waiting_status(node="n1@0", waiting=(line.strip(),), is_damaged=False))
     assert capsys.readouterr().out.splitlines() == [
         "unavailable",
-        "n1@0: the cluster is not formed yet",
+        "n1: the cluster is not formed yet",
         f"  {line.strip()}",
     ]
 
@@ -247,7 +247,7 @@ def test_status_of_a_damaged_node_does_not_mention_formation(
     show(waiting_status(node="n1@0", waiting=("its data directory is damaged",), is_damaged=True))
     assert capsys.readouterr().out.splitlines() == [
         "unavailable",
-        "n1@0: this node takes no part",
+        "n1: this node takes no part",
         "  its data directory is damaged",
     ]
 
@@ -269,7 +269,7 @@ def test_status_shows_a_running_resync(capsys: pytest.CaptureFixture[str]) -> No
     }
     body = {"cluster_id": "c", "node": "n1@1", "leader": "n1@1", "term": 1, "ready": True}
     show({**body, "commit_index": 7, "applied_index": 7, "members": [row]})
-    expected = "n3 gets blobs: 3 of 8, 3.0 of 8.0 MiB, 2.5 MiB/s, about 2 s left"
+    expected = "n3 is catching up: 3.0 MiB of 8.0 MiB at 2.5 MiB/s, about 2 s left"
     assert expected in capsys.readouterr().out.splitlines()
 
 

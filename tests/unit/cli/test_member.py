@@ -58,7 +58,7 @@ def test_change_is_polled_until_it_is_done(run: Callable[..., Result]) -> None:
         *("add", "n4=10.0.0.4:7000"),
     )
     assert (done.exit_code, done.stdout) == (0, "done: n4 is a member\n")
-    assert "n4 gets the blobs (blobs owed 7), 3 s to go" in done.stderr
+    assert "n4 gets the blobs (blobs left 7), 3 s to go" in done.stderr
 
 
 def test_completed_change_reports_already(run: Callable[..., Result]) -> None:

@@ -109,5 +109,5 @@ def test_failure_tolerance(zones, first, fewest, expected):
 
 def test_tolerance_is_stated_by_its_weakest_part():
     assert FailureTolerance(blobs=2, catalog=1, zones=0).describe() == (
-        "the data survives 1 further node failure (blobs: 2, catalog: 1); zones that may fail: 0"
+        "the data survives 1 further node failure; zones that may fail: 0"
     )

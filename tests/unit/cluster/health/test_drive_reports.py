@@ -38,7 +38,7 @@ def test_one_failed_drive_is_one_finding_with_its_path(state, capsys):
     assert ("sos disk retire /mnt/disk1" if state == "omitted" else "empty drive") in finding.do
     show(status)
     shown = capsys.readouterr().out
-    assert shown.splitlines()[-1] == status["advice"]
+    assert ": ".join(map(str.strip, shown.splitlines()[1:3])) == f"at risk: {status['advice']}"
     assert not [word for word in ("127.0.0.1", "d2", "node", "member") if word in shown]
 
 

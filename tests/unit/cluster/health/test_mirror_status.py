@@ -3,6 +3,7 @@
 import pytest
 
 from sos.base.key_wrapping import WrappedKey
+from sos.base.times import format_time
 from sos.catalog.schema.mirrors import ALL_BUCKETS, MirrorRecord, MirrorSource, SourceState
 from sos.cluster.doctor.findings import Severity
 from sos.cluster.doctor.mirrors import check_mirrors
@@ -45,7 +46,8 @@ def test_every_state_but_following_gets_a_finding(fields, state):
 
 @pytest.mark.parametrize("source_ms", [0, NOW_MS + 3_600_000, 2**63 - 1])
 def test_lag_does_not_depend_on_the_clock_of_the_source(source_ms):
-    assert _status(age_s=7, source_ms=source_ms).describe().endswith("UTC, lag 7 s")
+    text = _status(age_s=7, source_ms=source_ms).describe()
+    assert text.endswith(f"reached {format_time(source_ms)}, lag 7 s")
 
 
 def test_first_copy_claims_no_time():
