@@ -44,6 +44,11 @@ class WaitingForDiskSpace(AdminUnreachable):
 class AdminRefused(SosError):
     """The response was an error, or did not come from a node of this cluster."""
 
+    @property
+    def cause(self) -> str:
+        """The message without the status and the address that ``describe_refusal`` appends."""
+        return str(self).rsplit(" (HTTP ", 1)[0]
+
 
 class AdminUnavailable(AdminRefused):
     """The node answered 503, so it changed nothing and the request can be repeated."""

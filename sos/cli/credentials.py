@@ -181,7 +181,7 @@ def request_as_root(
     try:
         return request_json(admin, method, path, body=body, root_secret_key=signing_secret(data))
     except AdminRefused as error:
-        if not str(error).startswith(("no such route (HTTP 404", "only GET (HTTP 405")):
+        if error.cause not in ("no such route", "only GET"):
             raise
         raise AdminRefused(
             f"the node at {admin} runs an older release without this command: ask an upgraded node"

@@ -64,7 +64,7 @@ class Client:
         except AdminRefused as error:
             if force or "DeleteConflict: " not in str(error):
                 raise
-            fail(f"{error} --force does that for you.")
+            fail(f"{error.cause} --force does that for you.")
 
     def report(self, document: object, *lines: str) -> None:
         """Print ``document`` under --json, and otherwise ``lines``."""

@@ -149,7 +149,7 @@ class IdentityImport:
         try:
             result = await self._call(action, arguments, secret)
         except AdminRefused as error:
-            self._leave_out(entry, str(error).split(": ", 1)[-1])
+            self._leave_out(entry, error.cause)
             return
         self._carried_over.add(entry)
         self._counts(entry).count(is_new=result["IsNew"])

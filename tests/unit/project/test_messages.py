@@ -4,7 +4,7 @@ import ast
 import re
 from functools import cache
 
-from sos.admin.client import AdminResponse
+from sos.admin.client import AdminRefused, AdminResponse
 from sos.admin.routes import ROUTES
 from sos.cluster.doctor.runbooks import Runbook
 from sos.tools.transfer.s3_replies import Reply, S3Refused
@@ -73,6 +73,7 @@ def test_a_refusal_starts_with_its_cause():
     assert places(r"^f.the node at \S+ answered") == set()
     response = AdminResponse(status=409, body={"error": "the bucket exists"})
     assert response.describe("n1:9400") == "the bucket exists (HTTP 409 from n1:9400)"
+    assert AdminRefused(response.describe("n1:9400")).cause == "the bucket exists"
     for body, cause in ((b"<Message>Too many.</Message>", "Too many"), (b"", "the request failed")):
         reply = Reply(status=409, headers={}, raw_headers=(), body=body)
         assert str(S3Refused("PUT http://n1/b", reply)) == f"{cause} (409 for PUT http://n1/b)"
