@@ -193,7 +193,10 @@ class Console:
                 raise ConsoleError(405, f"This route takes {allowed}.", headers={"Allow": allowed})
             raise ConsoleError(404, "The console has no such route.")
         call = Call(raw=raw, browser=browser, session=session)
-        if route.key_check is _KeyCheck.REQUIRED:
+        # S3 sees only a user's key, so it cannot know that an administrator has ended the login.
+        is_user = session.sessions_ended_ms is not None
+        needs_check = is_user and route.key_check is _KeyCheck.BY_HANDLER and name != "session"
+        if route.key_check is _KeyCheck.REQUIRED or needs_check:
             await self._logins.check_key(call)
         elif route.key_check is _KeyCheck.IF_AVAILABLE:
             await self._logins.check_key_if_available(call)

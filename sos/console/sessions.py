@@ -35,6 +35,7 @@ class Session:
     started_s: float
     used_s: float
     is_plain_key: bool = False  # known to be a key that no identity policy can ever restrict
+    sessions_ended_ms: int | None = None  # of the user whose key this is, as of the sign-in
     id: str = field(default_factory=_new_token, repr=False)
     csrf_token: str = field(default_factory=_new_token, repr=False)
 

@@ -30,8 +30,9 @@ from sos.console.responses import ConsoleError, NotSignedIn, respond_json
 from sos.iam.oidc.code_flow import Attempt, Client, CodeFlow
 from sos.iam.oidc.grants import claim_values
 from sos.iam.oidc.issuers import Issuers, IssuerUnavailable
+from sos.iam.oidc.session_tags import token_tags
 from sos.iam.oidc.tokens import TokenRefused, WebIdentity
-from sos.s3.access.policy.context import context_of_web_session
+from sos.s3.access.policy.context import context_of_session_tags, context_of_web_session
 from sos.s3.auth.signer import Credentials
 
 ATTEMPT_S_MAX: Final = 600
@@ -160,6 +161,7 @@ def _person(client: Client, identity: WebIdentity) -> Person:
     names = (name for claim in _NAME_CLAIMS for name in identity.values(claim) if name)
     try:
         policies = claim_values(identity, client.policy_claim)
+        tags = context_of_session_tags(token_tags(identity.claims), can_grant=False)
     except TokenRefused as error:
         raise NotSignedIn(str(error)) from error
     return Person(
@@ -169,5 +171,5 @@ def _person(client: Client, identity: WebIdentity) -> Person:
         subject=identity.subject,
         name=next(names, identity.subject)[:_NAME_CHARS_MAX],
         policy_names=policies,
-        context=context_of_web_session(client.issuer.url, identity.claims, client.client_id),
+        context=context_of_web_session(client.issuer.url, identity.claims, client.client_id) | tags,
     )

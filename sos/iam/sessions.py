@@ -14,6 +14,7 @@ from sos.catalog.schema.identities import ChangeIdentities, TokenSeal
 from sos.catalog.schema.master_keys import plain_secret
 from sos.catalog.schema.model import AccountId
 from sos.catalog.schema.signers import operator_id
+from sos.s3.auth.session_endings import with_last_ending
 from sos.s3.auth.session_token import KEY_ENTROPY_BYTES, SessionClaims, seal_token
 
 if TYPE_CHECKING:
@@ -60,6 +61,7 @@ class SessionIssuer:
         claims = decide(view)
         draft = IdentityDraft(view)
         if seals := draft.seals():
+            claims = with_last_ending(claims, seals[-1])
             seal = plain_secret(seals[-1].secret, self._master_keys)
             return claims, seal_token(claims, seal, self._ids.random_bytes(KEY_ENTROPY_BYTES))
         secret = draft.wrap(self._ids.random_bytes(_SEAL_BYTES), self._master_keys)

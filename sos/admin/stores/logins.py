@@ -1,13 +1,14 @@
-"""The catalog's side of the console's logins. The core imports this on first use."""
+"""The catalog's side of console and administrator logins. The core imports this on first use."""
 
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Mapping
+from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Final
 from urllib.parse import unquote
 
-from sos.admin.authentication import Login
 from sos.admin.console_messages import CLUSTER_ACTION, SESSION_S_MAX, Person, Profile, Questions
 from sos.admin.messages import JsonObject, Request
 from sos.admin.signing import ACCESS_KEY_HEADER, TOKEN_HEADER
@@ -24,7 +25,7 @@ from sos.catalog.schema.model import AccountId
 from sos.catalog.schema.tables import ACCOUNTS
 from sos.catalog.store.views import View
 from sos.cluster.local_member import LocalMember
-from sos.iam.oidc.grants import granted_policies
+from sos.iam.oidc.grants import granted_policies, mapped_policies
 from sos.iam.oidc.issuers import Issuer
 from sos.iam.oidc.tokens import TokenRefused
 from sos.iam.sessions import SessionIssuer
@@ -33,6 +34,7 @@ from sos.s3.access.decisions import decide
 from sos.s3.access.policy.context import context_of_connection
 from sos.s3.access.prediction import OPERATIONS, Predictor, Target
 from sos.s3.access.rules_cache import RulesCache
+from sos.s3.access.stored_principals import administrator_context
 from sos.s3.auth.caller import Caller
 from sos.s3.auth.callers import Callers
 from sos.s3.auth.session_endings import last_ended_ms
@@ -53,6 +55,15 @@ class _NotSignedIn(Refusal):
 
 class _BadQuestion(Refusal):
     status = 400
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Login:
+    """A valid access key or session, as this node's catalog has it."""
+
+    caller: Caller
+    context: Mapping[str, str]  # the condition keys of the request
+    denials: Mapping[Admin, str]  # the reason is "" for an action that is allowed
 
 
 class ConsoleLogins:
@@ -187,13 +198,16 @@ class ConsoleLogins:
         provider, settings = _provider(view, person.provider_id)
         if (settings.client_id, settings.policy_claim) != (person.client_id, person.policy_claim):
             raise Conflict("The issuer's settings have just changed. Sign in again.")
-        policy_ids = tuple(granted_policies(IdentityReader(view), provider, person.policy_names))
+        reader = IdentityReader(view)
+        policy_ids = tuple(granted_policies(reader, provider, person.policy_names))
         if not policy_ids:
             found = ", ".join(person.policy_names) or "missing or empty"
             raise _NotSignedIn(
                 f"The issuer knows you as {person.name}, but your claim {person.policy_claim!r} "
                 f"names no policy or mapped group ({found:.300}). Ask an administrator for access."
             )
+        mapped = mapped_policies(reader, provider, person.policy_names)
+        context = person.context | administrator_context(reader, mapped)
         now_ms = self._clock.wall_ms()
         return SessionClaims(
             kind=SessionKind.SIGN_IN,
@@ -204,7 +218,7 @@ class ConsoleLogins:
             provider_id=person.provider_id,
             subject=person.subject,
             granted_policy_ids=policy_ids,
-            context=tuple(person.context.items()),
+            context=tuple(context.items()),
         )
 
     def _caller(self, view: View, access_key: str, session_token: str) -> Caller:

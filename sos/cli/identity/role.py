@@ -16,6 +16,7 @@ from sos.cli.identity.client import (
     read_policy,
 )
 from sos.cli.identity.shared_commands import ROLE, add_shared_commands, policy_options
+from sos.cli.options import TRIMMED
 from sos.cli.quantities import DURATION_S
 from sos.cli.text import TEXT_FILE
 from sos.cli.verbs import Verbs
@@ -102,7 +103,34 @@ def update(client: Client, trust: str | None, max_session_s: int | None, name: s
 
 @click.group(cls=Verbs)
 def session() -> None:
-    """Rotate the seal of temporary credentials, or end all sessions."""
+    """End sessions, or rotate the seal of temporary credentials."""
+
+
+@session.command("delete")
+@pass_client
+@click.option("--issuer", type=TRIMMED, metavar="URL", help="NAME signs on through this issuer.")
+@yes_option
+@name_argument
+def delete_sessions(client: Client, issuer: str | None, name: str) -> None:
+    """End the temporary credentials and console logins of the user NAME, on every node.
+
+    With --issuer, NAME is the claim sub, email or preferred_username of a person or workload.
+    Only sub is in every token. The log shows it as `subject`.
+    """
+    if issuer is not None and client.account != "root":
+        raise click.UsageError("--issuer ends sessions in every account: omit --account")
+    confirm(f"End all sessions of {name}?")
+    if issuer is None:
+        client.run("EndUserSessions", UserName=name)
+        client.report_change(
+            f"ended the sessions of user {name}; its keys, and links signed with them, still work"
+        )
+    else:
+        client.run("EndSubjectSessions", OpenIDConnectProviderArn=issuer, Subject=name)
+        client.report_change(
+            f"ended any sessions whose sub, email or preferred_username is {name};"
+            " to prevent new ones, disable that account at the issuer"
+        )
 
 
 @session.command("rotate-seal")

@@ -1,17 +1,22 @@
-"""The action that rotates the secret that seals session tokens. Pure."""
+"""The actions that end sessions, and rotate the secret that seals their tokens. Pure."""
 
 from __future__ import annotations
 
+from dataclasses import replace
 from itertools import pairwise
-from typing import Final
+from typing import Annotated, Final
 
-from sos.catalog.schema.identities import TokenSeal
-from sos.iam.declaration import On, action
+from msgspec import Meta
+
+from sos.catalog.schema.identities import SessionEnding, TokenSeal
+from sos.iam.declaration import USER, On, action
 from sos.iam.errors import LimitExceeded
 from sos.iam.scope import Scope
+from sos.iam.shapes import Arn, Name
 from sos.iam.sts.messages import SESSION_S_MAX
 
 SEALS_MAX: Final = 16
+ENDINGS_MAX: Final = 500
 _KEPT_MS: Final = (SESSION_S_MAX + 86400) * 1000  # The extra day allows for clock skew.
 
 
@@ -23,12 +28,44 @@ def rotate_seal(scope: Scope, *, end_sessions: bool = False) -> None:
         number=seals[-1].number + 1 if seals else 1,
         secret=scope.draft.wrap(scope.ids.random_bytes(32), scope.master_keys),
         created_ms=scope.now_ms,
+        endings=seals[-1].endings if seals else (),
     )
     scope.draft.put(new)
     for seal, successor in pairwise([*seals, new]):
         if end_sessions or successor.created_ms + _KEPT_MS < scope.now_ms:
             scope.draft.delete(seal)
+        else:
+            scope.draft.put(replace(seal, endings=()))
     if len(scope.draft.seals()) > SEALS_MAX:
         raise LimitExceeded(
             message=f"Running sessions may still use {SEALS_MAX} seals. End them, or rotate later."
         )
+
+
+@action("EndUserSessions", On.OPERATOR_ONLY, USER)
+def end_user_sessions(scope: Scope, *, name: Name) -> None:
+    """End the sessions and console logins that began with a user's keys. The keys stay valid."""
+    _end_sessions(scope, scope.identity(USER, name).unique_id, "")
+
+
+@action("EndSubjectSessions", On.OPERATOR_ONLY)
+def end_subject_sessions(
+    scope: Scope, *, provider_arn: Arn, subject: Annotated[str, Meta(min_length=1, max_length=255)]
+) -> None:
+    """End a provider's sessions that have this `sub`, `email` or `preferred_username`."""
+    _end_sessions(scope, scope.provider(provider_arn).unique_id, subject)
+
+
+def _end_sessions(scope: Scope, owner_id: str, subject: str) -> None:
+    if not scope.draft.seals():  # A console login with a key has needed no seal.
+        rotate_seal(scope)
+    seal = scope.draft.seals()[-1]
+    ended_ms = max([scope.now_ms, *(each.ended_ms + 1 for each in seal.endings)])
+    others = [each for each in seal.endings if (each.owner_id, each.subject) != (owner_id, subject)]
+    kept = [each for each in others if each.ended_ms + _KEPT_MS >= scope.now_ms]
+    if len(kept) >= ENDINGS_MAX:
+        raise LimitExceeded(
+            message=f"The sessions of {ENDINGS_MAX} people were ended in the last 8 days. End"
+            " everyone's instead, with `sos session rotate-seal --end-sessions`."
+        )
+    scope.draft.put(replace(seal, endings=(*kept, SessionEnding(owner_id, subject, ended_ms))))

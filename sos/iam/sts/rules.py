@@ -13,22 +13,26 @@ from msgspec.structs import replace
 from sos.catalog.rules.identity_reader import IdentityReader
 from sos.catalog.schema.identities import IdentityKind
 from sos.iam.errors import MalformedPolicyDocument, ValidationError, excerpt
-from sos.iam.sts.messages import PackedPolicyTooLarge
-from sos.s3.access.decisions import decide, decide_trust, decide_web_identity
+from sos.iam.oidc.session_tags import token_tags
+from sos.iam.oidc.tokens import TokenRefused
+from sos.iam.sts.messages import InvalidIdentityToken, PackedPolicyTooLarge
+from sos.s3.access.decisions import Decision, decide, decide_trust, decide_web_identity
 from sos.s3.access.policy.binding import find_account
 from sos.s3.access.policy.builtin import BUILTIN_POLICIES
 from sos.s3.access.policy.context import (
     context_of_assume_role,
     context_of_claims,
+    context_of_session_tags,
     context_of_web_session,
 )
-from sos.s3.access.policy.keys import DURATION, PRINCIPAL_TAG_PREFIX
+from sos.s3.access.policy.keys import DURATION
 from sos.s3.access.policy.model import Policy, PolicyKind, merge_policies
 from sos.s3.access.policy.parser import parse_policy
 from sos.s3.access.policy.text import in_minio_dialect
-from sos.s3.access.policy.trust import WEB_IDENTITY_ACTION
+from sos.s3.access.policy.trust import TAG_SESSION, WEB_IDENTITY_ACTION
 from sos.s3.access.principal import principal_of
 from sos.s3.access.stored_principals import as_role
+from sos.s3.auth.session_endings import last_ended_ms
 from sos.s3.auth.session_token import SessionClaims, SessionKind
 from sos.s3.errors import AccessDenied, MalformedPolicy, PolicyTooLarge
 
@@ -95,23 +99,27 @@ class SessionRules:
         trust = _trust_policy(role)
         context = self._context | context_of_assume_role(request.role_session_name)
         context[DURATION] = str(request.duration_seconds or _DEFAULT_SESSION_S)
-        decisions = {
-            audience: decide_web_identity(
-                trust,
-                provider.unique_id,
-                context_of_claims(provider.url, identity.claims, audience) | context,
-            )
-            for audience in identity.audiences
-        }
+        try:
+            tags = token_tags(identity.claims)
+        except TokenRefused as error:
+            raise InvalidIdentityToken(message=str(error)) from error
+        tag_keys = context_of_assume_role(request.role_session_name, tags=tags) if tags else {}
+        outcomes = []
+        for audience in identity.audiences:
+            known = context_of_claims(provider.url, identity.claims, audience) | context
+            outcomes.append((*_decide_token(trust, provider, known, tag_keys), audience))
         # A Deny for any of the token's audiences wins. Otherwise one Allow is enough.
-        audience, decision = max(
-            decisions.items(), key=lambda each: (each[1].is_explicit_deny, each[1].is_allowed)
+        decision, can_grant, audience = max(
+            outcomes, key=lambda each: (each[0].is_explicit_deny, each[0].is_allowed, each[1])
         )
         if not decision.is_allowed:
+            hint = " Without sts:TagSession, tags can only deny." if tags and not can_grant else ""
             raise AccessDenied(
                 message=f"The subject {identity.subject!r} may not assume the role {role.name}:"
-                f" {decision.reason}."
+                f" {decision.reason}.{hint}"
             )
+        kept = context_of_web_session(provider.url, identity.claims, audience)
+        kept |= context_of_session_tags(tags, can_grant=can_grant)
         claims = SessionClaims(
             kind=SessionKind.WEB_IDENTITY,
             account=role.account,
@@ -121,10 +129,20 @@ class SessionRules:
             role_id=role.unique_id,
             provider_id=provider.unique_id,
             subject=identity.subject,
-            context=tuple(context_of_web_session(provider.url, identity.claims, audience).items()),
+            context=tuple(kept.items()),
         )
+        self._check_not_ended(identity, claims)
         self._check_duration(role, claims, context)
         return self._narrowed(claims, request)
+
+    def _check_not_ended(self, identity: WebIdentity, claims: SessionClaims) -> None:
+        """A client renews its session by itself, so its old token must stop working too."""
+        ended_ms = last_ended_ms(self._reader, claims.provider_id, claims.subject, claims.context)
+        if "iat" in identity.claims and identity.claims["iat"] < ended_ms // 1000:
+            raise InvalidIdentityToken(
+                message="An administrator ended the subject's sessions after this token was"
+                " issued. Get a new token from the issuer."
+            )
 
     def _check_duration(
         self, role: IdentityRecord, claims: SessionClaims, context: Mapping[str, str]
@@ -132,12 +150,11 @@ class SessionRules:
         """MinIO has no trust policies, so a Deny among a session's rights limits its duration."""
         account = principal_of(role.account, self._view.formation().owner_id)
         session = as_role(account, self._reader, role, claims.name)
+        session = session.with_context(dict(claims.context))
         statements = merge_policies(session.policies or ()).statements
         limits = tuple(each for each in statements if DURATION in each.condition_keys)
         limited = account.with_context(session.context).narrowed(Policy(name="", statements=limits))
-        decision = decide(
-            limited, WEB_IDENTITY_ACTION, session.arn, dict(claims.context, **context)
-        )
+        decision = decide(limited, WEB_IDENTITY_ACTION, session.arn, context)
         if decision.is_explicit_deny:
             raise AccessDenied(message=f"This DurationSeconds is not allowed: {decision.reason}.")
 
@@ -176,13 +193,14 @@ class SessionRules:
                     message=f"{caller.principal.arn} is not authorized to perform {action} on"
                     f" {arn}: {decision.reason}."
                 )
+        tags = [(tag.key, tag.value) for tag in request.tags]
         return replace(
             self.key_session(caller, _role_duration_s(role, request)),
             kind=SessionKind.ROLE,
             account=role.account,
             name=request.role_session_name,
             role_id=role.unique_id,
-            context=tuple((PRINCIPAL_TAG_PREFIX + t.key.lower(), t.value) for t in request.tags),
+            context=tuple(context_of_session_tags(tags, can_grant=True).items()),
         )
 
     def _expiry_ms(self, duration_s: int, limit_ms: int = 0) -> int:
@@ -244,6 +262,18 @@ class SessionRules:
         raise MalformedPolicyDocument(
             message=f"PolicyArns names {excerpt(arn)}, which is no policy of the session's account."
         )
+
+
+def _decide_token(
+    trust: Policy, provider: ProviderRecord, context: dict[str, str], tag_keys: dict[str, str]
+) -> tuple[Decision, bool]:
+    """Decide whether a token may assume a role, and whether its tags can grant rights."""
+    tagging = decide_web_identity(trust, provider.unique_id, context | tag_keys, TAG_SESSION)
+    if tag_keys and tagging.is_explicit_deny:
+        return tagging, False
+    if tag_keys and tagging.is_allowed:
+        return decide_web_identity(trust, provider.unique_id, context | tag_keys), True
+    return decide_web_identity(trust, provider.unique_id, context, restricting=tag_keys), False
 
 
 def _trust_policy(role: IdentityRecord) -> Policy:

@@ -15,6 +15,7 @@ from collections.abc import Mapping
 from enum import Enum, auto
 from typing import Final, NamedTuple
 
+from sos.s3.access.policy.keys import RESOURCE_ACCOUNT_KEYS
 from sos.s3.access.policy.model import S3_SCOPE, Effect, Policy, PolicyRequest, Statement, split_arn
 from sos.s3.access.policy.trust import WEB_IDENTITY_ACTION
 from sos.s3.access.principal import Principal
@@ -115,18 +116,24 @@ def decide_trust(
     return combine(principal, request, trusted, trusted if is_direct else None)
 
 
-def decide_web_identity(trust: Policy, provider_id: str, context: Mapping[str, str]) -> Decision:
+def decide_web_identity(
+    trust: Policy,
+    provider_id: str,
+    context: Mapping[str, str],
+    action: str = WEB_IDENTITY_ACTION,
+    restricting: Mapping[str, str] | None = None,
+) -> Decision:
     """Decide whether a verified token, whose claims are in ``context``, may assume a role."""
-    request = PolicyRequest(frozenset(), WEB_IDENTITY_ACTION, "*", context, provider_id)
+    request = PolicyRequest(frozenset(), action, "*", context, provider_id, restricting=restricting)
     statement = trust.deciding_statement(request)
     if statement is not None:
         return decision_of(statement)
     unmet = {
         condition.key
-        for each in trust.statements
+        for each in trust.covering(action)
         if each.effect is Effect.ALLOW and provider_id in (each.principals or ())
         for condition in each.conditions
-        if not condition.holds(context)
+        if not (condition.holds(context) and condition.holds({**context, **(restricting or {})}))
     }
     if not unmet:
         return Decision(None, cause="the role's trust policy does not allow the token's issuer")
@@ -142,6 +149,8 @@ def _request(
         scope = _iam_scope(principal) if action.startswith(("iam:", "sts:")) else S3_SCOPE
     else:
         scope, resource = split_arn(resource)
+    owner = scope.rpartition(":")[2] or principal.number
+    context = {**context, **dict.fromkeys(RESOURCE_ACCOUNT_KEYS, owner)}
     return principal.request(action, resource, context, scope)
 
 

@@ -29,6 +29,7 @@ from sos.s3.access.bucket_settings import (
     public_access_blocked,
 )
 from sos.s3.access.decisions import AS_OWNER, Decision, Grant, combine, decision_of
+from sos.s3.access.policy.keys import RESOURCE_ACCOUNT_KEYS
 from sos.s3.access.policy.model import Effect, Policy, PolicyRequest, Statement
 from sos.s3.access.principal import Principal
 from sos.s3.errors import AccessDenied, MethodNotAllowed
@@ -59,6 +60,7 @@ class BucketRules(NamedTuple):
     block: PublicAccessBlock
     acl: str
     has_mirrored_denies: bool = False  # Whether ``policy`` has more than the bucket stores.
+    owner_number: str = ""
 
     @property
     def has_acls(self) -> bool:
@@ -95,7 +97,7 @@ def decide_s3(
     record: ObjectRecord | None = None,
 ) -> Decision:
     """Decide ``permission``, and say why. The arguments are as in ``may``."""
-    request = _request(principal, permission, context)
+    request = _request(principal, rules, permission, context)
     is_owner = principal.account == rules.owner
     if permission.action in POLICY_ACTIONS and not (is_owner and principal.identity_id):
         return combine(principal, request, AS_OWNER if is_owner else _NOT_SHARED)
@@ -122,8 +124,10 @@ def decide_s3(
 
 
 def _request(
-    principal: Principal, permission: Permission, context: Mapping[str, str]
+    principal: Principal, rules: BucketRules, permission: Permission, context: Mapping[str, str]
 ) -> PolicyRequest:
+    if principal.needs_request_context or (rules.policy and rules.policy.condition_keys):
+        context = {**context, **dict.fromkeys(RESOURCE_ACCOUNT_KEYS, rules.owner_number)}
     resource = f"{permission.bucket}/{permission.key}" if permission.key else permission.bucket
     return principal.request(permission.action, resource, context)
 
@@ -178,7 +182,7 @@ def denial_error(
     A policy cannot give other accounts access to the policy itself. They get a 405 (S3 API:
     PutBucketPolicy).
     """
-    request = _request(principal, permission, context)
+    request = _request(principal, rules, permission, context)
     statement = _bucket_statement(principal, rules, request)
     effect = None if statement is None else statement.effect
     if principal.account != rules.owner:

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field, replace
 from functools import cached_property, lru_cache
 
 from sos.catalog.schema.model import NOBODY, AccountId, account_number
-from sos.s3.access.policy.keys import PRINCIPAL_TAG_PREFIX
+from sos.s3.access.policy.keys import PRINCIPAL_TAG_PREFIX, RESTRICTING
 from sos.s3.access.policy.model import S3_SCOPE, Policy, PolicyRequest
 
 _Tags = Iterable[tuple[str, str]]
@@ -65,7 +65,19 @@ class Principal:
     ) -> PolicyRequest:
         """Return this principal's request, with its own condition keys added to ``context``."""
         context = {**context, **self.context} if context else self.context
-        return PolicyRequest(self.names, action, resource, context, self.identity_id, scope)
+        return PolicyRequest(
+            self.names, action, resource, context, self.identity_id, scope, self._restricting
+        )
+
+    @cached_property
+    def _restricting(self) -> Mapping[str, str]:
+        keys = (key for key in self.context if key.startswith(RESTRICTING))
+        return {key.removeprefix(RESTRICTING): self.context[key] for key in keys}
+
+    @cached_property
+    def fixed_context(self) -> Mapping[str, str]:
+        """The principal's keys that have the same value for an Allow and for a Deny."""
+        return {key: value for key, value in self.context.items() if key not in self._restricting}
 
     @property
     def arn(self) -> str:

@@ -44,7 +44,7 @@ class ReadablePrefixes:
         if found is None:
             if len(self._by_client) >= _CLIENTS_MAX:
                 return False
-            known = {**context_of_client(*client), **self._principal.context}
+            known = {**context_of_client(*client), **self._principal.fixed_context}
             found = self._by_client[client] = _of_principal(self._principal, known)
         return resource.startswith(found.allowed) and not resource.startswith(found.excluded)
 

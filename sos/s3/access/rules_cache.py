@@ -9,6 +9,7 @@ from sos.catalog.schema.model import BucketSetting
 from sos.s3.access.bucket_settings import block_of, ownership_of
 from sos.s3.access.permissions import BucketRules
 from sos.s3.access.policy.parser import parse_bucket_policy
+from sos.s3.access.principal import principal_of
 from sos.s3.protection.mirrors import MirrorProtection
 
 if TYPE_CHECKING:
@@ -53,4 +54,5 @@ def read_rules(view: View, bucket: BucketRecord) -> BucketRules:
         block=block_of(stored(BucketSetting.PUBLIC_ACCESS_BLOCK)),
         acl=(stored(BucketSetting.ACL) or b"").decode(),
         has_mirrored_denies=policy != own,
+        owner_number=principal_of(bucket.owner, view.formation().owner_id).number,
     )

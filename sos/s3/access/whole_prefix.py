@@ -33,7 +33,9 @@ def decide_on_prefix(
     start = f"{rules.name}/{prefix}"
 
     def resolve(policy: Policy) -> Policy:
-        found = (_resolved(each, start, principal.context) for each in policy.covering(action))
+        found = (
+            _resolved(each, start, principal.fixed_context) for each in policy.covering(action)
+        )
         return Policy(name=policy.name, statements=tuple(filter(None, found)))
 
     worst_case = replace(

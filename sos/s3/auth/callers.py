@@ -23,6 +23,7 @@ from sos.s3.access import stored_principals as principals
 from sos.s3.access.policy.context import context_of_session
 from sos.s3.access.principal import principal_of
 from sos.s3.auth.caller import Caller, unlimited_key
+from sos.s3.auth.session_endings import LAST_ENDING, is_ended
 from sos.s3.auth.session_token import SessionClaims, SessionKind, open_token
 from sos.s3.errors import InvalidAccessKeyId, InvalidToken, S3Error
 from sos.service.lookups import caller_id, managed_key_id
@@ -139,6 +140,8 @@ class Callers:
         parent = _parent_key(reader, claims) if claims.parent_key else None
         user = _enabled(reader, parent.user, "user") if parent and parent.user else None
         role = _enabled(reader, claims.role_id, "role") if claims.role_id else None
+        if is_ended(reader, claims, user.unique_id if user else ""):
+            raise _ended("an administrator ended the sessions of its owner")
         principal = self._account(view, claims.account)
         if role is not None:
             principal = principals.as_role(principal, reader, role, claims.name)
@@ -152,8 +155,9 @@ class Callers:
             principal = principals.narrowed_by_key(principal, parent)
         context = context_of_session(claims.issued_ms, _issuer_url(reader, claims), claims.subject)
         principal = principal.with_context(dict(claims.context) | context)
+        lasting = tuple(sorted(each for each in claims.context if each[0] != LAST_ENDING))
         renewable = msgspec.structs.replace(
-            claims, issued_ms=0, expires_ms=0, name="", context=tuple(sorted(claims.context))
+            claims, issued_ms=0, expires_ms=0, name="", context=lasting
         )
         return Caller(
             access_key=access_key,

@@ -18,7 +18,7 @@ import msgspec
 
 from sos.base.cipher import AESSIV, InvalidTag
 from sos.catalog.schema.model import AccessKeyId, AccountId
-from sos.s3.access.policy.keys import GROUPS
+from sos.s3.access.policy.keys import GROUPS, RESTRICTING
 from sos.s3.auth.signer import Credentials
 
 # Half of a request's 8 KiB of headers, which leaves room for 2 KiB of metadata and a signature.
@@ -26,6 +26,8 @@ TOKEN_CHARS_MAX: Final = 4096
 KEY_ENTROPY_BYTES: Final = 10
 _KEY_PREFIX: Final = "ASIA"  # as at AWS
 _FORMAT: Final = b"\x01"
+# Older nodes would ignore restricting keys, so such a token has a format that they refuse.
+_RESTRICTED_FORMAT: Final = b"\x02"
 _SECRET_BYTES: Final = 30
 _BASE64: Final = re.compile(r"[A-Za-z0-9_-]+")
 
@@ -75,7 +77,9 @@ def seal_token(claims: SessionClaims, seal: bytes, entropy: bytes) -> Credential
     assert len(entropy) == KEY_ENTROPY_BYTES
     access_key = _KEY_PREFIX + base64.b32encode(entropy).decode()
     packed = zlib.compress(msgspec.msgpack.encode(claims))
-    sealed = _FORMAT + _cipher(seal).encrypt(packed, [_FORMAT, access_key.encode()])
+    is_restricted = any(key.startswith(RESTRICTING) for key, _ in claims.context)
+    form = _RESTRICTED_FORMAT if is_restricted else _FORMAT
+    sealed = form + _cipher(seal).encrypt(packed, [form, access_key.encode()])
     token = _encode(sealed)
     if len(token) > TOKEN_CHARS_MAX:
         without_groups = tuple(each for each in claims.context if each[0] != GROUPS)
@@ -94,14 +98,15 @@ def decode_token(token: str) -> bytes | None:
     if len(token) > TOKEN_CHARS_MAX or len(token) % 4 == 1 or not _BASE64.fullmatch(token):
         return None
     sealed = base64.urlsafe_b64decode(token + "==")
-    return sealed if sealed.startswith(_FORMAT) and _encode(sealed) == token else None
+    is_known = sealed.startswith((_FORMAT, _RESTRICTED_FORMAT))
+    return sealed if is_known and _encode(sealed) == token else None
 
 
 def open_token(sealed: bytes, access_key: str, seal: bytes) -> tuple[SessionClaims, str] | None:
     """Return the claims and the secret key, or None if ``seal`` did not seal them for this key."""
-    associated = [_FORMAT, access_key.encode(errors="replace")]
+    associated = [sealed[:1], access_key.encode(errors="replace")]
     try:
-        packed = _cipher(seal).decrypt(sealed.removeprefix(_FORMAT), associated)
+        packed = _cipher(seal).decrypt(sealed[1:], associated)
     except (InvalidTag, ValueError):
         return None
     claims = msgspec.msgpack.decode(zlib.decompress(packed), type=SessionClaims)

@@ -14,13 +14,14 @@ import re
 from typing import TYPE_CHECKING, Final
 
 from sos.catalog.rules.identity_reader import IdentityReader
-from sos.catalog.schema.identities import IdentityKind
+from sos.catalog.schema.identities import LEVEL_16_MARK, IdentityKind
 from sos.catalog.schema.model import CANONICAL_ID, CARRIED_POLICY_START, AccountId, account_number
 from sos.s3.access.policy.model import Policy, PolicyKind, split_arn
 from sos.s3.access.policy.namesakes import BY_NAME, NOTE
 from sos.s3.access.policy.parser import parse_policy, split_bindings, with_bindings
 from sos.s3.access.policy.references import Reference, Row, number_in, references, rewritten
 from sos.s3.access.policy.text import refuse_bindings, serialize_policy, statements_of
+from sos.s3.access.policy.trust import needs_level_16
 from sos.s3.errors import MalformedPolicy
 
 if TYPE_CHECKING:
@@ -36,7 +37,10 @@ def bind_trust_policy(view: RowReader, text: str) -> str:
     """
     data = text.encode(errors="surrogatepass")
     refuse_bindings(data)
-    return bind_principals(view, data, parse_policy(data, PolicyKind.TRUST)).decode()
+    policy = parse_policy(data, PolicyKind.TRUST)
+    if needs_level_16(policy):
+        data = with_bindings(data, {LEVEL_16_MARK: ""})
+    return bind_principals(view, data, policy).decode()
 
 
 def bind_principals(

@@ -246,6 +246,8 @@ def _parse_condition(
     plain = single.removesuffix(_IF_EXISTS)
     is_negated = plain in _NEGATED
     kinds, make = _OPERATORS.get(_NEGATED.get(plain, plain), (frozenset(), _equal))
+    if plain == "Bool" and is_claim(name) and is_multivalued(name):
+        kind = Kind.FLAG  # Only the types of aud and sub are known.
     if kind not in kinds or quantifier not in _QUANTIFIERS:
         raise MalformedPolicy(message=f"Invalid Condition type : {operator} of {key}")
     is_of_token = is_claim(name) or name == GROUPS

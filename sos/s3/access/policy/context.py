@@ -14,7 +14,9 @@ from sos.s3.access.policy.keys import (
     EXISTING_TAG_PREFIX,
     GROUPS,
     LOCK_KEY_PREFIX,
+    PRINCIPAL_TAG_PREFIX,
     REQUEST_TAG_PREFIX,
+    RESTRICTING,
     SEPARATOR,
     SESSION_CLAIMS,
     SESSION_TAG_KEYS,
@@ -23,6 +25,7 @@ from sos.s3.access.policy.keys import (
     claim_key,
     context_of_client,
 )
+from sos.s3.access.policy.trust import CLIENT_CLAIM
 from sos.s3.auth import sigv2
 from sos.s3.auth.sigv4 import ALGORITHM, has_sigv4_query
 from sos.s3.http.head import with_query_headers
@@ -156,13 +159,25 @@ def context_of_assume_role(
     return found | {f"{SESSION_TAG_PREFIX}{key.lower()}": value for key, value in by_key.items()}
 
 
+def context_of_session_tags(tags: Iterable[tuple[str, str]], *, can_grant: bool) -> dict[str, str]:
+    """Return the keys that a session keeps for its tags."""
+    prefix = PRINCIPAL_TAG_PREFIX if can_grant else RESTRICTING + PRINCIPAL_TAG_PREFIX
+    return {prefix + key.lower(): value for key, value in tags}
+
+
 def context_of_claims(
     issuer_url: str, claims: Mapping[str, object], audience: str
 ) -> dict[str, str]:
     """Return a trust policy's keys for a token that was verified for ``audience``."""
     found = {}
+    named = claims.get("aud", audience)
+    audiences = {
+        "aud": audience,
+        "oaud": audience if isinstance(named, list) and audience in named else named,
+        CLIENT_CLAIM: claims.get("azp") or audience,
+    }
     # Keys ignore case. In sorted order, "sub" comes after and replaces a claim named "Sub".
-    for name, claim in sorted({**claims, "aud": audience}.items()):
+    for name, claim in sorted({**claims, **audiences}.items()):
         items = claim if isinstance(claim, list | tuple) else [claim]
         texts = [_claim_text(item) for item in items if isinstance(item, str | int)]
         if texts and name.isascii():

@@ -18,6 +18,7 @@ from sos.s3.access.actions import BUCKET, OBJECT, Permission
 from sos.s3.access.policy.conditions import Condition
 from sos.s3.access.policy.context import has_existing_tag_keys
 from sos.s3.access.policy.keys import EXISTING_TAG_PREFIX, KEYS, Kind
+from sos.s3.access.policy.minio import DIALECT_FIELD
 from sos.s3.access.policy.model import (
     ARN_PREFIX,
     S3_SCOPE,
@@ -37,7 +38,7 @@ from sos.s3.access.policy.spelling import (
     intended_action,
 )
 from sos.s3.access.policy.text import is_same_policy, statements_of
-from sos.s3.access.policy.trust import WEB_IDENTITY_ACTION
+from sos.s3.access.policy.trust import WEB_IDENTITY_ACTION, open_to_other_customers
 from sos.s3.errors import MalformedPolicy, PolicyTooLarge
 
 _Mistake = tuple[str, str]  # what the author wrote, and why it cannot match
@@ -74,15 +75,26 @@ def ineffective_denies(text: str | bytes, kind: PolicyKind, *, bucket: str = "")
 
 
 def refuse_mistakes(policy: Policy, text: str | bytes, previous: str | bytes | None = None) -> None:
-    """Refuse an ineffective Deny or an ambiguous time, unless the policy equals ``previous``.
+    """Refuse an ineffective Deny, an ambiguity or a wide trust, unless ``previous`` is the same.
 
     ``policy`` is the parsed ``text``. Many working policies list an action that does not fit the
     resources beside one that does, so that is only reported. Raises: MalformedPolicy.
     """
     mistakes = _describe_mistakes(policy, text, allows_extra_actions=True)
-    mistake = next(mistakes, None) or _ambiguous_time(policy)
+    mistake = next(mistakes, None) or _ambiguous_time(policy) or _repeated_sid(text)
+    if any(each.principals and not each.is_of_bucket for each in policy.statements):
+        mistake = mistake or open_to_other_customers(policy)
     if mistake and not (previous and is_same_policy(text, previous)):
         raise MalformedPolicy(message=mistake)
+
+
+def _repeated_sid(text: str | bytes) -> str | None:
+    """IAM requires the Sids of an identity policy to differ. MinIO does not."""
+    document = json.loads(text)
+    rows = [] if DIALECT_FIELD in document else statements_of(document)
+    sids = [row.get("Sid") for row in rows if row.keys().isdisjoint(("Principal", "NotPrincipal"))]
+    repeated = next((sid for sid in sids if sid and sids.count(sid) > 1), None)
+    return f"Several statements have the Sid {repeated!r}. Rename one." if repeated else None
 
 
 def _ambiguous_time(policy: Policy) -> str | None:

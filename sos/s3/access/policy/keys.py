@@ -96,9 +96,13 @@ SESSION_CLAIMS: Final = ("aud", "email", "iss", "preferred_username", "sub")
 # A web session's groups, or "" for none. A session that lacks the key has unknown groups.
 GROUPS: Final = "jwt:groups"
 DURATION: Final = "sts:durationseconds"
+RESOURCE_ACCOUNT_KEYS: Final = frozenset({"aws:resourceaccount", "s3:resourceaccount"})
+# In a session's context, this precedes a key whose value can take rights away, but can add none.
+RESTRICTING: Final = "restricting "
 _IDENTITY_KEYS: Final = frozenset(
     {"iam:policyarn", "sts:externalid", "sts:rolesessionname", GROUPS}
     | {f"jwt:{claim}" for claim in SESSION_CLAIMS}
+    | {"s3:locationconstraint", *RESOURCE_ACCOUNT_KEYS}
 )
 # An issuer's URL without its scheme, and a claim. A service's name has no dot, port or path.
 _CLAIM_KEY: Final = re.compile(r"(?:localhost|\[|[\w-]+(?:[./]|:\d))\S*:\S")

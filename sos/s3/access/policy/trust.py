@@ -5,25 +5,40 @@ An issuer such as GitHub signs tokens for anyone, and for any audience.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable
+from dataclasses import replace
 from typing import Final
 
 from sos.s3.access.policy.conditions import Condition
 from sos.s3.access.policy.keys import claim_key, is_claim
-from sos.s3.access.policy.model import Effect, Statement
+from sos.s3.access.policy.model import Effect, Policy, Statement
 from sos.s3.access.policy.patterns import ESCAPE
 from sos.s3.errors import MalformedPolicy
 
 WEB_IDENTITY_ACTION: Final = "sts:assumerolewithwebidentity"
+TAG_SESSION: Final = "sts:tagsession"
 TRUST_ACTIONS: Final = (
     "sts:assumerole",
     WEB_IDENTITY_ACTION,
     "sts:setsourceidentity",
-    "sts:tagsession",
+    TAG_SESSION,
 )
 _PROVIDER: Final = ":oidc-provider/"
 # Every subject of GitHub Actions, GitLab CI or Kubernetes starts with one of these.
 _SHARED_PREFIXES: Final = ("repo:", "project_path:", "system:serviceaccount:")
+# A subject of GitHub, GitLab or HCP Terraform with a wildcard in the name of the customer.
+_ANY_CUSTOMER: Final = re.compile(r"(?:org[a-z]*|(?:repo|project_path|organization):[^/:@]*)[*?]")
+_SUBJECT_CLAIMS: Final = ("sub", "groups")
+# An exact value of one of these claims also selects a customer's own workloads or people.
+_OWNER_CLAIMS: Final = (
+    *("repository", "repository_id", "repository_owner", "repository_owner_id"),  # GitHub
+    *("namespace_id", "project_id"),  # GitLab
+    *("terraform_organization_id", "terraform_project_id", "terraform_workspace_id"),
+    *("oid", "roles"),  # Entra
+    "hd",  # Google
+)
+CLIENT_CLAIM: Final = "aud (azp)"  # A token's azp, or else its audience.
 
 
 def check_trust_statement(statement: Statement, principals: Iterable[str]) -> None:
@@ -43,16 +58,66 @@ def check_trust_statement(statement: Statement, principals: Iterable[str]) -> No
             message="sts:AssumeRoleWithWebIdentity needs an OIDC provider's ARN as the Federated"
             f" principal of {statement}, not *"
         )
-    restricted = {each.key for each in statement.conditions if _restricts(each)}
     for issuer in issuers:
-        for what, claims in (("audience", ["aud"]), ("subject or group", ["sub", "groups"])):
-            keys = [claim_key(issuer, claim) for claim in claims]
-            if restricted.isdisjoint(keys):
+        for what, claims, others in (
+            ("audience", ("aud",), ("oaud",)),
+            ("subject or group", _SUBJECT_CLAIMS, _OWNER_CLAIMS),
+        ):
+            if not _restrictions(statement, issuer, (*claims, *others)):
+                keys = [claim_key(issuer, claim) for claim in claims]
                 raise MalformedPolicy(
                     message=f"The {what} is not restricted by {statement}. Add a condition on"
                     f" {' or '.join(keys)} with StringEquals, or with StringLike and a fixed"
-                    " start that not every token has."
+                    f" start that not every token has. These claims also work: {', '.join(others)}."
                 )
+
+
+def with_aws_audience(statement: Statement) -> Statement:
+    """Beside a required ``:oaud``, make ``:aud`` mean the token's ``azp``, as at AWS."""
+    starts = [
+        each.key.removesuffix("oaud")
+        for each in statement.conditions
+        if each.key.endswith(":oaud") and _restricts(each)
+    ]
+    keys = {f"{start}aud": start + CLIENT_CLAIM for start in starts}
+    conditions = [replace(each, key=keys.get(each.key, each.key)) for each in statement.conditions]
+    return replace(statement, conditions=tuple(conditions))
+
+
+def open_to_other_customers(policy: Policy) -> str | None:
+    """Describe a subject that is too wide for a new policy. Stored policies may have one."""
+    for statement, issuer in _web_grants(policy):
+        found = _restrictions(statement, issuer, (*_SUBJECT_CLAIMS, *_OWNER_CLAIMS))
+        subjects = [e for e in found if e.key.endswith(":sub") and e.operator.endswith("Like")]
+        too_wide = [each for each in subjects if any(map(_ANY_CUSTOMER.match, each.values))]
+        if too_wide and too_wide == found:
+            return (
+                f"The subject in {statement} also matches other customers of {issuer}. Write your"
+                " whole name before a wildcard: repo:acme/*, repo:acme@* or organization:acme:*."
+            )
+    return None
+
+
+def needs_level_16(policy: Policy) -> bool:
+    """Whether older nodes would refuse or misread a trust policy."""
+    conditions = (each for statement in policy.statements for each in statement.conditions)
+    on_claims = [each for each in conditions if is_claim(each.key)]
+    if any("Bool" in each.operator or each.key.endswith(":oaud") for each in on_claims):
+        return True
+    return not all(_restrictions(*grant, _SUBJECT_CLAIMS) for grant in _web_grants(policy))
+
+
+def _web_grants(policy: Policy) -> Iterable[tuple[Statement, str]]:
+    """Yield each Allow with each issuer whose audience it names."""
+    for statement in policy.covering(WEB_IDENTITY_ACTION):
+        for issuer, _, claim in (each.key.rpartition(":") for each in statement.conditions):
+            if statement.effect is Effect.ALLOW and claim in ("aud", "oaud"):
+                yield statement, issuer
+
+
+def _restrictions(statement: Statement, issuer: str, claims: Iterable[str]) -> list[Condition]:
+    keys = {claim_key(issuer, claim) for claim in claims}
+    return [each for each in statement.conditions if each.key in keys and _restricts(each)]
 
 
 def _restricts(condition: Condition) -> bool:
@@ -61,6 +126,8 @@ def _restricts(condition: Condition) -> bool:
         return False
     operator = condition.operator.removeprefix("ForAnyValue:")
     if operator == "StringLike":
+        if condition.key.rpartition(":")[2] in _OWNER_CLAIMS:
+            return not any("*" in each or "?" in each for each in condition.values)
         return all(map(_has_specific_start, condition.values))
     return operator in ("StringEquals", "StringEqualsIgnoreCase")
 

@@ -1,0 +1,52 @@
+"""Decides whether an administrator has ended a person's session. Pure.
+
+A token records the cluster's last ending at the time of its issue. A later ending of its person
+invalidates the token, so the result does not depend on the clocks of nodes.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+from msgspec.structs import replace
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+    from sos.catalog.rules.identity_reader import IdentityReader
+    from sos.catalog.schema.identities import TokenSeal
+    from sos.s3.auth.session_token import SessionClaims
+
+LAST_ENDING: Final = "last ending"  # a key of a session's context, which no policy can name
+_NAME_KEYS: Final = ("jwt:email", "jwt:preferred_username")
+
+
+def with_last_ending(claims: SessionClaims, newest: TokenSeal) -> SessionClaims:
+    """Return the claims of a new session, to which no ending so far applies."""
+    if not newest.endings:
+        return claims
+    context = dict(claims.context) | {LAST_ENDING: str(newest.endings[-1].ended_ms)}
+    return replace(claims, context=tuple(context.items()))
+
+
+def is_ended(reader: IdentityReader, claims: SessionClaims, user_id: str) -> bool:
+    """``user_id`` is that of the owner of the session's parent key, if there is one."""
+    ended_ms = last_ended_ms(reader, claims.provider_id or user_id, claims.subject, claims.context)
+    return ended_ms > int(dict(claims.context).get(LAST_ENDING, 0))
+
+
+def last_ended_ms(
+    reader: IdentityReader,
+    owner_id: str,
+    subject: str = "",
+    context: Iterable[tuple[str, str]] = (),
+) -> int:
+    """Return when the sessions of a user, or of an issuer's subject, were last ended, or 0."""
+    names = {value.lower() for key, value in context if key in _NAME_KEYS}
+    times_ms = (
+        each.ended_ms
+        for seal in reader.seals()
+        for each in seal.endings
+        if each.owner_id == owner_id and (each.subject == subject or each.subject.lower() in names)
+    )
+    return max(times_ms, default=0)

@@ -1,0 +1,35 @@
+"""Condition keys that describe a bucket, and the names of statements."""
+
+import pytest
+
+from tests.support.cluster.identity import allow, create_user, policy
+from tests.support.cluster.operator import error_code, run_json
+
+
+@pytest.mark.parametrize("key", ["aws:ResourceAccount", "s3:ResourceAccount"])
+def test_resource_account_is_the_buckets_owner(node, iam, sts, connect, name, key):
+    number = sts.get_caller_identity()["Account"]
+    user, pair = create_user(iam, name, allow("s3:*", Condition={"StringEquals": {key: number}}))
+    run_json(node, "account", "create", name)
+    made = run_json(node, "key", "create", "--account", name)
+    other = connect(
+        "s3", {"AccessKeyId": made["access_key"], "SecretAccessKey": made["secret_key"]}
+    )
+    foreign = f"{name}-other"
+    other.create_bucket(Bucket=foreign)
+    shared = allow("s3:PutObject", Condition={"StringNotEquals": {key: number}})
+    shared |= {"Principal": {"AWS": user}, "Resource": f"arn:aws:s3:::{foreign}/*"}
+    other.put_bucket_policy(Bucket=foreign, Policy=policy(shared))
+
+    own = connect("s3", pair)
+    own.create_bucket(Bucket=name)
+    own.put_object(Bucket=name, Key="a")
+    assert error_code(own.put_object, Bucket=foreign, Key="a") == "AccessDenied"
+    iam.put_user_policy(UserName=name, PolicyName="all", PolicyDocument=policy(allow("s3:*")))
+    own.put_object(Bucket=foreign, Key="a")
+
+
+def test_statements_need_different_sids(iam, name):
+    document = policy(allow("s3:GetObject", Sid="Same"), allow("s3:PutObject", Sid="Same"))
+    code = error_code(iam.create_policy, PolicyName=name, PolicyDocument=document)
+    assert code == "MalformedPolicyDocument"
