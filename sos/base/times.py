@@ -1,4 +1,4 @@
-"""Formats times for people, and parses them in listed forms only.
+"""Formats times for people, and parses them in listed forms only. Pure.
 
 ``datetime.fromisoformat`` alone reads "14.30" as 14:00, and "2027-01-05+02:00" as two o'clock.
 """
@@ -35,7 +35,8 @@ def parse_iso_time(text: str) -> datetime:
 def format_time(time_ms: float) -> str:
     """Return a Unix time as all text output shows it: "2027-01-05 14:30:00+01:00", in local time.
 
-    Every flag that takes a time accepts this form.
+    Every flag that takes a time accepts this form. It depends on the machine's zone, so the
+    catalog's rules must not use it.
     """
     try:
         return datetime.fromtimestamp(time_ms // 1000, UTC).astimezone().isoformat(" ")

@@ -40,7 +40,8 @@ if TYPE_CHECKING:
     from sos.workers.pull_protocol import Outcomes
     from sos.workers.scrub_state import ScrubStateFile
 
-from sos.workers.scrub_progress import ScrubFigures, ScrubProgress
+from sos.base.scrub_figures import ScrubFigures
+from sos.workers.scrub_progress import ScrubProgress
 from sos.workers.scrub_repair import ScrubRepairer
 from sos.workers.scrub_scan import ScrubScanner
 

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import asyncio
-from typing import TYPE_CHECKING, Final, TypedDict
+from typing import TYPE_CHECKING, Final
 
+from sos.base.scrub_figures import ScrubFigures
 from sos.base.telemetry import log
 from sos.catalog.rules.placement import placement_policy
 from sos.workers.lost_blobs import LostBlobs
@@ -19,30 +20,6 @@ if TYPE_CHECKING:
 
 _SAVE_S: Final = 10.0  # A restart repeats at most this much of the paced pass.
 _RECOUNT_S: Final = 10.0
-
-
-class ScrubFigures(TypedDict, total=False):
-    """A node's scrub figures, under their keys in the status. Empty before the first report."""
-
-    running: str
-    reads: str
-    last_pass_ms: int | None
-    last_blobs: int
-    last_bytes: int
-    last_bytes_s: int | None
-    last_found: int
-    last_unreadable: int
-    blobs_done: int
-    bytes_done: int
-    bytes_total: int
-    bytes_s: int | None
-    eta_s: float | None
-    found: int
-    repaired: int
-    unrepaired: int
-    damaged_blobs: int
-    damaged: list[str]
-    damaged_objects: list[str]
 
 
 class ScrubProgress:

@@ -9,9 +9,9 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 
 from sos.admin.audit import Audit
 from sos.admin.messages import Response, json_response
+from sos.admin.replies import DeletionPosition
 from sos.admin.routes.table import ROUTES, Page
 from sos.admin.routing import Call
-from sos.admin.stores.bucket_deletion import DeletionPosition
 from sos.admin.stores.buckets import QuotaChange
 from sos.admin.stores.keys import ROOT_ACCOUNT
 from sos.base.admin_actions import Admin

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import asdict
 from typing import Annotated
 
 from msgspec import Meta, Struct
@@ -22,7 +23,7 @@ class TaskId(Struct, frozen=True, forbid_unknown_fields=True):
 )
 async def list_tasks(call: Call, _: JsonObject) -> Response:
     """Return the unfinished `tasks`: rollbacks, forks, mirror rounds, backfills and cleanups."""
-    return json_response({"tasks": [row._asdict() for row in await call.stores.tasks.pending()]})
+    return json_response({"tasks": [asdict(row) for row in await call.stores.tasks.pending()]})
 
 
 @ROUTES.route(

@@ -5,6 +5,7 @@ from __future__ import annotations
 import secrets
 from typing import Final
 
+from sos.admin.replies import PauseRow
 from sos.admin.stores.catalog import OperatorCatalog
 from sos.base.clock import Clock
 from sos.base.errors import Conflict, FeatureNotEnabled, NotFound
@@ -74,15 +75,6 @@ class GcHolds:
         now_ms = self._clock.wall_ms()
         backup = CompletedBackup(finished_ms=now_ms, index=index, size_bytes=size_bytes)
         await self._member.propose(EndHold(hold=hold, backup=backup))
-
-
-@value()
-class PauseRow:
-    """A pause of lifecycle rules. ``name`` is the bucket, or empty for the whole cluster."""
-
-    name: str
-    reason: str
-    since: str
 
 
 class LifecyclePauses:

@@ -2,17 +2,15 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, replace
-from typing import Annotated, Final, Literal
+from dataclasses import replace
+from typing import Final
 
-from msgspec import Meta
-
+from sos.admin.replies import DeletionPosition, DeletionProgress
 from sos.admin.stores.catalog import OperatorCatalog, signer_for
 from sos.base.clock import Clock
 from sos.base.errors import Conflict, FeatureNotEnabled, Unavailable
 from sos.base.limits import UPLOADS_AT_ONCE_MAX
 from sos.base.times import format_time
-from sos.base.validation import text_form
 from sos.catalog.rules.history.leased_snapshots import has_own_history, leases_of
 from sos.catalog.rules.history.reads import snapshots_of
 from sos.catalog.rules.task_state import pinned_snapshots
@@ -30,31 +28,6 @@ from sos.cluster.clocks import ClusterClock
 
 _STEP_VERSIONS: Final = 200  # read or deleted between two yields to Raft
 _REQUEST_STEPS: Final = 5
-# JavaScript clients would round a 63-bit number.
-_Digits = Annotated[str, text_form("[0-9]{1,19}", "1 to 19 digits")]
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class DeletionPosition:
-    """How far the deletion of a bucket has come. The client returns it with its next request."""
-
-    bucket_id: _Digits
-    checked: int = 0  # the number of versions that were found to be unlocked
-    deleted: int = 0
-    is_checked: bool = False  # the search for locked versions is over
-    # The last version that was checked.
-    key: Annotated[str, Meta(max_length=1024)] = ""
-    version: _Digits = "0"
-    order: _Digits = "0"
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class DeletionProgress:
-    """The state of a bucket's deletion. ``left`` counts versions and delete markers."""
-
-    state: Literal["checking", "deleting", "deleted"]
-    position: DeletionPosition
-    left: int
 
 
 class BucketDeletion:

@@ -8,15 +8,14 @@ from typing import Final, Literal, NamedTuple, TypedDict
 
 from msgspec import structs
 
-from sos.admin.messages import JsonObject
-from sos.admin.stores.bucket_deletion import BucketDeletion, DeletionPosition, DeletionProgress
+from sos.admin.replies import BucketRow, DeletionPosition, DeletionProgress, FeedRow, QuotaRow
+from sos.admin.stores.bucket_deletion import BucketDeletion
 from sos.admin.stores.catalog import OperatorCatalog, signer_for
 from sos.admin.stores.keys import ROOT_ACCOUNT, AccessKeys
 from sos.base.bucket_names import check_bucket_name
 from sos.base.clock import Clock
 from sos.base.errors import Conflict, FeatureNotEnabled, Unavailable
 from sos.base.key_wrapping import MASTER_KEY_SETTING
-from sos.base.values import value
 from sos.catalog.rules.encryption_default import default_scope, has_cluster_default
 from sos.catalog.rules.feed.feed_state import feed_setting, has_notifications, retention_s
 from sos.catalog.rules.versions import has_lock
@@ -65,62 +64,11 @@ class _Access(NamedTuple):
     block: PublicAccessBlock
 
 
-@value()
-class QuotaRow:
-    """The limits of a bucket. None means no limit."""
-
-    bytes: int | None
-    objects: int | None
-
-
 class QuotaChange(TypedDict, total=False):
     """The limits of a bucket to replace. None removes a limit."""
 
     bytes: int | None
     objects: int | None
-
-
-@value()
-class FeedRow:
-    """Why a bucket records its changes, and the times of the events that it keeps."""
-
-    is_enabled: bool = False
-    has_notifications: bool = False
-    has_listeners: bool = False
-    keep_s: int | None = None  # None while the bucket does not record.
-    oldest_event: str | None = None
-    newest_event: str | None = None
-
-
-@value()
-class BucketRow:
-    """A bucket with its usage. docs/guides/buckets.md describes the fields."""
-
-    name: str
-    account: str
-    created: str
-    objects: int
-    bytes: int
-    versions: int
-    uploads: int
-    upload_bytes: int
-    is_counting: bool
-    quota: QuotaRow
-    versioning: str
-    has_object_lock: bool
-    is_public: bool
-    public_grants: tuple[str, ...]
-    public_prefixes: tuple[str, ...]
-    allows_public_acls: bool
-    lifecycle_paused: Literal["bucket", "cluster"] | None = None
-    default_encryption: Literal["bucket", "cluster"] | None = None
-    changes: FeedRow = FeedRow()
-    snapshots: int = 0
-    retained_bytes: int = 0
-    history_keep_s: int | None = None
-    allows_erasure: bool = True
-    is_mirror: bool = False
-    mirrored_by: tuple[JsonObject, ...] = ()
 
 
 class Buckets:

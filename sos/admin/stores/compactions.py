@@ -2,24 +2,10 @@
 
 from __future__ import annotations
 
+from sos.admin.replies import CompactionRow
 from sos.base.errors import Conflict, NotFound
-from sos.base.values import value
 from sos.catalog.schema.model import NodeId
 from sos.cluster.local_member import LocalMember
-
-
-@value()
-class CompactionRow:
-    """A member's compaction. The last three fields describe the last one that ended."""
-
-    name: str
-    obstacle: str | None  # Why the member cannot be asked to compact.
-    phase: str
-    requests: tuple[str, ...]
-    copied_bytes: int
-    before_bytes: int | None
-    after_bytes: int | None
-    error: str | None
 
 
 class Compactions:

@@ -10,9 +10,9 @@ from sos.base.errors import Conflict, Unavailable
 from sos.base.features import LEVEL_ERASURE
 from sos.catalog.schema.replicas.erasure import SetBucketErasure
 from sos.catalog.schema.replicas.erasure_tables import EXEMPT_BUCKETS
+from sos.cluster.health.status_types import Pending
 from sos.cluster.jobs import JobSlot
 from sos.cluster.local_member import LocalMember
-from sos.cluster.schedulers.steps import Pending
 from sos.link.jobs import JobFailed
 from sos.service.erasure_exemption import MarkBlobs
 

@@ -6,6 +6,7 @@ import re
 from dataclasses import replace
 from typing import Final, NamedTuple, TypedDict
 
+from sos.admin.replies import AccountRow
 from sos.base.clock import Clock, IdSource
 from sos.base.errors import Conflict, FeatureNotEnabled, NotFound, Unavailable
 from sos.base.values import value
@@ -71,15 +72,6 @@ class KeyRow:
     expires_ms: int = 0  # 0 if the key never expires
     is_expired: bool = False
     managed: ManagedKey | None = None
-
-
-@value()
-class AccountRow:
-    """An account with the three identifiers that clients may use for it."""
-
-    name: str
-    canonical_id: str
-    number: str
 
 
 @value()

@@ -7,12 +7,12 @@ from collections import Counter
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from dataclasses import replace
-from typing import Final, Literal
+from typing import Final
 
+from sos.admin.replies import ErasureChange, Replication
 from sos.admin.stores.catalog import OperatorCatalog
 from sos.base.errors import Conflict, FeatureNotEnabled, Unavailable
 from sos.base.features import LEVEL, LEVEL_ENCODED_BODIES, LEVEL_ERASURE
-from sos.base.values import value
 from sos.blob.erasure.codec import CodecMissing, load_library
 from sos.catalog.rules.placement import placement_policy
 from sos.catalog.schema.commands import RaiseLevel
@@ -35,47 +35,6 @@ from sos.cluster.reporting.status import leader_rows
 from sos.cluster.schedulers.capacities import changed_capacities
 
 _PAGE_SETS: Final = 128  # The holder sets that are decoded between two yields to Raft.
-
-
-@value()
-class Replication:
-    """The replication settings, and the losses that they survive on the current members."""
-
-    replicas: int | Literal["all"]
-    previous: int | Literal["all"]  # ``replicas`` before the request
-    raises: bool = False  # whether the request adds replicas to existing blobs
-    lowers: bool = False  # whether it deletes some
-    repair_after_s: int
-    members: int  # without those that are leaving
-    voters: int
-    zones: list[str]
-    write_quorum: int
-    survives_at_once: int  # lost nodes, from the moment that a write is acknowledged
-    survives_when_replicated: int  # lost nodes, for a blob that has all its replicas
-    survives_voters: int  # lost voters, for the catalog
-    survives_zone: bool  # whether blobs and catalog survive the loss of any one zone
-    erasure: str  # a scheme, or "off"
-    erasure_after_s: int
-    encodes_on_arrival: bool
-    overhead: float  # the bytes on disk for each byte of a large blob, once it has settled
-    survives_when_settled: int  # lost nodes, for such a blob
-    survives_until_converted: int | None  # lost nodes, if blobs in an earlier scheme survive fewer
-    survives: int  # lost nodes, for all blobs and the catalog
-
-
-@value()
-class ErasureChange:
-    """A change of the erasure scheme, and its effect on the blobs that exist."""
-
-    before: Replication
-    after: Replication
-    lowers: bool  # whether large blobs survive fewer lost nodes, or no longer a lost zone
-    raises_level: bool  # whether the change rules out a downgrade
-    size_bytes: int  # of the blobs that change their form
-    raw_before_bytes: int
-    raw_after_bytes: int
-    is_upper_bound: bool  # the sizes include small blobs, because the large ones are not indexed
-    obstacle: str  # why no blob can be encoded now, if that is so
 
 
 class ReplicationSettings:

@@ -12,8 +12,8 @@ from sos.catalog.schema.bucket_tasks import CancelTask, TaskKind
 from sos.catalog.schema.model import ANONYMOUS
 from sos.catalog.schema.results import Rejection
 from sos.catalog.store.views import View
+from sos.cluster.health.status_types import Pending
 from sos.cluster.local_member import LocalMember
-from sos.cluster.schedulers.steps import Pending
 
 
 class Tasks:

@@ -10,11 +10,11 @@ import secrets
 from collections import defaultdict
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from sos.admin.replies import AddedWebhook, WebhookRow
 from sos.admin.stores.catalog import OperatorCatalog
 from sos.base.clock import Clock
 from sos.base.errors import Conflict, NotFound, Unavailable
 from sos.base.key_wrapping import WrappedKey
-from sos.base.values import value
 from sos.catalog.rules.feed.webhooks import webhook_names
 from sos.catalog.schema.feed.minio_rules import never_fires
 from sos.catalog.schema.feed.notifications import unpack_notifications
@@ -39,33 +39,6 @@ if TYPE_CHECKING:
 
 _KEY_BYTES: Final = 32
 _BUCKETS_NAMED_MAX: Final = 5  # in an error message
-
-
-@value()
-class WebhookRow:
-    """A webhook and the buckets that name it. ``origin`` is its URL's scheme, host and port."""
-
-    name: str
-    arn: str
-    origin: str
-    created: str
-    buckets: list[str]
-    lag_s: int  # These four fields are those of the webhook in the status.
-    last_error: str | None
-    gaps: int
-    skipped: int
-    has_auth_token: bool
-    never_fires: list[str]  # The event types that its rules name and that SOS does not have.
-
-
-@value()
-class AddedWebhook:
-    """A new webhook with its signing secret, which is None if the old one was kept."""
-
-    name: str
-    arn: str
-    origin: str
-    secret: str | None
 
 
 class _Uses(NamedTuple):

@@ -5,14 +5,16 @@ from __future__ import annotations
 import json
 
 import click
-import msgspec
+from msgspec import Struct
 from rich.console import Console
 
 from sos.admin.client import for_terminal
 from sos.admin.messages import JsonObject
+from sos.admin.replies import BucketRow, DeletionProgress, FeedRow
 from sos.base.bucket_names import check_bucket_name
 from sos.base.durations import format_duration
 from sos.base.errors import SosError
+from sos.base.times import format_iso_time
 from sos.base.units import format_bytes
 from sos.cli.buckets import losses
 from sos.cli.buckets.retention import expiry, versioning
@@ -22,7 +24,9 @@ from sos.cli.credentials import data_option, list_as_root, request_as_root
 from sos.cli.options import TRIMMED, Function, fail
 from sos.cli.progress import LiveLine
 from sos.cli.quantities import COUNT_LIMIT, DURATION_S, SIZE_LIMIT
+from sos.cli.replies import ask, decode, print_reply
 from sos.cli.target.flags import admin_option
+from sos.cli.text import columns
 from sos.cli.verbs import Verbs
 from sos.cluster.health.mirror_types import RemoteMirror
 from sos.net.address import Address
@@ -33,6 +37,11 @@ _ENCRYPTION = {
     "bucket": "SSE-S3 by default",
     "cluster": "SSE-S3 by the cluster-wide default",
 }
+
+
+class _Namesakes(Struct, frozen=True):
+    allowed: list[str]
+    missing: list[str]
 
 
 def _common_options(function: Function) -> Function:
@@ -74,22 +83,18 @@ def list_buckets(admin: Address, data: str | None, as_json: bool) -> None:
         click.echo("no buckets: `sos bucket create NAME` makes one")
         return
     heading = ("name", "account", "objects", "size", "versions", "uploads", "access", "quota")
-    lines = [heading, *map(_cells, rows)]
-    # A rich table would truncate names to the terminal's width.
-    widths = [max(map(len, column)) for column in zip(*lines, strict=True)]
-    for line in lines:
-        click.echo("  ".join(map(str.ljust, line, widths)).rstrip())
+    click.echo("\n".join(columns([heading, *map(_cells, decode(rows, list[BucketRow]))])))
 
 
-def _cells(row: JsonObject) -> tuple[str, ...]:
+def _cells(row: BucketRow) -> tuple[str, ...]:
     return (
-        row["name"],
-        row["account"],
-        f"{row['objects']:,}",
-        format_bytes(row["bytes"]),
-        f"{row['versions']:,}",
-        f"{row['uploads']:,}",
-        "public" if row["is_public"] else "private",
+        row.name,
+        row.account,
+        f"{row.objects:,}",
+        format_bytes(row.bytes),
+        f"{row.versions:,}",
+        f"{row.uploads:,}",
+        "public" if row.is_public else "private",
         _quota(row),
     )
 
@@ -99,30 +104,30 @@ def _cells(row: JsonObject) -> tuple[str, ...]:
 @_name_argument
 def show(admin: Address, data: str | None, as_json: bool, name: str) -> None:
     """Show the usage and the settings of the bucket NAME."""
-    row = _read(admin, data, "info", name)
-    counting = ", still counting" if row["is_counting"] else ""
+    row, document = _read(admin, data, name)
+    counting = ", still counting" if row.is_counting else ""
     facts = {
-        "bucket": row["name"],
-        "account": row["account"],
-        "created": row["created"],
-        "objects": f"{row['objects']:,}",
-        "size": f"{format_bytes(row['bytes'])}, including old versions",
-        "versions": f"{row['versions']:,} old versions and delete markers",
-        "uploads": f"{row['uploads']:,} unfinished, {format_bytes(row['upload_bytes'])}{counting}",
+        "bucket": row.name,
+        "account": row.account,
+        "created": format_iso_time(row.created),
+        "objects": f"{row.objects:,}",
+        "size": f"{format_bytes(row.bytes)}, including old versions",
+        "versions": f"{row.versions:,} old versions and delete markers",
+        "uploads": f"{row.uploads:,} unfinished, {format_bytes(row.upload_bytes)}{counting}",
         "quota": _quota(row),
-        "versioning": "off" if row["versioning"] == "never" else row["versioning"],
-        "object lock": "on" if row["has_object_lock"] else "off",
-        "encryption": _ENCRYPTION[row.get("default_encryption")],
+        "versioning": "off" if row.versioning == "never" else row.versioning,
+        "object lock": "on" if row.has_object_lock else "off",
+        "encryption": _ENCRYPTION[row.default_encryption],
         "erasure": _erasure(row),
         "access": _access(row),
-        "change feed": _feed(row.get("changes", {})),
+        "change feed": _feed(row.changes),
         "snapshots": _snapshots(row),
     }
-    if row.get("is_mirror"):
+    if row.is_mirror:
         facts["mirror"] = "read-only; `sos mirror list` shows its source and lag"
-    if remote := msgspec.convert(row.get("mirrored_by", []), list[RemoteMirror]):
+    if remote := decode(row.mirrored_by, list[RemoteMirror]):
         facts["mirrored by"] = "; ".join(one.describe() for one in remote)
-    _print(row, as_json, "\n".join(f"{label:12} {fact}" for label, fact in facts.items()))
+    print_reply(document, as_json, "\n".join(f"{label:12} {fact}" for label, fact in facts.items()))
 
 
 @bucket.command()
@@ -134,8 +139,8 @@ def create(admin: Address, data: str | None, as_json: bool, account: str | None,
     if account == "":
         raise click.UsageError("--account is empty: leave it out for the root account")
     body = {"name": name} if account is None else {"name": name, "account": account}
-    row = request_as_root(admin, data, "POST", "/buckets", body)
-    _print(row, as_json, f"created {name} in the account {row['account']}")
+    row, document = ask(BucketRow, admin, data, "POST /buckets", body)
+    print_reply(document, as_json, f"created {name} in the account {row.account}")
 
 
 @bucket.command()
@@ -148,31 +153,32 @@ def delete(admin: Address, data: str | None, as_json: bool, force: bool, name: s
 
     A bucket with a locked version is never deleted, also not with --force.
     """
-    confirm(lambda: losses.deleted_bucket(_read(admin, data, "info", name)))
+    confirm(lambda: losses.deleted_bucket(_read(admin, data, name)[0]))
     body: JsonObject = {"name": name, "force": force}
-    progress: JsonObject = {}
+    progress: DeletionProgress | None = None
     try:
         with LiveLine(Console(stderr=True)) as line:
-            while progress.get("state") != "deleted":
-                progress = request_as_root(admin, data, "POST", "/buckets/delete", body)
-                body["position"] = progress["position"]
+            while progress is None or progress.state != "deleted":
+                reply = request_as_root(admin, data, "POST", "/buckets/delete", body)
+                progress = decode(reply, DeletionProgress)
+                body["position"] = reply["position"]  # With any field of a later release.
                 line.show(_deletion_state(progress))
     except KeyboardInterrupt:
         fail(f"interrupted: {_UNFINISHED}", 130)
     except SosError as error:
-        if progress.get("state") != "deleting":
+        if progress is None or progress.state != "deleting":
             raise
         fail(f"{error} ({_UNFINISHED})")
-    count = progress["position"]["deleted"]
+    count = progress.position.deleted
     contents = f" with {count:,} object version(s)" if count else ""
-    _print({"name": name, "deleted_versions": count}, as_json, f"deleted {name}{contents}")
+    print_reply({"name": name, "deleted_versions": count}, as_json, f"deleted {name}{contents}")
 
 
-def _deletion_state(progress: JsonObject) -> str:
-    position = progress["position"]
-    if progress["state"] == "checking":
-        return f"looking for locked versions: {position['checked']:,} of {progress['left']:,}"
-    return f"deleted {position['deleted']:,} versions, about {progress['left']:,} left"
+def _deletion_state(progress: DeletionProgress) -> str:
+    position = progress.position
+    if progress.state == "checking":
+        return f"looking for locked versions: {position.checked:,} of {progress.left:,}"
+    return f"deleted {position.deleted:,} versions, about {progress.left:,} left"
 
 
 @bucket.command()
@@ -187,8 +193,8 @@ def public(admin: Address, data: str | None, as_json: bool, prefix: str | None, 
     if prefix == "":  # An unset shell variable must not publish the whole bucket.
         raise click.UsageError("--prefix is empty: leave it out to publish the whole bucket")
     body = {"name": name, "prefix": prefix or ""}
-    row = request_as_root(admin, data, "POST", "/buckets/public", body)
-    _print(row, as_json, f"{name} is {_access(row)}")
+    row, document = ask(BucketRow, admin, data, "POST /buckets/public", body)
+    print_reply(document, as_json, f"{name} is {_access(row)}")
 
 
 @bucket.command()
@@ -199,17 +205,17 @@ def private(admin: Address, data: str | None, as_json: bool, name: str) -> None:
 
     The exit code is 1 if another statement or the bucket's ACL still makes the bucket public.
     """
-    row = request_as_root(admin, data, "POST", "/buckets/private", {"name": name})
-    if as_json or not row["is_public"]:
-        _print(row, as_json, f"{name} is private")
-    if row["allows_public_acls"]:
+    row, document = ask(BucketRow, admin, data, "POST /buckets/private", {"name": name})
+    if as_json or not row.is_public:
+        print_reply(document, as_json, f"{name} is private")
+    if row.allows_public_acls:
         click.echo(
             f"sos: note: an object in {name} with a public ACL of its own stays readable; "
             "PutPublicAccessBlock with IgnorePublicAcls ends that",
             err=True,
         )
-    if row["is_public"]:
-        grants = for_terminal(", ".join(row["public_grants"]))
+    if row.is_public:
+        grants = for_terminal(", ".join(row.public_grants))
         fail(
             f"{name} is still public through {grants}, which `sos bucket public` did not add: "
             "change that with PutBucketPolicy or PutBucketAcl"
@@ -225,11 +231,11 @@ def allow_namesakes(admin: Address, data: str | None, as_json: bool, name: str) 
     The existing users, roles and accounts of this cluster get the Allows, and the exemptions from
     Denies, that the policy of NAME has for those of the same name.
     """
-    reply = request_as_root(admin, data, "POST", "/buckets/allow-namesakes", {"name": name})
-    lines = [f"allowed: {each}" for each in reply["allowed"]]
-    lines += [f"no namesake: {each}" for each in reply["missing"]]
+    reply, document = ask(_Namesakes, admin, data, "POST /buckets/allow-namesakes", {"name": name})
+    lines = [f"allowed: {each}" for each in reply.allowed]
+    lines += [f"no namesake: {each}" for each in reply.missing]
     text = "\n".join(map(for_terminal, lines))
-    _print(reply, as_json, text or f"the policy of {name} has nothing to confirm")
+    print_reply(document, as_json, text or f"the policy of {name} has nothing to confirm")
 
 
 @bucket.command()
@@ -259,9 +265,10 @@ def quota(
     given = {field: limit for field, limit in limits.items() if limit is not None}
     if clear and given:
         raise click.UsageError("--disable contradicts --bytes and --objects: give one or the other")
-    route = ("POST", "/buckets/quota") if clear or given else ("GET", "/buckets/info")
-    row = request_as_root(admin, data, *route, {"name": name, **(limits if clear else given)})
-    _print(row, as_json, f"quota of {name}: {_quota(row)}")
+    route = "POST /buckets/quota" if clear or given else "GET /buckets/info"
+    body = {"name": name, **(limits if clear else given)}
+    row, document = ask(BucketRow, admin, data, route, body)
+    print_reply(document, as_json, f"quota of {name}: {_quota(row)}")
 
 
 @bucket.command()
@@ -281,15 +288,15 @@ def erasure(
     if setting is not None:
         body = {"name": name, "enabled": setting == "enable"}
         with LiveLine(Console(stderr=True)) as line:
-            while request_as_root(admin, data, "POST", "/buckets/erasure", body)["state"] != "done":
+            while ask(str, admin, data, "POST /buckets/erasure", body, "state")[0] != "done":
                 body["resume"] = True
                 line.show("applying the setting to the existing blobs")
-    row = _read(admin, data, "info", name)
-    _print(row, as_json, f"erasure coding of {name}: {_erasure(row)}")
+    row, document = _read(admin, data, name)
+    print_reply(document, as_json, f"erasure coding of {name}: {_erasure(row)}")
 
 
-def _erasure(row: JsonObject) -> str:
-    if row.get("allows_erasure", True):
+def _erasure(row: BucketRow) -> str:
+    if row.allows_erasure:
         return "follows the cluster's setting (`sos cluster show`)"
     return "off, except for blobs that were already encoded"
 
@@ -312,10 +319,10 @@ def changes() -> None:
 def enable(admin: Address, data: str | None, as_json: bool, keep_s: int | None, name: str) -> None:
     """Record every change to the objects of NAME from now on, or change the retention."""
     if keep_s:
-        confirm(lambda: losses.shorter_feed(name, _read(admin, data, "changes", name), keep_s))
+        confirm(lambda: losses.shorter_feed(name, _read(admin, data, name)[0].changes, keep_s))
     body = {"name": name, "keep_s": keep_s}
-    feed = request_as_root(admin, data, "POST", "/buckets/changes/enable", body)
-    _print(feed, as_json, f"change feed of {name}: {_feed(feed)}")
+    feed, document = ask(FeedRow, admin, data, "POST /buckets/changes/enable", body)
+    print_reply(document, as_json, f"change feed of {name}: {_feed(feed)}")
 
 
 @changes.command()
@@ -327,9 +334,9 @@ def disable(admin: Address, data: str | None, as_json: bool, name: str) -> None:
 
     Its events are deleted and its cursors expire, unless notifications or listeners need them.
     """
-    confirm(lambda: losses.shorter_feed(name, _read(admin, data, "changes", name), 0))
-    feed = request_as_root(admin, data, "POST", "/buckets/changes/disable", {"name": name})
-    _print(feed, as_json, f"change feed of {name}: {_feed(feed)}")
+    confirm(lambda: losses.shorter_feed(name, _read(admin, data, name)[0].changes, 0))
+    feed, document = ask(FeedRow, admin, data, "POST /buckets/changes/disable", {"name": name})
+    print_reply(document, as_json, f"change feed of {name}: {_feed(feed)}")
 
 
 @changes.command("show")
@@ -337,58 +344,54 @@ def disable(admin: Address, data: str | None, as_json: bool, name: str) -> None:
 @_name_argument
 def show_changes(admin: Address, data: str | None, as_json: bool, name: str) -> None:
     """Show whether NAME records its changes, and which events it keeps."""
-    feed = _read(admin, data, "changes", name)
+    feed, document = ask(FeedRow, admin, data, "GET /buckets/changes", {"name": name})
     lines = [f"change feed of {name}: {_feed(feed)}"]
-    if feed["oldest_event"] is not None:
-        lines.append(f"events from {feed['oldest_event']} to {feed['newest_event']}")
-    elif feed["keep_s"] is not None:
+    if feed.oldest_event and feed.newest_event:
+        oldest, newest = map(format_iso_time, (feed.oldest_event, feed.newest_event))
+        lines.append(f"events from {oldest} to {newest}")
+    elif feed.keep_s is not None:
         lines.append("no events are kept at present")
-    _print(feed, as_json, "\n".join(lines))
+    print_reply(document, as_json, "\n".join(lines))
 
 
-def _feed(feed: JsonObject) -> str:
+def _feed(feed: FeedRow) -> str:
     """Describe a change feed. A node of an older release reports none."""
-    if not feed.get("keep_s"):
+    if not feed.keep_s:
         return "disabled"
-    state = "enabled" if feed["is_enabled"] else "disabled"
-    if readers := [each for each in ("notifications", "listeners") if feed[f"has_{each}"]]:
+    state = "enabled" if feed.is_enabled else "disabled"
+    is_reading = {"notifications": feed.has_notifications, "listeners": feed.has_listeners}
+    if readers := [each for each in is_reading if is_reading[each]]:
         state += f", recording for {' and '.join(readers)}"
-    return f"{state}, keeps events for {format_duration(feed['keep_s'])}"
+    return f"{state}, keeps events for {format_duration(feed.keep_s)}"
 
 
-def _snapshots(row: JsonObject) -> str:
+def _snapshots(row: BucketRow) -> str:
     """Describe a bucket's history. A node of an older release reports none."""
-    text = f"{row.get('snapshots', 0):,}, {format_bytes(row.get('retained_bytes', 0))} retained"
-    keep_s = row.get("history_keep_s")
+    text = f"{row.snapshots:,}, {format_bytes(row.retained_bytes)} retained"
+    keep_s = row.history_keep_s
     return f"{text}, keeps every state for {format_duration(keep_s)}" if keep_s else text
 
 
-def _quota(row: JsonObject) -> str:
+def _quota(row: BucketRow) -> str:
     """Describe each limit together with the usage that counts toward it."""
-    size_bytes, objects = row["quota"]["bytes"], row["quota"]["objects"]
+    size_bytes, objects = row.quota.bytes, row.quota.objects
     limits = []
     if size_bytes is not None:
-        limits.append(
-            f"{format_bytes(row['bytes'] + row['upload_bytes'])} of {format_bytes(size_bytes)}"
-        )
+        limits.append(f"{format_bytes(row.bytes + row.upload_bytes)} of {format_bytes(size_bytes)}")
     if objects is not None:
-        limits.append(f"{row['objects'] + row['versions']:,} of {objects:,} objects")
+        limits.append(f"{row.objects + row.versions:,} of {objects:,} objects")
     return ", ".join(limits) or "none"
 
 
-def _access(row: JsonObject) -> str:
-    if not row["is_public"]:
+def _access(row: BucketRow) -> str:
+    if not row.is_public:
         return "private"
-    text = f"public through {', '.join(row['public_grants'])}"
-    if prefixes := row["public_prefixes"]:
+    text = f"public through {', '.join(row.public_grants)}"
+    if prefixes := row.public_prefixes:
         keys = f"keys that start with {' or '.join(map(repr, prefixes))}"
         text += f": everyone can read {'all objects' if '' in prefixes else keys}"
     return for_terminal(text)
 
 
-def _read(admin: Address, data: str | None, topic: str, name: str) -> JsonObject:
-    return request_as_root(admin, data, "GET", f"/buckets/{topic}", {"name": name})
-
-
-def _print(document: JsonObject, as_json: bool, text: str) -> None:
-    click.echo(json.dumps(document, indent=2) if as_json else text)
+def _read(admin: Address, data: str | None, name: str) -> tuple[BucketRow, object]:
+    return ask(BucketRow, admin, data, "GET /buckets/info", {"name": name})

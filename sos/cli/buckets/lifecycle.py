@@ -6,12 +6,16 @@ import json
 from typing import Final
 
 import click
+from msgspec import Struct
 
 from sos.admin.messages import JsonObject
+from sos.admin.replies import BucketRow, PauseRow
+from sos.base.times import format_iso_time
 from sos.base.units import format_bytes
 from sos.cli.confirmation import confirm, yes_option
 from sos.cli.credentials import data_option, list_as_root, request_as_root
 from sos.cli.options import TRIMMED
+from sos.cli.replies import ask, decode
 from sos.cli.target.flags import admin_option
 from sos.cli.verbs import Verbs
 from sos.net.address import Address
@@ -26,6 +30,11 @@ _CAUSES: Final = {
 
 _json_option = click.option("--json", "as_json", is_flag=True, help="Print a JSON object.")
 _bucket_argument = click.argument("bucket", type=TRIMMED, required=False)
+
+
+class _Page(Struct, frozen=True):
+    cluster: JsonObject | None
+    buckets: list[JsonObject]
 
 
 @click.group(cls=Verbs)
@@ -77,12 +86,13 @@ def _resume_question(admin: Address, data: str | None, bucket: str | None) -> st
     pause = cluster if bucket is None else next(iter(rows), None)
     if pause is None:
         return None
-    buckets = list_as_root(admin, data, "buckets", by="name")
-    usage = [row for row in buckets if bucket in (None, row["name"])]
-    objects, size_bytes = (sum(row[field] for row in usage) for field in ("objects", "bytes"))
+    since = format_iso_time(decode(pause, PauseRow).since)
+    buckets = decode(list_as_root(admin, data, "buckets", by="name"), list[BucketRow])
+    usage = [row for row in buckets if bucket in (None, row.name)]
+    objects, size_bytes = sum(row.objects for row in usage), sum(row.bytes for row in usage)
     return (
         f"{bucket or 'The cluster'} holds {objects:,} object(s) of {format_bytes(size_bytes)}, and "
-        f"has been paused since {pause['since']}. Resume, and permanently delete whatever is due?"
+        f"has been paused since {since}. Resume, and permanently delete whatever is due?"
     )
 
 
@@ -92,10 +102,10 @@ def _pauses(
     """Return the pause of the cluster, and those of ``bucket`` or of every bucket."""
     rows: list[JsonObject] = []
     after = ""
-    while (page := request_as_root(admin, data, "GET", "/lifecycle", {"after": after}))["buckets"]:
-        rows += [row for row in page["buckets"] if bucket in (None, row["name"])]
-        after = page["buckets"][-1]["name"]
-    return page["cluster"], rows
+    while (page := ask(_Page, admin, data, "GET /lifecycle", {"after": after})[0]).buckets:
+        rows += [row for row in page.buckets if bucket in (None, decode(row, PauseRow).name)]
+        after = decode(page.buckets[-1], PauseRow).name
+    return page.cluster, rows
 
 
 def _show_pauses(admin: Address, data: str | None, bucket: str | None, *, as_json: bool) -> None:
@@ -105,13 +115,13 @@ def _show_pauses(admin: Address, data: str | None, bucket: str | None, *, as_jso
     elif cluster is None and not rows:
         click.echo(f"lifecycle rules are active in {bucket or 'every bucket'}")
     else:
-        click.echo("\n".join(_describe(row) for row in (cluster, *rows) if row is not None))
+        click.echo("\n".join(_describe(decode(row, PauseRow)) for row in (cluster, *rows) if row))
 
 
-def _describe(row: JsonObject) -> str:
-    cause = _CAUSES.get(row["reason"], row["reason"])
-    command = f"sos lifecycle resume {row['name']}".rstrip()
+def _describe(row: PauseRow) -> str:
+    cause = _CAUSES.get(row.reason, row.reason)
+    command = f"sos lifecycle resume {row.name}".rstrip()
     return (
-        f"lifecycle rules are paused in {row['name'] or 'the whole cluster'} by {cause}, "
-        f"since {row['since']}: `{command}` ends that"
+        f"lifecycle rules are paused in {row.name or 'the whole cluster'} by {cause}, "
+        f"since {format_iso_time(row.since)}: `{command}` ends that"
     )

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from sos.admin.messages import JsonObject
+from sos.admin.replies import BucketRow, FeedRow
 from sos.base.durations import describe_duration
 from sos.base.units import format_bytes
 
@@ -17,13 +18,13 @@ def shorter_history(bucket: str, listing: JsonObject | None, keep_s: int) -> str
     return f"{bucket} {kept}. {_discard('states that no snapshot holds', keep_s)}"
 
 
-def shorter_feed(bucket: str, feed: JsonObject, keep_s: int) -> str | None:
+def shorter_feed(bucket: str, feed: FeedRow, keep_s: int) -> str | None:
     """A ``keep_s`` of 0 disables the feed."""
-    if not feed["keep_s"] or feed["keep_s"] <= keep_s or not (keep_s or feed["is_enabled"]):
+    if not feed.keep_s or feed.keep_s <= keep_s or not (keep_s or feed.is_enabled):
         return None
-    has_readers = feed["has_notifications"] or feed["has_listeners"]
+    has_readers = feed.has_notifications or feed.has_listeners
     events = "events that no webhook or listener needs" if has_readers and not keep_s else "events"
-    kept = describe_duration(feed["keep_s"])
+    kept = describe_duration(feed.keep_s)
     return f"The change feed of {bucket} keeps {kept} of events. {_discard(events, keep_s)}"
 
 
@@ -51,14 +52,14 @@ def shorter_schedule(
     )
 
 
-def deleted_bucket(row: JsonObject) -> str | None:
+def deleted_bucket(row: BucketRow) -> str | None:
     """Without --force, the node refuses a bucket that has objects, versions or snapshots."""
-    if row["objects"] or row["versions"] or row.get("snapshots"):
+    if row.objects or row.versions or row.snapshots:
         return None
-    retained_bytes = row.get("retained_bytes", 0)
-    if not row["uploads"] and not retained_bytes:
+    retained_bytes = row.retained_bytes
+    if not row.uploads and not retained_bytes:
         return None
     return (
-        f"Permanently delete {row['name']} with {row['uploads']:,} unfinished upload(s) of "
-        f"{format_bytes(row['upload_bytes'])}, and {format_bytes(retained_bytes)} of history?"
+        f"Permanently delete {row.name} with {row.uploads:,} unfinished upload(s) of "
+        f"{format_bytes(row.upload_bytes)}, and {format_bytes(retained_bytes)} of history?"
     )

@@ -4,16 +4,19 @@ from __future__ import annotations
 
 import json
 import sys
-from typing import Any, Final
+from typing import Final
 
 import click
 
+from sos.admin.replies import AddedWebhook, WebhookRow
 from sos.base.durations import approximate_duration
 from sos.base.text_input import decode_text, trim
 from sos.cli.confirmation import confirm, yes_option
 from sos.cli.credentials import data_option, request_as_root, seal_for_node
 from sos.cli.options import TRIMMED, UserPath, fail
+from sos.cli.replies import ask, decode
 from sos.cli.target.flags import admin_option
+from sos.cli.text import columns
 from sos.cli.verbs import Verbs
 from sos.host.user_files import read_file
 from sos.net.address import Address
@@ -75,15 +78,16 @@ def create(
         body["sealed_auth_token"] = seal_for_node(data, token)
     if keep_secret:
         body["keep_secret"] = True
-    added = request_as_root(admin, data, "POST", "/webhooks", body)
+    document = request_as_root(admin, data, "POST", "/webhooks", body)
+    added = decode(document, AddedWebhook)
     if secret is not None:
-        del added["secret"]
+        del document["secret"]
     if as_json:
-        click.echo(json.dumps(added, indent=2))
+        click.echo(json.dumps(document, indent=2))
         return
-    click.echo(added["arn"])
-    if added.get("secret"):
-        click.echo(f"signing secret {added['secret']}")
+    click.echo(added.arn)
+    if added.secret and secret is None:
+        click.echo(f"signing secret {added.secret}")
         click.echo("Keep the secret now: it is not shown again.", err=True)
 
 
@@ -105,36 +109,32 @@ def list_webhooks(admin: Address, data: str | None, as_json: bool) -> None:
     that events were trimmed before their delivery. Skipped events are those of arn:minio: rules
     that the receiver rejected.
     """
-    rows = request_as_root(admin, data, "GET", "/webhooks", {})["webhooks"]
+    rows, document = ask(list[WebhookRow], admin, data, "GET /webhooks", {}, "webhooks")
     if as_json:
-        click.echo(json.dumps(rows, indent=2))
+        click.echo(json.dumps(document, indent=2))
         return
     if not rows:
         click.echo("There are no webhooks. `sos webhook create NAME URL` registers one.")
         return
     heads = ("name", "arn", "target", "lag", "gaps", "buckets", "skipped", "token", "last error")
-    lines = [heads, *map(_cells, rows)]
-    # A rich table would truncate ARNs to the terminal's width.
-    widths = [max(map(len, column)) for column in zip(*lines, strict=True)]
-    for line in lines:
-        click.echo("  ".join(map(str.ljust, line, widths)).rstrip())
+    click.echo("\n".join(columns([heads, *map(_cells, rows)])))
     for row in rows:
-        if types := ", ".join(row.get("never_fires", ())):
+        if types := ", ".join(row.never_fires):
             reads = " SOS has no read events." if "ObjectAccessed" in types else ""
-            click.echo(f"Rules for {row['name']} name events that never fire: {types}.{reads}")
+            click.echo(f"Rules for {row.name} name events that never fire: {types}.{reads}")
 
 
-def _cells(row: dict[str, Any]) -> tuple[str, ...]:
+def _cells(row: WebhookRow) -> tuple[str, ...]:
     return (
-        row["name"],
-        row["arn"],
-        row["origin"],
-        approximate_duration(row["lag_s"]),
-        str(row["gaps"]),
-        ",".join(row["buckets"]) or "-",
-        str(row.get("skipped", 0)),
-        "yes" if row.get("has_auth_token") else "no",
-        row["last_error"] or "-",
+        row.name,
+        row.arn,
+        row.origin,
+        approximate_duration(row.lag_s),
+        str(row.gaps),
+        ",".join(row.buckets) or "-",
+        str(row.skipped),
+        "yes" if row.has_auth_token else "no",
+        row.last_error or "-",
     )
 
 
@@ -159,5 +159,5 @@ def delete(admin: Address, data: str | None, force: bool, as_json: bool, name: s
         click.echo(json.dumps(removed, indent=2))
         return
     click.echo(f"Removed the webhook {name}.")
-    if removed["buckets"]:
-        click.echo(f"These buckets still name it: {', '.join(removed['buckets'])}")
+    if buckets := decode(removed.get("buckets"), list[str]):
+        click.echo(f"These buckets still name it: {', '.join(buckets)}")

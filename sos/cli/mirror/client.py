@@ -9,17 +9,17 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final, TypeVar
 
-import msgspec
 from rich.console import Console
 
 from sos.admin.client import AdminUnavailable, AdminUnreachable
-from sos.admin.messages import JsonObject
+from sos.admin.replies import MirrorReply, MirrorRow
 from sos.base.backoff import Backoff
 from sos.catalog.schema.differences import Consequence, ProtectionDifference
 from sos.catalog.schema.mirrors import ALL_BUCKETS
 from sos.cli.credentials import request_as_root
 from sos.cli.options import fail
 from sos.cli.progress import LiveLine
+from sos.cli.replies import checked, decode
 from sos.cluster.health.mirror_types import MirrorStatus
 from sos.net.address import Address
 
@@ -38,22 +38,23 @@ class MirrorClient:
     data: str | None
     bucket: str
 
-    def rows(self) -> list[JsonObject]:
-        body = {"bucket": self.bucket}
-        return [*request_as_root(self.admin, self.data, "GET", "/mirrors", body)["mirrors"]]
+    def rows(self) -> list[MirrorRow]:
+        return self._request("GET", "")["mirrors"]
 
-    def post(self, path: str, **fields: object) -> JsonObject:
+    def post(self, path: str, **fields: object) -> MirrorReply:
+        return self._request("POST", path, **fields)
+
+    def _request(self, method: str, path: str, **fields: object) -> MirrorReply:
         body = {"bucket": self.bucket, **fields}
-        return request_as_root(self.admin, self.data, "POST", f"/mirrors{path}", body)
+        reply = request_as_root(self.admin, self.data, method, f"/mirrors{path}", body)
+        return checked(reply, MirrorReply)
 
-    def protection(self, command: str = "verify", **fields: object) -> list[JsonObject]:
+    def protection(self, command: str = "verify", **fields: object) -> list[MirrorRow]:
         """Return the rows, each with the ``protection_differences`` that ``command`` reports."""
         rows = self.rows()
         if not all("access" in row for row in rows):
             return [_of_older_node(row) for row in rows]
-        body = {"bucket": self.bucket, "command": command, **fields}
-        found = request_as_root(self.admin, self.data, "GET", "/mirrors/protection", body)
-        return [*found["mirrors"]]
+        return self._request("GET", "/protection", command=command, **fields)["mirrors"]
 
     def await_settings(self, ids: set[str]) -> None:
         """Wait a short time for new mirrors to receive their source's settings."""
@@ -65,7 +66,7 @@ class MirrorClient:
                 return
             time.sleep(backoff.next_pause_s())
 
-    def catch_up(self, timeout_s: float | None) -> list[JsonObject]:
+    def catch_up(self, timeout_s: float | None) -> list[MirrorRow]:
         """Wait for the source's earlier writes, and return each mirror's row with ``caught_up``.
 
         A mirror records the revision that it had before it asked the source for a state. A state
@@ -94,7 +95,7 @@ class MirrorClient:
                     return [row for row in rows if not _has_found_all(row)]
                 line.show(describe(awaited[0]))
 
-    def end(self, path: str, **fields: object) -> JsonObject:
+    def end(self, path: str, **fields: object) -> MirrorReply:
         """Promote or remove. A round that is being applied has to finish first."""
         ended, backoff = [], Backoff(_POLL_S_MIN, _POLL_S_MAX)
         with LiveLine(Console(stderr=True)) as line:
@@ -109,7 +110,7 @@ class MirrorClient:
                 time.sleep(backoff.next_pause_s())
 
 
-def _of_older_node(row: JsonObject) -> JsonObject:
+def _of_older_node(row: MirrorRow) -> MirrorRow:
     unknown = ProtectionDifference(
         bucket=row["bucket"],
         aspect="policy",
@@ -119,7 +120,7 @@ def _of_older_node(row: JsonObject) -> JsonObject:
     return row | {"protection_differences": [unknown.as_json()], "changes": []}
 
 
-def _has_found_all(row: JsonObject) -> bool:
+def _has_found_all(row: MirrorRow) -> bool:
     return bool(row["bucket"] == ALL_BUCKETS and row["caught_up"] and not row["error"])
 
 
@@ -132,5 +133,5 @@ def _retrying(request: Callable[[], _T], deadline_s: float, *errors: type[Except
     return request()
 
 
-def describe(row: JsonObject) -> str:
-    return msgspec.convert(row, MirrorStatus).describe()
+def describe(row: MirrorRow) -> str:
+    return decode(row, MirrorStatus).describe()

@@ -10,10 +10,10 @@ from dataclasses import replace
 from typing import Final
 
 import click
-import msgspec
 
 from sos.admin.client import for_terminal
 from sos.admin.messages import JsonObject
+from sos.admin.replies import MirrorReply, MirrorRow
 from sos.base.durations import approximate_duration
 from sos.base.text_input import trim
 from sos.base.times import format_time
@@ -29,6 +29,7 @@ from sos.cli.mirror.verification import verify_mirror
 from sos.cli.options import TRIMMED, Function, fail, warn
 from sos.cli.protection import namesakes_option, report_differences, strict_option
 from sos.cli.quantities import DURATION_S, SIZE_LIMIT
+from sos.cli.replies import checked, decode
 from sos.cli.target.flags import admin_option
 from sos.cli.text import TEXT_FILE, columns, read_text
 from sos.cli.verbs import Verbs
@@ -172,9 +173,9 @@ def list_mirrors(admin: Address, data: str | None, as_json: bool) -> None:
 
     A source also shows who mirrors its buckets. `sos bucket list --json` has that as JSON.
     """
-    listing = request_as_root(admin, data, "GET", "/mirrors", {})
+    listing = checked(request_as_root(admin, data, "GET", "/mirrors", {}), MirrorReply)
     rows = listing["mirrors"]
-    remote = msgspec.convert(listing.get("mirrored_by", []), list[RemoteMirror])
+    remote = decode(listing.get("mirrored_by", []), list[RemoteMirror])
     heads = ("bucket", "source", "state", "reached", "lag", "staged", "limit", "error")
     if as_json:
         click.echo(json.dumps(rows, indent=2))
@@ -247,7 +248,7 @@ def verify(client: MirrorClient, deep: bool, timeout_s: int) -> None:
     lines = [line for report in reports for line in report.lines()]
     if not any(report.error or report.behind for report in reports):
         client.catch_up(min(timeout_s, _REFRESH_S_MAX))  # For the source's present settings.
-    verified = [vars(report).copy() for report in reports]
+    verified = [checked(vars(report).copy(), MirrorRow) for report in reports]
     _add_differences(verified, client.protection())
     if changing := sum(report.changing for report in reports):
         warn(f"{changing:,} key(s) were not verified: stop their writers, and verify again")
@@ -341,19 +342,20 @@ def _given(**fields: object) -> JsonObject:
     return {name: value for name, value in fields.items() if value}
 
 
-def _add_differences(rows: list[JsonObject], previews: list[JsonObject]) -> None:
+def _add_differences(rows: list[MirrorRow], previews: list[MirrorRow]) -> None:
     by_bucket = {one["bucket"]: one for one in previews}
     for row in rows:
-        for field in ("protection_differences", "changes"):
-            row[field] = by_bucket.get(row["bucket"], {}).get(field, [])
+        preview = by_bucket.get(row["bucket"], {})
+        row["protection_differences"] = preview.get("protection_differences", [])
+        row["changes"] = preview.get("changes", [])
 
 
-def _differences(rows: list[JsonObject]) -> list[ProtectionDifference]:
+def _differences(rows: list[MirrorRow]) -> list[ProtectionDifference]:
     found = (one for row in rows for one in row.get("protection_differences", ()))
     return [*map(ProtectionDifference.from_json, found)]
 
 
-def _with_changes(rows: list[JsonObject], headline: Callable[[JsonObject], str]) -> Iterable[str]:
+def _with_changes(rows: list[MirrorRow], headline: Callable[[MirrorRow], str]) -> Iterable[str]:
     for row in rows:
         yield headline(row)
         yield from (f"  change: {change}" for change in row["changes"])
@@ -378,7 +380,7 @@ def _source_key(client: MirrorClient) -> JsonObject:
     return {"access_key": access_key, "sealed_secret_key": seal_for_node(client.data, secret)}
 
 
-def _warn_of_root_key(client: MirrorClient, result: JsonObject) -> None:
+def _warn_of_root_key(client: MirrorClient, result: MirrorReply) -> None:
     if result.get("uses_root_key"):
         chosen = "--all" if client.bucket == ALL_BUCKETS else client.bucket
         warn(
@@ -390,7 +392,7 @@ def _warn_of_root_key(client: MirrorClient, result: JsonObject) -> None:
 
 
 def _report(
-    result: JsonObject, lines: Iterable[str] | None = None, failures: Iterable[str] = ()
+    result: MirrorReply, lines: Iterable[str] | None = None, failures: Iterable[str] = ()
 ) -> None:
     """Print the mirrors of a result. Then fail for ``failures``, refusals or ``--strict``."""
     flags = click.get_current_context().params
@@ -409,17 +411,17 @@ def _report(
         fail("; ".join(reasons))
 
 
-def _possible_loss(row: JsonObject) -> str:
+def _possible_loss(row: MirrorRow) -> str:
     if row["reached_ms"] is None:
         return "has no complete copy"
     if row["caught_up"]:
         return "has every write that the source acknowledged before this command"
-    since, lag = format_time(row["reached_ms"]), approximate_duration(row["lag_s"])
+    since, lag = format_time(row["reached_ms"]), approximate_duration(row["lag_s"] or 0)
     cause = row["error"] or ("paused" if row["state"] == "paused" else "not caught up in time")
     return f"may lack the source's writes of the last {lag}, after {since} ({cause})"
 
 
-def _cells(row: JsonObject) -> tuple[str, ...]:
+def _cells(row: MirrorRow) -> tuple[str, ...]:
     limit = row["bandwidth_bytes_per_s"]
     return (
         row["bucket"],

@@ -5,21 +5,21 @@ from __future__ import annotations
 from typing import Final
 
 import click
-import msgspec
 
-from sos.admin.messages import JsonObject
+from sos.admin.replies import MirrorRow
 from sos.catalog.schema.mirrors import ALL_BUCKETS
 from sos.cli.options import fail, warn
+from sos.cli.replies import decode
 from sos.cluster.health.mirror_types import OTHER_ACCOUNTS_NOTE, SkippedBucket
 
 _HAS_SKIPPED: Final = "sos.mirror.has_skipped"
 _UNKNOWN: Final = {"bucket": "", "reason": "this node runs a release that does not name them"}
 
 
-def warn_of_skipped(rows: list[JsonObject]) -> None:
+def warn_of_skipped(rows: list[MirrorRow]) -> None:
     """Print to standard error, because the JSON of these commands is a list of mirrors."""
     for search in (row for row in rows if row["bucket"] == ALL_BUCKETS):
-        skipped = msgspec.convert(search.get("skipped", [_UNKNOWN]), list[SkippedBucket])
+        skipped = decode(search.get("skipped", [_UNKNOWN]), list[SkippedBucket])
         for one in skipped:
             warn(one.describe())
         click.echo(f"note: {OTHER_ACCOUNTS_NOTE}", err=True)

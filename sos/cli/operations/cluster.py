@@ -9,15 +9,17 @@ import time
 from typing import Final
 
 import click
+from msgspec import Struct
 
 from sos.admin.client import AdminRefused, AdminUnreachable, for_terminal
 from sos.admin.endpoint import AdminEndpoint
 from sos.admin.messages import JsonObject
 from sos.admin.signing import RANDOM_BYTES, seal_secret
 from sos.cli.confirmation import confirm, require_terminal
-from sos.cli.credentials import data_option, request_as_root, root_secret
+from sos.cli.credentials import data_option, root_secret
 from sos.cli.operations.cluster_settings import set_setting, show
 from sos.cli.options import UserPath, fail
+from sos.cli.replies import ask
 from sos.cli.target.flags import admin_option
 from sos.cli.verbs import Verbs
 from sos.config.assembly import read_cluster_key
@@ -33,6 +35,17 @@ _PHASES: Final = {
     "use": "2/3 members switch to the new key",
     "done": "3/3 members refuse the old key",
 }
+
+
+class _Levels(Struct, frozen=True):
+    level: int
+    previous: int
+
+
+class _Rotation(Struct, frozen=True):
+    state: str
+    phase: str
+    waiting_for: list[str]
 
 
 @click.group(cls=Verbs)
@@ -57,13 +70,13 @@ def raise_level(admin: AdminEndpoint, data: str | None, yes: bool, as_json: bool
     if not yes:
         require_terminal("raising the level rules out a downgrade")
         confirm("Raise the feature level, and rule out a downgrade?", is_required=True)
-    levels = request_as_root(admin, data, "POST", "/cluster/raise-level", {})
+    levels, document = ask(_Levels, admin, data, "POST /cluster/raise-level", {})
     if as_json:
-        click.echo(json.dumps(levels, indent=2))
-    elif levels["level"] == levels["previous"]:
-        click.echo(f"the cluster already had feature level {levels['level']}")
+        click.echo(json.dumps(document, indent=2))
+    elif levels.level == levels.previous:
+        click.echo(f"the cluster already had feature level {levels.level}")
     else:
-        click.echo(f"raised the feature level from {levels['previous']} to {levels['level']}")
+        click.echo(f"raised the feature level from {levels.previous} to {levels.level}")
 
 
 @cluster.command("rotate-key", short_help="Change the cluster key without downtime.")
@@ -99,29 +112,25 @@ def rotate_key(
         )
 
 
-def _follow(
-    admin: AdminEndpoint, data: str | None, body: JsonObject, timeout_s: float
-) -> JsonObject:
+def _follow(admin: AdminEndpoint, data: str | None, body: JsonObject, timeout_s: float) -> object:
     """Repeat the request until the rotation is done. Once it has begun, errors are retried."""
     deadline_s, phase = time.monotonic() + timeout_s, None
     while True:
         try:
-            progress = request_as_root(admin, data, "POST", "/cluster/rotate-key", body)
+            progress, document = ask(_Rotation, admin, data, "POST /cluster/rotate-key", body)
         except (AdminUnreachable, AdminRefused) as error:
             if phase is None:
                 raise
             obstacle = str(error)
         else:
-            if phase is None and progress["state"] == "done":
+            if phase is None and progress.state == "done":
                 click.echo(_NO_CHANGE, err=True)
-            elif progress["phase"] != phase:
-                phase = progress["phase"]
+            elif progress.phase != phase:
+                phase = progress.phase
                 click.echo(_PHASES[phase], err=True)
-            if progress["state"] == "done":
-                return progress
-            obstacle = for_terminal(
-                f"it waits for {', '.join(progress['waiting_for']) or 'a leader'}"
-            )
+            if progress.state == "done":
+                return document
+            obstacle = for_terminal(f"it waits for {', '.join(progress.waiting_for) or 'a leader'}")
         if time.monotonic() >= deadline_s:
             fail(
                 f"the rotation has not ended: {obstacle}. It continues when all members are "

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import re
 from collections.abc import Iterable
 from typing import Final
@@ -12,24 +11,20 @@ import click
 from sos.admin.client import for_terminal
 from sos.admin.endpoint import AdminEndpoint
 from sos.admin.messages import JsonObject
+from sos.admin.replies import ErasureChange, Replication
 from sos.base.durations import format_duration
 from sos.base.text_input import trim
 from sos.base.units import format_bytes
 from sos.catalog.schema.replicas.erasure import parse_scheme
 from sos.cli.confirmation import confirm, require_terminal
-from sos.cli.credentials import data_option, request_as_root
+from sos.cli.credentials import data_option
 from sos.cli.quantities import UP_TO_A_YEAR_S
+from sos.cli.replies import ask, print_reply
 from sos.cli.target.flags import admin_option
 from sos.cli.verbs import Verbs
 
 _UNCHANGED: Final = "The cluster already had this setting, so nothing was changed."
-_SURVIVAL_LABELS: Final = {
-    "survives": "Lost nodes that all data survives",
-    "survives_when_settled": "  large blobs (1 MiB or more)",
-    "survives_when_replicated": "  small and other replicated blobs",
-    "survives_at_once": "  a write that was just acknowledged",
-    "survives_voters": "  the catalog (voters)",
-}
+_DRY_RUN: Final = "This was a dry run, so nothing was changed."
 
 _json_option: Final = click.option("--json", "as_json", is_flag=True, help="Print one JSON object.")
 
@@ -40,12 +35,11 @@ _json_option: Final = click.option("--json", "as_json", is_flag=True, help="Prin
 @_json_option
 def show(admin: AdminEndpoint, data: str | None, as_json: bool) -> None:
     """Show the settings and the losses that they survive."""
-    settings = request_as_root(admin, data, "GET", "/cluster/settings", {})
-    delay = format_duration(settings["repair_after_s"])
+    settings, document = ask(Replication, admin, data, "GET /cluster/settings", {})
+    delay = format_duration(settings.repair_after_s)
     lines = [*_guarantee(settings), f"repair-after: {delay}"]
-    if "erasure" in settings:  # A node of an older release reports none.
-        lines += [f"erasure: {settings['erasure']}", _erasure_age(settings)]
-    _print(settings, as_json, *lines)
+    lines += [f"erasure: {settings.erasure}", _erasure_age(settings)]
+    print_reply(document, as_json, *lines)
 
 
 @click.group("set", cls=Verbs)
@@ -70,20 +64,20 @@ def set_replicas(
     """
     body: JsonObject = {"replicas": _parse_replicas(count)}
 
-    def request(**flags: bool) -> JsonObject:
-        return request_as_root(admin, data, "POST", "/cluster/replicas", {**body, **flags})
+    def request(**flags: bool) -> tuple[Replication, object]:
+        return ask(Replication, admin, data, "POST /cluster/replicas", {**body, **flags})
 
     if dry_run:
-        plan = request(dry_run=True)
-        _print(plan, as_json, *_guarantee(plan), "This was a dry run, so nothing was changed.")
+        plan, document = request(dry_run=True)
+        print_reply(document, as_json, *_guarantee(plan), _DRY_RUN)
         return
-    must_ask = not yes and (plan := request(dry_run=True))["lowers"]
+    must_ask = not yes and (plan := request(dry_run=True)[0]).lowers
     if must_ask:
-        change = f"replicas from {plan['previous']} to {plan['replicas']}"
+        change = f"replicas from {plan.previous} to {plan.replicas}"
         question = f"Lower {change}, and delete the surplus?"
         _ask(_guarantee(plan), f"lowering {change} deletes replicas", question)
-    settings = request(confirm=yes or must_ask)
-    _print(settings, as_json, *([] if must_ask else _guarantee(settings)), _outcome(settings))
+    settings, document = request(confirm=yes or must_ask)
+    print_reply(document, as_json, *([] if must_ask else _guarantee(settings)), _outcome(settings))
 
 
 @set_setting.command("erasure", short_help="Store large blobs as erasure-coded fragments.")
@@ -109,20 +103,22 @@ def set_erasure(
     """
     erasure = parse_erasure(" ".join(scheme))
 
-    def request(**flags: bool) -> JsonObject:
+    def request(**flags: bool) -> tuple[ErasureChange, object]:
         body = {"erasure": erasure, **flags}
-        return request_as_root(admin, data, "POST", "/cluster/erasure", body)
+        return ask(ErasureChange, admin, data, "POST /cluster/erasure", body)
 
     if dry_run:
-        plan = request(dry_run=True)
-        _print(plan, as_json, *_comparison(plan), "This was a dry run, so nothing was changed.")
+        plan, document = request(dry_run=True)
+        print_reply(document, as_json, *_comparison(plan), _DRY_RUN)
         return
-    must_ask = not yes and (plan := request(dry_run=True))["lowers"]
+    must_ask = not yes and (plan := request(dry_run=True)[0]).lowers
     if must_ask:
         risk = f"large blobs survive fewer failures with erasure {erasure}"
         _ask(_comparison(plan), risk, f"{risk.capitalize()}. Continue?")
-    change = request(confirm=yes or must_ask)
-    _print(change, as_json, *([] if must_ask else _comparison(change)), _erasure_outcome(change))
+    change, document = request(confirm=yes or must_ask)
+    print_reply(
+        document, as_json, *([] if must_ask else _comparison(change)), _erasure_outcome(change)
+    )
 
 
 def _parse_age(context: click.Context, parameter: click.Parameter, text: str) -> int | None:
@@ -143,8 +139,8 @@ def set_erasure_after(
     age. With `default`, uploads are encoded on arrival where possible, and otherwise after 10m.
     """
     body = {"erasure_after_s": age_s}
-    settings = request_as_root(admin, data, "POST", "/cluster/erasure-after", body)
-    _print(settings, as_json, _erasure_age(settings))
+    settings, document = ask(Replication, admin, data, "POST /cluster/erasure-after", body)
+    print_reply(document, as_json, _erasure_age(settings))
 
 
 @set_setting.command("repair-after", short_help="Set how long a node may be away.")
@@ -159,10 +155,10 @@ def set_repair_after(delay_s: int, admin: AdminEndpoint, data: str | None, as_js
     takes. Under `replicas all`, the setting applies only to erasure-coded blobs.
     """
     body = {"repair_after_s": delay_s}
-    settings = request_as_root(admin, data, "POST", "/cluster/repair-after", body)
-    is_unused = settings["replicas"] == "all" and settings.get("erasure", "off") == "off"
+    settings, document = ask(Replication, admin, data, "POST /cluster/repair-after", body)
+    is_unused = settings.replicas == "all" and settings.erasure == "off"
     note = " (no effect while replicas is all)" if is_unused else ""
-    _print(settings, as_json, f"repair-after: {format_duration(delay_s)}{note}")
+    print_reply(document, as_json, f"repair-after: {format_duration(delay_s)}{note}")
 
 
 def parse_erasure(text: str) -> str:
@@ -187,109 +183,108 @@ def _ask(statement: list[str], risk: str, question: str) -> None:
     confirm(question, is_required=True)
 
 
-def _guarantee(settings: JsonObject) -> list[str]:
+def _guarantee(settings: Replication) -> list[str]:
     """Return the lines that state which losses the setting survives."""
     lines = [
-        f"replicas: {settings['replicas']}, on a cluster of {_count(settings['members'], 'node')}",
-        f"  A write is acknowledged when it is durable on "
-        f"{_count(settings['write_quorum'], 'node')}.",
-        f"  From then on it survives {_losses(settings['survives_at_once'], 'node')}.",
+        f"replicas: {settings.replicas}, on a cluster of {_count(settings.members, 'node')}",
+        f"  A write is acknowledged when it is durable on {_count(settings.write_quorum, 'node')}.",
+        f"  From then on it survives {_losses(settings.survives_at_once, 'node')}.",
         f"  With all its replicas, a blob survives "
-        f"{_losses(settings['survives_when_replicated'], 'node')}.",
-        f"  The catalog has {_count(settings['voters'], 'voter')}, and survives "
-        f"{_losses(settings['survives_voters'], 'voter')}.",
+        f"{_losses(settings.survives_when_replicated, 'node')}.",
+        f"  The catalog has {_count(settings.voters, 'voter')}, and survives "
+        f"{_losses(settings.survives_voters, 'voter')}.",
     ]
-    if (erasure := settings.get("erasure", "off")) != "off":
-        losses = _losses(settings["survives_when_settled"], "node")
+    if (erasure := settings.erasure) != "off":
+        losses = _losses(settings.survives_when_settled, "node")
         lines.insert(-1, f"  Once it is encoded as {erasure}, a large blob survives {losses}.")
-    if fewer := settings.get("survives_until_converted"):
+    if fewer := settings.survives_until_converted:
         losses = _losses(fewer, "node")
         lines.insert(-1, f"  Until they are converted, some blobs survive only {losses}.")
-    if zones := for_terminal(", ".join(settings["zones"])):
+    if zones := for_terminal(", ".join(settings.zones)):
         lines.append(
             f"  After rebalancing, the cluster survives the loss of any one zone ({zones})."
-            if settings["survives_zone"]
+            if settings.survives_zone
             else f"  The loss of one zone ({zones}) can stop the cluster or lose data."
         )
     return lines
 
 
-def _comparison(change: JsonObject) -> list[str]:
+def _comparison(change: ErasureChange) -> list[str]:
     """Return the lines that state the space and the losses survived, before and after."""
-    after = change["after"]
-    sides = change["before"], after
+    after = change.after
+    sides = change.before, after
 
     def row(label: str, cells: Iterable[object]) -> str:
         return f"{label:38}" + "".join(f"{cell:>12}" for cell in cells)
 
-    raw_bytes = change["raw_before_bytes"], change["raw_after_bytes"]
+    raw_bytes = change.raw_before_bytes, change.raw_after_bytes
     lines = [
-        row(
-            f"{_count(after['members'], 'node')}, replicas {after['replicas']}", ("before", "after")
-        ),
-        row("Erasure coding", (side["erasure"] for side in sides)),
-        row("Disk space for 1 TB of large blobs", (f"{side['overhead']:.2f} TB" for side in sides)),
-        *(row(label, (side[key] for side in sides)) for key, label in _SURVIVAL_LABELS.items()),
+        row(f"{_count(after.members, 'node')}, replicas {after.replicas}", ("before", "after")),
+        row("Erasure coding", (side.erasure for side in sides)),
+        row("Disk space for 1 TB of large blobs", (f"{side.overhead:.2f} TB" for side in sides)),
+        row("Lost nodes that all data survives", (one.survives for one in sides)),
+        row("  large blobs (1 MiB or more)", (one.survives_when_settled for one in sides)),
+        row("  small and other replicated blobs", (one.survives_when_replicated for one in sides)),
+        row("  a write that was just acknowledged", (one.survives_at_once for one in sides)),
+        row("  the catalog (voters)", (one.survives_voters for one in sides)),
     ]
-    if after["zones"]:
-        answers = ("yes" if side["survives_zone"] else "no" for side in sides)
+    if after.zones:
+        answers = ("yes" if side.survives_zone else "no" for side in sides)
         lines.append(row("All data survives a lost zone", answers))
-    if change["size_bytes"]:
+    if change.size_bytes and change.before.erasure != after.erasure:
         bound, saved_bytes = (
-            "up to " if change["is_upper_bound"] else "",
+            "up to " if change.is_upper_bound else "",
             raw_bytes[0] - raw_bytes[1],
         )
         effect = "saves" if saved_bytes >= 0 else "takes another"
         lines.append(
-            f"Converting {bound}{format_bytes(change['size_bytes'])} of existing blobs {effect} "
+            f"Converting {bound}{format_bytes(change.size_bytes)} of existing blobs {effect} "
             f"{format_bytes(abs(saved_bytes))} of disk space."
         )
-    if (scheme := parse_scheme(after["erasure"])) and scheme.total == after["members"]:
+    if (scheme := parse_scheme(after.erasure)) and scheme.total == after.members:
         lines.append("No node is spare: while one is down, nothing is encoded or rebuilt.")
-    if obstacle := change.get("obstacle"):
+    if obstacle := change.obstacle:
         lines.append(f"Encoding cannot begin yet: {for_terminal(obstacle)}.")
-    if change["raises_level"]:
+    if change.raises_level:
         lines.append("This raises the feature level, which rules out a downgrade.")
     return lines
 
 
-def _erasure_outcome(change: JsonObject) -> str:
-    before, after = change["before"], change["after"]
-    if before["erasure"] == after["erasure"]:
+def _erasure_outcome(change: ErasureChange) -> str:
+    before, after = change.before, change.after
+    if before.erasure == after.erasure:
         return _UNCHANGED
-    lines = [f"Changed from {before['erasure']}. `sos status` shows the progress."]
-    if after["erasure"] != "off":
+    lines = [f"Changed from {before.erasure}. `sos status` shows the progress."]
+    if after.erasure != "off":
         lines.append(f"Blobs of 1 MiB or more are encoded {_encoding_time(after)}.")
-    if after["survives_when_settled"] > before["survives_when_settled"]:
+    if after.survives_when_settled > before.survives_when_settled:
         lines.append("Existing blobs keep the old guarantee until they are converted.")
     return "\n".join(lines)
 
 
-def _encoding_time(settings: JsonObject) -> str:
-    age_s = settings["erasure_after_s"]
+def _encoding_time(settings: Replication) -> str:
+    age_s = settings.erasure_after_s
     later = f"once they are {format_duration(age_s)} old"
-    return (
-        f"on arrival if possible, or else {later}" if settings.get("encodes_on_arrival") else later
-    )
+    return f"on arrival if possible, or else {later}" if settings.encodes_on_arrival else later
 
 
-def _erasure_age(settings: JsonObject) -> str:
+def _erasure_age(settings: Replication) -> str:
     note = f"large blobs are encoded {_encoding_time(settings)}"
-    if settings["erasure"] == "off":
+    if settings.erasure == "off":
         note = "no effect while erasure is off"
-    return f"erasure-after: {format_duration(settings['erasure_after_s'])} ({note})"
+    return f"erasure-after: {format_duration(settings.erasure_after_s)} ({note})"
 
 
-def _outcome(settings: JsonObject) -> str:
-    if settings["previous"] == settings["replicas"]:
+def _outcome(settings: Replication) -> str:
+    if settings.previous == settings.replicas:
         return _UNCHANGED
-    if settings["raises"]:
+    if settings.raises:
         return (
-            f"Changed from {settings['previous']}. Existing blobs keep the old guarantee until "
+            f"Changed from {settings.previous}. Existing blobs keep the old guarantee until "
             "`sos status` shows no under-replicated blobs."
         )
-    note = " Surplus replicas are deleted in the background." if settings["lowers"] else ""
-    return f"Changed from {settings['previous']}.{note}"
+    note = " Surplus replicas are deleted in the background." if settings.lowers else ""
+    return f"Changed from {settings.previous}.{note}"
 
 
 def _count(count: int, noun: str) -> str:
@@ -298,7 +293,3 @@ def _count(count: int, noun: str) -> str:
 
 def _losses(count: int, noun: str) -> str:
     return f"the loss of any {_count(count, noun)}" if count else f"no loss of a {noun}"
-
-
-def _print(settings: JsonObject, as_json: bool, *lines: str) -> None:
-    click.echo(json.dumps(settings, indent=2) if as_json else "\n".join(lines))

@@ -13,11 +13,12 @@ import click
 from rich.console import Console
 
 from sos.admin.client import AdminRefused, AdminUnreachable, for_terminal
-from sos.admin.messages import JsonObject
+from sos.admin.replies import CompactionRow
 from sos.base.limits import MIB
 from sos.cli.credentials import data_option, request_as_root
 from sos.cli.options import TRIMMED, fail
 from sos.cli.progress import LiveLine
+from sos.cli.replies import ask
 from sos.cli.target.flags import admin_option
 from sos.net.address import Address
 
@@ -63,9 +64,9 @@ def compact(admin: Address, data: str | None, as_json: bool, names: tuple[str, .
         raise SystemExit(1)
 
 
-def _fetch(admin: Address, data: str | None) -> dict[str, JsonObject]:
-    rows = request_as_root(admin, data, "GET", "/compaction", {})["nodes"]
-    return {row["name"]: row for row in rows}
+def _fetch(admin: Address, data: str | None) -> dict[str, CompactionRow]:
+    rows, _ = ask(list[CompactionRow], admin, data, "GET /compaction", {}, "nodes")
+    return {row.name: row for row in rows}
 
 
 def _compact_member(admin: Address, data: str | None, name: str, line: LiveLine) -> _Result:
@@ -78,16 +79,16 @@ def _compact_member(admin: Address, data: str | None, name: str, line: LiveLine)
             row = _fetch(admin, data).get(name)
             if row is None:
                 return _Result(name=name, error="it is no longer a member")
-            if row["obstacle"] and sent_at_s == -inf:
-                return _Result(name=name, error=row["obstacle"])
-            if request in row["requests"] and row["phase"] == "idle":
-                sizes = {field: row[field] for field in ("before_bytes", "after_bytes")}
-                return _Result(name=name, error=row["error"], **sizes)
-            problem = row["obstacle"] or "it does not answer"
+            if row.obstacle and sent_at_s == -inf:
+                return _Result(name=name, error=row.obstacle)
+            if request in row.requests and row.phase == "idle":
+                before, after = row.before_bytes, row.after_bytes
+                return _Result(name=name, error=row.error, before_bytes=before, after_bytes=after)
+            problem = row.obstacle or "it does not answer"
             line.show(for_terminal(_describe_progress(row)))
-            if request in row["requests"]:
+            if request in row.requests:
                 heard_at_s = time.monotonic()
-            elif not row["obstacle"] and time.monotonic() - sent_at_s >= _RESEND_S:
+            elif not row.obstacle and time.monotonic() - sent_at_s >= _RESEND_S:
                 sent_at_s = time.monotonic()
                 body = {"name": name, "request": request}
                 request_as_root(admin, data, "POST", "/compaction", body)
@@ -98,12 +99,12 @@ def _compact_member(admin: Address, data: str | None, name: str, line: LiveLine)
     return _Result(name=name, error=problem)
 
 
-def _describe_progress(row: JsonObject) -> str:
-    if row["obstacle"]:
-        return f"waiting for {row['name']}: {row['obstacle']}"
-    if row["phase"] == "running":
-        return f"{row['name']} has copied {_mib(row['copied_bytes'])}"
-    return f"{row['name']} waits for its turn"
+def _describe_progress(row: CompactionRow) -> str:
+    if row.obstacle:
+        return f"waiting for {row.name}: {row.obstacle}"
+    if row.phase == "running":
+        return f"{row.name} has copied {_mib(row.copied_bytes)}"
+    return f"{row.name} waits for its turn"
 
 
 def _describe_result(result: _Result) -> str:

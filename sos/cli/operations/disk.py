@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import time
 from typing import Final
 
@@ -12,14 +11,17 @@ from rich.console import Console
 from sos.admin.messages import JsonObject
 from sos.base.durations import approximate_duration
 from sos.base.units import format_bytes
-from sos.cli.credentials import data_option, request_as_root
+from sos.cli.credentials import data_option
 from sos.cli.operations.drive_table import disk_row, drive_table
 from sos.cli.operations.retire import retire
 from sos.cli.operations.status import fetch, wide_console
 from sos.cli.options import TRIMMED, CommandFailed, fail
 from sos.cli.progress import LiveLine
+from sos.cli.replies import ask, decode, print_reply
 from sos.cli.target.flags import admin_option
+from sos.cli.text import columns
 from sos.cli.verbs import Verbs
+from sos.cluster.health.capacity_types import DiskRow
 from sos.cluster.health.status_types import parse_status
 from sos.net.address import Address
 
@@ -50,16 +52,9 @@ def list_disks(admin: Address, data: str | None, as_json: bool) -> None:
         wide_console().print(drive_table(drives))
         return
     rows = [disk_row(drive) for drive in drives] or _list(admin, data)
-    if as_json:
-        click.echo(json.dumps(rows, indent=2))
-        return
-    width = max(len(row["path"]) for row in rows)
-    click.echo(f"{'path':{width}}  {'state':8}  {'size':>10}  {'used':>10}  {'free':>10}")
-    for row in rows:
-        sizes = (format_bytes(row[f"{name}_bytes"]) for name in ("total", "used", "free"))
-        note = _progress(row) if row["state"] == "draining" else row["reason"]
-        columns = (f"{row['path']:{width}}", f"{row['state']:8}", *(f"{s:>10}" for s in sizes))
-        click.echo("  ".join((*columns, note)).rstrip())
+    heads = ("path", "state", "size", "used", "free", "")
+    table = columns([heads, *map(_cells, decode(rows, list[DiskRow]))])
+    print_reply(rows, as_json, *map(str.rstrip, table))
 
 
 @disk.command()
@@ -85,10 +80,10 @@ def add(
     body: JsonObject = {"path": path, "replace": replace}
     if take_back:  # Earlier releases reject this field.
         body["take_back"] = True
-    row = request_as_root(admin, data, "POST", "/disks/add", body)
-    if row["state"] != "active":
-        fail(f"{row['path']} is {row['state']}: {row['reason']}")
-    _show(row, f"{row['path']} takes blobs: {format_bytes(row['free_bytes'])} free", as_json)
+    row, document = ask(DiskRow, admin, data, "POST /disks/add", body)
+    if row.state != "active":
+        fail(f"{row.path} is {row.state}: {row.reason}")
+    print_reply(document, as_json, f"{row.path} takes blobs: {format_bytes(row.free_bytes)} free")
 
 
 @disk.command()
@@ -103,25 +98,29 @@ def drain(admin: Address, data: str | None, as_json: bool, no_wait: bool, path: 
     The drain continues after Ctrl-C and after a restart of the node. `sos disk add PATH` cancels
     it.
     """
-    row = request_as_root(admin, data, "POST", "/disks/drain", {"path": path})
-    path = row["path"]
+    row, document = ask(DiskRow, admin, data, "POST /disks/drain", {"path": path})
+    path = row.path
     if no_wait:
-        _show(row, f"{path} is {row['state']}: `sos disk list` shows the progress", as_json)
+        print_reply(document, as_json, f"{path} is {row.state}: `sos disk list` shows the progress")
         return
     try:
         with LiveLine(Console(stderr=True, highlight=False)) as line:
-            while row["state"] == "draining":
+            while row.state == "draining":
                 line.show(_progress(row))
                 time.sleep(_POLL_S)
-                row = next((one for one in _list(admin, data) if one["path"] == path), row)
+                listed = {decode(one, DiskRow).path: one for one in _list(admin, data)}
+                document = listed.get(path, document)
+                row = decode(document, DiskRow)
     except KeyboardInterrupt:
         raise CommandFailed("the drain continues: `sos disk list` shows it", 130) from None
-    if row["state"] == "standby":
-        _show(row, f"{path} is drained", as_json)
-    elif row["state"] == "drained":
-        _show(row, f"{path} is drained: take it out of --blob-dir, and unmount it", as_json)
+    if row.state == "standby":
+        print_reply(document, as_json, f"{path} is drained")
+    elif row.state == "drained":
+        print_reply(
+            document, as_json, f"{path} is drained: take it out of --blob-dir, and unmount it"
+        )
     else:
-        fail(f"the drain stopped, because {path} is now {row['state']}: see `sos disk list`")
+        fail(f"the drain stopped, because {path} is now {row.state}: see `sos disk list`")
 
 
 @disk.command()
@@ -131,29 +130,27 @@ def drain(admin: Address, data: str | None, as_json: bool, no_wait: bool, path: 
 @_path_argument
 def remove(admin: Address, data: str | None, as_json: bool, path: str) -> None:
     """Give up the missing or failed disk PATH. Its files are left as they are."""
-    row = request_as_root(admin, data, "POST", "/disks/remove", {"path": path})
-    _show(row, f"{row['path']} is removed: take it out of --blob-dir", as_json)
+    row, document = ask(DiskRow, admin, data, "POST /disks/remove", {"path": path})
+    print_reply(document, as_json, f"{row.path} is removed: take it out of --blob-dir")
 
 
 def _list(admin: Address, data: str | None) -> list[JsonObject]:
-    rows: list[JsonObject] = request_as_root(admin, data, "GET", "/disks", {})["disks"]
-    return rows
+    return ask(list[JsonObject], admin, data, "GET /disks", {}, "disks")[0]
 
 
-def _show(row: JsonObject, text: str, as_json: bool) -> None:
-    click.echo(json.dumps(row, indent=2) if as_json else text)
+def _cells(row: DiskRow) -> tuple[str, ...]:
+    sizes = map(format_bytes, (row.total_bytes, row.used_bytes, row.free_bytes))
+    return row.path, row.state, *sizes, _progress(row) if row.state == "draining" else row.reason
 
 
-def _progress(row: JsonObject) -> str:
-    drain = row["drain"]
+def _progress(row: DiskRow) -> str:
+    drain = row.drain
     if drain is None:
         return "starting"
     text = (
-        f"moved {drain['blobs_done']:,} of {drain['blobs_total']:,} blobs, "
-        f"{format_bytes(drain['bytes_done'])} of {format_bytes(drain['bytes_total'])}"
+        f"moved {drain.blobs_done:,} of {drain.blobs_total:,} blobs, "
+        f"{format_bytes(drain.bytes_done)} of {format_bytes(drain.bytes_total)}"
     )
-    if drain["waiting_for"]:
-        return f"{text}; waiting: {drain['waiting_for']}"
-    return (
-        text if drain["eta_s"] is None else f"{text}, {approximate_duration(drain['eta_s'])} left"
-    )
+    if drain.waiting_for:
+        return f"{text}; waiting: {drain.waiting_for}"
+    return text if drain.eta_s is None else f"{text}, {approximate_duration(drain.eta_s)} left"

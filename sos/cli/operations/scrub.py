@@ -6,7 +6,6 @@ import json
 import time
 from collections import Counter
 from collections.abc import Collection
-from datetime import UTC, datetime
 from typing import Final
 
 import click
@@ -21,11 +20,15 @@ from sos.admin.client import (
     request_json,
     send_request,
 )
-from sos.admin.messages import JsonObject
 from sos.base.advice import OTHER_REPLICAS_ADVICE
+from sos.base.durations import approximate_duration
+from sos.base.scrub_figures import ScrubReply, ScrubRow
+from sos.base.times import format_time
+from sos.base.units import format_bytes
 from sos.cli.credentials import data_option, has_root_secret, own_signer, signing_secret
 from sos.cli.options import fail
 from sos.cli.progress import LiveLine
+from sos.cli.replies import checked, decode
 from sos.cli.target.flags import admin_option
 from sos.net.address import Address
 
@@ -108,7 +111,7 @@ def _start(admin: Address, secret: str) -> str:
     while True:
         response = send_request(admin, "POST", "/scrub", body={}, root_secret_key=secret)
         if response.status == 200:
-            return str(response.body["request"])
+            return decode(response.field("request"), str)
         if (
             response.status != 503
             or response.field("needs_person")
@@ -118,11 +121,13 @@ def _start(admin: Address, secret: str) -> str:
         time.sleep(POLL_INTERVAL_S)
 
 
-def _fetch(admin: Address, timeout_s: float = RESPONSE_S_MAX) -> JsonObject:
-    return request_json(admin, "GET", "/scrub", has="nodes", timeout_s=timeout_s)
+def _fetch(admin: Address, timeout_s: float = RESPONSE_S_MAX) -> ScrubReply:
+    return checked(
+        request_json(admin, "GET", "/scrub", has="nodes", timeout_s=timeout_s), ScrubReply
+    )
 
 
-def _add_object_names(rows: list[JsonObject], admin: Address, data: str | None) -> None:
+def _add_object_names(rows: list[ScrubRow], admin: Address, data: str | None) -> None:
     """Add ``damaged_objects`` to each row, or print why the names are not available."""
     objects = {}
     if any(row.get("damaged_blobs") for row in rows):
@@ -135,10 +140,10 @@ def _add_object_names(rows: list[JsonObject], admin: Address, data: str | None) 
             click.echo(for_terminal(f"damaged objects could not be asked for: {error}"), err=True)
             return
     for row in rows:
-        row["damaged_objects"] = objects.get(row["name"], [])
+        row["damaged_objects"] = decode(objects.get(row["name"], []), list[str])
 
 
-def follow_scrub(console: Console, admin: Address, request: str, secret: str) -> list[JsonObject]:
+def follow_scrub(console: Console, admin: Address, request: str, secret: str) -> list[ScrubRow]:
     """Poll until each member has finished its pass or gone silent, and return its last report."""
     tracker = _Tracker(request)
     timeout_s = QUIET_S  # short at first, so that the progress line soon shows a silent node
@@ -168,14 +173,14 @@ class _Tracker:
 
     def __init__(self, request: str) -> None:
         self._request = request
-        self._rows: list[JsonObject] = []  # from the latest response
-        self._last: dict[str, JsonObject] = {}  # by incarnation
+        self._rows: list[ScrubRow] = []  # from the latest response
+        self._last: dict[str, ScrubRow] = {}  # by incarnation
         self._resent_to: set[str] = set()
         self._later_requests: set[str] = set()  # scrubs that an older node began on a resend
         self._answered_at = time.monotonic()
         self._grace_started_at = self._answered_at  # members get time to report after this
 
-    def update(self, rows: list[JsonObject]) -> None:
+    def update(self, rows: list[ScrubRow]) -> None:
         """Record a response. No rows means that the node is restarting and has lost all reports."""
         self._rows = [self._with_request(row) for row in rows]
         if rows:
@@ -189,7 +194,7 @@ class _Tracker:
             if row["age_s"] is not None or row["name"] not in names:
                 self._last[_incarnation(row)] = row
 
-    def _with_request(self, row: JsonObject) -> JsonObject:
+    def _with_request(self, row: ScrubRow) -> ScrubRow:
         """Count a pass for a later scrub as a pass for this scrub too."""
         if any(_has_request(row, later) for later in self._later_requests):
             return row | {"requests": [self._request, *row.get("requests", ())]}
@@ -199,7 +204,7 @@ class _Tracker:
         """Whether the contacted node has been unavailable for longer than a restart takes."""
         return not self._rows and time.monotonic() - self._answered_at > UNREACHABLE_S_MAX
 
-    def missed_request(self) -> list[JsonObject]:
+    def missed_request(self) -> list[ScrubRow]:
         """Return the members that are reporting but do not know this scrub.
 
         Each gets the request again only once, because the scrub may be what makes it restart.
@@ -209,15 +214,15 @@ class _Tracker:
         rows = [row for row in self._rows if _incarnation(row) not in self._resent_to]
         return [row for row in rows if not _is_quiet(row) and not _has_request(row, self._request)]
 
-    def mark_resent(self, rows: list[JsonObject], forwarded_request: str) -> None:
+    def mark_resent(self, rows: list[ScrubRow], forwarded_request: str) -> None:
         self._later_requests |= {forwarded_request} - {self._request}
         self._resent_to.update(map(_incarnation, rows))
         self._grace_started_at = time.monotonic()
 
-    def unfinished(self) -> list[JsonObject]:
+    def unfinished(self) -> list[ScrubRow]:
         return [row for row in self._rows if not self._is_settled(row)]
 
-    def _is_settled(self, row: JsonObject) -> bool:
+    def _is_settled(self, row: ScrubRow) -> bool:
         """Whether the member has finished this scrub, or no further report can be expected."""
         knows, silent_s = _has_request(row, self._request), row["age_s"]
         if knows and row.get("is_done"):
@@ -226,7 +231,7 @@ class _Tracker:
             return False
         return silent_s is None or silent_s > SILENT_S_MAX or not knows
 
-    def last_rows(self, *, taken_out: Collection[str]) -> list[JsonObject]:
+    def last_rows(self, *, taken_out: Collection[str]) -> list[ScrubRow]:
         """Return the last report of every incarnation, except those that an operator removed.
 
         This includes former members: a node whose catalog the pass found corrupt leaves the member
@@ -236,16 +241,16 @@ class _Tracker:
         return [row for node, row in self._last.items() if node not in taken_out]
 
 
-def _incarnation(row: JsonObject) -> str:
+def _incarnation(row: ScrubRow) -> str:
     return str(row.get("node", row["name"]))
 
 
-def _is_quiet(row: JsonObject) -> bool:
+def _is_quiet(row: ScrubRow) -> bool:
     return row["age_s"] is None or bool(row["age_s"] > QUIET_S)
 
 
 def _resend(
-    console: Console, rows: list[JsonObject], admin: Address, request: str, secret: str
+    console: Console, rows: list[ScrubRow], admin: Address, request: str, secret: str
 ) -> str:
     """Send the scrub request again. Members that already have it do not start over.
 
@@ -263,10 +268,10 @@ def _resend(
         )
     except (AdminRefused, AdminUnreachable):  # these members are reported as not scrubbed
         return request
-    return str(result["request"])
+    return decode(result.get("request"), str)
 
 
-def _has_request(row: JsonObject, request: str) -> bool:
+def _has_request(row: ScrubRow, request: str) -> bool:
     """Whether the member's latest pass belongs to this scrub or to a later one.
 
     An older release reports only ``request``, so its pass for a later scrub does not count.
@@ -274,7 +279,7 @@ def _has_request(row: JsonObject, request: str) -> bool:
     return request in (row.get("request"), *row.get("requests", ()))
 
 
-def describe_progress(row: JsonObject) -> str:
+def describe_progress(row: ScrubRow) -> str:
     """Describe one member's progress for the progress line."""
     done, total = row.get("bytes_done", 0), row.get("bytes_total", 0)
     if _is_quiet(row):
@@ -292,7 +297,7 @@ def describe_progress(row: JsonObject) -> str:
     return f"{row['name']} {share}{speed}, {row.get('found', 0)} bad"
 
 
-def scrub_problems(rows: list[JsonObject], request: str) -> list[str]:
+def scrub_problems(rows: list[ScrubRow], request: str) -> list[str]:
     """Return one line for each problem that needs an operator."""
     problems = []
     objects: dict[str, None] = {}
@@ -327,43 +332,44 @@ def scrub_problems(rows: list[JsonObject], request: str) -> list[str]:
     return list(dict.fromkeys(problems))  # two incarnations may have the same problem
 
 
-def _unreadable(row: JsonObject) -> str:
+def _unreadable(row: ScrubRow) -> str:
     return (
         f"{row['name']}: {row['last_unreadable']} replicas could not be read: "
         "`scrub.replica.unreadable` in its log says why; usually the files belong to another user"
     )
 
 
-def _show(console: Console, rows: list[JsonObject]) -> None:
+def _show(console: Console, rows: list[ScrubRow]) -> None:
     table = Table(box=None, pad_edge=False)
-    columns = "member", "scrub", "last full pass", "read", "rate", "eta"
+    columns = "member", "scrub", "last full pass", "read", "rate", "time left"
     for column in (*columns, "found", "repaired", "unrepaired", "damaged"):
         table.add_column(column)
     counts = Counter(row["name"] for row in rows)
     for row in rows:
         member = row["name"] if counts[row["name"]] == 1 else _incarnation(row)
         if row["age_s"] is None or "running" not in row:
-            table.add_row(member, "not heard of")
+            table.add_row(member, "no report yet")
             continue
         rate, eta, last = row["bytes_s"] or row["last_bytes_s"], row["eta_s"], row["last_pass_ms"]
         table.add_row(
             member,
             row["running"] if row["age_s"] < SILENT_S_MAX else "not reachable",
-            "none yet" if last is None else f"{datetime.fromtimestamp(last / 1000, UTC):%F %T}Z",
+            "none yet" if last is None else format_time(last),
             _bytes_read(row),
             "" if rate is None else f"{rate / _MIB:.0f} MiB/s",
-            "" if eta is None else f"{eta:.0f} s",
-            *(str(row[name]) for name in ("found", "repaired", "unrepaired", "damaged_blobs")),
+            "" if eta is None else approximate_duration(eta),
+            *map(str, (row["found"], row["repaired"], row["unrepaired"], row["damaged_blobs"])),
         )
     console.print(table)
-    for field, what in (("damaged", "blobs"), ("damaged_objects", "objects")):
-        names = sorted({name for row in rows for name in row.get(field, ())})
+    blobs = {name for row in rows for name in row.get("damaged", ())}
+    objects = {name for row in rows for name in row.get("damaged_objects", ())}
+    for what, names in (("blobs", sorted(blobs)), ("objects", sorted(objects))):
         if names:
             text = f"{what} damaged on all members: {', '.join(names)}"
             console.print(for_terminal(text), soft_wrap=True, markup=False)
 
 
-def _bytes_read(row: JsonObject) -> str:
+def _bytes_read(row: ScrubRow) -> str:
     if row["running"] != "resting":
-        return f"{row['bytes_done'] / _MIB:.0f} of {row['bytes_total'] / _MIB:.0f} MiB"
-    return f"{row['last_bytes'] / _MIB:.0f} MiB" if row["last_bytes_s"] else ""
+        return f"{format_bytes(row['bytes_done'])} of {format_bytes(row['bytes_total'])}"
+    return format_bytes(row["last_bytes"]) if row["last_bytes_s"] else ""

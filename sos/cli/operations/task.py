@@ -9,17 +9,17 @@ from typing import Final
 
 import click
 
-from sos.admin.client import for_terminal
-from sos.admin.messages import JsonObject
 from sos.cli.buckets.arguments import BUCKET
 from sos.cli.buckets.snapshot_api import connect
 from sos.cli.credentials import data_option, request_as_root
 from sos.cli.options import TRIMMED, fail
+from sos.cli.replies import ask, print_reply
 from sos.cli.target.flags import admin_option, endpoint_options
 from sos.cli.target.resolver import current_target
 from sos.cli.target.s3_port import s3_settings
 from sos.cli.text import columns
 from sos.cli.verbs import Verbs
+from sos.cluster.health.status_types import Pending
 from sos.net.address import Address
 
 _POLL_S: Final = 0.2
@@ -42,18 +42,14 @@ def list_tasks(admin: Address, data: str | None, as_json: bool) -> None:
 
     Without the root key, `sos snapshot list` shows the rollbacks and forks of one bucket.
     """
-    rows = request_as_root(admin, data, "GET", "/tasks", {})["tasks"]
-    if as_json:
-        click.echo(json.dumps(rows, indent=2))
-    elif not rows:
-        click.echo("no tasks are running")
-    else:
-        click.echo("\n".join(columns([(*_COLUMNS, "keys"), *map(_cells, rows)])))
+    rows, document = ask(list[Pending], admin, data, "GET /tasks", {}, "tasks")
+    lines = columns([(*_COLUMNS, "keys"), *map(_cells, rows)]) if rows else ["no tasks are running"]
+    print_reply(document, as_json, *lines)
 
 
-def _cells(row: JsonObject) -> tuple[str, ...]:
-    keys = f"{row['done']:,} of about {row['total']:,}" if row["state"] == "applying" else "-"
-    return *(for_terminal(row[name] or "-") for name in _COLUMNS), keys
+def _cells(row: Pending) -> tuple[str, ...]:
+    keys = f"{row.done:,} of about {row.total:,}" if row.state == "applying" else "-"
+    return row.id, row.kind, row.bucket or "-", row.target or "-", row.state, keys
 
 
 @task.command()
@@ -87,7 +83,8 @@ def cancel(task_id: str, bucket: str | None, endpoint: str | None, as_json: bool
 
 def _cancel_as_operator(task_id: str) -> None:
     data = click.get_current_context().params["data"]
-    request = partial(request_as_root, current_target().admins[0], data)
-    request("POST", "/tasks/cancel", {"id": task_id})
-    while any(row["id"] == task_id for row in request("GET", "/tasks", {})["tasks"]):
+    admin = current_target().admins[0]
+    listed = partial(ask, list[Pending], admin, data, "GET /tasks", {}, "tasks")
+    request_as_root(admin, data, "POST", "/tasks/cancel", {"id": task_id})
+    while any(row.id == task_id for row in listed()[0]):
         time.sleep(_POLL_S)

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-import json
-
 import click
 
-from sos.cli.credentials import data_option, list_as_root, request_as_root
+from sos.admin.replies import AccountRow
+from sos.cli.credentials import data_option, list_as_root
 from sos.cli.options import TRIMMED
+from sos.cli.replies import ask, decode, print_reply
 from sos.cli.target.flags import admin_option
+from sos.cli.text import columns
 from sos.cli.verbs import Verbs
 from sos.net.address import Address
 
@@ -25,15 +26,9 @@ def account() -> None:
 def list_accounts(admin: Address, data: str | None, as_json: bool) -> None:
     """Show every account, with the identifiers that policies and clients use for it."""
     root, *others = list_as_root(admin, data, "accounts", by="number")
-    rows = [root, *sorted(others, key=lambda row: row["name"])]
-    if as_json:
-        click.echo(json.dumps(rows, indent=2))
-        return
-    # A rich table would truncate ids to the terminal's width.
-    width = max(len(row["name"]) for row in rows)
-    click.echo(f"{'name':{width}}  {'number':12}  canonical id")
-    for row in rows:
-        click.echo(f"{row['name']:{width}}  {row['number']}  {row['canonical_id']}")
+    rows = [root, *sorted(others, key=lambda row: decode(row, AccountRow).name)]
+    cells = ((row.name, row.number, row.canonical_id) for row in decode(rows, list[AccountRow]))
+    print_reply(rows, as_json, *columns([("name", "number", "canonical id"), *cells]))
 
 
 @account.command()
@@ -43,8 +38,6 @@ def list_accounts(admin: Address, data: str | None, as_json: bool) -> None:
 @click.argument("name", type=TRIMMED)
 def create(admin: Address, data: str | None, as_json: bool, name: str) -> None:
     """Create the account NAME. An existing account is left unchanged."""
-    row = request_as_root(admin, data, "POST", "/accounts", {"name": name})
-    if as_json:
-        click.echo(json.dumps(row, indent=2))
-        return
-    click.echo(f"account {row['name']}\nnumber {row['number']}\ncanonical id {row['canonical_id']}")
+    row, document = ask(AccountRow, admin, data, "POST /accounts", {"name": name})
+    text = f"account {row.name}\nnumber {row.number}\ncanonical id {row.canonical_id}"
+    print_reply(document, as_json, text)

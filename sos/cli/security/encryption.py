@@ -9,6 +9,7 @@ import click
 from sos.admin.messages import JsonObject
 from sos.cli.credentials import data_option, request_as_root
 from sos.cli.options import Function
+from sos.cli.replies import decode
 from sos.cli.target.flags import admin_option
 from sos.cli.verbs import Verbs
 from sos.net.address import Address
@@ -54,7 +55,7 @@ def disable(admin: Address, data: str | None, as_json: bool) -> None:
 def _print(state: JsonObject, *, as_json: bool) -> None:
     if as_json:
         click.echo(json.dumps(state, indent=2))
-    elif state["is_enabled"]:
+    elif decode(state.get("is_enabled"), bool):
         click.echo("default encryption is on: every new object is encrypted")
     else:
         click.echo("default encryption is off: each request or bucket decides")

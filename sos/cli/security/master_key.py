@@ -13,10 +13,11 @@ from rich.console import Console
 from sos.admin.client import AdminUnreachable
 from sos.admin.endpoint import AdminEndpoint
 from sos.base.key_wrapping import MASTER_KEY_SETTING
-from sos.cli.credentials import data_option, request_as_root
+from sos.cli.credentials import data_option
 from sos.cli.operations.status import fetch
 from sos.cli.options import fail
 from sos.cli.progress import LiveLine
+from sos.cli.replies import ask
 from sos.cli.target.flags import admin_option
 from sos.cli.verbs import Verbs
 from sos.cluster.health.status_types import ClusterStatus, MasterKeyStatus, parse_status
@@ -53,7 +54,7 @@ def rotate(admin: AdminEndpoint, data: str | None, as_json: bool) -> None:
     First append the new key to the key file of every node, and keep the old one. No object is
     rewritten. The rotation continues if this command ends: run it again to see the progress.
     """
-    is_changed = request_as_root(admin, data, "POST", "/master-key/rotate", {})["changed"]
+    is_changed, _ = ask(bool, admin, data, "POST /master-key/rotate", {}, "changed")
     keys = _status_of(admin)
     if not (is_changed or keys.is_rewrapping or _retired_in_use(keys)):
         fail(

@@ -14,16 +14,19 @@ from operator import itemgetter
 from typing import Final
 
 import click
+from msgspec import Struct
 
 from sos.admin.messages import JsonObject
 from sos.base.bucket_names import check_bucket_name
 from sos.base.durations import parse_duration_s
 from sos.base.log_text import printable
+from sos.base.times import format_iso_time
 from sos.base.trace import Poll
 from sos.base.units import format_bytes
 from sos.cli.credentials import data_option, signing_secret
 from sos.cli.live_output import PIPE_CHECK_S, is_output_closed, note
 from sos.cli.options import TRIMMED
+from sos.cli.replies import decode
 from sos.cli.target.flags import admins_option
 from sos.cli.trace.coverage import Coverage, Page
 from sos.cli.trace.poller import Poller
@@ -172,23 +175,46 @@ def _rows(page: Page) -> list[JsonObject]:
     return sorted(rows, key=itemgetter("time"))
 
 
-def _line(row: JsonObject) -> str:
-    operation = row["method"] if row["operation"] == "None" else row["operation"]
-    caller = row.get("role") or row.get("user") or row["access_key"] or "anonymous"
-    if "claimed_access_key" in row:
-        caller = f"unverified:{row['claimed_access_key']}"
+class _Request(Struct, frozen=True):
+    """The fields of a traced request that the text shows."""
+
+    time: str
+    node: str
+    method: str
+    operation: str
+    status: int
+    ms: float
+    bytes_received: int
+    bytes_sent: int
+    resource: str
+    client: str | None = None
+    bucket: str | None = None
+    key: str | None = None
+    error_code: str | None = None
+    access_key: str | None = None
+    claimed_access_key: str | None = None
+    user: str | None = None
+    role: str | None = None
+
+
+def _line(fields: JsonObject) -> str:
+    row = decode(fields, _Request)
+    operation = row.method if row.operation == "None" else row.operation
+    caller = row.role or row.user or row.access_key or "anonymous"
+    if row.claimed_access_key:
+        caller = f"unverified:{row.claimed_access_key}"
     cells = [
-        row["time"].partition("T")[2],
-        row["node"],
-        f"{row['status']} {operation:16}",
-        f"{row['ms']:7.1f} ms",
-        f"{format_bytes(row['bytes_received'] + row['bytes_sent']):>9}",
-        row["client"] or "-",
+        format_iso_time(row.time),
+        row.node,
+        f"{row.status} {operation:16}",
+        f"{row.ms:7.1f} ms",
+        f"{format_bytes(row.bytes_received + row.bytes_sent):>9}",
+        row.client or "-",
         caller,
-        "/".join(filter(None, (row["bucket"], row["key"]))) or row["resource"],
-        row["error_code"] and f"({row['error_code']})",
+        "/".join(filter(None, (row.bucket, row.key))) or row.resource,
+        row.error_code and f"({row.error_code})",
     ]
     line = printable("  ".join(filter(None, cells)))
-    if row["status"] < 400 or os.environ.get("NO_COLOR"):
+    if row.status < 400 or os.environ.get("NO_COLOR"):
         return line
-    return click.style(line, fg="yellow" if row["status"] < 500 else "red")
+    return click.style(line, fg="yellow" if row.status < 500 else "red")

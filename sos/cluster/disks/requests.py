@@ -14,7 +14,6 @@ from sos.base.errors import Conflict, NotFound, Unavailable
 from sos.base.features import LEVEL_TRANSACTIONS
 from sos.base.limits import MIB
 from sos.base.ticks import until_tick_s
-from sos.base.values import value
 from sos.blob.disks.record import DiskRecord, KnownDisk
 from sos.cluster.disks.enrolment import DiskRefused, enrol, marker_if_readable, with_disk
 from sos.cluster.disks.lock import IN_USE, is_locked
@@ -24,6 +23,7 @@ from sos.cluster.disks.ownership import Ownership
 from sos.cluster.disks.probe import TAKEN_OVER, in_thread
 from sos.cluster.disks.survey import follow_swapped_mounts, read_markers
 from sos.cluster.feature_gate import FeatureGate
+from sos.cluster.health.capacity_types import DiskRow, DrainRow
 from sos.cluster.jobs import Jobs
 from sos.config.blob_dirs import BLOB_DIRS_MAX, is_same_path
 from sos.host.disk_usage import DiskState, DiskUsage, one_per_file_system
@@ -31,31 +31,6 @@ from sos.host.volumes import is_mounted
 
 _T = TypeVar("_T")
 _ANSWER_S: Final = 8.0  # A request waits this long for a disk.
-
-
-@value()
-class DrainRow:
-    """The progress of a drain since it began, or since the node last started."""
-
-    blobs_done: int
-    blobs_total: int
-    bytes_done: int
-    bytes_total: int
-    eta_s: int | None
-    waiting_for: str  # Empty unless something holds the drain up.
-
-
-@value()
-class DiskRow:
-    """One blob directory. The sizes are those of its file system."""
-
-    path: str
-    state: str
-    total_bytes: int
-    used_bytes: int
-    free_bytes: int
-    reason: str  # Why the disk is missing or failed.
-    drain: DrainRow | None
 
 
 class NodeDisks:

@@ -11,6 +11,7 @@ from typing import Final
 from msgspec import Struct
 
 from sos.base.durations import approximate_duration
+from sos.base.values import value
 from sos.catalog.schema.model import Scheme
 from sos.catalog.schema.replicas.erasure import parse_scheme
 from sos.catalog.schema.replicas.placement import ERASURE_AFTER_DEFAULT_S
@@ -194,3 +195,28 @@ class FailureTolerance(Struct, frozen=True, kw_only=True):
 
 def _failures(count: int, noun: str) -> str:
     return f"{count or 'no'} further {noun} failure{'s' if count > 1 else ''}"
+
+
+@value()
+class DrainRow:
+    """The progress of a drain since it began, or since the node last started."""
+
+    blobs_done: int
+    blobs_total: int
+    bytes_done: int
+    bytes_total: int
+    eta_s: int | None
+    waiting_for: str  # Empty unless something holds the drain up.
+
+
+@value()
+class DiskRow:
+    """One blob directory. The sizes are those of its file system."""
+
+    path: str
+    state: str
+    total_bytes: int
+    used_bytes: int
+    free_bytes: int
+    reason: str  # Why the disk is missing or failed.
+    drain: DrainRow | None

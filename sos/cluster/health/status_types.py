@@ -16,6 +16,7 @@ from msgspec import Struct
 from sos.base.durations import describe_duration
 from sos.base.snapshot_progress import SnapshotProgress
 from sos.base.status_warnings import StatusWarning, from_released_text
+from sos.base.values import value
 from sos.cluster.health.capacity_types import (
     BlobDisk,
     FailureTolerance,
@@ -198,6 +199,19 @@ class TaskStatus(Struct, frozen=True, kw_only=True):
     bucket: str
     done: int
     total: int
+
+
+@value(kw_only=False)
+class Pending:
+    """Unfinished work, as `sos task list` shows it."""
+
+    id: str
+    kind: str
+    bucket: str = ""
+    state: str = "running"
+    target: str = ""
+    done: int | None = None  # In keys, if the work counts them.
+    total: int | None = None
 
 
 class HistoryStatus(Struct, frozen=True, kw_only=True):

@@ -10,7 +10,8 @@ from typing import Final
 
 from sos.catalog.schema.commands import RaiseGcWatermark
 from sos.catalog.store.views import View
-from sos.cluster.schedulers.steps import Pending, StepWork
+from sos.cluster.health.status_types import Pending
+from sos.cluster.schedulers.steps import StepWork
 
 
 def _indexes(view: View) -> Iterator[Pending]:

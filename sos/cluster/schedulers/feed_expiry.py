@@ -22,7 +22,8 @@ from sos.catalog.schema.model import BucketRecord
 from sos.catalog.schema.results import Done, Result
 from sos.catalog.store.changes import events_after, feeds_from
 from sos.catalog.store.views import View
-from sos.cluster.schedulers.steps import Pending, StepWork
+from sos.cluster.health.status_types import Pending
+from sos.cluster.schedulers.steps import StepWork
 
 _FEEDS_LISTED_MAX: Final = 1000
 FEEDS_EXAMINED_MAX: Final = 50  # For each update, which runs on Raft's event loop.

@@ -23,7 +23,8 @@ from sos.catalog.schema.mirrors import SweepMirror
 from sos.catalog.schema.results import Done, Rejection, Result
 from sos.catalog.schema.tables import SCHEDULES
 from sos.catalog.store.views import View
-from sos.cluster.schedulers.steps import Pending, StepWork
+from sos.cluster.health.status_types import Pending
+from sos.cluster.schedulers.steps import StepWork
 
 BUCKETS_EXAMINED_MAX: Final = 100  # For each table and update, which runs on Raft's event loop.
 

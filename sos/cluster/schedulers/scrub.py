@@ -11,6 +11,7 @@ from collections.abc import Callable, Sequence
 from typing import Any, Final
 
 from sos.base.clock import Clock, IdSource
+from sos.base.scrub_figures import ScrubFigures
 from sos.base.telemetry import log
 from sos.base.values import value
 from sos.catalog.schema.model import NodeId
@@ -18,7 +19,6 @@ from sos.cluster import messages
 from sos.cluster.jobs import Jobs, JobSlot
 from sos.link.jobs import JobFailed
 from sos.workers.scrub import ScrubForever, ScrubNow
-from sos.workers.scrub_progress import ScrubFigures
 
 # An unchanged state is sent again at this interval, because a peer may have just connected.
 _BROADCAST_S: Final = 2.0

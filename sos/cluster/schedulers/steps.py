@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable
-from typing import NamedTuple
 
 from sos.base.errors import OutcomeUnknown, Unavailable
 from sos.base.telemetry import log
@@ -12,18 +11,7 @@ from sos.base.values import value
 from sos.catalog.schema.commands import Command
 from sos.catalog.schema.results import Result
 from sos.catalog.store.views import View
-
-
-class Pending(NamedTuple):
-    """Unfinished work, as `sos task list` shows it."""
-
-    id: str
-    kind: str
-    bucket: str = ""
-    state: str = "running"
-    target: str = ""
-    done: int | None = None  # In keys, if the work counts them.
-    total: int | None = None
+from sos.cluster.health.status_types import Pending
 
 
 @value()

@@ -14,7 +14,7 @@ from sos.catalog.schema.model import NodeId
 from sos.catalog.schema.replicas.placement import RecordCapacities, SetNodeOut
 from sos.catalog.store.views import View
 from sos.cluster import messages
-from sos.cluster.health.status_types import LeaderTable
+from sos.cluster.health.status_types import LeaderTable, Pending
 from sos.cluster.leader_transfer import DiskReport, LeaderTransferPolicy, Successor, fastest
 from sos.cluster.local_member import LocalMember
 from sos.cluster.reporting.member_status import leader_table, member_views, reporting_members
@@ -25,7 +25,7 @@ from sos.cluster.schedulers.gc_watermark import HoldLeases, WatermarkSamples
 from sos.cluster.schedulers.history_steps import HistorySteps
 from sos.cluster.schedulers.leader_jobs import LeaderJobScheduler
 from sos.cluster.schedulers.resync import MemberView
-from sos.cluster.schedulers.steps import Pending, StepRunner, StepWork
+from sos.cluster.schedulers.steps import StepRunner, StepWork
 from sos.config.model import Config
 from sos.node.leader_jobs import LEADER_JOBS
 from sos.raft.epochs import count_of

@@ -9,7 +9,7 @@ from click.testing import CliRunner
 from sos.admin.routes import ROUTES
 from sos.admin.routing import Route
 from sos.cli.commands import sos
-from sos.cluster.disks.requests import DiskRow
+from sos.cluster.health.capacity_types import DiskRow
 from sos.cluster.health.status_types import ClusterStatus
 from sos.iam.actions import ACTIONS
 from sos.minio.admin.service import ROUTES as MINIO_ROUTES
