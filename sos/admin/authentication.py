@@ -9,7 +9,7 @@ from __future__ import annotations
 import enum
 import hashlib
 import hmac
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, ClassVar, Final
 
@@ -27,9 +27,8 @@ from sos.config.cluster_key import plain_key
 
 if TYPE_CHECKING:  # The command line imports this module, and must not load the cluster.
     from sos.admin.stores.keys import AccessKeys
-    from sos.admin.stores.logins import ConsoleLogins
+    from sos.admin.stores.logins import ConsoleLogins, Login
     from sos.catalog.schema.model import AccessKeyRecord
-    from sos.s3.auth.caller import Caller as S3Caller
 
 ROTATE_ROOT_PATH: Final = "/keys/rotate-root"
 # Anyone can send a wrong signature, and a connection that waits for a barrier cannot be evicted.
@@ -94,15 +93,6 @@ class AuthPolicy:
 
 
 DEFAULT_AUTH: Final = AuthPolicy()
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Login:
-    """A valid access key or session, as this node's catalog has it."""
-
-    caller: S3Caller
-    context: Mapping[str, str]  # the condition keys of the request
-    denials: Mapping[Admin, str]  # the reason is "" for an action that is allowed
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

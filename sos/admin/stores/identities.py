@@ -7,10 +7,13 @@ from typing import TypeVar
 
 import msgspec
 
+from sos.admin.console_messages import Rights
 from sos.admin.messages import JsonObject, Response, error_response, json_response
 from sos.admin.signing import unseal_secret
 from sos.admin.stores.catalog import OperatorCatalog
 from sos.admin.stores.keys import PAGE_ROWS, AccessKeys
+from sos.admin.stores.logins import Login
+from sos.admin.stores.rights import rights_of
 from sos.base.clock import Clock, IdSource
 from sos.base.errors import NotFound
 from sos.base.validation import readable
@@ -21,12 +24,14 @@ from sos.catalog.schema.results import Result
 from sos.catalog.store.views import View
 from sos.cluster.local_member import LocalMember
 from sos.iam.actions import ACTIONS
-from sos.iam.actors import Operator
+from sos.iam.actors import Operator, SignedCaller
 from sos.iam.declaration import Step
 from sos.iam.directory import Directory
 from sos.iam.issuer_check import Finding, IssuerCheck
+from sos.iam.own_keys import own_step
 from sos.iam.shapes import Paging
 from sos.s3.access.explain import Explanation, explain
+from sos.s3.auth.callers import Callers
 from sos.s3.errors import S3Error
 
 T = TypeVar("T")
@@ -88,6 +93,27 @@ class Identities:
     async def check_issuer(self, account: str, url: str, token: str) -> list[Finding]:
         check = IssuerCheck(self, await self._keys.find_account(account), self._clock)
         return await check.run(url, token)
+
+    async def run_own(self, login: Login, step: Step, *, client: str) -> Response:
+        """Run an action on the caller's keys, and add the rights of the keys that it lists."""
+        callers = Callers(self._member.master_keys.wrapper, self._clock)
+        actor = SignedCaller(login.caller, callers, login.context)
+        try:
+            result = (
+                msgspec.to_builtins(await self._directory.run(actor, own_step(step), client)) or {}
+            )
+        except S3Error as error:
+            return error_response(error.status, f"{error.code}: {error.message}")
+        ids = [key["AccessKeyId"] for key in result.get("AccessKeyMetadata", ())]
+        store, now_ms = self._member.store, self._clock.wall_ms()
+        rights = await rights_of(
+            store, "key", ids, account=actor.account, now_ms=now_ms, hides_buckets=True
+        )
+        return json_response({"results": [result], "rights": msgspec.to_builtins(rights)})
+
+    async def rights(self, account: str, kind: str, names: Sequence[str]) -> dict[str, Rights]:
+        account_id, now_ms = await self._keys.find_account(account), self._clock.wall_ms()
+        return await rights_of(self._member.store, kind, names, account=account_id, now_ms=now_ms)
 
     async def explain(
         self,

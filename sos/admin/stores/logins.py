@@ -14,6 +14,7 @@ from sos.admin.messages import JsonObject, Request
 from sos.admin.signing import ACCESS_KEY_HEADER, TOKEN_HEADER
 from sos.admin.stores import keys
 from sos.admin.stores.catalog import OperatorCatalog
+from sos.admin.stores.rights import granted_buckets
 from sos.base.admin_actions import Admin
 from sos.base.clock import Clock, IdSource
 from sos.base.errors import Conflict, NotFound, Refusal
@@ -130,6 +131,16 @@ class ConsoleLogins:
             sessions_ended_ms=ended_ms,
             account=account.name if account else keys.ROOT_ACCOUNT,
         )
+
+    async def granted_buckets(
+        self, access_key: str, session_token: str, address: str, scheme: str
+    ) -> list[JsonObject]:
+        context = context_of_connection(
+            address, scheme, region=self._region, now_ms=self._clock.wall_ms()
+        )
+        with self._member.store.view() as view:
+            caller = self._caller(view, access_key, session_token)
+        return await granted_buckets(self._member.store, caller, context)
 
     async def denials(
         self, asked: Questions, access_key: str, session_token: str, address: str, scheme: str

@@ -54,7 +54,7 @@ _NAMES_ADVICE: Final = (
 @admin_option
 @data_option
 @click.option(
-    "--now", is_flag=True, help="Read every replica of every node now. Needs the root secret key."
+    "--now", is_flag=True, help="Read every replica of every node now. Needs an administrator."
 )
 @click.option("--json", "as_json", is_flag=True, help="Print a JSON object.")
 def scrub(admin: Address, data: str | None, now: bool, as_json: bool) -> None:
@@ -62,7 +62,7 @@ def scrub(admin: Address, data: str | None, now: bool, as_json: bool) -> None:
 
     The contacted node forwards --now to every member that it can reach. With --now, the exit code
     is 1 if damage could not be repaired or a member could not be scrubbed. Listing the damaged
-    objects requires the root secret key.
+    objects requires an administrator's key.
     """
     console = Console(width=None if Console().is_terminal else 140, stderr=as_json)
     if not now:

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import os
 import subprocess
 import sys
+from unittest.mock import MagicMock
 
 import boto3
 import pytest
@@ -16,6 +18,7 @@ from sos.admin.routes import ROUTES
 from sos.admin.routing import Route
 from sos.admin.signing import RANDOM_BYTES, seal_secret, signer_headers
 from sos.base.admin_actions import Admin
+from sos.console.app import Console
 from tests.support.cluster.identity import allow, policy
 from tests.support.cluster.nodes import ROOT_ACCESS_KEY, Cluster
 from tests.support.console_client import ConsoleClient
@@ -95,6 +98,36 @@ def test_every_route_accepts_a_caller_with_only_its_action(root, action):
             assert "not a JSON object" in send(root, key, method, path, []).message, path
 
 
+async def console_routes(directory):
+    backend = MagicMock()
+    backend.config.test.clock_file, backend.config.node.data = None, str(directory)
+    console = Console(backend)
+    await console.close()
+    return list(console._routes)
+
+
+def test_no_console_route_serves_a_user_without_rights(root, tmp_path):
+    assert root.s3("PUT", "private").status == 200
+    assert root.s3("PUT", "private", "file", body=b"text").status == 200
+    console = ConsoleClient(root.node).sign_in(**root.new_user("nobody"))
+    bodies = {
+        "admin": {"method": "GET", "path": "/keys"},
+        "presign": {"bucket": "private", "key": "file", "expires_s": 60},
+        "public": {"bucket": "private", "is_public": True},
+    }
+    # These describe the login itself, or an archive whose objects S3 authorizes one by one.
+    personal = ("session", "permissions", "zip", "zip/progress")
+    for method, name in asyncio.run(console_routes(tmp_path)):
+        if name in personal:
+            continue
+        query = "&query=uploads" if (method, name) == ("POST", "s3") else ""
+        reply = console.api(method, f"{name}?bucket=private&key=file{query}", bodies.get(name))
+        if name == "buckets":
+            assert reply.json["buckets"] == []
+        else:
+            assert reply.status == (404 if name == "demo" else 403), (method, name, reply.body)
+
+
 def test_only_an_administrator_reads_the_state(root, alice):
     key = root.new_user("reader")
     console = ConsoleClient(root.node).sign_in(**key)
@@ -115,7 +148,7 @@ def test_commands_use_the_administrators_key_and_log_her_name(root, alice):
         "AWS_ACCESS_KEY_ID": alice["access_key"],
         "AWS_SECRET_ACCESS_KEY": alice["secret_key"],
     }
-    for command in ("user create bob", "bucket create photos", "snapshot create photos", "status"):
+    for command in ("user create bob", "bucket create photos", "snapshot list photos", "status"):
         arguments = [sys.executable, "-m", "sos", *command.split()]
         done = subprocess.run(arguments, env=variables, capture_output=True, text=True, check=False)
         assert done.returncode == 0, done.stderr
@@ -140,7 +173,8 @@ def test_an_administrator_imports_a_key_but_cannot_revoke_root(root, alice):
 @pytest.mark.parametrize("field", ["access_key", "secret_key", "token"])
 @pytest.mark.parametrize("text", ["wrong", "x" * 2000, "\x00é\n"], ids=["wrong", "long", "binary"])
 def test_wrong_credentials_are_refused(root, alice, field, text):
-    assert send(root, alice | {field: text}).status == 403
+    key = session(root, alice, "get_session_token") if field == "token" else alice
+    assert send(root, key | {field: text}).status == 403
 
 
 def test_conditions_limits_and_disabling_apply(root):

@@ -1,9 +1,14 @@
 """Who has the administrative actions, and who can give or take them."""
 
+import asyncio
+
+import msgspec
 import pytest
 
 from sos.base.admin_actions import Admin
+from sos.minio.admin.service import ROUTES as MINIO_ROUTES
 from sos.s3.access.administration import admin_denials
+from sos.s3.errors import AccessDenied
 from tests.support.cluster.identity import allow, policy
 from tests.unit.iam.directories import ARN, READ, TRUST
 
@@ -113,6 +118,39 @@ def manager(iam):
 def test_only_an_administrator_changes_administrators(iam, manager, action, arguments):
     assert iam.error(action, manager, **arguments) == "AccessDenied"
     iam(action, iam.user("chief", allow(["iam:*", Admin.IDENTITIES])), **arguments)
+
+
+@pytest.mark.parametrize(
+    ("path", "field", "arguments"),
+    [
+        ("add-user", "accessKey", {"secretKey": "a new password"}),
+        ("add-service-account", "targetUser", {}),
+        ("set-user-status", "accessKey", {"status": "disabled"}),
+    ],
+)
+def test_minio_calls_cannot_take_over_an_administrator(iam, manager, path, field, arguments):
+    def call(user):
+        route = MINIO_ROUTES["PUT", path]
+        step = route.step(msgspec.convert({field: user, **arguments}, route.arguments))
+        asyncio.run(iam.directory.run(manager, step))
+
+    call("bob")
+    with pytest.raises(AccessDenied, match="affects an administrator"):
+        call("alice")
+
+
+def test_a_deny_that_a_signed_in_administrator_may_have_is_protected(iam, manager):
+    url = "https://issuer.example"
+    iam("CreatePolicy", manager, PolicyName="office", PolicyDocument=DENY)
+    iam("CreateOpenIDConnectProvider", Url=url)
+    iam("EnableSignIn", OpenIDConnectProviderArn=url, ClientID="console")
+    iam(
+        "SetSignInPolicies",
+        OpenIDConnectProviderArn=url,
+        Group="ops",
+        PolicyNames=["SOSAdministrator"],
+    )
+    assert iam.error("CreatePolicyVersion", manager, **version("office", READ)) == "AccessDenied"
 
 
 def test_other_identities_need_no_administrator(iam, manager):
