@@ -26,6 +26,7 @@ PROVIDERS: Final = "/console-calls/providers"
 CLIENT: Final = "/console-calls/client"
 SIGN_IN: Final = "/console-calls/sign-in"
 BUCKETS: Final = "/console-calls/buckets"
+GRANTED_BUCKETS: Final = "/console-calls/granted-buckets"
 BUCKET: Final = "/console-calls/bucket"
 ABORT_UPLOAD: Final = "/console-calls/abort"
 
@@ -54,6 +55,8 @@ async def answer_console(backend: AdminBackend, request: Request) -> Response:
             answer = asdict(await logins.sign_in(await stores.identities(), person))
         elif request.path == BUCKETS:
             answer = {"buckets": [asdict(row) for row in await buckets.list_buckets(**arguments)]}
+        elif request.path == GRANTED_BUCKETS:
+            answer = {"buckets": await (await stores.logins()).granted_buckets(**arguments)}
         elif request.path == BUCKET:
             answer = asdict(await buckets.describe(**arguments))
             answer["has_master_key"] = buckets.has_master_key()

@@ -9,6 +9,7 @@ import msgspec
 
 SESSION_S_MAX: Final = 12 * 3600
 CLUSTER_ACTION: Final = "admin:ServerInfo"  # the permission to see the cluster's state
+RIGHTS_NAMES_MAX: Final = 20  # in one `POST /iam/rights`
 
 _Name = Annotated[str, msgspec.Meta(max_length=1024)]
 
@@ -25,6 +26,14 @@ class Question(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 class Questions(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     questions: Annotated[tuple[Question, ...], msgspec.Meta(max_length=50)]
     is_anonymous: bool = False  # asks for a client without credentials, and only about GetObject
+
+
+class Rights(msgspec.Struct, frozen=True):
+    """What an identity or a key may do. The command line shows it too."""
+
+    lines: tuple[str, ...]
+    can_destroy_history: bool  # old versions, snapshots, or a bucket's history
+    policies: tuple[str, ...]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -60,6 +60,7 @@ class Stores:
     replication: ReplicationSettings
     tasks: Tasks
     webhooks: Webhooks
+    serves_iam_api: bool = True  # ``--s3-iam-api``
 
 
 class AdminBackend(Protocol):

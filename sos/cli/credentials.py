@@ -174,6 +174,10 @@ def seal_for_node(data: str | None, secret: str) -> str:
     return seal_secret(signing_secret(data), secret, salt=secrets.token_bytes(RANDOM_BYTES))
 
 
+class UnknownRoute(AdminRefused):
+    """The node runs an older release, which lacks the route."""
+
+
 def request_as_root(
     admin: Address, data: str | None, method: str, path: str, body: JsonObject
 ) -> JsonObject:
@@ -183,7 +187,7 @@ def request_as_root(
     except AdminRefused as error:
         if error.cause not in ("no such route", "only GET"):
             raise
-        raise AdminRefused(
+        raise UnknownRoute(
             f"the node at {admin} runs an older release without this command: ask an upgraded node"
         ) from error
 

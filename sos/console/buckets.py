@@ -76,12 +76,17 @@ class BucketRoutes:
         name = call.raw.query.get("name", "")
         if await self._logins.has(call, Admin.BUCKETS):
             return respond_json({"buckets": await self._rows_with_usage(name)})
+        notes = {}
         try:
             rows = await self._listed_rows(call.caller, name)
         except ConsoleError as error:
             if error.status != 403:
                 raise
-            return respond_json({"buckets": await self._named_rows(call, name), "may_list": False})
+            notes = {"may_list": False}
+            if name:
+                return respond_json({"buckets": await self._named_rows(call, name), **notes})
+            granted = await self._admin.ask_core("GET", console_calls.GRANTED_BUCKETS, call.login)
+            rows = granted["buckets"]
         with suppress(ConsoleError):  # The names are useful alone.
             # Only the core has the counters. S3 decides which of them the key may see.
             full_rows = {row["name"]: row for row in await self._rows_with_usage(name)}
@@ -93,7 +98,7 @@ class BucketRoutes:
                     row |= await self._visible_fields(call, full_rows[row["name"]], settings)
 
             await asyncio.gather(*(complete(row) for row in rows if row["name"] in full_rows))
-        return respond_json({"buckets": rows})
+        return respond_json({"buckets": rows, **notes})
 
     async def set_public(self, call: Call) -> web.StreamResponse:
         """Do what `sos bucket public` or `sos bucket private` does, with the session's key."""
@@ -140,7 +145,7 @@ class BucketRoutes:
 
     async def _named_rows(self, call: Call, name: str) -> list[JsonObject]:
         """Describe a bucket of the login's own account without ``s3:ListAllMyBuckets``."""
-        rows = await self._rows_with_usage(name) if name else []
+        rows = await self._rows_with_usage(name)
         if not rows or rows[0]["account"] != (await self._logins.profile(call)).account:
             return []
         fields = await self._visible_fields(call, rows[0], _ALL_SETTINGS)

@@ -69,11 +69,14 @@ class Action:
         assert isinstance(arguments, self.arguments)
         return Step(self, arguments)
 
+    def authorize(self, scope: Scope, actor: SignedCaller, arguments: dict[str, Any]) -> None:
+        _authorize(scope, actor, self, arguments)
+
     def run(self, scope: Scope, given: Struct) -> Struct | None:
         """Authorize the action, and stage its changes in ``scope``. Raises: S3Error."""
         arguments = structs.asdict(given)
         if isinstance(scope.actor, SignedCaller):
-            _authorize(scope, scope.actor, self, arguments)
+            self.authorize(scope, scope.actor, arguments)
         if isinstance(given, Paging):
             arguments["paging"] = Paging(arguments.pop("marker"), arguments.pop("max_items"))
         result = self.function(scope, **arguments)

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
-from typing import Annotated, Final
+from typing import Annotated, Final, Literal
 
-from msgspec import Meta, Struct
+from msgspec import Meta, Struct, to_builtins
 
 from sos.admin.audit import Audit
-from sos.admin.messages import JsonObject, Response, json_response
+from sos.admin.authentication import AuthPolicy
+from sos.admin.console_messages import RIGHTS_NAMES_MAX
+from sos.admin.messages import JsonObject, Response, error_response, json_response
 from sos.admin.routes.table import ROUTES
 from sos.admin.routing import Call
 from sos.admin.signing import unseal_secret
@@ -64,6 +66,53 @@ async def run_actions(call: Call, body: Actions) -> Response:
     return await identities.run(
         body.account, steps, client=call.client, log_fields=call.caller.log_fields
     )
+
+
+class OwnAction(Struct, frozen=True, forbid_unknown_fields=True):
+    actions: Annotated[
+        tuple[NamedAction, ...],
+        Meta(min_length=1, max_length=1, description="One action, without `UserName`."),
+    ]
+
+
+@ROUTES.route(
+    "POST",
+    "/iam/own",
+    body=OwnAction,
+    auth=AuthPolicy(accepts_any_key=True),
+    audit=Audit("iam.own"),
+)
+async def manage_own_keys(call: Call, body: OwnAction) -> Response:
+    """Run ListAccessKeys, IssueAccessKey, UpdateAccessKey or DeleteAccessKey for the signer's user.
+
+    The reply is that of `POST /iam`, with the `rights` of the listed keys.
+    """
+    if call.caller.login is None:
+        return error_response(403, "the root key belongs to no user: name a user")
+    if not call.stores.serves_iam_api:
+        return error_response(403, "with --s3-iam-api false, only an administrator manages keys")
+    identities, [one] = await call.stores.identities(), body.actions
+    step = identities.step(one.action, one.arguments, one.sealed_arguments, call.caller.secret)
+    return await identities.run_own(call.caller.login, step, client=call.client)
+
+
+class Subjects(Struct, frozen=True, forbid_unknown_fields=True):
+    kind: Annotated[Literal["user", "group", "role", "key"], Meta(description="What is named.")]
+    names: Annotated[
+        tuple[Annotated[str, Meta(min_length=1, max_length=128)], ...],
+        Meta(max_length=RIGHTS_NAMES_MAX, description="Up to 20 names, or ids of keys."),
+    ]
+    account: _Account = ROOT_ACCOUNT
+
+
+@ROUTES.route(
+    "POST", "/iam/rights", body=Subjects, needs=Admin.IDENTITIES, audit=Audit("iam.rights")
+)
+async def show_rights(call: Call, body: Subjects) -> Response:
+    """Return `rights` by name, each with `lines`, `can_destroy_history` and `policies`."""
+    identities = await call.stores.identities()
+    rights = await identities.rights(body.account, body.kind, body.names)
+    return json_response({"rights": to_builtins(rights)})
 
 
 class Question(Struct, frozen=True, forbid_unknown_fields=True):

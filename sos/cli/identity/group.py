@@ -4,8 +4,14 @@ from __future__ import annotations
 
 import click
 
+from sos.admin.messages import JsonObject
 from sos.cli.identity.client import Client, action, name_argument, pass_client
-from sos.cli.identity.shared_commands import GROUP, add_shared_commands, policy_options
+from sos.cli.identity.shared_commands import (
+    GROUP,
+    access_options,
+    add_shared_commands,
+    policy_options,
+)
 from sos.cli.options import TRIMMED
 from sos.cli.verbs import Verbs
 
@@ -20,14 +26,23 @@ add_shared_commands(group, GROUP)
 
 @group.command()
 @pass_client
+@access_options
 @policy_options
 @name_argument
-def create(client: Client, policies: tuple[str, ...], policy_file: str | None, name: str) -> None:
+def create(
+    client: Client,
+    access: JsonObject,
+    policies: tuple[str, ...],
+    policy_file: str | None,
+    name: str,
+) -> None:
     """Create the group NAME.
 
     Example: `sos group create analysts --policy read-only`
     """
     actions = [action("CreateGroup", GroupName=name), *GROUP.grants(name, policies, policy_file)]
+    if access:
+        actions.append(action("PutGroupAccess", GroupName=name, **access))
     client.report(client.run_all(actions)[0], f"created group {name}")
 
 

@@ -5,13 +5,14 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from copy import copy
 from dataclasses import dataclass
-from functools import partial
+from functools import partial, wraps
 from typing import Final
 
 import click
 
 from sos.admin.messages import JsonObject
 from sos.base.durations import format_duration
+from sos.base.times import format_iso_time
 from sos.cli.confirmation import confirm, yes_option
 from sos.cli.identity.client import (
     Client,
@@ -24,6 +25,8 @@ from sos.cli.identity.client import (
     read_policy,
 )
 from sos.cli.options import TRIMMED
+from sos.cli.rights import fetch_rights, rights_text
+from sos.cli.security.key import warn_of_likely_mistakes
 from sos.cli.text import TEXT_FILE, columns
 
 
@@ -88,6 +91,41 @@ def policy_options(function: Callable[..., None]) -> Callable[..., None]:
     return attach(inline(function))
 
 
+def access_options(function: Callable[..., None]) -> Callable[..., None]:
+    """Add the flags that grant access to buckets. The command gets their IAM arguments."""
+
+    @click.option(
+        "--access",
+        type=click.Choice(("read", "write"), case_sensitive=False),
+        help="`write` can also change and delete objects, but not old versions or snapshots.",
+    )
+    @click.option(
+        "--bucket",
+        "buckets",
+        type=TRIMMED,
+        multiple=True,
+        help="Limit --access to this bucket (repeatable).",
+    )
+    @click.option(
+        "--prefix", "prefixes", multiple=True, help="Limit --bucket to this prefix (repeatable)."
+    )
+    @wraps(function)
+    def command(
+        client: Client,
+        access: str | None,
+        buckets: tuple[str, ...],
+        prefixes: tuple[str, ...],
+        **flags: object,
+    ) -> None:
+        if (buckets or prefixes) and not access:
+            raise click.UsageError("--bucket and --prefix need --access read or --access write")
+        granted = {"Access": access, "Buckets": buckets, "Prefixes": prefixes} if access else {}
+        function(client, access=granted, **flags)
+        warn_of_likely_mistakes(client.admin, client.data, buckets, prefixes)
+
+    return command
+
+
 def _state(identity: JsonObject) -> str:
     return "enabled" if identity["Enabled"] else "disabled"
 
@@ -96,10 +134,15 @@ def _state(identity: JsonObject) -> str:
 @pass_client
 @prefix_option
 def list_identities(client: Client, kind: Kind, prefix: str | None) -> None:
-    """Show every {kind} of the account."""
+    """Show every {kind} of the account, and what it may do."""
     rows = client.rows(f"List{kind.title}s", f"{kind.title}s", NamePrefix=prefix)
-    cells = [(row[kind.name_field], _state(row), row["CreateDate"], row["Arn"]) for row in rows]
-    client.report(rows, *columns([("name", "state", "created", "arn"), *cells]))
+    rights = fetch_rights(client.post, str(kind), [row[kind.name_field] for row in rows])
+    cells = [("name", "state", "policies", "may")]
+    for row in rows:
+        found = row["Rights"] = rights.get(row[kind.name_field])
+        policies = ", ".join(found["policies"]) if found else "unknown"
+        cells.append((row[kind.name_field], _state(row), policies or "none", rights_text(found)))
+    client.report(rows, *columns(cells))
 
 
 @_templates.command()
@@ -110,6 +153,7 @@ def show(client: Client, kind: Kind, name: str) -> None:
     [details] = client.run_all([kind.action("Describe{}", name)])
     if kind is GROUP:
         details["Users"] = client.rows("GetGroup", "Users", GroupName=name)
+    details["Rights"] = fetch_rights(client.post, str(kind), [name]).get(name)
     lines = columns(_facts(kind, details))
     if kind is ROLE:
         lines += ["", "trust policy", *policy_lines(details["Role"]["AssumeRolePolicyDocument"])]
@@ -124,10 +168,11 @@ def _facts(kind: Kind, details: JsonObject) -> Iterator[tuple[str, str]]:
     yield str(kind), identity[kind.name_field]
     yield "arn", identity["Arn"]
     yield "state", _state(identity)
-    yield "created", identity["CreateDate"]
+    yield "created", format_iso_time(identity["CreateDate"])
     for tag in identity.get("Tags") or ():
         yield "tag", f"{tag['Key']}={tag['Value']}"
     yield "policies", names(details["AttachedPolicies"], "PolicyName")
+    yield "may", rights_text(details["Rights"])
     if kind is USER:
         yield "groups", ", ".join(details["Groups"]) or "none"
         yield "keys", names(details["AccessKeys"], "AccessKeyId")
@@ -188,6 +233,21 @@ def detach(client: Client, kind: Kind, name: str, policies: tuple[str, ...]) -> 
     """Detach managed policies from the {kind} NAME."""
     client.run_all(kind.action("Detach{}Policy", name, PolicyArn=policy) for policy in policies)
     client.report_change(f"detached {', '.join(policies)} from {kind} {name}")
+
+
+@_templates.command("set-access")
+@pass_client
+@access_options
+@name_argument
+def set_access(client: Client, kind: Kind, access: JsonObject, name: str) -> None:
+    """Replace what --access grants the {kind} NAME. Its other policies stay.
+
+    Example: `sos {kind} set-access reports --bucket photos --access read`
+    """
+    if not access:
+        raise click.UsageError("give --access read or --access write")
+    client.run_all([kind.action("Put{}Access", name, **access)])
+    client.report_change(f"stored inline policy bucket-access of {kind} {name}")
 
 
 @_templates.command("set-policy")

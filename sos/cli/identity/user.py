@@ -2,16 +2,26 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from datetime import UTC, datetime, timedelta
+from functools import wraps
 
 import click
 
 from sos.admin.messages import JsonObject
+from sos.base.times import format_iso_time
 from sos.cli.confirmation import confirm, yes_option
+from sos.cli.credentials import request_as_root
 from sos.cli.identity.client import Client, action, name_argument, pass_client
-from sos.cli.identity.shared_commands import USER, add_shared_commands, policy_options
+from sos.cli.identity.shared_commands import (
+    USER,
+    access_options,
+    add_shared_commands,
+    policy_options,
+)
 from sos.cli.options import TRIMMED
 from sos.cli.quantities import DURATION_S
+from sos.cli.rights import fetch_rights, rights_text
 from sos.cli.security.key import import_options, print_pair, sealed_import
 from sos.cli.text import columns
 from sos.cli.verbs import Verbs
@@ -27,6 +37,7 @@ add_shared_commands(user, USER)
 
 @user.command()
 @pass_client
+@access_options
 @policy_options
 @click.option(
     "--group", "groups", type=TRIMMED, multiple=True, help="Join this group (repeatable)."
@@ -35,6 +46,7 @@ add_shared_commands(user, USER)
 @name_argument
 def create(
     client: Client,
+    access: JsonObject,
     policies: tuple[str, ...],
     policy_file: str | None,
     groups: tuple[str, ...],
@@ -45,16 +57,18 @@ def create(
 
     If any part is refused, nothing is created.
 
-    Example: `sos user create alice --policy read-write`
+    Example: `sos user create app --bucket photos --access write`
     """
     actions = [action("CreateUser", UserName=name), *USER.grants(name, policies, policy_file)]
     actions += [action("AddUserToGroup", UserName=name, GroupName=group) for group in groups]
+    if access:
+        actions.append(action("PutUserAccess", UserName=name, **access))
     if no_key:
         client.report(client.run_all(actions)[0], f"created user {name}")
     else:
         results = client.run_all([*actions, action("IssueAccessKey", UserName=name)])
         print_pair(_pair(results[-1]), client.as_json)
-    if not (policies or policy_file or groups):
+    if not (access or policies or policy_file or groups):
         click.echo(f"sos: {name} has no policy yet: `sos user attach` grants access", err=True)
 
 
@@ -65,7 +79,40 @@ def _pair(result: JsonObject) -> JsonObject:
 
 @user.group()
 def key() -> None:
-    """Manage the access keys of a user."""
+    """Manage the access keys of a user.
+
+    Without NAME, a command manages your own keys. It then needs --admin or SOS_ADMIN, and your
+    key in AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.
+    """
+
+
+_optional_name = click.argument("name", type=TRIMMED, required=False)
+
+
+def _run(client: Client, name: str | None, step: JsonObject) -> JsonObject:
+    """Run an action on the keys of the user ``name``, or else on the signer's."""
+    if name is not None:
+        step["arguments"]["UserName"] = name
+        return client.post("/iam", {"actions": [step]})
+    if client.account != "root":
+        raise click.UsageError("--account needs the NAME of a user")
+    return request_as_root(client.admin, client.data, "POST", "/iam/own", {"actions": [step]})
+
+
+def _key_arguments(function: Callable[..., None]) -> Callable[..., None]:
+    """Add the arguments [NAME] ACCESS_KEY."""
+
+    @_optional_name
+    @click.argument("access_key", type=TRIMMED, required=False, metavar="ACCESS_KEY")
+    @wraps(function)
+    def command(client: Client, name: str | None, access_key: str | None) -> None:
+        if name is None:
+            raise click.UsageError("Missing argument 'ACCESS_KEY'.")
+        if access_key is None:
+            name, access_key = None, name
+        function(client, name, access_key)
+
+    return command
 
 
 @key.command("create")
@@ -73,36 +120,45 @@ def key() -> None:
 @click.option(
     "--expires", "expires_s", type=DURATION_S, help="The key's lifetime, such as 12h or 30d."
 )
+@access_options
 @import_options
-@name_argument
+@_optional_name
 def create_key(
     client: Client,
+    access: JsonObject,
     expires_s: int | None,
     access_key: str | None,
     secret_key_file: str | None,
-    name: str,
+    name: str | None,
 ) -> None:
-    """Create an access key for the user NAME. The secret is shown only once.
+    """Create an access key for yourself or the user NAME. The secret is shown only once.
+
+    The key has the user's rights, unless --access narrows them.
 
     Example: `sos user key create alice --expires 90d`
     """
     expires = None
     if expires_s:
         expires = (datetime.now(UTC) + timedelta(seconds=expires_s)).isoformat()
-    issue = action("IssueAccessKey", UserName=name, AccessKeyId=access_key, Expiration=expires)
+    issue = action("IssueAccessKey", AccessKeyId=access_key, Expiration=expires, **access)
     if sealed := sealed_import(client.data, access_key, secret_key_file):
         issue["sealed_arguments"] = {"SecretAccessKey": sealed}
-    [result] = client.run_all([issue])
+    [result] = _run(client, name, issue)["results"]
     print_pair({"access_key": access_key} if sealed else _pair(result), client.as_json)
 
 
 @key.command("list")
 @pass_client
-@name_argument
-def list_keys(client: Client, name: str) -> None:
-    """Show the access keys of the user NAME, without secrets."""
-    rows = client.run("DescribeUser", UserName=name)["AccessKeys"]
-    lines = columns([("access key", "state", "created", "expires"), *map(_key_cells, rows)])
+@_optional_name
+def list_keys(client: Client, name: str | None) -> None:
+    """Show your access keys, or those of the user NAME, and what they may do."""
+    reply = _run(client, name, action("ListAccessKeys"))
+    rows = reply["results"][0]["AccessKeyMetadata"]
+    ids = [row["AccessKeyId"] for row in rows]
+    rights = reply["rights"] if name is None else fetch_rights(client.post, "key", ids)
+    for row in rows:
+        row["Rights"] = rights.get(row["AccessKeyId"])
+    lines = columns([("access key", "state", "created", "expires", "may"), *map(_key_cells, rows)])
     client.report(rows, *lines)
 
 
@@ -111,36 +167,35 @@ def _key_cells(row: JsonObject) -> tuple[str, ...]:
     expires = row.get("Expiration")
     if expires and datetime.fromisoformat(expires) <= datetime.now(UTC):
         state = "expired"
-    return row["AccessKeyId"], state, row["CreateDate"], expires or "never"
+    times = format_iso_time(row["CreateDate"]), format_iso_time(expires) if expires else "never"
+    return row["AccessKeyId"], state, *times, rights_text(row["Rights"])
 
 
 @key.command("disable")
 @pass_client
-@name_argument
-@click.argument("access_key", type=TRIMMED)
-def disable_key(client: Client, name: str, access_key: str) -> None:
-    """Suspend ACCESS_KEY of the user NAME, with immediate effect."""
-    client.run("UpdateAccessKey", UserName=name, AccessKeyId=access_key, Status="Inactive")
+@_key_arguments
+def disable_key(client: Client, name: str | None, access_key: str) -> None:
+    """Suspend ACCESS_KEY of yours or of the user NAME, with immediate effect."""
+    _run(client, name, action("UpdateAccessKey", AccessKeyId=access_key, Status="Inactive"))
     client.report_change(f"disabled {access_key}")
 
 
 @key.command("enable")
 @pass_client
-@name_argument
-@click.argument("access_key", type=TRIMMED)
-def enable_key(client: Client, name: str, access_key: str) -> None:
-    """Enable ACCESS_KEY of the user NAME again."""
-    client.run("UpdateAccessKey", UserName=name, AccessKeyId=access_key, Status="Active")
+@_key_arguments
+def enable_key(client: Client, name: str | None, access_key: str) -> None:
+    """Enable ACCESS_KEY of yours or of the user NAME again."""
+    _run(client, name, action("UpdateAccessKey", AccessKeyId=access_key, Status="Active"))
     client.report_change(f"enabled {access_key}")
 
 
 @key.command("delete")
 @pass_client
-@name_argument
-@click.argument("access_key", type=TRIMMED)
+@_key_arguments
 @yes_option
-def delete_key(client: Client, name: str, access_key: str) -> None:
-    """Delete ACCESS_KEY of the user NAME, which also ends its sessions."""
-    confirm(f"Permanently delete the key {access_key} of the user {name}?")
-    client.run("DeleteAccessKey", UserName=name, AccessKeyId=access_key)
+def delete_key(client: Client, name: str | None, access_key: str) -> None:
+    """Delete ACCESS_KEY of yours or of the user NAME, which also ends its sessions."""
+    owner = f" of the user {name}" if name else ""
+    confirm(f"Permanently delete the key {access_key}{owner}?")
+    _run(client, name, action("DeleteAccessKey", AccessKeyId=access_key))
     client.report_change(f"deleted {access_key}")

@@ -24,6 +24,7 @@ from sos.admin.directory_proof import placed_secret
 from sos.admin.messages import ACCESS_LEVELS, JsonObject
 from sos.base.bucket_names import is_bucket_name
 from sos.base.errors import SosError
+from sos.base.times import format_iso_time
 from sos.cli.confirmation import confirm, yes_option
 from sos.cli.credentials import (
     cluster_key,
@@ -35,6 +36,7 @@ from sos.cli.credentials import (
 )
 from sos.cli.options import TRIMMED, CommandFailed, Function, UserPath, fail, warn
 from sos.cli.quantities import DURATION_S
+from sos.cli.rights import fetch_rights, rights_text
 from sos.cli.target.directories import default_directory
 from sos.cli.target.flags import admin_option
 from sos.cli.text import TEXT_FILE, columns, read_secret
@@ -84,24 +86,33 @@ def key() -> None:
 @data_option
 @click.option("--json", "as_json", is_flag=True, help="Print a JSON list.")
 def list_keys(admin: Address, data: str | None, as_json: bool) -> None:
-    """Show every access key, without secrets."""
+    """Show every access key and what it may do, without secrets."""
     rows = list_as_root(admin, data, "keys", by="access_key")
     for row in rows:  # a node of release 0.2.0 reports only read_only
         row.setdefault("access", "read" if row.get("read_only") else "admin")
+    _add_rights(admin, data, rows)
     if as_json:
         click.echo(json.dumps(rows, indent=2))
         return
-    heading = ("access key", "name", "account", "kind", "state", "may")
+    heading = ("access key", "name", "account", "user", "state", "may")
     click.echo("\n".join(columns([heading, *map(_cells, rows)])))
 
 
+def _add_rights(admin: Address, data: str | None, rows: list[JsonObject]) -> None:
+    post = partial(request_as_root, admin, data, "POST")
+    rights = fetch_rights(post, "key", [row["access_key"] for row in rows])
+    for row in rows:
+        if row["access_key"] in rights:
+            row["rights"] = rights[row["access_key"]]
+
+
 def _cells(row: JsonObject) -> tuple[str, ...]:
-    kind = "root" if row["root"] else "user"
+    user = "(root)" if row["root"] else row.get("user") or "-"
     state = "revoked" if not row["enabled"] else "expired" if row.get("is_expired") else "enabled"
     if state == "enabled" and not row.get("active", True):
         state = "inactive"
     names = (row["access_key"], row.get("name", ""), row.get("account", "root"))
-    return (*names, kind, state, _permissions(row))
+    return (*names, user, state, _permissions(row))
 
 
 @key.command()
@@ -127,7 +138,8 @@ def _cells(row: JsonObject) -> tuple[str, ...]:
 @click.option(
     "--access",
     type=click.Choice(ACCESS_LEVELS, case_sensitive=False),
-    help="`write` can also change objects, and `admin` (the default) can also manage buckets.",
+    help="`write` can also change objects and delete old versions. `admin` (the default) can also "
+    "manage buckets, and delete snapshots and history.",
 )
 @click.option("--read-only", is_flag=True, help="The same as `--access read`.")
 @click.option(
@@ -169,19 +181,27 @@ def create(
     try:
         pair = request_as_root(admin, data, "POST", "/keys", body)
     except AdminRefused as error:
-        unknown = str(error).partition("unknown: ")[2].split(", ")
+        unknown = error.cause.partition("unknown: ")[2].split(", ")
         if flag := _NEWER_FLAGS.get(unknown[0]):
             fail(f"the node at {admin} is too old for {flag}: upgrade every member first")
         raise
     print_pair(pair, as_json)
-    _warn_of_likely_mistakes(admin, data, buckets, prefixes)
-    if access is None and not read_only and not as_json:
+    warn_of_likely_mistakes(admin, data, buckets, prefixes)
+    if not (limits["read_only"] or as_json):
+        level = access or "admin"
+        power = (
+            "old versions"
+            if level == "write" or prefixes
+            else "old versions, snapshots and history"
+        )
         click.echo(
-            "sos: the key has `admin` access; `--access write` suits most programs", err=True
+            f"sos: the key has `{level}` access, and can permanently delete {power}; the key of "
+            "`sos user create NAME --bucket BUCKET --access write` cannot",
+            err=True,
         )
 
 
-def _warn_of_likely_mistakes(
+def warn_of_likely_mistakes(
     admin: Address, data: str | None, buckets: tuple[str, ...], prefixes: tuple[str, ...]
 ) -> None:
     """Point out limits that are valid, but probably match nothing."""
@@ -256,9 +276,11 @@ def limit(
     if not change:
         raise click.UsageError("nothing to change: give --access, --bucket, --prefix or --name")
     row = request_as_root(admin, data, "POST", "/keys/limit", {"access_key": access_key, **change})
-    summary = for_terminal(f"{access_key} may {_permissions(row)}")
+    with suppress(SosError):  # The change is stored, so the command has succeeded.
+        _add_rights(admin, data, [row])
+    summary = for_terminal(f"{access_key} may: {_permissions(row)}")
     click.echo(json.dumps(row, indent=2) if as_json else summary)
-    _warn_of_likely_mistakes(admin, data, buckets, prefixes)
+    warn_of_likely_mistakes(admin, data, buckets, prefixes)
 
 
 @key.command()
@@ -311,7 +333,13 @@ def rotate_root(
 
 
 def _permissions(row: JsonObject) -> str:
-    """Summarize what a key may do."""
+    """Summarize what a key may do. A node of an older release reports only the limits."""
+    text = rights_text(row["rights"]) if "rights" in row else _limits(row)
+    expires = None if row.get("is_expired") else row.get("expires")
+    return f"{text} until {format_iso_time(expires)}" if expires else text
+
+
+def _limits(row: JsonObject) -> str:
     words = [row["access"]]
     if buckets := row.get("buckets"):
         words.append(f"in {', '.join(buckets)}")
@@ -321,8 +349,6 @@ def _permissions(row: JsonObject) -> str:
         words.append(f"as far as the policies of user {user} allow")
     if row.get("has_policy"):
         words.append("within its own policy")
-    if expires := row.get("expires"):
-        words.append(f"until {expires}")
     return " ".join(words)
 
 
@@ -373,7 +399,7 @@ def rotate_root_key(admin: Address, data: str | None, key_file: str | None) -> J
             fail(f"the node at {admin} is too old for rotate-root: upgrade every member first")
         if response.status != 403:
             advice = f"; {_IF_DONE}" if response.status == 500 else ""
-            fail(f"the node at {admin} answered {response.status}: {response.message}{advice}")
+            fail(response.describe(admin) + advice)
         failures.append(f"{name} was refused")
     raise CommandFailed(
         f"the root key was not changed: {'; '.join(failures)}. The node at {admin} must run this "

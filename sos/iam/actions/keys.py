@@ -8,12 +8,14 @@ from typing import Annotated, Final, Literal
 
 from msgspec import UNSET, Meta, UnsetType
 
+from sos.base.validation import text_form
 from sos.catalog.schema.master_keys import with_plain_secret
 from sos.catalog.schema.model import AccessKeyId, AccessKeyRecord
+from sos.iam.access_levels import Access, Names, access_policy
 from sos.iam.declaration import USER, On, action
 from sos.iam.errors import EntityAlreadyExists, InvalidInput, LimitExceeded, NoSuchEntity
 from sos.iam.scope import Scope
-from sos.iam.shapes import Name, Page, Paging, Shape, Single, Text, date_of, single, text_form
+from sos.iam.shapes import Name, Page, Paging, Shape, Single, Text, date_of, single
 
 KEYS_PER_USER_MAX: Final = 100
 _LIFETIME_MS_MAX: Final = 100 * 365 * 86400 * 1000
@@ -106,8 +108,15 @@ def issue_key(
     expiration: Time | None = None,
     policy_document: str = "",
     description: Text = "",
+    access: Access | None = None,
+    buckets: Names = (),
+    prefixes: Names = (),
 ) -> Single[AccessKey]:
     """Create a key, which a policy can narrow. Without a user, the key acts for the account."""
+    if access and not policy_document:
+        policy_document = access_policy(access, buckets, prefixes)
+    elif access or buckets or prefixes:
+        raise InvalidInput(message="Give either a policy, or Access with its buckets and prefixes.")
     owner = _owner(scope, name)
     if len(scope.draft.keys_of(scope.account, owner)) >= KEYS_PER_USER_MAX:
         raise LimitExceeded(message=f"A user has at most {KEYS_PER_USER_MAX} access keys.")

@@ -109,6 +109,7 @@ class CoreAdminBackend:
             replication=ReplicationSettings(member),
             tasks=Tasks(member, replica.leader_tasks.pending, lambda _: exemptions.pending()),
             webhooks=Webhooks(member, clock),
+            serves_iam_api=self._config.s3.iam_api,
         )
 
     async def is_ready(self) -> bool:

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import re
 from dataclasses import replace
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from sos.s3.access.actions import DELETE, GET, Permission
@@ -28,9 +29,11 @@ if TYPE_CHECKING:
 
     from sos.catalog.schema.model import AccessKeyRecord
     from sos.catalog.store.views import View
+    from sos.s3.access.principal import Principal
     from sos.s3.access.rules_cache import RulesCache
     from sos.s3.auth.caller import Caller
 
+WILDCARD: Final = re.compile(r"[*?$\ud800\ud801]")  # or an escaped one
 _ANYTHING: Final = Pattern("*")
 # One class serves several operations of the S3 API. Their names are the method and this noun.
 _NOUNS: Final = {
@@ -103,12 +106,12 @@ class Predictor:
         """Return a sentence on why one of ``OPERATIONS`` would be denied, or else ""."""
         declaration, actions = OPERATIONS[operation]
         scope = declaration.key_scope
-        if reason := _exceeded_limit(caller.key, declaration, target):
+        if reason := exceeded_limit(caller.key, declaration, target):
             return reason
         bucket = None if scope is KeyScope.NEW_BUCKET else self._view.bucket(target.bucket)
         rules = None if bucket is None else self._rules.of(self._view, bucket)
         for action in actions:
-            decision = self._decide(caller, rules, action, scope, target)
+            decision = predict(caller.principal, rules, action, scope, target, self._context)
             is_own = rules is None or rules.owner == caller.account
             # The object is not read, so that the answer cannot reveal whether it exists.
             may_have_acl = rules is not None and rules.has_acls and action in CONTENT_ACTIONS
@@ -137,45 +140,64 @@ class Predictor:
         context = {**self._context, **context_of_object(record.tags)}
         return may(ANONYMOUS_CALLER.principal, rules, permission, context, record)
 
-    def _decide(
-        self,
-        caller: Caller,
-        rules: BucketRules | None,
-        action: str,
-        scope: KeyScope,
-        target: Target,
-    ) -> Decision:
-        principal = caller.principal
-        context = {**self._context, **principal.context}
-        key, below = "", None
-        if scope is KeyScope.LISTING:
-            context["s3:prefix"] = target.key or target.prefix
-        elif scope in _OBJECT_SCOPES:
-            key = target.key
-            below = None if key else f"{target.bucket}/{target.prefix}"
-        elif not target.bucket:
-            below = ""
 
-        def best_case(policy: Policy) -> Policy:
-            resolved = (_best_case(each, context, below) for each in policy.covering(action))
-            return Policy(name=policy.name, statements=tuple(filter(None, resolved)))
-
-        principal = replace(
-            principal,
-            policies=principal.policies and tuple(map(best_case, principal.policies)),
-            narrowing=tuple(map(best_case, principal.narrowing)),
-        )
-        if rules is None:
-            path = f"{target.bucket}/{key}" if key else target.bucket
-            return decide(principal, action, ARN_PREFIX + path, context)
-        if rules.policy is not None:
-            # Dropping a condition must not make the policy count as public.
-            block = rules.block._replace(restrict=rules.block.restrict and rules.policy.is_public)
-            rules = rules._replace(policy=best_case(rules.policy), block=block)
-        return decide_s3(principal, rules, Permission(action, target.bucket, key), context)
+def predict(
+    principal: Principal,
+    rules: BucketRules | None,
+    action: str,
+    scope: KeyScope,
+    target: Target,
+    known: Mapping[str, str],
+    *,
+    is_best_case: bool = True,
+) -> Decision:
+    """Decide ``action``. In the best case a denial is certain, and otherwise a grant is."""
+    context = {**known, **principal.context}
+    key, below = "", None
+    if scope is KeyScope.LISTING:
+        context["s3:prefix"] = target.key or target.prefix
+    elif scope in _OBJECT_SCOPES:
+        key = target.key
+        below = None if key else f"{target.bucket}/{target.prefix}"
+    elif not target.bucket:
+        below = ""
+    principal = resolved_principal(principal, action, context, below, is_best_case)
+    if rules is None:
+        path = f"{target.bucket}/{key}" if key else target.bucket
+        return decide(principal, action, ARN_PREFIX + path, context)
+    if rules.policy is not None:
+        # Dropping a condition must not make the policy count as public.
+        block = rules.block._replace(restrict=rules.block.restrict and rules.policy.is_public)
+        policy = _resolved_policy(action, context, below, is_best_case, rules.policy)
+        rules = rules._replace(policy=policy, block=block)
+    return decide_s3(principal, rules, Permission(action, target.bucket, key), context)
 
 
-def _exceeded_limit(key: AccessKeyRecord, declaration: Declaration[Any], target: Target) -> str:
+def resolved_principal(
+    principal: Principal,
+    action: str,
+    known: Mapping[str, str],
+    below: str | None = None,
+    is_best_case: bool = True,
+) -> Principal:
+    """Return ``principal`` with statements on ``action`` that depend only on what is known."""
+    resolve = partial(_resolved_policy, action, known, below, is_best_case)
+    return replace(
+        principal,
+        policies=principal.policies and tuple(map(resolve, principal.policies)),
+        narrowing=tuple(map(resolve, principal.narrowing)),
+    )
+
+
+def _resolved_policy(
+    action: str, known: Mapping[str, str], below: str | None, is_best_case: bool, policy: Policy
+) -> Policy:
+    found = (_resolved(each, known, below, is_best_case) for each in policy.covering(action))
+    return Policy(name=policy.name, statements=tuple(filter(None, found)))
+
+
+def exceeded_limit(key: AccessKeyRecord, declaration: Declaration[Any], target: Target) -> str:
+    """Return a sentence on the limit of ``key`` that excludes all of ``target``, or else ""."""
     name = target.key or target.prefix
     if not target.key and declaration.key_scope in _OBJECT_SCOPES:
         name = next((each for each in key.prefixes if each.startswith(name)), name)
@@ -191,20 +213,21 @@ def _exceeded_limit(key: AccessKeyRecord, declaration: Declaration[Any], target:
     return ""
 
 
-def _best_case(
-    statement: Statement, known: Mapping[str, str], below: str | None
+def _resolved(
+    statement: Statement, known: Mapping[str, str], below: str | None, is_best_case: bool
 ) -> Statement | None:
     """Widen an Allow to all that it might match, and drop a Deny that might not match.
 
+    The worst case does the opposite.
     ``below`` is how the resource starts, or None if the whole resource is known.
     """
-    is_allow = statement.effect is Effect.ALLOW
+    widens = (statement.effect is Effect.ALLOW) is is_best_case
     conditions = tuple(
         condition
         for condition in statement.conditions
         if {condition.key}.union(*(each.keys for each in condition.templates)) <= known.keys()
     )
-    if not is_allow and len(conditions) < len(statement.conditions):
+    if not widens and len(conditions) < len(statement.conditions):
         return None
     resources = []
     for resource in statement.resources:
@@ -213,7 +236,7 @@ def _best_case(
             resources.append(resource)
             continue
         is_match = _matches_below(resource, known, below or "")
-        if is_match or (is_match is None and is_allow is not statement.is_not_resources):
+        if is_match or (is_match is None and widens is not statement.is_not_resources):
             resources.append(resource._replace(path=_ANYTHING))
     return replace(statement, conditions=conditions, resources=tuple(resources))
 
@@ -223,7 +246,8 @@ def _matches_below(resource: Resource, known: Mapping[str, str], below: str) -> 
     path = resource.path
     if (prefix := path.open_prefix(known)) is not None:
         return below.startswith(prefix) or (None if prefix.startswith(below) else False)
-    if not isinstance(path, Pattern):
-        return None
-    literal, *rest = re.split(r"[*?$]", path.text, maxsplit=1)
+    pattern = path if isinstance(path, Pattern) else path.pattern(known)
+    if pattern is not None and pattern.text.endswith("*") and pattern.matches(below):
+        return True
+    literal, *rest = WILDCARD.split((pattern or path).text, maxsplit=1)
     return None if literal.startswith(below) or (rest and below.startswith(literal)) else False

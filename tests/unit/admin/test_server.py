@@ -267,8 +267,8 @@ def test_key_list_ignores_the_terminal_width(monkeypatch: pytest.MonkeyPatch) ->
 
     head, first, _ = _command(Node().serve, "key list").stdout.splitlines()
 
-    assert head == "access key  name  account  kind  state    may"
-    assert first.startswith("SOSNEW            root     user  enabled  admin below x")
+    assert head == "access key  name  account  user  state    may"
+    assert first.startswith("SOSNEW            root     -     enabled  admin below x")
 
 
 @pytest.mark.parametrize("words", ["key list", "scrub"])

@@ -35,6 +35,7 @@ BUILTIN_POLICIES: Final = {
     "read-write": _allowing("ReadWrite", *_READ, *_WRITE, *_MANAGE),
     # A plain name such as "mirror" could be that of a user's policy, or of a single sign-on group.
     "SOSMirrorAccess": _allowing("Mirror", "MirrorBucket", service="sos"),
+    "SOSSnapshotReadAccess": _allowing("ReadSnapshots", *_READ, "sos:ReadSnapshot"),
     ADMINISTRATOR_POLICY: _allowing("Administrator", *Admin, "iam:*", "s3:*", "sos:*"),
     # Configurations that were written for AWS attach these two. They also cover bucket settings.
     "AmazonS3FullAccess": _allowing("FullAccess", "*"),

@@ -146,12 +146,17 @@ class Template:
         filled = self._fill(context, len(subject))
         return filled is not None and Pattern(filled).matches(subject)
 
-    def open_prefix(self, context: Mapping[str, str]) -> str | None:
-        """As for a ``Pattern``, if ``context`` has a value for each variable."""
+    def pattern(self, context: Mapping[str, str]) -> Pattern | None:
+        """Return the pattern with its values, if ``context`` has one for each variable."""
         if any(key not in context for key in self.keys):
             return None
         filled = self._fill(context, KEY_BYTES_MAX)
-        return None if filled is None else Pattern(filled).open_prefix(context)
+        return None if filled is None else Pattern(filled)
+
+    def open_prefix(self, context: Mapping[str, str]) -> str | None:
+        """As for a ``Pattern``, if ``context`` has a value for each variable."""
+        pattern = self.pattern(context)
+        return None if pattern is None else pattern.open_prefix(context)
 
     def equals(self, subject: str, context: Mapping[str, str]) -> bool:
         filled = self._fill(context, len(subject))

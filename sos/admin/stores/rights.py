@@ -1,0 +1,119 @@
+"""Reports what identities and keys may do. It pauses often, because Raft shares the event loop."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterable, Mapping
+
+from sos.admin.console_messages import Rights
+from sos.admin.messages import JsonObject
+from sos.catalog.rules.identity_reader import IdentityReader
+from sos.catalog.schema.identities import IdentityKind, IdentityRecord
+from sos.catalog.schema.model import AccessKeyRecord, AccountId
+from sos.catalog.schema.signers import NO_KEY
+from sos.catalog.store.catalog_store import CatalogStore
+from sos.s3.access import stored_principals
+from sos.s3.access.decisions import decide
+from sos.s3.access.permissions import BucketRules
+from sos.s3.access.policy.context import context_of_time
+from sos.s3.access.principal import Principal, principal_of
+from sos.s3.access.rights import RightsSummary
+from sos.s3.access.rules_cache import read_rules
+from sos.s3.auth.caller import Caller, unlimited_key
+
+
+async def rights_of(
+    store: CatalogStore,
+    kind: str,
+    names: Iterable[str],
+    *,
+    account: AccountId,
+    now_ms: int,
+    hides_buckets: bool = False,
+) -> dict[str, Rights]:
+    """Describe each "key", "user", "group" or "role" that exists.
+
+    With ``hides_buckets``, the result names only the buckets that its own policies name.
+    """
+    buckets, found = await _all_rules(store), {}
+    for name in names:
+        with store.view() as view:
+            reader = IdentityReader(view)
+            if kind == "key":
+                key = reader.access_key(name)
+                record = reader.identity(key.user) if key else None
+            else:
+                record = reader.identity_named(account, IdentityKind[kind.upper()], name)
+                key = unlimited_key(NO_KEY, account) if record else None
+            if key is None:
+                continue
+            principal = stored_principals.narrowed_by_key(_principal(reader, key, record), key)
+        labels = (each.name.removeprefix("policy ") for each in principal.policies or ())
+        policies = tuple(dict.fromkeys(labels))
+        if reason := _suspension(key, record, now_ms):
+            found[name] = Rights((f"nothing: {reason}",), False, policies)
+            continue
+        summary = RightsSummary(principal, key, context_of_time(now_ms))
+        for bucket in summary.distinct_buckets(buckets.values()):
+            summary.add(bucket, buckets.get(bucket))
+            await asyncio.sleep(0)
+        found[name] = Rights(summary.lines(hides_buckets), summary.can_destroy_history, policies)
+    return found
+
+
+async def granted_buckets(
+    store: CatalogStore, caller: Caller, context: Mapping[str, str]
+) -> list[JsonObject]:
+    """List the account's buckets that were granted to ``caller`` by name, and that it may browse.
+
+    A wildcard reveals no name, because that would replace ``s3:ListAllMyBuckets``.
+    """
+    principal = caller.principal
+    rows: list[JsonObject] = []
+    if decide(principal, "s3:ListAllMyBuckets", "*", context).is_explicit_deny:
+        return []
+    summary = RightsSummary(principal, caller.key, context)
+    for name, rules in (await _all_rules(store)).items():
+        names_caller = rules.policy is not None and principal.identity_id in rules.policy.principals
+        if rules.owner == caller.account and (name in summary.named or names_caller):
+            extent = summary.extent("ListObjectsV2", name, rules)
+            if extent != ():
+                rows.append({"name": name, "prefixes": [each for each in extent or () if each]})
+            await asyncio.sleep(0)
+    return rows
+
+
+async def _all_rules(store: CatalogStore) -> dict[str, BucketRules]:
+    with store.view() as view:
+        names = [bucket.name for bucket in view.buckets()]
+    rules = {}
+    for name in names:
+        with store.view() as view:
+            if bucket := view.bucket(name):
+                rules[name] = read_rules(view, bucket)
+        await asyncio.sleep(0)
+    return rules
+
+
+def _principal(
+    reader: IdentityReader, key: AccessKeyRecord, record: IdentityRecord | None
+) -> Principal:
+    account = principal_of(key.account, reader.view.formation().owner_id)
+    if record is None:
+        return account
+    if record.kind is IdentityKind.ROLE:
+        return stored_principals.as_role(account, reader, record, "SESSION")
+    user = stored_principals.as_user(account, reader, record)
+    return (
+        user.with_context({"aws:username": "USER"}) if record.kind is IdentityKind.GROUP else user
+    )
+
+
+def _suspension(key: AccessKeyRecord, record: IdentityRecord | None, now_ms: int) -> str:
+    if not key.is_usable:
+        return "the key is disabled" if key.enabled else "the key is revoked"
+    if key.is_expired(now_ms):
+        return "the key has expired"
+    if record is not None and not record.enabled:
+        return f"the {record.kind.name.lower()} is disabled"
+    return ""

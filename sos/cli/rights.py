@@ -1,0 +1,33 @@
+"""Fetches and words what identities and keys may do, for the listings."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from sos.admin.console_messages import RIGHTS_NAMES_MAX, Rights
+from sos.admin.messages import JsonObject
+from sos.cli.credentials import UnknownRoute
+from sos.cli.replies import decode
+
+
+def fetch_rights(
+    post: Callable[[str, JsonObject], JsonObject], kind: str, names: list[str]
+) -> JsonObject:
+    """Return the rights by name. A node of an older release reports none."""
+    found: JsonObject = {}
+    for start in range(0, len(names), RIGHTS_NAMES_MAX):
+        batch = names[start : start + RIGHTS_NAMES_MAX]
+        try:
+            found |= post("/iam/rights", {"kind": kind, "names": batch})["rights"]
+        except UnknownRoute:
+            break
+    return found
+
+
+def rights_text(document: JsonObject | None) -> str:
+    if document is None:
+        return "unknown"
+    rights = decode(document, Rights)
+    return "; ".join(rights.lines) + (
+        " [can destroy history]" if rights.can_destroy_history else ""
+    )

@@ -1,0 +1,56 @@
+"""Writes the policy for an access level, as in `--bucket B --access write`. Pure.
+
+No level can delete a version or a snapshot, or change a bucket's settings.
+"""
+
+from __future__ import annotations
+
+import json
+from typing import Annotated, Final, Literal
+
+from msgspec import Meta
+
+from sos.base.bucket_names import is_bucket_name
+from sos.iam.errors import InvalidInput
+from sos.iam.shapes import Text
+from sos.s3.access.policy.model import ARN_PREFIX
+from sos.s3.access.policy.patterns import escape_pattern
+
+Access = Literal["read", "write"]
+Names = Annotated[tuple[Annotated[Text, Meta(min_length=1)], ...], Meta(max_length=100)]
+
+_INSPECT: Final = ("GetBucketLocation", "GetBucketObjectLockConfiguration", "GetBucketVersioning")
+_WRITE: Final = (
+    *("PutObject", "PutObjectTagging", "DeleteObject", "DeleteObjectTagging"),
+    *("AbortMultipartUpload", "ListMultipartUploadParts"),
+)
+
+
+def access_policy(access: Access, buckets: Names, prefixes: Names) -> str:
+    """Return the policy document. An empty tuple means no limit. Raises: InvalidInput."""
+    for name in buckets:
+        if not is_bucket_name(name):
+            raise InvalidInput(message=f"No bucket can have the name {name!r}.")
+    on_buckets, on_objects = [*_INSPECT], ["GetObject*"]
+    listings = ["ListBucket", "ListBucketVersions"]
+    if not buckets:
+        on_buckets.append("ListAllMyBuckets")
+    if access == "write":
+        on_buckets.append("CreateBucket")  # rclone and others send it before an upload.
+        listings.append("ListBucketMultipartUploads")
+        on_objects += _WRITE
+    arns = [ARN_PREFIX + name for name in buckets or ("*",)]
+    keys = [f"{escape_pattern(prefix)}*" for prefix in prefixes or ("",)]
+    listing = _allow("List", listings, arns)
+    if prefixes:
+        if not buckets:  # The * of such a resource would also match the start of a key.
+            raise InvalidInput(message="A prefix needs at least one bucket.")
+        listing["Condition"] = {"StringLike": {"s3:prefix": keys}}
+    objects = _allow("Objects", on_objects, [f"{arn}/{key}" for arn in arns for key in keys])
+    statements = [_allow("Buckets", on_buckets, arns), listing, objects]
+    return json.dumps({"Version": "2012-10-17", "Statement": statements})
+
+
+def _allow(sid: str, names: list[str], resources: list[str]) -> dict[str, object]:
+    actions = [f"s3:{name}" for name in names]
+    return {"Sid": sid, "Effect": "Allow", "Action": actions, "Resource": resources}

@@ -1,0 +1,50 @@
+"""Lets users manage their own access keys, by the rule of ``mc admin accesskey``. Pure.
+
+No Allow is needed, and a Deny of the IAM action or of MinIO's applies.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, fields
+from typing import Any, Final
+
+from sos.iam.actors import SignedCaller
+from sos.iam.declaration import Action, Step
+from sos.iam.scope import Scope
+from sos.s3.access.decisions import decide
+from sos.s3.errors import AccessDenied
+
+_PERMISSIONS: Final = {
+    "ListAccessKeys": ("iam:ListAccessKeys", "admin:ListServiceAccounts"),
+    "IssueAccessKey": ("iam:CreateAccessKey", "admin:CreateServiceAccount"),
+    "UpdateAccessKey": ("iam:UpdateAccessKey", "admin:UpdateServiceAccount"),
+    "DeleteAccessKey": ("iam:DeleteAccessKey", "admin:RemoveServiceAccount"),
+}
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class _OwnAction(Action):
+    def authorize(self, scope: Scope, actor: SignedCaller, arguments: dict[str, Any]) -> None:
+        caller = actor.caller
+        if caller.user is None or caller.session is not None or arguments["name"]:
+            raise AccessDenied(message="Only a user's access key can manage that user's own keys.")
+        actor.require_unnarrowed()
+        if self.is_write and caller.expires_ms:
+            raise AccessDenied(
+                message="A key that expires cannot change keys. Use a permanent key."
+            )
+        if arguments.get("access_key_id") == caller.user.name:  # as `mc admin user add` makes it
+            raise AccessDenied(message="Only an administrator can change a user's password key.")
+        for permission in _PERMISSIONS[self.name]:
+            resource = caller.principal.arn if permission.startswith("iam:") else scope.arn("*")
+            decision = decide(caller.principal, permission, resource, actor.context)
+            if decision.is_explicit_deny:
+                raise AccessDenied(message=f"You may not perform {permission}: {decision.reason}.")
+
+
+def own_step(step: Step) -> Step:
+    """Return ``step`` as an action on the caller's own keys. Raises: AccessDenied."""
+    if step.action.name not in _PERMISSIONS:
+        raise AccessDenied(message=f"{step.action.name} is not an action on your own keys.")
+    declared = {each.name: getattr(step.action, each.name) for each in fields(Action)}
+    return _OwnAction(**declared).step(step.arguments)

@@ -1,0 +1,222 @@
+"""Summarizes what a principal may do in each bucket, by the decisions that requests use. Pure.
+
+Buckets that no policy or limit tells apart get the same decisions. A pattern such as ``logs-*`` or
+``*`` is therefore evaluated once, as if it were a bucket's name. The ACLs of objects are not read.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Mapping
+from typing import Final
+
+from sos.base.admin_actions import Admin
+from sos.catalog.schema.model import AccessKeyRecord
+from sos.s3.access.decisions import decide
+from sos.s3.access.limited_keys import allows_key, is_limited
+from sos.s3.access.permissions import BucketRules
+from sos.s3.access.policy.model import S3_SCOPE, Policy
+from sos.s3.access.policy.patterns import Pattern, Template
+from sos.s3.access.prediction import (
+    OPERATIONS,
+    WILDCARD,
+    Target,
+    exceeded_limit,
+    predict,
+    resolved_principal,
+)
+from sos.s3.access.principal import Principal
+from sos.s3.routing.declaration import KeyScope
+
+# Lifecycle rules and suspended versioning discard versions, and a policy can grant anything.
+_CONFIGURE: Final = (
+    *("PutBucketLifecycleConfiguration", "PutBucketVersioning"),
+    *("PutBucketPolicy", "DeleteBucket"),
+)
+_ABILITIES: Final = {
+    "list": ("ListObjectsV2",),
+    "read": ("GetObject",),
+    "write": ("PutObject",),
+    "delete": ("DeleteObject",),
+    "delete versions": ("DeleteObjectVersion",),
+    "read snapshots": ("ListSnapshots",),
+    "delete snapshots": ("DeleteSnapshot",),
+    "configure": _CONFIGURE,
+    "mirror": ("OpenMirrorRound",),
+}
+_DESTRUCTIVE: Final = frozenset({"delete versions", "delete snapshots", "configure"})
+# The holder of one of these actions can obtain further rights.
+_GRANTING: Final = (
+    *(
+        f"iam:{verb}{kind}policy"
+        for verb in ("put", "attach")
+        for kind in ("user", "group", "role")
+    ),
+    *("iam:addusertogroup", "iam:createpolicyversion", "iam:updateassumerolepolicy"),
+    *("admin:createuser", "admin:createpolicy", "admin:attachuserorgrouppolicy"),
+    *("admin:updatepolicyassociation", "admin:addusertogroup"),
+    *("iam:createaccesskey", "admin:createserviceaccount"),
+)
+_FOLDERS_MAX: Final = 16  # Each costs several evaluations.
+_OTHER_FOLDER: Final = "\0"  # stands for the keys that no policy names
+
+# The prefixes under which an ability always holds, or None if conditions or patterns decide.
+_Extent = tuple[str, ...] | None
+_WHOLE_BUCKET: Final = ("",)
+
+
+class RightsSummary:
+    """The rights of one principal with one key. Call ``add`` for each of ``distinct_buckets``."""
+
+    def __init__(
+        self, principal: Principal, key: AccessKeyRecord, context: Mapping[str, str]
+    ) -> None:
+        self._principal = principal
+        self._key = key
+        self._context = context
+        self._paths = set(self._paths_in((*(principal.policies or ()), *principal.narrowing)))
+        # The names and patterns of buckets in the key's limits, or else in the policies.
+        self.named = set(key.buckets) or {path.partition("/")[0] for path in self._paths} - {"*"}
+        self._patterns = [Pattern(name) for name in self.named if WILDCARD.search(name)]
+        self._found: dict[str, dict[str, _Extent]] = {}
+
+    def distinct_buckets(self, existing: Iterable[BucketRules]) -> list[str]:
+        """Return the names and patterns that may differ in their rights, with patterns first."""
+        names = self.named | {
+            each.name
+            for each in existing
+            if each.policy or each.acl or any(one.matches(each.name) for one in self._patterns)
+        }
+        return ["*", *sorted(names, key=lambda name: (not WILDCARD.search(name), name))]
+
+    def add(self, bucket: str, rules: BucketRules | None) -> None:
+        """Evaluate ``bucket``, and keep the result unless a pattern's result implies it."""
+        abilities = {}
+        for ability, operations in _ABILITIES.items():
+            extents = {self.extent(operation, bucket, rules) for operation in operations}
+            if extents != {()}:
+                abilities[ability] = extents.pop() if len(extents) == 1 else None
+        covering = [each.text for each in self._patterns if each.matches(bucket)]
+        implied = [self._found[name] for name in covering if name in self._found]
+        if rules is not None and rules.owner != self._principal.account:
+            implied = [{}]  # A pattern stands for the account's own buckets.
+        if any(abilities != each for each in implied or [self._found.get("*", {})]):
+            self._found[bucket] = abilities
+
+    @property
+    def can_destroy_history(self) -> bool:
+        in_buckets = any(_DESTRUCTIVE.intersection(each) for each in self._found.values())
+        return in_buckets or any(each != "cluster" for each in self._administered())
+
+    def lines(self, hides_buckets: bool) -> tuple[str, ...]:
+        """Return lines such as "list, read in photos, logs/2026/*"."""
+        places_by_words = defaultdict(list)
+        rest = "all buckets" if len(self._found) == 1 else "other buckets"
+        for bucket in sorted(self._found, key=lambda name: name == "*"):
+            for prefix, words in _words_by_prefix(self._found[bucket]).items():
+                place = f"{bucket}/{prefix}*" if prefix else bucket
+                if hides_buckets and bucket not in (*self.named, "*"):
+                    place = "a certain bucket"
+                places_by_words[", ".join(words)].append(rest if place == "*" else place)
+        lines = [f"{words} in {', '.join(places)}" for words, places in places_by_words.items()]
+        if areas := self._administered():
+            lines.insert(0, f"administer {', '.join(areas)}")
+        return tuple(lines or ["nothing"])
+
+    def _administered(self) -> list[str]:
+        principal, key = self._principal, self._key
+        if key.root:
+            return [action.name.lower() for action in Admin]
+        if is_limited(key):
+            return []
+        if principal.policies is None:  # Only a service account can use `mc admin`.
+            return ["identities (partly)"] if key.incarnation and not key.policy else []
+        anywhere = (KeyScope.BUCKET, Target("*"), self._context)
+        areas = [
+            action.name.lower()
+            for action in Admin
+            if predict(principal, None, action.lower(), *anywhere).is_allowed
+        ]
+        if "identities" not in areas and not key.policy and any(map(self._may_grant, _GRANTING)):
+            areas.append("identities (partly)")
+        return areas
+
+    def _may_grant(self, action: str) -> bool:
+        """Whether an action of ``_GRANTING`` is allowed on an identity that a policy names."""
+        principal = self._principal
+        scope = f"arn:aws:iam::{principal.number}"
+        statements = (one for each in principal.policies or () for one in each.covering(action))
+        paths = {self._text(path) for each in statements for _, path in each.resources}
+        arns = {f"{scope}:{path}" for path in (*paths, "*")}
+        if action == "iam:createaccesskey":
+            arns.discard(principal.arn)
+        best_case = resolved_principal(principal, action, {**self._context, **principal.context})
+        return any(decide(best_case, action, arn, self._context).is_allowed for arn in arns)
+
+    def extent(self, operation: str, bucket: str, rules: BucketRules | None) -> _Extent:
+        """Return where in ``bucket`` one of ``OPERATIONS`` is allowed."""
+
+        def allows(prefix: str, *, always: bool) -> bool:
+            return self._allows(operation, Target(bucket, prefix=prefix), rules, always)
+
+        if not allows("", always=False):
+            return ()
+        if allows("", always=True):
+            return _WHOLE_BUCKET
+        folders = self._folders(bucket, rules)
+        if len(folders) > _FOLDERS_MAX or allows(_OTHER_FOLDER, always=False):
+            return None
+        possible = [each for each in folders if allows(each, always=False)]
+        is_exact = possible and all(allows(each, always=True) for each in possible)
+        return tuple(possible) if is_exact else None
+
+    def _allows(
+        self, operation: str, target: Target, rules: BucketRules | None, always: bool
+    ) -> bool:
+        """Whether some request on ``target`` is allowed, or with ``always`` every request."""
+        declaration, actions = OPERATIONS[operation]
+        scope = declaration.key_scope
+        if scope is KeyScope.LISTING:
+            declaration = OPERATIONS["GetObject"].declaration  # The key's prefixes apply alike.
+            if not target.prefix:
+                scope = KeyScope.BUCKET  # This leaves s3:prefix unknown.
+        if exceeded_limit(self._key, declaration, target):
+            return False
+        if always and not allows_key(self._key, target.prefix):
+            return False
+        principal, context = self._principal, self._context
+        decisions = (
+            predict(principal, rules, action, scope, target, context, is_best_case=not always)
+            for action in actions
+        )
+        return all(each.is_allowed for each in decisions)
+
+    def _folders(self, bucket: str, rules: BucketRules | None) -> list[str]:
+        """Return the key prefixes in ``bucket`` that a policy or the key's limits name."""
+        folders = set(self._key.prefixes)
+        of_bucket = [rules.policy] if rules and rules.policy else []
+        for path in self._paths.union(self._paths_in(of_bucket)):
+            name, _, key = path.partition("/")
+            if Pattern(name).matches(bucket):
+                folders.add(WILDCARD.split(key)[0])
+        return sorted(folders - {""})
+
+    def _paths_in(self, policies: Iterable[Policy]) -> Iterator[str]:
+        statements = (each for policy in policies for each in policy.statements)
+        for scope, path in (each for statement in statements for each in statement.resources):
+            if scope.matches(S3_SCOPE):
+                yield self._text(path)
+
+    def _text(self, path: Pattern | Template) -> str:
+        filled = None if isinstance(path, Pattern) else path.pattern(self._principal.context)
+        return (filled or path).text.encode(errors="replace").decode()
+
+
+def _words_by_prefix(abilities: Mapping[str, _Extent]) -> dict[str, list[str]]:
+    if abilities == dict.fromkeys(_ABILITIES, _WHOLE_BUCKET):
+        return {"": ["everything"]}
+    words = defaultdict(list)
+    for ability, extent in abilities.items():
+        for prefix in extent or _WHOLE_BUCKET:
+            words[prefix].append(ability if extent else f"{ability} (partly)")
+    return words or {"": ["nothing"]}
