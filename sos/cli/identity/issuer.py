@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from functools import partial
-from typing import Final
+from typing import Final, TypedDict, Unpack
 
 import click
 
@@ -13,20 +14,63 @@ from sos.cli.confirmation import confirm, yes_option
 from sos.cli.credentials import from_environment, seal_for_node
 from sos.cli.identity.client import Client, action, pass_client, pass_cluster_client
 from sos.cli.options import TRIMMED, fail
+from sos.cli.replies import decode
 from sos.cli.text import TEXT_FILE, columns, read_secret, read_text
 from sos.cli.verbs import Verbs
 from sos.host.user_files import clean_pem
+from sos.iam.oidc.issuers import issuer_url, parse_keys
+from sos.iam.oidc.tokens import TOKEN_CHARS_MAX
 
 _SECRET_VARIABLE: Final = "SOS_OIDC_CLIENT_SECRET"  # noqa: S105 - a name
 
 _url_argument = click.argument("url", type=TRIMMED)
 _audience_option = partial(click.option, "--audience", "audiences", type=TRIMMED, multiple=True)
-_ca_option = click.option(
-    "--ca-file",
-    metavar="FILE",
-    type=TEXT_FILE,
-    help="Trust these PEM certificates for the issuer's HTTPS, instead of the system's.",
+_group_option = click.option("--group", help="A value of the policy claim, exactly as it is sent.")
+_everyone_option = click.option("--everyone", is_flag=True, help="All whom the issuer signs in.")
+_OPTIONS: Final = (
+    click.option(
+        "--ca-file",
+        metavar="FILE",
+        type=TEXT_FILE,
+        help="Trust these PEM certificates for the issuer's HTTPS, instead of the system's.",
+    ),
+    click.option(
+        "--internal-url", metavar="URL", help="Where nodes reach it. '' means at its URL."
+    ),
+    click.option(
+        "--keys-file", metavar="FILE", type=TEXT_FILE, help="Use this JWK set, and fetch no keys."
+    ),
+    click.option(
+        "--allow-http/--no-allow-http",
+        default=None,
+        help="Allow plain HTTP. Whoever can alter that traffic can sign in as anyone.",
+    ),
+    click.option(
+        "--accept-azp/--no-accept-azp",
+        default=None,
+        help="Let STS also find the audience in azp, as Keycloak's access tokens need.",
+    ),
 )
+
+
+class _Options(TypedDict):
+    ca_file: str | None
+    internal_url: str | None
+    keys_file: str | None
+    allow_http: bool | None
+    accept_azp: bool | None
+
+
+class _Finding(TypedDict):
+    step: str
+    result: str
+    detail: str
+
+
+def _issuer_options(command: Callable[..., None]) -> Callable[..., None]:
+    for option in reversed(_OPTIONS):
+        command = option(command)
+    return command
 
 
 def _on_issuer(name: str, url: str, **arguments: object) -> JsonObject:
@@ -47,6 +91,29 @@ def _set_ca(url: str, path: str | None) -> JsonObject:
     return _on_issuer("SetOpenIDConnectProviderCertificate", url, Certificate=text)
 
 
+def _set_options(url: str, options: _Options, *, published_keys: bool = False) -> list[JsonObject]:
+    """Return actions only for the options that were given, so that older nodes accept the rest."""
+    keys = "" if published_keys else None
+    if (path := options["keys_file"]) is not None:
+        keys = read_text("--keys-file", path)
+        try:
+            parse_keys(keys)  # A private key must not leave this machine.
+        except ValueError as error:
+            fail(f"--keys-file {path}: {error}", 2)
+    given = {
+        "InternalUrl": options["internal_url"],
+        "Keys": keys,
+        "AllowHttp": options["allow_http"],
+        "AcceptAzp": options["accept_azp"],
+    }
+    actions = []
+    if any(value is not None for value in given.values()):
+        actions.append(_on_issuer("SetOpenIDConnectProviderOptions", url, **given))
+    if options["ca_file"] is not None:
+        actions.append(_set_ca(url, options["ca_file"]))
+    return actions
+
+
 @click.group(cls=Verbs)
 def issuer() -> None:
     """Register OpenID Connect issuers, and set up single sign-on."""
@@ -55,35 +122,45 @@ def issuer() -> None:
 @issuer.command()
 @pass_client
 @_audience_option(required=True, help="Accept tokens for this audience (repeatable).")
-@_ca_option
+@_issuer_options
 @_url_argument
-def create(client: Client, audiences: tuple[str, ...], ca_file: str | None, url: str) -> None:
+def create(
+    client: Client, audiences: tuple[str, ...], url: str, **options: Unpack[_Options]
+) -> None:
     """Register the issuer URL, and print the ARN by which trust policies name it.
 
     All accounts share the issuers. --account selects the account number in the ARN.
 
     Example: `sos issuer create https://login.example.com --audience sos`
     """
-    actions = [action("CreateOpenIDConnectProvider", Url=url, ClientIDList=audiences)]
-    if ca_file is not None:
-        actions.append(_set_ca(url, ca_file))
-    created = client.run_all(actions)[0]
+    url, http = issuer_url(url), options["allow_http"]
+    first = action("CreateOpenIDConnectProvider", Url=url, ClientIDList=audiences, AllowHttp=http)
+    created = client.run_all([first, *_set_options(url, options)])[0]
     client.report(created, f"added issuer {url}", f"arn {created['OpenIDConnectProviderArn']}")
 
 
 @issuer.command("set")
 @pass_cluster_client
 @_audience_option(help="Replace the accepted audiences (repeatable).")
-@_ca_option
+@_issuer_options
 @click.option("--system-ca", is_flag=True, help="Trust the system's certificates again.")
+@click.option("--published-keys", is_flag=True, help="Fetch the keys from the issuer again.")
 @_url_argument
 def update(
-    client: Client, audiences: tuple[str, ...], ca_file: str | None, system_ca: bool, url: str
+    client: Client,
+    audiences: tuple[str, ...],
+    system_ca: bool,
+    published_keys: bool,
+    url: str,
+    **options: Unpack[_Options],
 ) -> None:
-    """Change the audiences or the trusted certificates of the issuer URL."""
-    if ca_file and system_ca:
+    """Change the audiences or the options of the issuer URL."""
+    if options["ca_file"] and system_ca:
         raise click.UsageError("--system-ca contradicts --ca-file: give one of them")
-    actions = [_set_ca(url, ca_file)] if ca_file or system_ca else []
+    if options["keys_file"] and published_keys:
+        raise click.UsageError("--published-keys contradicts --keys-file: give one of them")
+    actions = [_set_ca(url, None)] if system_ca else []
+    actions += _set_options(url, options, published_keys=published_keys)
     if audiences:
         remove = partial(_on_issuer, "RemoveClientIDFromOpenIDConnectProvider", url)
         accept = partial(_on_issuer, "AddClientIDToOpenIDConnectProvider", url)
@@ -91,7 +168,7 @@ def update(
         actions += [remove(ClientID=old) for old in current if old not in audiences]
         actions += [accept(ClientID=new) for new in audiences]
     if not actions:
-        raise click.UsageError("nothing to change: give --audience, --ca-file or --system-ca")
+        raise click.UsageError("nothing to change: give --audience or another option")
     client.run_all(actions)
     client.report_change(f"updated issuer {url}")
 
@@ -112,11 +189,15 @@ def list_issuers(client: Client) -> None:
 def show(client: Client, url: str) -> None:
     """Show the issuer URL, without its client secret."""
     found = _describe(client, url)
-    sign_in = found.get("SignIn")
+    sign_in, options = found.get("SignIn"), found.get("Options", {})
     facts = [
         ("issuer", found["Url"]),
         ("audiences", ", ".join(found["ClientIDList"])),
         ("certificates", "from --ca-file" if found.get("Certificate") else "the system's"),
+        ("internal URL", options.get("InternalUrl") or "none"),
+        ("keys", "from --keys-file" if options.get("Keys") else "published by the issuer"),
+        ("plain HTTP", "allowed" if options.get("AllowHttp") else "only on loopback"),
+        ("audience claim", "aud or azp" if options.get("AcceptAzp") else "aud"),
         ("sign-in", "on" if sign_in else "off"),
     ]
     if sign_in:
@@ -126,7 +207,75 @@ def show(client: Client, url: str) -> None:
             ("scopes", " ".join(sign_in["Scopes"]) or "the default"),
             ("policy claim", sign_in["PolicyClaim"]),
         ]
+    for grant in found.get("SignInPolicies", ()):
+        who = f"group {grant['Group']}" if grant["Group"] else "everyone"
+        facts.append((who, ", ".join(grant["PolicyNames"]) or "only deleted policies"))
     client.report(found, *columns(facts))
+
+
+@issuer.command("map")
+@pass_cluster_client
+@_group_option
+@_everyone_option
+@click.option(
+    "--policy", "policies", type=TRIMMED, multiple=True, required=True, help="A name (repeatable)."
+)
+@_url_argument
+def map_group(
+    client: Client, group: str | None, everyone: bool, policies: tuple[str, ...], url: str
+) -> None:
+    """Set the policies that a group of the issuer URL gets, replacing its earlier ones.
+
+    Example: `sos issuer map https://login.example.com --group /analysts --policy read-only`
+    """
+    _map(client, url, group, everyone, policies)
+
+
+@issuer.command()
+@pass_cluster_client
+@_group_option
+@_everyone_option
+@_url_argument
+def unmap(client: Client, group: str | None, everyone: bool, url: str) -> None:
+    """Stop giving policies to a group of the issuer URL."""
+    _map(client, url, group, everyone, ())
+
+
+def _map(
+    client: Client, url: str, group: str | None, everyone: bool, policies: tuple[str, ...]
+) -> None:
+    if group == "" or everyone == (group is not None):
+        raise click.UsageError("give either --group with a name, or --everyone")
+    client.run_all([_on_issuer("SetSignInPolicies", url, Group=group or "", PolicyNames=policies)])
+    client.report_change(
+        f"mapped {group or 'everyone'} to {', '.join(policies) or 'no policy'}; "
+        "people who are signed in keep their rights until their sessions end"
+    )
+
+
+@issuer.command()
+@pass_client
+@click.option("--token-file", metavar="FILE", type=TEXT_FILE, help="A token, or - for stdin.")
+@click.argument("url", type=TRIMMED, required=False)
+def check(client: Client, token_file: str | None, url: str | None) -> None:
+    """Check the issuer URL or a token from a node, and show the rights that the token gives.
+
+    Exits with 1 if a step fails. Roles are tried without the condition keys of a connection, such
+    as aws:SourceIp. Only a real sign-in tests the client secret and the redirect URI.
+    """
+    body = {"url": url or ""}
+    if token_file is not None:
+        token = trim(read_text("--token-file", token_file))
+        if not 0 < len(token.encode()) <= TOKEN_CHARS_MAX:
+            fail(f"--token-file {token_file}: expected 1 to {TOKEN_CHARS_MAX} characters", 2)
+        body["sealed_token"] = seal_for_node(client.data, token)
+    elif not url:
+        raise click.UsageError("give the issuer's URL or --token-file")
+    answer = client.post("/iam/check-issuer", body)
+    steps = decode(answer.get("steps"), list[_Finding])
+    client.report(answer, *columns((one["result"], one["step"], one["detail"]) for one in steps))
+    if steps[-1]["result"] == "failed":
+        raise SystemExit(1)
 
 
 @issuer.command()
@@ -156,7 +305,7 @@ def delete(client: Client, url: str) -> None:
 @click.option(
     "--policy-claim",
     type=TRIMMED,
-    help="The claim that names a person's policies (default: policy).",
+    help="The claim that names a person's groups or policies (default: policy).",
 )
 @click.option("--display-name", type=TRIMMED, help="The issuer's name on the sign-in page.")
 @_url_argument

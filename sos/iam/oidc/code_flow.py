@@ -18,11 +18,10 @@ from sos.iam.oidc.issuers import (
     Discovery,
     Issuer,
     Issuers,
-    IssuerUnavailable,
-    check_endpoint,
     request,
+    sign_in_page,
 )
-from sos.iam.oidc.tokens import TokenRefused, WebIdentity, parse_token, verify
+from sos.iam.oidc.tokens import TokenRefused, WebIdentity, check_client, parse_token, verify
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -60,10 +59,8 @@ class CodeFlow:
 
     async def authorization_url(self, client: Client, attempt: Attempt) -> str:
         """Return the issuer's page at which the person signs in."""
-        endpoint = (await self._issuers.cached(client.issuer)).discovery.authorization_endpoint
-        if not endpoint:
-            raise IssuerUnavailable("The issuer has no sign-in page (authorization_endpoint).")
-        check_endpoint(client.issuer, endpoint)
+        published = await self._issuers.cached(client.issuer)
+        endpoint = sign_in_page(client.issuer, published.discovery)
         challenge = hashlib.sha256(attempt.code_verifier.encode()).digest()
         query = {
             "response_type": "code",
@@ -79,18 +76,17 @@ class CodeFlow:
 
     async def redeem(self, client: Client, attempt: Attempt, code: str, iss: str) -> WebIdentity:
         """Exchange the ``code`` and ``iss`` that the browser has brought back for an identity."""
-        issuer = client.issuer._replace(accepts_azp=False)  # An ID token has its client in `aud`.
+        issuer = client.issuer
         discovery = (await self._issuers.cached(issuer)).discovery
         has_iss = iss or discovery.authorization_response_iss_parameter_supported
         if has_iss and not issuer.is_named(iss):
             raise TokenRefused("The answer is not from the issuer at which the sign-in started.")
         tokens = await _request_tokens(client, discovery, attempt, code)
         token = parse_token(tokens.id_token)
+        check_client(token, client.client_id)
         identity = await verify(token, issuer, [client.client_id], self._issuers, self._clock)
         if identity.claim("nonce") != attempt.nonce:
             raise TokenRefused("The token's nonce is not that of this sign-in.")
-        if identity.claim("azp") not in (None, client.client_id):
-            raise TokenRefused("The token was issued to another client (azp).")
         if identity.claim(client.policy_claim) is not None or not discovery.userinfo_endpoint:
             return identity
         # In this flow, an issuer may keep the claims of scopes out of the ID token (section 5.4).

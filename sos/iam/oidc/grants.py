@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from sos.catalog.rules.identity_reader import IdentityReader
-from sos.catalog.schema.identities import ProviderRecord
+from sos.catalog.schema.identities import LEVEL_16_POLICIES, ProviderRecord
 from sos.catalog.schema.model import AccountId
 from sos.iam.oidc.tokens import TokenRefused, WebIdentity
 from sos.s3.access.policy.builtin import BUILTIN_POLICIES
@@ -46,13 +46,22 @@ def granted_policies(
     for name in names:
         if policy_id := _named_by_claim(reader, name):
             granted[policy_id] = f"{name} (named by the claim)"
-    for group, policy_ids in provider.grants:
-        if group == EVERYONE or group in names:
-            for policy_id, name in policy_names(reader, policy_ids).items():
-                granted[policy_id] = f"{name} (for {group or 'everyone'})"
+    granted |= mapped_policies(reader, provider, names)
     if len(granted) > POLICIES_MAX:
         raise TokenRefused(f"Your claim names more than {POLICIES_MAX} policies.")
     return granted
+
+
+def mapped_policies(
+    reader: IdentityReader, provider: ProviderRecord, names: Sequence[str]
+) -> dict[str, str]:
+    """Return the part of ``granted_policies`` that an administrator has mapped explicitly."""
+    return {
+        policy_id: f"{name} (for {group or 'everyone'})"
+        for group, policy_ids in provider.grants
+        if group == EVERYONE or group in names
+        for policy_id, name in policy_names(reader, policy_ids).items()
+    }
 
 
 def policy_names(reader: IdentityReader, policy_ids: Sequence[str]) -> dict[str, str]:
@@ -63,7 +72,8 @@ def policy_names(reader: IdentityReader, policy_ids: Sequence[str]) -> dict[str,
 
 def _named_by_claim(reader: IdentityReader, name: str) -> str | None:
     """The path must be ``/``, so that the right to create policies under a path grants nothing."""
-    if name in BUILTIN_POLICIES:
+    # An existing group must not gain a right because a release adds a policy with its name.
+    if name in BUILTIN_POLICIES and name not in LEVEL_16_POLICIES:
         return name
     policy = reader.policy_named(AccountId(""), name)
     return policy.unique_id if policy and (policy.path, policy.name) == ("/", name) else None

@@ -207,6 +207,14 @@ def check_endpoint(issuer: Issuer, url: str) -> None:
         raise IssuerUnavailable(f"The issuer's endpoint {url!r:.200} is not an HTTPS URL.")
 
 
+def sign_in_page(issuer: Issuer, discovery: Discovery) -> str:
+    """Return the URL that a person's browser opens. Raises: IssuerUnavailable."""
+    if not discovery.authorization_endpoint:
+        raise IssuerUnavailable("The issuer has no sign-in page (authorization_endpoint).")
+    check_endpoint(issuer, discovery.authorization_endpoint)
+    return discovery.authorization_endpoint
+
+
 async def request(
     issuer: Issuer,
     url: str,

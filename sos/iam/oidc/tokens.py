@@ -65,6 +65,11 @@ class UnverifiedToken:
     def issuer(self) -> str:
         return self.standard.iss
 
+    @property
+    def audiences(self) -> list[str]:
+        aud = self.standard.aud
+        return [aud] if isinstance(aud, str) else list(aud)
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class WebIdentity:
@@ -145,10 +150,17 @@ def check_lifetime(token: UnverifiedToken, clock: Clock) -> None:
         raise TokenRefused(f"The token is not valid for another {early_s:.0f} s. Check the clocks.")
 
 
+def check_client(token: UnverifiedToken, client_id: str) -> None:
+    """A sign-in takes only its client's ID tokens, also from an issuer that accepts ``azp``."""
+    if client_id not in token.audiences:
+        raise TokenRefused(f"This is no ID token for {client_id!r}: it has another audience.")
+    if token.claims.get("azp") not in (None, client_id):
+        raise TokenRefused("The token was issued to another client (azp).")
+
+
 def identity_for(token: UnverifiedToken, issuer: Issuer, audiences: Collection[str]) -> WebIdentity:
     """Check the audience of a token that has passed the other checks. Raises: TokenRefused."""
-    aud, azp = token.standard.aud, token.claims.get("azp")
-    named = [aud] if isinstance(aud, str) else list(aud)
+    named, azp = token.audiences, token.claims.get("azp")
     if issuer.accepts_azp and isinstance(azp, str):
         named.append(azp)
     matched = tuple(audience for audience in dict.fromkeys(named) if audience in audiences)

@@ -119,7 +119,9 @@ class TokenService:
     async def _verify(self, text: str) -> tuple[ProviderRecord, WebIdentity]:
         try:
             token = parse_token(text)
-            provider = await self._catalog.read(lambda view: _provider(view, token.issuer))
+            provider = await self._catalog.read(
+                lambda view: registered_provider(view, token.issuer)
+            )
             issuer = Issuer.of(provider)
             identity = await verify(token, issuer, provider.audiences, self._issuers, self._clock)
         except TokenExpired as error:
@@ -162,13 +164,12 @@ class TokenService:
         return claims, credentials, user
 
 
-def _provider(view: View, url: str) -> ProviderRecord:
+def registered_provider(view: View, url: str) -> ProviderRecord:
+    """Raises: TokenRefused."""
     reader, bare = IdentityReader(view), url.removesuffix("/")
     provider = reader.provider_named(bare) or reader.provider_named(f"{bare}/")
     if provider is None:
-        raise TokenRefused(
-            f"The token's issuer {url!r} is not registered. See `sos issuer create`."
-        )
+        raise TokenRefused(f"The issuer {url!r} is not registered. See `sos issuer create`.")
     return provider
 
 

@@ -2,42 +2,18 @@
 
 import json
 import re
-import shlex
-import sys
 from pathlib import Path
 
 import pytest
 from botocore.exceptions import ClientError
-from click.testing import CliRunner
 
 from sos.admin.client import send_request
-from sos.cli.commands import run
 from sos.net.address import Address
 from tests.support.cluster.identity import allow, policy
 from tests.support.cluster.nodes import ROOT_SECRET_KEY
 
 GUIDE = Path(__file__).parents[3] / "docs/guides/users.md"
 READ = policy(allow("s3:GetObject"))
-
-
-@pytest.fixture
-def sos(node, monkeypatch, tmp_path):
-    """Runs a command line in this process, checks its exit code, and returns what it printed."""
-    monkeypatch.setenv("SOS_ADMIN", f"127.0.0.1:{node.admin_port}")
-    monkeypatch.setenv("SOS_ROOT_SECRET_KEY", ROOT_SECRET_KEY)
-    monkeypatch.chdir(tmp_path)
-
-    def command(line, *, code=0, stdin=None):
-        monkeypatch.setattr(sys, "argv", ["sos", *shlex.split(line, comments=True)])
-        with CliRunner().isolation(input=stdin) as (stdout, _, both):
-            with pytest.raises(SystemExit) as ended:
-                run()
-            sys.stderr.flush()
-            printed = both.getvalue().decode()
-            assert ended.value.code == code, printed
-            return json.loads(stdout.getvalue()) if "--json" in line else printed
-
-    return command
 
 
 @pytest.fixture

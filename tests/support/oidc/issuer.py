@@ -49,7 +49,8 @@ class LoopbackIssuer:
 
     def rotate(self, *, keep_old=False, key_id=None):
         """Sign with a new key from now on."""
-        kind = ("EC", "P-256") if self._algorithm == "ES256" else ("RSA", 2048)
+        curves = {"ES256": ("EC", "P-256"), "EdDSA": ("OKP", "Ed25519")}
+        kind = curves.get(self._algorithm, ("RSA", 2048))
         parameters = {"kid": key_id or secrets.token_hex(8), "use": "sig", "alg": self._algorithm}
         self.keys = [jwk.generate_key(*kind, parameters), *(self.keys if keep_old else [])]
 

@@ -3,6 +3,7 @@
 import asyncio
 import base64
 import json
+import warnings
 
 import pytest
 
@@ -210,3 +211,24 @@ def test_registration_checks_the_url_and_the_ca():
     for ca_pem in ("text", " ", "é"):
         with pytest.raises(ValueError, match="PEM"):
             check_issuer(Issuer("https://id.test", ca_pem))
+
+
+def test_eddsa_signature_is_checked(verifier):
+    with verifier.issuer("EdDSA") as issuer:
+        with warnings.catch_warnings(action="ignore"):
+            token = issuer.token()
+        assert verifier.verify(issuer, token).subject == "job"
+        altered = with_part(token, 1, {**parse_token(token).claims, "sub": "other"})
+        with pytest.raises(TokenRefused, match="does not match"):
+            verifier.verify(issuer, altered)
+
+
+def test_only_google_may_omit_its_scheme():
+    assert Issuer("https://accounts.google.com").is_named("accounts.google.com")
+    assert not Issuer("https://id.test").is_named("id.test")
+
+
+def test_allowing_http_does_not_let_an_https_issuer_downgrade():
+    issuers.check_endpoint(Issuer("http://id.test", allows_http=True), "http://id.test/keys")
+    with pytest.raises(IssuerUnavailable, match="not an HTTPS URL"):
+        issuers.check_endpoint(Issuer("https://id.test", allows_http=True), "http://id.test/keys")
