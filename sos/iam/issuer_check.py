@@ -15,6 +15,7 @@ from sos.catalog.schema.identities import (
     IdentityRecord,
     ProviderRecord,
     SignInSettings,
+    issuer_url,
 )
 from sos.catalog.schema.model import AccountId
 from sos.catalog.store.views import View
@@ -22,6 +23,7 @@ from sos.iam.directory import Catalog
 from sos.iam.oidc import issuers, tokens
 from sos.iam.oidc.grants import claim_values, granted_policies, policy_names
 from sos.iam.oidc.issuers import Discovery, Issuer, IssuerUnavailable, Jwk
+from sos.iam.oidc.session_tags import token_tags
 from sos.iam.oidc.tokens import TokenRefused, UnverifiedToken, WebIdentity
 from sos.iam.sts.messages import AssumeRoleWithWebIdentity
 from sos.iam.sts.rules import SessionRules
@@ -60,7 +62,7 @@ class IssuerCheck:
                     self._report(f"subject {token.standard.sub}, from {token.issuer}")
                 url = url or token.issuer
             with self._step("issuer"):
-                find = partial(registered_provider, url=issuers.issuer_url(url))
+                find = partial(registered_provider, url=issuer_url(url))
                 provider = await self._catalog.read(find)
                 if token:
                     tokens.check_name(token, Issuer.of(provider))
@@ -119,6 +121,7 @@ class IssuerCheck:
         claim, client_id = provider.sign_in.policy_claim, provider.sign_in.client_id
         tokens.check_client(token, client_id)
         identity = tokens.identity_for(token, Issuer.of(provider), [client_id])
+        token_tags(identity.claims)  # Malformed tags end a sign-in.
         names = claim_values(identity, claim)
         if identity.claim(claim) is None:
             self._report(f"no claim {claim!r}: a sign-in also looks for it in user info", "note")

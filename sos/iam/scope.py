@@ -19,11 +19,11 @@ from sos.catalog.schema.identities import (
     PolicyRecord,
     PolicyVersion,
     ProviderRecord,
+    issuer_url,
 )
 from sos.catalog.schema.model import AccountId, account_number
 from sos.iam.actors import Actor, Operator, SignedCaller
 from sos.iam.errors import InvalidInput, LimitExceeded, MalformedPolicyDocument, NoSuchEntity
-from sos.iam.oidc.issuers import issuer_url
 from sos.s3.access.policy.builtin import BUILTIN_POLICIES
 from sos.s3.access.policy.ineffective import refuse_mistakes
 from sos.s3.access.policy.model import PolicyKind

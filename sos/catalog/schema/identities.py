@@ -23,6 +23,7 @@ from sos.catalog.schema.model import AccessKeyId, AccessKeyRecord, AccountId
 NAME_BYTES_MAX: Final = 300  # Names and issuer URLs are parts of database keys.
 # Built-in policies that older nodes lack. A stored policy can have one of these names.
 LEVEL_16_POLICIES: Final = frozenset({ADMINISTRATOR_POLICY, "SOSSnapshotReadAccess"})
+DISCOVERY_PATH: Final = "/.well-known/openid-configuration"
 _ID: Final = re.compile(r"[!-~]{1,128}")
 LEVEL_16_MARK: Final = "sos:level16"  # Among the bindings of a trust policy that needs the level.
 _LEVEL_16_KEYS: Final = re.compile(
@@ -149,6 +150,11 @@ class ProviderRecord:
 
     def needs_level_16(self) -> bool:
         return any(getattr(self, each.name) for each in fields(self) if each.metadata == SINCE_V2)
+
+
+def issuer_url(url: str) -> str:
+    """Return an issuer's URL, given that or the URL of its discovery document."""
+    return url.rstrip("/").removesuffix(DISCOVERY_PATH).rstrip("/")
 
 
 def provider_name(url: str) -> str:

@@ -10,6 +10,7 @@ import click
 
 from sos.admin.messages import JsonObject
 from sos.base.text_input import trim
+from sos.catalog.schema.identities import issuer_url
 from sos.cli.confirmation import confirm, yes_option
 from sos.cli.credentials import from_environment, seal_for_node
 from sos.cli.identity.client import Client, action, pass_client, pass_cluster_client
@@ -18,7 +19,7 @@ from sos.cli.replies import decode
 from sos.cli.text import TEXT_FILE, columns, read_secret, read_text
 from sos.cli.verbs import Verbs
 from sos.host.user_files import clean_pem
-from sos.iam.oidc.issuers import issuer_url, parse_keys
+from sos.iam.oidc.issuers import parse_keys
 from sos.iam.oidc.tokens import TOKEN_CHARS_MAX
 
 _SECRET_VARIABLE: Final = "SOS_OIDC_CLIENT_SECRET"  # noqa: S105 - a name

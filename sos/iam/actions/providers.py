@@ -10,11 +10,11 @@ from msgspec import Meta
 
 from sos.base.limits import KIB
 from sos.base.validation import text_form
-from sos.catalog.schema.identities import ProviderRecord, SignInSettings
+from sos.catalog.schema.identities import ProviderRecord, SignInSettings, issuer_url
 from sos.iam.declaration import On, action
 from sos.iam.errors import EntityAlreadyExists, InvalidInput, LimitExceeded, NoSuchEntity
 from sos.iam.oidc.grants import POLICIES_MAX, policy_names
-from sos.iam.oidc.issuers import Issuer, check_issuer, issuer_url
+from sos.iam.oidc.issuers import Issuer, check_issuer
 from sos.iam.scope import Scope
 from sos.iam.shapes import (
     Arn,
@@ -78,7 +78,7 @@ class NewProvider(Shape, frozen=True):
     tags: list[Tag]
 
 
-def _store(scope: Scope, record: ProviderRecord) -> None:
+def store_provider(scope: Scope, record: ProviderRecord) -> None:
     audiences = tuple(dict.fromkeys(record.audiences))
     if len(audiences) > AUDIENCES_MAX:
         raise LimitExceeded(message=f"A provider has at most {AUDIENCES_MAX} client ids.")
@@ -113,7 +113,7 @@ def create_provider(
         raise EntityAlreadyExists(message=f"The provider {record.name} already exists.")
     if len(scope.draft.providers()) >= PROVIDERS_MAX:
         raise LimitExceeded(message=f"A cluster has at most {PROVIDERS_MAX} providers.")
-    _store(scope, record)
+    store_provider(scope, record)
     return NewProvider(scope.arn_of(record), shown_tags(record.tags))
 
 
@@ -160,7 +160,7 @@ def delete_provider(scope: Scope, *, provider_arn: Arn) -> None:
 def add_audience(scope: Scope, *, provider_arn: Arn, client_id: Word) -> None:
     """Accept tokens with another audience."""
     record = scope.provider(provider_arn)
-    _store(scope, replace(record, audiences=(*record.audiences, client_id)))
+    store_provider(scope, replace(record, audiences=(*record.audiences, client_id)))
 
 
 @action("RemoveClientIDFromOpenIDConnectProvider", On.ROOT_ONLY)
@@ -168,27 +168,27 @@ def remove_audience(scope: Scope, *, provider_arn: Arn, client_id: Word) -> None
     """Stop accepting tokens with an audience."""
     record = scope.provider(provider_arn)
     audiences = tuple(other for other in record.audiences if other != client_id)
-    _store(scope, replace(record, audiences=audiences))
+    store_provider(scope, replace(record, audiences=audiences))
 
 
 @action("UpdateOpenIDConnectProviderThumbprint", On.ROOT_ONLY)
 def set_thumbprints(scope: Scope, *, provider_arn: Arn, thumbprint_list: _Thumbprints) -> None:
     """Replace a provider's thumbprints, which never make a certificate trusted."""
-    _store(scope, replace(scope.provider(provider_arn), thumbprints=thumbprint_list))
+    store_provider(scope, replace(scope.provider(provider_arn), thumbprints=thumbprint_list))
 
 
 @action("TagOpenIDConnectProvider", On.ROOT_ONLY)
 def tag_provider(scope: Scope, *, provider_arn: Arn, tags: Tags) -> None:
     """Add or replace tags of a provider."""
     record = scope.provider(provider_arn)
-    _store(scope, replace(record, tags=with_tags(record.tags, tags)))
+    store_provider(scope, replace(record, tags=with_tags(record.tags, tags)))
 
 
 @action("UntagOpenIDConnectProvider", On.ROOT_ONLY)
 def untag_provider(scope: Scope, *, provider_arn: Arn, tag_keys: TagKeys) -> None:
     """Remove tags from a provider."""
     record = scope.provider(provider_arn)
-    _store(scope, replace(record, tags=without_tags(record.tags, tag_keys)))
+    store_provider(scope, replace(record, tags=without_tags(record.tags, tag_keys)))
 
 
 @action("ListOpenIDConnectProviderTags", On.PROVIDER)
@@ -203,7 +203,7 @@ def set_certificate(
     scope: Scope, *, provider_arn: Arn, certificate: Annotated[str, Meta(max_length=32 * KIB)]
 ) -> None:
     """Set the issuer's CA certificate, in PEM format. An empty one selects the system's CAs."""
-    _store(scope, replace(scope.provider(provider_arn), ca_certificate=certificate))
+    store_provider(scope, replace(scope.provider(provider_arn), ca_certificate=certificate))
 
 
 @action("SetOpenIDConnectProviderOptions", On.OPERATOR_ONLY)
@@ -225,7 +225,7 @@ def set_options(
         allows_http=old.allows_http if allow_http is None else allow_http,
         accepts_azp=old.accepts_azp if accept_azp is None else accept_azp,
     )
-    _store(scope, new)
+    store_provider(scope, new)
 
 
 @action("SetSignInPolicies", On.OPERATOR_ONLY)
@@ -247,7 +247,7 @@ def set_sign_in_policies(
         raise NoSuchEntity(message=f"No policy is mapped to {group or 'everyone'}.")
     if len(grants) > MAPPED_GROUPS_MAX:
         raise LimitExceeded(message=f"An issuer has at most {MAPPED_GROUPS_MAX} mapped groups.")
-    _store(scope, replace(record, grants=tuple(sorted(grants.items()))))
+    store_provider(scope, replace(record, grants=tuple(sorted(grants.items()))))
 
 
 @action("EnableSignIn", On.OPERATOR_ONLY)
@@ -270,10 +270,10 @@ def enable_sign_in(
         policy_claim=policy_claim,
         display_name=display_name,
     )
-    _store(scope, replace(scope.provider(provider_arn), sign_in=settings))
+    store_provider(scope, replace(scope.provider(provider_arn), sign_in=settings))
 
 
 @action("DisableSignIn", On.OPERATOR_ONLY)
 def disable_sign_in(scope: Scope, *, provider_arn: Arn) -> None:
     """Remove a provider's sign-in settings."""
-    _store(scope, replace(scope.provider(provider_arn), sign_in=None))
+    store_provider(scope, replace(scope.provider(provider_arn), sign_in=None))

@@ -18,7 +18,7 @@ from sos.base.clock import Clock
 from sos.base.errors import SosError
 from sos.base.metrics import Metrics
 from sos.base.telemetry import log
-from sos.catalog.schema.identities import ProviderRecord
+from sos.catalog.schema.identities import DISCOVERY_PATH, ProviderRecord
 from sos.net.trust import context_trusting
 
 Document = TypeVar("Document")
@@ -31,7 +31,6 @@ OUTAGE_S: Final = 60.0  # After a failed fetch, the issuer counts as down for th
 FETCH_BURST: Final = 3
 FETCH_INTERVAL_S: Final = 10.0
 KEYS_MAX: Final = 100
-_DISCOVERY_PATH: Final = "/.well-known/openid-configuration"
 _GOOGLE: Final = "accounts.google.com"  # Google documents this `iss` beside the one with a scheme.
 CHOOSE_A_KEY: Final = "At the issuer, choose an RSA or EC signing key for this client."
 
@@ -157,11 +156,6 @@ class Issuers:
             entry.fetching = None
 
 
-def issuer_url(url: str) -> str:
-    """Return an issuer's URL, given that or the URL of its discovery document."""
-    return url.rstrip("/").removesuffix(_DISCOVERY_PATH).rstrip("/")
-
-
 def parse_keys(text: str) -> list[Jwk]:
     """Return the public keys in a JWK set (RFC 7517, section 5). Raises: ValueError."""
     try:
@@ -259,7 +253,7 @@ def _route(issuer: Issuer, url: str) -> tuple[str, dict[str, str]]:
 
 async def fetch_discovery(issuer: Issuer) -> Discovery:
     """Raises: IssuerUnavailable."""
-    discovery = await request(issuer, issuer.url.removesuffix("/") + _DISCOVERY_PATH, Discovery)
+    discovery = await request(issuer, issuer.url.removesuffix("/") + DISCOVERY_PATH, Discovery)
     if not issuer.is_named(discovery.issuer):
         raise IssuerUnavailable(
             f"The issuer at {issuer.url} calls itself {discovery.issuer!r:.200}. "

@@ -161,6 +161,17 @@ def test_guide_works_with_the_documented_tokens(sos, node, issuer, provider):
     assert found["console"] == f"granted: read-only (for {group})"
 
 
+def test_node_uses_the_internal_url_and_the_browser_the_public_one(sos, node, issuer):
+    host = f"localhost:{free_ports(1)[0]}"  # Nothing listens there.
+    url = f"https://{host}"
+    issuer.discovery = json.loads(json.dumps(issuer.discovery).replace(issuer.url, url))
+    follow_guide(sos, "Authentik", url, "staff", f"--internal-url {issuer.url}")
+    assert access(node, person(issuer, iss=url, groups=["staff"])) == "read"
+    assert issuer.last_post[0]["Host"] == host
+    assert f"{url}/authorization" in sos(f"issuer check {url}")
+    assert "token's issuer" in access(node, person(issuer, groups=["staff"]))
+
+
 def test_mappings_match_exactly_and_add_up(sos, node, issuer):
     url, group = issuer.url, "cn=Büro,dc=example"
     follow_guide(sos, "Entra", url + DISCOVERY_PATH, "staff")

@@ -17,6 +17,8 @@ from tests.support.samples.catalog import ROOT
 from tests.unit.iam.directories import ARN, OPERATOR, READ, step
 
 SAMPLES = {
+    "PolicyNames": [],
+    "Access": "read",
     "Tags": [],
     "TagKeys": [],
     "ThumbprintList": [],
