@@ -30,7 +30,7 @@ def doctor(admin: Address, data: str | None, as_json: bool, strict: bool) -> Non
     """Say what is wrong, what to do, and how many more failures the data can survive.
 
     The exit code is 1 if anything is broken or at risk. Policies, the protection of mirrors and
-    what holds the space of a nearly full store are checked only with the root key.
+    what holds the space of a nearly full store are checked only for an administrator.
     """
     status = None
     try:
