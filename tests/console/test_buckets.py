@@ -285,7 +285,7 @@ def test_leaving_with_unsaved_edits_asks(page, bucket):
 def test_read_only_key_cannot_change_settings(open_console, s3, admin, bucket):
     page = open_console(new_key(admin, access="read"))
     visit(page, f"/buckets/{bucket}/settings")
-    expect(page.get_by_text("Only the root key can change a quota.")).to_be_visible()
+    expect(page.get_by_text("Only an administrator can change a quota.")).to_be_visible()
     expect(page.get_by_text("Loading…")).to_have_count(0)
     expect(page.get_by_role("region").get_by_role("button", disabled=False)).to_have_count(0)
     page.get_by_role("button", name="Enable versioning").press("Enter")

@@ -113,7 +113,7 @@ def test_other_account_is_paged_and_searched_and_gets_its_own_role(page, admin, 
     assert run("ListRoles")["Roles"] == []
 
 
-def test_other_keys_are_told_that_the_page_needs_root(open_console, admin):
+def test_other_keys_are_told_which_action_the_page_needs(open_console, admin):
     page = open_console(new_key(admin))
     visit(page, "/users")
-    expect(page.get_by_text("This page needs the root key")).to_be_visible()
+    expect(page.get_by_text("This needs sos:AdminIdentities")).to_be_visible()

@@ -51,6 +51,7 @@ def test_created_key_has_its_limits_and_its_secret_is_shown_once(page, node, adm
     visit(page, "/keys")
     press(page, "Create key")
     page.get_by_label("Name", exact=True).fill(MARKUP)
+    page.get_by_label("Write and purge").check()
     page.get_by_label("Buckets", exact=True).fill(bucket)
     page.get_by_label("Prefixes", exact=True).fill(f"in, out/\n{MARKUP}\n")
     page.get_by_label("Expires").select_option(label="In 1 day")
@@ -102,6 +103,7 @@ def test_key_is_created_in_the_chosen_account(page, admin):
     row = page.get_by_role("row").filter(has_text=take_shown_pair(page)[0])
     expect(row).to_contain_text("sales")
     expect(row).to_contain_text("Read only")
+    expect(row).to_contain_text("list, read in all buckets")
 
 
 def test_refused_limits_keep_the_form_and_create_nothing(page, admin):
@@ -153,5 +155,5 @@ def test_revoked_key_stops_working(page, node, admin, bucket):
 def test_other_keys_get_an_explanation(open_console, admin):
     page = open_console(new_key(admin))
     visit(page, "/keys")
-    expect(page.get_by_role("heading", name="This page needs the root key")).to_be_visible()
+    expect(page.get_by_role("heading", name="This page is for administrators")).to_be_visible()
     expect(page.get_by_role("button", name="Create key")).to_have_count(0)

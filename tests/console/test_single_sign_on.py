@@ -21,6 +21,7 @@ CLIENT_SECRET = "a secret: 100% +/="
 PEOPLE = {
     "u1": {"preferred_username": "ada", "groups": ["staff", "read-only"]},
     "u2": {"preferred_username": "bob", "groups": ["staff"]},
+    "u3": {"preferred_username": "cleo", "groups": ["read-only"]},
 }
 
 
@@ -106,6 +107,20 @@ def test_person_signs_in_behind_a_tls_proxy_until_sign_in_is_disabled(
     expect(page.get_by_text("Your login has ended")).to_be_visible()
 
 
+def test_administrator_ends_one_persons_sign_on(open_sign_in, page, urls, bucket):
+    person = open_sign_in(urls.console, ClientID="public")
+    visit(person, f"/buckets/{bucket}/objects")
+    log_in(person, "u3")
+    expect(person.get_by_text("This bucket is empty")).to_be_visible()
+    visit(page, "/users")
+    click(page, "End a single sign-on")
+    page.get_by_label("Person", exact=True).fill("cleo")
+    click(page, "End sessions")
+    expect(page.get_by_text("sessions have ended")).to_be_visible()
+    click(person, "Refresh")
+    expect(person.get_by_text("Your login has ended")).to_be_visible()
+
+
 def test_sign_in_page_says_why_an_attempt_failed(open_sign_in, urls):
     page = open_sign_in(urls.console, ClientID="public")
     visit(page, "/buckets")
@@ -127,9 +142,10 @@ def test_user_who_cannot_list_buckets_opens_one_by_name(open_console, root, buck
     visit(page, "/buckets")
     expect(page.locator(".identity")).to_contain_text("graceUser in account root")
     expect(page.get_by_role("navigation", name="Main").get_by_role("link")).to_have_text(
-        ["Buckets", "Connect"]
+        ["Buckets", "Connect", "My keys"]
     )
-    click(page, "Open a bucket by name")
+    expect(page.locator(".bucket-link")).to_have_text([bucket])
+    click(page, "Open bucket")
     page.get_by_label("Name").fill(bucket)
     page.keyboard.press("Enter")
     expect(page.get_by_text("This bucket is empty")).to_be_visible()

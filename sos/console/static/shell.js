@@ -1,5 +1,6 @@
 /** The frame around every page: navigation, theme switch and sign-out. */
 
+import { ADMIN, administers, ownsKeys } from "./lib/administration.js";
 import { session } from "./lib/api.js";
 import { h } from "./lib/dom.js";
 import { icon } from "./lib/icons.js";
@@ -9,12 +10,17 @@ import { uploadPanel } from "./uploads/panel.js";
 const SECTIONS = [
   { name: "buckets", label: "Buckets", icon: "bucket" },
   { name: "connect", label: "Connect", icon: "globe" },
-  { name: "users", label: "Users", icon: "user", needsRoot: true },
-  { name: "keys", label: "Keys", icon: "key", needsRoot: true },
-  { name: "webhooks", label: "Webhooks", icon: "link", needsRoot: true },
-  { name: "mirrors", label: "Mirrors", icon: "copy", needsRoot: true },
-  { name: "cluster", label: "Cluster", icon: "cluster", isHidden: () => !session.may_see_cluster },
+  { name: "my-keys", label: "My keys", icon: "lock", isShown: ownsKeys },
+  { name: "users", label: "Users", icon: "user", isShown: () => administers(ADMIN.identities) },
+  { name: "keys", label: "Keys", icon: "key", isShown: () => administers(ADMIN.identities) },
+  { name: "webhooks", label: "Webhooks", icon: "link", isShown: () => administers(ADMIN.buckets) },
+  { name: "mirrors", label: "Mirrors", icon: "copy", isShown: () => administers(ADMIN.mirrors) },
+  { name: "cluster", label: "Cluster", icon: "cluster", isShown: maySeeCluster },
 ];
+
+function maySeeCluster() {
+  return Boolean(session.is_root || session.may_see_cluster);
+}
 
 export function brand() {
   const logo = h("img", { src: "logo.svg", alt: "", width: 28, height: 28 });
@@ -48,7 +54,8 @@ function signedInAs() {
   const { access_key: accessKey, name, issuer, account } = session;
   const line = (tag, text, attributes) => h(tag, { title: text, ...attributes }, text);
   if (issuer) return [line("b", name), line("small", `Through ${issuer}`)];
-  if (name) return [line("b", name), line("small", `User in account ${account}`)];
+  const role = Object.values(ADMIN).some(administers) ? "Administrator" : `User in account ${account}`;
+  if (name) return [line("b", name), line("small", role)];
   const kind = session.is_root ? "Root key" : "Access key";
   return [line("span", accessKey, { class: "mono" }), line("small", kind)];
 }
@@ -57,7 +64,7 @@ function signedInAs() {
 export function shell(main, signOut) {
   const link = (section) =>
     h("a", { href: `#/${section.name}` }, icon(section.icon), section.label);
-  const isShown = (section) => session.is_root || !(section.needsRoot || section.isHidden?.());
+  const isShown = (section) => section.isShown?.() ?? true;
   const links = SECTIONS.filter(isShown).map(link);
   const identity = h(
     "div",

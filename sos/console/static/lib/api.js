@@ -1,7 +1,7 @@
 /** The client of the console's HTTP API, and the current login. */
 
 /**
- * The login: {access_key, name, issuer, is_root, csrf_token, node, version, is_demo, ...}.
+ * The login: {access_key, name, issuer, is_root, admin_actions, csrf_token, node, is_demo, ...}.
  * @type {Record<string, any>}
  */
 export const session = {};
@@ -76,7 +76,7 @@ export async function api(method, route, { body, signal } = {}) {
 }
 
 /**
- * Calls a route of the admin API as root: `admin("POST", "/keys", {body, signal})`.
+ * Calls a route of the admin API: `admin("POST", "/keys", {body, signal})`.
  * @type {(method: string, path: string, options?: CallOptions) => Promise<any>}
  */
 export function admin(method, path, { body, signal } = {}) {

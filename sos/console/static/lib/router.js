@@ -10,6 +10,7 @@ const ROUTES = [
   { pattern: /^\/(?<kind>users|groups|roles|policies)$/, page: "identities", section: "users" },
   { pattern: /^\/connect$/, page: "connect", section: "connect" },
   { pattern: /^\/keys$/, page: "keys", section: "keys" },
+  { pattern: /^\/my-keys$/, page: "own-keys", section: "my-keys" },
   { pattern: /^\/webhooks$/, page: "webhooks", section: "webhooks" },
   { pattern: /^\/mirrors$/, page: "mirrors", section: "mirrors" },
   { pattern: /^\/cluster$/, page: "cluster", section: "cluster" },

@@ -1,6 +1,7 @@
 /** A bucket's settings. Each card loads on its own, because a key may have access to only some. */
 
-import { api, encodeQuery, session } from "../lib/api.js";
+import { ADMIN, administers } from "../lib/administration.js";
+import { api, encodeQuery } from "../lib/api.js";
 import { fill, h } from "../lib/dom.js";
 import { disable, MIRROR_DELETION, permissions } from "../lib/permissions.js";
 import { navigate } from "../lib/router.js";
@@ -72,7 +73,7 @@ function cards(page, bucket) {
   const versioning = versioningCard(page, bucket);
   const feed = changeFeedCard(page, bucket.changes);
   return [
-    session.is_root && bucket.account !== "root" && otherAccountNotice(bucket),
+    administers(ADMIN.buckets) && bucket.account !== "root" && otherAccountNotice(bucket),
     bucket.is_mirror && notice("info", MIRROR_NOTICE),
     quotaCard(bucket, page.describe),
     pair(versioning.element, objectLockCard(page, versioning.refresh)),
@@ -107,7 +108,7 @@ function deleteCard({ name, may, describe }, isMirror) {
     navigate("#/buckets");
   };
   const remove = button("Delete bucket", { icon: "trash", kind: "danger", onclick });
-  const denial = session.is_root ? "" : may.reason("DeleteBucket");
+  const denial = administers(ADMIN.buckets) ? "" : may.reason("DeleteBucket");
   return card({
     title: "Delete this bucket",
     description: "The bucket and its settings are removed permanently.",

@@ -1,6 +1,7 @@
 /** The list of buckets, with their usage and quotas. */
 
-import { api, session } from "../lib/api.js";
+import { ADMIN, administers } from "../lib/administration.js";
+import { api } from "../lib/api.js";
 import { mirrorLabels } from "../lib/bucket-labels.js";
 import { fill, h } from "../lib/dom.js";
 import { formatBytes, formatCount, formatTime, plural, visible } from "../lib/format.js";
@@ -17,8 +18,8 @@ export async function render(container, _params, signal) {
   const content = h("div", { class: "stack" });
   const refresh = () => load(content, list);
   const create = async () => (await createBucketDialog()) && refresh();
-  // The root key creates and deletes buckets through the admin API, where no policy applies.
-  const ask = async (questions) => (session.is_root ? [] : denials(questions, signal));
+  // Administrators create and delete buckets through the admin API, which S3 does not decide.
+  const ask = async (questions) => (administers(ADMIN.buckets) ? [] : denials(questions, signal));
   const [createDenial] = await ask([{ operation: "CreateBucket" }]);
   const createButton = (label) =>
     disable(button(label, { icon: "plus", kind: "primary", onclick: create }), createDenial);

@@ -1,5 +1,6 @@
 /** What a program needs to use this store: the endpoint, a key, the certificate and a snippet. */
 
+import { ADMIN, adminDenial, administers, ownsKeys } from "../lib/administration.js";
 import { session } from "../lib/api.js";
 import { fill, h } from "../lib/dom.js";
 import { disable } from "../lib/permissions.js";
@@ -8,6 +9,7 @@ import { button, card, copyField, field, notice, pageHeader } from "../lib/ui.js
 import { codeChoice } from "./connect/code.js";
 import { CA_FILE, ENV_FILE, quote, SNIPPETS, TRUST_STEPS } from "./connect/snippets.js";
 import { createKey } from "./keys/dialogs.js";
+import { createOwnKey } from "./keys/own.js";
 import { checkbox, textInput, withCode } from "./shared/widgets.js";
 
 const LOCAL_ONLY =
@@ -42,9 +44,10 @@ function endpointCard() {
 }
 
 function keyCard() {
-  const create = button("Create key", { icon: "plus", kind: "primary", onclick: createKey });
-  const actions = disable(create, session.is_root ? "" : "Only the root key can create keys here.");
-  if (session.is_root) {
+  const onclick = administers(ADMIN.identities) ? createKey : createOwnKey;
+  const denial = ownsKeys() ? "" : adminDenial(ADMIN.identities);
+  const actions = disable(button("Create key", { icon: "plus", kind: "primary", onclick }), denial);
+  if (!denial) {
     const description = `Give each application its own key. Download ${ENV_FILE}, and load it:`;
     const load = `chmod 600 ${ENV_FILE} && . ./${ENV_FILE}`;
     return card({ title: "Key", description, actions }, h("pre", { tabindex: 0 }, load));

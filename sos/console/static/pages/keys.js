@@ -1,22 +1,25 @@
 /** The list of access keys. */
 
-import { session } from "../lib/api.js";
+import { ADMIN, administers } from "../lib/administration.js";
 import { fill, h } from "../lib/dom.js";
 import { formatTime, visible } from "../lib/format.js";
 import { badge, button, iconButton, load, notice, pageHeader } from "../lib/ui.js";
+import { Directory, USER } from "./identities/directory.js";
 import { createKey, limitKey, revokeKey, rotateKey } from "./keys/dialogs.js";
 import { ACCESS_LEVELS } from "./keys/limits-form.js";
+import { hasLimits, isReplaceable } from "./keys/requests.js";
 import { filteredTable } from "./shared/filtered-table.js";
 import { listKeys } from "./shared/listing.js";
-import { rootOnly, withCode } from "./shared/widgets.js";
+import { rightsCells } from "./shared/rights.js";
+import { notAllowed, withCode } from "./shared/widgets.js";
 
 const ONLY_ROOT =
   "There is only the root key so far. Give each application a key of its own, with only the " +
   "access that it needs. `sos key rotate-root` replaces the root key.";
 
 export async function render(container, _params, signal) {
-  if (!session.is_root) {
-    fill(container, pageHeader("Keys"), rootOnly("list, create and revoke access keys"));
+  if (!administers(ADMIN.identities)) {
+    fill(container, pageHeader("Keys"), notAllowed(ADMIN.identities));
     return;
   }
   const content = h("div", { class: "stack" });
@@ -25,8 +28,9 @@ export async function render(container, _params, signal) {
 
   async function list() {
     const rank = (key) => (!isActive(key) ? 2 : key.root ? 0 : 1);
+    const title = (key) => key.name || key.user || "";
     const rows = await listKeys(signal);
-    rows.sort((a, b) => rank(a) - rank(b) || a.name.localeCompare(b.name));
+    rows.sort((a, b) => rank(a) - rank(b) || title(a).localeCompare(title(b)));
     const searchText = (key) =>
       [key.name, key.user, key.access_key, key.account, ...key.buckets].join(" ");
     return [
@@ -46,50 +50,55 @@ function isActive(key) {
 }
 
 function columns(run) {
+  const rightsOf = rightsCells("key");
   const action = (key, iconName, verb, dialog) =>
     iconButton(iconName, `${verb} ${key.access_key}`, { title: verb, onclick: run(dialog, key) });
   const actions = (key) =>
     !key.root && [
       isActive(key) && action(key, "edit", "Limit", limitKey),
-      isActive(key) && !("user" in key) && action(key, "refresh", "Rotate", rotateKey),
+      isActive(key) && isReplaceable(key) && action(key, "refresh", "Rotate", rotateKey),
       key.enabled && action(key, "trash", "Revoke", revokeKey),
     ];
   const expires = (key) => formatTime(key.expires) || h("span", { class: "muted" }, "Never");
   return [
-    { label: "Key", cell: nameCell },
-    { label: "Access", class: "optional wraps", cell: accessCell },
+    { label: "Key", cell: (key) => nameCell(key, rightsOf) },
+    { label: "May", class: "optional wraps", cell: (key) => accessCell(key, rightsOf) },
     { label: "Account", class: "optional secondary", cell: (key) => key.account ?? "root" },
     { label: "Expires", class: "optional", cell: expires },
     { label: "Actions", class: "actions", cell: actions },
   ];
 }
 
-function nameCell(key) {
-  const name = key.root ? "Root key" : visible(key.name) || "Unnamed key";
+function nameCell(key, rightsOf) {
+  const name = key.root ? "Root key" : visible(key.name);
+  const owner = key.user && userLink(key);
   const state = !key.enabled ? badge("Revoked", "danger") : key.is_expired && badge("Expired");
   const inactive = key.active === false && badge("Inactive");
   return h(
     "div",
     { class: "two-lines" },
-    h("div", { class: "row" }, h("b", {}, name), state || inactive),
+    h("div", { class: "row" }, h("b", {}, name || owner || "Unnamed key"), name && owner, state || inactive),
     h("span", { class: "mono muted" }, key.access_key),
-    h("div", { class: "phone-only" }, accessCell(key)),
+    h("div", { class: "phone-only" }, accessCell(key, rightsOf)),
     key.expires && h("div", { class: "phone-only hint" }, `Until ${formatTime(key.expires)}`),
   );
 }
 
-function accessCell(key) {
-  const level = key.root ? "Manage the cluster" : ACCESS_LEVELS[key.access].label;
-  const policies = key.user ? `Policies of ${visible(key.user)}` : key.has_policy && "Its policy";
-  const scope = [
-    policies ? `At most: ${level}` : "",
+function userLink({ user, account = "root" }) {
+  return h("span", {}, "User ", new Directory(account).link(USER, user));
+}
+
+function accessCell(key, rightsOf) {
+  if (key.root) return "everything";
+  const limits = [
+    `Limit: ${ACCESS_LEVELS[key.access].label}`,
     key.buckets.length > 0 ? `in ${key.buckets.join(", ")}` : "in all buckets",
     key.prefixes.length > 0 ? `below ${key.prefixes.map(visible).join(", ")}` : "",
   ];
   return h(
     "div",
     { class: "two-lines" },
-    h("span", {}, policies || level),
-    !key.root && h("span", { class: "hint" }, scope.join(" ").trim()),
+    rightsOf(key.access_key),
+    hasLimits(key) && h("span", { class: "hint" }, limits.join(" ").trim()),
   );
 }

@@ -1,6 +1,7 @@
 /** The mirrors, live: the source time that each has reached, its lag and its error. */
 
-import { admin, api, session } from "../lib/api.js";
+import { ADMIN, administers } from "../lib/administration.js";
+import { admin, api } from "../lib/api.js";
 import { fill, h, keepingFocus } from "../lib/dom.js";
 import { formatBytes, formatExactTime, plural } from "../lib/format.js";
 import { bucketHref } from "../lib/router.js";
@@ -8,7 +9,7 @@ import { toast } from "../lib/toast.js";
 import { badge, button, emptyState, loadingState, notice, pageHeader, table } from "../lib/ui.js";
 import { poll, refill } from "./cluster/poll.js";
 import { mirrorReports } from "./mirror-reports.js";
-import { attempt, duration, rootOnly, withCode } from "./shared/widgets.js";
+import { attempt, duration, notAllowed, withCode } from "./shared/widgets.js";
 
 const INTERVAL_MS = 2000;
 const ALL_BUCKETS = "*";
@@ -31,8 +32,8 @@ const COLUMNS = [
 ];
 
 export function render(container, _params, signal) {
-  if (!session.is_root) {
-    fill(container, pageHeader("Mirrors"), rootOnly("see the mirrors"));
+  if (!administers(ADMIN.mirrors)) {
+    fill(container, pageHeader("Mirrors"), notAllowed(ADMIN.mirrors));
     return;
   }
   const outage = h("div", { class: "slot" }, loadingState());

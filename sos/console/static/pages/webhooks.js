@@ -1,11 +1,12 @@
 /** The webhooks, live: the lag, the last error, the gaps and the skipped events of each. */
 
-import { admin, api, session } from "../lib/api.js";
+import { ADMIN, administers } from "../lib/administration.js";
+import { admin, api } from "../lib/api.js";
 import { fill, h, keepingFocus } from "../lib/dom.js";
 import { formatCount, formatTime, plural } from "../lib/format.js";
 import { badge, button, emptyState, loadingState, notice, pageHeader, table } from "../lib/ui.js";
 import { poll, refill } from "./cluster/poll.js";
-import { attempt, duration, rootOnly, withCode } from "./shared/widgets.js";
+import { attempt, duration, notAllowed, withCode } from "./shared/widgets.js";
 import { addDialog, detailsDialog, findWebhook } from "./webhooks/dialogs.js";
 
 const INTERVAL_MS = 2000;
@@ -20,8 +21,8 @@ const COLUMNS = [
 ];
 
 export function render(container, _params, signal) {
-  if (!session.is_root) {
-    fill(container, pageHeader("Webhooks"), rootOnly("see the webhooks"));
+  if (!administers(ADMIN.buckets)) {
+    fill(container, pageHeader("Webhooks"), notAllowed(ADMIN.buckets));
     return;
   }
   const outage = h("div", { class: "slot" }, loadingState());

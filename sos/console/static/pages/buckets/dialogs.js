@@ -1,6 +1,7 @@
 /** The dialogs that create, open and delete a bucket. Each resolves to null if it is cancelled. */
 
-import { admin, session } from "../../lib/api.js";
+import { ADMIN, administers } from "../../lib/administration.js";
+import { admin } from "../../lib/api.js";
 import { formDialog } from "../../lib/dialog.js";
 import { fill, h } from "../../lib/dom.js";
 import { plural } from "../../lib/format.js";
@@ -30,11 +31,11 @@ const MIRRORS_STOP = "This bucket is mirrored. Each mirror keeps its last copy, 
 export function createBucketDialog() {
   const name = textInput({ required: true, maxlength: 63 });
   const protection = select(PROTECTIONS);
-  // The root key cannot configure the buckets of other accounts.
+  // An administrator cannot configure the buckets of other accounts.
   const onchange = () => showField(protection, account.value === "root");
   const account = select([["root", "root"]], { onchange });
   const accountField = h("div", { class: "slot" });
-  if (session.is_root) {
+  if (administers(ADMIN.buckets) && administers(ADMIN.identities)) {
     const offer = (names) => {
       fill(account, names.map((text) => h("option", {}, text)));
       if (names.length > 1) fill(accountField, field("Account", account, "The bucket's owner."));
@@ -53,7 +54,7 @@ export function createBucketDialog() {
       const bucket = name.value.trim();
       const body = { name: bucket, account: account.value };
       const wanted = protection.disabled ? "" : protection.value;
-      if (session.is_root && !wanted) await admin("POST", "/buckets", { body });
+      if (administers(ADMIN.buckets) && !wanted) await admin("POST", "/buckets", { body });
       else await createThroughS3(bucket, wanted);
       toast(`Created the bucket ${bucket}.`);
     },
@@ -108,7 +109,7 @@ export function deleteBucketDialog(bucket) {
       hasHistory && notice("warning", HISTORY_LOSS),
       mirrors.length > 0 && notice("warning", h("p", {}, MIRRORS_STOP), mirrors.map(remoteLine)),
       isEmpty && !("objects" in bucket && "snapshots" in bucket) && h("p", {}, UNKNOWN_CONTENTS),
-      !isEmpty && (session.is_root ? forceLabel : h("p", {}, "Delete its contents first.")),
+      !isEmpty && (administers(ADMIN.buckets) ? forceLabel : h("p", {}, "Delete its contents first.")),
       field("Type the bucket's name to confirm", typed),
       progress,
     ],
@@ -116,11 +117,11 @@ export function deleteBucketDialog(bucket) {
     isDanger: true,
     async submit(signal) {
       if (typed.value.trim() !== name) throw new Error(`Type ${name} to confirm.`);
-      if (session.is_root && !isEmpty && !force.checked) {
+      if (administers(ADMIN.buckets) && !isEmpty && !force.checked) {
         throw new Error("The bucket is not empty. Select the option to delete its contents, too.");
       }
-      const deletion = session.is_root
-        ? deleteAsRoot({ name, force: force.checked }, signal, report)
+      const deletion = administers(ADMIN.buckets)
+        ? deleteInSteps({ name, force: force.checked }, signal, report)
         : s3("DELETE", { bucket: name });
       await deletion.finally(() => report(null));
       toast(`Deleted the bucket ${name}.`);
@@ -129,7 +130,7 @@ export function deleteBucketDialog(bucket) {
 }
 
 /** Each request takes a few steps of the deletion. Closing the dialog stops it. */
-async function deleteAsRoot(request, signal, onProgress) {
+async function deleteInSteps(request, signal, onProgress) {
   let answer = { position: null };
   for (;;) {
     const body = { ...request, position: answer.position };

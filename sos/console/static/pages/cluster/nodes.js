@@ -1,5 +1,6 @@
 /** One card for each node: its role, its replicas, its disks, and its progress in catching up. */
 
+import { ADMIN, administers } from "../../lib/administration.js";
 import { session } from "../../lib/api.js";
 import { fill, h } from "../../lib/dom.js";
 import { formatBytes, plural, visible } from "../../lib/format.js";
@@ -34,7 +35,7 @@ export function nodeCards() {
 function nodeCard(name) {
   const heading = h("div", { class: "row" });
   const body = h("div", { class: "card-body stack" });
-  const control = session.is_demo && session.is_root ? demoButton(name) : null;
+  const control = session.is_demo && administers(ADMIN.cluster) ? demoButton(name) : null;
   const header = h("header", { class: "card-header" }, heading, control?.element);
   const element = h("section", { class: "card node", "aria-label": `Node ${name}` }, header, body);
 

@@ -1,6 +1,7 @@
 /** The card with each node's scrub progress, and the button that starts a scrub. */
 
-import { admin, session } from "../../lib/api.js";
+import { ADMIN, adminDenial } from "../../lib/administration.js";
+import { admin } from "../../lib/api.js";
 import { h } from "../../lib/dom.js";
 import { formatTime, plural } from "../../lib/format.js";
 import { disable } from "../../lib/permissions.js";
@@ -24,7 +25,7 @@ export function scrubCard() {
       }),
   });
   const description = "Verifies and repairs every replica.";
-  const actions = disable(start, session.is_root ? "" : "Only the root key can start a scrub.");
+  const actions = disable(start, adminDenial(ADMIN.cluster));
   const update = ({ scrub, status }) => {
     const shown = scrub.nodes.map((row) => scrubRow(row, memberLabel(status, row.name)));
     refill(rows, shown.length > 0 ? shown : "No node has reported yet.");

@@ -4,10 +4,10 @@
  */
 
 import { h } from "../../lib/dom.js";
-import { formatTime } from "../../lib/format.js";
+import { formatTime, visible } from "../../lib/format.js";
 import { badge, button, card, iconButton, table } from "../../lib/ui.js";
 import { section } from "../settings/section.js";
-import { confirm, editPolicy, newPolicy, pick, showKey } from "./dialogs.js";
+import { confirm, editPolicy, newPolicy, pick, setAccess, showKey } from "./dialogs.js";
 import { GROUP, POLICY, ROLE, USER } from "./directory.js";
 import { muted, pagedTable, policyView } from "./widgets.js";
 
@@ -98,16 +98,23 @@ export function inlineCard(entry, policies) {
     return h("div", {}, h("div", { class: "row spread" }, heading), policyView(text));
   }
 
-  const actions = addButton(entry, "Add inline policy", () => newPolicy("Add inline policy", add));
+  const actions = [
+    entry.kind !== ROLE && addButton(entry, "Set bucket access", () => setAccess(entry)),
+    addButton(entry, "Add inline policy", () => newPolicy("Add inline policy", add)),
+  ];
   const content = policies.length > 0 ? policies.map(item) : muted("None.");
   return card({ title: "Inline policies", actions }, content);
 }
 
+export function keyStateBadge({ Status, Expiration }) {
+  const isExpired = Expiration && new Date(Expiration) <= new Date();
+  return Status !== "Active" && badge(isExpired ? "Expired" : "Disabled", "danger");
+}
+
 export function keysCard(entry, keys) {
-  function name({ AccessKeyId, Status, Expiration }) {
-    const isExpired = Expiration && new Date(Expiration) <= new Date();
-    const state = Status !== "Active" && badge(isExpired ? "Expired" : "Disabled", "danger");
-    return h("div", { class: "row" }, h("span", { class: "mono" }, AccessKeyId), state);
+  function name(key) {
+    const id = h("span", { class: "mono" }, key.AccessKeyId);
+    return h("div", { class: "row" }, id, visible(key.Description ?? ""), keyStateBadge(key));
   }
 
   function controls({ AccessKeyId, Status: current }) {

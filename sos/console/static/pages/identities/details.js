@@ -9,11 +9,13 @@ import { icon } from "../../lib/icons.js";
 import { navigate } from "../../lib/router.js";
 import { toast } from "../../lib/toast.js";
 import { badge, button, card, facts, load, pageHeader } from "../../lib/ui.js";
+import { rightsCells } from "../shared/rights.js";
 import { duration } from "../shared/widgets.js";
 import * as cards from "./cards.js";
 import { confirm } from "./dialogs.js";
 import { GROUP, isBuiltIn, POLICY, ROLE, USER } from "./directory.js";
 import { explainCard } from "./explain.js";
+import { endUserSessionsButton } from "./sessions.js";
 
 const DELETION_EFFECTS = {
   User: "Its keys, sessions and inline policies end with it.",
@@ -68,7 +70,11 @@ async function identityPage(entry) {
   const readTrust = async () => (await run("GetRole")).Role.AssumeRolePolicyDocument;
   const saveTrust = (PolicyDocument) => run("UpdateAssumeRolePolicy", { PolicyDocument });
   return [
-    summary(entry, identity, [statusButton(entry, identity.Enabled), deleteButton(entry)]),
+    summary(entry, identity, [
+      kind === USER && endUserSessionsButton(entry),
+      statusButton(entry, identity.Enabled),
+      deleteButton(entry),
+    ]),
     kind === USER && cards.keysCard(entry, details.AccessKeys),
     kind === ROLE && cards.documentCard(entry, "Trust policy", readTrust, saveTrust),
     h(
@@ -103,6 +109,7 @@ async function policyPage(entry) {
 function summary({ directory, kind }, row, actions) {
   const pairs = [
     ["State", stateBadge(kind, row)],
+    ["May", kind !== POLICY && rightsCells(kind.noun, directory.account)(row[kind.nameField])],
     ["ARN", h("span", { class: "mono" }, row.Arn)],
     ["Account", directory.account],
     ["Description", visible(row.Description ?? "")],

@@ -3,8 +3,11 @@
 import { formDialog } from "../../lib/dialog.js";
 import { h } from "../../lib/dom.js";
 import { toast } from "../../lib/toast.js";
-import { field } from "../../lib/ui.js";
+import { facts, field } from "../../lib/ui.js";
 import { showSecret } from "../keys/dialogs.js";
+import { grantForm, POLICY_LEVELS } from "../keys/limits-form.js";
+import { pairOf } from "../keys/requests.js";
+import { rightsCells } from "../shared/rights.js";
 import { checkbox, textInput } from "../shared/widgets.js";
 import { POLICY, ROLE, USER } from "./directory.js";
 import { namePicker, policyEditor } from "./widgets.js";
@@ -14,25 +17,36 @@ const EXAMPLE_POLICY = allowing({
   Resource: ["arn:aws:s3:::my-bucket", "arn:aws:s3:::my-bucket/*"],
 });
 const EXAMPLE_TRUST = allowing({ Principal: { AWS: "ARN OF A USER" }, Action: "sts:AssumeRole" });
+// A stored policy may have the same name, so only the ARN is certain to mean the built-in one.
+const ADMINISTRATOR_ARN = "arn:aws:iam::aws:policy/SOSAdministrator";
+
+/** Only the root account has administrators. */
+function levelsIn({ account }) {
+  const none = { label: "None yet", hint: "Only what its policies allow." };
+  const administrator = { label: "Administrator", hint: "Manage users, keys, data and mirrors." };
+  return { ...POLICY_LEVELS, ...(account === "root" && { administrator }), none };
+}
 
 function allowing(statement) {
   return JSON.stringify({ Version: "2012-10-17", Statement: [{ Effect: "Allow", ...statement }] });
 }
 
-/** Creates a user, group or role with its first policy and key, or creates a policy. */
+/** Creates a user, group or role with its first rights and key, or creates a policy. */
 export async function create(directory, kind) {
   if (kind === POLICY) return newPolicy("Create policy", (v) => directory.run("CreatePolicy", v));
   const name = textInput({ required: true });
   const [policy, suggestions] = namePicker(directory, POLICY);
+  const grant = kind === ROLE ? null : grantForm(levelsIn(directory), "none");
   const trust = policyEditor(EXAMPLE_TRUST);
   const [wantsKey, keyLabel] = checkbox("Create an access key");
   wantsKey.checked = kind === USER;
   const results = await formDialog({
     title: `Create ${kind.noun}`,
-    kind: kind === ROLE ? "wide" : "",
+    kind: "wide",
     content: [
       field("Name", name, "Letters, digits and + = , . @ _ -"),
-      field("Policy", policy, "Optional, such as read-only or read-write."),
+      grant?.fields,
+      field("Policy", policy, "Optional, such as read-only. Its rights are added."),
       suggestions,
       kind === USER && keyLabel,
       kind === ROLE && field("Trust policy", trust, "Says who may assume the role."),
@@ -41,9 +55,13 @@ export async function create(directory, kind) {
     async submit() {
       const named = { [kind.nameField]: name.value.trim() };
       const AssumeRolePolicyDocument = kind === ROLE ? trust.value : undefined;
-      const PolicyArn = policy.value.trim();
+      const access = grant?.read();
+      const policies = [policy.value.trim(), grant?.level() === "administrator" && ADMINISTRATOR_ARN];
       const actions = [[`Create${kind.title}`, { ...named, AssumeRolePolicyDocument }]];
-      if (PolicyArn) actions.push([`Attach${kind.title}Policy`, { ...named, PolicyArn }]);
+      if (access) actions.push([`Put${kind.title}Access`, { ...named, ...access }]);
+      for (const PolicyArn of policies.filter(Boolean)) {
+        actions.push([`Attach${kind.title}Policy`, { ...named, PolicyArn }]);
+      }
       if (wantsKey.checked) actions.push(["IssueAccessKey", named]);
       const created = await directory.runAll(actions);
       toast(`Created ${name.value.trim()}.`);
@@ -54,8 +72,23 @@ export async function create(directory, kind) {
   return results;
 }
 
-export function showKey({ AccessKey }) {
-  showSecret({ access_key: AccessKey.AccessKeyId, secret_key: AccessKey.SecretAccessKey });
+export function showKey(result) {
+  showSecret(pairOf(result));
+}
+
+export function setAccess({ directory, kind, name, run }) {
+  const grant = grantForm(POLICY_LEVELS, "read");
+  const effect = "This replaces the earlier buckets and prefixes. Other policies stay.";
+  const current = facts([["May now", rightsCells(kind.noun, directory.account)(name)]]);
+  // The form starts empty, and saving it unchanged must not open every bucket.
+  Object.assign(grant.buckets, { required: true, placeholder: "" });
+  return formDialog({
+    title: "Set bucket access",
+    kind: "wide",
+    content: [current, h("p", {}, effect), grant.fields],
+    submitLabel: "Save",
+    submit: () => run("Put{}Access", grant.read()),
+  });
 }
 
 /** Asks for a name and a document, and calls `save({PolicyName, PolicyDocument})`. */

@@ -10,6 +10,9 @@ import { listAccountNames } from "../shared/listing.js";
 import { checkbox } from "../shared/widgets.js";
 import { credentialDownloads } from "./credentials.js";
 import { limitsForm, newKeyForm } from "./limits-form.js";
+import { issueKey, replaceKey } from "./requests.js";
+
+const ONLY_NARROWS = "Policies decide what this key may do. These limits can only narrow that.";
 
 export async function createKey() {
   const accounts = await listAccountNames().catch((error) => toast(error.message, "danger"));
@@ -20,7 +23,7 @@ export async function createKey() {
     kind: "wide",
     content: form.fields,
     submitLabel: "Create",
-    submit: () => admin("POST", "/keys", { body: form.read() }),
+    submit: () => issueKey(form.read()),
   });
   if (pair) showSecret(pair);
   return Boolean(pair);
@@ -31,7 +34,11 @@ export function limitKey(key) {
   return formDialog({
     title: "Limit key",
     kind: "wide",
-    content: [h("p", {}, describe(key), " keeps its secret. Changes apply at once."), form.fields],
+    content: [
+      h("p", {}, describe(key), " keeps its secret. Changes apply at once."),
+      "user" in key && notice("info", ONLY_NARROWS),
+      form.fields,
+    ],
     submitLabel: "Save",
     async submit() {
       await admin("POST", "/keys/limit", { body: { access_key: key.access_key, ...form.read() } });
@@ -42,12 +49,15 @@ export function limitKey(key) {
 
 export async function rotateKey(key) {
   const [revokesOld, revokeLabel] = checkbox("Revoke the old key now");
+  // Ending this login would close the dialog that holds the only copy of the new secret.
+  const isInUse = key.access_key === session.access_key;
+  const choice = isInUse ? notice("info", "Sign in with the new key, then revoke this one.") : revokeLabel;
   const text = " gets a replacement with the same limits, and a new access key and secret.";
   const pair = await formDialog({
     title: "Rotate key",
-    content: [h("p", {}, describe(key), text), revokeLabel],
+    content: [h("p", {}, describe(key), text), choice],
     submitLabel: "Rotate",
-    submit: () => admin("POST", "/keys/rotate", { body: { access_key: key.access_key } }),
+    submit: () => replaceKey(key),
   });
   if (!pair) return false;
   const outcome = h("div", { class: "slot" });

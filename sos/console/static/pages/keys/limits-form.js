@@ -1,14 +1,26 @@
-/** The fields that set an access key's name and limits. */
+/** The fields that set what a key or a user may do. */
 
 import { h, uniqueId } from "../../lib/dom.js";
 import { field } from "../../lib/ui.js";
 import { select, textInput } from "../shared/widgets.js";
 import { limitWarnings } from "./warnings.js";
 
-export const ACCESS_LEVELS = {
+/** The levels for which the node writes a policy. Neither can destroy history. */
+export const POLICY_LEVELS = {
   read: { label: "Read only", hint: "List and download objects." },
-  write: { label: "Read and write", hint: "Also upload and delete objects." },
-  admin: { label: "Manage buckets", hint: "Also create, configure and delete buckets." },
+  write: { label: "Read and write", hint: "Also upload and delete objects. Cannot destroy history." },
+};
+/** The levels of `sos key limit`. */
+export const ACCESS_LEVELS = {
+  read: POLICY_LEVELS.read,
+  write: { label: "Write and purge", hint: "Can also delete old versions permanently." },
+  admin: { label: "Manage buckets", hint: "Can also delete buckets, snapshots and history." },
+};
+const NEW_KEY_LEVELS = {
+  read: ACCESS_LEVELS.read,
+  application: { ...POLICY_LEVELS.write, hint: `${POLICY_LEVELS.write.hint} Gets a user of its own.` },
+  write: ACCESS_LEVELS.write,
+  admin: ACCESS_LEVELS.admin,
 };
 
 const DAY_S = 86400;
@@ -18,18 +30,52 @@ const LIFETIMES = [
   [DAY_S, "In 1 day"],
   ...[7, 30, 90, 365].map((days) => [days * DAY_S, `In ${days} days`]),
 ];
-const NEW_KEY = { name: "", access: "write", buckets: [], prefixes: [] };
+const NEW_KEY = { name: "", access: "application", buckets: [], prefixes: [] };
 
 /** Returns the fields that can be changed later, and `read()`, which returns their values. */
-export function limitsForm(key = NEW_KEY) {
+export function limitsForm(key, levels = ACCESS_LEVELS) {
   const name = textInput({ maxlength: 64, value: key.name, placeholder: "nightly-backup" });
-  const access = accessChoice(key.access);
+  const access = accessChoice(levels, key.access);
+  const scope = scopeForm(key);
+  const read = () => ({ name: name.value.trim(), access: chosenIn(access), ...scope.read() });
+  return { fields: [field("Name", name), access, scope.fields], read };
+}
+
+/**
+ * A choice among `levels`. Only POLICY_LEVELS have buckets and prefixes: for these, `read()` returns
+ * the arguments of PutUserAccess, and otherwise null.
+ */
+export function grantForm(levels, current) {
+  const access = accessChoice(levels, current);
+  const scope = scopeForm(NEW_KEY);
+  const details = h("div", { class: "stack" }, scope.fields);
+  const level = () => chosenIn(access);
+
+  function update() {
+    details.hidden = !(level() in POLICY_LEVELS);
+  }
+
+  function read() {
+    if (details.hidden) return null;
+    const { buckets, prefixes } = scope.read();
+    return { Access: level(), Buckets: buckets, Prefixes: prefixes };
+  }
+
+  access.addEventListener("change", update);
+  update();
+  return { fields: [access, details], buckets: scope.buckets, level, read };
+}
+
+/** The value is a number of seconds, or empty. */
+export function lifetimeChoice() {
+  return select(LIFETIMES);
+}
+
+function scopeForm(key) {
   const buckets = linesInput(key.buckets, "All buckets");
   const prefixes = linesInput(key.prefixes, "All objects");
   const original = prefixes.value;
   const fields = [
-    field("Name", name),
-    access,
     h(
       "div",
       { class: "grid" },
@@ -39,20 +85,18 @@ export function limitsForm(key = NEW_KEY) {
     limitWarnings(buckets, prefixes),
   ];
   const read = () => ({
-    name: name.value.trim(),
-    access: access.querySelector(":checked").value,
     buckets: bucketNames(buckets.value),
     // An existing prefix may contain a line break, and splitting it would widen the key's access.
     prefixes: prefixes.value === original ? key.prefixes : prefixes.value.match(/[^\n]+/g) ?? [],
   });
-  return { fields, read };
+  return { fields, buckets, read };
 }
 
 /** Like `limitsForm`, with the fields that are fixed once the key exists. */
 export function newKeyForm(accounts) {
-  const limits = limitsForm();
+  const limits = limitsForm(NEW_KEY, NEW_KEY_LEVELS);
   const account = select(accounts.map((name) => [name, name]));
-  const lifetime = select(LIFETIMES);
+  const lifetime = lifetimeChoice();
   const fixed = h("div", { class: "grid" }, field("Account", account), field("Expires", lifetime));
   const read = () => ({
     ...limits.read(),
@@ -75,7 +119,11 @@ function linesInput(lines, placeholder) {
   return h("textarea", { ...attributes, placeholder, value: lines.join("\n") });
 }
 
-function accessChoice(current) {
+function chosenIn(choice) {
+  return choice.querySelector(":checked").value;
+}
+
+function accessChoice(levels, current) {
   const name = uniqueId();
   const choice = ([value, { label, hint }]) =>
     h(
@@ -84,6 +132,6 @@ function accessChoice(current) {
       h("input", { type: "radio", name, value, checked: value === current }),
       h("span", { class: "two-lines" }, h("b", {}, label), h("span", { class: "hint" }, hint)),
     );
-  const choices = h("div", { class: "choices" }, Object.entries(ACCESS_LEVELS).map(choice));
+  const choices = h("div", { class: "choices" }, Object.entries(levels).map(choice));
   return h("fieldset", {}, h("legend", {}, "Access"), choices);
 }

@@ -14,7 +14,8 @@ export function limitWarnings(buckets, prefixes) {
   const listing = api("GET", "buckets").catch(() => null);
 
   async function update() {
-    const existing = (await listing)?.buckets.map((bucket) => bucket.name);
+    const listed = await listing;
+    const existing = listed?.may_list !== false && listed?.buckets.map((bucket) => bucket.name);
     const isMissing = (name) => name && existing && !existing.includes(name);
     const missing = buckets.value.split(/[\s,]+/).filter(isMissing);
     const warnings = [

@@ -1,6 +1,7 @@
 /** The card that enables a bucket's change feed, and sets how long it keeps events. */
 
-import { admin, session } from "../../lib/api.js";
+import { ADMIN, adminDenial } from "../../lib/administration.js";
+import { admin } from "../../lib/api.js";
 import { formDialog } from "../../lib/dialog.js";
 import { fill, h } from "../../lib/dom.js";
 import { formatPeriod } from "../../lib/format.js";
@@ -20,7 +21,7 @@ const CURSORS_EXPIRE =
  */
 export function changeFeedCard({ name, describe }, feed) {
   const [state, explanation] = [h("div"), h("p", { class: "muted" })];
-  const reason = session.is_root ? "" : "Only the root key can configure the change feed.";
+  const reason = adminDenial(ADMIN.buckets);
   const start = disable(button("", { onclick: enable }), reason);
   const stop = disable(button("Disable change feed", { onclick: confirmDisabling }), reason);
 

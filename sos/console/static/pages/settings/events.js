@@ -1,6 +1,7 @@
 /** The rules that send a bucket's events to webhooks. */
 
-import { admin, session } from "../../lib/api.js";
+import { ADMIN, administers } from "../../lib/administration.js";
+import { admin } from "../../lib/api.js";
 import { h } from "../../lib/dom.js";
 import { xml } from "../../lib/s3.js";
 import { field, notice } from "../../lib/ui.js";
@@ -76,7 +77,7 @@ function describe(rule) {
 
 async function form(rule, signal) {
   const { destination, arn, types, filters } = parseRule(rule);
-  const webhook = session.is_root ? await webhookChoice(arn, signal) : webhookInput(arn);
+  const webhook = administers(ADMIN.buckets) ? await webhookChoice(arn, signal) : webhookInput(arn);
   const families = FAMILIES.map((family) => familyOptions(family, types));
   const prefix = textInput({ placeholder: "Any", value: filters.prefix });
   const suffix = textInput({ placeholder: "Any", value: filters.suffix });
@@ -127,7 +128,7 @@ async function webhookChoice(current, signal) {
   return { content, read: () => choice.value };
 }
 
-/** Only the root key may list the webhooks. */
+/** Only administrators may list the webhooks. */
 function webhookInput(current) {
   const input = textInput({ required: true, value: current });
 

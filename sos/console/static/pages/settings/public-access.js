@@ -1,6 +1,7 @@
 /** The card that lets anyone read a bucket, or a prefix of it, without a key. */
 
-import { admin, api, session } from "../../lib/api.js";
+import { ADMIN, administers } from "../../lib/administration.js";
+import { admin, api } from "../../lib/api.js";
 import { formDialog } from "../../lib/dialog.js";
 import { fill, h } from "../../lib/dom.js";
 import { visible } from "../../lib/format.js";
@@ -35,8 +36,8 @@ export function publicAccessCard({ may, describe }, bucket, onChange) {
 
   async function change(isPublic, prefix) {
     const { name } = bucket;
-    // Through S3, the root key could not change the buckets of other accounts.
-    await (session.is_root
+    // Through S3, an administrator could not change the buckets of other accounts.
+    await (administers(ADMIN.buckets)
       ? admin("POST", `/buckets/${isPublic ? "public" : "private"}`, { body: { name, prefix } })
       : api("POST", "public", { body: { bucket: name, is_public: isPublic, prefix } }));
     const ignoreDenial = (error) => error.status === 403 || Promise.reject(error);
@@ -63,7 +64,7 @@ export function publicAccessCard({ may, describe }, bucket, onChange) {
     });
   }
 
-  if (!session.is_root) {
+  if (!administers(ADMIN.buckets)) {
     may.guard(open, "PutBucketPolicy");
     // Depending on its other statements, the policy is either replaced or deleted.
     if (may.reason("DeleteBucketPolicy")) may.guard(close, "PutBucketPolicy");

@@ -1,6 +1,7 @@
 /** The card with a bucket's usage and quota. */
 
-import { admin, session } from "../../lib/api.js";
+import { ADMIN, administers } from "../../lib/administration.js";
+import { admin } from "../../lib/api.js";
 import { formDialog } from "../../lib/dialog.js";
 import { fill, h } from "../../lib/dom.js";
 import { formatBytes, formatCount } from "../../lib/format.js";
@@ -20,7 +21,7 @@ export function quotaCard(bucket, describe) {
       bucket = await describe();
       fill(body, usage(bucket));
     });
-  const actions = session.is_root && button("Edit quota", { icon: "edit", onclick });
+  const actions = administers(ADMIN.buckets) && button("Edit quota", { icon: "edit", onclick });
   const description =
     "A quota counts old versions and uploaded parts, but not history. Deletes always work.";
   return card({ title: "Usage and quota", description, actions }, body);
@@ -41,7 +42,7 @@ function usage(bucket) {
       stat("Unfinished uploads", formatCount(bucket.uploads), partBytes),
     ),
     bars.length > 0 ? h("div", { class: "grid" }, bars) : h("p", {}, "This bucket has no quota."),
-    !session.is_root && h("p", { class: "hint" }, "Only the root key can change a quota."),
+    !administers(ADMIN.buckets) && h("p", { class: "hint" }, "Only an administrator can change a quota."),
   ];
 }
 

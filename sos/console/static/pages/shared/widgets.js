@@ -1,5 +1,6 @@
 /** Small components of the bucket, key and cluster pages. css/pages.css has their styles. */
 
+import { adminDenial } from "../../lib/administration.js";
 import { fill, h } from "../../lib/dom.js";
 import { emptyState, notice, progressBar } from "../../lib/ui.js";
 
@@ -43,10 +44,10 @@ export function checkbox(text) {
   return [input, h("label", { class: "check" }, input, text)];
 }
 
-/** The state of a page that only the root key may use. */
-export function rootOnly(subject) {
-  const text = `Only the root key can ${subject}. Sign out, and sign in with the root key.`;
-  return h("div", { class: "card" }, emptyState("lock", "This page needs the root key", text));
+/** The state of a page whose administrative action the login lacks. */
+export function notAllowed(action) {
+  const state = emptyState("lock", "This page is for administrators", adminDenial(action));
+  return h("div", { class: "card" }, state);
 }
 
 /** Runs `action` while `control` is busy, and shows a failure in the element `failure`. */

@@ -1,0 +1,39 @@
+/** The requests for the keys of the user who is signed in, and the dialog that creates one. */
+
+import { admin } from "../../lib/api.js";
+import { formDialog } from "../../lib/dialog.js";
+import { field } from "../../lib/ui.js";
+import { textInput } from "../shared/widgets.js";
+import { showSecret } from "./dialogs.js";
+import { grantForm, lifetimeChoice, POLICY_LEVELS } from "./limits-form.js";
+import { expirationIn, pairOf } from "./requests.js";
+
+const LEVELS = {
+  ...POLICY_LEVELS,
+  all: { label: "All my rights", hint: "For yourself, such as to replace the key of this login." },
+};
+
+/** Resolves to {results, rights}. */
+export function runOnOwnKeys(action, values = {}) {
+  return admin("POST", "/iam/own", { body: { actions: [{ action, arguments: values }] } });
+}
+
+export async function createOwnKey() {
+  const name = textInput({ maxlength: 64, placeholder: "nightly-backup" });
+  const grant = grantForm(LEVELS, "write");
+  const lifetime = lifetimeChoice();
+  const reply = await formDialog({
+    title: "Create key",
+    kind: "wide",
+    content: [field("Name", name), grant.fields, field("Expires", lifetime)],
+    submitLabel: "Create",
+    submit: () =>
+      runOnOwnKeys("IssueAccessKey", {
+        Description: name.value.trim(),
+        Expiration: expirationIn(Number(lifetime.value)),
+        ...grant.read(),
+      }),
+  });
+  if (reply) showSecret(pairOf(reply.results[0]));
+  return reply;
+}

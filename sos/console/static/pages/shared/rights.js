@@ -1,0 +1,50 @@
+/** Shows what users, groups, roles and keys may do. The node evaluates their policies. */
+
+import { admin } from "../../lib/api.js";
+import { fill, h } from "../../lib/dom.js";
+import { visible } from "../../lib/format.js";
+import { badge } from "../../lib/ui.js";
+
+const NAMES_MAX = 20; // in one request, as in sos/admin/console_messages.py
+
+export function rightsView({ lines, policies, can_destroy_history: canDestroy }) {
+  return h(
+    "div",
+    { class: "two-lines rights" },
+    lines.map((line) => h("div", {}, visible(line))),
+    policies.length > 0 && h("span", { class: "hint" }, `Policies: ${policies.join(", ")}`),
+    canDestroy && h("div", {}, badge("Can destroy history", "warning")),
+  );
+}
+
+/**
+ * Returns a function that gives an element for a name, which fills itself. The rows that are drawn
+ * together share requests, and each name is asked for once.
+ */
+export function rightsCells(kind, account) {
+  const answers = new Map();
+  let unsent = [];
+  /** @type {Promise<any>} */
+  let latest = Promise.resolve();
+
+  function ask(name) {
+    if (unsent.length === 0 || unsent.length === NAMES_MAX) {
+      const batch = [];
+      const send = () => admin("POST", "/iam/rights", { body: { kind, account, names: batch.splice(0) } });
+      unsent = batch;
+      latest = latest.then(send, send);
+    }
+    unsent.push(name);
+    return latest.then(({ rights }) => Object.hasOwn(rights, name) && rights[name]);
+  }
+
+  return (name) => {
+    if (!answers.has(name)) answers.set(name, ask(name));
+    const element = h("div", {}, h("span", { class: "muted" }, "…"));
+    answers.get(name).then(
+      (rights) => fill(element, rights ? rightsView(rights) : "No longer exists"),
+      (error) => fill(element, `Unknown: ${error.message}`),
+    );
+    return element;
+  };
+}

@@ -1,0 +1,171 @@
+"""A named administrator and a user of one bucket work without the root key."""
+
+from __future__ import annotations
+
+import uuid
+from contextlib import closing
+
+import boto3
+import pytest
+from botocore.exceptions import ClientError
+from playwright.sync_api import expect
+
+from tests.console.test_identities import card, submit
+from tests.console.test_keys import MARKUP, press, take_shown_pair, write_outcome
+from tests.support.browser import PHONE, overflows_sideways, visit
+from tests.support.cluster.identity import allow, policy
+
+
+def create_user(page, name, level, **fields):
+    visit(page, "/users")
+    press(page, "Create user")
+    page.get_by_role("radio", name=level).check()
+    for label, value in {"Name": name, **fields}.items():
+        page.get_by_label(label, exact=True).fill(value)
+    press(page, "Create")
+    return take_shown_pair(page)
+
+
+def sections(page):
+    return page.get_by_role("navigation", name="Main").get_by_role("link")
+
+
+def row(page, text):
+    return page.get_by_role("row").filter(has_text=text)
+
+
+@pytest.fixture
+def administrator(page, open_console):
+    """The page of an administrator whom root has created in the console."""
+    return open_console(create_user(page, f"ops-{uuid.uuid4().hex[:6]}", "Administrator"))
+
+
+def test_administrator_manages_a_bucket_and_opens_every_page(administrator, s3):
+    page = administrator
+    visit(page, "/buckets")
+    expect(sections(page)).to_have_text(
+        ["Buckets", "Connect", "My keys", "Users", "Keys", "Webhooks", "Mirrors", "Cluster"]
+    )
+    submit(page, "Create bucket", "Create", {"Name": "team"})
+    page.get_by_role("link", name="Settings of team").click()
+    s3.put_object(Bucket="team", Key="a", Body=b"a")
+    submit(page, "Edit quota", "Save", {"Object limit": "5"})
+    expect(page.get_by_text("1 of 5 objects")).to_be_visible()
+    press(page, "Delete bucket")
+    page.get_by_label("Also delete everything").check()
+    page.get_by_label("Type the bucket's name").fill("team")
+    press(page, "Delete")
+    expect(page.get_by_text("Deleted the bucket team.")).to_be_visible()
+    assert "team" not in [each["Name"] for each in s3.list_buckets()["Buckets"]]
+    for name in ("mirrors", "webhooks"):
+        visit(page, f"/{name}")
+        expect(page.get_by_text(f"No {name} yet")).to_be_visible()
+    visit(page, "/cluster")
+    press(page, "Start scrub")
+    expect(page.get_by_text("is now verifying its replicas")).to_be_visible()
+
+
+def test_navigation_follows_a_single_action(page, open_console):
+    keys = create_user(page, "second-site", "None yet")
+    page.get_by_role("link", name="second-site").click()
+    document = policy(allow("sos:AdminMirrors"))
+    submit(page, "Add inline policy", "Create", {"Name": "mirrors", "Document": document})
+    expect(card(page, "Inline policies")).to_contain_text("sos:AdminMirrors")
+    page = open_console(keys)
+    visit(page, "/keys")
+    expect(sections(page)).to_have_text(["Buckets", "Connect", "My keys", "Mirrors", "Cluster"])
+    expect(page.get_by_text("This needs sos:AdminIdentities")).to_be_visible()
+
+
+def test_user_sees_one_bucket_and_manages_own_keys(administrator, open_console, node, s3, bucket):
+    s3.create_bucket(Bucket="private")
+    keys = create_user(administrator, "erin", "Read and write", Buckets=bucket)
+    expect(row(administrator, "erin")).to_contain_text(f"write, delete in {bucket}")
+    page = open_console(keys)
+    visit(page, "/buckets")
+    expect(sections(page)).to_have_text(["Buckets", "Connect", "My keys"])
+    expect(page.locator(".bucket-link")).to_have_text([bucket])
+
+    page.get_by_role("link", name="My keys").click()
+    expect(row(page, keys[0])).to_contain_text("This login")
+    submit(page, "Create key", "Create", {"Name": MARKUP})
+    own = take_shown_pair(page)
+    expect(row(page, own[0]).locator("b")).to_have_text(MARKUP)
+    assert write_outcome(node, own, bucket) == "ok"
+    assert write_outcome(node, own, "private") == "AccessDenied"
+    submit(page, f"Disable {own[0]}", "Disable")
+    expect(row(page, own[0])).to_contain_text("Disabled")
+    assert write_outcome(node, own, bucket) != "ok"
+    page.set_viewport_size(PHONE)
+    assert not overflows_sideways(page)
+    submit(page, f"Delete {own[0]}", "Delete")
+    expect(page.locator("tbody tr")).to_have_count(1)
+
+
+def test_administrator_narrows_a_user_and_ends_the_login(administrator, open_console, node, bucket):
+    keys = create_user(administrator, "frank", "Read and write", Buckets=bucket, Prefixes="in/")
+    page = open_console(keys)
+    assert write_outcome(node, keys, bucket, "in/a.txt") == "ok"
+    visit(page, "/buckets")
+    page.get_by_role("link", name=bucket, exact=True).click()
+    expect(page.get_by_role("link", name="a.txt", exact=True)).to_be_visible()
+
+    administrator.get_by_role("link", name="frank").click()
+    submit(administrator, "Set bucket access", "Save")
+    administrator.locator("textarea:invalid").fill(bucket)  # An empty form grants nothing.
+    press(administrator, "Save")
+    expect(card(administrator, "Summary")).to_contain_text(f"list, read in {bucket}")
+    assert write_outcome(node, keys, bucket, "in/a.txt") == "AccessDenied"
+    submit(administrator, "End sessions", "End sessions")
+    expect(administrator.get_by_text("sessions have ended")).to_be_visible()
+    press(page, "Refresh")
+    expect(page.get_by_text("Your login has ended")).to_be_visible()
+
+
+def test_default_key_and_its_replacement_cannot_destroy_history(administrator, node, s3, bucket):
+    s3.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Enabled"})
+    page = administrator
+    visit(page, "/keys")
+    submit(page, "Create key", "Create", {"Name": "web shop", "Buckets": bucket})
+    first = take_shown_pair(page)
+    expect(row(page, first[0])).to_contain_text(f"write, delete in {bucket}")
+    expect(row(page, first[0])).not_to_contain_text("Can destroy history")
+    expect(row(page, "User ops-").first).to_contain_text("Can destroy history")
+    submit(page, f"Rotate {first[0]}", "Rotate")
+    for access_key, secret_key in (first, take_shown_pair(page)):
+        session = boto3.Session(access_key, secret_key, region_name="us-east-1")
+        with closing(session.client("s3", endpoint_url=node.endpoint)) as client:
+            version = client.put_object(Bucket=bucket, Key="a", Body=b"a")["VersionId"]
+            client.delete_object(Bucket=bucket, Key="a")
+            with pytest.raises(ClientError, match="AccessDenied"):
+                client.delete_object(Bucket=bucket, Key="a", VersionId=version)
+
+
+def test_rotation_keeps_the_policy_of_a_users_key(page, admin, node, bucket):
+    create_user(page, "gina", "Read and write")
+    narrowed = {"UserName": "gina", "Access": "write", "Buckets": [bucket], "Prefixes": ["in/"]}
+    body = {"actions": [{"action": "IssueAccessKey", "arguments": narrowed}]}
+    old = admin("POST", "/iam", body)["results"][0]["AccessKey"]["AccessKeyId"]
+    visit(page, "/keys")
+    submit(page, f"Rotate {old}", "Rotate")
+    new = take_shown_pair(page)
+    assert write_outcome(node, new, bucket, "in/a") == "ok"
+    assert write_outcome(node, new, bucket, "a") == "AccessDenied"
+
+
+def test_default_key_cannot_create_further_keys(page, open_console):
+    visit(page, "/keys")
+    submit(page, "Create key", "Create")
+    application = open_console(take_shown_pair(page))
+    visit(application, "/connect")
+    submit(application, "Create key", "Create")
+    expect(application.get_by_role("dialog").get_by_role("alert")).to_contain_text("cannot")
+
+
+def test_rotating_the_key_of_the_login_cannot_end_it(page, open_console):
+    keys = create_user(page, "hana", "Administrator")
+    page = open_console(keys)
+    visit(page, "/keys")
+    press(page, f"Rotate {keys[0]}")
+    expect(page.get_by_role("dialog")).to_contain_text("Sign in with the new key")
+    expect(page.get_by_label("Revoke the old key now")).to_have_count(0)
