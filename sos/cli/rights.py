@@ -6,7 +6,9 @@ from collections.abc import Callable
 
 from sos.admin.console_messages import RIGHTS_NAMES_MAX, Rights
 from sos.admin.messages import JsonObject
+from sos.base.errors import SosError
 from sos.cli.credentials import UnknownRoute
+from sos.cli.options import warn
 from sos.cli.replies import decode
 
 
@@ -20,6 +22,9 @@ def fetch_rights(
         try:
             found |= post("/iam/rights", {"kind": kind, "names": batch})["rights"]
         except UnknownRoute:
+            break
+        except SosError as error:  # The listing is still needed, for example to delete a key.
+            warn(f"some rights are not shown: {error}")
             break
     return found
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterable, Mapping
+from typing import Final
 
 from sos.admin.console_messages import Rights
 from sos.admin.messages import JsonObject
@@ -20,6 +21,8 @@ from sos.s3.access.principal import Principal, principal_of
 from sos.s3.access.rights import RightsSummary
 from sos.s3.access.rules_cache import read_rules
 from sos.s3.auth.caller import Caller, unlimited_key
+
+_STEPS_PER_PAUSE: Final = 4
 
 
 async def rights_of(
@@ -54,9 +57,9 @@ async def rights_of(
             found[name] = Rights((f"nothing: {reason}",), False, policies)
             continue
         summary = RightsSummary(principal, key, context_of_time(now_ms))
-        for bucket in summary.distinct_buckets(buckets.values()):
-            summary.add(bucket, buckets.get(bucket))
-            await asyncio.sleep(0)
+        for step, _ in enumerate(summary.evaluate(buckets)):
+            if step % _STEPS_PER_PAUSE == 0:
+                await asyncio.sleep(0)
         found[name] = Rights(summary.lines(hides_buckets), summary.can_destroy_history, policies)
     return found
 

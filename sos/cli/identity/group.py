@@ -40,9 +40,10 @@ def create(
 
     Example: `sos group create analysts --policy read-only`
     """
-    actions = [action("CreateGroup", GroupName=name), *GROUP.grants(name, policies, policy_file)]
-    if access:
-        actions.append(action("PutGroupAccess", GroupName=name, **access))
+    actions = [
+        action("CreateGroup", GroupName=name),
+        *GROUP.grants(name, policies, policy_file, access),
+    ]
     client.report(client.run_all(actions)[0], f"created group {name}")
 
 

@@ -6,6 +6,7 @@ from functools import partial
 
 import click
 
+from sos.admin.messages import JsonObject
 from sos.cli.confirmation import confirm, yes_option
 from sos.cli.identity.client import (
     Client,
@@ -15,7 +16,12 @@ from sos.cli.identity.client import (
     pass_cluster_client,
     read_policy,
 )
-from sos.cli.identity.shared_commands import ROLE, add_shared_commands, policy_options
+from sos.cli.identity.shared_commands import (
+    ROLE,
+    access_options,
+    add_shared_commands,
+    policy_options,
+)
 from sos.cli.options import TRIMMED
 from sos.cli.quantities import DURATION_S
 from sos.cli.text import TEXT_FILE
@@ -55,11 +61,13 @@ add_shared_commands(role, ROLE)
 @role.command()
 @pass_client
 @_trust_option(required=True)
+@access_options
 @policy_options
 @_max_session_option
 @name_argument
 def create(
     client: Client,
+    access: JsonObject,
     trust: str,
     policies: tuple[str, ...],
     policy_file: str | None,
@@ -68,7 +76,7 @@ def create(
 ) -> None:
     """Create the role NAME, and print the ARN by which clients assume it.
 
-    Example: `sos role create ci --trust trust.json --policy read-write`
+    Example: `sos role create ci --trust trust.json --bucket builds --access write`
     """
     if trust == policy_file == "-":
         raise click.UsageError("only one of --trust and --policy-file can read standard input")
@@ -78,7 +86,7 @@ def create(
         AssumeRolePolicyDocument=read_policy(trust),
         MaxSessionDuration=max_session_s,
     )
-    created = client.run_all([new_role, *ROLE.grants(name, policies, policy_file)])[0]
+    created = client.run_all([new_role, *ROLE.grants(name, policies, policy_file, access)])[0]
     client.report(created, f"created role {name}", f"arn {created['Role']['Arn']}")
 
 

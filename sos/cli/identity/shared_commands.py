@@ -47,12 +47,16 @@ class Kind:
         """Return an action on the identity ``name``. ``template`` is like "Attach{}Policy"."""
         return action(template.format(self.title), **{self.name_field: name}, **arguments)
 
-    def grants(self, name: str, policies: tuple[str, ...], file: str | None) -> list[JsonObject]:
-        """Return the actions that carry out ``policy_options``."""
+    def grants(
+        self, name: str, policies: tuple[str, ...], file: str | None, access: JsonObject
+    ) -> list[JsonObject]:
+        """Return the actions that carry out ``policy_options`` and ``access_options``."""
         actions = [self.action("Attach{}Policy", name, PolicyArn=policy) for policy in policies]
         if file is not None:
             text = read_policy(file)
             actions += [self.action("Put{}Policy", name, PolicyName="inline", PolicyDocument=text)]
+        if access:
+            actions += [self.action("Put{}Access", name, **access)]
         return actions
 
 
@@ -221,7 +225,7 @@ def attach(client: Client, kind: Kind, name: str, policies: tuple[str, ...]) -> 
 
     Example: `sos {kind} attach reports read-only`
     """
-    client.run_all(kind.grants(name, policies, None))
+    client.run_all(kind.grants(name, policies, None, {}))
     client.report_change(f"attached {', '.join(policies)} to {kind} {name}")
 
 

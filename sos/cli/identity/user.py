@@ -11,7 +11,7 @@ import click
 from sos.admin.messages import JsonObject
 from sos.base.times import format_iso_time
 from sos.cli.confirmation import confirm, yes_option
-from sos.cli.credentials import request_as_root
+from sos.cli.credentials import has_root_secret, request_as_root
 from sos.cli.identity.client import Client, action, name_argument, pass_client
 from sos.cli.identity.shared_commands import (
     USER,
@@ -59,10 +59,11 @@ def create(
 
     Example: `sos user create app --bucket photos --access write`
     """
-    actions = [action("CreateUser", UserName=name), *USER.grants(name, policies, policy_file)]
+    actions = [
+        action("CreateUser", UserName=name),
+        *USER.grants(name, policies, policy_file, access),
+    ]
     actions += [action("AddUserToGroup", UserName=name, GroupName=group) for group in groups]
-    if access:
-        actions.append(action("PutUserAccess", UserName=name, **access))
     if no_key:
         client.report(client.run_all(actions)[0], f"created user {name}")
     else:
@@ -94,6 +95,8 @@ def _run(client: Client, name: str | None, step: JsonObject) -> JsonObject:
     if name is not None:
         step["arguments"]["UserName"] = name
         return client.post("/iam", {"actions": [step]})
+    if has_root_secret(client.data):
+        raise click.UsageError("an argument is missing: with the root key, name a user")
     if client.account != "root":
         raise click.UsageError("--account needs the NAME of a user")
     return request_as_root(client.admin, client.data, "POST", "/iam/own", {"actions": [step]})

@@ -1,4 +1,4 @@
-"""Summarizes what a principal may do in each bucket, by the decisions that requests use. Pure.
+"""Summarizes what a principal may do in each bucket, by the decisions that requests use.
 
 Buckets that no policy or limit tells apart get the same decisions. A pattern such as ``logs-*`` or
 ``*`` is therefore evaluated once, as if it were a bucket's name. The ACLs of objects are not read.
@@ -7,7 +7,7 @@ Buckets that no policy or limit tells apart get the same decisions. A pattern su
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Generator, Iterable, Iterator, Mapping
 from typing import Final
 
 from sos.base.admin_actions import Admin
@@ -15,7 +15,7 @@ from sos.catalog.schema.model import AccessKeyRecord
 from sos.s3.access.decisions import decide
 from sos.s3.access.limited_keys import allows_key, is_limited
 from sos.s3.access.permissions import BucketRules
-from sos.s3.access.policy.model import S3_SCOPE, Policy
+from sos.s3.access.policy.model import S3_SCOPE, Effect, Policy
 from sos.s3.access.policy.patterns import Pattern, Template
 from sos.s3.access.prediction import (
     OPERATIONS,
@@ -31,7 +31,7 @@ from sos.s3.routing.declaration import KeyScope
 # Lifecycle rules and suspended versioning discard versions, and a policy can grant anything.
 _CONFIGURE: Final = (
     *("PutBucketLifecycleConfiguration", "PutBucketVersioning"),
-    *("PutBucketPolicy", "DeleteBucket"),
+    *("PutBucketPolicy", "PutBucketAcl", "DeleteBucket"),
 )
 _ABILITIES: Final = {
     "list": ("ListObjectsV2",),
@@ -44,6 +44,8 @@ _ABILITIES: Final = {
     "configure": _CONFIGURE,
     "mirror": ("OpenMirrorRound",),
 }
+# Only where none of those holds, so that "nothing" is true.
+_OTHERS: Final = {"other operations": tuple(OPERATIONS)}
 _DESTRUCTIVE: Final = frozenset({"delete versions", "delete snapshots", "configure"})
 # The holder of one of these actions can obtain further rights.
 _GRANTING: Final = (
@@ -57,6 +59,7 @@ _GRANTING: Final = (
     *("admin:updatepolicyassociation", "admin:addusertogroup"),
     *("iam:createaccesskey", "admin:createserviceaccount"),
 )
+_COMPARISONS_MAX: Final = 50_000  # buckets times resources
 _FOLDERS_MAX: Final = 16  # Each costs several evaluations.
 _OTHER_FOLDER: Final = "\0"  # stands for the keys that no policy names
 
@@ -66,7 +69,7 @@ _WHOLE_BUCKET: Final = ("",)
 
 
 class RightsSummary:
-    """The rights of one principal with one key. Call ``add`` for each of ``distinct_buckets``."""
+    """The rights of one principal with one key. ``evaluate`` finds them."""
 
     def __init__(
         self, principal: Principal, key: AccessKeyRecord, context: Mapping[str, str]
@@ -79,8 +82,22 @@ class RightsSummary:
         self.named = set(key.buckets) or {path.partition("/")[0] for path in self._paths} - {"*"}
         self._patterns = [Pattern(name) for name in self.named if WILDCARD.search(name)]
         self._found: dict[str, dict[str, _Extent]] = {}
+        self._is_evaluated = False
 
-    def distinct_buckets(self, existing: Iterable[BucketRules]) -> list[str]:
+    def evaluate(self, buckets: Mapping[str, BucketRules]) -> Iterator[None]:
+        """Find the rights in short steps, between which the caller can run other work."""
+        names = self._distinct_buckets(buckets.values())
+        self._is_evaluated = len(names) * len(self._paths) <= _COMPARISONS_MAX
+        for name in names if self._is_evaluated else ():
+            rules = buckets.get(name)
+            if rules and not self._may_differ(rules):
+                continue
+            abilities = yield from self._abilities(_ABILITIES, name, rules)
+            if not abilities and (yield from self._abilities(_OTHERS, name, rules)):
+                abilities = dict.fromkeys(_OTHERS, _WHOLE_BUCKET)
+            self._add(name, rules, abilities)
+
+    def _distinct_buckets(self, existing: Iterable[BucketRules]) -> list[str]:
         """Return the names and patterns that may differ in their rights, with patterns first."""
         names = self.named | {
             each.name
@@ -89,13 +106,36 @@ class RightsSummary:
         }
         return ["*", *sorted(names, key=lambda name: (not WILDCARD.search(name), name))]
 
-    def add(self, bucket: str, rules: BucketRules | None) -> None:
-        """Evaluate ``bucket``, and keep the result unless a pattern's result implies it."""
+    def _may_differ(self, rules: BucketRules) -> bool:
+        """Whether a bucket may have other rights than ``*``, which is already evaluated."""
+        if rules.name in self.named or any(each.matches(rules.name) for each in self._patterns):
+            return True
+        if self._key.buckets:
+            return False
+        names = self._principal.names | {self._principal.identity_id}
+        effects = {
+            each.effect
+            for each in (rules.policy.statements if rules.policy else ())
+            if each.principals is None or each.is_not_principals or each.principals & names
+        }
+        can_lose = Effect.DENY in effects and "*" in self._found
+        return can_lose or Effect.ALLOW in effects or rules.acl != ""
+
+    def _abilities(
+        self, wanted: Mapping[str, Iterable[str]], bucket: str, rules: BucketRules | None
+    ) -> Generator[None, None, dict[str, _Extent]]:
         abilities = {}
-        for ability, operations in _ABILITIES.items():
-            extents = {self.extent(operation, bucket, rules) for operation in operations}
+        for ability, operations in wanted.items():
+            extents = set()
+            for operation in operations:
+                extents.add(self.extent(operation, bucket, rules))
+                yield
             if extents != {()}:
                 abilities[ability] = extents.pop() if len(extents) == 1 else None
+        return abilities
+
+    def _add(self, bucket: str, rules: BucketRules | None, abilities: dict[str, _Extent]) -> None:
+        """Keep the result for ``bucket``, unless the result for a pattern implies it."""
         covering = [each.text for each in self._patterns if each.matches(bucket)]
         implied = [self._found[name] for name in covering if name in self._found]
         if rules is not None and rules.owner != self._principal.account:
@@ -105,11 +145,15 @@ class RightsSummary:
 
     @property
     def can_destroy_history(self) -> bool:
+        if not self._is_evaluated:
+            return True
         in_buckets = any(_DESTRUCTIVE.intersection(each) for each in self._found.values())
         return in_buckets or any(each != "cluster" for each in self._administered())
 
     def lines(self, hides_buckets: bool) -> tuple[str, ...]:
         """Return lines such as "list, read in photos, logs/2026/*"."""
+        if not self._is_evaluated:
+            return ("unknown: too many buckets and resources; use `sos policy explain`",)
         places_by_words = defaultdict(list)
         rest = "all buckets" if len(self._found) == 1 else "other buckets"
         for bucket in sorted(self._found, key=lambda name: name == "*"):
@@ -146,7 +190,8 @@ class RightsSummary:
         principal = self._principal
         scope = f"arn:aws:iam::{principal.number}"
         statements = (one for each in principal.policies or () for one in each.covering(action))
-        paths = {self._text(path) for each in statements for _, path in each.resources}
+        resources = (one for each in statements for one in each.resources)
+        paths = {self._text(each.path) for each in resources if each.scope.matches(scope)}
         arns = {f"{scope}:{path}" for path in (*paths, "*")}
         if action == "iam:createaccesskey":
             arns.discard(principal.arn)

@@ -120,6 +120,10 @@ SUMMARIES = {
     ],
     "administer identities (partly) [can destroy history]": [statement("iam:*")],
     "administer buckets [can destroy history]": [statement("sos:AdminBuckets")],
+    "other operations in abc": [statement("s3:GetObjectVersion", "abc/*")],
+    "unknown: too many buckets and resources; use `sos policy explain` [can destroy history]": [
+        statement(GET, *(f"b-{number}/*" for number in range(250)))
+    ],
     "nothing": [statement("iam:CreateAccessKey", Resource=SELF)],
 }
 
@@ -138,6 +142,10 @@ def test_listing_applies_bucket_policies_key_limits_and_states(sos, s3, name):
     grant = statement("s3:PutObject", f"{name}/*", Principal={"AWS": arn})
     s3.put_bucket_policy(Bucket=name, Policy=policy(grant))
     assert f"list, read, write in {name}; list, read in other buckets\n" in sos("key list")
+    deny = statement("s3:*", name, f"{name}/*", effect="Deny", Principal={"AWS": arn})
+    s3.put_bucket_policy(Bucket=name, Policy=policy(deny))
+    assert f"nothing in {name}; list, read in other buckets\n" in sos("key list")
+    s3.put_bucket_policy(Bucket=name, Policy=policy(grant))
     limited = sos(f"key limit {key} --access read --bucket {name} --prefix a/")
     assert limited == f"{key} may: list, read in {name}/a/*\n"
     sos(f"user disable {name}")
@@ -191,7 +199,7 @@ def test_limited_credentials_get_no_new_key(sos, as_user, connect, name):
         sos("key create --json"),
     ):
         assert "AccessDenied" in as_user(each, "user key create", code=1)
-    assert "name a user" in sos("user key create", code=1)
+    assert "name a user" in sos("user key create", code=2)
     for action in ("iam:CreateAccessKey", "admin:CreateServiceAccount"):
         sos(f"user set-policy {name} deny -", stdin=policy(statement(action, effect="Deny")))
         assert action in as_user(pair, "user key create", code=1)
