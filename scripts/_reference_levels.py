@@ -54,6 +54,9 @@ _ACTIONS = {
     "`sos mirror create`, `promote`, `delete` or `set --access`, once every member supports it": [
         (tag, 2) for tag in (13, 14, 15)
     ],
+    "`sos session delete`, MinIO's OpenID variables": [(49, 2)],
+    "A trust policy with `:oaud`, `Bool` on a claim, or neither `sub` nor `groups`": [(49, 2)],
+    "A policy with `ResourceAccount` or `s3:LocationConstraint`": [(30, 8), (49, 2)],
     "A policy with `jwt:groups` or `sts:DurationSeconds`, a user name with a space": [
         (10, 2),
         (30, 8),
@@ -63,7 +66,7 @@ _ACTIONS = {
     "An `sos:Admin` action, attaching `SOSAdministrator` or `SOSSnapshotReadAccess`": [(49, 2)],
     "`sos issuer map`, or an issuer's internal URL, keys, plain HTTP or `azp`": [(49, 2)],
     "A restore from a history window, a purge in the console": [(126, 1), (127, 1)],
-    "`sos cluster raise-level`": [(12, 12)],
+    "`sos cluster raise-level`": [(12, 12), (88, 1)],
     "Setting a new erasure scheme, once every member supports the level": [
         (124, 1),
         (37, 6),

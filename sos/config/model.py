@@ -677,6 +677,19 @@ class DeclaredWebhook:
 
 
 @value()
+class DeclaredIssuer:
+    """An OpenID Connect issuer that a node registers at its start."""
+
+    config_url: str
+    client_id: str
+    client_secret: str = field(repr=False)
+    scopes: tuple[str, ...]
+    policy_claim: str
+    role_policies: tuple[str, ...]  # If there are any, everyone gets these instead of the claim's.
+    display_name: str
+
+
+@value()
 class Provisioning:
     """What a node writes to the catalog before it serves S3, besides its configured root pair."""
 
@@ -685,6 +698,8 @@ class Provisioning:
     webhooks: tuple[DeclaredWebhook, ...]
     volumes: tuple[str, ...] = ()  # Each folder in these directories becomes a bucket,
     kept_folders: tuple[str, ...] = ()  # except those with these names.
+    issuers: tuple[DeclaredIssuer, ...] = ()
+    applies_issuers: bool = False  # An existing store has opted in to ``issuers``.
 
 
 @value()

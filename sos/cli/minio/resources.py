@@ -1,4 +1,4 @@
-"""The buckets and webhooks that MinIO's variables and data directory ask for."""
+"""The buckets, webhooks and issuers that MinIO's variables and data directory ask for."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from sos.base.text_input import split_list
 from sos.cli.minio.variables import Variables
 from sos.cluster.bootstrap.identity import OWN_FOLDERS
 from sos.config.drive_paths import has_store
-from sos.config.model import DeclaredWebhook
+from sos.config.model import DeclaredIssuer, DeclaredWebhook
 
 # The actions on the bucket and on its objects that `mc anonymous set` allows to everyone.
 _DOWNLOAD: Final = (["ListBucket"], ["GetObject"])
@@ -93,3 +93,38 @@ def webhooks(variables: Variables) -> tuple[DeclaredWebhook, ...]:
         except ValueError as error:
             variables.problems.append(f"the webhook of MINIO_{endpoint}: {error}")
     return tuple(declared)
+
+
+def issuers(variables: Variables) -> tuple[DeclaredIssuer, ...]:
+    """Return the enabled issuers. A mistake only warns, because S3 works without sign-on."""
+    start = "IDENTITY_OPENID_CONFIG_URL"
+    declared: dict[str, DeclaredIssuer] = {}
+    for name in [name for name in variables.unused if re.fullmatch(f"{start}(_.+)?", name)]:
+        if (issuer := _issuer(variables, name.removeprefix(start))) is None:
+            continue
+        if not issuer.client_id or issuer.config_url in declared:
+            variables.warnings.append(f"MINIO_{name} is ignored: an issuer needs one CLIENT_ID")
+            continue
+        if issuer.config_url.startswith("http://"):
+            variables.warnings.append(
+                f"MINIO_{name} has no HTTPS: whoever can alter that traffic can sign in as anyone"
+            )
+        declared[issuer.config_url] = issuer
+    return tuple(declared.values())
+
+
+def _issuer(variables: Variables, suffix: str) -> DeclaredIssuer | None:
+    def take(name: str) -> str:
+        return variables.take(f"IDENTITY_OPENID_{name}{suffix}").strip("\"' ")
+
+    take("CLAIM_USERINFO")  # SOS always asks for a claim that the token lacks.
+    issuer = DeclaredIssuer(
+        config_url=take("CONFIG_URL"),
+        client_id=take("CLIENT_ID"),
+        client_secret=variables.take(f"IDENTITY_OPENID_CLIENT_SECRET{suffix}"),
+        scopes=tuple(take("SCOPES").replace(",", " ").split()),
+        policy_claim=take("CLAIM_PREFIX") + (take("CLAIM_NAME") or "policy"),
+        role_policies=tuple(split_list(take("ROLE_POLICY"))),
+        display_name=take("DISPLAY_NAME"),
+    )
+    return None if variables.switch(f"IDENTITY_OPENID_ENABLE{suffix}") is False else issuer

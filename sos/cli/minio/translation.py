@@ -75,6 +75,7 @@ def translate(flags: ServerFlags, variables: Variables) -> Config:
     }
     buckets = resources.default_buckets(variables)
     webhooks = resources.webhooks(variables)
+    issuers, applies_issuers = resources.issuers(variables), variables.switch("APPLY_OPENID")
     encrypts = variables.switch("KMS_AUTO_ENCRYPTION")
     redirect = _redirect_url(variables)
     redirects = variables.switch("BROWSER_REDIRECT") is not False and bool(console)
@@ -110,6 +111,8 @@ def translate(flags: ServerFlags, variables: Variables) -> Config:
             buckets=dict.fromkeys((*config.s3.buckets, *folders), "") | buckets,
             encrypts_by_default=encrypts,
             webhooks=webhooks,
+            issuers=() if applies_issuers is False else issuers,
+            applies_issuers=bool(applies_issuers),
             volumes=tuple(variables.volumes),
         ),
         warnings=(*variables.warnings, *config.warnings),

@@ -30,6 +30,7 @@ _PROTECTIONS: Final = {
 }
 # What replaces a variable that is ignored with a warning.
 _ALTERNATIVES: Final = {
+    r"IDENTITY_OPENID_REDIRECT_URI": "the redirect URI is the console's address, up to /console/",
     r"IDENTITY_(OPENID|LDAP|PLUGIN|TLS)_": "for sign-on with OpenID Connect, see `sos issuer`",
     r"NOTIFY_(?!WEBHOOK)": "events go only to webhooks",
     r"LOGGER_|LOG_": "collect the log from standard error",

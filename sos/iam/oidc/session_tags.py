@@ -1,4 +1,4 @@
-"""Reads the session tags of a token (IAM User Guide, "Pass session tags in AWS STS"). Pure."""
+"""Reads the session tags of a token (IAM User Guide, "Pass session tags in AWS STS")."""
 
 from __future__ import annotations
 

@@ -68,6 +68,9 @@ class FirstReadiness:
             delay_s = min(delay_s * 1.1, _POLL_S_MAX)
         log.info("core.ready", s3=s3_url(self._config), console=console_url(self._config))
         print_banner(self._config, root, self._member.drives())
+        await asyncio.gather(self._apply_drive_defaults(), self._provisioner.complete())
+
+    async def _apply_drive_defaults(self) -> None:
         if self._config.drive:
             await apply_drive_defaults(self._member, self._config.drive.count)
         elif self._config.hosts:

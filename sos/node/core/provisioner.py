@@ -5,15 +5,18 @@ from __future__ import annotations
 import asyncio
 import base64
 import hmac
+from importlib import import_module
+from typing import TYPE_CHECKING
 
 from sos.admin.stores.buckets import Buckets
 from sos.admin.stores.catalog import OperatorCatalog
 from sos.admin.stores.webhooks import Webhooks
-from sos.base.clock import Clock
+from sos.base.clock import Clock, IdSource
 from sos.base.errors import StartRefused, Unavailable
 from sos.base.telemetry import log
 from sos.catalog.rules.feed.webhooks import webhook_names
 from sos.catalog.rules.identity_draft import IdentityDraft
+from sos.catalog.rules.identity_reader import IdentityReader
 from sos.catalog.schema.commands import Command, RotateRootKey
 from sos.catalog.schema.feed.webhooks import SECRET_PREFIX, WebhookTarget
 from sos.catalog.schema.master_keys import with_plain_secret
@@ -28,18 +31,31 @@ from sos.config.model import Config, DeclaredWebhook, Provisioning
 from sos.config.root_keys_file import RootPair
 from sos.node.core.listed_hosts import LastLogin
 
+if TYPE_CHECKING:
+    from sos.node.core.issuer_provisioner import IssuerProvisioner
+
 
 class Provisioner:
     """Each step writes only what differs, so it can be interrupted and repeated."""
 
     def __init__(
-        self, member: LocalMember, root_key: RootKeySync, buckets: Buckets, clock: Clock
+        self,
+        member: LocalMember,
+        root_key: RootKeySync,
+        buckets: Buckets,
+        clock: Clock,
+        *,
+        ids: IdSource,
+        is_new_cluster: bool,
     ) -> None:
         self._member = member
         self._root_key = root_key
         self._buckets = buckets
         self._clock = clock
         self._catalog = OperatorCatalog(member)
+        self._ids = ids
+        self._is_new_cluster = is_new_cluster
+        self._issuers: IssuerProvisioner | None = None
 
     async def apply(self, wanted: Provisioning, config: Config) -> None:
         """Raises: StartRefused; Unavailable, OutcomeUnknown or Conflict, which need a retry."""
@@ -51,6 +67,7 @@ class Provisioner:
         if encrypts is not None and encrypts != await self._buckets.has_default_encryption():
             await self._buckets.set_default_encryption(is_enabled=encrypts)
         await self._set_webhooks(wanted.webhooks)
+        await self._set_issuers(wanted)
         for name, policy in wanted.buckets.items():
             if await self._buckets.create(name, policy=policy.encode()):
                 log.info("core.bucket.created", bucket=name)
@@ -58,6 +75,22 @@ class Provisioner:
                 access = "public" if is_public else "private"
                 text = f"the existing bucket {name} stays {access}: `mc anonymous set` changes that"
                 log.warning("config.warning", text=text)
+
+    async def complete(self) -> None:
+        """Finish the steps that wait for other programs, while the node already serves."""
+        if self._issuers is not None:
+            await self._issuers.complete()
+
+    async def _set_issuers(self, wanted: Provisioning) -> None:
+        with await self._catalog.view() as view:
+            if not (wanted.issuers or IdentityReader(view).providers()):
+                return
+            # A founding member also starts unformed after its drive was replaced.
+            is_new = self._is_new_cluster and not any(view.buckets())
+        # The import runs in a thread, so that it does not delay Raft's heartbeats.
+        module = await asyncio.to_thread(import_module, "sos.node.core.issuer_provisioner")
+        self._issuers = issuers = module.IssuerProvisioner(self._member, self._clock, self._ids)
+        await issuers.register(wanted.issuers, has_opted_in=wanted.applies_issuers or is_new)
 
     async def _set_root_unless_outdated(self, config: Config) -> None:
         login = await asyncio.to_thread(LastLogin, config)

@@ -421,7 +421,9 @@ def _build_drivers(given: CoreResources, member: LocalMember) -> Replica:
             config=config,
             clock=clock,
             ensure_bucket=buckets.create,
-            provisioner=Provisioner(member, root_key, buckets, clock),
+            provisioner=Provisioner(
+                member, root_key, buckets, clock, ids=given.ids, is_new_cluster=given.is_new_cluster
+            ),
             gateway_state=gateway_state,
         ),
         epoch_fence=epoch_fence,

@@ -2,7 +2,8 @@
 
 import pytest
 
-from tests.support.cluster.identity import allow, create_user, policy
+from tests.support.cluster.identity import allow, aws_client, create_user, policy
+from tests.support.cluster.nodes import Cluster
 from tests.support.cluster.operator import error_code, run_json
 
 
@@ -33,3 +34,19 @@ def test_statements_need_different_sids(iam, name):
     document = policy(allow("s3:GetObject", Sid="Same"), allow("s3:PutObject", Sid="Same"))
     code = error_code(iam.create_policy, PolicyName=name, PolicyDocument=document)
     assert code == "MalformedPolicyDocument"
+
+
+def test_location_constraint_decides_the_creation_of_a_bucket(tmp_path):
+    with Cluster(tmp_path, count=1, environment={"SOS_S3_ANY_REGION": "true"}) as cluster:
+        cluster.start()
+        (node,) = cluster.nodes
+        right = allow("s3:CreateBucket", Condition={"StringLike": {"s3:LocationConstraint": "eu*"}})
+        own = aws_client(node, "s3", create_user(aws_client(node, "iam"), "app", right)[1])
+
+        def create(region):
+            own.create_bucket(
+                Bucket=region, CreateBucketConfiguration={"LocationConstraint": region}
+            )
+
+        create("eu-west-1")
+        assert error_code(create, region="us-west-2") == "AccessDenied"

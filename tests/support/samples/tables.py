@@ -9,6 +9,7 @@ from sos.base.key_wrapping import WrappedKey
 from sos.catalog.schema import backups, identities, identity_tables, tables
 from sos.catalog.schema.encryption_default import ClusterEncryption
 from sos.catalog.schema.feed import change_tables, changes, webhooks
+from sos.catalog.schema.identities import SessionEnding
 from sos.catalog.schema.master_keys import MasterKeyState
 from sos.catalog.schema.model import Scheme, StoredHeaders
 from sos.catalog.schema.node_tls import NodeTlsRecord, RotationPhase
@@ -106,6 +107,11 @@ TABLE_ROWS = {
         replace(_PLACEMENT, erasure=Scheme(2, 1), erasure_after_s=7, may_have_fragments=True),
     ),
     "placement_3": (tables.PLACEMENT, None, replace(_PLACEMENT, is_age_explicit=True)),
+    "retirement": (
+        tables.RETIREMENTS,
+        "n1@0000000000000001",
+        placement.RetirementRecord(node="n1@0000000000000001"),
+    ),
     "rebalance_pass": (
         tables.REBALANCE_PASS,
         None,
@@ -166,6 +172,11 @@ TABLE_ROWS = {
     ),
     "oidc_provider_options": (identity_tables.PROVIDERS, PROVIDER.unique_id, PROVIDER_WITH_OPTIONS),
     "token_seal": (identity_tables.TOKEN_SEALS, SEAL.unique_id, replace(SEAL, created_ms=2)),
+    "token_seal_endings": (
+        identity_tables.TOKEN_SEALS,
+        SEAL.unique_id,
+        replace(SEAL, endings=(SessionEnding("id-provider", "ann", 3),)),
+    ),
     "managed_key": (
         identity_tables.ACCESS_KEYS,
         KEY.access_key,

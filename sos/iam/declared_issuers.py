@@ -1,0 +1,91 @@
+"""Makes providers match the issuers that a node's variables declare.
+
+A tag marks each such provider, and holds its declared address. Other providers are never changed.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+from typing import TYPE_CHECKING, Final
+
+from sos.catalog.schema.identities import ProviderRecord, SignInSettings, issuer_url
+from sos.catalog.schema.master_keys import plain_secret
+from sos.iam.actions import minio, providers
+from sos.iam.errors import EntityAlreadyExists, InvalidInput
+from sos.iam.oidc.grants import EVERYONE
+from sos.iam.scope import Scope
+
+if TYPE_CHECKING:
+    from sos.config.model import DeclaredIssuer
+
+_TAG: Final = "MINIO_IDENTITY_OPENID_CONFIG_URL"
+_NO_CLAIM: Final = "(none)"
+_URL_BYTES_MAX: Final = 255
+
+
+def withdraw_others(scope: Scope, wanted: Sequence[DeclaredIssuer]) -> bool:
+    """Refuse the tokens of issuers that are no longer declared. Return whether any ever was."""
+    declared = _declared(scope)
+    for address in declared.keys() - {issuer_url(each.config_url) for each in wanted}:
+        scope.draft.put(replace(declared[address], sign_in=None, audiences=()))
+    return bool(declared)
+
+
+def declare(scope: Scope, wanted: DeclaredIssuer, public_url: str = "") -> ProviderRecord:
+    """Store an issuer. ``public_url`` is its own name, once that is known. Raises: S3Error."""
+    address = issuer_url(wanted.config_url)
+    record = _provider(scope, address, issuer_url(public_url))
+    for name, document in minio.CANNED_POLICIES.items():  # A claim can name only stored policies.
+        if scope.find_policy_named(name) is None:
+            minio.put_policy(scope, policy_name=name, policy_document=document)
+    grants = {group: ids for group, ids in record.grants if group != EVERYONE}
+    found = [minio.find_policy(scope, name) for name in wanted.role_policies]
+    ids = tuple(each.unique_id for each in found if each and each.path == "/")
+    if ids and len(ids) == len(found):  # The missing policy could be the one that denies.
+        grants[EVERYONE] = ids
+    former_client = record.sign_in.client_id if record.sign_in else None
+    record = replace(
+        record,
+        audiences=(wanted.client_id, *(one for one in record.audiences if one != former_client)),
+        sign_in=_sign_in(scope, wanted, record.sign_in),
+        tags=tuple((dict(record.tags) | {_TAG: address}).items()),
+        internal_url="" if address == record.url else address,
+        allows_http=address.startswith("http://"),
+        accepts_azp=True,
+        grants=tuple(sorted(grants.items())),
+    )
+    providers.store_provider(scope, record)
+    return record
+
+
+def _declared(scope: Scope) -> dict[str, ProviderRecord]:
+    return {url: each for each in scope.draft.providers() if (url := dict(each.tags).get(_TAG))}
+
+
+def _provider(scope: Scope, address: str, public_url: str) -> ProviderRecord:
+    """Return the record to update. An issuer keeps it when only its address or name changes."""
+    own = _declared(scope).get(address)
+    url = public_url or (own.url if own else address)
+    if len(url) > _URL_BYTES_MAX:
+        raise InvalidInput(message=f"An issuer's URL has at most {_URL_BYTES_MAX} characters.")
+    named = scope.draft.provider_named(url)
+    if named and _TAG not in dict(named.tags):
+        raise EntityAlreadyExists(message=f"{url} keeps the settings that `sos issuer` gave it.")
+    if own and named and own != named:
+        scope.draft.delete(own)
+    new = ProviderRecord(unique_id=scope.new_id("AOPA"), url=url, created_ms=scope.now_ms)
+    return replace(named or own or new, url=url)
+
+
+def _sign_in(scope: Scope, wanted: DeclaredIssuer, old: SignInSettings | None) -> SignInSettings:
+    secret, wrapped = wanted.client_secret.encode(), old.client_secret if old else None
+    if wrapped is None or plain_secret(wrapped, scope.master_keys) != secret:
+        wrapped = scope.draft.wrap(secret, scope.master_keys) if secret else None
+    return SignInSettings(
+        client_id=wanted.client_id,
+        client_secret=wrapped,
+        scopes=wanted.scopes,
+        policy_claim=_NO_CLAIM if wanted.role_policies else wanted.policy_claim,
+        display_name=wanted.display_name,
+    )

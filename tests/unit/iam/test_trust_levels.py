@@ -1,0 +1,57 @@
+"""What older nodes would misread needs level 16, and what they have stored keeps working."""
+
+from dataclasses import replace
+
+import pytest
+
+from sos.catalog.schema.identities import ChangeIdentities, SessionEnding, has_level_16_keys
+from sos.s3.access.policy.binding import bind_trust_policy, shown_policy
+from sos.s3.access.policy.ineffective import refuse_mistakes
+from sos.s3.access.policy.model import PolicyKind
+from sos.s3.access.policy.parser import parse_policy
+from sos.s3.errors import MalformedPolicy
+from tests.support.cluster.identity import allow, policy, trust
+from tests.support.samples.identities import SEAL
+
+
+def web_trust(claims, **more):
+    condition = {"StringLike": {f"id.test:{name}": text for name, text in claims.items()}, **more}
+    issuer = {"Federated": "arn:aws:iam::123456789012:oidc-provider/id.test"}
+    return trust(issuer, "sts:AssumeRoleWithWebIdentity", Condition=condition)
+
+
+@pytest.mark.parametrize(
+    ("text", "is_new"),
+    [
+        (web_trust({"aud": "a", "sub": "b", "repository_id": "7"}), False),
+        (web_trust({"aud": "a", "sub": "*", "repository_id": "7"}), True),
+        (web_trust({"oaud": "a", "sub": "b"}), True),
+        (web_trust({"aud": "a", "sub": "b"}, Bool={"id.test:email_verified": True}), True),
+    ],
+)
+def test_only_new_forms_of_trust_need_the_level(monkeypatch, text, is_new):
+    monkeypatch.setattr("sos.s3.access.policy.binding.unique_id_of", lambda *_: "id")
+    stored = bind_trust_policy(None, text)
+    assert has_level_16_keys(stored) is is_new
+    assert shown_policy(None, stored) == text
+
+
+def test_endings_and_new_variables_need_the_level():
+    ended = replace(SEAL, endings=(SessionEnding("id", "", 1),))
+    assert ChangeIdentities(access_key="k", seals=(ended,)).needs_level_16()
+    assert not ChangeIdentities(access_key="k", seals=(SEAL,)).needs_level_16()
+    assert has_level_16_keys(policy(allow("s3:*", Resource="arn:aws:s3:::${aws:ResourceAccount}")))
+
+
+@pytest.mark.parametrize(
+    ("text", "kind"),
+    [
+        (web_trust({"aud": "a", "sub": "organization:*"}), PolicyKind.TRUST),
+        (policy(allow("s3:Get*", Sid="A"), allow("s3:Put*", Sid="A")), PolicyKind.IDENTITY),
+    ],
+)
+def test_stored_policy_can_be_read_and_put_again(text, kind):
+    parsed = parse_policy(text, kind)
+    refuse_mistakes(parsed, text, previous=text)
+    with pytest.raises(MalformedPolicy):
+        refuse_mistakes(parsed, text)
