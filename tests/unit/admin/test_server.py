@@ -56,7 +56,15 @@ class Core:
         return True
 
     def stores(self):
-        return None if self._secret is None else SimpleNamespace(keys=self, member=self)
+        stores = SimpleNamespace(keys=self, member=self, identities=self.identities)
+        return None if self._secret is None else stores
+
+    async def identities(self):
+        return self
+
+    async def rights(self, account, kind, names):
+        rights = {"lines": [f"read in {_HOSTILE}"], "can_destroy_history": False, "policies": []}
+        return dict.fromkeys(names, rights)
 
     async def create(self, limits: KeyLimits) -> KeyPair:
         self.made.append(limits)
@@ -268,7 +276,7 @@ def test_key_list_ignores_the_terminal_width(monkeypatch: pytest.MonkeyPatch) ->
     head, first, _ = _command(Node().serve, "key list").stdout.splitlines()
 
     assert head == "access key  name  account  user  state    may"
-    assert first.startswith("SOSNEW            root     -     enabled  admin below x")
+    assert first.startswith("SOSNEW            root     -     enabled  read in x")
 
 
 @pytest.mark.parametrize("words", ["key list", "scrub"])
