@@ -52,6 +52,8 @@ def test_secrets_stay_wrapped_and_only_sessions_end_with_a_restore(node, tmp_pat
         run_json(node, "issuer", "add", issuer.url, "--audience", "sos")
         sign_in = ("enable-sign-in", issuer.url, "--client-id", "sos", "--client-secret-file", "-")
         run_json(node, "issuer", *sign_in, stdin=CLIENT_SECRET)
+        run_json(node, "issuer", "set", issuer.url, "--accept-azp", "--internal-url", issuer.url)
+        run_json(node, "issuer", "map", issuer.url, "--group", "/a b", "--policy", "read-only")
 
     give_keys(node, MASTER_KEY, NEW_KEY)
     assert "can be removed" in run(node, "master-key", "rotate").stdout
