@@ -108,7 +108,7 @@ def presign(
     query: tuple[tuple[str, str], ...] = (),
 ) -> str:
     """A SigV4 presigned URL, valid for ``expires_s`` seconds. ``path`` is percent-encoded."""
-    now = time.gmtime()
+    now = time.gmtime(time.time())  # Without an argument, it reads a clock that lags by a tick.
     stamp, date = time.strftime("%Y%m%dT%H%M%SZ", now), time.strftime("%Y%m%d", now)
     scope = f"{date}/{region}/s3/aws4_request"
     parameters = {
