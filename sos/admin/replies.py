@@ -226,3 +226,24 @@ class MirrorReply(TypedDict, total=False):
     busy: list[str]
     chained: list[str]
     uses_root_key: bool
+
+
+class KeyReply(TypedDict, total=False):
+    """An access key. Each route returns some of the fields, and a command may add ``rights``."""
+
+    access_key: str
+    secret_key: str
+    name: str
+    account: str
+    user: str
+    access: str
+    expires: str
+    root: bool
+    enabled: bool
+    active: bool
+    is_expired: bool
+    read_only: bool
+    has_policy: bool
+    buckets: list[str]
+    prefixes: list[str]
+    rights: JsonObject

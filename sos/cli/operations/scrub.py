@@ -197,7 +197,7 @@ class _Tracker:
     def _with_request(self, row: ScrubRow) -> ScrubRow:
         """Count a pass for a later scrub as a pass for this scrub too."""
         if any(_has_request(row, later) for later in self._later_requests):
-            return row | {"requests": [self._request, *row.get("requests", ())]}
+            return {**row, "requests": [self._request, *row.get("requests", ())]}
         return row
 
     def is_node_lost(self) -> bool:

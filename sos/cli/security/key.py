@@ -22,6 +22,7 @@ from sos.admin.client import (
 )
 from sos.admin.directory_proof import placed_secret
 from sos.admin.messages import ACCESS_LEVELS, JsonObject
+from sos.admin.replies import BucketRow, KeyReply
 from sos.base.bucket_names import is_bucket_name
 from sos.base.errors import SosError
 from sos.base.times import format_iso_time
@@ -36,6 +37,7 @@ from sos.cli.credentials import (
 )
 from sos.cli.options import TRIMMED, CommandFailed, Function, UserPath, fail, warn
 from sos.cli.quantities import DURATION_S
+from sos.cli.replies import checked, decode
 from sos.cli.rights import fetch_rights, rights_text
 from sos.cli.target.directories import default_directory
 from sos.cli.target.flags import admin_option
@@ -87,7 +89,7 @@ def key() -> None:
 @click.option("--json", "as_json", is_flag=True, help="Print a JSON list.")
 def list_keys(admin: Address, data: str | None, as_json: bool) -> None:
     """Show every access key and what it may do, without secrets."""
-    rows = list_as_root(admin, data, "keys", by="access_key")
+    rows = checked(list_as_root(admin, data, "keys", by="access_key"), list[KeyReply])
     for row in rows:  # a node of release 0.2.0 reports only read_only
         row.setdefault("access", "read" if row.get("read_only") else "admin")
     _add_rights(admin, data, rows)
@@ -98,7 +100,7 @@ def list_keys(admin: Address, data: str | None, as_json: bool) -> None:
     click.echo("\n".join(columns([heading, *map(_cells, rows)])))
 
 
-def _add_rights(admin: Address, data: str | None, rows: list[JsonObject]) -> None:
+def _add_rights(admin: Address, data: str | None, rows: list[KeyReply]) -> None:
     post = partial(request_as_root, admin, data, "POST")
     rights = fetch_rights(post, "key", [row["access_key"] for row in rows])
     for row in rows:
@@ -106,7 +108,7 @@ def _add_rights(admin: Address, data: str | None, rows: list[JsonObject]) -> Non
             row["rights"] = rights[row["access_key"]]
 
 
-def _cells(row: JsonObject) -> tuple[str, ...]:
+def _cells(row: KeyReply) -> tuple[str, ...]:
     user = "(root)" if row["root"] else row.get("user") or "-"
     state = "revoked" if not row["enabled"] else "expired" if row.get("is_expired") else "enabled"
     if state == "enabled" and not row.get("active", True):
@@ -211,7 +213,8 @@ def warn_of_likely_mistakes(
     if not buckets:
         return
     with suppress(SosError):  # The key is stored, so the command has succeeded.
-        names = [row["name"] for row in list_as_root(admin, data, "buckets", by="name")]
+        rows = decode(list_as_root(admin, data, "buckets", by="name"), list[BucketRow])
+        names = [row.name for row in rows]
         for bucket in sorted(set(buckets).difference(names)):
             similar = get_close_matches(bucket, names, n=1)
             suggestion = f"; did you mean {similar[0]!r}?" if similar else ""
@@ -275,7 +278,10 @@ def limit(
     change = {field: value for field, value in fields.items() if value is not None}
     if not change:
         raise click.UsageError("nothing to change: give --access, --bucket, --prefix or --name")
-    row = request_as_root(admin, data, "POST", "/keys/limit", {"access_key": access_key, **change})
+    reply = request_as_root(
+        admin, data, "POST", "/keys/limit", {"access_key": access_key, **change}
+    )
+    row = checked(reply, KeyReply)
     with suppress(SosError):  # The change is stored, so the command has succeeded.
         _add_rights(admin, data, [row])
     summary = for_terminal(f"{access_key} may: {_permissions(row)}")
@@ -332,14 +338,14 @@ def rotate_root(
     print_pair(rotate_root_key(admin, data, cluster_key_file), as_json)
 
 
-def _permissions(row: JsonObject) -> str:
+def _permissions(row: KeyReply) -> str:
     """Summarize what a key may do. A node of an older release reports only the limits."""
     text = rights_text(row["rights"]) if "rights" in row else _limits(row)
     expires = None if row.get("is_expired") else row.get("expires")
     return f"{text} until {format_iso_time(expires)}" if expires else text
 
 
-def _limits(row: JsonObject) -> str:
+def _limits(row: KeyReply) -> str:
     words = [row["access"]]
     if buckets := row.get("buckets"):
         words.append(f"in {', '.join(buckets)}")
@@ -356,9 +362,10 @@ def print_pair(body: JsonObject, as_json: bool) -> None:
     if as_json:
         click.echo(json.dumps(body, indent=2))
         return
-    click.echo(f"access key {body['access_key']}")
-    if "secret_key" in body:  # An import does not return the secret.
-        click.echo(f"secret key {body['secret_key']}")
+    pair = decode(body, KeyReply)
+    click.echo(f"access key {pair['access_key']}")
+    if "secret_key" in pair:  # An import does not return the secret.
+        click.echo(f"secret key {pair['secret_key']}")
 
 
 @key.command()
@@ -371,7 +378,7 @@ def delete(admin: Address, data: str | None, access_key: str) -> None:
     confirm(f"Permanently revoke the key {access_key}?")
     result = request_as_root(admin, data, "POST", "/keys/revoke", {"access_key": access_key})
     click.echo(f"revoked {access_key}")
-    if result.get("root"):
+    if decode(result, KeyReply).get("root"):
         click.echo(
             "sos: that was the root key, which admin commands need: `sos key rotate-root` makes a "
             "new one, with --data DIR of the node or with the cluster key",
