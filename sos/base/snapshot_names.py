@@ -11,6 +11,7 @@ ALIAS_SUFFIX: Final = "-s3alias"
 NAME_RULES: Final = "use 1 to 63 characters of a-z and 0-9, with single dots or hyphens inside"
 REPORTED_MAX: Final = 10  # A damage report names this many snapshots of one object, oldest first.
 _NAME: Final = re.compile(r"[a-z0-9]+([.-][a-z0-9]+)*")
+_WINDOW_ALIAS: Final = re.compile(r"past-([0-9a-f]{1,16})-([0-9a-f]{1,15})-[0-9a-f]{16}-s3alias")
 _CHARS_MAX: Final = 63
 _SEPARATOR: Final = "--"  # No snapshot's name has it, so the last one ends the bucket's name.
 
@@ -26,6 +27,18 @@ def alias_of(bucket: str, name: str) -> str:
     if len(alias) <= _CHARS_MAX:
         return alias
     return f"snapshot-{hashlib.blake2b(alias.encode(), digest_size=16).hexdigest()}{ALIAS_SUFFIX}"
+
+
+def window_alias(bucket: str, bucket_id: int, number: int) -> str:
+    """Return the alias of a state in the history window. Forming it needs the bucket's name."""
+    digest = hashlib.blake2b(bucket.encode(), digest_size=8).hexdigest()
+    return f"past-{bucket_id:x}-{number:x}-{digest}{ALIAS_SUFFIX}"
+
+
+def split_window_alias(name: str) -> tuple[int, int] | None:
+    """Return the bucket id and the number, if ``name`` has the form of a ``window_alias``."""
+    match = _WINDOW_ALIAS.fullmatch(name)
+    return None if match is None else (int(match[1], 16), int(match[2], 16))
 
 
 def is_alias(name: str) -> bool:

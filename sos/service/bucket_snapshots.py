@@ -25,6 +25,7 @@ from sos.catalog.schema.bucket_tasks import (
 )
 from sos.catalog.schema.results import Done, Rejection, TaskStarted
 from sos.catalog.schema.tables import SCHEDULES
+from sos.catalog.store.list_past import Cursor, PastPage, list_past
 from sos.service import invocations
 
 if TYPE_CHECKING:
@@ -118,6 +119,11 @@ class SnapshotService:
             return reads.diff(view, bucket, *numbers, prefix=prefix, cursor=cursor, limit=limit)
 
         return await call.read(query)
+
+    async def list_past(
+        self, call: BucketCall, prefix: str, scope: str, cursor: Cursor
+    ) -> PastPage | Rejection:
+        return await call.read(lambda view, bucket: list_past(view, bucket, prefix, scope, cursor))
 
     async def create(
         self, call: BucketCall, name: str, *, at_ms: int | None, ago_s: int | None

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 
 from sos.base.errors import BlobLost, Corruption, NotAllowed
 from sos.base.limits import COMMIT_S_MAX, OBJECT_BYTES_MAX
+from sos.base.snapshot_names import split_window_alias
 from sos.catalog.rules.conditions import without_future
 from sos.catalog.rules.versions import put_quota_refusal
 from sos.catalog.schema.commands import (
@@ -214,6 +215,7 @@ class CopyService:
         command = CopyObject(
             access_key=target.access_key,
             source_bucket=request.source.bucket,
+            reads_window=split_window_alias(request.source.bucket) is not None,
             source_key=request.source.key,
             source_version=request.source.version,
             bucket=target.bucket,

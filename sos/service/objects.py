@@ -254,6 +254,7 @@ class ObjectService:
         entries: tuple[DeleteEntry, ...],
         *,
         bypasses: bool = False,
+        if_deleted: bool = False,
         invocation: Invocation | None = None,
     ) -> Result:
         """Delete all ``entries`` in one command. ``bypasses`` is as in ``delete``."""
@@ -263,6 +264,7 @@ class ObjectService:
                 access_key=access_key,
                 bucket=bucket,
                 entries=entries,
+                if_deleted=if_deleted,
                 modified_ms=modified_ms,
                 bypasses=bypasses,
             )

@@ -153,7 +153,7 @@ def test_version_above_the_copy_limit_is_restored_in_parts(page, s3, bucket):
     browse(page, bucket)
     click(open_object(page, "big", "Versions"), "Restore")
     confirm(page, "Restore")
-    expect(page.get_by_text("Restored the version.")).to_be_visible()
+    expect(page.get_by_text("Restored 1 object.")).to_be_visible()
     restored = s3.get_object(Bucket=bucket, Key="big")
     assert restored["Body"].read() == b"first"
     assert restored["ETag"].endswith('-1"')

@@ -51,7 +51,7 @@ def test_the_past_can_be_read_and_restored_but_not_changed(page, s3, spoiled):
     for write in ("Upload", "Delete", "Rename", "Move", "Edit"):
         expect(page.get_by_role("button", name=write)).to_have_count(0)
     click(panel, "Restore")
-    page.get_by_label("Replace the existing objects for good").check()
+    shows(page, "This cannot be undone.")
     confirm(page, "Restore")
     expect(panel).to_have_count(0)
     assert contents(s3, spoiled) == AFTER | {"desk/plan.txt": "desk/plan.txt"}
@@ -65,7 +65,10 @@ def test_the_past_can_be_read_and_restored_but_not_changed(page, s3, spoiled):
 def test_rollback_of_a_folder_shows_its_changes_first_and_can_be_undone(page, s3, spoiled):
     visit(page, f"/buckets/{spoiled}/objects?snapshot=good&prefix=desk/")
     click(page, "Roll back folder")
-    shows(page, "1 added, 1 changed, 1 deleted")
+    shows(page, "1 will be restored, 1 will be replaced, 1 will be deleted")
+    for key, tone, text in ((MARKUP, "ok", "restored"), ("desk/new.txt", "danger", "deleted")):
+        row = page.get_by_role("dialog").get_by_role("row", name=key)
+        expect(row.locator(f".badge.{tone}")).to_have_text(f"will be {text}")
     shows(page, MARKUP)
     page.get_by_label("Filter changes").press("Enter")
     assert contents(s3, spoiled) == AFTER

@@ -147,7 +147,8 @@ def test_upload_asks_before_it_replaces_an_object(page, s3, bucket, tmp_path):
     assert (read(s3, bucket, "a"), read(s3, bucket, "b")) == (b"a", b"new")
 
     choose(page, "Upload files", paths)
-    page.get_by_label("Replace the existing objects for good").check()
+    page.get_by_label("Replace the existing objects").check()
+    expect(page.get_by_text("This cannot be undone.")).to_be_visible()
     confirm(page, "Continue")
     expect(panel(page)).to_contain_text("2 files uploaded")
     assert read(s3, bucket, "a") == b"new"

@@ -11,6 +11,7 @@ from dataclasses import replace
 from typing import NamedTuple
 
 from sos.base.limits import OBJECT_BYTES_MAX
+from sos.base.snapshot_names import split_window_alias
 from sos.catalog.rules.access_keys import owner_of_object, ownership_refusal
 from sos.catalog.rules.blob import decide_body, size_of
 from sos.catalog.rules.bucket import authorized_bucket, is_still_authorized
@@ -190,7 +191,9 @@ def _copy_source(
 ) -> tuple[BucketRecord, ObjectRecord] | Rejection:
     """Return the version to copy, or a rejection. Source conditions are checked first."""
     bucket = view.bucket(command.source_bucket) or snapshot_as_bucket(view, command.source_bucket)
-    if bucket is None or is_staging(bucket.name):
+    # An older release can propose such a name, and its members find no bucket under it.
+    is_unknown = split_window_alias(command.source_bucket) and not command.reads_window
+    if bucket is None or is_staging(bucket.name) or is_unknown:
         return Rejection.NO_SUCH_SOURCE_BUCKET
     account = account_of(view, command.access_key)
     if account is None or not is_still_authorized(bucket, account, command.source_access_epoch):
@@ -392,7 +395,7 @@ def decide_delete_objects(
         current = change.current(entry.key)
         refusal = ownership_refusal(
             view, bucket, command, current, own_objects_only=entry.own_objects_only
-        ) or _delete_refusal(entry, current)
+        ) or _delete_refusal(command, entry, current)
         refusal = refusal or _locked(view, bucket, command, entry.key, entry.version)
         outcomes.append(
             refusal or _delete(change, bucket, entry.key, entry.version, command.modified_ms)
@@ -400,9 +403,12 @@ def decide_delete_objects(
     return Decision(DeletedMany(outcomes=tuple(outcomes)), change.writes())
 
 
-def _delete_refusal(entry: DeleteEntry, current: ObjectRecord | None) -> Rejection | None:
+def _delete_refusal(
+    command: DeleteObjects, entry: DeleteEntry, current: ObjectRecord | None
+) -> Rejection | None:
     if entry.version_id not in (None, "null"):
         return Rejection.NO_SUCH_VERSION
-    if entry.etag is None:
+    if entry.etag is None and not command.if_deleted:
         return None
-    return write_refusal(WriteCondition(if_match=entry.etag), current)
+    condition = WriteCondition(if_match=entry.etag, if_none_match_any=command.if_deleted)
+    return write_refusal(condition, current)

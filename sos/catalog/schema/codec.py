@@ -22,6 +22,7 @@ from sos.catalog.schema.commands import (
     DELETE_OBJECTS_TAG,
     ENCODED_TAG,
     IDEMPOTENT_TAG,
+    IF_DELETED_TAG,
     REPORT_HOLDERS_TAG,
     TRANSACT_TAG,
     Command,
@@ -80,7 +81,9 @@ _MEMBERS_PREFIX: Final = bytes([MEMBERS])
 _LEVEL_OF_START: Final = {bytes(start): level for start, level in COMMAND_REGISTRY.levels.items()}
 # A report of this size has about 32 blob ids, and takes as long to apply as a commit takes.
 _LONG_REPORT_BYTES: Final = 600
-_MANY_KEYS_TAGS: Final = (bytes([DELETE_OBJECTS_TAG]), bytes([BYPASS_TAG]), bytes([TRANSACT_TAG]))
+_MANY_KEYS_TAGS: Final = tuple(
+    bytes([tag]) for tag in (DELETE_OBJECTS_TAG, BYPASS_TAG, IF_DELETED_TAG, TRANSACT_TAG)
+)
 _WRAPPER_TAGS: Final = (bytes([IDEMPOTENT_TAG]), bytes([ENCODED_TAG]))  # The outer one is first.
 _KEYS_WEIGHT: Final = 64  # Deleting 1,000 keys takes only 20 KB, but 20 ms.
 

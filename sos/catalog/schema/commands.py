@@ -154,6 +154,7 @@ from sos.catalog.schema.replicas.placement import (
     SetAwayTime,
     SetNodeOut,
     SetReplicas,
+    SetRetiring,
 )
 from sos.catalog.schema.signers import operator_account, operator_id, parse_identity_id
 from sos.catalog.schema.transaction import PutKey, Transact, check_limits
@@ -166,6 +167,7 @@ DELETE_OBJECTS_TAG: Final = 6
 REPORT_HOLDERS_TAG: Final = 7
 BYPASS_TAG: Final = 34
 ENCODED_TAG: Final = 124
+IF_DELETED_TAG: Final = 127
 IDEMPOTENT_TAG: Final = 37
 TRANSACT_TAG: Final = 110
 
@@ -395,7 +397,7 @@ _CopyHeaders = Annotated[
         expect_commit_index changes_something source_condition condition
         v2: [source_version tags acl new access_epoch
              v3: source_access_epoch v4: own_objects_only v4: seen_source] ...""",
-    indirect="lock storage_class encryption",
+    indirect="lock storage_class encryption reads_window",
 )
 @value()
 class CopyObject:
@@ -435,6 +437,7 @@ class CopyObject:
     seen_source: SeenSource | None = None
     storage_class: str = STANDARD_CLASS  # The class in ``headers`` is ignored.
     encryption: Encryption | None = None
+    reads_window: bool = False  # ``source_bucket`` is the alias of a state in a history window.
 
 
 @command(
@@ -501,7 +504,7 @@ _DELETE_ENTRY: Final = Layout(
             lambda version, c: list(map(_DELETE_ENTRY.encoder(version), c.entries)),
         )
     },
-    indirect="bypasses",
+    indirect="bypasses if_deleted",
 )
 @value()
 class DeleteObjects:
@@ -513,6 +516,7 @@ class DeleteObjects:
     modified_ms: int = 0  # The time of any delete markers and events.
     access_epoch: int = 0
     bypasses: bool = False
+    if_deleted: bool = False  # An entry fails if its key has a current object.
 
 
 command(TRANSACT_TAG, Version(1, LEVEL_TRANSACTIONS), fenced=True, finish=check_limits)(Transact)
@@ -1118,6 +1122,7 @@ command(84, Version(1, LEVEL_TRANSACTIONS), fenced=False)(SetReplicas)
 command(85, Version(1, LEVEL_TRANSACTIONS), fenced=False)(SetAwayTime)
 command(86, Version(1, LEVEL_TRANSACTIONS), fenced=False)(RecordCapacities)
 command(87, Version(1, LEVEL_TRANSACTIONS), fenced=False)(SetNodeOut)
+command(88, Version(1, LEVEL_ENCODED_BODIES), fenced=False)(SetRetiring)
 command(91, Version(1, LEVEL_TRANSACTIONS), fenced=False)(DropReplicas)
 command(92, Version(1, LEVEL_TRANSACTIONS), fenced=False)(ClearDropped)
 command(95, Version(1, LEVEL_TRANSACTIONS), fenced=False)(RecordRebalance)
@@ -1357,6 +1362,20 @@ COMMAND_REGISTRY.declare_wrapper(
     split=lambda c: (c, _encodings(c)),  # The inner encoders omit the schemes and fragments.
     join=_join_encodings,
 )
+COMMAND_REGISTRY.declare_wrapper(
+    126,
+    Version(1, LEVEL_ENCODED_BODIES, when=lambda c: c.reads_window),
+    (CopyObject,),
+    split=lambda c: (replace(c, reads_window=False),),
+    join=lambda inner: replace(inner, reads_window=True),
+)
+COMMAND_REGISTRY.declare_wrapper(
+    IF_DELETED_TAG,
+    Version(1, LEVEL_ENCODED_BODIES, when=lambda c: c.if_deleted),
+    (DeleteObjects,),
+    split=lambda c: (replace(c, if_deleted=False),),
+    join=lambda inner: replace(inner, if_deleted=True),
+)
 
 FINGERPRINT_BYTES: Final = 32
 ConditionalWrite = PutObject | CopyObject | DeleteObject | DeleteObjects | CompleteUpload | Transact
@@ -1375,6 +1394,12 @@ def _has_encryption(once: Idempotent) -> bool:
     return isinstance(once.write, PutObject | CopyObject) and once.write.encryption is not None
 
 
+def _restores_or_purges(once: Idempotent) -> bool:
+    if isinstance(once.write, CopyObject):
+        return once.write.reads_window
+    return isinstance(once.write, DeleteObjects) and once.write.if_deleted
+
+
 def _has_task_options(once: Idempotent) -> bool:
     return isinstance(once.write, (StartRollback, StartFork)) and once.write.options is not None
 
@@ -1387,7 +1412,7 @@ def _has_task_options(once: Idempotent) -> bool:
     Version(3, LEVEL_TRANSACTIONS, when=lambda c: isinstance(c.write, Transact)),
     Version(4, LEVEL_SNAPSHOTS, when=lambda c: isinstance(c.write, _SnapshotWrite)),
     Version(5, LEVEL_PROTECTION, when=_has_task_options),
-    Version(6, LEVEL_ENCODED_BODIES, when=lambda c: bool(_encodings(c))),
+    Version(6, LEVEL_ENCODED_BODIES, when=lambda c: bool(_encodings(c)) or _restores_or_purges(c)),
     fenced=False,
 )
 @value()

@@ -43,7 +43,7 @@ async function showPage() {
   leavePage();
   const { signal } = pageLifetime;
   const route = currentRoute();
-  const container = h("div", { class: "page stack" });
+  const container = h("div", { class: "page stack" }, loadingState());
   fill(main, container);
   markSection(route?.section);
   main.focus({ preventScroll: true });

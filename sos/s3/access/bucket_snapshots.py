@@ -22,6 +22,7 @@ if TYPE_CHECKING:
 _READ: Final = (GET, "s3:getobjecttagging")
 _ON_EVERY_KEY: Final[dict[type, tuple[str, ...]]] = {
     ops.DiffSnapshots: _READ,
+    ops.ListPastObjects: _READ,
     ops.ForkBucket: _READ,
     ops.RollbackBucket: (*_READ, PUT, PUT_TAGGING, DELETE),
 }

@@ -17,6 +17,7 @@ from sos.s3.protocol.xml import document, element, render_owner
 if TYPE_CHECKING:
     from sos.catalog.schema.bucket_tasks import BucketTask
     from sos.catalog.schema.history import BucketSnapshot
+    from sos.catalog.store.list_past import PastPage
     from sos.service.bucket_snapshots import SnapshotPage
 
 Json = dict[str, object]
@@ -24,12 +25,19 @@ _KEEP_ENCRYPTION: Final = (
     "To accept such objects as they are, add --keep-encryption (in the API, keep-encryption=true)."
 )
 _LIST_CURSOR: Final = re.compile(r"([0-9a-f]{16}[a-z0-9.-]{1,63})?")
+_PAST_CURSOR: Final = re.compile(r"([0-9a-f]{16}.{1,1024})?", re.DOTALL)
 _DIFF_CURSOR: Final = re.compile(rf"([0-9a-f]{{{2 * CURSOR_BYTES}}})?")
 
 
 def parse_list_cursor(text: str) -> tuple[int, str]:
     """Return the number and name of the last snapshot of a page. Raises: InvalidArgument."""
     _check_cursor(_LIST_CURSOR, text)
+    return int(text[:16] or "0", 16), text[16:]
+
+
+def parse_past_cursor(text: str) -> tuple[int, str]:
+    """Return the number and key at which a listing continues. Raises: InvalidArgument."""
+    _check_cursor(_PAST_CURSOR, text)
     return int(text[:16] or "0", 16), text[16:]
 
 
@@ -73,6 +81,17 @@ def diff_json(page: DiffPage) -> Json:
         change = "added" if old is None else "deleted" if new is None else "changed"
         changes.append({"key": key, "change": change, "size": record.size_bytes})
     return {"changes": changes, "next": None if page.cursor is None else page.cursor.hex()}
+
+
+def past_json(page: PastPage) -> Json:
+    found, cursor = page
+    objects = [
+        _fields(each, "key", "alias", "snapshot", "replaced_ms", "expires_ms")
+        | _fields(each.record, "modified_ms")
+        | {"size": each.record.size_bytes, "etag": f'"{each.record.etag}"'}
+        for each in found
+    ]
+    return {"objects": objects, "next": cursor and f"{cursor[0]:016x}{cursor[1]}"}
 
 
 def task_error(task: BucketTask) -> S3Error | None:

@@ -81,6 +81,13 @@ class SnapshotHandlers:
         )
         return _json(documents.diff_json(_accepted(result, exchange, operation.bucket, *names)))
 
+    @handles(ops.ListPastObjects)
+    async def list_past(self, exchange: Exchange, operation: ops.ListPastObjects) -> Response:
+        call = await self._call(exchange, operation)
+        cursor = documents.parse_past_cursor(operation.after)
+        result = await self._service.list_past(call, operation.prefix, operation.scope, cursor)
+        return _json(documents.past_json(_accepted(result, exchange, operation.bucket)))
+
     @handles(ops.RollbackBucket)
     async def rollback(self, exchange: Exchange, operation: ops.RollbackBucket) -> Response:
         call, name = await self._call(exchange, operation), operation.snapshot

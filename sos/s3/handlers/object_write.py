@@ -224,6 +224,7 @@ class ObjectWriteHandlers:
                     exchange.access_key,
                     bucket,
                     entries,
+                    if_deleted=operation.if_deleted,
                     bypasses=operation.bypasses,
                     invocation=invocation,
                 )

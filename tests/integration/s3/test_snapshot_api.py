@@ -163,6 +163,8 @@ def test_bad_requests_change_nothing(past):
         "DELETE /BUCKET?sos-snapshots&name=t": "NoSuchSnapshot",
         "GET /BUCKET?sos-snapshots&after=x": "InvalidArgument",
         "GET /BUCKET?sos-diff&from=s&after=00": "InvalidArgument",
+        "GET /BUCKET?sos-past&after=x": "InvalidArgument",
+        "GET /BUCKET?sos-past&scope=x": "InvalidArgument",
         "GET /BUCKET?sos-diff&from=s&to=t": "NoSuchSnapshot",
         "POST /BUCKET?sos-rollback&snapshot=s&prefx=out/": "InvalidArgument",
         "POST /BUCKET?sos-rollback&snapshot=s&prefix=i&prefix=o": "InvalidArgument",
@@ -202,6 +204,7 @@ NEEDS = {
     "PUT /BUCKET/in/copy ALIAS/in/gone": {READ},
     "GET /BUCKET?sos-snapshots": {READ},
     "GET /BUCKET?sos-diff&from=s&prefix=in/": {READ},
+    "GET /BUCKET?sos-past&prefix=in/": {READ},
     "POST /BUCKET?sos-fork&target=BUCKET-fork": {READ},
     "POST /BUCKET?sos-rollback&snapshot=s&prefix=in/": {READ, CREATE},
     "PUT /BUCKET?sos-snapshots&name=t": {CREATE},
@@ -289,6 +292,33 @@ def test_unreadable_objects_stay_unreadable(past, ids):
         assert past.ask("GET /BUCKET?sos-diff&from=s&prefix=k", user).status == status_elsewhere
     past.put(past.owner, "kept", {"x-amz-tagging": "a=b"})
     assert past.ask("GET /ALIAS/kept", user).status == 403
+
+
+def test_history_is_read_with_the_permissions_of_a_snapshot(past, ids):
+    assert past.ask("PUT /BUCKET?sos-history&keep-s=3600").status == 204
+    past.put(past.owner, "late", {"x-amz-tagging": "a=b"})
+    past.ask("DELETE /BUCKET/late")
+    gone, late = past.json("GET /BUCKET?sos-past")["objects"]
+    assert (gone["alias"], gone["expires_ms"], late["snapshot"]) == (past.alias, None, None)
+    lines = (f"GET /{late['alias']}/late", f"PUT /BUCKET/copy {late['alias']}/late")
+    tagged = {"StringEquals": {"s3:ExistingObjectTag/a": "b"}}
+    for client, status in (
+        (past.guest, 403),
+        (ids.user(allow("s3:*")), 403),
+        (ids.user(EVERYTHING, allow("s3:GetObject", Effect="Deny", Condition=tagged)), 403),
+        (ids.user(allow(["s3:*", READ])), 200),
+    ):
+        assert [past.ask(line, client).status for line in lines] == [status, status]
+    assert past.ask(f"DELETE /{late['alias']}/late").status == 403
+    past.ask("PUT /BUCKET?sos-history&keep-s=0")
+    assert [past.ask(line).code for line in lines] == ["NoSuchBucket"] * 2
+    assert past.json("GET /BUCKET?sos-past")["objects"] == [gone]
+
+
+def test_delete_for_deleted_keys_spares_a_current_object(past):
+    for text, status in (("true", 412), ("yes", 400)):
+        assert past.ask("DELETE /BUCKET/kept", headers={"x-sos-if-deleted": text}).status == status
+    assert past.ask("GET /BUCKET/kept").status == 200
 
 
 def test_condition_on_a_copy_source_covers_aliases(past, ids):

@@ -85,6 +85,7 @@ SNAPSHOT_ROUTES = {
     "ListSnapshots": _snapshots("GET", "sos-snapshots", 200, ""),
     "CreateSnapshot": _snapshots("PUT", "sos-snapshots&name=s&at-ms=1", 400, "TimeOutsideHistory"),
     "DeleteSnapshot": _snapshots("DELETE", "sos-snapshots&name=s"),
+    "ListPastObjects": _snapshots("GET", "sos-past", 200, ""),
     "DiffSnapshots": _snapshots("GET", "sos-diff&from=s"),
     "RollbackBucket": _snapshots("POST", "sos-rollback&snapshot=s"),
     "ForkBucket": _snapshots("POST", "sos-fork&snapshot=s&target=buk"),

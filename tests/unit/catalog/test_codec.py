@@ -29,6 +29,7 @@ from sos.catalog.schema.codec import (
 from sos.catalog.schema.commands import (
     COMMAND_REGISTRY,
     Command,
+    Idempotent,
     Operation,
     PutBucketSetting,
     RaiseLevel,
@@ -82,6 +83,8 @@ ALL_COMMANDS |= NINTH_COMMANDS | TENTH_COMMANDS | ELEVENTH_COMMANDS | TWELFTH_CO
 ALL_COMMANDS |= THIRTEENTH_COMMANDS | MIRROR_COMMANDS | LEASE_COMMANDS | TASK_COMMANDS
 ALL_COMMANDS |= ORPHAN_COMMANDS | SIXTEENTH_COMMANDS
 ALL_COMMANDS |= {
+    "copy_from_window": replace(COMMANDS["copy"], reads_window=True),
+    "purge": replace(ALL_COMMANDS["bypassing_delete_objects"], if_deleted=True),
     "raise_level_5": RaiseLevel(level=5),
     "report_holders_2": replace(COMMANDS["report_holders"], lists_lost_as_missing=True),
     "notification_rule": _notify(),
@@ -100,6 +103,13 @@ def test_command_bytes_are_pinned(name: str) -> None:
 
     assert encode_command(ALL_COMMANDS[name]) == data
     assert decode_command(data) == ALL_COMMANDS[name]
+
+
+@pytest.mark.parametrize("name", ["copy_from_window", "purge"])
+def test_retried_restore_or_purge_keeps_its_level(name: str) -> None:
+    once = Idempotent(fingerprint=bytes(32), now_ms=1, write=ALL_COMMANDS[name])
+
+    assert COMMAND_REGISTRY.levels[tuple(unpack(encode_command(once))[:2])] == 16
 
 
 def test_every_command_version_has_pinned_bytes() -> None:

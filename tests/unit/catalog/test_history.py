@@ -24,7 +24,7 @@ from sos.catalog.schema.history import TrimHistory
 from sos.catalog.schema.history_tables import IMAGE_KEYS
 from sos.catalog.schema.model import Switch, Versioning
 from sos.catalog.schema.results import Done, Rejection
-from sos.catalog.store import list_objects
+from sos.catalog.store import list_objects, list_past
 from sos.catalog.store.past_rows import merge_past
 from tests.support.samples.catalog import (
     ROOT,
@@ -426,3 +426,38 @@ def test_unfinished_trimming_never_changes_a_kept_state(catalog, monkeypatch, se
     trim(catalog)
 
     assert_no_history(catalog)
+
+
+def past_objects(catalog, prefix, scope):
+    found, cursor = [], (0, "")
+    with catalog.store.view() as view:
+        while cursor is not None:
+            page, cursor = list_past.list_past(view, view.bucket("bucket"), prefix, scope, cursor)
+            found += page
+    return found
+
+
+@pytest.mark.parametrize("images_max", [1, 250])
+def test_past_objects_are_listed_and_copied_until_they_expire(catalog, monkeypatch, images_max):
+    monkeypatch.setattr(list_past, "IMAGES_MAX", images_max)
+    catalog.do(set_window(10))
+    for offset_ms, size in ((0, 1), (2000, 2), (2001, 3), (7000, 4)):
+        put_at(catalog, offset_ms, size)
+    for key in ("a/x", "a/y", "b" * 1024):
+        for size in (5, 6):
+            catalog.do(put(key, catalog.body(size), modified_ms=NOW + 9000))
+    assert [one.key[:3] for one in past_objects(catalog, "", "all")] == ["a", "a/x", "a/y", "bbb"]
+    assert [one.key[:3] for one in past_objects(catalog, "", "folder")] == ["a", "a/x", "bbb"]
+    states = past_objects(catalog, "a", "key")
+    ends_s = [(one.record.size_bytes, one.expires_ms // 1000 - NOW // 1000) for one in states]
+    assert ends_s == [(3, 17), (2, 12), (1, 12)]
+
+    of_older_release = replace(copy("a", "back"), source_bucket=states[1].alias)
+    assert catalog.do(of_older_release) is Rejection.NO_SUCH_SOURCE_BUCKET
+    restore = replace(of_older_release, reads_window=True)
+    trim(catalog, states[1].expires_ms)
+    catalog.do(restore)
+    assert sizes(catalog)["back"] == 2
+    trim(catalog, states[1].expires_ms + 1000)
+    assert past_objects(catalog, "a", "key") == states[:1]
+    assert catalog.do(restore) is Rejection.NO_SUCH_SOURCE_BUCKET

@@ -6,7 +6,13 @@ from collections.abc import Iterator
 from dataclasses import replace
 from typing import Any, Final, NamedTuple
 
-from sos.base.snapshot_names import alias_of, is_alias, is_snapshot_name
+from sos.base.snapshot_names import (
+    alias_of,
+    is_alias,
+    is_snapshot_name,
+    split_window_alias,
+    window_alias,
+)
 from sos.catalog.rules.view import CatalogView, Rows
 from sos.catalog.schema.fields import NUMBER_MAX
 from sos.catalog.schema.history import BucketSnapshot, HistoryOwner, ImageSpan
@@ -79,15 +85,29 @@ def bucket_at(bucket: BucketRecord, number: int) -> BucketRecord:
 
 def snapshot_as_bucket(view: CatalogView, alias: str) -> BucketRecord | None:
     """Return what an alias shows: its bucket's past, without versions, expiry or object lock."""
-    snapshot = find_alias(view, alias)
-    if snapshot is None or (bucket := view.bucket(snapshot.bucket)) is None:
+    if (past := _aliased_state(view, alias)) is None:
         return None
     hidden = 1 << BucketSetting.LIFECYCLE.value | 1 << BucketSetting.OBJECT_LOCK.value
-    past = bucket_at(bucket, snapshot.number)
-    return replace(past, versioning=Versioning.NEVER, configured=bucket.configured & ~hidden)
+    return replace(past, versioning=Versioning.NEVER, configured=past.configured & ~hidden)
+
+
+def _aliased_state(view: CatalogView, alias: str) -> BucketRecord | None:
+    if (snapshot := find_alias(view, alias)) and (bucket := view.bucket(snapshot.bucket)):
+        return bucket_at(bucket, snapshot.number)
+    if (place := split_window_alias(alias)) and (owner := view.get(HISTORIES, place[0])):
+        bucket, number = owning_bucket(view, owner), place[1]
+        if bucket and is_in_window(bucket, number) and alias == window_alias(bucket.name, *place):
+            return bucket_at(bucket, number)
+    return None
 
 
 # --- the window -----------------------------------------------------------------------------------
+def is_in_window(bucket: BucketRecord, number: int) -> bool:
+    """Return whether the window keeps the state at ``number``, and no running switch hides it."""
+    newest = NUMBER_MAX if bucket.switch is None else bucket.switch.number
+    return bucket.window is not None and bucket.window.floor <= number <= newest
+
+
 def window_start_ms(window: Window, now_ms: int) -> int:
     """Return the earliest time whose state the window offers."""
     return max(window.since_ms, now_ms - window.keep_s * 1000)

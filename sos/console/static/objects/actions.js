@@ -8,9 +8,10 @@ import { toast } from "../lib/toast.js";
 import { button, facts, iconButton, notice } from "../lib/ui.js";
 import { nameList, sizeOf } from "./bulk.js";
 import { deleteEntries } from "./delete.js";
-import { purgeEntries, restoreEntries } from "./deleted.js";
 import { objectsIn } from "./listing.js";
-import { COPY, MOVE, restoreFromSnapshot, transferEntries } from "./transfer.js";
+import { purgeEntries } from "./purge.js";
+import { restoreEntries, restoreFromSnapshot } from "./restore.js";
+import { COPY, MOVE, transferEntries } from "./transfer.js";
 import { downloadZip } from "./zip.js";
 
 const OBJECT_OPERATIONS = [
@@ -41,16 +42,8 @@ const ACTIONS = {
     needs: ["DeleteObject"],
     run: ({ bucket }, entries) => deleteEntries(bucket, entries),
   },
-  Restore: {
-    icon: "history",
-    needs: ["DeleteObjectVersion"],
-    run: ({ bucket }, entries) => restoreEntries(bucket, entries),
-  },
-  Purge: {
-    icon: "close",
-    needs: ["DeleteObjectVersion"],
-    run: ({ bucket }, entries) => purgeEntries(bucket, entries),
-  },
+  Restore: { icon: "history", needs: ["GetObject", "PutObject"], run: restoreEntries },
+  Purge: { icon: "close", needs: ["DeleteObjectVersion"], run: purgeEntries },
 };
 
 const SNAPSHOT_ACTIONS = {
@@ -68,7 +61,7 @@ export function writeActions({ snapshot }) {
 }
 
 export function folderPermissions(bucket, prefix, signal) {
-  const operations = [...OBJECT_OPERATIONS, "ListObjectsV2", "ListObjectVersions"];
+  const operations = [...OBJECT_OPERATIONS, "ListObjectsV2"];
   return permissions({ bucket, prefix }, [...operations, "RollbackBucket"], signal);
 }
 
@@ -80,6 +73,7 @@ export function objectPermissions({ bucket, key, snapshot }) {
  * Returns the button of an action, disabled if the login may not use it. `place` is
  * {bucket, folder, may, onChange}, and `entries()` returns or resolves to the entries to act on.
  * In a snapshot, `place` also has `snapshot`, and its `bucket` is the alias.
+ * With deleted objects, it has `retention`, and `hidden` from `listRestorable`.
  * With the option `label`, the button shows only its icon.
  * @type {(name: string, place: any, entries: () => any, options?: Record<string, any>) => any}
  */
@@ -94,6 +88,8 @@ export function actionButton(name, place, entries, { label = "", text = name, ..
   };
   const attributes = { icon, onclick, ...rest };
   const control = label ? iconButton(icon, label, attributes) : button(text, attributes);
+  // Removing a delete marker restores an object without reading or writing it.
+  if (run === restoreEntries && !place.may.reason("DeleteObjectVersion")) return control;
   return place.may.guard(control, ...needs);
 }
 

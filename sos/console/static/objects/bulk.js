@@ -16,8 +16,9 @@ const FAILURES_SHOWN = 100;
 /**
  * @typedef {{key: string, message: string}} Failure
  * @typedef {{count: number, failures: Failure[]}} Batch `count` includes the failures.
- * @typedef {{content?: any, includes?: (item: any) => boolean}} Review
+ * @typedef {{content?: any, caveat?: any, includes?: (item: any) => boolean}} Review
  *   Notes and choices for the user, and the test for the items that the current choices cover.
+ *   The caveat is shown also if there are no items.
  * @typedef {object} Action
  * @property {string} verb The label of the button, such as "Delete".
  * @property {string} past Such as "Deleted".
@@ -56,14 +57,16 @@ export async function runBulkAction(entries, action) {
 
   async function prepare({ signal }) {
     const { items, isPartial } = await findAll(action, status, signal);
-    const { content, includes = () => true } = await action.review(items, signal);
+    const { content, caveat, includes = () => true } = await action.review(items, signal);
     const partial = "There are more objects than the console handles at once. Repeat for the rest.";
-    fill(choices, isPartial && notice("warning", partial), items.length > 0 && content);
+    fill(choices, isPartial && notice("warning", partial), items.length > 0 && content, caveat);
     choices.onchange = () => {
       chosen = items.filter(includes);
       confirm.disabled = chosen.length === 0;
-      const nothing = `There is nothing to ${action.verb.toLowerCase()}.`;
-      fill(status, h("b", {}, confirm.disabled ? nothing : amount(chosen.length, sizeOf(chosen))));
+      const [verb, past] = [action.verb.toLowerCase(), action.past.toLowerCase()];
+      const nothing = items.length ? `These choices ${verb} nothing.` : `Found nothing to ${verb}.`;
+      const preview = `${amount(chosen.length, sizeOf(chosen))} will be ${past}`;
+      fill(status, h("b", {}, confirm.disabled ? nothing : preview));
     };
     choices.onchange();
   }

@@ -2,22 +2,15 @@
 
 import { permissions } from "../lib/permissions.js";
 import { childText, children, escapeXml, s3, s3Xml, xml } from "../lib/s3.js";
-import { notice } from "../lib/ui.js";
 import { invocationHeader, withRetries } from "../uploads/retry.js";
 import { chunks, isRefusal, runBulkAction } from "./bulk.js";
-import { objectsIn, versioningOf } from "./listing.js";
+import { objectsIn } from "./listing.js";
 import { target } from "./object.js";
+import { lossNotice, retentionOf } from "./retention.js";
 
 export const BATCH_KEYS = 1000;
 const NOT_IN_XML = /[\p{Cc}\ufffe\uffff]/u;
 const CHANGED = "The object has changed in the meantime, so it was kept.";
-
-const CONSEQUENCES = {
-  Enabled: "This bucket keeps versions. Use “Show deleted” to restore objects and folders.",
-  Suspended: "Versioning is suspended: what was written since then is lost for good.",
-  Off: "This bucket keeps no versions, so this cannot be undone.",
-  Unknown: "Unless this bucket keeps versions, this cannot be undone.",
-};
 
 /** Asks, then deletes the entries of a listing. Resolves to whether a deletion was attempted. */
 export function deleteEntries(bucket, entries) {
@@ -26,9 +19,8 @@ export function deleteEntries(bucket, entries) {
     past: "Deleted",
     isDanger: true,
     find: (signal) => objectsIn(bucket, entries, signal),
-    async review() {
-      const state = await versioningOf(bucket);
-      return { content: notice(state === "Enabled" ? "info" : "warning", CONSEQUENCES[state]) };
+    async review(objects, signal) {
+      return { content: await lossNotice(await retentionOf(bucket, signal), objects, signal) };
     },
     async *apply(objects, signal) {
       // A condition on the ETag needs the permission to read.
@@ -45,13 +37,19 @@ export function deleteEntries(bucket, entries) {
  * Deletes each {key, versionId}, or each {key, etag} that still has this ETag.
  * Returns {key, message} for each refusal. An object that is gone already counts as deleted.
  */
-export async function deleteAll(bucket, objects) {
+export async function deleteAll(bucket, objects, condition = {}) {
   const refusals = [];
+  const singles = objects.filter(({ key }) => NOT_IN_XML.test(key));
   for (const batch of chunks(objects.filter(({ key }) => !NOT_IN_XML.test(key)), BATCH_KEYS)) {
-    refusals.push(...(await deleteBatch(bucket, batch)));
+    try {
+      refusals.push(...(await deleteBatch(bucket, batch, condition)));
+    } catch (error) {
+      if (error.status !== 501) throw error;
+      singles.push(...batch); // During an upgrade, only a single delete can have the condition.
+    }
   }
-  for (const { key, versionId, etag } of objects.filter(({ key }) => NOT_IN_XML.test(key))) {
-    const headers = { ...invocationHeader(), ...(etag && { "If-Match": etag }) };
+  for (const { key, versionId, etag } of singles) {
+    const headers = { ...invocationHeader(), ...condition, ...(etag && { "If-Match": etag }) };
     try {
       await withRetries(() => s3("DELETE", { ...target({ bucket, key, versionId }), headers }));
     } catch (error) {
@@ -65,12 +63,20 @@ export async function deleteAll(bucket, objects) {
     .map((refusal) => ({ key: refusal.key, message: explain(refusal) }));
 }
 
-async function deleteBatch(bucket, objects) {
+/** Like `deleteAll` for listed versions, but returns at most one failure for each key. */
+export async function deleteVersions(bucket, versions, condition) {
+  const ids = versions.map(({ key, versionId }) => ({ key, versionId }));
+  const failures = await deleteAll(bucket, ids, condition);
+  return [...new Map(failures.map((failure) => [failure.key, failure])).values()];
+}
+
+async function deleteBatch(bucket, objects, condition) {
   const optional = (name, value) => (value ? xml(name, escapeXml(value)) : "");
   const element = ({ key, versionId, etag }) =>
     xml("Object", optional("Key", key), optional("VersionId", versionId), optional("ETag", etag));
   const body = xml("Delete", xml("Quiet", "true"), objects.map(element));
-  const request = { bucket, query: { delete: "" }, headers: invocationHeader(), body };
+  const headers = { ...invocationHeader(), ...condition };
+  const request = { bucket, query: { delete: "" }, headers, body };
   return children(await withRetries(() => s3Xml("POST", request)), "Error").map((error) => ({
     key: childText(error, "Key"),
     code: childText(error, "Code"),

@@ -21,17 +21,56 @@ export async function listObjects(bucket, { prefix, delimiter, cursor, after, si
   return { entries: entriesOf(root), next: childText(root, "NextContinuationToken") ?? null };
 }
 
-/** Like `listObjects`, but includes deleted objects, and folders that hold nothing else. */
+/**
+ * Like `listObjects`, but includes deleted objects, and folders that hold nothing else.
+ * An object's `earlier` is its newest version with other content.
+ */
 export async function listWithDeleted(bucket, { prefix, delimiter, cursor, signal }) {
+  const query = { versions: "", prefix, delimiter };
+  const ask = (more) => withRetries(() => list(bucket, { ...query, ...more }, signal), signal);
   // A key marker alone skips the rest of that key's versions.
-  const query = { versions: "", prefix, delimiter, "key-marker": cursor };
-  const root = await list(bucket, query, signal);
-  const entries = entriesOf(root).filter((entry) => entry.isFolder || entry.isLatest);
-  const folders = entries.filter((entry) => entry.isFolder);
+  let root = await ask({ "key-marker": cursor });
+  const next = isTruncated(root) ? markersOf(root)["key-marker"] : null;
+  const listed = entriesOf(root);
+  const objects = groupVersions(listed, []);
+  // The earlier version of the last key may be on a later page.
+  const last = objects.at(-1);
+  const endsInLast = () => isTruncated(root) && markersOf(root)["key-marker"] === last?.[0].key;
+  while (endsInLast() && !earlierOf(bucket, last)) {
+    root = await ask({ ...markersOf(root), "max-keys": VERSIONS_PER_PAGE });
+    last.push(...entriesOf(root).filter(({ key }) => key === next));
+  }
+  const folders = listed.filter((entry) => entry.isFolder);
   const keys = folders.map(({ key }) => key);
   const live = await findEntries(bucket, keys, { prefix, delimiter, signal }).catch(ignoreDenial);
   if (live) for (const folder of folders) folder.isDeleted = !live.has(folder.key);
-  return { entries, next: isTruncated(root) ? decodeKey(childText(root, "NextKeyMarker")) : null };
+  const latest = objects.map((each) => ({ ...each[0], earlier: earlierOf(bucket, each) }));
+  return { entries: [...folders, ...latest], next };
+}
+
+function earlierOf(bucket, versions) {
+  const [latest] = versions;
+  const depth = versions.findIndex(({ isDeleted, etag }) => !isDeleted && etag !== latest.etag);
+  if (depth < 0) return null;
+  const replacedMs = Date.parse(versions[depth - 1].modified);
+  const markers = latest.isDeleted ? versions.slice(0, depth) : null;
+  return { ...versions[depth], bucket, replacedMs, markers };
+}
+
+/** Adds the versions among `entries` to `objects`, which has one list for each key. */
+function groupVersions(entries, objects) {
+  for (const version of entries.filter((entry) => !entry.isFolder)) {
+    if (objects.at(-1)?.[0].key === version.key) objects.at(-1).push(version);
+    else objects.push([version]);
+  }
+  return objects;
+}
+
+function markersOf(root) {
+  return {
+    "key-marker": decodeKey(childText(root, "NextKeyMarker")),
+    "version-id-marker": childText(root, "NextVersionIdMarker") || undefined,
+  };
 }
 
 /** Yields lists of the objects among `entries`, and of all objects below its folders. */
@@ -54,7 +93,8 @@ export async function* historiesIn(bucket, entries, signal) {
     const [first, last] = [keys.sort(compareKeys)[0], keys.at(-1)];
     const wanted = new Set(keys);
     const prefix = commonPrefix(first, last);
-    const query = { prefix, delimiter: "/", "key-marker": before(first) };
+    const delimiter = keys.some((key) => key.includes("/", prefix.length)) ? undefined : "/";
+    const query = { prefix, delimiter, "key-marker": before(first) };
     for await (const page of histories(bucket, query, signal)) {
       yield page.filter(([{ key }]) => wanted.has(key));
       if (page.some(([{ key }]) => compareKeys(key, last) >= 0)) break;
@@ -101,19 +141,12 @@ async function* histories(bucket, query, signal) {
   for (;;) {
     const request = { versions: "", ...query, ...markers };
     const root = await withRetries(() => list(bucket, request, signal), signal);
-    const page = unfinished;
-    for (const version of entriesOf(root).filter((entry) => !entry.isFolder)) {
-      if (page.at(-1)?.[0].key === version.key) page.at(-1).push(version);
-      else page.push([version]);
-    }
+    const page = groupVersions(entriesOf(root), unfinished);
     // The versions of the last key may continue on the next page.
     unfinished = isTruncated(root) ? page.splice(-1) : [];
     yield page;
     if (!isTruncated(root)) return;
-    markers = {
-      "key-marker": decodeKey(childText(root, "NextKeyMarker")),
-      "version-id-marker": childText(root, "NextVersionIdMarker") || undefined,
-    };
+    markers = markersOf(root);
   }
 }
 
@@ -122,7 +155,7 @@ function before(key) {
   return key.replace(/.$/su, "");
 }
 
-function ignoreDenial(error) {
+export function ignoreDenial(error) {
   if (error.status !== 403) throw error;
   return null;
 }

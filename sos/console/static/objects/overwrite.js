@@ -1,23 +1,30 @@
 /** Asks before an upload, a copy or a move replaces objects. */
 
 import { formDialog } from "../lib/dialog.js";
-import { h, uniqueId } from "../lib/dom.js";
+import { fill, h, uniqueId } from "../lib/dom.js";
 import { plural } from "../lib/format.js";
 import { permissions } from "../lib/permissions.js";
 import { notice } from "../lib/ui.js";
 import { nameList } from "./bulk.js";
-import { findObjects, versioningOf } from "./listing.js";
+import { findObjects } from "./listing.js";
 import { writeCondition } from "./object.js";
+import { lossNotice, retentionOf } from "./retention.js";
 
 export const SUSPENDED_WARNING =
-  "Versioning is suspended, so each write replaces its key's version “null” for good.";
+  "Versioning is suspended, so each write replaces its key's version “null”.";
 
 /** Returns the controls, and `replaces()`, which reads the choice. Skipping is the default. */
-export function overwriteChoice(existing, versioning) {
+export async function overwriteChoice(existing, retention, isDecided = false) {
+  if (existing.length === 0) return { content: null, replaces: () => false };
+  const loss = await lossNotice(retention, existing);
+  if (isDecided) {
+    return { content: [h("p", {}, "It replaces the current object."), loss], replaces: () => true };
+  }
   const name = uniqueId();
-  const skip = h("input", { type: "radio", name, checked: true });
-  const replace = h("input", { type: "radio", name });
-  const result = versioning === "Enabled" ? ", and keep the old versions" : " for good";
+  const consequence = h("div", { class: "slot" });
+  const onchange = () => fill(consequence, replace.checked && loss);
+  const skip = h("input", { type: "radio", name, checked: true, onchange });
+  const replace = h("input", { type: "radio", name, onchange });
   const content = [
     notice("warning", `This would replace ${plural(existing.length, "existing object")}.`),
     nameList(existing),
@@ -25,8 +32,9 @@ export function overwriteChoice(existing, versioning) {
       "div",
       { class: "field", role: "radiogroup", "aria-label": "Existing objects" },
       h("label", { class: "check" }, skip, "Skip these names"),
-      h("label", { class: "check" }, replace, `Replace the existing objects${result}`),
+      h("label", { class: "check" }, replace, "Replace the existing objects"),
     ),
+    consequence,
   ];
   return { content, replaces: () => replace.checked };
 }
@@ -41,7 +49,8 @@ export async function confirmUploads(bucket, files) {
   if (taken.length === 0) return fresh;
 
   const may = await permissions({ bucket, key: taken[0].key }, ["GetObject"]);
-  const choice = overwriteChoice(taken, await versioningOf(bucket));
+  const replaced = taken.map(({ key }) => existing.get(key));
+  const choice = await overwriteChoice(replaced, await retentionOf(bucket));
   const isConfirmed = await formDialog({
     title: `Upload ${plural(files.length, "file")}?`,
     content: choice.content,

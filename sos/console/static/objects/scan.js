@@ -1,7 +1,8 @@
-/** The rows of one folder. S3 lists only by prefix and name, so the browser filters and sorts. */
+/** The rows of a folder or a search. S3 lists only by prefix, so the browser filters and sorts. */
 
-import { compareKeys, folderOf } from "./keys.js";
-import { listObjects, listWithDeleted } from "./listing.js";
+import { listRestorable } from "./earlier.js";
+import { compareKeys, folderOf, levelsOf } from "./keys.js";
+import { listObjects } from "./listing.js";
 
 /** Bounds the memory, and keeps the table below the height that browsers can lay out. */
 export const ROWS_MAX = 250_000;
@@ -32,6 +33,10 @@ export class FolderScan {
   pageCount = 0;
   isComplete = false;
   cursor = null;
+  /** @type {string[]} See `listRestorable`. */
+  hidden = [];
+  /** The subfolders of the last key that a search has seen, by key. */
+  openFolders = new Map();
   filter = "";
   sort = parseSort("");
 
@@ -39,7 +44,9 @@ export class FolderScan {
     this.bucket = bucket;
     this.folder = folder;
     this.prefix = prefix;
-    this.list = showsDeleted ? listWithDeleted : listObjects;
+    this.list = showsDeleted ? listRestorable : listObjects;
+    this.isSearch = Boolean(filter);
+    this.isDeep = this.isSearch;
     this.arrange({ filter, sort });
   }
 
@@ -54,7 +61,7 @@ export class FolderScan {
 
   /** Applies another filter and order. Returns false if that needs a new scan. */
   arrange({ filter, sort }) {
-    if (!this.entries) return false;
+    if (!this.entries || Boolean(filter) !== this.isSearch) return false;
     this.filter = fold(filter);
     this.sort = parseSort(sort);
     this.rows = [];
@@ -63,13 +70,44 @@ export class FolderScan {
     return true;
   }
 
+  async fetchPage(signal) {
+    const { bucket, prefix, cursor, isDeep } = this;
+    try {
+      return await this.list(bucket, { prefix, delimiter: isDeep ? null : "/", cursor, signal });
+    } catch (error) {
+      if (error.status !== 403 || !isDeep || cursor) throw error;
+      this.isDeep = false; // A policy may allow listing only one level at a time.
+      return this.fetchPage(signal);
+    }
+  }
+
+  /** Returns the new subfolders that the objects of a listing without a delimiter imply. */
+  subfoldersOf(objects) {
+    const found = [];
+    for (const { key, isDeleted } of objects.toSorted(byName)) {
+      const open = new Map();
+      for (const { prefix } of levelsOf(key.slice(this.folder.length))) {
+        const known = this.openFolders.get(prefix);
+        const entry = known ?? { key: this.folder + prefix, isFolder: true, isDeleted };
+        entry.isDeleted &&= isDeleted;
+        if (!known) found.push(entry);
+        open.set(prefix, entry);
+      }
+      this.openFolders = open;
+    }
+    return found;
+  }
+
   async loadPage(signal) {
-    const { bucket, prefix, cursor } = this;
-    const page = await this.list(bucket, { prefix, delimiter: "/", cursor, signal });
+    const page = await this.fetchPage(signal);
     signal.throwIfAborted();
     // An empty object that marks this folder is not an entry. A deleted one may have had bytes.
-    const isMarker = ({ key, size, isDeleted }) => key === folderOf(prefix) && !size && !isDeleted;
+    // In a search, the row of a subfolder stands for its marker.
+    const isMarker = ({ key, size, isDeleted }) =>
+      key === this.folder ? !size && !isDeleted : this.isDeep && key.endsWith("/");
     const entries = page.entries.filter((entry) => !isMarker(entry));
+    if (this.isDeep) entries.push(...this.subfoldersOf(page.entries));
+    this.hidden = page.hidden ?? [];
     this.cursor = page.next;
     this.isComplete = page.next === null;
     this.pageCount++;
@@ -81,7 +119,9 @@ export class FolderScan {
 
   addRows(entries) {
     const { filter, folder, sort } = this;
-    const isMatch = ({ key }) => fold(key.slice(folder.length)).includes(filter);
+    // A filter with a "/" applies to the path, and any other to the last name.
+    const parentOf = (key) => (filter.includes("/") ? folder : folderOf(key.slice(0, -1)));
+    const isMatch = ({ key }) => fold(key.slice(parentOf(key).length)).includes(filter);
     const matches = filter ? entries.filter(isMatch) : entries;
     // While pages load on demand, a folder must not be inserted above the rows that were read.
     const groupsFolders = !this.isInListingOrder || (this.isComplete && this.pageCount === 1);

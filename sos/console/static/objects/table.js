@@ -5,12 +5,15 @@ import { formatBytes, formatCount, formatTime, visible } from "../lib/format.js"
 import { icon } from "../lib/icons.js";
 import { badge, button, iconButton } from "../lib/ui.js";
 import { actionButton, writeActions } from "./actions.js";
-import { kindOf } from "./keys.js";
+import { kindOf, levelsOf } from "./keys.js";
 import { downloadLink } from "./object.js";
+import { keptUntil } from "./retention.js";
 import { ScrollingRows } from "./scrolling-rows.js";
 import { share } from "./share.js";
 
 const ICONS = { image: "image", pdf: "text", text: "text", audio: "play", video: "play" };
+
+const canRestore = ({ isFolder, earlier }) => isFolder || Boolean(earlier);
 
 export class ObjectTable {
   /** The selected keys. Each one has a row, so no action applies to what a filter hides. */
@@ -96,8 +99,12 @@ export class ObjectTable {
   }
 
   selectionControls(entries) {
-    const live = entries.filter(({ isDeleted }) => !isDeleted);
-    const deleted = entries.filter(({ isDeleted, isFolder }) => isDeleted || isFolder);
+    // A search can show an entry beside its folder, which covers it already.
+    const folders = new Set(entries.filter(({ isFolder }) => isFolder).map(({ key }) => key));
+    const isCovered = ({ key }) =>
+      levelsOf(key.slice(0, -1)).some(({ prefix }) => folders.has(prefix));
+    const outer = folders.size > 0 ? entries.filter((entry) => !isCovered(entry)) : entries;
+    const live = outer.filter(({ isDeleted }) => !isDeleted);
     const buttons = (names, covered) =>
       covered.length > 0 &&
       names.map((name) => {
@@ -108,11 +115,21 @@ export class ObjectTable {
       h("b", {}, `${formatCount(entries.length)} selected`),
       button("Clear", { kind: "ghost small", onclick: () => this.select([]) }),
       buttons(["Count", "Download", ...writeActions(this.place)], live),
-      this.showsDeleted && buttons(["Restore", "Purge"], deleted),
+      this.showsDeleted && [
+        buttons(["Restore"], outer.filter(canRestore)),
+        buttons(["Purge"], outer.filter((entry) => this.canPurge(entry))),
+      ],
     ];
   }
 
+  /** Only versions can be purged. */
+  canPurge(entry) {
+    const { isFolder, isDeleted, versionId } = entry;
+    return isFolder ? this.place.retention?.versioning !== "Off" : Boolean(isDeleted && versionId);
+  }
+
   createRow(entry) {
+    const size = entry.isDeleted ? entry.earlier?.size : entry.size;
     const label = visible(entry.key.slice(this.place.folder.length)) || "(no name)";
     const onclick = (event) => this.toggle(entry.key, event);
     const box = h("input", { type: "checkbox", "aria-label": `Select ${label}`, onclick });
@@ -121,7 +138,7 @@ export class ObjectTable {
       { class: entry.isDeleted && "deleted" },
       h("td", { class: "select" }, box),
       h("td", {}, this.nameCell(entry, label)),
-      h("td", { class: "number" }, !entry.isFolder && !entry.isDeleted && formatBytes(entry.size)),
+      h("td", { class: "number" }, size !== undefined && formatBytes(size)),
       h("td", { class: "optional" }, formatTime(entry.modified)),
       h("td", { class: "actions optional" }, this.rowActions(entry, label)),
     );
@@ -137,15 +154,25 @@ export class ObjectTable {
     const href = this.page.hrefOfEntry(entry);
     const attributes = { class: "entry", href, title: label, onclick };
     const link = h("a", attributes, symbol, h("span", {}, label));
-    return h("div", { class: "row nowrap" }, link, entry.isDeleted && badge("Deleted"));
+    const { earlier, isDeleted, isFolder } = entry;
+    const state = isDeleted ? badge("Deleted") : earlier && badge("Overwritten");
+    const kept = earlier
+      ? keptUntil(earlier, this.place.retention)
+      : isDeleted && !isFolder && "No version is left";
+    return [
+      h("div", { class: "row nowrap" }, link, state),
+      kept && h("div", { class: "kept", title: kept }, kept),
+    ];
   }
 
   rowActions(entry, label) {
     const { place } = this;
     const action = (name) =>
       actionButton(name, place, () => [entry], { label: `${name} ${label}` });
-    if (entry.isDeleted) return ["Restore", "Purge"].map(action);
-    const write = place.snapshot ? "Restore" : "Delete";
+    if (entry.isDeleted) {
+      return [canRestore(entry) && action("Restore"), this.canPurge(entry) && action("Purge")];
+    }
+    const write = place.snapshot || entry.earlier ? "Restore" : "Delete";
     if (entry.isFolder) return ["Download", "Count", write].map(action);
     const object = { bucket: place.bucket, key: entry.key };
     const reads = [

@@ -14,9 +14,10 @@ import { randomToken, withRetries } from "../uploads/retry.js";
 import { chunks, describe, isRefusal, runBulkAction } from "./bulk.js";
 import { copyObject } from "./copy.js";
 import { deleteAll } from "./delete.js";
-import { findObjects, objectsIn, versioningOf } from "./listing.js";
+import { findObjects, objectsIn } from "./listing.js";
 import { writeCondition } from "./object.js";
 import { overwriteChoice, SUSPENDED_WARNING } from "./overwrite.js";
+import { retentionOf } from "./retention.js";
 
 const TRANSACTION_OBJECTS = 250; // With keys of 1 KiB, the request stays below 1 MiB.
 const COPIES_AT_ONCE = 4;
@@ -24,17 +25,11 @@ const CHANGED = "The source or the destination has changed in the meantime. Both
 
 export const COPY = { op: "copy", verb: "Copy", past: "Copied" };
 export const MOVE = { op: "move", verb: "Move", past: "Moved" };
-const RESTORE = { op: "copy", verb: "Restore", past: "Restored" };
 
 /** Copies or moves entries of `folder`. Resolves to whether anything was attempted. */
 export async function transferEntries(kind, { bucket, folder, snapshot }, entries) {
   const destination = await askDestination(kind, bucket, folder, entries, snapshot?.bucket);
   return Boolean(destination) && transfer(kind, bucket, entries, destination);
-}
-
-/** Copies entries of a snapshot to their keys in its bucket. */
-export function restoreFromSnapshot({ bucket, alias }, entries) {
-  return transfer(RESTORE, alias, entries, { newBucket: bucket, oldPrefix: "", newPrefix: "" });
 }
 
 function transfer(kind, bucket, entries, destination) {
@@ -114,16 +109,16 @@ async function review({ bucket, newBucket, newPrefix }, items, signal) {
     const key = visible(overlap.newKey);
     throw new Error(`${key} would be both a source and a destination. Choose another folder.`);
   }
-  const versioning = await versioningOf(newBucket);
+  const retention = await retentionOf(newBucket, signal);
   const existing = await findObjects(newBucket, items.map(({ newKey }) => newKey), signal);
   for (const item of items) item.replaced = existing.get(item.newKey);
-  const choice = overwriteChoice([...existing.values()], versioning);
+  const choice = await overwriteChoice([...existing.values()], retention);
   const kept = "Metadata and tags are carried over. Older versions, ACLs and locks are not.";
   return {
     content: [
       h("p", {}, "To ", h("span", { class: "mono exact" }, visible(`${newBucket}/${newPrefix}`))),
-      existing.size > 0 && choice.content,
-      versioning === "Suspended" && notice("warning", SUSPENDED_WARNING),
+      choice.content,
+      retention.versioning === "Suspended" && notice("warning", SUSPENDED_WARNING),
       h("p", { class: "hint" }, kept),
     ],
     includes: ({ replaced }) => !replaced || choice.replaces(),

@@ -1,6 +1,6 @@
 /**
  * The object browser. The route's `prefix` is the folder, followed by the start of a name.
- * `filter` is a part of a name, `sort` a column, and `object` the key whose panel is open.
+ * `filter` is a part of a name at any depth, `sort` a column, and `object` the open key.
  * With `deleted`, the listing includes the objects that can be restored.
  * With `snapshot`, the browser reads that snapshot through its alias.
  */
@@ -18,6 +18,7 @@ import { describe, sizeOf } from "../objects/bulk.js";
 import { openDetails } from "../objects/details.js";
 import { breadcrumbs, deniedState, folderActions, ownPrefixes } from "../objects/folder.js";
 import { folderOf } from "../objects/keys.js";
+import { hiddenNotice, retentionOf } from "../objects/retention.js";
 import { FolderScan, ROWS_MAX } from "../objects/scan.js";
 import { ObjectTable } from "../objects/table.js";
 import { findSnapshot } from "../snapshots/requests.js";
@@ -27,6 +28,7 @@ import { textInput } from "./shared/widgets.js";
 
 const SEARCH_MS = 200;
 const REFRESH_MS = 700;
+const SHALLOW = "You may list only one folder at a time, so subfolders are not searched.";
 const FILTERED = "This applies to the whole folder. Clear the filters, or select rows.";
 
 export async function render(container, params, signal) {
@@ -58,6 +60,7 @@ class ObjectBrowser {
   folderBar = h("div", { class: "row folder-actions" });
   results = h("div", { class: "results", tabindex: -1 }, loadingState());
   failure = h("div", { class: "slot scan-failure" });
+  caveat = h("div", { class: "slot" });
   spinner = h("i", { class: "spinner", hidden: true });
   summary = h("span", { role: "status" });
   scanButton = button("", { kind: "small", hidden: true, onclick: () => this.toggleScan() });
@@ -67,6 +70,7 @@ class ObjectBrowser {
     this.view = view;
     this.signal = signal;
     const [folder, onChange] = [folderOf(view.prefix), () => this.afterChange()];
+    /** @type {any} */
     this.place = { bucket: snapshot?.alias ?? bucket, snapshot, folder, may, onChange };
     this.scan = new FolderScan(this.place.bucket, folder, view);
     this.table = new ObjectTable(this.place, this, signal);
@@ -91,7 +95,8 @@ class ObjectBrowser {
         ? snapshotHeader(place)
         : bucketHeader(place.bucket, "objects", folderActions(place, this.hrefOf, signal)),
       h("div", { class: "object-toolbar" }, this.path, this.filters()),
-      h("div", { class: "row spread" }, status, this.folderBar),
+      h("div", { class: "row spread folder-bar" }, status, this.folderBar),
+      this.caveat,
       this.results,
       this.failure,
       this.table.selectionBar,
@@ -115,7 +120,6 @@ class ObjectBrowser {
     const applyPrefix = (start) => this.changeListing({ prefix: place.folder + start });
     const onchange = ({ target }) => this.changeListing({ showsDeleted: target.checked });
     const deleted = h("input", { type: "checkbox", checked: view.showsDeleted, onchange });
-    if (!view.showsDeleted) place.may.guard(deleted, "ListObjectVersions");
     return h(
       "div",
       { class: "row filters", role: "search" },
@@ -155,7 +159,8 @@ class ObjectBrowser {
     fill(
       this.folderBar,
       place.snapshot && [change("Restore", "Restore folder"), rollback],
-      view.showsDeleted && [change("Restore", "Restore folder"), change("Purge", "Purge deleted")],
+      view.showsDeleted && change("Restore", "Restore folder"),
+      view.showsDeleted && this.table.canPurge(whole()[0]) && change("Purge", "Purge deleted"),
       action("Count", "Folder size"),
       action("Download", "Download folder"),
     );
@@ -227,6 +232,12 @@ class ObjectBrowser {
     const signal = AbortSignal.any([this.signal, loading.signal]);
     Object.assign(this, { loading, error: null, isStopped: false });
     try {
+      if (this.view.showsDeleted && scan.pageCount === 0) {
+        this.draw();
+        const known = this.place.retention?.versioning;
+        this.place.retention = await retentionOf(this.bucket, signal);
+        if ((known === "Off") !== (this.place.retention.versioning === "Off")) this.drawFolderBar();
+      }
       const wantsPage = () => scan.pageCount < pageCount || scan.needsAllPages || !scan.rows.length;
       while (!scan.isComplete && wantsPage()) {
         this.draw();
@@ -255,6 +266,9 @@ class ObjectBrowser {
     const retry = button("Try again", { kind: "small", onclick });
     const gap = error && notice("danger", `The list is incomplete. ${error.message} `, retry);
     fill(this.failure, !hasFailed && gap);
+    this.place.hidden = scan.hidden;
+    const isShallow = scan.isSearch && !scan.isDeep && !hasFailed;
+    fill(this.caveat, hiddenNotice(scan.hidden), isShallow && notice("info", SHALLOW));
 
     results.ariaBusy = loading && scan.pageCount < this.pagesToRefresh ? "true" : null;
     if (results.ariaBusy) return;
@@ -271,7 +285,7 @@ class ObjectBrowser {
     if (this.loading) return loadingState("Searching…");
     if (!scan.isComplete) return emptyState("search", "Nothing so far", "The scan is incomplete.");
     if (this.isFiltered) {
-      const text = "Subfolders are not searched, and “Starts with” is case-sensitive.";
+      const text = "“Name contains” also searches subfolders. “Starts with” is case-sensitive.";
       return emptyState("search", "No matches", text);
     }
     if (place.snapshot) return emptyState("history", "The snapshot has no objects here");
@@ -283,7 +297,7 @@ class ObjectBrowser {
   errorView() {
     const { error, place, view } = this;
     if (error.status === 403) {
-      const reason = place.may.reason(view.showsDeleted ? "ListObjectVersions" : "ListObjectsV2");
+      const reason = place.may.reason("ListObjectsV2");
       return deniedState(reason || error.message, view.prefix, this.hrefOf);
     }
     if (error.code !== "NoSuchBucket") return errorState(error, () => this.refresh());

@@ -75,8 +75,10 @@ function list(rows, object, control) {
     const text = "A snapshot keeps the objects as they are now, and copies no data.";
     return h("div", { class: "card" }, emptyState("history", "No snapshots", text));
   }
-  const link = ({ bucket, name }) =>
-    h("a", { href: bucketHref(bucket, "objects", { snapshot: name, object }) }, name);
+  const link = ({ bucket, name, time_ms: timeMs }) => [
+    h("a", { href: bucketHref(bucket, "objects", { snapshot: name, object }) }, name),
+    h("div", { class: "hint snapshot-time" }, formatExactTime(timeMs)),
+  ];
   const actions = (row) => {
     const action = (icon, verb, operation, open) =>
       control(iconButton(icon, `${verb} ${row.name}`), operation, open);
@@ -84,7 +86,7 @@ function list(rows, object, control) {
       action("search", "Changes since", "DiffSnapshots", () => diffDialog(row, rows)),
       action("history", "Roll back to", "RollbackBucket", () => rollbackDialog(row)),
       action("copy", "Fork", "ForkBucket", () => forkDialog(row.bucket, row.name)),
-      action("trash", "Delete", "DeleteSnapshot", () => deleteDialog(row)),
+      action("trash", "Delete", "DeleteSnapshot", (_, state) => deleteDialog(row, state)),
     ];
   };
   const columns = [

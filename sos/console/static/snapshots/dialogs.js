@@ -2,7 +2,8 @@
 
 import { formDialog } from "../lib/dialog.js";
 import { h } from "../lib/dom.js";
-import { field } from "../lib/ui.js";
+import { formatExactTime } from "../lib/format.js";
+import { field, notice } from "../lib/ui.js";
 import { numberInput, periodField } from "../pages/settings/fields.js";
 import { textInput } from "../pages/shared/widgets.js";
 import { request } from "./requests.js";
@@ -22,10 +23,15 @@ export function createDialog(bucket, { history }) {
   });
 }
 
-export function deleteDialog({ bucket, name }) {
+export function deleteDialog({ bucket, name, time_ms: timeMs }, { history }) {
+  const loss = "objects that only this snapshot holds are lost for good.";
+  const end = history && timeMs >= history.since_ms && timeMs + history.keep_s * 1000;
+  const consequence = end
+    ? notice("info", `The history covers its time until ${formatExactTime(end)}. Then ${loss}`)
+    : notice("warning", `This cannot be undone: ${loss}`);
   return formDialog({
     title: `Delete the snapshot ${name}?`,
-    content: h("p", {}, "Objects that only this snapshot holds are deleted permanently."),
+    content: [h("p", {}, "The current objects do not change."), consequence],
     submitLabel: "Delete",
     isDanger: true,
     submit: () => request("DELETE", bucket, "snapshots", { name }),

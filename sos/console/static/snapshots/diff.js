@@ -10,9 +10,18 @@ import { select } from "../pages/shared/widgets.js";
 import { request } from "./requests.js";
 
 const CHANGES_MAX = 10000;
-const TONES = { added: "ok", changed: "warning", deleted: "danger" };
+/** The label and tone of each kind of change. A rollback does the opposite of the change. */
+const SINCE = {
+  added: ["added", "ok"],
+  changed: ["changed", "warning"],
+  deleted: ["deleted", "danger"],
+};
+export const ROLLBACK = {
+  deleted: ["will be restored", "ok"],
+  changed: ["will be replaced", "warning"],
+  added: ["will be deleted", "danger"],
+};
 const COLUMNS = [
-  { label: "Change", cell: ({ change }) => badge(change, TONES[change]) },
   { label: "Key", class: "grow", cell: ({ key }) => h("span", { class: "exact" }, visible(key)) },
   { label: "Size", class: "number optional", cell: ({ size }) => formatBytes(size) },
 ];
@@ -31,7 +40,9 @@ export function diffDialog({ bucket, name: from }, snapshots) {
 }
 
 /** Returns an element that loads the diff of {from, to, prefix} while it is in the document. */
-export function changeList(bucket, range) {
+export function changeList(bucket, range, labels = SINCE) {
+  const cell = ({ change }) => badge(labels[change][0], labels[change][1]);
+  const columns = [{ label: "Change", cell }, ...COLUMNS];
   const element = h("div", { class: "stack" });
   load(element, async () => {
     const rows = [];
@@ -45,8 +56,8 @@ export function changeList(bucket, range) {
     const count = (kind) => formatCount(rows.filter(({ change }) => change === kind).length);
     return [
       page.next && notice("warning", "This list is incomplete. “sos snapshot diff” shows all keys."),
-      h("b", {}, Object.keys(TONES).map((kind) => `${count(kind)} ${kind}`).join(", ")),
-      filteredTable({ noun: "changes", columns: COLUMNS, rows, searchText: ({ key }) => key }),
+      h("b", {}, Object.keys(labels).map((kind) => `${count(kind)} ${labels[kind][0]}`).join(", ")),
+      filteredTable({ noun: "changes", columns, rows, searchText: ({ key }) => key }),
     ];
   });
   return element;

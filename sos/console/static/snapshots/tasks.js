@@ -7,7 +7,7 @@ import { bucketHref, navigate } from "../lib/router.js";
 import { button, field, notice } from "../lib/ui.js";
 import { checkbox, meter, textInput } from "../pages/shared/widgets.js";
 import { pause } from "../uploads/retry.js";
-import { changeList } from "./diff.js";
+import { changeList, ROLLBACK } from "./diff.js";
 import { request } from "./requests.js";
 
 const POLL_MS = 500;
@@ -20,11 +20,12 @@ const FORK_EFFECT =
 const KEEP_ENCRYPTION = "Accept objects older than the default encryption (--keep-encryption)";
 
 export function rollbackDialog({ bucket, name }, prefix = "") {
+  const changes = changeList(bucket, { from: name, prefix }, ROLLBACK);
   const [keeps, keepsLabel] = checkbox(KEEP_ENCRYPTION);
   return formDialog({
     title: `Roll back ${visible(prefix) || bucket} to ${name}?`,
     kind: "wide",
-    content: [h("p", {}, ROLLBACK_EFFECT), changeList(bucket, { from: name, prefix }), keepsLabel],
+    content: [h("p", {}, ROLLBACK_EFFECT), changes, keepsLabel],
     submitLabel: "Roll back",
     isDanger: true,
     submit: () => start(bucket, "rollback", { snapshot: name, prefix }, keeps),

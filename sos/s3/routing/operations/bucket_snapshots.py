@@ -67,6 +67,13 @@ class DiffSnapshots(SnapshotOperation):
 
 
 @value()
+class ListPastObjects(SnapshotOperation):
+    prefix: str = ""
+    scope: str = "all"
+    after: str = ""
+
+
+@value()
 class RollbackBucket(SnapshotOperation):
     snapshot: str
     prefix: str = ""
@@ -126,6 +133,12 @@ def _flag(argument: str, text: str) -> bool:
     return text == "true"
 
 
+def _scope(argument: str, text: str) -> str:
+    if text not in ("all", "folder", "key"):
+        raise InvalidArgument(argument, text, message=f"{argument} must be all, folder or key.")
+    return text
+
+
 def number_parser(least: int = 0, most: int = _NUMBER_MAX) -> Callable[[str, str], int]:
     def parse(argument: str, text: str) -> int:
         if not _NUMBER.fullmatch(text) or not least <= int(text) <= most:
@@ -139,7 +152,7 @@ def number_parser(least: int = 0, most: int = _NUMBER_MAX) -> Callable[[str, str
 # For each query parameter: the field of the operation, and its parser.
 Arguments = dict[str, tuple[str, Callable[[str, str], Any]]]
 _ARGUMENTS: Final[Arguments] = {
-    "after": ("after", parse_key_argument),
+    "after": ("after", lambda _, text: text),  # The handler parses its own kind of cursor.
     "ago-s": ("ago_s", number_parser()),
     "at-ms": ("at_ms", number_parser()),
     "every-s": ("every_s", number_parser(most=EVERY_MAX_S)),
@@ -152,6 +165,7 @@ _ARGUMENTS: Final[Arguments] = {
     "limit": ("limit", number_parser(1, LIST_KEYS_MAX)),
     "name": ("name", parse_snapshot_name),
     "prefix": ("prefix", parse_key_argument),
+    "scope": ("scope", _scope),
     "snapshot": ("snapshot", parse_snapshot_name),
     "target": ("target", _bucket),
     "to": ("new", parse_snapshot_name),
@@ -208,6 +222,7 @@ _declare(ListSnapshots, "GET sos-snapshots [key] [after] [limit]", READ_SNAPSHOT
 _declare(CreateSnapshot, "PUT sos-snapshots name [at-ms] [ago-s]", _CREATE)
 _declare(DeleteSnapshot, "DELETE sos-snapshots name", _DELETE)
 _declare(DiffSnapshots, "GET sos-diff from [to] [prefix] [after] [limit]", READ_SNAPSHOT, _LIST)
+_declare(ListPastObjects, "GET sos-past [prefix] [scope] [after]", READ_SNAPSHOT, _LIST)
 _declare(
     RollbackBucket,
     "POST sos-rollback snapshot [prefix] [keep-encryption]",

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from dataclasses import replace
 from typing import Final, Self
 
 from sos.base.limits import XML_BYTES_MAX
@@ -403,13 +404,24 @@ class DeleteObject(ObjectOperation):
     bypasses: bool = False
 
 
+def _parse_if_deleted(request: Request) -> bool:
+    """Return whether a delete applies only to keys that have no current object."""
+    name = "x-sos-if-deleted"
+    if (text := request.headers.get(name)) not in (None, "true"):
+        raise InvalidArgument(name, message=f"{name} must be true, or absent.")
+    return text is not None
+
+
 def _parse_delete(request: Request) -> DeleteObject:
     headers, superset = request.headers, request.settings.superset
+    condition = parse_write_condition(headers, is_delete=True, superset=superset)
+    if _parse_if_deleted(request):
+        condition = replace(condition, if_none_match_any=True)
     return DeleteObject(
         bucket=request.bucket,
         expected_owner=request.expected_owner,
         key=request.key,
-        condition=parse_write_condition(headers, is_delete=True, superset=superset),
+        condition=condition,
         version_id=parse_version_id(request.params),
         bypasses=parse_bypass(headers),
     )
@@ -437,6 +449,7 @@ class DeleteObjects(BucketOperation):
 
     body: BodyPlan
     bypasses: bool = False
+    if_deleted: bool = False
 
 
 def _parse_delete_objects(request: Request) -> DeleteObjects:
@@ -452,6 +465,7 @@ def _parse_delete_objects(request: Request) -> DeleteObjects:
         expected_owner=request.expected_owner,
         body=body,
         bypasses=parse_bypass(request.headers),
+        if_deleted=_parse_if_deleted(request),
     )
 
 
