@@ -155,6 +155,7 @@ from sos.catalog.schema.replicas.placement import (
     SetAwayTime,
     SetNodeOut,
     SetReplicas,
+    SetRetiring,
 )
 from sos.catalog.schema.results import Rejection
 from sos.catalog.schema.signers import operator_id
@@ -549,6 +550,7 @@ key_and_operator_commands = st.one_of(
     st.builds(SetReplicas, replicas=st.none() | st.integers(1, 5), nodes=capacities),
     st.builds(SetAwayTime, away_s=st.integers(1, 600)),
     st.builds(RecordCapacities, nodes=capacities),
+    st.builds(SetRetiring, node=st.just("n1@0000000000000001"), is_retiring=st.booleans()),
     st.builds(SetNodeOut, name=node_names, is_out=st.booleans()),
     st.builds(
         RecordRebalance,

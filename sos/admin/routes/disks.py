@@ -83,3 +83,20 @@ async def drain_disk(call: Call, disk: NamedDisk) -> Response:
 async def remove_disk(call: Call, disk: NamedDisk) -> Response:
     """Give up a missing or failed disk. A disk in use gives 409."""
     return json_response(asdict(await call.stores.disks.remove(disk.normal_path)))
+
+
+class Retiring(Struct, frozen=True, forbid_unknown_fields=True):
+    name: Annotated[str, Meta(max_length=32, description="The drive's member name.")]
+    is_retiring: Annotated[bool, Meta(description="False cancels the record.")]
+
+
+@ROUTES.route(
+    "POST",
+    "/disks/retiring",
+    body=Retiring,
+    audit=Audit("disk.retiring", arguments=("name", "is_retiring")),
+)
+async def set_retiring(call: Call, new: Retiring) -> Response:
+    """Make the status warn until a drive is removed. `recorded` is false below feature level 16."""
+    recorded = await call.stores.replication.set_retiring(new.name, is_retiring=new.is_retiring)
+    return json_response({"recorded": recorded})

@@ -11,7 +11,7 @@ from typing import Final
 
 from sos.admin.replies import ErasureChange, Replication
 from sos.admin.stores.catalog import OperatorCatalog
-from sos.base.errors import Conflict, FeatureNotEnabled, Unavailable
+from sos.base.errors import Conflict, FeatureNotEnabled, NotFound, Unavailable
 from sos.base.features import LEVEL, LEVEL_ENCODED_BODIES, LEVEL_ERASURE
 from sos.blob.erasure.codec import CodecMissing, load_library
 from sos.catalog.rules.placement import placement_policy
@@ -24,6 +24,7 @@ from sos.catalog.schema.replicas.placement import (
     PlacementPolicy,
     SetAwayTime,
     SetReplicas,
+    SetRetiring,
     write_quorum,
 )
 from sos.catalog.schema.results import Rejection
@@ -176,6 +177,17 @@ class ReplicationSettings:
             await self._catalog.propose("the repair delay", SetAwayTime(away_s=delay_s))
         return replace(current, repair_after_s=delay_s)
 
+    async def set_retiring(self, name: str, *, is_retiring: bool) -> bool:
+        """Return False if the record was left out, because it would rule out a downgrade."""
+        with await self._catalog.view() as view:
+            node = next((one.node for one in view.members() if one.name == name), None)
+            can_record = view.level() >= LEVEL_ENCODED_BODIES
+        if node is None:
+            raise NotFound(f"the store has no member {name!r}")
+        if can_record:
+            await self._commit(name, SetRetiring(node=node, is_retiring=is_retiring))
+        return can_record
+
     async def raise_level(self) -> tuple[int, int]:
         """Activate this release's feature level, and return the levels before and after."""
         with await self._catalog.view() as view:
@@ -185,7 +197,7 @@ class ReplicationSettings:
         with await self._catalog.view() as view:
             return before, view.level()
 
-    async def _commit(self, subject: str, command: SetReplicas | SetErasure) -> None:
+    async def _commit(self, subject: str, command: SetReplicas | SetErasure | SetRetiring) -> None:
         if await self._catalog.propose(subject, command) is Rejection.MEMBERS_TOO_FEW:
             raise Conflict("a member began to leave during the request: try again")
         # Apply the entry here too, so that the next status does not show the old counts.

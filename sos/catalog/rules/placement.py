@@ -5,7 +5,14 @@ from __future__ import annotations
 from dataclasses import replace
 
 from sos.catalog.rules.registry import rule_for
-from sos.catalog.rules.view import CatalogView, Decision, LowerEncodableSize, PutRow, SetReplicaMode
+from sos.catalog.rules.view import (
+    CatalogView,
+    Decision,
+    DeleteRow,
+    LowerEncodableSize,
+    PutRow,
+    SetReplicaMode,
+)
 from sos.catalog.schema.commands import Position
 from sos.catalog.schema.replicas.erasure import SetErasure, SetErasureAge
 from sos.catalog.schema.replicas.placement import (
@@ -15,12 +22,14 @@ from sos.catalog.schema.replicas.placement import (
     PlacementPolicy,
     RecordCapacities,
     RecordRebalance,
+    RetirementRecord,
     SetAwayTime,
     SetNodeOut,
     SetReplicas,
+    SetRetiring,
 )
 from sos.catalog.schema.results import Done, Rejection
-from sos.catalog.schema.tables import PLACEMENT, REBALANCE_PASS
+from sos.catalog.schema.tables import PLACEMENT, REBALANCE_PASS, RETIREMENTS
 
 
 def placement_policy(view: CatalogView) -> PlacementPolicy:
@@ -106,6 +115,16 @@ def decide_set_node_out(view: CatalogView, command: SetNodeOut, position: Positi
     entries[entry.name] = replace(entry, is_out=command.is_out)
     nodes = tuple(entries[name] for name in sorted(entries))
     return _store(replace(policy, nodes=nodes, revision=policy.revision + (not command.is_out)))
+
+
+@rule_for(SetRetiring)
+def decide_set_retiring(view: CatalogView, command: SetRetiring, position: Position) -> Decision:
+    node = command.node
+    if command.is_retiring == (view.get(RETIREMENTS, node) is not None):
+        return Decision(Done(existed=False))
+    if command.is_retiring:
+        return Decision(Done(), [PutRow(RETIREMENTS, node, RetirementRecord(node=node))])
+    return Decision(Done(), [DeleteRow(RETIREMENTS, node)])
 
 
 def _with_capacities(

@@ -23,7 +23,7 @@ from sos.catalog.schema.master_keys import MasterKeyState
 from sos.catalog.schema.model import AccountRecord, Manifest, PartRecord, UploadId
 from sos.catalog.schema.node_tls import NodeTlsRecord
 from sos.catalog.schema.records import decode_object, encode_object, unseal_fields
-from sos.catalog.schema.replicas.placement import PlacementPolicy, RebalancePass
+from sos.catalog.schema.replicas.placement import PlacementPolicy, RebalancePass, RetirementRecord
 from sos.catalog.schema.secret_fields import Secret
 
 Key = TypeVar("Key")
@@ -185,6 +185,9 @@ PLACEMENT: Final[Table[None, PlacementPolicy]] = declare_table(
     secret=None,
     tag=170,
     key=lambda _: b"policy",
+)
+RETIREMENTS: Final[Table[str, RetirementRecord]] = declare_table(
+    0x81, "retirements", RetirementRecord, lives.LOCAL, secret=None, tag=171, key=str.encode
 )
 # This table has one row once the first rebalancing pass has begun.
 REBALANCE_PASS: Final[Table[None, RebalancePass]] = declare_table(

@@ -25,7 +25,7 @@ from sos.cli.target.flags import admin_option
 from sos.cluster.doctor.drives import reword
 from sos.cluster.health.drive_types import DriveState, DriveStatus
 from sos.cluster.health.retirement import Retirement, plan_retirement
-from sos.cluster.health.status_types import ClusterStatus, parse_status
+from sos.cluster.health.status_types import ClusterStatus, MemberStatus, parse_status
 from sos.net.address import Address
 
 _POLL_S: Final = 0.5
@@ -42,19 +42,27 @@ _RESUMES: Final = "keep the drive in place, and repeat this command to go on"
     help="The scheme for the remaining drives.  [default: the present one, if it fits]",
 )
 @lost_option
+@click.option("--cancel", is_flag=True, help="Keep a drive whose retirement was interrupted.")
 @click.argument("which", metavar="PATH|NAME", type=TRIMMED)
 @yes_option
-def retire(admin: Address, data: str | None, erasure: str | None, lost: int, which: str) -> None:
+def retire(
+    admin: Address, data: str | None, erasure: str | None, lost: int, cancel: bool, which: str
+) -> None:
     """Move the data and the vote of a drive, also a dead one, to the store's other drives.
 
     The command checks the space first, and asks if the scheme or the replicas must shrink. It can
     be interrupted and repeated. The exit code is 0 once the drive can be pulled.
     """
+    if cancel and (erasure or lost):
+        raise click.UsageError("--cancel contradicts --erasure and --lost")
     erasure = None if erasure is None else parse_erasure(erasure)
     drive = _find(parse_status(fetch(admin)).drives, which)
     try:
         status = _wait(admin, _counting)
         row = next((one for one in status.members if one.name == drive.name), None)
+        if cancel:
+            _cancel(admin, data, row, status.drives)
+            return
         if lost:
             confirm(f"Retire {drive.path}, and permanently lose up to {lost:,} blob(s)?")
         if row is not None and not row.leaving:
@@ -65,7 +73,7 @@ def retire(admin: Address, data: str | None, erasure: str | None, lost: int, whi
                 )
             plan = plan_retirement(status, row, erasure)
             _confirm(plan, drive, is_scheme_chosen=erasure is not None)
-            _prepare(admin, data, plan, status.drives)
+            _prepare(admin, data, row, plan, status.drives)
             _wait(admin, lambda now: _converting(now, lost))
         _change(admin, data, {"action": "remove", "name": drive.name, "lost": lost}, status.drives)
         _wait(admin, lambda now: _stopping(now, drive))
@@ -102,10 +110,31 @@ def _confirm(plan: Retirement, drive: DriveStatus, *, is_scheme_chosen: bool) ->
         confirm(f"Without {drive.path}, {', and '.join(effects)}. Retire it?", is_required=True)
 
 
-def _prepare(admin: Address, data: str | None, plan: Retirement, drives: list[DriveStatus]) -> None:
+def _record(admin: Address, data: str | None, row: MemberStatus, *, is_retiring: bool) -> None:
+    body = {"name": row.name, "is_retiring": is_retiring}
+    request_as_root(admin, data, "POST", "/disks/retiring", body)
+
+
+def _cancel(
+    admin: Address, data: str | None, row: MemberStatus | None, drives: list[DriveStatus]
+) -> None:
+    if row is None:
+        fail("that drive is not part of the store, so there is nothing to cancel")
+    if row.leaving:
+        _change(admin, data, {"action": "add", "name": row.name, "address": row.address}, drives)
+    _record(admin, data, row, is_retiring=False)
+    click.echo("the drive stays: `sos status` says how to restore the votes and the scheme")
+
+
+def _prepare(
+    admin: Address, data: str | None, row: MemberStatus, plan: Retirement, drives: list[DriveStatus]
+) -> None:
+    _record(admin, data, row, is_retiring=True)
     for name, new in plan.settings.items():
         request_as_root(admin, data, "POST", f"/cluster/{name}", {name: new, "confirm": True})
         click.echo(f"{name} is now {new}")
+    if "erasure" in plan.settings:  # That may have raised the level to what the record needs.
+        _record(admin, data, row, is_retiring=True)
     for action, name in plan.roles:
         click.echo(_change(admin, data, {"action": action, "name": name}, drives))
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Sequence
 from typing import Any, Final, NamedTuple
 
@@ -15,7 +16,7 @@ from sos.base.status_warnings import StatusWarning, WarningCode, coded
 from sos.catalog.rules.placement import placement_policy
 from sos.catalog.schema.backups import CompletedBackup
 from sos.catalog.schema.model import NodeId
-from sos.catalog.schema.tables import LIFECYCLE_PAUSES, WHOLE_CLUSTER
+from sos.catalog.schema.tables import LIFECYCLE_PAUSES, RETIREMENTS, WHOLE_CLUSTER
 from sos.cluster.health.capacity import raw_space, usable_bytes
 from sos.cluster.health.capacity_types import FailureTolerance, ReplicationStatus
 from sos.cluster.health.drive_types import DriveStatus
@@ -243,6 +244,7 @@ def all_warnings(member: LocalMember, process_warnings: list[StatusWarning]) -> 
         *_divergence_warnings(member.consensus.digests.diverged),
         *_unreadable_replica_warnings(member),
         *_deleted_file_warnings(member),
+        *_retirement_warnings(member),
     ]
     own = member.peers.storage(member.node)
     return [
@@ -316,6 +318,20 @@ def _cluster_warnings(member: LocalMember) -> list[StatusWarning]:
     if (table := _table(member)).warnings is not None:
         return warnings_of(table)
     return member.membership.discovery.warnings_without_leader()
+
+
+def _retirement_warnings(member: LocalMember) -> list[str]:
+    """The command takes a retirement's steps, so an interrupted one may never end by itself."""
+    if not (drives := member.drives()):
+        return []
+    with member.store.view() as view:
+        names = {one.name for one in view.members() if view.get(RETIREMENTS, one.node)}
+    return [
+        f"the retirement of {drive.path} has not finished, so do not pull it: if it was "
+        f"interrupted, repeat `sos disk retire {shlex.quote(drive.path)}`, or add --cancel"
+        for drive in drives
+        if drive.name in names
+    ]
 
 
 def _divergence_warnings(diverged: dict[NodeId, int]) -> list[str]:

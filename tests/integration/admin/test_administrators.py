@@ -71,7 +71,7 @@ def test_routes_that_reach_the_clusters_secrets_or_hosts_have_no_action():
     assert {path for _, path, route in GUARDED if route.needs is None} == {
         *("/backup/begin", "/backup/renew", "/backup/abort", "/backup/end", "/bulk/session"),
         *("/keys/rotate-root", "/master-key/rotate", "/cluster/rotate-key"),
-        *("/member", "/disks/add", "/disks/drain", "/disks/remove"),
+        *("/member", "/disks/add", "/disks/drain", "/disks/remove", "/disks/retiring"),
     }
     assert {path for _, path, route in SIGNED if route.auth.accepts_any_key} == {"/iam/own"}
 

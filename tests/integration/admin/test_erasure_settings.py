@@ -66,7 +66,13 @@ def test_figures_follow_an_opt_out_the_encoding_and_the_return_to_replicas(clust
     assert run_json(node, *SET, "2+1", "--yes")["size_bytes"] == 0
     wait_for(cluster, erasure="2+1", blobs_to_encode=0, encoded_blobs=0)
 
+    run(node, "cluster", "set", "erasure-after", "1h")
     assert run_json(node, "bucket", "erasure", BUCKET, "on")["allows_erasure"] is True
+    assert run_json(node, *SET, "2+1")["size_bytes"]
+    repeated = run(node, *SET, "2+1").stdout
+    assert "nothing was changed" in repeated
+    assert "Converting" not in repeated
+    run(node, "cluster", "set", "erasure-after", "1s")
     wait_for(cluster, encoded_blobs=1, fragment_bytes=3 * MIB, fewest_replicas=2)
     cluster.wait(lambda: metric(node, "sos_encoded_bytes") == 2 * MIB, "the metric", deadline_s=60)
     assert "erasure 2+1 needs 3" in refusal(node, "member", "remove", "n3")

@@ -1,9 +1,12 @@
 """`sos disk retire` takes a working or a dead drive out in one action."""
 
 import shutil
+from unittest.mock import Mock
 
 import pytest
+from click.testing import CliRunner
 
+from sos.cli.operations import retire as command
 from tests.integration.disks.test_drives import check, wait_for_replication, wait_in_sync, write
 from tests.integration.disks.test_growth import voters
 from tests.support.cluster.drives import Machine
@@ -74,4 +77,30 @@ def test_one_of_five_drives_is_retired_after_a_restart_in_the_middle(tmp_path):
         shutil.rmtree(drive)
     with machine.running():
         machine.wait_ready(3)
+        check(machine)
+
+
+def test_status_shows_an_interrupted_retirement_until_it_is_cancelled_or_done(
+    tmp_path, monkeypatch
+):
+    machine = Machine(tmp_path, 3)
+    last = machine.drives[-1]
+    monkeypatch.setattr(command, "_converting", Mock(side_effect=KeyboardInterrupt))
+
+    def interrupt():
+        target = [f"--data={machine.drives[0]}", f"--admin={machine.variables['SOS_ADMIN']}"]
+        done = CliRunner().invoke(command.retire, ["d3", "--yes", *target])
+        assert done.exit_code == 130, done.output
+        assert f"repeat `sos disk retire {last}`" in machine.sos("status").stdout
+
+    with machine.running():
+        machine.wait_ready(3)
+        wait_for_replication(machine, erasure="2+1")
+        write(machine)
+        interrupt()
+        assert machine.sos("disk", "retire", str(last), "--cancel").returncode == 0
+        assert "retirement" not in machine.sos("status").stdout
+        interrupt()
+        retire(machine, last, "--yes")
+        assert "retirement" not in machine.sos("status").stdout
         check(machine)

@@ -68,7 +68,7 @@ def test_each_event_is_one_readable_line(node, s3, bucket):
 
     lines = output_of(node, bucket, "--prefix", "a b/")
 
-    assert [line.split(None, 3)[1:] for line in lines] == [
+    assert [line.split(None, 4)[2:] for line in lines] == [
         ["created", "1,234", r"a b/ö\n\x1b[2J"],
         ["deleted", "-", r"a b/ö\n\x1b[2J"],
     ]

@@ -12,6 +12,7 @@ _CLEANUP = "It queues the removal of data that users can no longer see, and empt
 # The tables that the store need not fill, and why.
 MAY_BE_EMPTY = {
     **dict.fromkeys(("owed", "dropped", "drop_progress", "rebalance_pass"), _SEVERAL_NODES),
+    "retirements": _SEVERAL_NODES,
     **dict.fromkeys(("age_marks", "encodable_blobs"), _SEVERAL_NODES),
     **dict.fromkeys(("abandoned", "releasing", "forgotten", "tombstones"), _CLEANUP),
     **dict.fromkeys(("history_trims", "mirror_leftovers"), _CLEANUP),

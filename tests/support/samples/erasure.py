@@ -23,6 +23,7 @@ from sos.catalog.schema.replicas.erasure import (
     SetErasureAge,
     Swap,
 )
+from sos.catalog.schema.replicas.placement import SetRetiring
 from tests.support.samples.catalog import (
     CHECKSUM,
     EIGHTH_COMMANDS,
@@ -79,6 +80,7 @@ THIRTEENTH_COMMANDS = {
     "set_erasure": SetErasure(scheme=SCHEME),
     "set_erasure_off": SetErasure(scheme=None),
     "set_erasure_age": SetErasureAge(after_s=60),
+    "set_retiring": SetRetiring(node="n1@0000000000000001", is_retiring=True),
     "set_erasure_age_2": SetErasureAge(after_s=600, is_explicit=True),
     "record_age_marks": RecordAgeMarks(state=AgeMarks(marks=(AgeMark(time_ms=5, index=7),))),
     "set_bucket_erasure": SetBucketErasure(bucket="bucket", is_exempt=True),

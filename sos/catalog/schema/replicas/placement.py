@@ -12,7 +12,7 @@ from typing import Annotated, Final, Protocol
 
 from sos.base.values import value
 from sos.catalog.schema.fields import SINCE_V2, SINCE_V3, Codec, number, refuse, text
-from sos.catalog.schema.model import Scheme
+from sos.catalog.schema.model import NodeId, Scheme
 
 AWAY_DEFAULT_S: Final = 600
 ERASURE_AFTER_DEFAULT_S: Final = 600
@@ -135,7 +135,22 @@ class SetNodeOut:
     is_out: bool
 
 
-PlacementCommand = SetReplicas | SetAwayTime | RecordCapacities | SetNodeOut
+@value()
+class RetirementRecord:
+    """`sos disk retire` has begun for a drive. The row has no meaning once the drive is removed."""
+
+    node: NodeId
+
+
+@value()
+class SetRetiring:
+    """Record or cancel the intent to retire a drive, which only the status reads."""
+
+    node: NodeId
+    is_retiring: bool
+
+
+PlacementCommand = SetReplicas | SetAwayTime | RecordCapacities | SetNodeOut | SetRetiring
 
 
 class ListedMember(Protocol):
