@@ -95,6 +95,13 @@ FEATURES: Final = {
         quick="unit/iam compat/test_access.py::*[http*] hostile/test_auth_matrix.py",
         fault="integration/identity/test_revocation.py::test_node_that_was_paused_*",
     ),
+    "administrators and sign-on": Feature(
+        quick="""
+            unit/cli/test_verbs.py unit/cli/test_status_text.py
+            integration/identity/test_token_shapes.py::test_tags_restrict_a_session_*
+        """,
+        fault="integration/identity/test_ending_sessions.py",
+    ),
     "transactions and change feed": Feature(
         quick="property/test_catalog_transactions.py property/test_change_feed.py",
         fault="chaos/test_chaos.py::test_transfers_and_change_feed_survive_faults",
