@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import hmac
 import json
+from collections.abc import Awaitable, Callable
 from dataclasses import asdict
 from typing import Final
 
@@ -15,8 +16,7 @@ import msgspec
 
 from sos.admin.console_messages import Person, Questions
 from sos.admin.messages import JsonObject, Request, Response, json_response
-from sos.admin.routing import AdminBackend, NotInCluster
-from sos.admin.stores.keys import AccessKeys
+from sos.admin.routing import AdminBackend, NotInCluster, Stores
 from sos.base.errors import Refusal
 
 IS_ROOT: Final = "/console-calls/is-root"
@@ -35,41 +35,68 @@ async def answer_console(backend: AdminBackend, request: Request) -> Response:
     """Raises: NotInCluster, Unavailable, OutcomeUnknown."""
     if (stores := backend.stores()) is None:
         raise NotInCluster
-    keys, buckets = stores.keys, stores.buckets
-    arguments = json.loads(request.body)
-    answer: JsonObject = {}
     try:
-        if request.path == IS_ROOT:
-            answer = {"is_root": _is_root(keys, **arguments)}
-        elif request.path == PROFILE:
-            answer = asdict((await stores.logins()).profile(**arguments))
-        elif request.path == DENIALS:
-            asked = msgspec.convert(arguments.pop("asked"), Questions)
-            answer = {"reasons": await (await stores.logins()).denials(asked, **arguments)}
-        elif request.path == PROVIDERS:
-            answer = {"providers": await (await stores.logins()).providers()}
-        elif request.path == CLIENT:
-            answer = await (await stores.logins()).client(**arguments)
-        elif request.path == SIGN_IN:
-            logins, person = await stores.logins(), msgspec.convert(arguments, Person)
-            answer = asdict(await logins.sign_in(await stores.identities(), person))
-        elif request.path == BUCKETS:
-            answer = {"buckets": [asdict(row) for row in await buckets.list_buckets(**arguments)]}
-        elif request.path == GRANTED_BUCKETS:
-            answer = {"buckets": await (await stores.logins()).granted_buckets(**arguments)}
-        elif request.path == BUCKET:
-            answer = asdict(await buckets.describe(**arguments))
-            answer["has_master_key"] = buckets.has_master_key()
-        else:
-            assert request.path == ABORT_UPLOAD
-            await buckets.abort_upload(**arguments)
+        return json_response(await _CALLS[request.path](stores, **json.loads(request.body)))
     except Refusal as error:
         return json_response({"error": str(error)}, error.status)
-    return json_response(answer)
 
 
-def _is_root(keys: AccessKeys, access_key: str, secret_key: str) -> bool:
+async def _is_root(stores: Stores, access_key: str, secret_key: str) -> JsonObject:
     """This node's catalog decides without a read barrier, so that it works without a majority."""
-    root = keys.root_key()
+    root = stores.keys.root_key()
     is_same_secret = hmac.compare_digest(root.secret_key.encode(), secret_key.encode())
-    return root.enabled and root.access_key == access_key and is_same_secret
+    return {"is_root": root.enabled and root.access_key == access_key and is_same_secret}
+
+
+async def _profile(stores: Stores, **login: str) -> JsonObject:
+    return asdict((await stores.logins()).profile(**login))
+
+
+async def _denials(stores: Stores, asked: object, **login: str) -> JsonObject:
+    questions = msgspec.convert(asked, Questions)
+    return {"reasons": await (await stores.logins()).denials(questions, **login)}
+
+
+async def _providers(stores: Stores) -> JsonObject:
+    return {"providers": await (await stores.logins()).providers()}
+
+
+async def _client(stores: Stores, provider_id: str) -> JsonObject:
+    return await (await stores.logins()).client(provider_id)
+
+
+async def _sign_in(stores: Stores, **fields: object) -> JsonObject:
+    logins, person = await stores.logins(), msgspec.convert(fields, Person)
+    return asdict(await logins.sign_in(await stores.identities(), person))
+
+
+async def _buckets(stores: Stores, after: str) -> JsonObject:
+    return {"buckets": [asdict(row) for row in await stores.buckets.list_buckets(after=after)]}
+
+
+async def _granted_buckets(stores: Stores, **login: str) -> JsonObject:
+    return {"buckets": await (await stores.logins()).granted_buckets(**login)}
+
+
+async def _bucket(stores: Stores, name: str) -> JsonObject:
+    row = await stores.buckets.describe(name)
+    return {**asdict(row), "has_master_key": stores.buckets.has_master_key()}
+
+
+async def _abort_upload(stores: Stores, **upload: str) -> JsonObject:
+    await stores.buckets.abort_upload(**upload)
+    return {}
+
+
+_CALLS: Final[dict[str, Callable[..., Awaitable[JsonObject]]]] = {
+    IS_ROOT: _is_root,
+    PROFILE: _profile,
+    DENIALS: _denials,
+    PROVIDERS: _providers,
+    CLIENT: _client,
+    SIGN_IN: _sign_in,
+    BUCKETS: _buckets,
+    GRANTED_BUCKETS: _granted_buckets,
+    BUCKET: _bucket,
+    ABORT_UPLOAD: _abort_upload,
+}

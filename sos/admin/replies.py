@@ -8,7 +8,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import Annotated, Literal, TypedDict
 
-from msgspec import Meta
+from msgspec import Meta, Struct
 
 from sos.admin.messages import JsonObject
 from sos.base.validation import text_form
@@ -192,6 +192,13 @@ class ErasureChange:
     raw_after_bytes: int
     is_upper_bound: bool  # the sizes include small blobs, because the large ones are not indexed
     obstacle: str = ""  # why no blob can be encoded now, if that is so
+
+
+class AccessDecision(Struct, frozen=True):
+    is_allowed: bool
+    reason: str
+    statement: str
+    notes: tuple[str, ...]
 
 
 class MirrorRow(TypedDict, total=False):

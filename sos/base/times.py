@@ -46,4 +46,8 @@ def format_time(time_ms: float) -> str:
 
 def format_iso_time(text: str) -> str:
     """Return an ISO 8601 time of a reply in the form of ``format_time``."""
-    return format_time(parse_iso_time(text).timestamp() * 1000)
+    return format_datetime(parse_iso_time(text))
+
+
+def format_datetime(moment: datetime) -> str:
+    return format_time(moment.timestamp() * 1000)

@@ -21,7 +21,7 @@ from sos.base.clock import Clock
 from sos.base.errors import Unavailable
 from sos.base.validation import text_form
 from sos.cluster.doctor.diagnosis import diagnose
-from sos.cluster.doctor.findings import Finding
+from sos.cluster.doctor.findings import Finding, FindingRow
 from sos.config.model import Config
 from sos.console.admin_client import AdminClient
 from sos.console.call import Call, read_json
@@ -132,7 +132,8 @@ class ClusterRoutes:
             self._protection_due_s = now_s + _PROTECTION_INTERVAL_S
             reply = await self._admin.send(call.caller, "GET", "/findings", {})
             if reply.status == 200:
-                self._protection = [*map(Finding.from_json, json.loads(reply.body)["findings"])]
+                rows = msgspec.convert(json.loads(reply.body)["findings"], list[FindingRow])
+                self._protection = [*map(Finding.from_row, rows)]
         return self._protection
 
     async def _document(self, path: str) -> JsonObject:

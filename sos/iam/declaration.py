@@ -131,7 +131,7 @@ def _arguments_type(name: str, signature: inspect.Signature, word: str) -> type[
             wire = field(default=default, name=wire_name(parameter.name).format(word))
             fields.append((parameter.name, parameter.annotation, wire))
     base = Paging if "paging" in signature.parameters else Shape
-    return defstruct(name, fields, bases=(base,), kw_only=True)
+    return defstruct(name, fields, bases=(base,), kw_only=True, forbid_unknown_fields=True)
 
 
 def _authorize(

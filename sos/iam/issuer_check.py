@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from functools import partial
-from typing import Final, Literal, NamedTuple
+from typing import Final, Literal
 
 from sos.base.clock import Clock
 from sos.catalog.rules.identity_reader import IdentityReader
@@ -25,6 +25,7 @@ from sos.iam.oidc.grants import claim_values, granted_policies, policy_names
 from sos.iam.oidc.issuers import Discovery, Issuer, IssuerUnavailable, Jwk
 from sos.iam.oidc.session_tags import token_tags
 from sos.iam.oidc.tokens import TokenRefused, UnverifiedToken, WebIdentity
+from sos.iam.results import IssuerFinding
 from sos.iam.sts.messages import AssumeRoleWithWebIdentity
 from sos.iam.sts.rules import SessionRules
 from sos.iam.sts.service import registered_provider
@@ -36,12 +37,6 @@ _REFUSALS: Final = (TokenRefused, IssuerUnavailable, S3Error)
 _Result = Literal["ok", "note", "granted", "denied", "failed"]
 
 
-class Finding(NamedTuple):
-    step: str
-    result: _Result
-    detail: str
-
-
 class IssuerCheck:
     """One run, which bypasses the key cache and issues no credentials."""
 
@@ -49,10 +44,10 @@ class IssuerCheck:
         self._catalog = catalog
         self._account = account
         self._clock = clock
-        self._findings: list[Finding] = []
+        self._findings: list[IssuerFinding] = []
         self._step_name = ""
 
-    async def run(self, url: str, text: str) -> list[Finding]:
+    async def run(self, url: str, text: str) -> list[IssuerFinding]:
         """Return the steps up to the first that fails. The URL or the token's text may be empty."""
         with suppress(*_REFUSALS):
             token = None
@@ -114,7 +109,7 @@ class IssuerCheck:
                     await self._catalog.read(partial(self._check_role, provider, identity, role))
         if not any(finding.result == "granted" for finding in self._findings):
             detail = "Neither the console nor a role of this account accepts the token."
-            self._findings.append(Finding("rights", "failed", detail))
+            self._findings.append(IssuerFinding("rights", "failed", detail))
 
     def _check_console(self, provider: ProviderRecord, token: UnverifiedToken, view: View) -> None:
         assert provider.sign_in is not None
@@ -155,4 +150,4 @@ class IssuerCheck:
             raise
 
     def _report(self, detail: str, result: _Result = "ok") -> None:
-        self._findings.append(Finding(self._step_name, result, detail))
+        self._findings.append(IssuerFinding(self._step_name, result, detail))

@@ -60,7 +60,7 @@ def wire_name(name: str) -> str:
     return _IRREGULAR_NAMES.get(name) or name.title().replace("_", "")
 
 
-class Shape(Struct, frozen=True, rename=wire_name, omit_defaults=True, forbid_unknown_fields=True):
+class Shape(Struct, frozen=True, rename=wire_name, omit_defaults=True):
     """The base of arguments and results. A result's field that is None is left out."""
 
 
@@ -71,10 +71,11 @@ def named(shape: type[T], word: str) -> type[T]:
 
 @cache
 def _variant(shape: type[Shape], word: str) -> type[Struct]:
-    fields = [
-        (old.name, old.type, field(default=old.default, name=old.encode_name.format(word)))
-        for old in structs.fields(shape)
-    ]
+    fields = []
+    for old in structs.fields(shape):
+        is_shape = isinstance(old.type, type) and issubclass(old.type, Shape)
+        wire = field(default=old.default, name=old.encode_name.format(word))
+        fields.append((old.name, named(old.type, word) if is_shape else old.type, wire))
     return defstruct(shape.__name__, fields, bases=(shape,))
 
 
@@ -124,7 +125,7 @@ def page_of(element: str, content: list[T], marker: str | None) -> Page[T]:
 
 
 # --- tags -----------------------------------------------------------------------------------------
-class Tag(Shape, frozen=True):
+class Tag(Shape, frozen=True, forbid_unknown_fields=True):
     key: TagKey
     value: Annotated[str, _TAG, Meta(max_length=256)]
 

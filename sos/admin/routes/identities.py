@@ -10,6 +10,7 @@ from sos.admin.audit import Audit
 from sos.admin.authentication import AuthPolicy
 from sos.admin.console_messages import RIGHTS_NAMES_MAX
 from sos.admin.messages import JsonObject, Response, error_response, json_response
+from sos.admin.replies import AccessDecision
 from sos.admin.routes.table import ROUTES
 from sos.admin.routing import Call
 from sos.admin.signing import unseal_secret
@@ -147,7 +148,7 @@ async def explain_access(call: Call, question: Question) -> Response:
         resource=question.resource,
         context=_parse_context(question.context),
     )
-    return json_response(explanation._asdict())
+    return json_response(to_builtins(AccessDecision(*explanation)))
 
 
 def _parse_context(pairs: tuple[str, ...]) -> dict[str, str]:
@@ -181,4 +182,4 @@ async def check_issuer(call: Call, question: IssuerQuestion) -> Response:
         raise ValueError("sealed_token was not sealed with the caller's secret key")
     identities = await call.stores.identities()
     findings = await identities.check_issuer(question.account, question.url, token)
-    return json_response({"steps": [finding._asdict() for finding in findings]})
+    return json_response({"steps": to_builtins(findings)})

@@ -27,8 +27,9 @@ from sos.iam.actions import ACTIONS
 from sos.iam.actors import Operator, SignedCaller
 from sos.iam.declaration import Step
 from sos.iam.directory import Directory
-from sos.iam.issuer_check import Finding, IssuerCheck
+from sos.iam.issuer_check import IssuerCheck
 from sos.iam.own_keys import own_step
+from sos.iam.results import IssuerFinding
 from sos.iam.shapes import Paging
 from sos.s3.access.explain import Explanation, explain
 from sos.s3.auth.callers import Callers
@@ -90,7 +91,7 @@ class Identities:
             return error_response(error.status, f"{error.code}: {error.message}")
         return json_response({"results": [msgspec.to_builtins(one) or {} for one in results]})
 
-    async def check_issuer(self, account: str, url: str, token: str) -> list[Finding]:
+    async def check_issuer(self, account: str, url: str, token: str) -> list[IssuerFinding]:
         check = IssuerCheck(self, await self._keys.find_account(account), self._clock)
         return await check.run(url, token)
 

@@ -14,6 +14,7 @@ from sos.admin.client import AdminRefused, for_terminal
 from sos.admin.messages import JsonObject
 from sos.cli.credentials import data_option, request_as_root
 from sos.cli.options import TRIMMED, fail
+from sos.cli.replies import decode
 from sos.cli.target.flags import admin_option
 from sos.cli.text import read_text
 from sos.net.address import Address
@@ -25,6 +26,14 @@ def action(name: str, **arguments: object) -> JsonObject:
     """Return one action of a request, without the arguments that are None."""
     given = {field: value for field, value in arguments.items() if value is not None}
     return {"action": name, "arguments": given}
+
+
+def results_of(reply: JsonObject) -> list[JsonObject]:
+    return decode(reply.get("results"), list[JsonObject])
+
+
+def rows_of(pages: list[JsonObject], field: str) -> list[JsonObject]:
+    return [row for page in pages for row in decode(page.get(field), list[JsonObject])]
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,20 +51,20 @@ class Client:
 
     def run_all(self, actions: Iterable[JsonObject]) -> list[JsonObject]:
         """Run the actions as one change, and return their results."""
-        return list(self.post("/iam", {"actions": list(actions)})["results"])
+        return results_of(self.post("/iam", {"actions": list(actions)}))
 
     def run(self, name: str, **arguments: object) -> JsonObject:
         return self.run_all([action(name, **arguments)])[0]
 
     def pages(self, name: str, **arguments: object) -> list[JsonObject]:
         pages = [self.run(name, **arguments)]
-        while pages[-1].get("IsTruncated"):
-            pages.append(self.run(name, **arguments, Marker=pages[-1]["Marker"]))
+        while marker := pages[-1].get("Marker"):
+            pages.append(self.run(name, **arguments, Marker=marker))
         return pages
 
     def rows(self, name: str, field: str, **arguments: object) -> list[JsonObject]:
         """Return the list ``field`` of every page of a listing."""
-        return [row for page in self.pages(name, **arguments) for row in page[field]]
+        return rows_of(self.pages(name, **arguments), field)
 
     def delete(self, noun: str, force: bool, **arguments: object) -> None:
         """Delete a "User", "Group", "Role" or "Policy". ``force`` also removes its dependents."""
@@ -120,5 +129,5 @@ def policy_lines(text: str) -> list[str]:
     return json.dumps(json.loads(text), indent=2, ensure_ascii=False).split("\n")
 
 
-def names(rows: Iterable[JsonObject], field: str) -> str:
-    return ", ".join(row[field] for row in rows) or "none"
+def names(found: Iterable[str | None]) -> str:
+    return ", ".join(filter(None, found)) or "none"

@@ -21,6 +21,7 @@ from sos.cli.verbs import Verbs
 from sos.host.user_files import clean_pem
 from sos.iam.oidc.issuers import parse_keys
 from sos.iam.oidc.tokens import TOKEN_CHARS_MAX
+from sos.iam.results import IssuerFinding, NewProvider, Options, Provider
 
 _SECRET_VARIABLE: Final = "SOS_OIDC_CLIENT_SECRET"  # noqa: S105 - a name
 
@@ -60,12 +61,6 @@ class _Options(TypedDict):
     keys_file: str | None
     allow_http: bool | None
     accept_azp: bool | None
-
-
-class _Finding(TypedDict):
-    step: str
-    result: str
-    detail: str
 
 
 def _issuer_options(command: Callable[..., None]) -> Callable[..., None]:
@@ -137,7 +132,9 @@ def create(
     url, http = issuer_url(url), options["allow_http"]
     first = action("CreateOpenIDConnectProvider", Url=url, ClientIDList=audiences, AllowHttp=http)
     created = client.run_all([first, *_set_options(url, options)])[0]
-    client.report(created, f"added issuer {url}", f"arn {created['OpenIDConnectProviderArn']}")
+    client.report(
+        created, f"added issuer {url}", f"arn {decode(created, NewProvider).provider_arn}"
+    )
 
 
 @issuer.command("set")
@@ -165,7 +162,7 @@ def update(
     if audiences:
         remove = partial(_on_issuer, "RemoveClientIDFromOpenIDConnectProvider", url)
         accept = partial(_on_issuer, "AddClientIDToOpenIDConnectProvider", url)
-        current = _describe(client, url)["ClientIDList"]
+        current = decode(_describe(client, url), Provider).client_id_list
         actions += [remove(ClientID=old) for old in current if old not in audiences]
         actions += [accept(ClientID=new) for new in audiences]
     if not actions:
@@ -178,10 +175,14 @@ def update(
 @pass_client
 def list_issuers(client: Client) -> None:
     """Show every registered issuer, with its ARN in the account."""
-    listed = client.rows("ListOpenIDConnectProviders", "OpenIDConnectProviderList")
-    rows = [row | _describe(client, row["Arn"]) for row in listed]
-    cells = [(row["Url"], "on" if row.get("SignIn") else "off", row["Arn"]) for row in rows]
-    client.report(rows, *columns([("issuer", "sign-in", "arn"), *cells]))
+    rows = client.rows("ListOpenIDConnectProviders", "OpenIDConnectProviderList")
+    cells = [("issuer", "sign-in", "arn")]
+    for row in rows:
+        arn = decode(row.get("Arn"), str)
+        row.update(_describe(client, arn))
+        found = decode(row, Provider)
+        cells.append((found.url, "on" if found.sign_in else "off", arn))
+    client.report(rows, *columns(cells))
 
 
 @issuer.command()
@@ -189,29 +190,31 @@ def list_issuers(client: Client) -> None:
 @_url_argument
 def show(client: Client, url: str) -> None:
     """Show the issuer URL, without its client secret."""
-    found = _describe(client, url)
-    sign_in, options = found.get("SignIn"), found.get("Options", {})
+    document = _describe(client, url)
+    found = decode(document, Provider)
+    sign_in = found.sign_in
+    options = found.options or Options(internal_url="", keys="", allow_http=False, accept_azp=False)
     facts = [
-        ("issuer", found["Url"]),
-        ("audiences", ", ".join(found["ClientIDList"])),
-        ("certificates", "from --ca-file" if found.get("Certificate") else "the system's"),
-        ("internal URL", options.get("InternalUrl") or "none"),
-        ("keys", "from --keys-file" if options.get("Keys") else "published by the issuer"),
-        ("plain HTTP", "allowed" if options.get("AllowHttp") else "only on loopback"),
-        ("audience claim", "aud or azp" if options.get("AcceptAzp") else "aud"),
+        ("issuer", found.url),
+        ("audiences", ", ".join(found.client_id_list)),
+        ("certificates", "from --ca-file" if found.certificate else "the system's"),
+        ("internal URL", options.internal_url or "none"),
+        ("keys", "from --keys-file" if options.keys else "published by the issuer"),
+        ("plain HTTP", "allowed" if options.allow_http else "only on loopback"),
+        ("audience claim", "aud or azp" if options.accept_azp else "aud"),
         ("sign-in", "on" if sign_in else "off"),
     ]
     if sign_in:
         facts += [
-            ("display name", sign_in["DisplayName"] or "the default"),
-            ("client id", sign_in["ClientID"]),
-            ("scopes", " ".join(sign_in["Scopes"]) or "the default"),
-            ("policy claim", sign_in["PolicyClaim"]),
+            ("display name", sign_in.display_name or "the default"),
+            ("client id", sign_in.client_id),
+            ("scopes", " ".join(sign_in.scopes) or "the default"),
+            ("policy claim", sign_in.policy_claim),
         ]
-    for grant in found.get("SignInPolicies", ()):
-        who = f"group {grant['Group']}" if grant["Group"] else "everyone"
-        facts.append((who, ", ".join(grant["PolicyNames"]) or "only deleted policies"))
-    client.report(found, *columns(facts))
+    for grant in found.sign_in_policies or ():
+        who = f"group {grant.group}" if grant.group else "everyone"
+        facts.append((who, ", ".join(grant.policy_names) or "only deleted policies"))
+    client.report(document, *columns(facts))
 
 
 @issuer.command("map")
@@ -273,9 +276,9 @@ def check(client: Client, token_file: str | None, url: str | None) -> None:
     elif not url:
         raise click.UsageError("give the issuer's URL or --token-file")
     answer = client.post("/iam/check-issuer", body)
-    steps = decode(answer.get("steps"), list[_Finding])
-    client.report(answer, *columns((one["result"], one["step"], one["detail"]) for one in steps))
-    if steps[-1]["result"] == "failed":
+    steps = decode(answer.get("steps"), list[IssuerFinding])
+    client.report(answer, *columns((one.result, one.step, one.detail) for one in steps))
+    if steps[-1].result == "failed":
         raise SystemExit(1)
 
 

@@ -6,6 +6,7 @@ import json
 
 import click
 
+from sos.admin.replies import AccessDecision
 from sos.cli.confirmation import confirm, yes_option
 from sos.cli.identity.client import (
     Client,
@@ -16,11 +17,15 @@ from sos.cli.identity.client import (
     policy_lines,
     prefix_option,
     read_policy,
+    rows_of,
 )
 from sos.cli.identity.shared_commands import GROUP, ROLE, USER
 from sos.cli.options import TRIMMED
+from sos.cli.replies import decode
 from sos.cli.text import TEXT_FILE, columns
 from sos.cli.verbs import Verbs
+from sos.iam.results import Holder, Policy, Version
+from sos.iam.shapes import named
 
 
 @click.group(cls=Verbs)
@@ -34,8 +39,11 @@ def policy() -> None:
 def list_policies(client: Client, prefix: str | None) -> None:
     """Show the built-in policies and those of the account."""
     rows = client.rows("ListPolicies", "Policies", NamePrefix=prefix)
-    cells = [(row["PolicyName"], str(row.get("AttachmentCount", "-")), row["Arn"]) for row in rows]
-    client.report(rows, *columns([("name", "attached", "arn"), *cells]))
+    cells = [("name", "attached", "arn")]
+    for row in decode(rows, list[Policy]):
+        attached = "-" if row.attachment_count is None else str(row.attachment_count)
+        cells.append((row.policy_name, attached, row.arn))
+    client.report(rows, *columns(cells))
 
 
 @policy.command()
@@ -45,20 +53,21 @@ def list_policies(client: Client, prefix: str | None) -> None:
 def show(client: Client, document: bool, name: str) -> None:
     """Show the policy NAME, and where it is attached."""
     details = client.run("GetPolicy", PolicyArn=name)
-    found = details["Policy"]
-    details |= client.run("GetPolicyVersion", PolicyArn=name, VersionId=found["DefaultVersionId"])
-    text = details["PolicyVersion"]["Document"]
+    found = decode(details.get("Policy"), Policy)
+    details |= client.run("GetPolicyVersion", PolicyArn=name, VersionId=found.default_version_id)
+    text = decode(decode(details.get("PolicyVersion"), Version).document, str)
     if document:
         click.echo(json.dumps(json.loads(text), indent=2))
         return
-    facts = [("policy", found["PolicyName"]), ("arn", found["Arn"])]
-    if description := found.get("Description"):
+    facts = [("policy", found.policy_name), ("arn", found.arn)]
+    if description := found.description:
         facts.append(("description", description))
     pages = client.pages("ListEntitiesForPolicy", PolicyArn=name)
     for kind in (USER, GROUP, ROLE):
         field = f"Policy{kind.title}s"
-        details[field] = [row for page in pages for row in page[field]]
-        facts.append((f"{kind}s", names(details[field], kind.name_field)))
+        details[field] = rows_of(pages, field)
+        holders = [decode(row, named(Holder, kind.title)) for row in details[field]]
+        facts.append((f"{kind}s", names(holder.name for holder in holders)))
     client.report(details, *columns(facts), "", *policy_lines(text))
 
 
@@ -128,10 +137,11 @@ def explain(
     Example: `sos policy explain alice s3:GetObject reports/2026/q1.csv`
     """
     question = {"name": user, "is_role": is_role, "action": permission, "resource": resource}
-    answer = client.post("/iam/explain", {**question, "context": pairs})
-    lines = [f"{'allowed' if answer['is_allowed'] else 'denied'}: {answer['reason']}"]
-    if answer["statement"]:
-        lines += policy_lines(answer["statement"])
-    client.report(answer, *lines, *(f"note: {note}" for note in answer["notes"]))
-    if not answer["is_allowed"]:
+    reply = client.post("/iam/explain", {**question, "context": pairs})
+    answer = decode(reply, AccessDecision)
+    lines = [f"{'allowed' if answer.is_allowed else 'denied'}: {answer.reason}"]
+    if answer.statement:
+        lines += policy_lines(answer.statement)
+    client.report(reply, *lines, *(f"note: {note}" for note in answer.notes))
+    if not answer.is_allowed:
         raise SystemExit(1)

@@ -24,8 +24,11 @@ from sos.cli.identity.shared_commands import (
 )
 from sos.cli.options import TRIMMED
 from sos.cli.quantities import DURATION_S
+from sos.cli.replies import decode
 from sos.cli.text import TEXT_FILE
 from sos.cli.verbs import Verbs
+from sos.iam.results import Identity
+from sos.iam.shapes import named
 
 
 def _check_max_session(_: click.Context, __: click.Parameter, seconds: int | None) -> int | None:
@@ -87,7 +90,8 @@ def create(
         MaxSessionDuration=max_session_s,
     )
     created = client.run_all([new_role, *ROLE.grants(name, policies, policy_file, access)])[0]
-    client.report(created, f"created role {name}", f"arn {created['Role']['Arn']}")
+    arn = decode(created.get("Role"), named(Identity, "Role")).arn
+    client.report(created, f"created role {name}", f"arn {arn}")
 
 
 @role.command("set")

@@ -10,9 +10,10 @@ from typing import Final
 
 import click
 
+from sos.admin.console_messages import Rights
 from sos.admin.messages import JsonObject
 from sos.base.durations import format_duration
-from sos.base.times import format_iso_time
+from sos.base.times import format_datetime
 from sos.cli.confirmation import confirm, yes_option
 from sos.cli.identity.client import (
     Client,
@@ -25,9 +26,12 @@ from sos.cli.identity.client import (
     read_policy,
 )
 from sos.cli.options import TRIMMED
+from sos.cli.replies import decode
 from sos.cli.rights import fetch_rights, rights_text
 from sos.cli.security.key import warn_of_likely_mistakes
 from sos.cli.text import TEXT_FILE, columns
+from sos.iam.results import Description, Identity
+from sos.iam.shapes import named
 
 
 @dataclass(frozen=True, slots=True)
@@ -130,8 +134,8 @@ def access_options(function: Callable[..., None]) -> Callable[..., None]:
     return command
 
 
-def _state(identity: JsonObject) -> str:
-    return "enabled" if identity["Enabled"] else "disabled"
+def _state(identity: Identity) -> str:
+    return "enabled" if identity.enabled else "disabled"
 
 
 @_templates.command("list")
@@ -140,12 +144,14 @@ def _state(identity: JsonObject) -> str:
 def list_identities(client: Client, kind: Kind, prefix: str | None) -> None:
     """Show every {kind} of the account, and what it may do."""
     rows = client.rows(f"List{kind.title}s", f"{kind.title}s", NamePrefix=prefix)
-    rights = fetch_rights(client.post, str(kind), [row[kind.name_field] for row in rows])
+    identities = [decode(row, named(Identity, kind.title)) for row in rows]
+    listed = [identity.name or "" for identity in identities]
+    rights = fetch_rights(client.post, str(kind), listed)
     cells = [("name", "state", "policies", "may")]
-    for row in rows:
-        found = row["Rights"] = rights.get(row[kind.name_field])
-        policies = ", ".join(found["policies"]) if found else "unknown"
-        cells.append((row[kind.name_field], _state(row), policies or "none", rights_text(found)))
+    for row, identity, name in zip(rows, identities, listed, strict=True):
+        found = row["Rights"] = rights.get(name)
+        policies = names(decode(found, Rights).policies) if found else "unknown"
+        cells.append((name, _state(identity), policies, rights_text(found)))
     client.report(rows, *columns(cells))
 
 
@@ -155,35 +161,38 @@ def list_identities(client: Client, kind: Kind, prefix: str | None) -> None:
 def show(client: Client, kind: Kind, name: str) -> None:
     """Show the {kind} NAME with its policies."""
     [details] = client.run_all([kind.action("Describe{}", name)])
+    found = decode(details, named(Description, kind.title))
     if kind is GROUP:
         details["Users"] = client.rows("GetGroup", "Users", GroupName=name)
-    details["Rights"] = fetch_rights(client.post, str(kind), [name]).get(name)
-    lines = columns(_facts(kind, details))
-    if kind is ROLE:
-        lines += ["", "trust policy", *policy_lines(details["Role"]["AssumeRolePolicyDocument"])]
-    for policy in details["InlinePolicies"]:
-        lines += ["", f"inline policy {policy['PolicyName']}"]
-        lines += policy_lines(policy["PolicyDocument"])
+    members = [decode(row, named(Identity, "User")) for row in details.get("Users", ())]
+    rights = details["Rights"] = fetch_rights(client.post, str(kind), [name]).get(name)
+    lines = columns(_facts(kind, found, members, rights_text(rights)))
+    if trust := found.content.assume_role_policy_document:
+        lines += ["", "trust policy", *policy_lines(trust)]
+    for policy in found.inline_policies:
+        lines += ["", f"inline policy {policy.policy_name}", *policy_lines(policy.policy_document)]
     client.report(details, *lines)
 
 
-def _facts(kind: Kind, details: JsonObject) -> Iterator[tuple[str, str]]:
-    identity = details[kind.title]
-    yield str(kind), identity[kind.name_field]
-    yield "arn", identity["Arn"]
+def _facts(
+    kind: Kind, found: Description, members: list[Identity], rights: str
+) -> Iterator[tuple[str, str]]:
+    identity = found.content
+    yield str(kind), identity.name or ""
+    yield "arn", identity.arn
     yield "state", _state(identity)
-    yield "created", format_iso_time(identity["CreateDate"])
-    for tag in identity.get("Tags") or ():
-        yield "tag", f"{tag['Key']}={tag['Value']}"
-    yield "policies", names(details["AttachedPolicies"], "PolicyName")
-    yield "may", rights_text(details["Rights"])
+    yield "created", format_datetime(identity.create_date)
+    for tag in identity.tags or ():
+        yield "tag", f"{tag.key}={tag.value}"
+    yield "policies", names(policy.policy_name for policy in found.attached_policies)
+    yield "may", rights
     if kind is USER:
-        yield "groups", ", ".join(details["Groups"]) or "none"
-        yield "keys", names(details["AccessKeys"], "AccessKeyId")
+        yield "groups", names(found.groups)
+        yield "keys", names(key.access_key_id for key in found.access_keys)
     elif kind is GROUP:
-        yield "members", names(details["Users"], "UserName")
-    else:
-        yield "max session", format_duration(identity["MaxSessionDuration"])
+        yield "members", names(member.name for member in members)
+    elif identity.max_session_duration is not None:
+        yield "max session", format_duration(identity.max_session_duration)
 
 
 @_templates.command()

@@ -9,10 +9,10 @@ from functools import wraps
 import click
 
 from sos.admin.messages import JsonObject
-from sos.base.times import format_iso_time
+from sos.base.times import format_datetime
 from sos.cli.confirmation import confirm, yes_option
 from sos.cli.credentials import has_root_secret, request_as_root
-from sos.cli.identity.client import Client, action, name_argument, pass_client
+from sos.cli.identity.client import Client, action, name_argument, pass_client, results_of, rows_of
 from sos.cli.identity.shared_commands import (
     USER,
     access_options,
@@ -21,10 +21,12 @@ from sos.cli.identity.shared_commands import (
 )
 from sos.cli.options import TRIMMED
 from sos.cli.quantities import DURATION_S
+from sos.cli.replies import decode
 from sos.cli.rights import fetch_rights, rights_text
 from sos.cli.security.key import import_options, print_pair, sealed_import
 from sos.cli.text import columns
 from sos.cli.verbs import Verbs
+from sos.iam.results import AccessKey
 
 
 @click.group(cls=Verbs)
@@ -74,8 +76,8 @@ def create(
 
 
 def _pair(result: JsonObject) -> JsonObject:
-    created = result["AccessKey"]
-    return {"access_key": created["AccessKeyId"], "secret_key": created["SecretAccessKey"]}
+    created = decode(result.get("AccessKey"), AccessKey)
+    return {"access_key": created.access_key_id, "secret_key": created.secret_access_key}
 
 
 @user.group()
@@ -146,7 +148,7 @@ def create_key(
     issue = action("IssueAccessKey", AccessKeyId=access_key, Expiration=expires, **access)
     if sealed := sealed_import(client.data, access_key, secret_key_file):
         issue["sealed_arguments"] = {"SecretAccessKey": sealed}
-    [result] = _run(client, name, issue)["results"]
+    [result] = results_of(_run(client, name, issue))
     print_pair({"access_key": access_key} if sealed else _pair(result), client.as_json)
 
 
@@ -156,22 +158,23 @@ def create_key(
 def list_keys(client: Client, name: str | None) -> None:
     """Show your access keys, or those of the user NAME, and what they may do."""
     reply = _run(client, name, action("ListAccessKeys"))
-    rows = reply["results"][0]["AccessKeyMetadata"]
-    ids = [row["AccessKeyId"] for row in rows]
-    rights = reply["rights"] if name is None else fetch_rights(client.post, "key", ids)
-    for row in rows:
-        row["Rights"] = rights.get(row["AccessKeyId"])
-    lines = columns([("access key", "state", "created", "expires", "may"), *map(_key_cells, rows)])
-    client.report(rows, *lines)
+    rows = rows_of(results_of(reply), "AccessKeyMetadata")
+    keys = decode(rows, list[AccessKey])
+    ids = [one.access_key_id for one in keys]
+    rights = reply.get("rights", {}) if name is None else fetch_rights(client.post, "key", ids)
+    cells = [("access key", "state", "created", "expires", "may")]
+    for row, one in zip(rows, keys, strict=True):
+        found = row["Rights"] = rights.get(one.access_key_id)
+        cells.append((*_key_cells(one), rights_text(found)))
+    client.report(rows, *columns(cells))
 
 
-def _key_cells(row: JsonObject) -> tuple[str, ...]:
-    state = "enabled" if row["Status"] == "Active" else "disabled"
-    expires = row.get("Expiration")
-    if expires and datetime.fromisoformat(expires) <= datetime.now(UTC):
+def _key_cells(row: AccessKey) -> tuple[str, str, str, str]:
+    state = "enabled" if row.status == "Active" else "disabled"
+    if row.expiration and row.expiration <= datetime.now(UTC):
         state = "expired"
-    times = format_iso_time(row["CreateDate"]), format_iso_time(expires) if expires else "never"
-    return row["AccessKeyId"], state, *times, rights_text(row["Rights"])
+    expires = format_datetime(row.expiration) if row.expiration else "never"
+    return row.access_key_id, state, format_datetime(row.create_date), expires
 
 
 @key.command("disable")

@@ -9,12 +9,13 @@ from rich.console import Console
 
 from sos.admin.client import AdminRefused, AdminUnreachable, WaitingForDiskSpace
 from sos.catalog.schema.mirrors import ALL_BUCKETS
-from sos.cli.credentials import data_option, request_as_root
+from sos.cli.credentials import data_option
 from sos.cli.operations.status import fetch, tolerance_lines
 from sos.cli.options import CommandFailed
+from sos.cli.replies import ask
 from sos.cli.target.flags import admin_option
 from sos.cluster.doctor.diagnosis import diagnose
-from sos.cluster.doctor.findings import Finding, Severity, strict_note
+from sos.cluster.doctor.findings import Finding, FindingRow, Severity, strict_note
 from sos.cluster.doctor.runbooks import Runbook
 from sos.cluster.health.mirror_types import OTHER_ACCOUNTS_NOTE
 from sos.cluster.health.status_types import ClusterStatus, parse_status
@@ -68,12 +69,12 @@ def doctor(admin: Address, data: str | None, as_json: bool, strict: bool) -> Non
 def _protection_findings(admin: Address, data: str | None, *, is_expected: bool) -> list[Finding]:
     """Ask as root. Health checks run without a key, so only ``is_expected`` reports a failure."""
     try:
-        reply = request_as_root(admin, data, "GET", "/findings", {})
+        rows, _ = ask(list[FindingRow], admin, data, "GET /findings", {}, "findings")
     except (CommandFailed, AdminRefused, AdminUnreachable) as error:
         what = f"policies and the protection of mirrors were not checked: {error}"
         do = "run `sos doctor` with the root key, against a node of this release"
         return [strict_note(Runbook.PROTECTION_UNCHECKED, what, do)] if is_expected else []
-    return [Finding.from_json(item) for item in reply["findings"]]
+    return [Finding.from_row(row) for row in rows]
 
 
 def _show_facts(status: ClusterStatus, findings: list[Finding]) -> None:

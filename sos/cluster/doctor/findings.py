@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from enum import Enum
-from typing import Any
 
 from sos.cluster.doctor.runbooks import Runbook
 
@@ -15,6 +14,17 @@ class Severity(Enum):
     BROKEN = "broken"  # Requests are failing now.
     AT_RISK = "at risk"  # The next failure may cause an outage or data loss.
     NOTE = "note"
+
+
+@dataclass(frozen=True, slots=True)
+class FindingRow:
+    """A finding in a node's reply."""
+
+    severity: Severity
+    what: str
+    do: str
+    code: str
+    fails_strict: bool
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -28,15 +38,15 @@ class Finding:
     fails_strict: bool = False  # Whether this note fails `sos doctor --strict`.
 
     @classmethod
-    def from_json(cls, item: dict[str, Any]) -> Finding:
+    def from_row(cls, item: FindingRow) -> Finding:
         """Invert ``as_json``. A later release may name a runbook that this one lacks."""
-        known = (runbook for runbook in Runbook if runbook.value == item["code"])
+        known = (runbook for runbook in Runbook if runbook.value == item.code)
         return cls(
-            severity=Severity(item["severity"]),
-            what=item["what"],
-            do=item["do"],
+            severity=item.severity,
+            what=item.what,
+            do=item.do,
             runbook=next(known, Runbook.OTHER_WARNINGS),
-            fails_strict=item["fails_strict"],
+            fails_strict=item.fails_strict,
         )
 
     def as_json(self) -> dict[str, str | bool]:

@@ -10,6 +10,7 @@ from sos.catalog.schema.identities import IdentityKind, IdentityRecord, PolicyRe
 from sos.iam.access_levels import Access, Names, access_policy
 from sos.iam.declaration import GROUP, ROLE, USER, On, action
 from sos.iam.errors import LimitExceeded, NoSuchEntity
+from sos.iam.results import AttachedPolicy
 from sos.iam.scope import Scope, noun
 from sos.iam.shapes import Arn, Name, NewPolicyName, Page, Paging, PolicyName, Shape, Text, named
 
@@ -99,11 +100,6 @@ def list_inline_policies(
 ) -> Page[str]:
     """List the names of a {}'s inline policies."""
     return paging.page("PolicyNames", dict(scope.identity(kind, name).inline_policies), str.lower)
-
-
-class AttachedPolicy(Shape, frozen=True):
-    policy_name: str
-    policy_arn: str
 
 
 def attached_policy(scope: Scope, policy: PolicyRecord) -> AttachedPolicy:

@@ -5,9 +5,10 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import Final
 
-from sos.iam.actions.identities import Identity, add_identity, identity_result, shown_identity
+from sos.iam.actions.identities import add_identity, identity_result, shown_identity
 from sos.iam.declaration import GROUP, USER, On, action
 from sos.iam.errors import LimitExceeded, NoSuchEntity
+from sos.iam.results import Identity
 from sos.iam.scope import Scope
 from sos.iam.shapes import Name, NewName, Page, Paging, Path, Shape, Single
 

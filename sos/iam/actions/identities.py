@@ -3,16 +3,16 @@
 from __future__ import annotations
 
 from dataclasses import replace
-from datetime import datetime
 from typing import Final
 
 from sos.catalog.schema.identities import IdentityKind, IdentityRecord
 from sos.catalog.schema.identity_tables import folded
-from sos.iam.actions.attachments import AttachedPolicy, attached_policy
-from sos.iam.actions.keys import AccessKey, shown_key
+from sos.iam.actions.attachments import attached_policy
+from sos.iam.actions.keys import shown_key
 from sos.iam.actors import SignedCaller
 from sos.iam.declaration import GROUP, ROLE, USER, On, action
 from sos.iam.errors import DeleteConflict, EntityAlreadyExists
+from sos.iam.results import Description, Identity, NamedDocument
 from sos.iam.scope import Scope, noun
 from sos.iam.shapes import (
     Name,
@@ -20,7 +20,6 @@ from sos.iam.shapes import (
     Page,
     Paging,
     Path,
-    Shape,
     Single,
     Tag,
     TagKeys,
@@ -37,19 +36,6 @@ from sos.iam.shapes import (
 from sos.s3.access.policy.binding import shown_policy
 
 _ID_PREFIXES: Final = {USER: "AIDA", GROUP: "AGPA", ROLE: "AROA"}
-
-
-class Identity(Shape, frozen=True):
-    unique_id: str
-    arn: str
-    create_date: datetime
-    name: str | None = None
-    path: str | None = None
-    enabled: bool | None = None
-    tags: list[Tag] | None = None
-    description: str | None = None
-    assume_role_policy_document: str | None = None
-    max_session_duration: int | None = None
 
 
 def shown_identity(scope: Scope, record: IdentityRecord) -> Identity:
@@ -193,19 +179,6 @@ def set_status(scope: Scope, kind: IdentityKind, *, name: Name, enabled: bool) -
 def purge(scope: Scope, kind: IdentityKind, *, name: Name) -> None:
     """Delete a {} with its inline policies, keys and memberships."""
     scope.draft.delete(scope.identity(kind, name))
-
-
-class NamedDocument(Shape, frozen=True):
-    policy_name: str
-    policy_document: str
-
-
-class Description(Shape, frozen=True):
-    content: Identity
-    attached_policies: list[AttachedPolicy]
-    inline_policies: list[NamedDocument]
-    groups: list[str]
-    access_keys: list[AccessKey]
 
 
 @action("Describe{}", On.OPERATOR_ONLY, USER, GROUP, ROLE)

@@ -14,8 +14,9 @@ from sos.catalog.schema.model import AccessKeyId, AccessKeyRecord
 from sos.iam.access_levels import Access, Names, access_policy
 from sos.iam.declaration import USER, On, action
 from sos.iam.errors import EntityAlreadyExists, InvalidInput, LimitExceeded, NoSuchEntity
+from sos.iam.results import AccessKey
 from sos.iam.scope import Scope
-from sos.iam.shapes import Name, Page, Paging, Shape, Single, Text, date_of, single
+from sos.iam.shapes import Name, Page, Paging, Single, Text, date_of, single
 
 KEYS_PER_USER_MAX: Final = 100
 _LIFETIME_MS_MAX: Final = 100 * 365 * 86400 * 1000
@@ -26,17 +27,6 @@ KEY_ID_CHARACTERS: Final = "ASCII letters, digits, inner spaces and ._@+:~-"
 KeyId = Annotated[str, text_form(KEY_ID_PATTERN, f"3 to 128 {KEY_ID_CHARACTERS}")]
 Secret = Annotated[str, Meta(min_length=8, max_length=128)]
 Time = Annotated[datetime, Meta(tz=True)]
-
-
-class AccessKey(Shape, frozen=True):
-    access_key_id: str
-    status: str
-    create_date: datetime
-    user_name: str | None = None
-    secret_access_key: str | None = None
-    expiration: datetime | None = None
-    policy_document: str | None = None
-    description: str | None = None
 
 
 def shown_key(scope: Scope, key: AccessKeyRecord, secret: str | None = None) -> AccessKey:

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from dataclasses import replace
-from datetime import datetime
 from typing import Final, Literal
 
 from sos.catalog.schema.identities import NAME_BYTES_MAX, IdentityKind, PolicyRecord, PolicyVersion
 from sos.catalog.schema.identity_tables import folded
 from sos.iam.declaration import GROUP, ROLE, USER, On, action
 from sos.iam.errors import DeleteConflict, EntityAlreadyExists, LimitExceeded, NoSuchEntity
+from sos.iam.results import Holder, Policy, Version
 from sos.iam.scope import BUILTIN_RECORDS, Scope, noun
 from sos.iam.shapes import (
     Arn,
@@ -36,20 +36,6 @@ from sos.iam.shapes import (
 
 VERSIONS_MAX: Final = 5
 _Usage = Literal["PermissionsPolicy", "PermissionsBoundary"]
-
-
-class Policy(Shape, frozen=True):
-    policy_name: str
-    policy_id: str
-    arn: str
-    path: str
-    default_version_id: str
-    is_attachable: bool
-    create_date: datetime
-    update_date: datetime
-    attachment_count: int | None = None  # A built-in policy is shared by all accounts.
-    description: str | None = None
-    tags: list[Tag] | None = None
 
 
 def _shown(scope: Scope, record: PolicyRecord) -> Policy:
@@ -161,11 +147,6 @@ def delete_policy(scope: Scope, *, policy_arn: Arn) -> None:
     scope.draft.delete(record)
 
 
-class Holder(Shape, frozen=True):
-    name: str
-    unique_id: str
-
-
 class Holders(Shape, frozen=True):
     policy_users: list[Holder]
     policy_groups: list[Holder]
@@ -221,13 +202,6 @@ def list_policy_tags(scope: Scope, paging: Paging, *, policy_arn: Arn) -> Page[T
 
 
 # --- versions -------------------------------------------------------------------------------------
-class Version(Shape, frozen=True):
-    version_id: str
-    is_default_version: bool
-    create_date: datetime
-    document: str | None = None
-
-
 def _shown_version(
     record: PolicyRecord, version: PolicyVersion, document: str | None = None
 ) -> Version:

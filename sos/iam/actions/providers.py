@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from dataclasses import replace
-from datetime import datetime
 from typing import Annotated, Final
 
 from msgspec import Meta
@@ -15,12 +14,12 @@ from sos.iam.declaration import On, action
 from sos.iam.errors import EntityAlreadyExists, InvalidInput, LimitExceeded, NoSuchEntity
 from sos.iam.oidc.grants import POLICIES_MAX, policy_names
 from sos.iam.oidc.issuers import Issuer, check_issuer
+from sos.iam.results import Grant, NewProvider, Options, Provider, SignIn
 from sos.iam.scope import Scope
 from sos.iam.shapes import (
     Arn,
     Page,
     Paging,
-    Shape,
     Single,
     Tag,
     TagKeys,
@@ -40,42 +39,6 @@ MAPPED_GROUPS_MAX: Final = 200
 
 _Thumbprint = Annotated[str, text_form("[0-9A-Fa-f]{40}", "40 hexadecimal digits")]
 _Thumbprints = Annotated[tuple[_Thumbprint, ...], Meta(max_length=5)]
-
-
-class SignIn(Shape, frozen=True):
-    client_id: str
-    scopes: tuple[str, ...]
-    policy_claim: str
-    display_name: str
-
-
-class Options(Shape, frozen=True):
-    internal_url: str
-    keys: str
-    allow_http: bool
-    accept_azp: bool
-
-
-class Grant(Shape, frozen=True):
-    group: str
-    policy_names: list[str]
-
-
-class Provider(Shape, frozen=True):
-    url: str
-    client_id_list: tuple[str, ...]
-    thumbprint_list: tuple[str, ...]
-    create_date: datetime
-    tags: list[Tag]
-    certificate: str | None = None
-    sign_in: SignIn | None = None
-    options: Options | None = None
-    sign_in_policies: list[Grant] | None = None
-
-
-class NewProvider(Shape, frozen=True):
-    provider_arn: str
-    tags: list[Tag]
 
 
 def store_provider(scope: Scope, record: ProviderRecord) -> None:

@@ -7,8 +7,9 @@ from typing import Annotated
 
 from msgspec import Meta
 
-from sos.iam.actions.identities import Identity, add_identity, identity_result
+from sos.iam.actions.identities import add_identity, identity_result
 from sos.iam.declaration import ROLE, On, action
+from sos.iam.results import Identity
 from sos.iam.scope import Scope, policy_errors
 from sos.iam.shapes import Name, NewName, Path, Single, Tags, Text
 from sos.s3.access.policy.binding import bind_trust_policy
