@@ -43,7 +43,9 @@ def test_commands_of_the_guide_work_in_their_order(sos, name):
     Path("etl.json").write_text(etl)
     Path("trust.json").write_text(trust)
     lines = re.findall(r"^sos ([^#\n]*)", text, re.MULTILINE)
-    printed = "".join(sos(f"{line} --account {name}") for line in lines)
+    printed = "".join(
+        sos(line if "SOSAdministrator" in line else f"{line} --account {name}") for line in lines
+    )
     assert re.search(r"```text\n(.*?)```", text, re.DOTALL)[1] in printed
     assert [user["UserName"] for user in sos(f"user list --account {name} --json")] == ["alice"]
     role = sos(f"role show deploy --account {name}")
