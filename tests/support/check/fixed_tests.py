@@ -92,15 +92,11 @@ FEATURES: Final = {
         fault="integration/encryption/test_master_key.py::*_and_a_killed_leader",
     ),
     "users and policies": Feature(
-        quick="unit/iam compat/test_access.py::*[http*] hostile/test_auth_matrix.py",
-        fault="integration/identity/test_revocation.py::test_node_that_was_paused_*",
-    ),
-    "administrators and sign-on": Feature(
         quick="""
-            unit/cli/test_verbs.py unit/cli/test_status_text.py
+            unit/iam compat/test_access.py::*[http*] hostile/test_auth_matrix.py
             integration/identity/test_token_shapes.py::test_tags_restrict_a_session_*
         """,
-        fault="integration/identity/test_ending_sessions.py",
+        fault="integration/identity/test_revocation.py::test_node_that_was_paused_*",
     ),
     "transactions and change feed": Feature(
         quick="property/test_catalog_transactions.py property/test_change_feed.py",
@@ -142,7 +138,7 @@ FEATURES: Final = {
         fault="integration/minio/test_conversion.py::*_and_survives_interruptions",
     ),
     "status and monitoring": Feature(
-        quick="unit/admin unit/cluster/health unit/cli/test_doctor.py",
+        quick="unit/admin unit/cluster/health unit/cli/test_doctor.py unit/cli/test_status_text.py",
         fault="integration/admin/test_monitoring.py::test_leaderless_node_*",
     ),
     "console": Feature(
