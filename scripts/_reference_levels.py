@@ -63,7 +63,9 @@ _ACTIONS = {
         (45, 2),
         (49, 2),
     ],
-    "An `sos:Admin` action, attaching `SOSAdministrator` or `SOSSnapshotReadAccess`": [(49, 2)],
+    "An `sos:Admin` action, `SOSAdministrator`, `SOSOwnKeysAccess`, `SOSSnapshotReadAccess`": [
+        (49, 2)
+    ],
     "`sos issuer map`, or an issuer's internal URL, keys, plain HTTP or `azp`": [(49, 2)],
     "A restore from a history window, a purge in the console": [(126, 1), (127, 1)],
     "`sos cluster raise-level`": [(12, 12), (88, 1)],

@@ -61,6 +61,7 @@ class Stores:
     tasks: Tasks
     webhooks: Webhooks
     serves_iam_api: bool = True  # ``--s3-iam-api``
+    minio_compat: bool = False  # ``--s3-compat minio``
 
 
 class AdminBackend(Protocol):

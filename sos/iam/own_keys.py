@@ -1,6 +1,7 @@
-"""Lets users manage their own access keys, by the rule of ``mc admin accesskey``. Pure.
+"""Lets users manage their own access keys. Pure.
 
-No Allow is needed, and a Deny of the IAM action or of MinIO's applies.
+A change needs an Allow of its IAM action, because a new key outlives the one that created it. In
+MinIO mode it needs none, as with ``mc admin accesskey``. A Deny of either API's action applies.
 """
 
 from __future__ import annotations
@@ -24,6 +25,8 @@ _PERMISSIONS: Final = {
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class _OwnAction(Action):
+    needs_allow: bool
+
     def authorize(self, scope: Scope, actor: SignedCaller, arguments: dict[str, Any]) -> None:
         caller = actor.caller
         if caller.user is None or caller.session is not None or arguments["name"]:
@@ -40,11 +43,18 @@ class _OwnAction(Action):
             decision = decide(caller.principal, permission, resource, actor.context)
             if decision.is_explicit_deny:
                 raise AccessDenied(message=f"You may not perform {permission}: {decision.reason}.")
+            if self.needs_allow and permission.startswith("iam:") and not decision.is_allowed:
+                account = f" --account {scope.account_number}" if scope.account else ""
+                raise AccessDenied(
+                    message=f"No policy allows you {permission}. An administrator can run "
+                    f"`sos user attach {caller.user.name} SOSOwnKeysAccess{account}`."
+                )
 
 
-def own_step(step: Step) -> Step:
+def own_step(step: Step, *, minio_compat: bool) -> Step:
     """Return ``step`` as an action on the caller's own keys. Raises: AccessDenied."""
     if step.action.name not in _PERMISSIONS:
         raise AccessDenied(message=f"{step.action.name} is not an action on your own keys.")
     declared = {each.name: getattr(step.action, each.name) for each in fields(Action)}
-    return _OwnAction(**declared).step(step.arguments)
+    needs_allow = step.action.is_write and not minio_compat
+    return _OwnAction(**declared, needs_allow=needs_allow).step(step.arguments)

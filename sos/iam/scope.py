@@ -96,7 +96,8 @@ class Scope:
         with policy_errors():
             policy = parse_policy(document, PolicyKind.IDENTITY)
             if not self.is_import:
-                refuse_mistakes(policy, document, previous)
+                # Released commands accept a repeated Sid. Only the IAM API follows AWS.
+                refuse_mistakes(policy, document, previous, needs_unique_sids=not self.is_operator)
         return document
 
     def new_id(self, prefix: str) -> str:

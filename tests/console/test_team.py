@@ -14,6 +14,7 @@ from tests.console.test_identities import card, submit
 from tests.console.test_keys import MARKUP, press, take_shown_pair, write_outcome
 from tests.support.browser import PHONE, overflows_sideways, visit
 from tests.support.cluster.identity import allow, policy
+from tests.support.cluster.operator import run_json
 
 
 def create_user(page, name, level, **fields):
@@ -80,12 +81,13 @@ def test_navigation_follows_a_single_action(page, open_console):
 def test_user_sees_one_bucket_and_manages_own_keys(administrator, open_console, node, s3, bucket):
     s3.create_bucket(Bucket="private")
     keys = create_user(administrator, "erin", "Read and write", Buckets=bucket)
-    expect(row(administrator, "erin")).to_contain_text(f"write, delete in {bucket}")
+    expect(row(administrator, "erin")).to_contain_text(f"write, delete, read snapshots in {bucket}")
     page = open_console(keys)
     visit(page, "/buckets")
     expect(sections(page)).to_have_text(["Buckets", "Connect", "My keys"])
     expect(page.locator(".bucket-link")).to_have_text([bucket])
 
+    run_json(node, "user", "attach", "erin", "SOSOwnKeysAccess")
     page.get_by_role("link", name="My keys").click()
     expect(row(page, keys[0])).to_contain_text("This login")
     submit(page, "Create key", "Create", {"Name": MARKUP})
@@ -128,7 +130,7 @@ def test_default_key_and_its_replacement_cannot_destroy_history(administrator, n
     visit(page, "/keys")
     submit(page, "Create key", "Create", {"Name": "web shop", "Buckets": bucket})
     first = take_shown_pair(page)
-    expect(row(page, first[0])).to_contain_text(f"write, delete in {bucket}")
+    expect(row(page, first[0])).to_contain_text(f"write, delete, read snapshots in {bucket}")
     expect(row(page, first[0])).not_to_contain_text("Can destroy history")
     expect(row(page, "User ops-").first).to_contain_text("Can destroy history")
     submit(page, f"Rotate {first[0]}", "Rotate")

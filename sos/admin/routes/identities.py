@@ -94,7 +94,9 @@ async def manage_own_keys(call: Call, body: OwnAction) -> Response:
         return error_response(403, "with --s3-iam-api false, only an administrator manages keys")
     identities, [one] = await call.stores.identities(), body.actions
     step = identities.step(one.action, one.arguments, one.sealed_arguments, call.caller.secret)
-    return await identities.run_own(call.caller.login, step, client=call.client)
+    return await identities.run_own(
+        call.caller.login, step, client=call.client, minio_compat=call.stores.minio_compat
+    )
 
 
 class Subjects(Struct, frozen=True, forbid_unknown_fields=True):

@@ -17,11 +17,15 @@ from sos.catalog.rules.mirror.reads import mirrors
 from sos.catalog.rules.stored_policies import StoredPolicy, bucket_policies, identity_policies
 from sos.catalog.schema.mirror_tables import MIRRORS
 from sos.catalog.schema.mirrors import ALL_BUCKETS, MirrorAccess
+from sos.catalog.schema.model import account_number
 from sos.catalog.store.views import View
 from sos.cluster.doctor.findings import Finding, strict_note
 from sos.cluster.doctor.runbooks import Runbook
 from sos.mirror.protection import current_differences, plan_promotion
 from sos.mirror.skipped import skipped_buckets
+from sos.s3.access.policy.model import PolicyKind
+from sos.s3.access.policy.parser import parse_policy
+from sos.s3.access.policy.trust import open_to_other_customers
 from sos.s3.protection.mistyped_denies import mistyped_denies
 
 _Check = Callable[[View], Iterator[Finding]]
@@ -51,6 +55,9 @@ def _checks(view: View, has_level: bool) -> Iterator[_Check]:
     yield from (partial(_check_differences, one.bucket, has_level) for one in mirrors(view))
     for policy in (*bucket_policies(view), *identity_policies(view, "Deny")):
         yield partial(_check_denies, policy)
+    for policy in identity_policies(view, "Federated"):
+        if policy.is_trust:
+            yield partial(_check_trust, policy)
 
 
 def _shortened(alike: list[Finding]) -> Iterator[Finding]:
@@ -90,6 +97,13 @@ def _check_skipped(view: View) -> Iterator[Finding]:
 def _check_denies(policy: StoredPolicy, _: View) -> Iterator[Finding]:
     for what in mistyped_denies(policy):
         yield strict_note(Runbook.MISTYPED_DENY, what, "correct the policy, and store it again")
+
+
+def _check_trust(policy: StoredPolicy, _: View) -> Iterator[Finding]:
+    if mistake := open_to_other_customers(parse_policy(policy.text, PolicyKind.TRUST)):
+        account = f" in the account {account_number(policy.account)}" if policy.account else ""
+        what = f"{policy.title}{account} is too wide. {mistake}"
+        yield strict_note(Runbook.WIDE_TRUST, what, "correct the policy, and store it again")
 
 
 def _check_secrets(view: View) -> Iterator[Finding]:

@@ -95,14 +95,15 @@ class Identities:
         check = IssuerCheck(self, await self._keys.find_account(account), self._clock)
         return await check.run(url, token)
 
-    async def run_own(self, login: Login, step: Step, *, client: str) -> Response:
+    async def run_own(
+        self, login: Login, step: Step, *, client: str, minio_compat: bool
+    ) -> Response:
         """Run an action on the caller's keys, and add the rights of the keys that it lists."""
         callers = Callers(self._member.master_keys.wrapper, self._clock)
         actor = SignedCaller(login.caller, callers, login.context)
         try:
-            result = (
-                msgspec.to_builtins(await self._directory.run(actor, own_step(step), client)) or {}
-            )
+            own = own_step(step, minio_compat=minio_compat)
+            result = msgspec.to_builtins(await self._directory.run(actor, own, client)) or {}
         except S3Error as error:
             return error_response(error.status, f"{error.code}: {error.message}")
         ids = [key["AccessKeyId"] for key in result.get("AccessKeyMetadata", ())]

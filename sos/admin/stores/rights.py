@@ -13,6 +13,7 @@ from sos.catalog.schema.identities import IdentityKind, IdentityRecord
 from sos.catalog.schema.model import AccessKeyRecord, AccountId
 from sos.catalog.schema.signers import NO_KEY
 from sos.catalog.store.catalog_store import CatalogStore
+from sos.catalog.store.views import View
 from sos.s3.access import stored_principals
 from sos.s3.access.decisions import decide
 from sos.s3.access.permissions import BucketRules
@@ -50,7 +51,7 @@ async def rights_of(
                 key = unlimited_key(NO_KEY, account) if record else None
             if key is None:
                 continue
-            principal = stored_principals.narrowed_by_key(_principal(reader, key, record), key)
+            principal = stored_principals.narrowed_by_key(_principal(view, key, record), key)
         labels = (each.name.removeprefix("policy ") for each in principal.policies or ())
         policies = tuple(dict.fromkeys(labels))
         if reason := _suspension(key, record, now_ms):
@@ -98,10 +99,9 @@ async def _all_rules(store: CatalogStore) -> dict[str, BucketRules]:
     return rules
 
 
-def _principal(
-    reader: IdentityReader, key: AccessKeyRecord, record: IdentityRecord | None
-) -> Principal:
-    account = principal_of(key.account, reader.view.formation().owner_id)
+def _principal(view: View, key: AccessKeyRecord, record: IdentityRecord | None) -> Principal:
+    reader = IdentityReader(view)
+    account = principal_of(key.account, view.formation().owner_id)
     if record is None:
         return account
     if record.kind is IdentityKind.ROLE:

@@ -22,7 +22,9 @@ from sos.catalog.schema.model import AccessKeyId, AccessKeyRecord, AccountId
 
 NAME_BYTES_MAX: Final = 300  # Names and issuer URLs are parts of database keys.
 # Built-in policies that older nodes lack. A stored policy can have one of these names.
-LEVEL_16_POLICIES: Final = frozenset({ADMINISTRATOR_POLICY, "SOSSnapshotReadAccess"})
+LEVEL_16_POLICIES: Final = frozenset(
+    {ADMINISTRATOR_POLICY, "SOSOwnKeysAccess", "SOSSnapshotReadAccess"}
+)
 DISCOVERY_PATH: Final = "/.well-known/openid-configuration"
 _ID: Final = re.compile(r"[!-~]{1,128}")
 LEVEL_16_MARK: Final = "sos:level16"  # Among the bindings of a trust policy that needs the level.

@@ -22,7 +22,14 @@ from sos.catalog.schema.differences import ProtectionDifference
 from sos.catalog.schema.mirrors import ALL_BUCKETS, CA_CHARS_MAX
 from sos.cli.buckets.arguments import BUCKET
 from sos.cli.confirmation import confirm
-from sos.cli.credentials import data_option, from_environment, request_as_root, seal_for_node
+from sos.cli.credentials import (
+    data_option,
+    from_environment,
+    has_root_secret,
+    own_signer,
+    request_as_root,
+    seal_for_node,
+)
 from sos.cli.mirror.client import MirrorClient, describe
 from sos.cli.mirror.skipped import fail_if_strict_and_skipped, warn_of_skipped
 from sos.cli.mirror.verification import verify_mirror
@@ -31,7 +38,7 @@ from sos.cli.protection import namesakes_option, report_differences, strict_opti
 from sos.cli.quantities import DURATION_S, SIZE_LIMIT
 from sos.cli.replies import checked, decode
 from sos.cli.target.flags import admin_option
-from sos.cli.text import TEXT_FILE, columns, read_text
+from sos.cli.text import TEXT_FILE, columns, read_secret, read_text
 from sos.cli.verbs import Verbs
 from sos.cluster.health.mirror_types import RemoteMirror
 from sos.net.address import Address
@@ -39,6 +46,15 @@ from sos.net.address import Address
 _REFRESH_S_MAX: Final = 10
 _json_option = click.option("--json", "as_json", is_flag=True, help="Print JSON.")
 _yes_option = click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
+_access_key_option = click.option(
+    "--access-key", metavar="ID", type=TRIMMED, help="A key of the source."
+)
+_secret_option = click.option(
+    "--secret-key-file",
+    metavar="FILE",
+    type=TEXT_FILE,
+    help="The file with the secret of --access-key, or - for standard input.",
+)
 _access_option = click.option(
     "--access",
     type=click.Choice(["source", "own"]),
@@ -106,6 +122,8 @@ def mirror() -> None:
 @click.option(
     "--force", is_flag=True, help="Adopt even if the source's bucket is empty or is a mirror."
 )
+@_access_key_option
+@_secret_option
 @_link_options
 @_access_option
 @strict_option
@@ -114,15 +132,17 @@ def create(
     url: str,
     adopt: bool,
     force: bool,
+    access_key: str | None,
+    secret_key_file: str | None,
     ca_file: str | None,
     bandwidth: int | None,
     access: str | None,
 ) -> None:
     """Create BUCKET as a read-only mirror of the source's bucket with the same name.
 
-    The source's key comes from AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.
+    The source's key comes from --access-key, or from AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.
     """
-    fields = _link(url, ca_file, bandwidth) | _source_key(client)
+    fields = _link(url, ca_file, bandwidth) | _source_key(client, access_key, secret_key_file)
     result = client.post("", adopt=adopt, force=force, **fields, **_given(access=access))
     client.await_settings({row["id"] for row in result["mirrors"]})
     _add_differences(result["mirrors"], client.protection("add"))
@@ -144,18 +164,24 @@ def create(
 @_on_mirrors("The mirrors of `sos mirror create --all`, including future ones.")
 @click.option("--from", "url", metavar="URL", type=TRIMMED, help="A new URL of the same source.")
 @click.option("--new-key", is_flag=True, help="Use AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.")
+@_access_key_option
+@_secret_option
 @_link_options
 @_access_option
 def set_source(
     client: MirrorClient,
     url: str | None,
     new_key: bool,
+    access_key: str | None,
+    secret_key_file: str | None,
     ca_file: str | None,
     bandwidth: int | None,
     access: str | None,
 ) -> None:
     """Change a mirror's access, or how it reaches its source. The mirror continues where it was."""
-    fields = _link(url, ca_file, bandwidth) | (_source_key(client) if new_key else {})
+    fields = _link(url, ca_file, bandwidth)
+    if new_key or access_key is not None or secret_key_file is not None:
+        fields |= _source_key(client, access_key, secret_key_file)
     fields |= _given(access=access)
     if all(value is None for value in fields.values()):
         raise click.UsageError("give --from, --new-key, --ca-file, --bandwidth or --access")
@@ -368,16 +394,33 @@ def _link(url: str | None, ca_file: str | None, bandwidth: int | None) -> JsonOb
     return {"url": url, "ca": ca, "bandwidth_bytes_per_s": bandwidth}
 
 
-def _source_key(client: MirrorClient) -> JsonObject:
+def _source_key(client: MirrorClient, access_key: str | None, path: str | None) -> JsonObject:
+    if access_key is None and path is None:
+        access_key, secret = _source_key_in_variables(client)
+    elif access_key is None or path is None:
+        raise click.UsageError("give both --access-key and --secret-key-file")
+    else:
+        secret = read_secret("--secret-key-file", path, "secret key")
+    if not re.fullmatch("[!-~]{1,128}", access_key) or not secret.isprintable():
+        fail("an access key has up to 128 visible ASCII characters, and a secret is one line", 2)
+    return {"access_key": access_key, "sealed_secret_key": seal_for_node(client.data, secret)}
+
+
+def _source_key_in_variables(client: MirrorClient) -> tuple[str, str]:
+    if own_signer() and not has_root_secret(client.data):
+        fail(
+            "this needs a key of each cluster: give --data DIR or SOS_ROOT_SECRET_KEY for this "
+            "one. Or keep your own key in the AWS variables, and give the source's with "
+            "--access-key and --secret-key-file",
+            2,
+        )
     access_key = trim(from_environment("AWS_ACCESS_KEY_ID"))
     secret = trim(from_environment("AWS_SECRET_ACCESS_KEY"))
     if not access_key or not secret:
         fail("set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY to a key of the source", 2)
-    if not re.fullmatch("[!-~]{1,128}", access_key) or not secret.isprintable():
-        fail("an access key has up to 128 visible ASCII characters, and a secret is one line", 2)
     if from_environment("AWS_SESSION_TOKEN"):
         fail("a mirror needs a permanent key, but AWS_SESSION_TOKEN is set", 2)
-    return {"access_key": access_key, "sealed_secret_key": seal_for_node(client.data, secret)}
+    return access_key, secret
 
 
 def _warn_of_root_key(client: MirrorClient, result: MirrorReply) -> None:

@@ -110,6 +110,7 @@ class CoreAdminBackend:
             tasks=Tasks(member, replica.leader_tasks.pending, lambda _: exemptions.pending()),
             webhooks=Webhooks(member, clock),
             serves_iam_api=self._config.s3.iam_api,
+            minio_compat=self._config.s3.compat == "minio",
         )
 
     async def is_ready(self) -> bool:

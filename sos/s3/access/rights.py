@@ -194,7 +194,8 @@ class RightsSummary:
         paths = {self._text(each.path) for each in resources if each.scope.matches(scope)}
         arns = {f"{scope}:{path}" for path in (*paths, "*")}
         if action == "iam:createaccesskey":
-            arns.discard(principal.arn)
+            name = principal.context.get("aws:username")
+            arns -= {principal.arn, f"{scope}:user/{name}", f"{scope}:user/*/{name}"}
         best_case = resolved_principal(principal, action, {**self._context, **principal.context})
         return any(decide(best_case, action, arn, self._context).is_allowed for arn in arns)
 

@@ -11,6 +11,7 @@ from unittest.mock import MagicMock
 
 import boto3
 import pytest
+from click.testing import CliRunner
 
 from sos.admin.client import send_request
 from sos.admin.endpoint import AdminEndpoint
@@ -18,10 +19,13 @@ from sos.admin.routes import ROUTES
 from sos.admin.routing import Route
 from sos.admin.signing import RANDOM_BYTES, seal_secret, signer_headers
 from sos.base.admin_actions import Admin
+from sos.cli.commands import sos
 from sos.console.app import Console
-from tests.support.cluster.identity import allow, policy
+from tests.support.cluster.identity import allow, aws_client, create_role, policy, trust
 from tests.support.cluster.nodes import ROOT_ACCESS_KEY, Cluster
+from tests.support.cluster.operator import run_json
 from tests.support.console_client import ConsoleClient
+from tests.support.oidc.issuer import AUDIENCE, LoopbackIssuer
 
 SIGNED = [row for row in ROUTES.declared() if isinstance(row[2], Route)]
 GUARDED = [row for row in SIGNED if not row[2].auth.accepts_any_key]
@@ -210,3 +214,49 @@ def test_another_account_has_no_administrators(root, alice):
     ]
     reply = send(root, alice, "POST", "/iam", {"account": "other", "actions": actions})
     assert "Only the root account" in reply.message
+
+
+def test_an_administrator_creates_a_mirror_with_the_sources_key(root, alice, tmp_path):
+    variables = {
+        "SOS_ADMIN": f"{root.node.host}:{root.node.admin_port}",
+        "SOS_ROOT_SECRET_KEY": None,
+        "AWS_ACCESS_KEY_ID": alice["access_key"],
+        "AWS_SECRET_ACCESS_KEY": alice["secret_key"],
+    }
+    with Cluster(tmp_path, count=1) as cluster:
+        cluster.start()
+        (source,) = cluster.nodes
+        aws_client(source, "s3").create_bucket(Bucket="copied")
+        key = run_json(source, "user", "create", "mirror", "--policy", "SOSMirrorAccess")
+        flags = ["--access-key", key["access_key"], "--secret-key-file", "-"]
+        create = ["mirror", "create", "copied", "--from", source.endpoint]
+        refused = CliRunner().invoke(sos, create, env=variables)
+        assert refused.exit_code == 2
+        for words in (create, ["mirror", "set", "copied"]):
+            done = CliRunner().invoke(sos, words + flags, env=variables, input=key["secret_key"])
+            assert done.exit_code == 0, (done.stderr, done.exception)
+        run_json(root.node, "mirror", "delete", "copied", "--yes")
+
+
+def test_a_web_identity_role_administers_until_its_sessions_end(root):
+    iam = aws_client(root.node, "iam")
+    with LoopbackIssuer(algorithm="ES256") as issuer:
+        created = iam.create_open_id_connect_provider(Url=issuer.url, ClientIDList=[AUDIENCE])
+        claims = {f"{issuer.host}:aud": AUDIENCE, f"{issuer.host}:sub": "job"}
+        principal = {"Federated": created["OpenIDConnectProviderArn"]}
+        text = trust(principal, "sts:AssumeRoleWithWebIdentity", Condition={"StringEquals": claims})
+        arguments = {"RoleArn": create_role(iam, "pipeline", text), "RoleSessionName": "job"}
+        arguments["WebIdentityToken"] = issuer.token()
+        unused = {"access_key": "none", "secret_key": "none"}
+        key = session(root, unused, "assume_role_with_web_identity", **arguments)
+    assert send(root, key).status == 403
+    root.iam("AttachRolePolicy", RoleName="pipeline", PolicyArn="SOSAdministrator")
+    assert send(root, key).status == 200
+    run_json(root.node, "session", "delete", "job", "--issuer", issuer.url)
+    assert send(root, key).status == 403
+
+
+@pytest.mark.parametrize("action", ["EditAccessKey", "DeleteAccessKey", "IssueAccessKey"])
+def test_an_administrator_cannot_replace_the_root_key(root, alice, action):
+    step = {"action": action, "arguments": {"AccessKeyId": ROOT_ACCESS_KEY}}
+    assert send(root, alice, "POST", "/iam", {"actions": [step]}).status in (404, 409)

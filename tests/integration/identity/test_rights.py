@@ -62,7 +62,7 @@ def test_application_sees_its_bucket_and_cannot_destroy_history(sos, node, s3, c
         assert console.s3(method, name, query=query).status == 403
     assert app.get_object(**place, VersionId=version)["Body"].read() == b"old"
     for listing in ("user list", "key list", f"user key list {name}", f"user show {name}"):
-        assert f"  list, read, write, delete in {name}\n" in sos(listing)
+        assert f"  list, read, write, delete, read snapshots in {name}\n" in sos(listing)
 
 
 def test_prefix_limits_a_user_and_set_access_replaces_it(sos, node, s3, connect, name):
@@ -173,6 +173,9 @@ def test_builtin_policy_reads_snapshots_and_cannot_delete_them(sos, node, s3, co
 def test_user_rotates_their_own_key(sos, as_user, connect, name):
     sos(f"account create {name}")
     old = sos(f"user create {name} --policy read-only --account {name} --json")
+    advice = as_user(old, "user key create", code=1).split("`")[1]
+    sos(advice.removeprefix("sos "))
+    assert "destroy history" not in sos(f"user list --account {name}")
     new = as_user(old, "user key create --json")
     client = connect("s3", credentials(old))
     as_user(new, f"user key disable {old['access_key']}")
@@ -186,7 +189,7 @@ def test_user_rotates_their_own_key(sos, as_user, connect, name):
 
 
 def test_limited_credentials_get_no_new_key(sos, as_user, connect, name):
-    pair = sos(f"user create {name} --policy read-write --json")
+    pair = sos(f"user create {name} --policy read-write --policy SOSOwnKeysAccess --json")
     session = connect("sts", credentials(pair)).get_session_token()["Credentials"]
     fields = {"access_key": "AccessKeyId", "secret_key": "SecretAccessKey", "token": "SessionToken"}
     limited = sos(f"user key create {name} --json")
@@ -207,7 +210,8 @@ def test_limited_credentials_get_no_new_key(sos, as_user, connect, name):
 
 def test_own_keys_are_only_the_users_keys(sos, node, name):
     other = sos(f"user create {name}-other --json")["access_key"]
-    console = ConsoleClient(node).sign_in(**sos(f"user create {name} --json"))
+    pair = sos(f"user create {name} --policy SOSOwnKeysAccess --json")
+    console = ConsoleClient(node).sign_in(**pair)
     assert own(console, "IssueAccessKey").status == 200
     assert own(console, "IssueAccessKey", UserName=f"{name}-other").status == 403
     assert own(console, "DeleteAccessKey", AccessKeyId=other).status == 404
@@ -221,3 +225,11 @@ def test_own_keys_are_off_with_the_iam_api(tmp_path):
         pair = ConsoleClient(node).sign_in().new_user("alice")
         reply = own(ConsoleClient(node).sign_in(**pair), "IssueAccessKey")
         assert "--s3-iam-api" in reply.json["error"]
+
+
+def test_own_keys_need_no_policy_in_minio_mode(tmp_path):
+    with Cluster(tmp_path, count=1, flags=["--s3-compat", "minio"]) as cluster:
+        cluster.start()
+        [node] = cluster.nodes
+        pair = ConsoleClient(node).sign_in().new_user("alice")
+        assert own(ConsoleClient(node).sign_in(**pair), "IssueAccessKey").status == 200

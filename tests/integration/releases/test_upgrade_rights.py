@@ -23,4 +23,5 @@ def test_only_the_new_builtin_policy_waits_for_the_last_member(tmp_path):
         listing = run(old, "user", "key", "list", "app")
         assert pair["access_key"] in listing.stdout
         assert listing.stderr == ""
-        assert "every member" in refusal(node, "user", "attach", "app", "SOSSnapshotReadAccess")
+        for name in ("SOSAdministrator", "SOSOwnKeysAccess", "SOSSnapshotReadAccess"):
+            assert "every member" in refusal(node, "user", "attach", "app", name)

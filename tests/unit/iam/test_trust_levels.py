@@ -55,3 +55,11 @@ def test_stored_policy_can_be_read_and_put_again(text, kind):
     refuse_mistakes(parsed, text, previous=text)
     with pytest.raises(MalformedPolicy):
         refuse_mistakes(parsed, text)
+
+
+def test_only_the_iam_api_refuses_a_repeated_sid(iam):
+    text = policy(allow("s3:Get*", Sid="A"), allow("s3:Put*", Sid="A"))
+    caller = iam.user("alice", allow("iam:*"))
+    arguments = {"UserName": "alice", "PolicyName": "twice", "PolicyDocument": text}
+    assert iam.error("PutUserPolicy", caller, **arguments) == "MalformedPolicyDocument"
+    iam("PutUserPolicy", **arguments)

@@ -74,14 +74,22 @@ def ineffective_denies(text: str | bytes, kind: PolicyKind, *, bucket: str = "")
         return []
 
 
-def refuse_mistakes(policy: Policy, text: str | bytes, previous: str | bytes | None = None) -> None:
+def refuse_mistakes(
+    policy: Policy,
+    text: str | bytes,
+    previous: str | bytes | None = None,
+    *,
+    needs_unique_sids: bool = True,
+) -> None:
     """Refuse an ineffective Deny, an ambiguity or a wide trust, unless ``previous`` is the same.
 
     ``policy`` is the parsed ``text``. Many working policies list an action that does not fit the
     resources beside one that does, so that is only reported. Raises: MalformedPolicy.
     """
     mistakes = _describe_mistakes(policy, text, allows_extra_actions=True)
-    mistake = next(mistakes, None) or _ambiguous_time(policy) or _repeated_sid(text)
+    mistake = next(mistakes, None) or _ambiguous_time(policy)
+    if needs_unique_sids:
+        mistake = mistake or _repeated_sid(text)
     if any(each.principals and not each.is_of_bucket for each in policy.statements):
         mistake = mistake or open_to_other_customers(policy)
     if mistake and not (previous and is_same_policy(text, previous)):

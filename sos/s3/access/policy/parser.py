@@ -17,6 +17,7 @@ from collections.abc import Collection, Iterator, Mapping
 from typing import Any, Final, NamedTuple
 
 from sos.base.admin_actions import ADMIN_ACTIONS
+from sos.catalog.schema.identities import LEVEL_16_MARK
 from sos.catalog.schema.model import BOUND_POLICY_START, CANONICAL_ID
 from sos.s3.access.actions import ACTIONS, IDENTITY_ACTIONS, LIST, LISTEN, OBJECT, WITH_SOS_ACTIONS
 from sos.s3.access.policy.conditions import parse_conditions
@@ -35,7 +36,12 @@ from sos.s3.access.policy.model import (
 )
 from sos.s3.access.policy.namesakes import BY_NAME, with_namesakes
 from sos.s3.access.policy.patterns import ESCAPE, Pattern, Template, search_cost
-from sos.s3.access.policy.trust import TRUST_ACTIONS, check_trust_statement, with_aws_audience
+from sos.s3.access.policy.trust import (
+    TRUST_ACTIONS,
+    check_trust_statement,
+    with_aws_audience,
+    without_oaud,
+)
 from sos.s3.errors import MalformedPolicy, PolicyTooLarge
 from sos.s3.routing.operations import SOS_ACTIONS
 
@@ -268,7 +274,8 @@ def _parse_statement(row: object, position: int, grammar: _Grammar) -> Statement
         _check_past_is_private(statement)
     if grammar.kind is PolicyKind.TRUST:
         check_trust_statement(statement, principals or ())
-        statement = with_aws_audience(statement)
+        is_older = grammar.bindings and LEVEL_16_MARK not in grammar.bindings
+        statement = without_oaud(statement) if is_older else with_aws_audience(statement)
     denies_listening = effect is Effect.DENY and LISTEN in map(str.lower, actions)
     if denies_listening and statement.covers(LISTEN) and not statement.covers(LIST):
         raise MalformedPolicy(message="In SOS, listening needs s3:ListBucket. Deny that action.")

@@ -84,6 +84,17 @@ def with_aws_audience(statement: Statement) -> Statement:
     return replace(statement, conditions=tuple(conditions))
 
 
+def without_oaud(statement: Statement) -> Statement:
+    """Below level 16 no token had ``:oaud``, and an upgrade must not open a role."""
+    conditions = [
+        replace(each, key=f"{each.key} (store the trust policy again to enable this key)")
+        if each.key.endswith(":oaud")
+        else each
+        for each in statement.conditions
+    ]
+    return replace(statement, conditions=tuple(conditions))
+
+
 def open_to_other_customers(policy: Policy) -> str | None:
     """Describe a subject that is too wide for a new policy. Stored policies may have one."""
     for statement, issuer in _web_grants(policy):
