@@ -24,6 +24,8 @@ _WRITE: Final = (
     *("PutObject", "PutObjectTagging", "DeleteObject", "DeleteObjectTagging"),
     *("AbortMultipartUpload", "ListMultipartUploadParts"),
 )
+# A writer sees what can be restored, and until when. Both actions describe the whole bucket.
+_PAST: Final = ("sos:ReadSnapshot", "s3:GetLifecycleConfiguration")
 
 
 def access_policy(access: Access, buckets: Names, prefixes: Names) -> str:
@@ -48,6 +50,8 @@ def access_policy(access: Access, buckets: Names, prefixes: Names) -> str:
         listing["Condition"] = {"StringLike": {"s3:prefix": keys}}
     objects = _allow("Objects", on_objects, [f"{arn}/{key}" for arn in arns for key in keys])
     statements = [_allow("Buckets", on_buckets, arns), listing, objects]
+    if access == "write" and not prefixes:
+        statements.append({"Sid": "Restore", "Effect": "Allow", "Action": _PAST, "Resource": arns})
     return json.dumps({"Version": "2012-10-17", "Statement": statements})
 
 

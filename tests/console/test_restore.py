@@ -270,3 +270,24 @@ def test_a_phone_shows_progress_then_objects_and_dates(open_console, s3, bucket,
     assert not overflows_sideways(page)
     click(page, "Snapshots", "link")
     shows(page.get_by_role("row", name="good"), re.compile(r"\d:\d\d:\d\d"))
+
+
+def test_writer_of_one_bucket_restores_from_its_history(admin, open_console, s3, bucket, keep):
+    user = {"UserName": bucket}
+    steps = {"CreateUser": {}, "PutUserAccess": {"Access": "write", "Buckets": [bucket]}}
+    steps["IssueAccessKey"] = {}
+    actions = [{"action": name, "arguments": user | more} for name, more in steps.items()]
+    key = admin("POST", "/iam", {"actions": actions})["results"][-1]["AccessKey"]
+    keep("history")
+    put(s3, bucket, "top")
+    s3.delete_object(Bucket=bucket, Key="top")
+    keep("versions")
+    put(s3, bucket, "plan")
+    s3.delete_object(Bucket=bucket, Key="plan")
+    page = open_console((key["AccessKeyId"], key["SecretAccessKey"]))
+    visit(page, f"/buckets/{bucket}/objects?deleted=1")
+    expect(names(page)).to_have_count(2)
+    shows(page, "Kept until its version is deleted")
+    click(page, "Restore top")
+    finish(page, "Restore")
+    assert read(s3, bucket, "top") == b"top"

@@ -8,7 +8,7 @@ import { limitWarnings } from "./warnings.js";
 /** The levels for which the node writes a policy. Neither can destroy history. */
 export const POLICY_LEVELS = {
   read: { label: "Read only", hint: "List and download objects." },
-  write: { label: "Read and write", hint: "Also upload and delete objects. Cannot destroy history." },
+  write: { label: "Read and write", hint: "Also upload, delete and restore. Cannot destroy history." },
 };
 /** The levels of `sos key limit`. */
 export const ACCESS_LEVELS = {
