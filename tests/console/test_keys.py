@@ -157,3 +157,17 @@ def test_other_keys_get_an_explanation(open_console, admin):
     visit(page, "/keys")
     expect(page.get_by_role("heading", name="This page is for administrators")).to_be_visible()
     expect(page.get_by_role("button", name="Create key")).to_have_count(0)
+
+
+def test_default_key_takes_any_name_and_shares_no_rights_with_a_namesake(page, node, s3, bucket):
+    s3.create_bucket(Bucket=(other := f"{bucket}-other"))
+    visit(page, "/keys")
+    pairs = []
+    for allowed in (bucket, other):
+        press(page, "Create key")
+        page.get_by_label("Name", exact=True).fill("Zoë's shop (test)")
+        page.get_by_label("Buckets", exact=True).fill(allowed)
+        press(page, "Create")
+        pairs.append(take_shown_pair(page))
+    outcomes = [write_outcome(node, pair, each) for pair in pairs for each in (bucket, other)]
+    assert outcomes == ["ok", "AccessDenied", "AccessDenied", "ok"]

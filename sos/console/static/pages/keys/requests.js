@@ -4,6 +4,9 @@ import { admin } from "../../lib/api.js";
 import { Directory } from "../identities/directory.js";
 import { listKeys } from "../shared/listing.js";
 
+const USER_NAME_PARTS = /[\w+=,.@-]+/g;
+const STEM_CHARS_MAX = 54; // With a suffix, the name fits in 64 characters.
+
 export function pairOf({ AccessKey }) {
   return { access_key: AccessKey.AccessKeyId, secret_key: AccessKey.SecretAccessKey };
 }
@@ -15,7 +18,18 @@ export function expirationIn(seconds) {
 /** Only a policy keeps a writer from deleting old versions, so an application gets a user. */
 export async function issueKey(wanted) {
   if (wanted.access !== "application") return admin("POST", "/keys", { body: wanted });
-  const UserName = wanted.name.replaceAll(" ", "-") || `app-${Date.now().toString(36)}`;
+  const name = wanted.name.match(USER_NAME_PARTS)?.join("-") ?? "";
+  const unique = `${name.slice(0, STEM_CHARS_MAX) || "app"}-${Date.now().toString(36)}`;
+  try {
+    return await createUserWithKey(name || unique, wanted);
+  } catch (error) {
+    if (error.status !== 409) throw error;
+    // The existing user, such as that of a revoked key, has other rights and must not be reused.
+    return createUserWithKey(unique, wanted);
+  }
+}
+
+async function createUserWithKey(UserName, wanted) {
   const grant = { Access: "write", Buckets: wanted.buckets, Prefixes: wanted.prefixes };
   const results = await new Directory(wanted.account).runAll([
     ["CreateUser", { UserName }],
