@@ -123,6 +123,8 @@ def show(admin: Address, data: str | None, as_json: bool, name: str) -> None:
         "change feed": _feed(row.changes),
         "snapshots": _snapshots(row),
     }
+    if scope := row.lifecycle_paused:
+        facts["expiry"] = f"paused for the {scope}; `sos lifecycle show` says why"
     if row.is_mirror:
         facts["mirror"] = "read-only; `sos mirror list` shows its source and lag"
     if remote := decode(row.mirrored_by, list[RemoteMirror]):

@@ -7,7 +7,7 @@ import pytest
 
 from tests.support.cluster import shell
 from tests.support.cluster.nodes import Cluster
-from tests.support.cluster.operator import s3_client
+from tests.support.cluster.operator import run_json, s3_client
 
 TERMINAL = ("stdin", "stdout")
 OTHER_RULES = [
@@ -108,3 +108,9 @@ def test_expiry_asks_first(run):
 def test_a_mistake_sets_no_expiry(run, words, code, cause):
     assert cause in run(f"expiry {words}", code)
     assert "nothing expires" in run("expiry show {}")
+
+
+def test_bucket_shows_that_its_expiry_is_paused(node, run, bucket):
+    assert "paused" not in run("show {}")
+    run_json(node, "lifecycle", "pause", bucket)
+    assert "paused for the bucket" in run("show {}")
