@@ -14,7 +14,6 @@ from tests.console.test_identities import card, submit
 from tests.console.test_keys import MARKUP, press, take_shown_pair, write_outcome
 from tests.support.browser import PHONE, overflows_sideways, visit
 from tests.support.cluster.identity import allow, policy
-from tests.support.cluster.operator import run_json
 
 
 def create_user(page, name, level, **fields):
@@ -78,7 +77,9 @@ def test_navigation_follows_a_single_action(page, open_console):
     expect(page.get_by_text("This needs sos:AdminIdentities")).to_be_visible()
 
 
-def test_user_sees_one_bucket_and_manages_own_keys(administrator, open_console, node, s3, bucket):
+def test_user_sees_one_bucket_and_manages_own_keys(
+    administrator, admin, open_console, node, s3, bucket
+):
     s3.create_bucket(Bucket="private")
     keys = create_user(administrator, "erin", "Read and write", Buckets=bucket)
     expect(row(administrator, "erin")).to_contain_text(f"write, delete, read snapshots in {bucket}")
@@ -87,7 +88,8 @@ def test_user_sees_one_bucket_and_manages_own_keys(administrator, open_console, 
     expect(sections(page)).to_have_text(["Buckets", "Connect", "My keys"])
     expect(page.locator(".bucket-link")).to_have_text([bucket])
 
-    run_json(node, "user", "attach", "erin", "SOSOwnKeysAccess")
+    grant = {"UserName": "erin", "PolicyArn": "arn:aws:iam::aws:policy/SOSOwnKeysAccess"}
+    admin("POST", "/iam", {"actions": [{"action": "AttachUserPolicy", "arguments": grant}]})
     page.get_by_role("link", name="My keys").click()
     expect(row(page, keys[0])).to_contain_text("This login")
     submit(page, "Create key", "Create", {"Name": MARKUP})
