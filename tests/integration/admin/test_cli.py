@@ -88,6 +88,7 @@ def test_access_keys_are_replicated(cluster: Cluster) -> None:
     again = _sos(["key", "list", *admin[0], "--json"], **root)
 
     rows = {row["access_key"]: row for row in json.loads(listed.stdout)}
+    assert rows[access].pop("rights")
     assert rows[access] == {
         "access": "admin",
         "access_key": access,

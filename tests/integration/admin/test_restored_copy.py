@@ -174,7 +174,9 @@ def test_variables_that_agree_or_are_overridden_do_not_refuse(sites):
 
 
 def test_an_admin_port_that_hides_its_cluster_is_reported(sites):
-    variables = {"SOS_ADMIN": f":{sites.original.admin_port}", **aws_variables(sites.copy.s3_url)}
+    key = json.loads(sites.run(f"key create --json --data {sites.root}/copy").out)
+    variables = aws_variables(sites.copy.s3_url, key["access_key"], key["secret_key"])
+    variables["SOS_ADMIN"] = f":{sites.original.admin_port}"
     assert "cannot be compared" in sites.run("snapshot list photos", **variables).err
 
 

@@ -51,12 +51,12 @@ def test_stale_page_is_named_and_then_rewritten(reference, tmp_path, capsys):
 
 
 def test_new_command_must_say_what_raises_the_feature_level(reference, monkeypatch, capsys):
-    monkeypatch.setitem(COMMAND_REGISTRY.levels, (127, 1), LEVEL)
+    monkeypatch.setitem(COMMAND_REGISTRY.levels, (127, 99), LEVEL)
 
     with pytest.raises(SystemExit):
         reference("--check")
 
-    assert "needs an action for (tag, version) [(127, 1)]" in capsys.readouterr().err
+    assert "needs an action for (tag, version) [(127, 99)]" in capsys.readouterr().err
 
 
 def test_metrics_page_has_the_type_and_labels_of_every_released_metric():

@@ -65,10 +65,12 @@ def shape(source, value, path="$"):
 def with_implied(facts):
     """Add the weaker facts: a key with a type is present, and an integer is a number.
 
-    A command also still works without an optional last argument, and with a repeatable one once.
+    A command also still works with its optional arguments, without an optional last one, and with
+    a repeatable one once.
     """
     commands = {fact.removesuffix("...") for fact in facts if fact.startswith("command ")}
     commands |= {re.sub(r" \[[A-Z_]+\]$", "", fact) for fact in commands}
+    commands |= {re.sub(r"\[([A-Z_]+)\](?= |$)", r"\1", fact) for fact in commands}
     typed = [fact.rpartition(": ") for fact in facts if fact.startswith("json ")]
     numbers = {f"{path}: number" for path, _, kind in typed if kind == "integer"}
     return facts | commands | numbers | {path for path, _, _ in typed if path}
