@@ -1,0 +1,23 @@
+"""What this operating system can run. Other systems than Linux run one node in one process."""
+
+from __future__ import annotations
+
+import sys
+
+from sos.base.errors import StartRefused
+
+
+def can_supervise() -> bool:
+    """Whether the supervisor can run. Clusters, drives and fault injection depend on it."""
+    return sys.platform == "linux"
+
+
+def needs_linux(what: str) -> str:
+    """The sentence that refuses ``what``, a singular subject such as "a cluster"."""
+    return f"{what} needs Linux: run it in a container or a virtual machine"
+
+
+def require_linux(what: str) -> None:
+    """Raise StartRefused where the supervisor cannot run."""
+    if not can_supervise():
+        raise StartRefused(needs_linux(what))
