@@ -31,6 +31,17 @@ class FileIdentity:
         return self.inode == other.inode and (not is_birth_known or self.birth_ns == other.birth_ns)
 
 
+@value()
+class Space:
+    """The figures of a file system."""
+
+    total_bytes: int
+    free_bytes: int  # What this user may still write.
+    used_bytes: int
+    free_inodes: int | None = None  # None means unlimited.
+    is_read_only: bool = False
+
+
 class File(Protocol):
     """An open file. It has no position, so every access gives an offset."""
 
