@@ -39,7 +39,7 @@ from sos.catalog.rules.drops import may_have_drops
 from sos.catalog.rules.erasure import encoding_room
 from sos.catalog.schema.model import BlobId, NodeId
 from sos.catalog.store.drops import read_fences
-from sos.catalog.store.reader import CatalogReader
+from sos.catalog.store.reader import ViewSource
 from sos.config.disk_sizes import disk_sizes
 from sos.config.master_key import MasterKeys
 from sos.config.model import Config
@@ -89,7 +89,7 @@ class GatewayPlatform:
     clock: Clock
     ids: IdSource
     disk: Disk
-    open_reader: Callable[[Path], CatalogReader]  # Raises Corruption.
+    open_reader: Callable[[Path], ViewSource]  # Raises Corruption.
     # Verifies a catalog snapshot. Raises Unavailable.
     verify_copy: Callable[[Path], Awaitable[None]]
     scan_catalog: Callable[[Path], Awaitable[None]]  # Raises Corruption or Unavailable.
@@ -104,7 +104,7 @@ class Gateway:
     platform: GatewayPlatform
     number: int
     link: CoreLink
-    reader: CatalogReader
+    reader: ViewSource
     siblings: GatewayLocks
     access: CatalogClient
     members: MemberAddresses
@@ -332,7 +332,7 @@ async def _locate(access: CatalogClient, members: MemberAddresses, blob: BlobId)
     return Location() if record is None else members.locate(record)
 
 
-def _open_reader(directory: Path, link: CoreLink, platform: GatewayPlatform) -> CatalogReader:
+def _open_reader(directory: Path, link: CoreLink, platform: GatewayPlatform) -> ViewSource:
     """Open the catalog. Corruption stops the node, as restarting the gateway would not fix it."""
     try:
         return platform.open_reader(directory)

@@ -16,9 +16,10 @@ from sos.base.errors import (
     EXIT_USAGE,
 )
 from sos.base.limits import DRAIN_S_MAX
-from sos.catalog.integrity.check_markers import CRASH_CODES, suspect
+from sos.catalog.integrity.check_markers import suspect
 from sos.config.model import Config
 from sos.host.process.fork import Process
+from sos.host.process.signals import is_crash
 from sos.node.launcher import Launcher
 
 # The part of DRAIN_S_MAX in which the core transfers leadership and closes the catalog.
@@ -199,7 +200,7 @@ class NodeProcesses:
         self._restarts[number] = now + _BACKOFF_S[min(failures, len(_BACKOFF_S) - 1)]
 
     def _note_crash(self, who: str, code: int) -> None:
-        if code in CRASH_CODES:
+        if is_crash(code):
             name = signal.Signals(-code).name
             sys.stderr.write(
                 f"sos: {who} of {self.config.node.name} died of {name}: "

@@ -27,9 +27,9 @@ from sos.base.errors import (
     StartRefused,
 )
 from sos.base.telemetry import log, make_lossy
-from sos.catalog.store.address_space import limit_malloc_arenas
 from sos.config.drive_paths import UNFINISHED_CONVERSION, is_drive
 from sos.config.model import Config
+from sos.host.address_space import limit_malloc_arenas
 from sos.host.disk import DirectoryMark
 from sos.host.imports import preload
 from sos.host.path_events import PathEvents

@@ -18,7 +18,7 @@ from sos.base.limits import READ_BARRIER_S_MAX
 from sos.base.slowdown import stretched
 from sos.catalog.integrity.row_repair import inline_body_error
 from sos.catalog.store.environment import LmdbError
-from sos.catalog.store.reader import CatalogReader, ViewBehind
+from sos.catalog.store.reader import ViewBehind, ViewSource
 from sos.catalog.store.views import View
 from sos.link.client import CoreLink
 from sos.link.protocol import Watch
@@ -88,7 +88,7 @@ class CatalogClient:
     def __init__(
         self,
         link: CoreLink,
-        reader: CatalogReader,
+        reader: ViewSource,
         *,
         barrier: Callable[[], Awaitable[Barrier]] | None = None,
         find_original: Callable[[CorruptRow], Awaitable[bytes]] | None = None,

@@ -39,7 +39,7 @@ if TYPE_CHECKING:
     from sos.blob.rpc.exchange import PeerExchange
     from sos.blob.rpc.handshake import PeerAddress
     from sos.blob.rpc.server import PeerServer
-    from sos.catalog.store.reader import CatalogReader
+    from sos.catalog.store.reader import ViewSource
     from sos.host.gateway_locks import GatewayLocks
     from sos.service.peers import MemberAddresses
 
@@ -85,7 +85,7 @@ class SnapshotServer:
         directory: Path,
         *,
         floor_bytes: int,
-        reader: CatalogReader,
+        reader: ViewSource,
         clock: Clock,
         throttle: Throttle,
         siblings: GatewayLocks,

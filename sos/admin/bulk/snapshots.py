@@ -23,7 +23,7 @@ from sos.base.telemetry import log
 from sos.base.ticks import until_tick_s
 from sos.catalog.store.environment import LmdbError
 from sos.catalog.store.export import SnapshotFile, open_snapshot_file
-from sos.catalog.store.reader import CatalogReader
+from sos.catalog.store.reader import ViewSource
 from sos.host.anchor import anchored, ensure_directory, remove_file
 from sos.host.disk import free_bytes
 from sos.host.gateway_locks import GatewayLocks
@@ -63,7 +63,7 @@ class ExportSnapshots:
     """Creates, opens and deletes snapshots. A client names its snapshot with a random token."""
 
     def __init__(
-        self, catalog: Path, *, reader: CatalogReader, siblings: GatewayLocks, reserve_bytes: int
+        self, catalog: Path, *, reader: ViewSource, siblings: GatewayLocks, reserve_bytes: int
     ) -> None:
         """A snapshot leaves ``reserve_bytes`` free, so that it never makes a node refuse writes."""
         self._directory = catalog / DIRECTORY

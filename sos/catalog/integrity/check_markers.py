@@ -8,15 +8,12 @@ writing one can fail.
 from __future__ import annotations
 
 import os
-import signal
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
 from sos.host.anchor import anchored, overwrite
 
-# These are values of ``Popen.returncode``.
-CRASH_CODES: Final = frozenset({-signal.SIGBUS, -signal.SIGSEGV, -signal.SIGABRT})
 MARK_NAME: Final = "suspect"
 _CORRUPT_BODIES_NAME: Final = "rotten"
 

@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from sos.base.errors import Corruption
+from sos.host.files import pread
 
 _META_PAGES: Final = 2
 # The magic number and format version, as laid out on 64-bit systems.
@@ -82,16 +83,16 @@ def highest_page(file: Path) -> tuple[int, int]:
     Both are 0 for a file that has no meta pages or another layout. Raises: OSError.
     """
     with file.open("rb", buffering=0) as opened:
-        first = os.pread(opened.fileno(), _META.size, 0)
+        first = pread(opened.fileno(), _META.size, 0)
         if len(first) < _META.size or not _has_layout(opened.fileno()):
             return 0, 0
         page_bytes = _META.unpack(first)[0]
-        metas = (first, os.pread(opened.fileno(), _META.size, page_bytes))
+        metas = (first, pread(opened.fileno(), _META.size, page_bytes))
     return max(_META.unpack(meta)[-2] for meta in metas if len(meta) == _META.size), page_bytes
 
 
 def _has_layout(descriptor: int) -> bool:
-    return os.pread(descriptor, len(_LAYOUT), _LAYOUT_AT) == _LAYOUT
+    return pread(descriptor, len(_LAYOUT), _LAYOUT_AT) == _LAYOUT
 
 
 def _has_only_small_values(leaf: bytes, nodes: tuple[int, ...]) -> bool:
@@ -110,7 +111,7 @@ class _Pages:
     def __init__(self, descriptor: int) -> None:
         self._descriptor = descriptor
         self._file_bytes = os.fstat(descriptor).st_size
-        first = _META.unpack(os.pread(descriptor, _META.size, 0))
+        first = _META.unpack(pread(descriptor, _META.size, 0))
         self._page_bytes: int = first[0]
         newest = max(first, _META.unpack_from(self._read(1)), key=lambda meta: meta[-1])
         _, self._free_root, self._root, last, _ = newest
@@ -139,10 +140,10 @@ class _Pages:
         """
         records = (value for leaf in self._leaves(self._free_root) for value in self._values(*leaf))
         for offset, size_bytes in records:
-            (count,) = _NUMBER.unpack(os.pread(self._descriptor, _NUMBER.size, offset))
+            (count,) = _NUMBER.unpack(pread(self._descriptor, _NUMBER.size, offset))
             if count >= min(size_bytes // _NUMBER.size, len(self._is_taken)):
                 raise Corruption(f"a free-list record is too short for {count} pages")
-            listed = os.pread(self._descriptor, count * _NUMBER.size, offset + _NUMBER.size)
+            listed = pread(self._descriptor, count * _NUMBER.size, offset + _NUMBER.size)
             for (number,) in _NUMBER.iter_unpack(listed):
                 self._take(number)
                 yield number
@@ -193,4 +194,4 @@ class _Pages:
         self._is_taken[number] = True
 
     def _read(self, number: int) -> bytes:
-        return os.pread(self._descriptor, self._page_bytes, number * self._page_bytes)
+        return pread(self._descriptor, self._page_bytes, number * self._page_bytes)

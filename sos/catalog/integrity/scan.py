@@ -12,9 +12,9 @@ from pathlib import Path
 from typing import Final
 
 from sos.base.errors import EXIT_DAMAGE, Corruption, Unavailable
-from sos.catalog.integrity.check_markers import CRASH_CODES
 from sos.host.anchor import anchored
 from sos.host.process.child import child_command
+from sos.host.process.signals import is_crash
 
 _SCAN_S_MAX: Final = 3600.0
 
@@ -59,5 +59,5 @@ async def _scan(kind: str, path: Path, *descriptors: int) -> None:
     if child.returncode != 0:
         lines = reported.decode(errors="replace").strip().splitlines()
         why = lines[-1] if lines else f"reading {path} ended with {child.returncode}"
-        is_damage = child.returncode == EXIT_DAMAGE or child.returncode in CRASH_CODES
+        is_damage = child.returncode == EXIT_DAMAGE or is_crash(child.returncode)
         raise Corruption(why) if is_damage else Unavailable(why)

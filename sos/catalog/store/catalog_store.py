@@ -8,6 +8,7 @@ from contextlib import closing, contextmanager
 from dataclasses import replace
 from pathlib import Path
 from typing import Final, NamedTuple, TypeVar
+from weakref import WeakValueDictionary
 
 from sos.base.errors import (
     EXIT_BUG,
@@ -58,6 +59,7 @@ from sos.catalog.store.environment import (
 )
 from sos.catalog.store.idle_readers import IdleReaders
 from sos.catalog.store.views import View, open_view
+from sos.host import files
 from sos.host.anchor import anchored, ensure_directory, overwrite, remove_file
 from sos.host.io_errors import raising_disk_full
 
@@ -67,6 +69,9 @@ _BOUNDARY_FILE: Final = "boundary"
 _BOUNDARY_KEY: Final = b"boundary"
 
 _T = TypeVar("_T")
+
+# This process's stores by real path. LMDB lets a process open each environment only once.
+open_stores: Final[WeakValueDictionary[str, CatalogStore]] = WeakValueDictionary()
 
 
 class Space(NamedTuple):
@@ -102,6 +107,8 @@ class CatalogStore:
         # A crashed process may have left its last meta page only in the page cache. The journal
         # must not be compacted up to an index that a power loss could still undo.
         self.sync()
+        self._real_path = os.path.realpath(directory)
+        open_stores[self._real_path] = self
 
     @classmethod
     def create(
@@ -337,7 +344,8 @@ class CatalogStore:
     def view(self) -> View:
         """Open a view of the committed state, from any thread. Raises: Corruption, Unavailable."""
         with self._resizer.pinned():
-            return open_view(self._environment, self._generation, self._idle)
+            generation = self._generation  # Read first, because an install changes it last.
+            return open_view(self._environment, generation, self._idle)
 
     def members(self) -> MemberList:
         """Return the current member list, and the index of the entry that set it."""
@@ -351,8 +359,9 @@ class CatalogStore:
 
     def space(self) -> Space:
         """Return the space usage as of the last commit."""
-        live = live_bytes(self._environment)
-        return Space(live_bytes=live, free_bytes=used_bytes(self._environment) - live)
+        with self._resizer.pinned():
+            live = live_bytes(self._environment)
+            return Space(live_bytes=live, free_bytes=used_bytes(self._environment) - live)
 
     @property
     def preallocated_bytes(self) -> int:
@@ -385,6 +394,7 @@ class CatalogStore:
 
     def close(self) -> None:
         """Commit, sync and close. Close all views first."""
+        open_stores.pop(self._real_path, None)
         if not self._is_failed:
             self.commit()
             self.sync()
@@ -410,10 +420,13 @@ class CatalogStore:
         This is slow, so run it in a thread while ``apply`` continues. Raises: FileExistsError,
         LmdbError, OSError.
         """
-        path = Path(file)
+        self.copy_unchecked(file)
+        return check_snapshot(file)
+
+    def copy_unchecked(self, file: str | Path) -> None:
+        """Like ``copy_snapshot``, for a receiver that checks the copy itself."""
         with self._resizer.pinned():
-            copy_environment(self._environment, path)
-        return check_snapshot(path)
+            copy_environment(self._environment, Path(file))
 
     def install_snapshot(self, file: str | Path, boundary: bytes = b"") -> SnapshotInfo:
         """Move a verified snapshot on the same file system into place as a new generation.
@@ -432,7 +445,7 @@ class CatalogStore:
         try:
             path = make_generation(self._directory, generation)
             with raising_disk_full(path):
-                os.rename(anchored(file), anchored(path / DATA_FILE))
+                files.replace(anchored(file), anchored(path / DATA_FILE))
             sync_path(path / DATA_FILE)
             if boundary:
                 _write_boundary(path / _BOUNDARY_FILE, boundary)

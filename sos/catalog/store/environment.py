@@ -13,6 +13,7 @@ import errno
 import os
 import shutil
 import threading
+import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import closing, contextmanager, suppress
@@ -32,7 +33,13 @@ from sos.base.errors import (
 )
 from sos.base.limits import COPY_SYNC_BYTES, MIB
 from sos.catalog.integrity.free_pages import highest_page, lacks_only_free_pages
-from sos.catalog.store.address_space import can_map, describe_exhaustion
+from sos.host import files
+from sos.host.address_space import (
+    MAPS_EXTEND_FILES,
+    are_large_maps_free,
+    can_map,
+    describe_exhaustion,
+)
 from sos.host.anchor import anchored
 from sos.host.disk import name_exists, preallocate, write_all
 from sos.host.io_errors import is_no_space, raising_disk_full
@@ -133,7 +140,8 @@ _NEW_FILE_LIB_VERSION: Final = 0
 READERS_MAX: Final = 254  # This many slots fit a 16 KiB lock file.
 _LOCK_FILE_BYTES: Final = 16 * 1024
 _SPARE_TRANSACTIONS: Final = 8
-_POLL_INTERVAL_S: Final = 0.02  # The interval for polling the size of a snapshot copy.
+_POLL_INTERVAL_S: Final = 0.02  # For the size of a snapshot copy, and for the end of views.
+_VIEW_S_MAX: Final = 60.0  # A view that stays open for longer has leaked.
 INCOMING: Final = "incoming"  # Holds a snapshot that is being downloaded from another member.
 COMPACTED_FILE: Final = "compacted.mdb"  # A compacted copy that will replace its source.
 DATA_FILE: Final = "data.mdb"
@@ -146,7 +154,7 @@ def open_writer(directory: Path, *, expected_bytes: int = 0) -> Environment:
 
     With ``metasync=False``, a commit syncs its data pages, and its meta page becomes durable with
     the next commit. A power loss can undo the last transaction but cannot tear it, and the journal
-    then replays it.
+    then replays it. On macOS, LMDB syncs with ``F_FULLFSYNC``.
 
     The file is written with system calls instead of a writable map, so a full disk fails the commit
     instead of raising SIGBUS.
@@ -157,10 +165,12 @@ def open_writer(directory: Path, *, expected_bytes: int = 0) -> Environment:
     with raising_disk_full(directory):
         _prepare_lock_file(directory)
     stored_bytes = _file_bytes(directory / DATA_FILE)
+    if MAPS_EXTEND_FILES:  # Opening would hide a truncation, or fill the disk.
+        _check_last_page(directory / DATA_FILE)
     try:
         environment = _open_anchored(
             directory,
-            map_size=_first_map_bytes(stored_bytes + expected_bytes),
+            map_size=_first_map_bytes(directory / DATA_FILE, expected_bytes),
             # None selects the format of the existing file.
             lib_version=None if stored_bytes else _NEW_FILE_LIB_VERSION,
             mode=0o600,
@@ -171,7 +181,8 @@ def open_writer(directory: Path, *, expected_bytes: int = 0) -> Environment:
     except lmdb.DiskError as error:  # A full disk is not corruption.
         raise DiskFull(errno.ENOSPC, str(error), str(directory)) from error
     except LmdbError as error:  # Neither is a shortage or a permission error.
-        _check_last_page(error, directory / DATA_FILE)
+        if isinstance(error, lmdb.MemoryError):
+            _check_last_page(directory / DATA_FILE)
         _raise_numbered(error, directory, *SHORTAGE_ERRNOS, errno.EACCES, errno.EROFS)
         raise
     os.chmod(anchored(directory / DATA_FILE), 0o600)
@@ -195,16 +206,16 @@ def _raise_numbered(error: LmdbError, path: Path, *numbers: int) -> None:
             raise OSError(number, str(error), str(path)) from error
 
 
-def _check_last_page(error: LmdbError, file: Path) -> None:
+def _check_last_page(file: Path) -> None:
     """Reject an implausible last-page number. Raises: Corruption, OSError.
 
     LMDB maps as many pages as a meta page names, so a flipped high bit would look like a lack of
     memory.
     """
-    if isinstance(error, lmdb.MemoryError) and file.exists():
+    if file.exists():
         last_page, page_bytes = highest_page(file)
         if last_page * page_bytes > file.stat().st_size and not lacks_only_free_pages(file):
-            raise Corruption(f"{file} names page {last_page} as its last") from error
+            raise Corruption(f"{file} names page {last_page} as its last")
 
 
 def open_reader(directory: Path) -> Environment:
@@ -214,7 +225,7 @@ def open_reader(directory: Path) -> Environment:
     """
     return _open_anchored(
         directory,
-        map_size=_first_map_bytes(_file_bytes(directory / DATA_FILE)),
+        map_size=_first_map_bytes(directory / DATA_FILE),
         readonly=True,
         create=False,
         max_readers=READERS_MAX,
@@ -230,7 +241,8 @@ def open_copy(file: Path) -> Environment:
             str(file), subdir=False, map_size=MIB, readonly=True, create=False, lock=False
         )
     except LmdbError as error:
-        _check_last_page(error, file)
+        if isinstance(error, lmdb.MemoryError):
+            _check_last_page(file)
         if isinstance(error, lmdb.MemoryError) and not can_map(size := _file_bytes(file)):
             raise lmdb.MemoryError(describe_exhaustion(size)) from error
         raise
@@ -255,18 +267,18 @@ def copy_environment(environment: Environment, file: Path) -> None:
 
     Raises: FileExistsError, LmdbError, OSError.
     """
-    flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC
-    descriptor = os.open(anchored(file), flags, 0o600)
+    flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL
+    descriptor = files.open_file(anchored(file), flags, 0o600)
     try:
         with ThreadPoolExecutor(1) as pool:
             copying = pool.submit(environment.copyfd, descriptor, compact=True)
             synced = 0
             while wait((copying,), _POLL_INTERVAL_S).not_done:
                 if (size := os.fstat(descriptor).st_size) - synced >= COPY_SYNC_BYTES:
-                    os.fdatasync(descriptor)
+                    files.sync_data(descriptor)
                     synced = size
             copying.result()
-        os.fsync(descriptor)
+        files.sync(descriptor)
     except LmdbError as error:
         _raise_numbered(error, file, *DISK_FAULT_ERRNOS)
         raise
@@ -318,7 +330,7 @@ class Preallocator:
         if used + ahead_bytes <= self._kept_to:
             return True
         stop = used + ahead_bytes + ahead_bytes // 2
-        descriptor = os.open(anchored(self._file), os.O_RDWR | os.O_CLOEXEC)
+        descriptor = files.open_file(anchored(self._file), os.O_RDWR)
         try:
             preallocate(descriptor, used, stop - used)
         except OSError as error:
@@ -333,9 +345,7 @@ class Preallocator:
 
 def _prepare_lock_file(directory: Path) -> None:
     """Preallocate the shared lock file. On a full disk, its mapping would raise SIGBUS."""
-    descriptor = os.open(
-        anchored(directory / "lock.mdb"), os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600
-    )
+    descriptor = files.open_file(anchored(directory / "lock.mdb"), os.O_RDWR | os.O_CREAT, 0o600)
     try:
         preallocate(descriptor, 0, _LOCK_FILE_BYTES)
     finally:
@@ -360,9 +370,16 @@ def map_bytes(environment: Environment) -> int:
     return size_bytes
 
 
-def _first_map_bytes(needed_bytes: int) -> int:
+def _first_map_bytes(file: Path, expected_bytes: int = 0) -> int:
     """Choose the initial map size. Raises: LmdbMemoryError, OSError."""
-    if needed_bytes <= MAP_BYTES // 2 and can_map(_PLENTIFUL_MAPS * MAP_BYTES):
+    stored_bytes = _file_bytes(file)
+    if MAPS_EXTEND_FILES and stored_bytes and not expected_bytes:
+        # The file includes its headroom, and adding more would double it at every start.
+        last_page, page_bytes = highest_page(file)
+        return max(stored_bytes, last_page * page_bytes + HEADROOM_BYTES_MIN)
+    needed_bytes = stored_bytes + expected_bytes
+    is_plentiful = are_large_maps_free() and can_map(_PLENTIFUL_MAPS * MAP_BYTES)
+    if needed_bytes <= MAP_BYTES // 2 and is_plentiful:
         return MAP_BYTES
     return _fitting_map_bytes(needed_bytes)
 
@@ -413,7 +430,7 @@ class MapResizer:
     def grow(self, environment: Environment, *, waits: bool = False) -> bool:
         """Enlarge a map that proved too small. Returns False if a transaction uses the map.
 
-        ``waits``: block until no thread is inside ``pinned``.
+        ``waits``: block until no thread is inside ``pinned`` or has a view open.
         Raises: LmdbMemoryError if the address space is exhausted; OSError; MapLost.
         """
         old_bytes = map_bytes(environment)
@@ -447,10 +464,15 @@ class MapResizer:
     def _is_in_use(self, environment: Environment) -> bool:
         return self._pins > 0 or os.getpid() in reading_processes(environment)
 
+    def _wait_until_unused(self, environment: Environment) -> None:
+        deadline = time.monotonic() + _VIEW_S_MAX
+        while self._pins or (self._is_in_use(environment) and time.monotonic() < deadline):
+            self._unpinned.wait(_POLL_INTERVAL_S)  # The end of a view sends no notification.
+
     def _resize(self, environment: Environment, size_bytes: int, *, waits: bool) -> bool:
         with self._unpinned:
             if waits:
-                self._unpinned.wait_for(lambda: not self._pins)
+                self._wait_until_unused(environment)
             if self._is_in_use(environment):
                 return False
             try:
@@ -472,7 +494,7 @@ def has_pointer(directory: Path) -> bool:
 
 def read_pointer(directory: Path) -> int:
     """Return the current generation. Raises: FileNotFoundError, Corruption."""
-    with open(anchored(directory / POINTER), "rb") as pointer:
+    with open(anchored(directory / POINTER), "rb", opener=files.open_file) as pointer:
         text = pointer.read()
     if not text.endswith(b"\n") or not text[:-1].isdigit():
         raise Corruption(f"{directory / POINTER} does not name a generation")
@@ -483,17 +505,17 @@ def write_pointer(directory: Path, generation: int) -> None:
     """Durably make ``generation`` the current one."""
     temporary = directory / f"{POINTER}.tmp"
     with raising_disk_full(temporary):
-        descriptor = os.open(
-            anchored(temporary), os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o600
+        descriptor = files.open_file(
+            anchored(temporary), os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600
         )
     try:
         with raising_disk_full(temporary):
-            write_all(os.pwrite, descriptor, b"%d\n" % generation, 0)
-        os.fsync(descriptor)
+            write_all(files.pwrite, descriptor, b"%d\n" % generation, 0)
+        files.sync(descriptor)
     finally:
         os.close(descriptor)
     with raising_disk_full(directory):
-        os.rename(anchored(temporary), anchored(directory / POINTER))
+        files.replace(anchored(temporary), anchored(directory / POINTER))
     sync_path(directory)
 
 
@@ -503,7 +525,7 @@ def make_generation(directory: Path, generation: int) -> Path:
     if path.exists():
         shutil.rmtree(anchored(path))
     with raising_disk_full(path):
-        os.mkdir(anchored(path), 0o700)
+        files.make_directory(anchored(path))
     return path
 
 
@@ -516,8 +538,4 @@ def remove_generations(directory: Path, is_unused: Callable[[int], bool]) -> Non
 
 def sync_path(path: Path) -> None:
     """fsync a file or a directory."""
-    descriptor = os.open(anchored(path), os.O_RDONLY | os.O_CLOEXEC)
-    try:
-        os.fsync(descriptor)
-    finally:
-        os.close(descriptor)
+    files.sync_path(anchored(path))

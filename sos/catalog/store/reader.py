@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
+from typing import Protocol
 
 from sos.base.errors import NodeUnavailable, Shortage, SosError, shortage_of
 from sos.base.telemetry import log
+from sos.catalog.store.catalog_store import CatalogStore, open_stores
 from sos.catalog.store.environment import (
     MAP_BYTES,
     Environment,
@@ -32,6 +35,67 @@ _REOPENS_MAX = 10
 
 class ViewBehind(SosError):
     """This node has not applied the requested index yet. Wait, and then open another view."""
+
+
+class ViewSource(Protocol):
+    """What a gateway needs of its node's catalog. ``CatalogReader`` describes the methods."""
+
+    @property
+    def generation(self) -> int: ...
+
+    def view(self, index: int = 0, generation: int = 0) -> View: ...
+
+    def refresh(self) -> bool: ...
+
+    def check_idle(self) -> None: ...
+
+    def copy_snapshot(self, file: str | Path) -> None: ...
+
+    def live_bytes(self) -> int: ...
+
+    def close(self) -> None: ...
+
+
+class StoreReader:
+    """Reads a catalog through the ``CatalogStore`` that writes it in the same process.
+
+    The store alone resizes, replaces and closes the environment. Without an open store, reads raise
+    NodeUnavailable.
+    """
+
+    def __init__(self, directory: str | Path) -> None:
+        self._real_path = os.path.realpath(directory)
+
+    @property
+    def generation(self) -> int:
+        return self._store().generation
+
+    def view(self, index: int = 0, generation: int = 0) -> View:
+        view = self._store().view()
+        if view.generation > generation > 0 or view.applied_index >= index:
+            return view
+        view.close()
+        raise ViewBehind(f"index {index} is not applied yet")
+
+    def refresh(self) -> bool:
+        return False  # The store's generation is always the current one.
+
+    def check_idle(self) -> None:
+        """Do nothing: the store keeps the idle transactions."""
+
+    def copy_snapshot(self, file: str | Path) -> None:
+        self._store().copy_unchecked(file)
+
+    def live_bytes(self) -> int:
+        return self._store().space().live_bytes
+
+    def close(self) -> None:
+        """Do nothing: the environment belongs to the store."""
+
+    def _store(self) -> CatalogStore:
+        if (store := open_stores.get(self._real_path)) is None:
+            raise NodeUnavailable("its catalog is closed")
+        return store
 
 
 class CatalogReader:

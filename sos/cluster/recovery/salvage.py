@@ -25,7 +25,6 @@ from sos.base.clock import Clock
 from sos.base.errors import EXIT_DAMAGE, EXIT_DISK, Corruption, StartRefused
 from sos.base.node_id import incarnation_of
 from sos.base.values import value
-from sos.catalog.integrity.check_markers import CRASH_CODES
 from sos.catalog.schema.codec import decode_formation, encode_formation
 from sos.catalog.schema.results import CatalogRepairResult
 from sos.catalog.store.catalog_store import CatalogStore
@@ -49,6 +48,7 @@ from sos.cluster.bootstrap.identity import (
 from sos.cluster.recovery.directory_checks import has_catalog, probe_catalog
 from sos.host.disk_interface import Disk
 from sos.host.process.child import child_command
+from sos.host.process.signals import is_crash
 from sos.raft.engine import NO_OP
 from sos.raft.log.journal import FileJournal, open_journal
 from sos.raft.log.load import SEGMENT_SUFFIX
@@ -343,7 +343,7 @@ def _run_catalog_repair(path: Path, bodies_from: Sequence[str]) -> CatalogRepair
     code = child.returncode
     if code != 0:
         why = child.stdout.strip() or f"reading it ended with {code}"
-        exit_code = EXIT_DAMAGE if code == EXIT_DAMAGE or code in CRASH_CODES else EXIT_DISK
+        exit_code = EXIT_DAMAGE if code == EXIT_DAMAGE or is_crash(code) else EXIT_DISK
         raise StartRefused(f"it cannot be repaired: {why}", exit_code=exit_code)
     return CatalogRepairResult(*json.loads(child.stdout))
 

@@ -22,7 +22,6 @@ from sos.base.errors import (
     StartRefused,
     is_shortage,
 )
-from sos.catalog.integrity.check_markers import CRASH_CODES
 from sos.catalog.store.environment import has_pointer
 from sos.cluster.bootstrap import quarantine
 from sos.cluster.bootstrap.identity import (
@@ -38,6 +37,7 @@ from sos.cluster.bootstrap.identity import (
     unfinished_restore_message,
 )
 from sos.host.process.child import child_command
+from sos.host.process.signals import is_crash
 from sos.node.disk_errors import inaccessible_path
 from sos.raft.log.journal import FileJournal, open_journal
 from sos.raft.snapshot import detached_message, will_attach
@@ -329,7 +329,7 @@ class _Verification:
         last = stderr.strip().rpartition("\n")[2][-_ERROR_CHARS:]
         code = process.returncode
         how = f"of {signal.Signals(-code).name}" if code < 0 else f"with {code}: {last}"
-        if not has_begun or (code < 0 and code not in CRASH_CODES):
+        if not has_begun or (code < 0 and not is_crash(code)):
             raise NotVerifiable(
                 f"not checked to the end: its reader ended {how}, possibly for lack of memory "
                 "(see `dmesg`)"

@@ -17,7 +17,7 @@ from sos.catalog.integrity.probe import probe
 from sos.catalog.store import environment
 from sos.catalog.store.catalog_store import CatalogStore, verify_snapshot
 from sos.catalog.store.environment import DATA_FILE, map_bytes
-from sos.catalog.store.reader import CatalogReader
+from sos.catalog.store.reader import CatalogReader, StoreReader, ViewBehind
 from tests.support.samples.catalog import Log, create_bucket, formation, inline_body, put, run
 
 _MAPS = Path("/proc/self/maps")
@@ -203,7 +203,7 @@ def test_real_limit_lets_the_catalog_grow_until_it_is_exhausted(path):
     new_store(path)[0].close()
     script = (
         "import resource, sys\n"
-        "from sos.catalog.store import address_space\n"
+        "from sos.host import address_space\n"
         "from tests.unit.catalog.test_map import CatalogStore, Log, puts\n"
         "limit = address_space._mapped_bytes() + address_space.RESERVE_BYTES + (60 << 20)\n"
         "resource.setrlimit(resource.RLIMIT_AS, (limit, limit))\n"
@@ -228,3 +228,50 @@ def test_new_catalog_has_the_checked_layout_whatever_the_default_is(path, monkey
     subprocess.run([sys.executable, "-c", script, path], check=True)
 
     assert highest_page(path / "1" / DATA_FILE) != (0, 0)
+
+
+def test_writer_waits_for_a_view_of_another_thread_before_it_remaps(path, space):
+    store, log = new_store(path)
+    view, counts = StoreReader(path).view(), []
+
+    def finish_reading():
+        with view:
+            counts.append(view.counters().object_count)
+
+    threading.Timer(0.5, finish_reading).start()
+    store.apply(puts(log, 400))
+
+    assert (counts, store.applied()) == ([0], (log.index, 1))
+
+
+def test_reader_in_the_writers_process_follows_growth_and_compaction(path, space):
+    store, log = new_store(path)
+    reader = StoreReader(path)
+    store.apply(puts(log, 100), hold=True)
+    with pytest.raises(ViewBehind):
+        reader.view(log.index, 1)
+    store.commit()
+    reader.copy_snapshot(path / "copy")
+
+    with reader.view(log.index, 1) as old:
+        store.install_snapshot(path / "copy")
+        store.apply(puts(log, 200))
+        assert old.counters().object_count == 100
+    del old
+    store.remove_old_generations()
+
+    with reader.view(log.index, 2) as view:
+        assert (reader.generation, view.counters().object_count) == (2, 300)
+    store.close()
+    with pytest.raises(Unavailable, match="closed"):
+        reader.view()
+
+
+def test_restarts_do_not_enlarge_the_file(path):
+    new_store(path)[0].close()
+    size_bytes = (path / "1" / DATA_FILE).stat().st_size
+
+    probe(path)
+    CatalogStore.open(path).close()
+
+    assert (path / "1" / DATA_FILE).stat().st_size == size_bytes <= 32 * MIB

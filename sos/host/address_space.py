@@ -9,16 +9,23 @@ from __future__ import annotations
 import ctypes
 import mmap
 import os
-import resource
+import sys
+import time
 from pathlib import Path
 from typing import Final
 
 from sos.base.limits import MIB
+from sos.host.resources import address_space_max
 
 # Left unmapped under RLIMIT_AS, for the heap and for the stacks of new threads.
 RESERVE_BYTES: Final = 256 * MIB
 _ARENAS_MAX: Final = 2
 _M_ARENA_MAX: Final = -8  # from <malloc.h>
+# Windows cannot map beyond the end of a file, so there a map takes its whole size on the disk.
+MAPS_EXTEND_FILES: Final = sys.platform == "win32"
+_TRIAL_BYTES: Final = 1024 * MIB
+_TRIAL_S_MAX: Final = 0.0005  # A kernel takes microseconds, whatever the size.
+_TRIALS: Final = 5
 
 
 def limit_malloc_arenas() -> None:
@@ -27,12 +34,26 @@ def limit_malloc_arenas() -> None:
     glibc reserves 64 MiB for the arena of each thread, for up to eight arenas per core. Call this
     before any thread or child process starts. An operator's own ``MALLOC_ARENA_MAX`` is kept.
     """
-    limit, _ = resource.getrlimit(resource.RLIMIT_AS)
-    if limit == resource.RLIM_INFINITY or "MALLOC_ARENA_MAX" in os.environ:
+    if _enforced_limit() is None or "MALLOC_ARENA_MAX" in os.environ:
         return
     os.environ["MALLOC_ARENA_MAX"] = str(_ARENAS_MAX)  # for children that exec
     if (mallopt := getattr(ctypes.CDLL(None), "mallopt", None)) is not None:  # musl has none
         mallopt(_M_ARENA_MAX, _ARENAS_MAX)
+
+
+def are_large_maps_free() -> bool:
+    """Whether the unused part of a mapping costs nothing.
+
+    An emulator such as QEMU keeps a record of every page, which takes minutes and gigabytes for a
+    mapping of terabytes. It does not identify itself, so a small mapping is timed.
+    """
+    if MAPS_EXTEND_FILES:
+        return False
+    for _ in range(_TRIALS):
+        started_s = time.thread_time()
+        if can_map(_TRIAL_BYTES) and time.thread_time() - started_s < _TRIAL_S_MAX:
+            return True
+    return False
 
 
 def can_map(size_bytes: int, *, replaced_bytes: int = 0) -> bool:
@@ -40,15 +61,16 @@ def can_map(size_bytes: int, *, replaced_bytes: int = 0) -> bool:
 
     Raises: OSError.
     """
-    limit, _ = resource.getrlimit(resource.RLIMIT_AS)
-    if limit != resource.RLIM_INFINITY:
+    limit = _enforced_limit()
+    if limit is not None:
         free_bytes = limit - _mapped_bytes() - RESERVE_BYTES
         if size_bytes > free_bytes:
             # A trial mapping beside the replaced one would starve other threads.
             return size_bytes - replaced_bytes <= free_bytes
     try:
         # An inaccessible mapping takes addresses, but no memory and no swap.
-        mmap.mmap(-1, size_bytes, flags=mmap.MAP_PRIVATE, prot=0).close()
+        if sys.platform != "win32":  # There the disk is the limit.
+            mmap.mmap(-1, size_bytes, flags=mmap.MAP_PRIVATE, prot=0).close()
     except (OSError, OverflowError):
         return False
     return True
@@ -56,11 +78,17 @@ def can_map(size_bytes: int, *, replaced_bytes: int = 0) -> bool:
 
 def describe_exhaustion(needed_bytes: int) -> str:
     """The error message for a catalog whose map of ``needed_bytes`` does not fit."""
-    limit, _ = resource.getrlimit(resource.RLIMIT_AS)
+    if MAPS_EXTEND_FILES:
+        return f"cannot extend the catalog to {needed_bytes // MIB} MiB: free some disk space"
+    limit = _enforced_limit()
     cause = f"the address space is exhausted: cannot map {needed_bytes // MIB} MiB for the catalog"
-    if limit == resource.RLIM_INFINITY:
+    if limit is None:
         return f"{cause}; use a kernel with wider virtual addresses"
     return f"{cause}; raise the limit of {limit // MIB} MiB (`ulimit -v`, or LimitAS= in systemd)"
+
+
+def _enforced_limit() -> int | None:
+    return address_space_max() if sys.platform == "linux" else None
 
 
 def _mapped_bytes() -> int:
