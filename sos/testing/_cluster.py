@@ -5,19 +5,20 @@ from __future__ import annotations
 import secrets
 import shutil
 import signal
-import sys
 import tempfile
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack, closing, suppress
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Final, Literal, Self, TypeVar
 from weakref import WeakSet
 
+from sos.host.platform import can_supervise, needs_linux
 from sos.testing import _clients
 from sos.testing._keeper import Keeper, KeptProcess, borrow_keeper
+from sos.testing._local_keeper import LocalKeeper
 from sos.testing._node import HOST, ClusterError, Node
 from sos.tools.prove.processes import reserve_ports
 
@@ -55,6 +56,8 @@ class Cluster:
     ``settings`` go to every node. A key is a flag of `sos serve` without the leading dashes, as in
     ``{"s3-compat": "minio"}``. The nodes get a generated master key unless a setting gives one.
 
+    Several nodes, and faults other than ``kill``, need Linux.
+
     Raises: ValueError for a bad argument; on entry, ClusterError with the log of a failed node.
     """
 
@@ -73,19 +76,22 @@ class Cluster:
         self._endpoint_ports: list[int] = []
         self._paused: set[int] = set()
         self._groups = [list(range(nodes))]
-        self._keeper: Keeper | None = None
+        self._keeper: Keeper | LocalKeeper | None = None
         self._clients: WeakSet[Any] = WeakSet()
         self._resources = ExitStack()
         self._keys: dict[AccessKey, dict[str, Any]] = {}  # The valid ones, with their limits.
 
     def __enter__(self) -> Self:
-        if sys.platform != "linux":
-            raise ClusterError("cannot start a cluster: SOS nodes run only on Linux")
+        if self._count > 1:
+            _require_linux("a cluster of several nodes")
         if self._keeper is not None:
             raise ClusterError("cannot start the cluster: it is already running")
         with self._resources:  # Releases everything if the start fails.
             self._resources.callback(self._reset_state)
-            self._keeper = self._resources.enter_context(borrow_keeper())
+            if can_supervise():
+                self._keeper = self._resources.enter_context(borrow_keeper())
+            else:
+                self._keeper = self._resources.enter_context(closing(LocalKeeper()))
             _clients.preload()  # Meanwhile a new keeper imports the server.
             with suppress(FileNotFoundError):  # The working directory may have been removed.
                 self._request("change_directory", str(Path.cwd()))
@@ -210,7 +216,8 @@ class Cluster:
     def kill(self, node: int) -> None:
         """SIGKILL the node if it runs, and wait until it is gone. Its data is kept."""
         target = self._node(node)
-        self._request("close_endpoint", target.name)
+        if can_supervise():
+            self._request("close_endpoint", target.name)
         if target.process is not None:
             target.kill()
         self._paused.discard(node)
@@ -232,12 +239,12 @@ class Cluster:
 
     def pause(self, node: int) -> None:
         """Suspend the node with SIGSTOP. Its connections stay open, and requests to it hang."""
-        self._running_node(node, "pause").signal_children(signal.SIGSTOP)
+        self._fault_target(node, "pause").signal_children(signal.Signals["SIGSTOP"])
         self._paused.add(node)
 
     def resume(self, node: int) -> None:
         """Let a paused node continue. This does not wait for it to catch up."""
-        self._running_node(node, "resume").signal_children(signal.SIGCONT)
+        self._fault_target(node, "resume").signal_children(signal.Signals["SIGCONT"])
         self._paused.discard(node)
 
     def partition(self, *groups: Iterable[int]) -> None:
@@ -245,6 +252,7 @@ class Cluster:
 
         The nodes that no group names form one more group. Clients still reach every node.
         """
+        _require_linux("fault injection")
         if not all(isinstance(group, Iterable) for group in groups):
             raise TypeError("each group must be a list of nodes, as in partition([0], [1, 2])")
         sides = [list(group) for group in groups]
@@ -267,17 +275,14 @@ class Cluster:
 
         The node carries out the request. Each call drops one more response.
         """
-        self._request("drop_next_response", self._running_node(node, "drop a response of").name)
+        self._request("drop_next_response", self._fault_target(node, "drop a response of").name)
 
     # --- starting and waiting; the harness in tests/support builds on these -----------------------
     def _create_nodes(self) -> None:
         directory = Path(self._request("create_directory", tempfile.gettempdir()))
         for index in range(self._count):
-            try:
-                # The node, blob, S3 and admin ports, and the proxy in front of the S3 port.
-                port = self._resources.enter_context(reserve_ports(5))
-            except OSError as error:
-                raise ClusterError(f"cannot start a cluster: {error}") from error
+            # The node, blob, S3 and admin ports, and on Linux the proxy in front of the S3 port.
+            port = self._reserve_ports(5)
             name = f"n{index}"
             self._nodes.append(
                 Node(
@@ -288,7 +293,7 @@ class Cluster:
                     admin_port=port + 3,
                 )
             )
-            self._endpoint_ports.append(port + 4)
+            self._endpoint_ports.append(port + 4 if can_supervise() else port + 2)
         # A single node with a cluster key would wait for peers to dial it.
         if self._count > 1:
             self._variables |= {"SOS_CLUSTER_KEY": secrets.token_hex(32), "SOS_TEST_MODE": "1"}
@@ -296,6 +301,14 @@ class Cluster:
             node_ports = {node.name: node.node_port for node in self._nodes}
             for node in self._nodes:
                 node.environment = self._request("proxy_links", node.name, node_ports)
+
+    def _reserve_ports(self, count: int) -> int:
+        try:
+            if isinstance(self._keeper, LocalKeeper):
+                return self._keeper.reserve_ports(count)
+            return self._resources.enter_context(reserve_ports(count))
+        except OSError as error:
+            raise ClusterError(f"cannot start a cluster: {error}") from error
 
     def _arguments(self, node: Node, origin: Iterable[str]) -> list[str]:
         """Return the arguments of `sos` for ``node``. The flags in ``origin`` select a cluster."""
@@ -312,8 +325,9 @@ class Cluster:
         variables = {**self._variables, **keys, **node.environment}
         pid = self._request("start_node", arguments, variables, str(node.log_path))
         assert self._keeper is not None
-        node.process = KeptProcess(self._keeper, pid)
-        self._request("open_endpoint", node.name, self._endpoint_ports[index], node.s3_port)
+        node.process = KeptProcess(self._keeper.request, pid)
+        if can_supervise():
+            self._request("open_endpoint", node.name, self._endpoint_ports[index], node.s3_port)
 
     def _replace_single_node(self) -> None:
         """Replace the only node by an empty one with the same addresses and keys."""
@@ -378,7 +392,8 @@ class Cluster:
 
     def _set_groups(self, groups: list[list[int]]) -> None:
         self._require_running()
-        self._request("partition", [[self._nodes[n].name for n in group] for group in groups])
+        if self._count > 1:
+            self._request("partition", [[self._nodes[n].name for n in group] for group in groups])
         self._groups = groups
 
     def _reset_state(self) -> None:
@@ -401,11 +416,17 @@ class Cluster:
             raise ValueError(f"no node {index!r}: the nodes are numbered 0 to {self._count - 1}")
         return self._nodes[index]
 
-    def _running_node(self, index: int, action: str) -> Node:
+    def _fault_target(self, index: int, action: str) -> Node:
+        _require_linux("fault injection")
         node = self._node(index)
         if not node.is_running():
             raise ClusterError(f"cannot {action} node {index}: it is down; call start({index})")
         return node
+
+
+def _require_linux(what: str) -> None:
+    if not can_supervise():
+        raise ClusterError(needs_linux(what))
 
 
 def _checked(key: object) -> AccessKey:

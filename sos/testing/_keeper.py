@@ -12,18 +12,21 @@ import sys
 import tempfile
 import threading
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from itertools import count
 from pathlib import Path
 from typing import Any, Final
 
+from sos.host.files import pread
 from sos.testing._node import ClusterError
 
 MESSAGE_BYTES_MAX: Final = 1 << 17
 _REPLY_S: Final = 120.0
 # The nodes inherit only what the interpreter needs: no SOS_*, AWS_*, proxy or coverage variable.
 _INHERITED: Final = (
+    "APPDATA",
+    "DYLD_LIBRARY_PATH",
     "HOME",
     "LANG",
     "LC_ALL",
@@ -35,6 +38,9 @@ _INHERITED: Final = (
     "PYTHONPATH",
     "PYTHONPYCACHEPREFIX",
     "PYTHONUSERBASE",
+    "SYSTEMROOT",
+    "TEMP",
+    "USERPROFILE",
 )
 _spare: Final[dict[int, Keeper]] = {}  # By process id, so that a fork never takes its parent's.
 
@@ -75,7 +81,7 @@ def _close_spare() -> None:
         keeper.close()
 
 
-def _variables() -> dict[str, str]:
+def inherited_variables() -> dict[str, str]:
     return {name: os.environ[name] for name in _INHERITED if name in os.environ}
 
 
@@ -85,7 +91,7 @@ def _inheritance() -> object:
     status = (own / "status").read_bytes()
     identity = re.findall(rb"^(?:Umask|Uid|Gid|Groups|Cpus_allowed):.*", status, re.MULTILINE)
     namespaces = [os.path.realpath(own / "ns" / kind) for kind in ("mnt", "net")]
-    return _variables(), identity, namespaces
+    return inherited_variables(), identity, namespaces
 
 
 class Keeper:
@@ -105,7 +111,7 @@ class Keeper:
                 stdin=theirs.fileno(),
                 stdout=self._output,
                 stderr=self._output,
-                env=_variables(),
+                env=inherited_variables(),
                 start_new_session=True,  # It must survive a signal to the tests' process group.
             )
 
@@ -125,7 +131,7 @@ class Keeper:
                 if error:
                     raise ClusterError(f"cannot {operation.replace('_', ' ')}: {error}")
                 return result
-        output = os.pread(self._output.fileno(), MESSAGE_BYTES_MAX, 0).decode(errors="replace")
+        output = pread(self._output.fileno(), MESSAGE_BYTES_MAX, 0).decode(errors="replace")
         raise ClusterError(f"the process that runs the cluster does not respond\n{output}".strip())
 
     def close(self) -> None:
@@ -137,14 +143,14 @@ class Keeper:
 
 
 class KeptProcess:
-    """A node's supervisor, which is a child of the keeper."""
+    """A node's first process, which is a child of the keeper."""
 
-    def __init__(self, keeper: Keeper, pid: int) -> None:
+    def __init__(self, request: Callable[[str, int], Any], pid: int) -> None:
         self.pid = pid
-        self._keeper = keeper
+        self._request = request
 
     def poll(self) -> int | None:
-        code: int | None = self._keeper.request("poll_node", self.pid)
+        code: int | None = self._request("poll_node", self.pid)
         return code
 
     def wait(self) -> int:
@@ -153,4 +159,4 @@ class KeptProcess:
         return code
 
     def kill(self) -> None:
-        self._keeper.request("kill_node", self.pid)
+        self._request("kill_node", self.pid)

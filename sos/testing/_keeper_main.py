@@ -31,6 +31,8 @@ from sos.testing._s3_proxy import S3Proxy
 from sos.tools.prove.links import LinkFault, Links
 from sos.tools.prove.processes import child_pids
 
+assert sys.platform == "linux"
+
 _PRELOADED: Final = (
     "sos.cli.commands",
     "sos.config.loader",

@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, ClassVar, Final, Protocol
 
+from sos.host.platform import can_supervise
 from sos.tools.prove.processes import child_pids, is_alive, signal_tree
 
 HOST: Final = "127.0.0.1"
@@ -52,7 +53,7 @@ class Node:
     def log_tail(self, count: int = 30) -> str:
         if not self.log_path.exists():
             return ""
-        return "\n".join(self.log_path.read_text(errors="replace").splitlines()[-count:])
+        return "\n".join(self.log_path.read_text("utf-8", errors="replace").splitlines()[-count:])
 
     def admin(self, path: str, *, timeout_s: float = 10.0) -> tuple[int, str]:
         """GET an admin path. Returns the status and body, or (0, reason) without a response."""
@@ -90,7 +91,7 @@ class Node:
     def kill(self) -> None:
         """SIGKILL the supervisor, and wait until its children have exited with it."""
         assert self.process is not None
-        children = child_pids(self.process.pid)
+        children = child_pids(self.process.pid) if can_supervise() else []
         self.process.kill()
         self.process.wait()
         self.process = None

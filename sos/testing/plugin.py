@@ -162,6 +162,10 @@ def sos_fork(sos_s3: object) -> Callable[..., str]:
 
 @pytest.fixture
 def sos_cluster(pytestconfig: pytest.Config) -> Iterator[Cluster]:
-    """A new, running ``sos.testing.Cluster`` of three nodes."""
+    """A new, running ``sos.testing.Cluster`` of three nodes. Skips the test outside Linux."""
+    from sos.host.platform import can_supervise, needs_linux
+
+    if not can_supervise():
+        pytest.skip(needs_linux("sos_cluster"))
     with _new_cluster(pytestconfig, nodes=3) as cluster:
         yield cluster
