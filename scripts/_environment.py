@@ -19,7 +19,8 @@ from typing import NoReturn
 ROOT = Path(__file__).resolve().parent.parent
 # The scripts erase and rebuild this directory, so it must not be the user's own `.venv`.
 VENV = ROOT / ".venv-scripts"
-PYTHON = VENV / "bin" / "python"
+BIN = VENV / ("Scripts" if sys.platform == "win32" else "bin")
+PYTHON = BIN / ("python.exe" if sys.platform == "win32" else "python")
 LOCKS = {"run": ROOT / "requirements.lock", "dev": ROOT / "requirements-dev.lock"}
 
 
@@ -75,7 +76,7 @@ def _create_venv() -> None:
 
 def is_root_on_debian() -> bool:
     """Whether this process can install Debian packages."""
-    return os.geteuid() == 0 and shutil.which("apt-get") is not None
+    return sys.platform == "linux" and os.geteuid() == 0 and shutil.which("apt-get") is not None
 
 
 def install_debian_packages(packages: list[str]) -> bool:
@@ -104,8 +105,8 @@ def unpack_debian_program(program: str, *, package: str) -> bool:
         for archive in Path(directory).glob("*.deb"):
             succeeds("dpkg-deb", "--extract", archive, directory)
         for found in Path(directory).glob(f"usr/*bin/{program}"):
-            shutil.move(found, VENV / "bin" / program)
-    return (VENV / "bin" / program).exists()
+            shutil.move(found, BIN / program)
+    return (BIN / program).exists()
 
 
 def install_debian_libraries(package: str) -> bool:
@@ -117,7 +118,7 @@ def install_debian_libraries(package: str) -> bool:
 
 def _pip(*arguments: str) -> None:
     command = [str(PYTHON), "-m", "pip", "--disable-pip-version-check", "-q", *arguments]
-    done = subprocess.run(command, capture_output=True, text=True)
+    done = subprocess.run(command, capture_output=True, text=True, errors="replace")
     if done.returncode != 0:
         fail(f"pip {arguments[0]} failed; is a package index reachable?\n{done.stderr.strip()}")
 
@@ -161,8 +162,17 @@ def run_inside(kind: str) -> None:
         say("stopped; run this again to start over")
         raise SystemExit(130) from None
     if Path(sys.prefix).resolve() != VENV.resolve():
-        os.execv(str(PYTHON), [str(PYTHON), *sys.argv])
+        _execute([str(PYTHON), *sys.argv])
     signal.signal(signal.SIGTERM, _leave)
+
+
+def _execute(command: list[str]) -> NoReturn:
+    if sys.platform == "win32":
+        # Its ``execv`` returns to the shell at once. The child gets Ctrl-C from the console.
+        for number in (signal.SIGINT, signal.SIGBREAK):
+            signal.signal(number, lambda *_: None)
+        raise SystemExit(subprocess.call(command))
+    os.execv(command[0], command)
 
 
 def _leave(number: int, _frame: object) -> None:

@@ -4,7 +4,7 @@
     python3 scripts/demo.py --once       exit after the walkthrough, with 0 if every step passed
     python3 scripts/demo.py --s3-port N  node k serves S3 on port N + k - 1 (default 9000)
 
-The script needs only Python 3.11+ and a package index.
+The script needs only Python 3.11+ and a package index. On macOS and Windows it starts one node.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from xml.etree import ElementTree
 from _environment import ROOT, run_inside
 
 if TYPE_CHECKING:
-    from sos.cli.trials.demo_control import DemoControl
+    from sos.cli.trials.demo_running import RunningDemo
 
 BUCKET = "walk"
 LARGE_BYTES = 64 * 1024 * 1024
@@ -45,11 +45,12 @@ class Walkthrough:
         self._once = once
         self._stored: dict[str, str] = {}  # key -> SHA-256
 
-    def __call__(self, control: DemoControl) -> int:
+    def __call__(self, control: RunningDemo) -> int:
         """Run the steps and return the exit code, or ``STAY`` to keep the cluster running."""
         self._control = control
         self._keys = control.root_keys()
-        self._region = control.nodes[0].config.s3.region
+        self._region = control.configs[0].s3.region
+        self._is_cluster = len(control.configs) > 1
         try:
             self._run()
         except (StepFailed, OSError, http.client.HTTPException) as error:
@@ -72,10 +73,20 @@ class Walkthrough:
             f"stored {len(files)} files, one of 64 MiB, through node 1",
             lambda: self._store(1, files),
         )
-        self._step("read every one byte for byte through node 2", lambda: self._read(2))
-        self._step("listed them through node 3", lambda: self._list(3))
+        self._step(
+            f"read every one byte for byte through node {self._via(2)}", lambda: self._read(2)
+        )
+        self._step(f"listed them through node {self._via(3)}", lambda: self._list(3))
         self._undo_an_accident()
         self._commit_a_transaction()
+        if self._is_cluster:
+            self._lose_one_node()
+        else:
+            self._step("killed the node", lambda: self._control.kill(1))
+            self._step("started the node again; it is ready", lambda: self._restart(1))
+            self._step("every file is still there", lambda: self._verify(1))
+
+    def _lose_one_node(self) -> None:
         self._step("killed node 1 (SIGKILL)", lambda: self._control.kill(1))
         self._step(
             "stored another file through node 2",
@@ -155,7 +166,7 @@ class Walkthrough:
         for key, body in files.items():
             status, _, _ = self._retried(node, "PUT", key, body)
             if status != 200:
-                raise StepFailed(f"PUT {key} through node {node}: {status}")
+                raise StepFailed(f"PUT {key} through node {self._via(node)}: {status}")
             self._stored[key] = hashlib.sha256(body).hexdigest()
 
     def _verify(self, node: int, prefix: str = "") -> None:
@@ -169,13 +180,17 @@ class Walkthrough:
                 continue
             status, body, _ = self._retried(node, "GET", key)
             if status != 200 or hashlib.sha256(body).hexdigest() != digest:
-                raise StepFailed(f"GET {key} through node {node}: {status}, {len(body)} bytes")
+                raise StepFailed(
+                    f"GET {key} through node {self._via(node)}: {status}, {len(body)} bytes"
+                )
 
     def _list(self, node: int) -> None:
         body = self._call(node, "GET", {"list-type": "2"})
         keys = {e.text for e in ElementTree.fromstring(body).iter(f"{_NAMESPACE}Key")}
         if wrong := keys.symmetric_difference(self._stored):
-            raise StepFailed(f"the listing of node {node} has missing or extra keys: {wrong}")
+            raise StepFailed(
+                f"the listing of node {self._via(node)} has missing or extra keys: {wrong}"
+            )
 
     def _restart(self, node: int) -> None:
         self._control.restart_node(node)
@@ -192,6 +207,10 @@ class Walkthrough:
         raise StepFailed(f"{name} is not in sync after 60 s")
 
     # --- requests ---
+    def _via(self, node: int) -> int:
+        """Return the node that gets the requests for ``node``."""
+        return node if self._is_cluster else 1
+
     def _call(
         self,
         node: int,
@@ -205,7 +224,9 @@ class Walkthrough:
         """Return the body of the response, which must have the status ``expected``."""
         status, answer, _ = self._retried(node, method, key, body, tuple(query.items()))
         if status != expected:
-            raise StepFailed(f"{method} {key or query} through node {node}: {status} {answer!r}")
+            raise StepFailed(
+                f"{method} {key or query} through node {self._via(node)}: {status} {answer!r}"
+            )
         return answer
 
     def _retried(
@@ -236,7 +257,7 @@ class Walkthrough:
 
         path = f"/{BUCKET}/{quote(key, safe='/-_.~')}" if key else f"/{BUCKET}"
         url = presign(
-            method, self._control.endpoint(node), path,
+            method, self._control.endpoint(self._via(node)), path,
             access_key=self._keys.access_key, secret_key=self._keys.secret_key,
             region=self._region, query=query,
         )  # fmt: skip

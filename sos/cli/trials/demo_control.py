@@ -3,42 +3,41 @@
 from __future__ import annotations
 
 import socket
+import sys
 import threading
 import time
 from collections.abc import Iterator
 from contextlib import closing, contextmanager, suppress
-from pathlib import Path
 from typing import Final
 
 import msgspec
 from rich.console import Console
 
-from sos.admin.client import send_request
 from sos.base.errors import StartRefused
 from sos.cli.progress import StartupProgress, Watched
-from sos.config.root_keys_file import RootPair, read_file
+from sos.cli.trials.demo_running import READY_S_MAX, RunningDemo, last_log_line
 from sos.console.demo_control import REQUEST_BYTES_MAX, DemoRequest
 from sos.link.address import LinkAddress
-from sos.net.address import Address
 from sos.node.processes import NodePhase, NodeProcesses
 from sos.node.supervisor import DiskSpaceWaiter
 from sos.node.supervisor_loop import SupervisorLoop
 
-_READY_S_MAX: Final = 120.0
+assert sys.platform == "linux"
+
 _DEAD_S_MAX: Final = 10.0
 _DEAD_POLL_S: Final = 0.02
 _REQUEST_S_MAX: Final = 2.0
 _OWN_KILL_DELAY_S: Final = 0.5  # A node that asked to be killed answers the browser meanwhile.
 
 
-class DemoControl:
+class DemoControl(RunningDemo):
     """Lets a script or the web console control a running demo from another thread."""
 
     def __init__(
         self, nodes: list[NodeProcesses], supervision: SupervisorLoop, console: Console
     ) -> None:
+        super().__init__([node.config for node in nodes], console)
         self.nodes = nodes
-        self.console = console
         self._progress = StartupProgress(console)
         self._supervision = supervision
         self._held: set[NodeProcesses] = set()
@@ -47,16 +46,7 @@ class DemoControl:
     def names(self) -> list[str]:
         return [node.config.node.name for node in self.nodes]
 
-    def endpoint(self, number: int) -> Address:
-        """The S3 address of node ``number``, counted from 1."""
-        return self.nodes[number - 1].config.s3.listen
-
-    def root_keys(self) -> RootPair:
-        """The cluster's root keys, as node 1 wrote them."""
-        return read_file(self.nodes[0].config.node.data)
-
     def kill(self, number: int) -> None:
-        """Send SIGKILL to every process of the node. It stays down until ``restart_node``."""
         node = self.nodes[number - 1]
         done = threading.Event()
 
@@ -75,7 +65,6 @@ class DemoControl:
             time.sleep(_DEAD_POLL_S)
 
     def restart_node(self, number: int) -> None:
-        """Start the node if it is down, without waiting until it is ready."""
         node = self.nodes[number - 1]
         done = threading.Event()
 
@@ -100,19 +89,8 @@ class DemoControl:
     def is_held(self, node: NodeProcesses) -> bool:
         return node in self._held
 
-    def wait_ready(self, *numbers: int, deadline_s: float = _READY_S_MAX) -> None:
-        """Wait until the nodes serve linearizable requests, and show their progress.
-
-        Raises: StartRefused at the deadline.
-        """
-        self._progress.wait_ready([_watched(self.nodes[n - 1]) for n in numbers], deadline_s)
-
-    def status(self, number: int) -> dict[str, object]:
-        """The JSON of `sos status` of the node. Raises: AdminUnreachable."""
-        body: dict[str, object] = send_request(
-            self.nodes[number - 1].config.admin.listen, "GET", "/status"
-        ).body
-        return body
+    def wait_ready(self, *numbers: int) -> None:
+        self._progress.wait_ready([_watched(self.nodes[n - 1]) for n in numbers], READY_S_MAX)
 
     def finish(self, code: int) -> None:
         """Stop all nodes and end the demo with ``code``."""
@@ -124,19 +102,9 @@ def _watched(node: NodeProcesses) -> Watched:
         # A node that waits for disk space has exit code 0, and its admin port reports the wait.
         if node.phase is not NodePhase.DEAD or not node.exit_code:
             return None
-        return f"ended with {node.exit_code}: {last_log_line(node)}"
+        return f"ended with {node.exit_code}: {last_log_line(node.config)}"
 
     return Watched(node.config.node.name, node.config.admin.listen, ended)
-
-
-def last_log_line(node: NodeProcesses) -> str:
-    path = Path(node.config.node.data).parent / f"{node.config.node.name}.log"
-    try:
-        lines = path.read_text(errors="replace").strip().splitlines()
-    except OSError:
-        return ""
-    errors = [line for line in lines if line.startswith("sos: ")]
-    return (errors or lines or [""])[-1]
 
 
 # --- the console's buttons (``sos.console.demo_control``) -----------------------------------------

@@ -4,9 +4,8 @@ from __future__ import annotations
 
 import hashlib
 import hmac
-import shlex
 import shutil
-import sys
+import sysconfig
 import time
 from collections.abc import Sequence
 from functools import partial
@@ -16,6 +15,7 @@ from urllib.parse import quote
 from rich.console import Console
 
 from sos.config.model import Config
+from sos.host.shell import PROGRAM_SUFFIX, export_command, program_command
 from sos.net.address import Address
 from sos.node.banner import console_url
 
@@ -50,11 +50,11 @@ def show_endpoints(
         )
     )
     console.print("\n[bold]aws-cli[/bold]")
+    keys = {"AWS_ACCESS_KEY_ID": access_key, "AWS_SECRET_ACCESS_KEY": secret_key}
     say(
-        f"export AWS_ACCESS_KEY_ID={access_key} AWS_SECRET_ACCESS_KEY={shlex.quote(secret_key)}"
-        f" AWS_DEFAULT_REGION={region} AWS_ENDPOINT_URL={url}",
+        export_command({**keys, "AWS_DEFAULT_REGION": region, "AWS_ENDPOINT_URL": url}),
         "aws s3 mb s3://demo",
-        "echo hello | aws s3 cp - s3://demo/hello.txt && aws s3 cp s3://demo/hello.txt -",
+        "echo hello | aws s3 cp - s3://demo/hello.txt; aws s3 cp s3://demo/hello.txt -",
     )
     console.print("\n[bold]boto3[/bold]")
     # Without s3v4, boto3 presigns with Signature Version 2, which a node may turn off.
@@ -70,14 +70,16 @@ def show_endpoints(
         " Params={'Bucket': 'demo2', 'Key': 'hello.txt'}))",
     )
     console.print("\n[bold]curl[/bold] (presigned, valid for one day)")
+    curl = f"curl{PROGRAM_SUFFIX}"
     presigned = partial(presign, access_key=access_key, secret_key=secret_key, region=region)
     say(
-        f"curl -X PUT '{presigned('PUT', first, '/demo3')}'",
-        f"curl -X PUT -d 'hello, world' '{presigned('PUT', first, '/demo3/hello.txt')}'",
-        f"curl '{presigned('GET', first, '/demo3/hello.txt')}'",
+        f"{curl} -X PUT '{presigned('PUT', first, '/demo3')}'",
+        f"{curl} -X PUT -d 'hello, world' '{presigned('PUT', first, '/demo3/hello.txt')}'",
+        f"{curl} '{presigned('GET', first, '/demo3/hello.txt')}'",
     )
     # These come last, so that they stay on a small screen.
-    console.print("\n[bold]Web console[/bold] (its Cluster page can kill and restart nodes)")
+    buttons = " (its Cluster page can kill and restart nodes)" if config.demo_directory else ""
+    console.print(f"\n[bold]Web console[/bold]{buttons}")
     say(f"  {console_url(console_node)}")
     if others := [console_url(c) for c in configs if c is not console_node]:
         say(f"  also at {' '.join(others)}")
@@ -88,12 +90,12 @@ def show_endpoints(
 
 def _own_command() -> str:
     """The command that runs this `sos`: a path, if its virtual environment is not on PATH."""
-    own = Path(sys.prefix, "bin", "sos")
+    own = Path(sysconfig.get_path("scripts"), f"sos{PROGRAM_SUFFIX}")
     found = shutil.which("sos")
     if found is not None and Path(found).resolve() == own.resolve():
         return "sos"
     here = Path.cwd()
-    return shlex.quote(str(own.relative_to(here) if own.is_relative_to(here) else own))
+    return program_command(str(own.relative_to(here) if own.is_relative_to(here) else own))
 
 
 def presign(

@@ -20,7 +20,7 @@ from botocore.httpsession import DEFAULT_CA_BUNDLE
 from rich.console import Console
 
 from sos.base.errors import EXIT_FULL
-from sos.cli.trials import demo as demo_command
+from sos.cli.trials import demo_cluster
 from sos.node.processes import NodePhase
 from sos.node.supervisor_loop import SupervisorLoop
 from tests.support.cluster.fork_server import FORK_SERVERS
@@ -236,12 +236,12 @@ def test_killing_a_demo_node_cancels_its_wait_for_disk_space(tmp_path: Path) -> 
     Otherwise ``restart_node`` would find the admin port in use, or start a node that is already
     running. Either error would end the demo.
     """
-    (node,) = nodes = demo_command._open(1, str(tmp_path), *free_demo_ports())
+    (node,) = nodes = demo_cluster._open(1, str(tmp_path), *free_demo_ports())
     supervision = SupervisorLoop(nodes)
-    control = demo_command.DemoControl(nodes, supervision, Console(quiet=True))
+    control = demo_cluster.DemoControl(nodes, supervision, Console(quiet=True))
     node.launcher.close()
     node.phase, node.exit_code = NodePhase.DEAD, EXIT_FULL
-    demo_command._Restarter(control, supervision)(node)
+    demo_cluster._Restarter(control, supervision)(node)
 
     def walk() -> None:
         control.kill(1)

@@ -4,7 +4,7 @@ import json
 from contextlib import closing
 
 from sos.cli.target.directories import DEMO_STATE_FILE
-from sos.cli.trials.demo import demo_configs
+from sos.cli.trials.demo_setup import demo_configs
 from sos.testing import Cluster
 
 

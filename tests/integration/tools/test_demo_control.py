@@ -8,7 +8,7 @@ import sys
 import pytest
 
 from sos.base.errors import Unavailable
-from sos.cli.trials.demo import demo_configs
+from sos.cli.trials.demo_setup import demo_configs
 from sos.config.loader import load
 from sos.console.demo_control import control_node, is_demo
 from tests.support.cluster.nodes import TestNode, free_demo_ports
