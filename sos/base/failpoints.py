@@ -17,7 +17,6 @@ from __future__ import annotations
 
 import errno
 import os
-import signal
 import time
 from dataclasses import dataclass
 from enum import Enum
@@ -113,6 +112,7 @@ NAMES: Final = frozenset(
     }
 )
 _REPORT_KEY: Final = "told"
+_SIGKILL: Final = 9  # Windows lacks the name, and also ends a process at once for this number.
 _PAUSE_POLL_S: Final = 0.005
 
 
@@ -179,7 +179,7 @@ def _act(name: str) -> None:
         _report(path, name)
     match point.action:
         case Action.KILL:
-            os.kill(os.getpid(), signal.SIGKILL)
+            os.kill(os.getpid(), _SIGKILL)
         case Action.EIO:
             raise OSError(errno.EIO, f"failpoint {name}")
         case Action.ENOSPC:
@@ -190,7 +190,7 @@ def _act(name: str) -> None:
 
 def _report(path: str, name: str) -> None:
     """Append ``name`` as one line. This is atomic even if several processes write."""
-    file = os.open(path, os.O_CREAT | os.O_WRONLY | os.O_APPEND | os.O_CLOEXEC, 0o600)
+    file = os.open(path, os.O_CREAT | os.O_WRONLY | os.O_APPEND, 0o600)
     try:
         os.write(file, f"{name}\n".encode())
     finally:
@@ -199,7 +199,7 @@ def _report(path: str, name: str) -> None:
 
 def _pause(path: str) -> None:
     """Create ``path`` to signal that the failpoint was reached, and wait until it is removed."""
-    os.close(os.open(path, os.O_CREAT | os.O_WRONLY | os.O_CLOEXEC, 0o600))
+    os.close(os.open(path, os.O_CREAT | os.O_WRONLY, 0o600))
     while os.path.exists(path):
         time.sleep(_PAUSE_POLL_S)
 

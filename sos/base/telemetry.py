@@ -251,6 +251,8 @@ def make_lossy() -> None:
 
 
 def _lossy(stream: TextIO) -> TextIO:
+    if not isinstance(getattr(stream.buffer, "raw", stream.buffer), io.FileIO):
+        return stream  # A Windows console takes text, and would garble UTF-8 bytes.
     file = _LossyFile(stream.fileno(), "w", closefd=False)
     return io.TextIOWrapper(
         io.BufferedWriter(file), stream.encoding, "backslashreplace", line_buffering=True

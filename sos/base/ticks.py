@@ -3,6 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+import time
+from typing import Final
+
+# How early a timer can fire: a millisecond with uvloop, and a clock step of 16 ms on Windows.
+TIMER_RESOLUTION_S: Final = max(0.002, time.get_clock_info("monotonic").resolution)
 
 
 def until_tick_s(period_s: float, *, at_least_s: float = 0.01) -> float:
@@ -10,6 +15,7 @@ def until_tick_s(period_s: float, *, at_least_s: float = 0.01) -> float:
 
     A multiple within ``at_least_s`` is skipped, because a timer can fire slightly early.
     """
+    at_least_s = max(at_least_s, TIMER_RESOLUTION_S)
     if period_s <= at_least_s:
         return period_s
     earliest_s = asyncio.get_running_loop().time() + at_least_s

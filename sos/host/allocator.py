@@ -33,6 +33,7 @@ def fill_heap_gaps() -> None:
 
     Otherwise each fork would allocate from them, and copy a shared page for a few bytes.
     """
-    malloc = ctypes.CDLL(None).malloc
-    for _ in range(_GAP_CHUNKS):
-        malloc(_SMALLEST_CHUNK_BYTES)
+    if sys.platform == "linux":
+        malloc = ctypes.CDLL(None).malloc
+        for _ in range(_GAP_CHUNKS):
+            malloc(_SMALLEST_CHUNK_BYTES)

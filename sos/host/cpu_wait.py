@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import sys
 from contextlib import suppress
 from typing import Final
 
@@ -26,7 +27,9 @@ def waited_s() -> float | None:
 
 
 def track_slowdown() -> None:
-    """Keep ``slowdown`` up to date for as long as the running loop runs."""
+    """Keep ``slowdown`` up to date for as long as the running loop runs. Only Linux reports it."""
+    if sys.platform != "linux":
+        return
     loop = asyncio.get_running_loop()
 
     def sample(since_s: float, before_s: float | None) -> None:

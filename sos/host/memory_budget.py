@@ -5,7 +5,6 @@ The budgets let a small machine reject requests before it runs out of memory.
 
 from __future__ import annotations
 
-import os
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Final
@@ -13,6 +12,7 @@ from typing import Final
 from sos.base.errors import QueueFull
 from sos.base.limits import MIB, READ_AHEAD_BYTES_MAX, STREAMED_BYTES_MAX
 from sos.base.values import value
+from sos.host.resources import physical_memory_bytes
 
 # The idle size of the supervisor, the core and the admin process together, and of each gateway.
 _CORE_BYTES: Final = 80 * MIB
@@ -92,7 +92,7 @@ def gateways_for(memory_bytes: int, cores: int) -> int:
 
 def memory_bytes(groups: str = _GROUPS, own_groups: str = "/proc/self/cgroup") -> int:
     """Return the machine's memory, or the lowest limit of this process's control groups."""
-    limits = [os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")]
+    limits = [physical_memory_bytes()]
     try:
         with open(own_groups) as file:
             lines = file.read().splitlines()

@@ -10,7 +10,10 @@ from __future__ import annotations
 import asyncio
 import ctypes
 import gc
+import mmap
 import os
+import struct
+import sys
 import time
 from collections.abc import Callable
 from contextlib import suppress
@@ -23,7 +26,8 @@ TRIM_INTERVAL_S: Final = 15.0  # Trimming blocks the event loop for a millisecon
 _SHORT_TRIM_INTERVAL_S: Final = (
     1.0  # With a garbage collection, trimming takes tens of milliseconds.
 )
-_PAGE_BYTES: Final = os.sysconf("SC_PAGE_SIZE")
+_WINDOWS_USAGE: Final = struct.Struct("8x8N")  # PROCESS_MEMORY_COUNTERS
+_MACOS_USAGE: Final = struct.Struct("=72xQ16x")  # rusage_info_v0.ri_phys_footprint
 
 
 class MemoryMonitor:
@@ -35,15 +39,19 @@ class MemoryMonitor:
     def __init__(self, short_at_bytes: int, forget: Callable[[], None]) -> None:
         self._short_at_bytes = short_at_bytes
         self._forget = forget
-        # Only glibc has this function.
-        self._trim = getattr(ctypes.CDLL(None), "malloc_trim", None)
-        # The file stays open, because descriptors may run out together with memory.
-        self._figures = os.open("/proc/self/statm", os.O_RDONLY | os.O_CLOEXEC)
+        self._trim: Callable[[ctypes.c_size_t], int] | None = None
+        if sys.platform == "linux":
+            self._trim = getattr(ctypes.CDLL(None), "malloc_trim", None)  # Only glibc has it.
+            # The file stays open, because descriptors may run out together with memory.
+            self._figures = os.open("/proc/self/statm", os.O_RDONLY | os.O_CLOEXEC)
+        elif sys.platform == "darwin":
+            self._read_usage = getattr(ctypes.CDLL(None), "proc_pid_rusage", None)
         self._collected_at = -inf
         self._last_bytes = 0
 
     def close(self) -> None:
-        os.close(self._figures)
+        if sys.platform == "linux":
+            os.close(self._figures)
 
     async def trim_periodically(self) -> None:
         """Trim the heap periodically until cancelled."""
@@ -75,7 +83,18 @@ class MemoryMonitor:
 
         See proc_pid_statm(5).
         """
-        with suppress(OSError):  # If the kernel lacks memory for this read, use the last value.
-            _, resident, of_files, *_ = os.pread(self._figures, 128, 0).split()
-            self._last_bytes = (int(resident) - int(of_files)) * _PAGE_BYTES
+        if sys.platform == "linux":
+            with suppress(OSError):  # If the kernel lacks memory for this read, use the last value.
+                _, resident, of_files, *_ = os.pread(self._figures, 128, 0).split()
+                self._last_bytes = (int(resident) - int(of_files)) * mmap.PAGESIZE
+        elif sys.platform == "win32":
+            usage = ctypes.create_string_buffer(_WINDOWS_USAGE.size)
+            this_process = ctypes.c_void_p(-1)
+            ctypes.windll.kernel32.K32GetProcessMemoryInfo(this_process, usage, len(usage))
+            _, resident, *_, private, _ = _WINDOWS_USAGE.unpack(usage)
+            self._last_bytes = min(resident, private)
+        elif sys.platform == "darwin" and self._read_usage is not None:
+            usage = ctypes.create_string_buffer(_MACOS_USAGE.size)
+            self._read_usage(os.getpid(), 0, usage)
+            (self._last_bytes,) = _MACOS_USAGE.unpack(usage)
         return self._last_bytes

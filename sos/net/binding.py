@@ -7,6 +7,7 @@ import ipaddress
 import itertools
 import signal
 import socket
+import sys
 import time
 from collections.abc import Callable
 from contextlib import ExitStack
@@ -133,9 +134,13 @@ def open_listener(
         family, local = socket.AF_INET6, ("::", address.port)
     try:
         with ExitStack() as on_failure:
-            listener = on_failure.enter_context(socket.socket(family, socket.SOCK_STREAM))
-            # Allow binding while old connections are in TIME_WAIT.
-            listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+            # The standard loop sets TCP_NODELAY only on sockets that name their protocol.
+            listener = socket.socket(family, socket.SOCK_STREAM, socket.IPPROTO_TCP)
+            on_failure.enter_context(listener)
+            if sys.platform == "win32":  # SO_REUSEADDR would take a port that is in use.
+                listener.setsockopt(socket.SOL_SOCKET, socket.SO_EXCLUSIVEADDRUSE, 1)
+            else:  # Allow binding while old connections are in TIME_WAIT.
+                listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
             if is_dual_stack:
                 listener.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 0)
             _bind(listener, local, patience_s)

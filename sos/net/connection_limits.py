@@ -5,21 +5,17 @@ A flood of unauthenticated connections must not prevent cluster members from con
 
 from __future__ import annotations
 
-import resource
 from collections.abc import Callable, Collection
 from typing import TypeVar
+
+from sos.host.resources import open_files_max
 
 T = TypeVar("T")
 
 
-def descriptors_max() -> int:
-    """The current descriptor limit. It is not cached, because it can change at run time."""
-    return resource.getrlimit(resource.RLIMIT_NOFILE)[0]
-
-
 def connection_limit(most: int, *, share: int) -> int:
     """The connection limit: ``most``, or 1/``share`` of the descriptor limit if that is lower."""
-    return max(min(most, descriptors_max() // share), 1)
+    return max(min(most, open_files_max() // share), 1)
 
 
 def choose_evictions(

@@ -17,6 +17,7 @@ from sos.base.telemetry import log
 
 _ACCEPTS_PER_TURN: Final = 64
 _PAUSE_S: Final = 0.1
+# Python gives Winsock's errors the numbers in ``errno``, so these hold on Windows too.
 _SHORTAGE_ERRNOS: Final = frozenset({*SHORTAGE_ERRNOS, errno.ENOBUFS})
 
 

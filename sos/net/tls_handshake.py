@@ -8,10 +8,10 @@ the first request could be rejected.
 from __future__ import annotations
 
 import asyncio
+import sys
+from asyncio import sslproto
 from functools import partial
 from typing import TYPE_CHECKING, Final, cast
-
-from uvloop.loop import SSLProtocol  # type: ignore[attr-defined]
 
 from sos.base.limits import BODY_S_MAX, HEADERS_S_MAX, KIB
 
@@ -25,17 +25,31 @@ _SMALL_READ_BYTES: Final = 8 * KIB  # enough for most heads, together with a sma
 _HANDSHAKE_BYTES_MAX: Final = 16 * KIB
 
 
+class StandardTls(sslproto.SSLProtocol):
+    """The standard loop's TLS, which allocates ``max_size`` even for a silent client."""
+
+    max_size = 16 * KIB
+
+
+if sys.platform == "win32":
+    SSLProtocol = StandardTls
+else:
+    from uvloop.loop import SSLProtocol  # type: ignore[attr-defined]
+
+
 async def accept_tls(
     sock: socket.socket,
     context: ssl.SSLContext,
     protocol: asyncio.Protocol,
     wants_body: Callable[[], bool],
     on_read: Callable[[int], None],
-) -> None:
+) -> asyncio.Transport:
     """Run the server's handshake on ``sock``, like ``connect_accepted_socket`` with ``ssl``.
 
     ``on_read`` receives the size of each read during the handshake. Reads are small unless
-    ``wants_body`` returns True. Raises: OSError, also for a TLS error or a handshake timeout.
+    ``wants_body`` returns True. The result is the transport below TLS.
+
+    Raises: OSError, also for a TLS error or a handshake timeout.
     """
     loop = asyncio.get_running_loop()
     handshake = loop.create_future()
@@ -62,6 +76,7 @@ async def accept_tls(
     except BaseException:
         transport.abort()
         raise
+    return transport
 
 
 class _BoundedReader(asyncio.BufferedProtocol):

@@ -20,6 +20,7 @@ from typing import Any, Final, cast
 
 from sos.base.limits import KIB, MIB
 from sos.net.local_ports import is_same_user
+from sos.net.tcp import is_unix
 from sos.peer.credentials import NodeCredentials
 from sos.peer.key_proof import NO_PROOF, PROOF_BYTES, first_certificate, key_proof
 from sos.peer.refusals import HandshakeFailed, RefusalCode
@@ -115,7 +116,7 @@ class PeerStream(asyncio.BufferedProtocol, asyncio.Transport):
         # uvloop's transports are not subclasses of asyncio's.
         self._socket = cast(asyncio.Transport, transport)
         sock = transport.get_extra_info("socket")
-        self.is_local = getattr(sock, "family", None) == socket.AF_UNIX
+        self.is_local = is_unix(sock)
         if self._is_closed or (self.is_local and not is_same_user(sock)):
             self.abort()
             return

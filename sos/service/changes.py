@@ -8,9 +8,10 @@ event also shows every earlier revocation.
 from __future__ import annotations
 
 import asyncio
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
 from sos.base.errors import OutcomeUnknown, Unavailable
+from sos.base.ticks import TIMER_RESOLUTION_S
 from sos.base.values import value
 from sos.catalog.rules.feed.feed_state import feed_setting
 from sos.catalog.schema.feed.changes import LEASE_RENEWAL_S, LEASE_S, RenewFeedLease
@@ -26,8 +27,6 @@ if TYPE_CHECKING:
     from sos.catalog.store.changes import ChangePage
     from sos.catalog.store.views import View
     from sos.service.session import CatalogSession, SessionFactory
-
-_TIMER_RESOLUTION_S: Final = 0.002  # The timers of uvloop can fire a millisecond early.
 
 
 @value()
@@ -97,7 +96,7 @@ class ChangeService:
             page = await session.read_again(reader)
             if isinstance(page, Rejection) or page.changes.entries:
                 return page
-            if interrupt.done() or loop.time() >= deadline_s - _TIMER_RESOLUTION_S:
+            if interrupt.done() or loop.time() >= deadline_s - TIMER_RESOLUTION_S:
                 return page
             previous = page
 

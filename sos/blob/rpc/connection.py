@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import asyncio
 import socket
-import sys
 from collections import deque
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import asynccontextmanager, suppress
@@ -20,6 +19,7 @@ from sos.base.slowdown import stretched_timeout
 from sos.blob.rpc.errors import PeerUnreachable
 from sos.blob.rpc.messages import CRC, FRAME_KINDS, HEAD_BYTES_MAX, Frame, encode_end, length_max
 from sos.blob.store.buffers import aligned_buffer
+from sos.net.tcp import TCP_KEEPIDLE
 from sos.peer.compat import blob as released
 from sos.peer.credentials import NodeCredentials
 from sos.peer.frames import FRAME_HEAD, FrameError, FrameReader, encode_frame
@@ -39,15 +39,11 @@ _RECEIVED_BYTES_MAX: Final = 2 * MIB  # Reading pauses above this, and TCP slows
 _SENDING_BYTES_MAX: Final = 1 * MIB
 _MOVING_BYTES_MIN: Final = 32 * KIB  # A body that advances by less than this counts as stalled.
 _POLL_S: Final = 1.0
-if sys.platform == "darwin":  # The command line imports this module on macOS.
-    _TCP_KEEPIDLE: Final = socket.TCP_KEEPALIVE
-else:
-    _TCP_KEEPIDLE: Final = socket.TCP_KEEPIDLE
 # TCP keepalive (RFC 9293 section 3.8.4). A side that only waits for a response would otherwise
 # never notice that its peer lost power, even after the peer has rebooted. A probe is sent every 5
 # s, and the connection ends after a minute without a reply.
 _SOCKET_OPTIONS: Final = (
-    (socket.IPPROTO_TCP, _TCP_KEEPIDLE, 5),
+    (socket.IPPROTO_TCP, TCP_KEEPIDLE, 5),
     (socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, 5),
     (socket.IPPROTO_TCP, socket.TCP_KEEPCNT, 12),
     (socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1),

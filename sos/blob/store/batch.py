@@ -6,9 +6,7 @@ a batch of resync, so that job yields the CPU after each step and leaves nothing
 
 from __future__ import annotations
 
-import ctypes
 import errno
-import os
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager, suppress
 from time import perf_counter
@@ -28,10 +26,8 @@ from sos.blob.store.reader import read_pooled
 from sos.blob.store.writer import DirectDisk, Spool, StoredBlob, write_error
 from sos.catalog.schema.model import BlobId
 from sos.host.disk_interface import Disk, File
+from sos.host.scheduling import sched_yield, set_batch_scheduling
 
-# This goes through the C library because ``os.sched_yield`` holds the GIL in Python 3.11. A thread
-# with a low nice priority would also hold the GIL while it waits for a core.
-sched_yield: Final = ctypes.CDLL(None).sched_yield
 # The total time that one job may yield. Without a bound, resync runs at a fifth of its speed on a
 # machine whose cores are saturated.
 _YIELDED_S_MAX: Final = 0.025
@@ -224,10 +220,7 @@ class BackgroundJob:
         self._is_yielding = False
 
     def __enter__(self) -> Self:
-        with suppress(OSError):
-            if os.sched_getscheduler(0) == os.SCHED_OTHER:
-                os.sched_setscheduler(0, os.SCHED_BATCH, os.sched_param(0))
-                self._is_yielding = True
+        self._is_yielding = set_batch_scheduling(is_on=True)
         return self
 
     def __exit__(self, *_: object) -> None:
@@ -245,5 +238,4 @@ class BackgroundJob:
     def _stop(self) -> None:
         if self._is_yielding:
             self._is_yielding = False
-            with suppress(OSError):
-                os.sched_setscheduler(0, os.SCHED_OTHER, os.sched_param(0))
+            set_batch_scheduling(is_on=False)

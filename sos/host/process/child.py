@@ -13,9 +13,13 @@ import os
 import runpy
 import signal
 import sys
+import threading
+import time
 from typing import Final
 
 _PR_SET_PDEATHSIG: Final = 1
+_SYNCHRONIZE: Final = 0x0010_0000
+_PARENT_POLL_S: Final = 0.1
 _EXIT_ORPHAN: Final = 71  # The parent is gone, so no process reads this code.
 
 
@@ -24,13 +28,28 @@ def die_with_parent(parent: int) -> None:
 
     The signal fires when the *thread* that started this process exits, so supervisors start
     children only from their main thread. If the parent has died already, this process exits at
-    once.
+    once. Other systems than Linux have no such signal, so a thread waits for the parent there.
     """
+    if sys.platform != "linux":
+        threading.Thread(target=_exit_after, args=(parent,), daemon=True).start()
+        return
     libc = ctypes.CDLL(None, use_errno=True)
     if libc.prctl(_PR_SET_PDEATHSIG, signal.SIGKILL, 0, 0, 0) != 0:
         raise OSError(ctypes.get_errno(), "prctl(PR_SET_PDEATHSIG) failed")
     if os.getppid() != parent:
         raise SystemExit(_EXIT_ORPHAN)
+
+
+def _exit_after(parent: int) -> None:
+    if sys.platform == "win32":
+        # ``getppid`` never changes here, and in a virtual environment it names a launcher.
+        kernel = ctypes.WinDLL("kernel32")
+        if handle := kernel.OpenProcess(_SYNCHRONIZE, 0, parent):
+            kernel.WaitForSingleObject(ctypes.c_void_p(handle), -1)
+    else:
+        while os.getppid() == parent:
+            time.sleep(_PARENT_POLL_S)
+    os._exit(_EXIT_ORPHAN)
 
 
 def child_command(module: str, *arguments: str) -> list[str]:

@@ -78,8 +78,8 @@ class Forked:
 
 
 def can_fork() -> bool:
-    """Whether this process has one thread. Locks held by others would never unlock in a fork."""
-    return threading.active_count() == 1
+    """Whether this is Linux, with one thread. Locks of others would never unlock in a fork."""
+    return sys.platform == "linux" and threading.active_count() == 1
 
 
 def fork_main(

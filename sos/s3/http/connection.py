@@ -13,16 +13,12 @@ The connection guarantees the following:
 from __future__ import annotations
 
 import asyncio
-import fcntl
-import os
 import re
-import socket
-import sys
-from termios import FIONREAD, TIOCOUTQ
 from typing import TYPE_CHECKING, Final, Protocol, cast
 
 from sos.base.limits import HEADERS_S_MAX, KIB
-from sos.s3.http.delivery import DeliveryPeriod
+from sos.net import tcp
+from sos.s3.http.delivery import DeliveryPeriod, Progress
 from sos.s3.http.parser import HEAD_BYTES_MAX, WireError, WireHead, cannot_be_head, parse_head
 from sos.s3.http.request_body import BodyTruncated, ClientGone, ClientTimeout, RequestBody
 
@@ -40,7 +36,13 @@ _HELD_BYTES_MAX: Final = 20 * KIB  # a response with an inline body
 _TLS_RECORD_BYTES: Final = 16 * KIB  # RFC 8446, 5.1
 _TLS_AHEAD_BYTES: Final = 4 * KIB  # TLS reads ahead this much, plus one read, while paused
 _BLANK_LINES: Final = re.compile(rb"(?:\r\n)++")  # ignored before a request (RFC 9112, 2.2)
-_TCP_NOTSENT_LOWAT: Final = 25  # linux/tcp.h; the `socket` of conda's Python lacks the name
+
+
+def half_close(transport: asyncio.Transport) -> None:
+    try:
+        transport.write_eof()
+    except OSError:  # The standard loop raises if the client has reset the connection.
+        transport.abort()
 
 
 class RequestHandler(Protocol):
@@ -78,6 +80,7 @@ class Connection(asyncio.Protocol):
         "_waiter",
         "_writable",
         "address",
+        "below_tls",
         "deadline",
         "handler",
         "is_private",
@@ -100,6 +103,7 @@ class Connection(asyncio.Protocol):
         self.is_private = False  # on the node's Unix socket, whose peer is a trusted proxy
         self.scheme = "http"
         self.tls_version = ""  # as in "1.3"; empty without TLS
+        self.below_tls: asyncio.Transport | None = None  # TLS does not report this buffer
         self.written_bytes = 0
         self._on_close = on_close
         self._transport: asyncio.Transport | None = None
@@ -193,7 +197,7 @@ class Connection(asyncio.Protocol):
 
         Their buffers, about 1 MiB, would otherwise stay allocated until the cycle collector runs.
         """
-        self._transport = self._body = None
+        self._transport = self.below_tls = self._body = None
 
     def pause_writing(self) -> None:
         if self._writable is None:
@@ -283,8 +287,19 @@ class Connection(asyncio.Protocol):
             raise ClientGone
 
     def _watch_delivery(self, transport: asyncio.Transport, now: float) -> None:
-        self._delivery = DeliveryPeriod(transport)
+        self._delivery = DeliveryPeriod(self._progress(transport))
         self.deadline = now + self._delivery.length_s
+
+    def _progress(self, transport: asyncio.Transport) -> Progress:
+        raw = transport.get_extra_info("socket")
+        delivered_bytes = 0 if raw is None else tcp.acknowledged_bytes(raw)
+        if delivered_bytes is None:  # The closest figure is what the kernel has taken.
+            delivered_bytes = self.written_bytes - self._queued_bytes(transport)
+        return Progress(delivered_bytes, transport.get_write_buffer_size())
+
+    def _queued_bytes(self, transport: asyncio.Transport) -> int:
+        below_bytes = 0 if self.below_tls is None else self.below_tls.get_write_buffer_size()
+        return transport.get_write_buffer_size() + below_bytes
 
     async def drain_within(self, seconds: float) -> bool:
         """Like ``drain``, but return False if ``seconds`` pass first. Raises: ClientGone."""
@@ -308,7 +323,7 @@ class Connection(asyncio.Protocol):
         """Limit the unsent bytes in the kernel. 0 restores the default, which may be megabytes."""
         raw = None if self._transport is None else self._transport.get_extra_info("socket")
         if raw is not None and not self._lost and not self.is_private:
-            raw.setsockopt(socket.IPPROTO_TCP, _TCP_NOTSENT_LOWAT, bytes_max)
+            tcp.limit_unsent(raw, bytes_max)
 
     def abort(self) -> None:
         """Reset the connection, so that the client cannot take a partial response for a whole
@@ -332,7 +347,7 @@ class Connection(asyncio.Protocol):
             return 0
         if (raw := transport.get_extra_info("socket")) is None:
             return 0
-        return int.from_bytes(fcntl.ioctl(raw.fileno(), FIONREAD, bytes(4)), sys.byteorder)
+        return tcp.unread_bytes(raw)
 
     def receive_into(self, space: memoryview) -> int:
         """Read from the socket without the transport's copies, and return the count.
@@ -342,7 +357,7 @@ class Connection(asyncio.Protocol):
         assert self._transport is not None
         self._pause_reading()
         try:
-            return os.readv(self._transport.get_extra_info("socket").fileno(), (space,))
+            return tcp.receive_into(self._transport.get_extra_info("socket"), space)
         except OSError:
             self.abort()
             return 0
@@ -359,7 +374,9 @@ class Connection(asyncio.Protocol):
         """Handle an expired deadline: the client is too slow to send or to receive."""
         transport = self._transport
         if transport is not None and (self._writable is not None or transport.is_closing()):
-            if self._delivery is not None and self._delivery.made_progress(transport):
+            if self._delivery is not None and self._delivery.made_progress(
+                self._progress(transport)
+            ):
                 self._watch_delivery(transport, now)
             else:
                 self.abort()
@@ -387,12 +404,10 @@ class Connection(asyncio.Protocol):
             return False
         if self._waiter is None or self._head_started:
             return False
-        if now - (deadline - KEEP_ALIVE_S_MAX) < _IDLE_AFTER_S or transport.get_write_buffer_size():
+        if now - (deadline - KEEP_ALIVE_S_MAX) < _IDLE_AFTER_S or self._queued_bytes(transport):
             return False
-        # A TLS transport does not report the buffer below it. That buffer holds bytes only while
-        # the kernel's send queue does, so check the queue (tcp(7), SIOCOUTQ).
         raw = transport.get_extra_info("socket")
-        return raw is not None and not any(fcntl.ioctl(raw.fileno(), TIOCOUTQ, bytes(4)))
+        return raw is not None and not tcp.has_unsent(raw)
 
     @property
     def is_reading_head(self) -> bool:
@@ -513,7 +528,7 @@ class Connection(asyncio.Protocol):
             self._lingering = True
             self._pending.clear()
             self._resume_reading()
-            transport.write_eof()
+            half_close(transport)
             self.deadline = self.loop.time() + LINGER_S_MAX
         else:
             self._close_when_sent(transport)

@@ -9,11 +9,12 @@ from typing import TYPE_CHECKING, Any, Final, cast
 from sos.base.limits import DRAIN_S_MAX, FEED_WAITERS_MAX, GIB, KIB, LISTEN_BACKLOG
 from sos.base.telemetry import log
 from sos.base.ticks import until_tick_s
-from sos.net.connection_limits import connection_limit, descriptors_max
+from sos.host.resources import open_files_max
+from sos.net.connection_limits import connection_limit
 from sos.net.listener import Listener, adopt
 from sos.net.tls_handshake import accept_tls
 from sos.s3.errors import SlowDown
-from sos.s3.http.connection import LINGER_S_MAX, Connection
+from sos.s3.http.connection import LINGER_S_MAX, Connection, half_close
 from sos.s3.http.parser import render_head
 from sos.s3.http.unauthenticated import UnauthenticatedConnections
 from sos.s3.protocol.xml import DECLARATION, element
@@ -114,7 +115,7 @@ class _Refusal(asyncio.Protocol):
         self._others.add(self)
         transport.write(_overload_response())
         if transport.can_write_eof():  # half-close, so that the client can read the response
-            transport.write_eof()
+            half_close(transport)
             asyncio.get_running_loop().call_later(LINGER_S_MAX, transport.close)
         else:
             transport.close()
@@ -267,7 +268,7 @@ class HttpServer:
         try:
             self._unauthenticated.add_handshake(client, client.loop.time())
             on_read = partial(self._unauthenticated.note_received, client)
-            await accept_tls(sock, tls, client, client.wants_body, on_read)
+            client.below_tls = await accept_tls(sock, tls, client, client.wants_body, on_read)
         finally:
             # A cancelled task refers to this frame, and the cycle would keep the TLS buffers alive.
             client.handshake = None
@@ -320,7 +321,7 @@ class HttpServer:
         now = asyncio.get_running_loop().time()
         if now - self._limit_logged_s >= _LOG_S:
             self._limit_logged_s = now
-            log.warning("s3.crowded", connections=connections, descriptors_max=descriptors_max())
+            log.warning("s3.crowded", connections=connections, descriptors_max=open_files_max())
         if not self._unauthenticated.exceed_share_of(most):
             return False
         self._unauthenticated.evict_oldest()

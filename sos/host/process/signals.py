@@ -1,0 +1,54 @@
+"""The signals that stop a process, and the exit codes of a process that crashed or was killed."""
+
+from __future__ import annotations
+
+import asyncio
+import signal
+import sys
+from collections.abc import Callable
+from typing import Final
+
+_NTSTATUS_ERROR: Final = 0xC000_0000  # An unhandled exception exits with its status.
+_NTSTATUS_CONTROL_C: Final = 0xC000_013A
+_NTSTATUS_END: Final = 0xD000_0000
+
+if sys.platform == "win32":
+    STOP_SIGNALS: Final = (signal.SIGINT, signal.SIGTERM, signal.SIGBREAK)
+else:
+    STOP_SIGNALS: Final = (signal.SIGINT, signal.SIGTERM)
+
+
+def on_stop_signal(callback: Callable[[int], object], *, hangup: bool = False) -> None:
+    """Have the running loop call ``callback`` with the number of each stop signal.
+
+    ``hangup`` adds the closing of the terminal, except under nohup.
+    """
+    loop = asyncio.get_running_loop()
+    if sys.platform == "win32":
+
+        def forward(number: int, _frame: object) -> None:
+            if loop.is_closed():
+                raise KeyboardInterrupt
+            loop.call_soon_threadsafe(callback, number)
+
+        for number in STOP_SIGNALS:
+            signal.signal(number, forward)
+    else:
+        for number in STOP_SIGNALS:
+            loop.add_signal_handler(number, callback, number)
+        if hangup and signal.getsignal(signal.SIGHUP) is not signal.SIG_IGN:
+            loop.add_signal_handler(signal.SIGHUP, callback, signal.SIGHUP)
+
+
+def is_crash(exit_code: int) -> bool:
+    """Whether a child ended by an invalid memory access or by ``abort``."""
+    if sys.platform == "win32":
+        return _NTSTATUS_ERROR <= exit_code < _NTSTATUS_END and exit_code != _NTSTATUS_CONTROL_C
+    return -exit_code in (signal.SIGBUS, signal.SIGSEGV, signal.SIGABRT)
+
+
+def is_killed(exit_code: int) -> bool:
+    """Whether a child was ended from outside. Windows shows that only for Ctrl-C."""
+    if sys.platform == "win32":
+        return exit_code == _NTSTATUS_CONTROL_C
+    return exit_code == -signal.SIGKILL

@@ -1,0 +1,68 @@
+"""The socket options and probes that differ between systems.
+
+Only Linux is asked about a socket's queues. Elsewhere, callers rely on the transport's buffers.
+"""
+
+from __future__ import annotations
+
+import os
+import socket
+import struct
+import sys
+from typing import Final
+
+if sys.platform == "linux":
+    import fcntl
+    import termios
+
+if sys.platform == "darwin":
+    TCP_KEEPIDLE: Final = socket.TCP_KEEPALIVE
+else:
+    TCP_KEEPIDLE: Final = socket.TCP_KEEPIDLE
+_TCP_NOTSENT_LOWAT: Final = 25  # linux/tcp.h; the `socket` of conda's Python lacks the name
+_BYTES_ACKED: Final = struct.Struct("=120xQ")  # linux/tcp.h: tcp_info.tcpi_bytes_acked
+
+
+def is_unix(sock: socket.socket | None) -> bool:
+    return sys.platform != "win32" and getattr(sock, "family", None) == socket.AF_UNIX
+
+
+def defer_accept(listener: socket.socket, seconds: int) -> None:
+    """Have the kernel hold a new connection for up to ``seconds``, until the client sends."""
+    if sys.platform == "linux":
+        listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_DEFER_ACCEPT, seconds)
+
+
+def limit_unsent(sock: socket.socket, bytes_max: int) -> None:
+    if sys.platform == "linux":
+        sock.setsockopt(socket.IPPROTO_TCP, _TCP_NOTSENT_LOWAT, bytes_max)
+
+
+def has_unsent(sock: socket.socket) -> bool:
+    """Whether the kernel's send queue is known to hold bytes (tcp(7), SIOCOUTQ)."""
+    return sys.platform == "linux" and any(fcntl.ioctl(sock.fileno(), termios.TIOCOUTQ, bytes(4)))
+
+
+def unread_bytes(sock: socket.socket) -> int:
+    """How many bytes ``receive_into`` can take now."""
+    if sys.platform != "linux":
+        return 0
+    return int.from_bytes(fcntl.ioctl(sock.fileno(), termios.FIONREAD, bytes(4)), sys.byteorder)
+
+
+def receive_into(sock: socket.socket, space: memoryview) -> int:
+    """Read from a transport's socket, which has no ``recv_into``. Raises: OSError."""
+    if sys.platform != "linux":
+        raise AssertionError("unread_bytes reported no bytes")
+    return os.readv(sock.fileno(), (space,))
+
+
+def acknowledged_bytes(sock: socket.socket) -> int | None:
+    """The total that the peer acknowledged: 0 in some sandboxes, and None outside Linux."""
+    if sys.platform != "linux":
+        return None
+    try:
+        info = sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _BYTES_ACKED.size)
+    except (OSError, ValueError):  # ValueError: the socket is closed already
+        return 0
+    return int(_BYTES_ACKED.unpack(info)[0]) if len(info) == _BYTES_ACKED.size else 0
