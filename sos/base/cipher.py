@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import hmac
+from collections.abc import Callable
 from datetime import datetime
 from typing import Final
 
-from cryptography.exceptions import InvalidTag
+from cryptography.exceptions import InvalidTag, UnsupportedAlgorithm
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM, AESSIV, ChaCha20Poly1305
 
 __all__ = [
@@ -57,6 +58,21 @@ def certificate_hosts(pem: bytes, *, with_wildcards: bool = False) -> list[str]:
         return []
     hosts = [*names.get_values_for_type(x509.DNSName), *names.get_values_for_type(x509.IPAddress)]
     return [str(host) for host in hosts if with_wildcards or "*" not in str(host)]
+
+
+def encrypt_private_key(pem: bytes, old_password: Callable[[], str], password: bytes) -> bytes:
+    """Return the key in ``pem``, encrypted with ``password``. Raises: ValueError."""
+    from cryptography.hazmat.primitives import serialization
+
+    old = old_password().encode() if b"ENCRYPTED" in pem else None
+    try:
+        key = serialization.load_pem_private_key(pem, old)
+    except (TypeError, ValueError, UnsupportedAlgorithm) as error:
+        raise ValueError("not a PEM private key") from error
+    encryption = serialization.BestAvailableEncryption(password)
+    return key.private_bytes(
+        serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, encryption
+    )
 
 
 def is_self_signed(pem: bytes) -> bool:

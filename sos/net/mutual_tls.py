@@ -5,8 +5,8 @@ from __future__ import annotations
 import ssl
 from contextlib import suppress
 
-from sos.host.memory_file import new_memory_file
 from sos.host.user_files import clean_pem, read_file
+from sos.net.key_pair import load_key_pair
 from sos.net.tls_state import Certificates
 
 
@@ -26,11 +26,7 @@ def mutual_context(certificates: Certificates, *, is_server: bool) -> ssl.SSLCon
     if is_server:
         context.num_tickets = 0  # A resumed session would skip the certificate check.
     context.load_verify_locations(cadata=certificates.authorities.decode("ascii", "ignore"))
-    # OpenSSL loads a key only from a path, and the key must not reach a disk.
-    with open(new_memory_file("sos-pem"), "wb") as file:
-        file.write(certificates.chain + b"\n" + certificates.key)
-        file.flush()
-        context.load_cert_chain(f"/proc/self/fd/{file.fileno()}", password=_no_password)
+    load_key_pair(context, certificates.chain, certificates.key, _no_password)
     return context
 
 

@@ -5,9 +5,8 @@ from __future__ import annotations
 import asyncio
 import os
 import ssl
-import sys
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager, suppress
+from collections.abc import Callable, Sequence
+from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from typing import Final
 
@@ -16,8 +15,8 @@ from sos.base.clock import Clock
 from sos.base.errors import StartRefused
 from sos.base.telemetry import log
 from sos.base.times import format_time
-from sos.host.memory_file import new_memory_file
 from sos.host.user_files import clean_pem, read_file
+from sos.net.key_pair import load_key_pair
 
 _POLL_S: Final = 2.0  # The interval between checks of the files, which cost two stat calls.
 _RENEW_WITHIN: Final = timedelta(days=14)
@@ -37,8 +36,7 @@ def tls_context(
     context.minimum_version = ssl.TLSVersion.TLSv1_2
     context.set_alpn_protocols(["http/1.1"])
     try:
-        with _pem_path(certificate_path) as certificate, _pem_path(key_path) as key:
-            context.load_cert_chain(certificate, key, password=password or _no_password)
+        _load_files(context, certificate_path, key_path, lambda: password or _no_password())
     except (OSError, ValueError) as error:  # This includes ssl.SSLError.
         doubt = ", or the key's password is wrong" if password else ""
         raise StartRefused(
@@ -48,18 +46,15 @@ def tls_context(
     return context
 
 
-@contextmanager
-def _pem_path(path: str) -> Iterator[str]:
-    """A path at which OpenSSL finds the cleaned file. The copy of a key stays in memory."""
-    content = read_file(path)
-    cleaned = clean_pem(content)
-    if cleaned == content or sys.platform != "linux":
-        yield path
-        return
-    with open(new_memory_file("sos-pem"), "wb") as copy:
-        copy.write(cleaned)
-        copy.flush()
-        yield f"/proc/self/fd/{copy.fileno()}"
+def _load_files(
+    context: ssl.SSLContext, certificate_path: str, key_path: str, password: Callable[[], str]
+) -> None:
+    contents = (read_file(certificate_path), read_file(key_path))
+    chain, key = map(clean_pem, contents)
+    if (chain, key) == contents:
+        context.load_cert_chain(certificate_path, key_path, password)
+    else:
+        load_key_pair(context, chain, key, password)
 
 
 class Certificate:

@@ -43,11 +43,12 @@ async def accept_tls(
     protocol: asyncio.Protocol,
     wants_body: Callable[[], bool],
     on_read: Callable[[int], None],
-) -> asyncio.Transport:
+    on_transport: Callable[[asyncio.Transport], None] = lambda _: None,
+) -> None:
     """Run the server's handshake on ``sock``, like ``connect_accepted_socket`` with ``ssl``.
 
     ``on_read`` receives the size of each read during the handshake. Reads are small unless
-    ``wants_body`` returns True. The result is the transport below TLS.
+    ``wants_body`` returns True. ``on_transport`` receives the transport below TLS.
 
     Raises: OSError, also for a TLS error or a handshake timeout.
     """
@@ -71,12 +72,12 @@ async def accept_tls(
     except BaseException:
         handshake.cancel()  # even if it has already failed, or the loop would log that error
         raise
+    on_transport(transport)
     try:
         await handshake
     except BaseException:
         transport.abort()
         raise
-    return transport
 
 
 class _BoundedReader(asyncio.BufferedProtocol):

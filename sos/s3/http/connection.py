@@ -59,6 +59,7 @@ class Connection(asyncio.Protocol):
     """An HTTP/1.1 server connection. ``on_close`` is called once, after the connection is lost."""
 
     __slots__ = (
+        "_below_tls",
         "_body",
         "_can_half_close",
         "_delivery",
@@ -80,7 +81,6 @@ class Connection(asyncio.Protocol):
         "_waiter",
         "_writable",
         "address",
-        "below_tls",
         "deadline",
         "handler",
         "is_private",
@@ -103,7 +103,7 @@ class Connection(asyncio.Protocol):
         self.is_private = False  # on the node's Unix socket, whose peer is a trusted proxy
         self.scheme = "http"
         self.tls_version = ""  # as in "1.3"; empty without TLS
-        self.below_tls: asyncio.Transport | None = None  # TLS does not report this buffer
+        self._below_tls: asyncio.Transport | None = None
         self.written_bytes = 0
         self._on_close = on_close
         self._transport: asyncio.Transport | None = None
@@ -197,7 +197,7 @@ class Connection(asyncio.Protocol):
 
         Their buffers, about 1 MiB, would otherwise stay allocated until the cycle collector runs.
         """
-        self._transport = self.below_tls = self._body = None
+        self._transport = self._below_tls = self._body = None
 
     def pause_writing(self) -> None:
         if self._writable is None:
@@ -298,7 +298,7 @@ class Connection(asyncio.Protocol):
         return Progress(delivered_bytes, transport.get_write_buffer_size())
 
     def _queued_bytes(self, transport: asyncio.Transport) -> int:
-        below_bytes = 0 if self.below_tls is None else self.below_tls.get_write_buffer_size()
+        below_bytes = 0 if self._below_tls is None else self._below_tls.get_write_buffer_size()
         return transport.get_write_buffer_size() + below_bytes
 
     async def drain_within(self, seconds: float) -> bool:
@@ -363,6 +363,10 @@ class Connection(asyncio.Protocol):
             return 0
 
     # --- called by the server ---------------------------------------------------------------------
+    def set_below_tls(self, transport: asyncio.Transport) -> None:
+        """Name the socket's transport, whose buffer a TLS transport does not report."""
+        self._below_tls = transport
+
     def wants_body(self) -> bool:
         """Whether the next bytes belong to a body that the handler is reading without
         throttling.

@@ -268,7 +268,7 @@ class HttpServer:
         try:
             self._unauthenticated.add_handshake(client, client.loop.time())
             on_read = partial(self._unauthenticated.note_received, client)
-            client.below_tls = await accept_tls(sock, tls, client, client.wants_body, on_read)
+            await accept_tls(sock, tls, client, client.wants_body, on_read, client.set_below_tls)
         finally:
             # A cancelled task refers to this frame, and the cycle would keep the TLS buffers alive.
             client.handshake = None
