@@ -8,6 +8,7 @@ corrupt tree, so it then finds the keys in between too.
 from __future__ import annotations
 
 import os
+import sys
 from collections import deque
 from collections.abc import Sequence
 from itertools import islice
@@ -22,6 +23,8 @@ from sos.catalog.store.environment import begin, checked_copy
 from sos.catalog.store.scans import sum_ordered_rows
 from sos.catalog.store.views import View
 from sos.host.process.child import die_with_parent
+
+assert sys.platform == "linux"
 
 LEAVES_PER_CHILD: Final = 8192
 _SUM_BYTES: Final = 16  # A pipe transfers this much atomically.

@@ -1,6 +1,7 @@
 """Checks a catalog in a child process: ``python -m sos.catalog.integrity.probe``.
 
     DIR             the startup check, before the core opens the catalog
+    --start DIR 0|1 the same, printing ``probe_outcome``; 1 if the node will serve
     --copy FILE     every record of a snapshot from another node
     --running DIR   every record of a catalog that its core is writing
 
@@ -15,17 +16,25 @@ reads the first row of each table.
 
 from __future__ import annotations
 
-import os
 import sys
 from contextlib import closing
 from pathlib import Path
 from typing import Final
 
-from sos.base.errors import EXIT_DAMAGE, EXIT_SHORT, Corruption, CorruptRow, NewerFormat, Shortage
+from sos.base.errors import (
+    EXIT_DAMAGE,
+    EXIT_DISK,
+    EXIT_SHORT,
+    Corruption,
+    CorruptRow,
+    NewerFormat,
+    Shortage,
+    Unavailable,
+    is_shortage,
+)
 from sos.base.limits import MIB
 from sos.catalog.integrity import check_markers
 from sos.catalog.integrity.free_pages import check_pages
-from sos.catalog.integrity.parallel_scan import scan_in_parallel
 from sos.catalog.schema import keys
 from sos.catalog.schema.model import NodeId
 from sos.catalog.store.catalog_store import (
@@ -49,6 +58,8 @@ from sos.catalog.store.seek import is_inline_body
 from sos.catalog.store.views import View
 from sos.host.anchor import anchor_to
 from sos.host.cpu_count import usable_cpus
+from sos.host.io_errors import misplaced_path_refusal
+from sos.host.scheduling import lower_priority
 
 PARALLEL_BYTES_MIN: Final = 64 * MIB  # One process scans a smaller catalog within about a second.
 _PROCESSES_MAX: Final = 4  # One process walks the pages for all, so more would gain little.
@@ -69,7 +80,9 @@ def probe(directory: str | Path, *, will_serve: bool = False) -> tuple[NodeId, .
     size_bytes = (path / DATA_FILE).stat().st_size
     is_small = size_bytes <= SCANNED_BYTES_MAX
     scanned_sum = None
-    if (is_small or is_suspect) and size_bytes >= PARALLEL_BYTES_MIN:
+    if sys.platform == "linux" and (is_small or is_suspect) and size_bytes >= PARALLEL_BYTES_MIN:
+        from sos.catalog.integrity.parallel_scan import scan_in_parallel
+
         scanned_sum = scan_in_parallel(path / DATA_FILE, min(usable_cpus(), _PROCESSES_MAX))
     try:
         environment = open_writer(path)
@@ -94,6 +107,26 @@ def probe(directory: str | Path, *, will_serve: bool = False) -> tuple[NodeId, .
         raise failed_check(error, path) from error
     check_markers.clear(Path(directory))
     return listed
+
+
+def probe_outcome(directory: str, *, will_serve: bool) -> tuple[int, bytes]:
+    """Run ``probe``. Return 0 and the members' names, or an exit code and the finding."""
+    try:
+        code, text = 0, " ".join(probe(directory, will_serve=will_serve))
+    except NewerFormat as error:
+        code, text = error.exit_code, str(error)
+    # This includes a lack of address space or reader slots.
+    except (MemoryError, Unavailable) as error:
+        code, text = EXIT_SHORT, str(error) or "there is too little memory"
+    except (Corruption, OSError, LmdbError) as error:
+        code = EXIT_DAMAGE
+        if isinstance(error, OSError) and not isinstance(error, FileNotFoundError):
+            # A full or failing disk does not imply that its data is corrupt.
+            code = EXIT_SHORT if is_shortage(error) else EXIT_DISK
+        if (refused := misplaced_path_refusal(error)) is not None:
+            code = refused.exit_code
+        text = " ".join(str(refused or error).split())
+    return code, text.encode(errors="replace")
 
 
 def _check_all(view: View, path: Path, scanned_sum: int | None, *, spares: bool = False) -> None:
@@ -140,12 +173,16 @@ def main() -> int:
     try:
         match sys.argv[1:]:
             case ["--copy", file]:
-                os.nice(10)  # A large catalog takes minutes, and client requests have priority.
+                lower_priority(10)  # A large catalog takes minutes, and clients have priority.
                 verify_snapshot(file)
             case ["--running", directory, *descriptors]:
                 for descriptor in descriptors:
                     anchor_to(directory, int(descriptor))
                 check_running(Path(directory))
+            case ["--start", directory, serves]:
+                code, answer = probe_outcome(directory, will_serve=serves == "1")
+                sys.stdout.buffer.write(answer)
+                return code
             case [directory]:
                 probe(directory)
             case _:

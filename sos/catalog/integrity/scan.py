@@ -13,6 +13,8 @@ from typing import Final
 
 from sos.base.errors import EXIT_DAMAGE, Corruption, Unavailable
 from sos.host.anchor import anchored
+from sos.host.files import open_directory
+from sos.host.platform import can_supervise
 from sos.host.process.child import child_command
 from sos.host.process.signals import is_crash
 
@@ -29,8 +31,11 @@ async def scan_running(directory: Path) -> None:
 
     Raises: Corruption; Unavailable if the check was inconclusive.
     """
+    if not can_supervise():  # Only Linux anchors its paths.
+        await _scan("--running", directory)
+        return
     try:
-        descriptor = os.open(anchored(directory), os.O_PATH)  # A reader writes to the lock file.
+        descriptor = open_directory(anchored(directory))  # A reader writes to the lock file.
     except OSError as error:
         raise Unavailable(f"cannot check {directory}: {error.strerror}") from error
     try:
@@ -42,20 +47,21 @@ async def scan_running(directory: Path) -> None:
 async def _scan(kind: str, path: Path, *descriptors: int) -> None:
     command = child_command("sos.catalog.integrity.probe", kind, str(path), *map(str, descriptors))
     try:
-        child = await asyncio.create_subprocess_exec(
-            *command, stdin=subprocess.DEVNULL, stderr=subprocess.PIPE, pass_fds=descriptors
+        # The event loop of Windows cannot wait for a process, so a thread does.
+        child = subprocess.Popen(  # noqa: S603, ASYNC220 - our own interpreter
+            command, stdin=subprocess.DEVNULL, stderr=subprocess.PIPE, pass_fds=descriptors
         )
     except OSError as error:
         raise Unavailable(f"cannot start a process to check {path}: {error}") from error
     try:
         async with asyncio.timeout(_SCAN_S_MAX):
-            _, reported = await child.communicate()
+            _, reported = await asyncio.to_thread(child.communicate)
     except TimeoutError as error:
         raise Unavailable(f"{path} was not checked before the timeout") from error
     finally:
         if child.returncode is None:
             child.kill()
-            await child.wait()
+            await asyncio.to_thread(child.wait)
     if child.returncode != 0:
         lines = reported.decode(errors="replace").strip().splitlines()
         why = lines[-1] if lines else f"reading {path} ended with {child.returncode}"

@@ -12,6 +12,7 @@ import ctypes
 import gc
 import importlib
 import os
+import select
 import signal
 import sys
 import threading
@@ -150,6 +151,37 @@ def fork_call(
             os._exit(code)
     signal.pthread_sigmask(signal.SIG_SETMASK, former)
     return Forked(pid)
+
+
+def forked_answer(
+    work: Callable[[], tuple[int, bytes]], *, timeout_s: float, failure_code: int
+) -> tuple[int, bytes]:
+    """Run ``work`` in a fork, and return its exit code and the first 4 KiB of its answer.
+
+    An exception gives ``failure_code``. Raises: TimeoutError, OSError.
+    """
+    if sys.platform != "linux":
+        raise AssertionError("only Linux forks")
+    parent = os.getpid()
+    reading, writing = os.pipe()
+    child = Forked(os.fork())
+    if child.pid == 0:
+        code = failure_code
+        try:
+            die_with_parent(parent)
+            code, answer = work()
+            os.write(writing, answer[: select.PIPE_BUF])
+        finally:
+            os._exit(code)
+    os.close(writing)
+    with open(reading, "rb", buffering=0) as pipe:
+        poller = select.poll()
+        poller.register(pipe, select.POLLIN)
+        if not poller.poll(timeout_s * 1000):  # An answer and the end of the pipe both count.
+            child.kill()
+            child.wait()
+            raise TimeoutError
+        return child.wait(), pipe.read(select.PIPE_BUF)
 
 
 def _become(
