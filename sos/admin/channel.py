@@ -1,6 +1,6 @@
 """The private channel that carries admin requests from the admin process to the core.
 
-Each request has its own connection to a Unix socket. A message is a u32 length and a msgpack
+Each request has its own connection to a private socket. A message is a u32 length and a msgpack
 array. Both ends run the same release. If a connection closes without a response, the outcome of
 its request is unknown.
 """
@@ -17,6 +17,7 @@ from sos.admin.messages import READ_METHODS, Request, RequestHandler, Response, 
 from sos.base.packing import PackingError, pack, unpack
 from sos.base.telemetry import log
 from sos.net.listener import Listener, adopt
+from sos.net.private_socket import PrivateAddress, connect_now
 
 _LENGTH: Final = struct.Struct(">I")
 _REQUEST_FIELDS: Final = (
@@ -36,8 +37,8 @@ _ACCEPTS_PER_TURN: Final = 8  # so that a burst of probes cannot delay a heartbe
 class ChannelClient:
     """The admin process's end of the channel."""
 
-    def __init__(self, path: str) -> None:
-        self._path = path
+    def __init__(self, address: PrivateAddress) -> None:
+        self._address = address
 
     async def send(self, request: Request) -> Response:
         """Return the core's response. Raises: ConnectionError if the outcome is unknown.
@@ -45,7 +46,7 @@ class ChannelClient:
         There is no deadline, so a probe of a stopped core gets no answer and fails.
         """
         try:
-            connected = connect_now(self._path)
+            connected = connect_now(self._address)
         except OSError as error:
             return error_response(503, f"cannot reach the core of this node: {error.strerror}")
         reader, writer = await open_stream(connected)
@@ -107,18 +108,6 @@ class ChannelServer:
                 return
             response = Response(status=500, body=b"")
         _write(writer, response.status, response.body, response.content_type)
-
-
-def connect_now(path: str) -> socket.socket:
-    """Connect without waiting. Raises: OSError, also if the backlog is full."""
-    connected = socket.socket(socket.AF_UNIX)
-    try:
-        connected.setblocking(False)
-        connected.connect(path)
-    except OSError:
-        connected.close()
-        raise
-    return connected
 
 
 async def open_stream(

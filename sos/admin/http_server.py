@@ -28,6 +28,7 @@ from sos.admin.messages import READ_METHODS, Request, RequestHandler, Response, 
 from sos.admin.tls_acceptor import TlsAcceptor
 from sos.base.limits import GIB, LISTEN_BACKLOG
 from sos.base.telemetry import log
+from sos.net.private_socket import PrivateAddress
 from sos.net.tls import Certificate
 
 _CONSOLE_PATH: Final = "/console/"
@@ -66,7 +67,7 @@ class HttpServer:
         immediate: Collection[str] = (),
         coalesced: Collection[str] = (),
         open_console: Callable[[], ConsoleApp] | None = None,
-        bulk_socket: str | None = None,
+        bulk_socket: PrivateAddress | None = None,
         certificate: Certificate | None = None,
         request_interval_s: float = _REQUEST_INTERVAL_S,
         transfer_s_max: float = _TRANSFER_S_MAX,

@@ -11,7 +11,7 @@ import click
 from click.shell_completion import CompletionItem
 
 from sos import __version__
-from sos.base.errors import ConfigProblems, SosError, StartRefused
+from sos.base.errors import ConfigProblems, SosError
 from sos.cli.options import NodeCommand, given_flags, node_options, require_linux
 from sos.cli.verbs import Verbs
 from sos.config.drive_paths import expand_paths
@@ -217,16 +217,12 @@ def serve(config_file: str | None, **flags: tuple[str, ...]) -> None:
     that file. A flag that takes true|false means true if it has no value.
     """
     load = partial(_load, config_file, flags)
+    preload(["sos.node.modes"])
+    from sos.node import modes
+
     if len(paths := expand_paths(flags["directories"])) > 1:
-        preload(["sos.node.drives.supervisor"])
-        from sos.node.drives.supervisor import serve_drives
-
-        raise SystemExit(serve_drives(paths, load))
-    config = load(*paths)
-    preload(["sos.node.supervisor"])
-    from sos.node.supervisor import serve as serve_node
-
-    raise SystemExit(serve_node(config))
+        raise SystemExit(modes.serve_drives(paths, load))
+    raise SystemExit(modes.serve(load(*paths)))
 
 
 @sos.group(cls=Verbs)
@@ -271,14 +267,11 @@ def run() -> None:
     except click.ClickException as error:
         sys.stderr.write(f"sos: {_describe_error(error)}\n")
         raise SystemExit(error.exit_code) from None
-    except StartRefused as error:
-        sys.stderr.write(f"sos: {error}\n")
-        raise SystemExit(error.exit_code) from None
     except BrokenPipeError:
         raise SystemExit(1) from None  # The reader closed the pipe, as `head` does.
     except SosError as error:
         sys.stderr.write(f"sos: {error}\n")
-        raise SystemExit(1) from None
+        raise SystemExit(error.exit_code) from None
     except OSError as error:
         what = "the output cannot be written: " if error.filename is None else ""
         sys.stderr.write(f"sos: {what}{error.strerror if what else error}\n")

@@ -40,6 +40,7 @@ from sos.config.rendering import toml_value
 from sos.config.secret_files import read_secret_file
 from sos.host.atomic_file import decode_document
 from sos.host.memory_budget import gateways_for, memory_bytes
+from sos.host.platform import can_supervise, needs_linux, needs_supervisor
 from sos.host.user_files import read_file
 from sos.net.address import ANY_HOSTS, Address, is_loopback
 
@@ -113,6 +114,9 @@ def _assemble_node(draft: Draft, *, cores: int) -> NodeConfig | None:
             "--data is missing: give the directory for this node's files, as in "
             "`sos serve ~/sos-data`"
         )
+    if problem := _choose_mode(given, has_peers=bool(join) or len(seeds) > 1):
+        problems.append(problem)
+        return None
     if draft.is_missing("node", "name"):
         try:
             name = default_name(given.get("data", ""), has_peers=bool(seeds or join))
@@ -150,6 +154,17 @@ def _assemble_node(draft: Draft, *, cores: int) -> NodeConfig | None:
         "memory_bytes": memory,
     }
     return NodeConfig(**(given | computed))
+
+
+def _choose_mode(given: dict[str, Any], *, has_peers: bool) -> str | None:
+    """Fill in the defaults that depend on ``single_process``, or return a problem."""
+    if not given.setdefault("single_process", not can_supervise()):
+        return None if can_supervise() else needs_linux("--single-process false")
+    if has_peers:
+        return needs_supervisor("a cluster")
+    if given.setdefault("gateways", 1) > 1:
+        return needs_supervisor(f"--gateways {given['gateways']}")
+    return None
 
 
 def _check_node_tls(node: NodeConfig, problems: list[str]) -> None:

@@ -112,6 +112,16 @@ class NodeConfig:
             default_text="one per usable CPU, at most 4",
         ),
     ]
+    single_process: Annotated[
+        bool,
+        Option(
+            "--single-process",
+            parsers.BOOLEAN,
+            "Run the node in one process, which needs less memory and uses one CPU. It opens no "
+            "node or blob port, so it cannot be part of a cluster or use several drives.",
+            default_text="false on Linux, else true",
+        ),
+    ] = False
     memory_bytes: Annotated[
         int,
         Option(

@@ -10,6 +10,7 @@ from aiohttp import web
 
 from sos.admin.messages import RequestHandler
 from sos.config.model import Config
+from sos.net.private_socket import PrivateAddress
 
 # The Host of requests on the private S3 socket. A single label never names a bucket, so requests
 # are path-style whatever `--s3-domain` says.
@@ -20,7 +21,7 @@ S3_HOST: Final = "localhost"
 class ConsoleBackend:
     """The console's access to its node.
 
-    - ``s3_socket`` is the path of a Unix socket on which the gateways serve S3 over plain HTTP.
+    - ``s3_socket`` is the private socket on which the gateways serve S3 over plain HTTP.
       They trust its ``X-Forwarded-For`` and ``X-Forwarded-Proto`` headers.
     - ``admin`` sends a request to the core, under the admin port's rate limit. It raises
       ConnectionError if the core does not answer, and the outcome is then unknown.
@@ -29,6 +30,6 @@ class ConsoleBackend:
     """
 
     config: Config
-    s3_socket: str
+    s3_socket: PrivateAddress
     admin: RequestHandler
     mark_authenticated: Callable[[web.BaseRequest], None] = lambda _: None

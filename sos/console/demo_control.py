@@ -61,7 +61,7 @@ async def control_node(config: Config, action: str, node: str) -> None:
 
 async def _exchange(directory: str, request: bytes) -> bytes:
     with closing(LinkAddress(directory)) as address:
-        reader, writer = await asyncio.open_unix_connection(sock=address.connect())
+        reader, writer = await asyncio.open_connection(sock=address.connect())
     with closing(writer):
         writer.write(request)
         return await reader.readline()

@@ -13,12 +13,15 @@ from dataclasses import dataclass, field
 from typing import Final
 
 import aiohttp
+from aiohttp.client_proto import ResponseHandler
 from yarl import URL
 
 from sos.base.clock import Clock
 from sos.console.backend import S3_HOST
 from sos.console.call import Caller
 from sos.console.responses import ConsoleError, NodeUnavailable
+from sos.net.listener import adopt
+from sos.net.private_socket import PrivateAddress, connect_now
 from sos.s3.auth.signer import Query, Signer, encode_query, object_path
 from sos.s3.auth.sigv4 import UNSIGNED_PAYLOAD
 
@@ -63,16 +66,29 @@ class S3Reply:
         return self
 
 
+class _PrivateConnector(aiohttp.BaseConnector):
+    def __init__(self, address: PrivateAddress) -> None:
+        # aiohttp would repeat a request that fails on a reused connection, and a streamed body
+        # cannot be repeated.
+        super().__init__(force_close=True, limit=0)
+        self._address = address
+
+    async def _create_connection(
+        self, req: object, traces: object, timeout: object
+    ) -> ResponseHandler:
+        protocol = ResponseHandler(asyncio.get_running_loop())
+        await adopt(connect_now(self._address), protocol)
+        return protocol
+
+
 class S3Client:
     """Bucket policies see the browser's address and scheme in the requests of this client."""
 
-    def __init__(self, socket_path: str, signer: Signer, clock: Clock) -> None:
+    def __init__(self, address: PrivateAddress, signer: Signer, clock: Clock) -> None:
         self._signer = signer
         self._clock = clock
         self._http = aiohttp.ClientSession(
-            # aiohttp would repeat a request that fails on a reused connection, and a streamed body
-            # cannot be repeated.
-            connector=aiohttp.UnixConnector(path=socket_path, force_close=True, limit=0),
+            connector=_PrivateConnector(address),
             cookie_jar=aiohttp.DummyCookieJar(),
             auto_decompress=False,
             skip_auto_headers=("Accept", "Accept-Encoding", "Content-Type"),

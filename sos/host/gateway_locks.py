@@ -7,13 +7,16 @@ and the kernel releases them when their process exits.
 from __future__ import annotations
 
 import asyncio
-import fcntl
 import hashlib
 import os
 import struct
+import sys
 from collections.abc import AsyncGenerator, Collection
 from contextlib import asynccontextmanager
 from typing import Final
+
+if sys.platform == "linux":
+    import fcntl
 
 _POLL_S: Final = 0.02
 # The struct flock of fcntl(2): type, whence, start, length, pid.
@@ -29,7 +32,7 @@ class GatewayLocks:
         if memory is not None:
             # Reopen the file. Locks belong to an open file description, and all gateways inherited
             # the same one.
-            self._descriptor = os.open(f"/proc/self/fd/{memory}", os.O_RDWR | os.O_CLOEXEC)
+            self._descriptor = os.open(f"/proc/self/fd/{memory}", os.O_RDWR)
 
     def close(self) -> None:
         """Release this gateway's locks, as the exit of its process would."""
@@ -46,10 +49,10 @@ class GatewayLocks:
         while True:
             if others := [self._ends[key] for key in keys if key in self._ends]:
                 await others[0].wait()
-            elif self._lock(keys, fcntl.F_WRLCK):
+            elif self._lock(keys, is_locked=True):
                 break
             else:
-                self._lock(keys, fcntl.F_UNLCK)
+                self._lock(keys, is_locked=False)
                 await asyncio.sleep(_POLL_S)
         ended = asyncio.Event()
         taken = dict.fromkeys(keys, ended)
@@ -57,15 +60,16 @@ class GatewayLocks:
         try:
             yield
         finally:
-            self._lock(taken, fcntl.F_UNLCK)
+            self._lock(taken, is_locked=False)
             for key in taken:
                 del self._ends[key]
             ended.set()
 
-    def _lock(self, keys: Collection[bytes], kind: int) -> bool:
+    def _lock(self, keys: Collection[bytes], *, is_locked: bool) -> bool:
         """Lock or unlock one byte per key. Return False if another gateway holds one of them."""
-        if self._descriptor is None:
+        if sys.platform != "linux" or self._descriptor is None:
             return True
+        kind = fcntl.F_WRLCK if is_locked else fcntl.F_UNLCK
         for key in keys:
             offset = int.from_bytes(hashlib.blake2b(key, digest_size=7).digest())
             try:

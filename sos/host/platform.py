@@ -17,6 +17,13 @@ def needs_linux(what: str) -> str:
     return f"{what} needs Linux: run it in a container or a virtual machine"
 
 
+def needs_supervisor(what: str) -> str:
+    """The sentence with which a node in one process refuses ``what``."""
+    if not can_supervise():
+        return needs_linux(what)
+    return f"{what} needs the normal mode: start without --single-process and SOS_SINGLE_PROCESS"
+
+
 def require_linux(what: str) -> None:
     """Raise StartRefused where the supervisor cannot run."""
     if not can_supervise():

@@ -8,6 +8,8 @@ from contextlib import suppress
 from typing import Final, Protocol
 
 from sos.host.anchor import anchored
+from sos.net.in_process import InProcessListener
+from sos.net.private_socket import connect_now, unix_socket
 
 SOCKET_NAME: Final = "link.sock"
 
@@ -28,13 +30,32 @@ class Address(Protocol):
     def close(self) -> None: ...
 
 
+class InProcessAddress:
+    """The link of a node in one process. It lasts as long as that process."""
+
+    def __init__(self) -> None:
+        self._listener = InProcessListener()
+
+    def listen(self) -> socket.socket:
+        return self._listener
+
+    def connect(self) -> socket.socket:
+        return self._listener.dial()
+
+    def remove(self) -> None:
+        """There is no socket file."""
+
+    def close(self) -> None:
+        """The server closes the listener."""
+
+
 class LinkAddress:
     """DATA/link.sock, reached through a descriptor of DATA because AF_UNIX allows only 107
     bytes.
     """
 
     def __init__(self, directory: str) -> None:
-        self._descriptor = os.open(anchored(directory), os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+        self._descriptor = os.open(anchored(os.path.join(directory, "")), os.O_RDONLY)
 
     @property
     def _path(self) -> str:
@@ -44,7 +65,7 @@ class LinkAddress:
         """Return a listening socket with mode 0600, replacing the socket file of a dead core."""
         if os.path.lexists(self._path):
             os.unlink(self._path)
-        listener = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
+        listener = unix_socket()
         mask = os.umask(0o177)
         try:
             listener.bind(self._path)
@@ -56,14 +77,7 @@ class LinkAddress:
 
     def connect(self) -> socket.socket:
         """Return a connected socket. Raises: OSError if no core is listening."""
-        connection = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
-        try:
-            connection.setblocking(False)
-            connection.connect(self._path)
-        except OSError:
-            connection.close()
-            raise
-        return connection
+        return connect_now(self._path)
 
     def remove(self) -> None:
         """Remove the socket file. After a crash it remains until the next ``listen``."""

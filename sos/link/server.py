@@ -4,8 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import socket
-import struct
-from typing import Final, Protocol, cast
+from typing import Protocol, cast
 
 from sos.link import protocol as m
 from sos.link.address import Address
@@ -18,8 +17,8 @@ from sos.link.protocol import (
     answers_by_frame,
     encode_frame,
 )
-
-_CREDENTIALS: Final = struct.Struct("iII")  # ``struct ucred`` of unix(7)
+from sos.net.listener import Listener, adopt
+from sos.net.private_socket import peer_pid
 
 
 class LinkHandler(Protocol):
@@ -79,10 +78,7 @@ class GatewayConnection(asyncio.Protocol):
         self._transport = transport
         try:
             if (raw := transport.get_extra_info("socket")) is not None:
-                credentials = raw.getsockopt(
-                    socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size
-                )
-                self.pid, _, _ = _CREDENTIALS.unpack(credentials)
+                self.pid = peer_pid(raw)
         except OSError:
             # After an exception, uvloop would leave the connection open and unread. Closing it
             # makes the gateway reconnect.
@@ -144,9 +140,14 @@ class LinkServer:
         """Start listening. Gateways that started earlier retry until then."""
         self.loop = asyncio.get_running_loop()
         self._listener = self._address.listen()
-        self._server = await self.loop.create_server(
-            lambda: GatewayConnection(self, self._handler), sock=self._listener
-        )
+        self._accepting = Listener(self._listener, self._accept, name="link")
+        self._accepting.start(self.loop)
+
+    async def _accept(self, connected: socket.socket) -> None:
+        try:
+            await adopt(connected, GatewayConnection(self, self._handler))
+        except OSError:
+            connected.close()
 
     def push_state(self, state: NodeState) -> None:
         """Send ``state`` to every gateway, including those that connect later."""
@@ -183,7 +184,8 @@ class LinkServer:
         """Stop listening and close all connections."""
         if self._listener is None:
             return
-        self._server.close()
+        await self._accepting.stop()
+        self._listener.close()
         for connection in list(self.connections):
             connection.abort()
         self._address.remove()

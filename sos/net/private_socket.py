@@ -8,12 +8,21 @@ descriptor.
 
 from __future__ import annotations
 
+import errno
 import os
 import secrets
 import socket
+import struct
+import sys
 from contextlib import ExitStack
+from typing import Final, TypeAlias
 
 from sos.base.limits import LISTEN_BACKLOG
+from sos.net.in_process import InProcessListener
+
+_CREDENTIALS: Final = struct.Struct("iII")  # ``struct ucred`` of unix(7)
+# The path of a Unix socket or, for a node in one process, the listener itself.
+PrivateAddress: TypeAlias = str | InProcessListener
 
 
 def open_private_socket(directory: str) -> tuple[socket.socket, int]:
@@ -21,6 +30,8 @@ def open_private_socket(directory: str) -> tuple[socket.socket, int]:
 
     The file exists in ``directory`` only during this call.
     """
+    if sys.platform != "linux":
+        raise OSError(errno.EAFNOSUPPORT, "private sockets need Linux")
     with ExitStack() as always, ExitStack() as on_error:
         parent = os.open(directory, os.O_PATH | os.O_DIRECTORY)
         always.callback(os.close, parent)
@@ -36,6 +47,35 @@ def open_private_socket(directory: str) -> tuple[socket.socket, int]:
         listener.listen(LISTEN_BACKLOG)
         on_error.pop_all()
         return listener, address
+
+
+def unix_socket() -> socket.socket:
+    """Return a new stream socket. Raises: OSError."""
+    if sys.platform == "win32":
+        raise OSError(errno.EAFNOSUPPORT, "Windows has no Unix sockets")
+    return socket.socket(socket.AF_UNIX)
+
+
+def connect_now(address: PrivateAddress) -> socket.socket:
+    """Connect without waiting. Raises: OSError, also if the backlog is full."""
+    if isinstance(address, InProcessListener):
+        return address.dial()
+    connected = unix_socket()
+    try:
+        connected.setblocking(False)
+        connected.connect(address)
+    except OSError:
+        connected.close()
+        raise
+    return connected
+
+
+def peer_pid(connected: socket.socket) -> int:
+    """Return the process at the other end, or 0 if the system does not say. Raises: OSError."""
+    if sys.platform != "linux":
+        return 0
+    credentials = connected.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size)
+    return int(_CREDENTIALS.unpack(credentials)[0])
 
 
 def descriptor_path(descriptor: int) -> str:

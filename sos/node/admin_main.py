@@ -8,25 +8,24 @@ reach their clients.
 from __future__ import annotations
 
 import asyncio
-import select
-import signal
+import selectors
 import sys
 import time
 from contextlib import suppress
+from functools import partial
 from typing import TYPE_CHECKING, Final
-
-import uvloop
 
 from sos.admin.channel import ChannelClient
 from sos.admin.routes import ROUTES
 from sos.admin.routing import Scheduling
 from sos.base.errors import EXIT_SHORT, is_shortage
 from sos.base.telemetry import log
+from sos.config.model import Config
+from sos.host import event_loop
 from sos.host.imports import preload
-from sos.net.private_socket import descriptor_path
 from sos.net.tls import Certificate
 from sos.node.drives.health import STEADY_TICK_S, TICK_S
-from sos.node.inheritance import Inheritance, receive
+from sos.node.inheritance import Inheritance, receive, until_signal
 
 if TYPE_CHECKING:
     from sos.admin.http_server import ConsoleApp
@@ -39,6 +38,21 @@ def main() -> int:
     inheritance = receive(sys.argv[1:])
     config = inheritance.config
     log.configure(level=config.log.level, node=config.node.name, process="admin")
+    certificate = load_certificate(config)
+    # Loading aiohttp waits for the first client, so it does not compete with the start of S3.
+    _wait_until_needed(inheritance)
+    try:
+        preload(["sos.admin.http_server"])
+        event_loop.run(_run(inheritance, certificate))
+    except (OSError, MemoryError) as error:
+        if not is_shortage(error):
+            raise
+        log.error("admin.short", reason=str(error) or repr(error))
+        return EXIT_SHORT
+    return 0
+
+
+def load_certificate(config: Config) -> Certificate | None:
     certificate = None
     if config.admin.tls_cert:
         certificate = Certificate(
@@ -49,29 +63,19 @@ def main() -> int:
             config.other_certificates,
         )
         certificate.reload()  # The files may be invalid by the time of the first client.
-    # Loading aiohttp waits for the first client, so it does not compete with the start of S3.
-    _wait_until_needed(inheritance)
-    try:
-        preload(["sos.admin.http_server"])
-        uvloop.run(_run(inheritance, certificate))
-    except (OSError, MemoryError) as error:
-        if not is_shortage(error):
-            raise
-        log.error("admin.short", reason=str(error) or repr(error))
-        return EXIT_SHORT
-    return 0
+    return certificate
 
 
 def _wait_until_needed(inheritance: Inheritance) -> None:
     """Wait until this node's own port has a client, or this drive must serve the shared address."""
-    clients, own = select.poll(), inheritance.sockets["admin"].fileno()
-    clients.register(own, select.POLLIN)
+    clients, own = selectors.PollSelector(), inheritance.sockets["admin"].fileno()
+    clients.register(own, selectors.EVENT_READ)
     if not inheritance.config.drive:
-        clients.poll()
+        clients.select()
         return
-    clients.register(inheritance.sockets["shared-admin"], select.POLLIN)
+    clients.register(inheritance.sockets["shared-admin"], selectors.EVENT_READ)
     while not _serves_shared_address(inheritance):
-        ready = dict(clients.poll(STEADY_TICK_S * 1000))
+        ready = [key.fd for key, _ in clients.select(STEADY_TICK_S)]
         if own in ready:
             return
         if ready:  # The client is for another drive, unless that drive has failed.
@@ -84,6 +88,18 @@ def _serves_shared_address(inheritance: Inheritance) -> bool:
 
 
 async def _run(inheritance: Inheritance, certificate: Certificate | None) -> None:
+    asyncio.get_running_loop().set_exception_handler(
+        lambda _, context: log.warning(
+            "admin.loop", message=context.get("message"), why=repr(context.get("exception"))
+        )
+    )
+    await until_signal(partial(serve, inheritance, certificate))
+
+
+async def serve(
+    inheritance: Inheritance, certificate: Certificate | None, stop: asyncio.Event
+) -> None:
+    """Serve the admin port and the console until ``stop`` is set."""
     # The supervisor imports this module and then forks, so every process would inherit an import at
     # the top of the file.
     from sos.admin.http_server import HttpServer
@@ -95,32 +111,23 @@ async def _run(inheritance: Inheritance, certificate: Certificate | None) -> Non
         return Console(
             ConsoleBackend(
                 config=inheritance.config,
-                s3_socket=descriptor_path(inheritance.addresses["private-s3"]),
+                s3_socket=inheritance.addresses["private-s3"],
                 admin=server.call,
                 mark_authenticated=server.mark_authenticated,
             )
         )
 
-    stop = asyncio.Event()
-    loop = asyncio.get_running_loop()
-    loop.set_exception_handler(
-        lambda _, context: log.warning(
-            "admin.loop", message=context.get("message"), why=repr(context.get("exception"))
-        )
-    )
-    for number in (signal.SIGTERM, signal.SIGINT):
-        loop.add_signal_handler(number, stop.set)
     coalesced = set(ROUTES.public_paths(Scheduling.COALESCED))
     if inheritance.config.admin.auth == "all":
         coalesced -= ROUTES.state_paths()  # The core must see the credential of each request.
     server = HttpServer(
-        ChannelClient(descriptor_path(inheritance.addresses["private-admin"])).send,
+        ChannelClient(inheritance.addresses["private-admin"]).send,
         listener=inheritance.sockets["admin"],
         immediate=ROUTES.public_paths(Scheduling.IMMEDIATE),
         coalesced=coalesced,
         certificate=certificate,
         open_console=open_console,
-        bulk_socket=descriptor_path(inheritance.addresses["private-bulk"]),
+        bulk_socket=inheritance.addresses["private-bulk"],
     )
     await server.start()
     if (drive := inheritance.config.drive) and (drives := inheritance.drives):

@@ -6,10 +6,10 @@ import asyncio
 import gc
 import os
 import sys
+from collections.abc import Callable, Coroutine
 from dataclasses import replace
-from typing import Final
-
-import uvloop
+from functools import partial
+from typing import Any, Final
 
 from sos.base import failpoints
 from sos.base.advice import LOST_DIRECTORY_ADVICE, REJOIN_ADVICE, without_advice
@@ -34,28 +34,37 @@ from sos.cluster.recovery.directory_checks import (
 from sos.cluster.recovery.force_recover import recall
 from sos.cluster.recovery.rebuild import note_damage
 from sos.config.model import Config
+from sos.host import event_loop
 from sos.host.cpu_wait import track_slowdown
 from sos.host.disk import SystemDisk
 from sos.host.io_errors import misplaced_path_refusal, start_refusal
 from sos.node.core import startup
 from sos.node.core.lifecycle import CoreProcess
 from sos.node.core.watchdogs import watch_directory
-from sos.node.inheritance import Inheritance, receive
+from sos.node.inheritance import Inheritance, receive, until_signal
 
 # Operations allocate many objects but create no reference cycles. With the default thresholds, a
 # full collection would run after every 700 * 10 * 10 allocations.
 _GC_THRESHOLD: Final = 50_000
+_Run = Callable[[OpenDirectory], Coroutine[Any, Any, int]]
 
 
 def main() -> int:
     """Run until SIGTERM, and return the exit code."""
     inheritance = receive(sys.argv[1:])
+    return open_and_run(
+        inheritance, "core", lambda opened: until_signal(partial(serve, inheritance, opened))
+    )
+
+
+def open_and_run(inheritance: Inheritance, process: str, run: _Run) -> int:
+    """Open the data directory for ``run``, and return the exit code. The log shows ``process``."""
     config = inheritance.config
     os.umask(0o077)
     gc.set_threshold(_GC_THRESHOLD, 20, 20)
-    log.configure(level=config.log.level, node=config.node.name, process="core")
+    log.configure(level=config.log.level, node=config.node.name, process=process)
     try:
-        return _start_and_run(inheritance)
+        return _start_and_run(inheritance, process, run)
     except (OSError, MemoryError, Shortage) as error:
         if is_shortage(error):
             log.error("core.fatal", why=str(error) or repr(error), exit_code=EXIT_SHORT)
@@ -68,7 +77,7 @@ def main() -> int:
         return refused.exit_code
 
 
-def _start_and_run(inheritance: Inheritance) -> int:
+def _start_and_run(inheritance: Inheritance, process: str, run: _Run) -> int:
     """Check the data directory, run the core, and return the exit code.
 
     Raises: OSError, MemoryError, Shortage. These can also occur while recording damage or cleaning
@@ -81,15 +90,14 @@ def _start_and_run(inheritance: Inheritance) -> int:
         clock = node_clock(config.test.clock_file)
         startup.check_inodes(config.node.data)
         opened = startup.open_directory(config, disk=SystemDisk(), ids=SystemIds(), clock=clock)
-        log.configure(level=config.log.level, node=opened.directory.identity.node, process="core")
+        log.configure(level=config.log.level, node=opened.directory.identity.node, process=process)
         if opened.directory.damage is not None:
             opened = recall(opened, SystemDisk(), config.node.data, clock)
         elif has_catalog(opened.directory):
             listed = probe_catalog(opened.directory, will_serve=True)
             opened = replace(opened, listed=listed)
         check_parts(opened.directory)
-        with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
-            return runner.run(_run(inheritance, opened))
+        return event_loop.run(run(opened))
     except (StartRefused, NewerFormat) as error:
         advice = ""
         if opened is not None:
@@ -124,13 +132,14 @@ def _note_damage(config: Config, opened: OpenDirectory, error: StartRefused | Fa
     return is_noted
 
 
-async def _run(inheritance: Inheritance, opened: OpenDirectory) -> int:
+async def serve(inheritance: Inheritance, opened: OpenDirectory, stop: asyncio.Event) -> int:
+    """Run the core until ``stop`` is set."""
     clock = node_clock(inheritance.config.test.clock_file)
     disk = TimedDisk(SyncTimes(clock))
     core = CoreProcess(inheritance, opened, clock=clock, ids=SystemIds(), disk=disk)
     watch_directory(inheritance.config.node.data, core.stop_now)
     track_slowdown()
-    return await core.run()
+    return await core.run(stop)
 
 
 if __name__ == "__main__":

@@ -9,20 +9,19 @@ from __future__ import annotations
 
 import asyncio
 import gc
-import os
-import signal
 import sys
+import traceback
 from collections.abc import Awaitable
 from contextlib import AsyncExitStack
 from functools import partial
 from typing import Final, TypeVar
 
-import uvloop
-
 from sos.base import failpoints
 from sos.base.clock import SystemIds, node_clock
 from sos.base.errors import (
+    EXIT_BUG,
     EXIT_DISK,
+    EXIT_FULL,
     EXIT_REMOVED,
     EXIT_SHORT,
     FatalStop,
@@ -35,7 +34,8 @@ from sos.base.metrics import Metrics
 from sos.base.telemetry import log
 from sos.blob.store.buffers import forget_unneeded
 from sos.catalog.integrity.scan import scan_running
-from sos.catalog.store.reader import CatalogReader
+from sos.catalog.store.reader import CatalogReader, StoreReader
+from sos.host import event_loop
 from sos.host.allocator import reuse_large_buffers
 from sos.host.cpu_wait import track_slowdown
 from sos.host.disk import SystemDisk
@@ -43,7 +43,6 @@ from sos.host.io_errors import is_disk_fault, is_no_space, misplaced_path_refusa
 from sos.host.memory_monitor import MemoryMonitor
 from sos.host.thread_pool import ThreadPool
 from sos.link import CoreLink
-from sos.link.address import LinkAddress
 from sos.net.tls import Certificate
 from sos.node.device_probe import DeviceProbe
 from sos.node.drives.health import GatewayHealth
@@ -51,7 +50,7 @@ from sos.node.folder_buckets import FolderBuckets
 from sos.node.gateway_bulk import open_bulk
 from sos.node.gateway_jobs import open_jobs, run_in_background
 from sos.node.gateway_services import Gateway, GatewayPlatform, memory_sizes, open_app, open_gateway
-from sos.node.inheritance import Inheritance, receive
+from sos.node.inheritance import Inheritance, receive, until_signal
 from sos.s3.app import S3App
 from sos.s3.http.server import HttpServer
 from sos.s3.settings import S3Settings
@@ -78,50 +77,54 @@ def main() -> None:
         process=f"gateway-{inheritance.gateway}",
     )
     gc.set_threshold(_GC_THRESHOLD, 20, 20)
-    sys.setswitchinterval(_SWITCH_INTERVAL_S)
-    # Otherwise the heap shrinks after each block of an upload. ``MemoryMonitor`` trims it later.
-    reuse_large_buffers(buffer_bytes_max=2 * MIB, kept_bytes=8 * MIB)
     try:
         failpoints.arm(config.test.failpoints, test_mode=config.test.enabled)
         health = None
         if config.drive and inheritance.drives:
             health = GatewayHealth(inheritance.drives, config.drive.index)
-        uvloop.run(_run(inheritance, health))
-    except StartRefused as error:
-        sys.stderr.write(f"sos: {error}\n")
-        raise SystemExit(error.exit_code) from error
-    except (OSError, MemoryError, Unavailable) as error:
-        if is_shortage(error):  # The supervisor keeps restarting the gateway.
-            log.error("gateway.short", reason=str(error) or repr(error))
-            raise SystemExit(EXIT_SHORT) from error
-        if (refused := misplaced_path_refusal(error)) is not None:
-            sys.stderr.write(f"sos: {refused}\n")
-            raise SystemExit(refused.exit_code) from error
-        if is_disk_fault(error):
-            log.error("gateway.disk.failed", reason=str(error))
-            raise SystemExit(EXIT_DISK) from error
-        if not is_no_space(error):
-            raise
-        # EXIT_DISK would stop the node. With this code the supervisor keeps restarting the gateway.
-        log.error("gateway.disk.full", reason=str(error))
-        raise SystemExit(1) from error
-    except FatalStop as error:
+        event_loop.run(until_signal(partial(serve, inheritance, health)))
+    except (StartRefused, FatalStop, OSError, MemoryError, Unavailable) as error:
+        raise SystemExit(report_failure(error)) from error
+
+
+def report_failure(error: BaseException) -> int:
+    """Report why ``serve`` failed, and return the exit code."""
+    if isinstance(error, FatalStop):
         log.error("gateway.stopped", reason=str(error))
-        raise SystemExit(error.exit_code) from error
+        return error.exit_code
+    refused = error if isinstance(error, StartRefused) else misplaced_path_refusal(error)
+    if refused is not None:
+        sys.stderr.write(f"sos: {refused}\n")
+        return refused.exit_code
+    if is_shortage(error):  # The supervisor keeps restarting the gateway.
+        log.error("gateway.short", reason=str(error) or repr(error))
+        return EXIT_SHORT
+    if is_disk_fault(error):
+        log.error("gateway.disk.failed", reason=str(error))
+        return EXIT_DISK
+    if is_no_space(error):  # Unlike EXIT_DISK, this code does not stop the node.
+        log.error("gateway.disk.full", reason=str(error))
+        return EXIT_FULL
+    traceback.print_exception(error)
+    return EXIT_BUG
 
 
-async def _run(inheritance: Inheritance, health: GatewayHealth | None) -> None:
+async def serve(
+    inheritance: Inheritance, health: GatewayHealth | None, stop: asyncio.Event
+) -> None:
+    """Serve until ``stop`` is set, and drain."""
     config = inheritance.config
-    stop = asyncio.Event()
-    loop = asyncio.get_running_loop()
-    loop.set_default_executor(ThreadPool())
-    track_slowdown()
-    for number in (signal.SIGTERM, signal.SIGINT):
-        loop.add_signal_handler(number, stop.set)
+    sys.setswitchinterval(_SWITCH_INTERVAL_S)
+    # Otherwise the heap shrinks after each block of an upload. ``MemoryMonitor`` trims it later.
+    reuse_large_buffers(buffer_bytes_max=2 * MIB, kept_bytes=8 * MIB)
+    asyncio.get_running_loop().set_default_executor(ThreadPool())
+    if not config.node.single_process:  # Otherwise the core tracks this loop.
+        track_slowdown()
+    die = partial(_exit_on_disk_error, inheritance)
     metrics, clock = Metrics(), node_clock(config.test.clock_file)
     async with AsyncExitStack() as stack:
         link = CoreLink(
-            address=LinkAddress(config.node.data),
+            address=inheritance.link_address(),
             gateway=inheritance.gateway,
             token=inheritance.link_token,
             clock=clock,
@@ -210,10 +213,10 @@ async def _run(inheritance: Inheritance, health: GatewayHealth | None) -> None:
             clock=clock,
             ids=SystemIds(),
             disk=SystemDisk(),
-            open_reader=CatalogReader,
+            open_reader=StoreReader if config.node.single_process else CatalogReader,
             verify_copy=verify_in_child,
             scan_catalog=scan_running,
-            die=_exit_on_disk_error,
+            die=die,
         )
         gateway = await open_gateway(inheritance, link, state, stack, platform, metrics)
         run_in_background(gateway.files.retry_unlinks_forever, stack)
@@ -235,7 +238,7 @@ async def _run(inheritance: Inheritance, health: GatewayHealth | None) -> None:
         serving.set_result(services)
         open_bulk(gateway, services, inheritance.sockets["private-bulk"], stack)
         link.set_serving()
-        _watch_disk(gateway, link, health, stack)
+        _watch_disk(gateway, DeviceProbe(config, die), link, health, stack)
         # The last callback runs first, so requests drain before the components close.
         stack.push_async_callback(server.close, _DRAIN_S)
         log.info("gateway.ready", node_id=gateway.self_id)
@@ -263,10 +266,13 @@ async def _unless_stopped(awaited: Awaitable[T], stop: asyncio.Event) -> T | Non
 
 
 def _watch_disk(
-    gateway: Gateway, link: CoreLink, health: GatewayHealth | None, stack: AsyncExitStack
+    gateway: Gateway,
+    probe: DeviceProbe,
+    link: CoreLink,
+    health: GatewayHealth | None,
+    stack: AsyncExitStack,
 ) -> None:
     """Report a failed or hung disk, also while no client uses it."""
-    probe = DeviceProbe(gateway.config, _exit_on_disk_error)
 
     def is_behind(seconds: float) -> bool:
         return probe.is_behind(seconds) or gateway.files.is_behind(seconds)
@@ -278,13 +284,13 @@ def _watch_disk(
         run_in_background(probe.run_forever, stack)
 
 
-def _exit_on_disk_error(error: FatalStop) -> None:
+def _exit_on_disk_error(inheritance: Inheritance, error: FatalStop) -> None:
     """Exit at once after a disk error, so that no further write is acknowledged.
 
     Any thread may call this.
     """
     log.error("gateway.disk.failed", reason=str(error))
-    os._exit(error.exit_code or EXIT_DISK)
+    inheritance.exit_now(error.exit_code or EXIT_DISK)
 
 
 if __name__ == "__main__":

@@ -288,7 +288,8 @@ async def open_gateway(
         self_id=state.node,
     )
     orders.serve(peer_server)
-    await peer_server.start(inheritance.sockets["blob"], inheritance.sockets.get("local-blob"))
+    if listener := inheritance.sockets.get("blob"):
+        await peer_server.start(listener, inheritance.sockets.get("local-blob"))
     stack.push_async_callback(peer_server.close)
     master_keys = MasterKeys(config.secrets.master_key, config.secrets.master_key_file)
     return Gateway(

@@ -1,4 +1,4 @@
-"""Keeps the certificate of ``--https`` valid for the node's names. Runs in the supervisor.
+"""Keeps the certificate of ``--https`` valid for the node's names.
 
 The gateways and the admin process reload the file as they do any other certificate.
 """
@@ -73,7 +73,7 @@ def install_authority(config: Config, pem: bytes) -> None:
         write_pem(path, pem)
 
 
-def keep_renewed(config: Config, later: Callable[[float, Callable[[], None]], None]) -> None:
+def keep_renewed(config: Config, later: Callable[[float, Callable[[], None]], object]) -> None:
     """Check the certificate periodically. ``later`` runs an action after a delay in seconds."""
 
     def check() -> None:

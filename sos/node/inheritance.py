@@ -5,14 +5,15 @@ Both travel as descriptors, so no secret appears on a command line or in an envi
 
 from __future__ import annotations
 
+import asyncio
 import json
 import mmap
 import os
 import socket
 import sys
-from collections.abc import Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass, field
-from typing import Any, Final
+from typing import Any, Final, NoReturn, TypeVar
 
 import msgspec
 
@@ -20,11 +21,17 @@ from sos.base.telemetry import log
 from sos.cluster.health.drive_types import DriveStatus
 from sos.config.model import Config
 from sos.host.anchor import anchor_directory
+from sos.host.files import pread
 from sos.host.memory_file import new_memory_file
 from sos.host.process.child import die_with_parent
+from sos.host.process.signals import on_stop_signal
+from sos.link.address import Address, LinkAddress
 from sos.link.position import PAGE_BYTES, Page, new_page
 from sos.net.local_ports import LocalPorts
+from sos.net.private_socket import PrivateAddress, descriptor_path
 from sos.node.drives.health import DriveHealth
+
+T = TypeVar("T")
 
 # Every drive's node logs these at a start. The banner and the supervisor's events sum them up.
 _ROUTINE_DRIVE_EVENTS: Final = (
@@ -42,13 +49,14 @@ class Inheritance:
     - ``gateway`` is the index of a gateway.
     - ``sockets`` are keyed by role: "node" and "private-admin" for a core; "s3", "private-s3",
       "private-bulk" and "blob" for a gateway; "admin" for the admin process.
-    - ``addresses`` are the descriptors through which the admin process reaches the private sockets.
+    - ``addresses`` lead the admin process to the private sockets.
     - ``link_token`` authenticates a gateway to its core. The core thus rejects the gateways of a
       second supervisor that was started on the same directory.
     - ``siblings`` is the descriptor for ``sos.host.gateway_locks`` if there are several gateways.
     - ``position_page`` is the memory that the core shares with its gateways.
     - ``drives`` is set with several drives. The admin process then also gets "shared-admin".
     - ``local_ports`` leads to the sockets "local-node" and "local-blob" of the other drives.
+    - A node in one process has no "node" or "blob" socket, and its own ``link`` and ``exit_now``.
     """
 
     config: Config
@@ -56,10 +64,15 @@ class Inheritance:
     link_token: str
     sockets: dict[str, socket.socket]
     siblings: int | None = None
-    addresses: dict[str, int] = field(default_factory=dict)
+    addresses: dict[str, PrivateAddress] = field(default_factory=dict)
     position_page: Page = field(default_factory=new_page)
     drives: DriveHealth | None = None
     local_ports: LocalPorts | None = None
+    link: Address | None = None
+    exit_now: Callable[[int], NoReturn] = os._exit
+
+    def link_address(self) -> Address:
+        return self.link or LinkAddress(self.config.node.data)
 
     def seen_drives(self) -> list[DriveStatus]:
         return [] if self.drives is None else self.drives.published()
@@ -121,7 +134,7 @@ def receive(arguments: list[str]) -> Inheritance:
         raise SystemExit(2)
     memory = int(arguments[0])
     size = os.fstat(memory).st_size
-    document = json.loads(os.pread(memory, size, 0))
+    document = json.loads(pread(memory, size, 0))
     os.close(memory)
     die_with_parent(document["parent"])
     config = from_plain(document["config"])
@@ -133,11 +146,18 @@ def receive(arguments: list[str]) -> Inheritance:
         link_token=document["link_token"],
         sockets={role: _adopt(descriptor) for role, descriptor in document["sockets"].items()},
         siblings=document.get("siblings"),
-        addresses=document["addresses"],
+        addresses={role: descriptor_path(file) for role, file in document["addresses"].items()},
         local_ports=LocalPorts(document["ports_file"]) if config.drive else None,
         position_page=_map_page(document["position_file"]),
         drives=DriveHealth(document["health_file"]) if config.drive else None,
     )
+
+
+async def until_signal(serve: Callable[[asyncio.Event], Awaitable[T]]) -> T:
+    """Run a child's component with an event that the supervisor's SIGTERM sets."""
+    stop = asyncio.Event()
+    on_stop_signal(lambda _: stop.set())
+    return await serve(stop)
 
 
 def _map_page(descriptor: int | None) -> Page:

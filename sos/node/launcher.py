@@ -11,7 +11,7 @@ import os
 import secrets
 import socket
 import subprocess
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, suppress
 from typing import Final, NamedTuple, Protocol
 
@@ -28,6 +28,7 @@ from sos.host.process.child import child_command
 from sos.host.process.fork import Process, can_fork, fork_main
 from sos.host.volumes import mount_id
 from sos.link.position import PAGE_BYTES
+from sos.net.address import Address
 from sos.net.binding import open_listener, reachable_wildcard, wait_for_own_name
 from sos.net.local_ports import LocalPorts
 from sos.net.private_socket import open_private_socket
@@ -37,7 +38,7 @@ _PORT_RELEASE_S: Final = 5.0
 _OWN_NAME_IP: Final = "127.0.1.1"  # Debian maps the machine's own name to this address.
 PORT_FLAGS: Final = {"s3": "--s3", "admin": "--admin", "node": "--listen", "blob": "--blob-listen"}
 _GATEWAY_PORTS: Final = ("s3", "private-s3", "private-bulk", "blob", "local-blob")
-_PRIVATE_SOCKETS: Final = ("private-s3", "private-bulk", "private-admin")
+PRIVATE_SOCKETS: Final = ("private-s3", "private-bulk", "private-admin")
 _CORE_MODULE: Final = "sos.node.core_main"
 _GATEWAY_MODULE: Final = "sos.node.gateway"
 _ADMIN_MODULE: Final = "sos.node.admin_main"
@@ -111,6 +112,16 @@ class SystemLauncher:
     def open(self) -> None:
         if self._sockets:
             return
+        self.open_ports()
+        try:
+            for role in PRIVATE_SOCKETS:
+                self._sockets[role], self._addresses[role] = _open_private_socket(self._config)
+        except StartRefused:
+            self.close()
+            raise
+
+    def open_ports(self) -> dict[str, socket.socket]:
+        """Check the directory, and return the public listeners by role. Raises: StartRefused."""
         config = self._config
         node = config.node
         if is_drive(node.data) != bool(config.drive):
@@ -128,16 +139,7 @@ class SystemLauncher:
         # manager may restart the node sooner than that.
         patience_s = _PORT_RELEASE_S if os.path.exists(config.node.data) else 0.0
         try:
-            for role, address, purpose in (
-                ("s3", config.s3.listen, "S3"),
-                (
-                    "admin",
-                    config.drive.admin if config.drive else config.admin.listen,
-                    "administration",
-                ),
-                ("node", reachable_wildcard(node.listen, node.address), "other nodes"),
-                ("blob", reachable_wildcard(node.blob_listen, node.address), "blobs"),
-            ):
+            for role, address, purpose in _public_ports(config):
                 self._sockets[role] = self._sockets.get(role) or open_listener(
                     address,
                     purpose=purpose,
@@ -145,14 +147,14 @@ class SystemLauncher:
                     patience_s=patience_s,
                     dual_stack_ports=config.dual_stack_ports,
                 )
-            _check_reachable(config, self._sockets["node"])
+            if "node" in self._sockets:
+                _check_reachable(config, self._sockets["node"])
             check_new_flags(node)
             self._is_new = prepare_directory(config.node.data)
-            for role in _PRIVATE_SOCKETS:
-                self._sockets[role], self._addresses[role] = _open_private_socket(config)
         except StartRefused:
             self.close()
             raise
+        return self._sockets
 
     def _open_local_ports(self, ports: LocalPorts) -> None:
         """Call this before the TCP ports open, or another drive may connect there and stay."""
@@ -235,6 +237,16 @@ class SystemLauncher:
                 ).fileno()
             start = _fork if can_fork() else _spawn
             return start(module, memory, descriptors, output)
+
+
+def _public_ports(config: Config) -> Iterator[tuple[str, Address, str]]:
+    """Yield the role, address and purpose of each TCP port."""
+    node = config.node
+    yield "s3", config.s3.listen, "S3"
+    yield "admin", config.drive.admin if config.drive else config.admin.listen, "administration"
+    if not node.single_process:
+        yield "node", reachable_wildcard(node.listen, node.address), "other nodes"
+        yield "blob", reachable_wildcard(node.blob_listen, node.address), "blobs"
 
 
 def _check_reachable(config: Config, listener: socket.socket) -> None:

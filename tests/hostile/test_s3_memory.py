@@ -14,7 +14,7 @@ from typing import Final
 import pytest
 
 from sos.base.limits import KIB, MIB
-from sos.node.supervisor import raise_descriptor_limit
+from sos.host.resources import raise_open_files_limit
 from tests.chaos.final_checks import usage
 from tests.support.cluster.nodes import Cluster, TestNode
 from tests.support.cluster.objects import (
@@ -127,7 +127,7 @@ def test_documents_get_503_while_memory_is_short(small: TestNode) -> None:
 
 def test_connections_get_503_while_memory_is_short(small: TestNode) -> None:
     """The descriptor limit is not enough: 8,000 unfinished request heads exhaust the memory."""
-    raise_descriptor_limit()
+    raise_open_files_limit()
     host = f"{small.host}:{small.s3_port}"
     # Each connection first sends a signed request, because an unauthenticated connection would be
     # evicted.

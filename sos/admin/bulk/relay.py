@@ -11,9 +11,9 @@ import json
 from typing import Final, cast
 
 from sos.admin.bulk.frames import BUFFER_BYTES, PROTOCOL, STALL_S_MAX
-from sos.admin.channel import connect_now
 from sos.admin.messages import Request
 from sos.net.listener import adopt
+from sos.net.private_socket import PrivateAddress, connect_now
 
 _SWITCHING: Final = (
     f"HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: {PROTOCOL}\r\n\r\n"
@@ -51,13 +51,13 @@ class _End(asyncio.Protocol):
         self.other.transport.close()  # This sends what is buffered first.
 
 
-async def relay(transport: asyncio.Transport, request: Request, gateway_path: str) -> None:
+async def relay(transport: asyncio.Transport, request: Request, address: PrivateAddress) -> None:
     """Take over a client's connection until it closes. The core has authenticated ``request``.
 
     Raises: OSError if no gateway can be reached. The connection is then left as it was.
     """
     client, gateway = _End(), _End()
-    await adopt(connect_now(gateway_path), gateway)
+    await adopt(connect_now(address), gateway)
     http = transport.get_protocol()
     try:
         if transport.is_closing() or gateway.transport.is_closing():

@@ -62,6 +62,11 @@ def minio() -> None:
 )
 @click.option("--config-dir", "-C", metavar="DIR", help="Make DIR/certs the default --certs-dir.")
 @click.option("--anonymous", is_flag=True, help="Do not log requests, as with --quiet.")
+@click.option(
+    "--single-process",
+    is_flag=True,
+    help="Run the node in one process, as `sos serve` can. Variable: SOS_SINGLE_PROCESS.",
+)
 @click.option("--quiet", is_flag=True, help="Log only warnings and errors.")
 @click.option("--json", is_flag=True, help="Log JSON lines, also on a terminal.")
 @click.option(
@@ -94,6 +99,8 @@ def server(**given: Any) -> None:  # noqa: ANN401
     given = {name: given[name] or options[name] for name in given}
     for name in ("accept_loss", "ignore_minio_writes"):
         given[name] |= _is_set(f"SOS_{name.upper()}", variables)
+    if given.pop("single_process"):
+        variables.others["SOS_SINGLE_PROCESS"] = "true"
     other_flags.report(given, variables)
     flags = ServerFlags(**given)
     volumes = flags.directories or tuple(variables.take("VOLUMES").split())
@@ -111,7 +118,7 @@ def server(**given: Any) -> None:  # noqa: ANN401
 
     paths, load = open_volumes(data_directories(flags, variables), settings, flags, _PORT_FLAGS)
     if len(paths) > 1:
-        from sos.node.drives.supervisor import serve_drives
+        from sos.node.modes import serve_drives
 
         raise SystemExit(serve_drives(paths, load, _PORT_FLAGS))
     _serve_node(load(paths[0]))
@@ -125,6 +132,6 @@ def _is_set(name: str, variables: Variables) -> bool:
 
 
 def _serve_node(config: Config) -> NoReturn:
-    from sos.node.supervisor import serve
+    from sos.node.modes import serve
 
     raise SystemExit(serve(config, _PORT_FLAGS))

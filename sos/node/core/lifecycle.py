@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import os
-import signal
 import traceback
 from collections.abc import Callable
 from contextlib import suppress
@@ -52,7 +50,7 @@ from sos.host.io_errors import (
     misplaced_path_refusal,
     start_refusal,
 )
-from sos.link.address import Address, LinkAddress
+from sos.link.address import Address
 from sos.link.server import LinkServer
 from sos.net.address import reachable_address
 from sos.node.core import startup
@@ -98,16 +96,13 @@ class CoreProcess:
         self._open_catalog = open_catalog
         self._journal: FileJournal | None = None
         self._state = CoreState()
-        self._stopped = asyncio.Event()
         self._catalog = Path(opened.directory.part("catalog"))
         self._metrics = CoreMetrics()
 
-    async def run(self) -> int:
-        """Run until SIGTERM or SIGINT."""
+    async def run(self, stop: asyncio.Event) -> int:
+        """Run until ``stop`` is set."""
         loop = asyncio.get_running_loop()
         loop.set_exception_handler(self._on_loop_error)
-        for number in (signal.SIGTERM, signal.SIGINT):
-            loop.add_signal_handler(number, self._stopped.set)
         config = self._config
         self._tls = LocalTls(
             config,
@@ -116,7 +111,7 @@ class CoreProcess:
             ids=self._ids,
             local_ports=self._inheritance.local_ports,
         )
-        await self._start_link(LinkAddress(config.node.data), self._inheritance.link_token)
+        await self._start_link(self._inheritance.link_address(), self._inheritance.link_token)
         if self._directory.is_formed:
             # The journal is checked before any peer can connect. Otherwise members that lost their
             # disks would take this node for healthy, join its cluster, and wait for a leader that
@@ -137,7 +132,7 @@ class CoreProcess:
         startup.record_addresses(config)
         admin.start()
         starting = loop.create_task(self._become_member())
-        stopping = loop.create_task(self._stopped.wait())
+        stopping = loop.create_task(stop.wait())
         await asyncio.wait({starting, stopping}, return_when=asyncio.FIRST_COMPLETED)
         if starting.done():
             error = starting.exception()
@@ -185,7 +180,7 @@ class CoreProcess:
                 epoch=identity.epoch,
             ),
             credentials=self._tls.credentials,
-            listener=self._inheritance.sockets["node"],
+            listener=self._inheritance.sockets.get("node"),
             local_listener=self._inheritance.sockets.get("local-node"),
             clock=self._clock,
             ids=self._ids,
@@ -376,7 +371,7 @@ class CoreProcess:
             if isinstance(error, MajorityLostWrites):
                 self._directory.write_knows_more()
         finally:  # If a marker could not be written, the next start detects the problem again.
-            os._exit(code)
+            self._inheritance.exit_now(code)
 
     def _note_damage(self, why: str) -> None:
         """Make the next start rebuild this node, if other members exist to rebuild it from."""

@@ -55,7 +55,10 @@ def periodic_tasks(
         _check_disk_space(member, gateway_state)
         _compact_catalog(member, leader_tasks)
         _compact_log(member)
-        _evict_stuck_readers(member, watchdog)
+        member.store.check_idle()
+        member.store.clear_stale_readers()
+        if not config.node.single_process:
+            _evict_stuck_readers(member, watchdog)
         leader_tasks.continue_deferred_releases()
         _compare_digests(member)
 
@@ -228,8 +231,6 @@ def _compact_log(member: LocalMember) -> None:
 
 
 def _evict_stuck_readers(member: LocalMember, watchdog: GatewayWatchdog) -> None:
-    member.store.check_idle()
-    member.store.clear_stale_readers()
     reading = member.store.reading_processes()
     silent = {gateway.pid for gateway in member.link.take_silent() if gateway.pid}
     watchdog.look(reading, silent)

@@ -63,7 +63,7 @@ class NodeTransport:
         *,
         identity: LocalIdentity,
         credentials: NodeCredentials,
-        listener: socket.socket,
+        listener: socket.socket | None,
         local_listener: socket.socket | None = None,
         clock: Clock,
         ids: IdSource,

@@ -1,0 +1,121 @@
+"""Runs the core, one gateway and the admin server on one event loop, without a supervisor.
+
+Socket pairs join the components, so only the S3 and admin ports are open.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import signal
+from collections.abc import Mapping
+from functools import partial
+from typing import Any, Final, NoReturn
+
+from sos.base.clock import SystemClock
+from sos.base.errors import EXIT_DISK, EXIT_USAGE
+from sos.base.limits import DRAIN_S_MAX
+from sos.base.telemetry import log
+from sos.cluster.recovery.directory_checks import OpenDirectory
+from sos.config.model import Config
+from sos.host.anchor import anchor_directory
+from sos.host.disk import DirectoryMark
+from sos.host.imports import preload
+from sos.host.process.signals import STOP_SIGNALS, on_stop_signal
+from sos.link.address import InProcessAddress
+from sos.net.in_process import InProcessListener
+from sos.node import admin_main, core_main, gateway
+from sos.node.disk_errors import record_disk_error
+from sos.node.inheritance import Inheritance
+from sos.node.launcher import PRIVATE_SOCKETS, SystemLauncher
+from sos.node.starts import prepare_start
+
+_CORE_STOP_S: Final = 2.0
+_ADMIN_STOP_S: Final = 0.4
+
+
+def serve(config: Config, port_flags: Mapping[str, str]) -> NoReturn:
+    """Run the node, and exit with its code. Raises: StartRefused."""
+    for number in STOP_SIGNALS:  # Until the loop runs, there is nothing to drain.
+        signal.signal(number, lambda *_: os._exit(0))
+    prepare_start(config)
+    launcher = SystemLauncher(config, flags=port_flags)
+    ports = launcher.open_ports()
+    directory = DirectoryMark(config.node.data)
+    if config.node.https:
+        from sos.node import https  # Imported late: other nodes do not need X.509 in memory.
+
+        https.prepare_certificate(config)
+    anchor_directory(config.node.data)
+
+    def exit_now(code: int) -> NoReturn:
+        try:
+            log.flush()
+            if code == EXIT_USAGE:
+                launcher.remove_new_directory()
+            elif code == EXIT_DISK and not directory.is_replaced():
+                record_disk_error(config, SystemClock().wall_ms())
+        finally:
+            os._exit(code)
+
+    private = {role: InProcessListener() for role in PRIVATE_SOCKETS}
+    shared = Inheritance(
+        config=config,
+        gateway=0,
+        link_token="",
+        sockets={**ports, **private},
+        addresses={**private},
+        link=InProcessAddress(),
+        exit_now=exit_now,
+    )
+    exit_now(core_main.open_and_run(shared, "node", partial(_run, shared)))
+
+
+async def _run(shared: Inheritance, opened: OpenDirectory) -> NoReturn:
+    """Serve until a signal or a failure. Then stop the components in the supervisor's order."""
+    stop_gateway, stop_core, stop_admin, skip_drain = (asyncio.Event() for _ in range(4))
+
+    def on_signal(number: int) -> None:
+        if number == signal.SIGINT and stop_gateway.is_set():
+            skip_drain.set()
+        stop_gateway.set()
+
+    on_stop_signal(on_signal, hangup=True)
+    if shared.config.node.https:
+        from sos.node import https
+
+        https.keep_renewed(shared.config, asyncio.get_running_loop().call_later)
+    core = asyncio.create_task(core_main.serve(shared, opened, stop_core))
+    s3 = asyncio.create_task(gateway.serve(shared, None, stop_gateway))
+    admin = asyncio.create_task(_serve_admin(shared, stop_admin))
+    await _wait_for_any(stop_gateway, core, s3, admin)
+    stop_gateway.set()
+    await _wait_for_any(skip_drain, core, s3, limit_s=DRAIN_S_MAX - _CORE_STOP_S - _ADMIN_STOP_S)
+    stop_core.set()
+    await asyncio.wait([core], timeout=_CORE_STOP_S)
+    if core.done():
+        core.result()  # ``open_and_run`` reports a refused start.
+    stop_admin.set()
+    await asyncio.wait([admin], timeout=_ADMIN_STOP_S)
+    errors = [error for task in (s3, admin) if task.done() and (error := task.exception())]
+    shared.exit_now(gateway.report_failure(errors[0]) if errors else 0)
+
+
+async def _wait_for_any(
+    event: asyncio.Event, *tasks: asyncio.Future[Any], limit_s: float | None = None
+) -> None:
+    is_set = asyncio.create_task(event.wait())
+    await asyncio.wait([is_set, *tasks], timeout=limit_s, return_when=asyncio.FIRST_COMPLETED)
+    is_set.cancel()
+
+
+async def _serve_admin(shared: Inheritance, stop: asyncio.Event) -> None:
+    """Load the admin server at its first client, because aiohttp is large."""
+    certificate = admin_main.load_certificate(shared.config)
+    loop, has_client = asyncio.get_running_loop(), asyncio.Event()
+    loop.add_reader(shared.sockets["admin"], has_client.set)
+    await _wait_for_any(stop, asyncio.create_task(has_client.wait()))
+    loop.remove_reader(shared.sockets["admin"])
+    if not stop.is_set():
+        await asyncio.to_thread(preload, ["sos.admin.http_server"])
+        await admin_main.serve(shared, certificate, stop)

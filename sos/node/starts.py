@@ -1,0 +1,73 @@
+"""The rules for starting and restarting a node, with a supervisor or in one process."""
+
+from __future__ import annotations
+
+import os
+import sys
+from typing import Final
+
+from sos.admin.fallback_server import FallbackServer, waiting_for_space
+from sos.base.clock import SystemClock
+from sos.base.errors import EXIT_DAMAGE, StartRefused
+from sos.base.telemetry import log, make_lossy
+from sos.config.drive_paths import UNFINISHED_CONVERSION
+from sos.config.model import Config
+from sos.host.address_space import limit_malloc_arenas
+from sos.host.resources import raise_open_files_limit
+from sos.net.binding import open_listener
+from sos.node.disk_errors import check_disk_errors
+
+# A second failure within this time of a restart is persistent: repeated damage points to the disk,
+# and a repeated shortage to the machine.
+RESTART_WINDOW_S: Final = 60.0
+SPACE_POLL_S: Final = 1.0
+# The delay if the disk filled again right after a restart. Each restart may cost an election.
+FULL_AGAIN_DELAY_S: Final = 10.0
+
+
+def prepare_start(config: Config) -> None:
+    """Check that the node may start, and set up this process. Raises: StartRefused."""
+    is_partial = os.path.exists(os.path.join(config.node.data, UNFINISHED_CONVERSION))
+    if is_partial and not config.is_converting:
+        raise StartRefused(
+            f"{config.node.data} holds an unfinished conversion: start `sos minio server` with "
+            "MinIO's own paths to finish it"
+        )
+    make_lossy()
+    log.set_format(config.log.format)
+    check_disk_errors(config, SystemClock().wall_ms())
+    raise_open_files_limit()
+    limit_malloc_arenas()
+
+
+def open_fallback(config: Config) -> FallbackServer | None:
+    """Open the fallback admin server. The next start reports a taken port or a bad certificate."""
+    from sos.net.tls import tls_context  # Imported late: it costs 1 MiB of memory.
+
+    admin, password = config.admin, config.secrets.tls_key_password
+    reason = f"{config.node.name} has stopped and waits for room on the disk of {config.node.data}"
+    try:
+        tls = (
+            tls_context(admin.tls_cert, admin.tls_key, "admin", password)
+            if admin.tls_cert
+            else None
+        )
+        listener = open_listener(admin.listen, purpose="administration", flag="--admin")
+        return FallbackServer(listener, waiting_for_space(reason), tls)
+    except (StartRefused, OSError):
+        return None
+
+
+def report_full_disk(config: Config) -> None:
+    sys.stderr.write(
+        f"sos: no space is left on the disk of {config.node.data}: "
+        "free some, and the node starts again by itself; nothing is lost\n"
+    )
+
+
+def report_repeated_failure(code: int) -> None:
+    short = "give it more memory, address space or descriptors, as its last error says"
+    do = "check its disk" if code == EXIT_DAMAGE else short
+    sys.stderr.write(
+        f"sos: the node ended with {code} twice within a minute, and stays down: {do}\n"
+    )
