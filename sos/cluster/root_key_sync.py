@@ -22,6 +22,7 @@ from sos.cluster.local_member import LocalMember
 from sos.config import root_keys_file
 from sos.config.model import Secrets
 from sos.config.root_keys_file import RootPair
+from sos.host import files
 from sos.host.anchor import anchored
 from sos.host.disk import write_all
 from sos.host.io_errors import raising_disk_full
@@ -148,16 +149,16 @@ class RootKeySync:
         # The marker serves as the first temporary file, so one rename also removes it.
         is_first = os.path.lexists(self._pending_path)
         temporary = self._pending_path if is_first else f"{self.path}.tmp"
-        flags = os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC
+        flags = os.O_WRONLY | os.O_CREAT | os.O_TRUNC
         with raising_disk_full(self.path):
-            descriptor = os.open(anchored(temporary), flags, 0o600)
+            descriptor = files.open_file(anchored(temporary), flags)
         try:
             with raising_disk_full(self.path):
-                write_all(os.pwrite, descriptor, root_keys_file.render_file(pair), 0)
-            os.fsync(descriptor)
+                write_all(files.pwrite, descriptor, root_keys_file.render_file(pair), 0)
+            files.sync(descriptor)
         finally:
             os.close(descriptor)
-        os.rename(anchored(temporary), anchored(self.path))
+        files.replace(anchored(temporary), anchored(self.path))
         self._written = pair
 
 

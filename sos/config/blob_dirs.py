@@ -7,7 +7,10 @@ from collections.abc import Iterable, Sequence
 from pathlib import Path
 from typing import Final
 
+from sos.host import files
+
 BLOB_DIRS_MAX: Final = 64
+_INNER_LENGTH: Final = 110  # No path inside a data directory or a blob disk is longer.
 
 
 def home_directory(data: str) -> str:
@@ -17,28 +20,36 @@ def home_directory(data: str) -> str:
 
 def is_same_path(one: str, other: str) -> bool:
     """Whether both paths lead to one directory after symbolic links are resolved."""
-    return one == other or os.path.realpath(one) == os.path.realpath(other)
+    return one == other or files.comparable_path(one) == files.comparable_path(other)
 
 
 def check_blob_dirs(paths: Sequence[str], data: str) -> list[str]:
     """Return the problems of the absolute paths in ``--blob-dir``."""
     if len(paths) > BLOB_DIRS_MAX:
         return [f"--blob-dir: a node has at most {BLOB_DIRS_MAX} blob directories"]
-    found = ((path, overlap(path, paths[:index], data)) for index, path in enumerate(paths))
+    found = (
+        (path, unusable_name(path) or overlap(path, paths[:index], data))
+        for index, path in enumerate(paths)
+    )
     return [f"--blob-dir {path!r} {problem}" for path, problem in found if problem]
+
+
+def unusable_name(path: str) -> str:
+    """Describe why this system cannot keep a node's files at the absolute ``path``, if so."""
+    return files.path_problem(path, _INNER_LENGTH)
 
 
 def overlap(path: str, others: Iterable[str], data: str) -> str | None:
     """Describe how ``path`` collides with other blob directories or the data directory."""
-    own = Path(os.path.realpath(path))
+    own = Path(files.comparable_path(path))
     for other in others:
-        real = Path(os.path.realpath(other))
+        real = Path(files.comparable_path(other))
         if own == real:
             return f"is the same directory as {other!r}: name each disk once"
         if own.is_relative_to(real) or real.is_relative_to(own):
             relation = "is inside" if own.is_relative_to(real) else "contains"
             return f"{relation} {other!r}: blob directories must not be nested"
-    real, home = Path(os.path.realpath(data)), home_directory(data)
+    real, home = Path(files.comparable_path(data)), home_directory(data)
     if (own.is_relative_to(real) or real.is_relative_to(own)) and not is_same_path(path, home):
         return (
             f"overlaps the data directory {data!r}: choose a directory beside it, or give "

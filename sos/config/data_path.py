@@ -7,6 +7,7 @@ import re
 from collections.abc import Sequence
 from typing import Final
 
+from sos.config.blob_dirs import unusable_name
 from sos.config.drive_paths import store_of
 from sos.host.volumes import existing_parent, missing_mount, volume_of
 
@@ -44,8 +45,10 @@ def check_data_path(
     """The problems and the warnings for the data directory at the absolute ``path``.
 
     ``given`` has every value of ``--data``. A directory that already belongs to a node gets
-    warnings only, because that node must keep starting.
+    warnings only, because that node must keep starting, unless the system cannot reach its files.
     """
+    if problem := unusable_name(path):
+        return [f"--data {path!r} {problem}"], []
     findings = []
     if len(set(given)) > 1:
         findings.append(f"--data is given {len(given)} times, but {ONE_DIRECTORY}")
@@ -79,7 +82,7 @@ def check_data_path(
 
 def _mistyped(flag: str, path: str) -> list[str]:
     """Describe the first mistake in the part of ``path`` that does not exist yet."""
-    new_part = path[len(existing_parent(path)) :].lstrip("/")
+    new_part = path[len(existing_parent(path)) :].replace(os.sep, "/").lstrip("/")
     for pattern, cause in _MISTAKES:
         if pattern.search(new_part):
             return [f"{flag} {path!r} {cause} (if the name is right, create the directory first)"]

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 from dataclasses import dataclass
 from typing import Final
 
@@ -13,6 +12,7 @@ from sos.base.limits import (
     MIB,
 )
 from sos.config.model import Config, TestConfig
+from sos.host import files
 
 _DEFAULTS: Final = TestConfig()
 _BESIDE_SEGMENT_BYTES: Final = 16 * MIB  # For catalog pages written while a segment fills.
@@ -35,8 +35,8 @@ class DiskSizes:
 
 def disk_sizes(config: Config) -> DiskSizes:
     """The sizes for the disk of the data directory, which must exist."""
-    space = os.statvfs(config.node.data)
-    return sizes_for(space.f_blocks * space.f_frsize, config.test, config.node.journal_bytes)
+    space = files.space(config.node.data)
+    return sizes_for(space.total_bytes, config.test, config.node.journal_bytes)
 
 
 def sizes_for(

@@ -8,6 +8,7 @@ from collections.abc import Iterable
 from typing import Final
 
 from sos.base.errors import ConfigProblems
+from sos.host import files
 
 RECORD_NAME: Final = "drives.json"
 STORE_NAME: Final = ".sos"  # The data directory inside a converted MinIO volume.
@@ -59,7 +60,8 @@ def _expand_one_range(path: str, limit: int) -> list[str] | None:
 def _exists_with(found: re.Match[str], item: str) -> bool:
     """Whether the directory whose name has the range exists, with ``item`` in the range's place."""
     before, _, after = found.string.partition(found[0])
-    return os.path.exists(os.path.expanduser(before + item + after.partition("/")[0]))
+    rest_of_name = after.replace(os.sep, "/").partition("/")[0]
+    return os.path.exists(os.path.expanduser(before + item + rest_of_name))
 
 
 def has_store(path: str) -> bool:
@@ -76,7 +78,7 @@ def store_of(path: str) -> str:
 def create_inner_store(path: str) -> None:
     """Create the data directory on an empty drive of a converted store. Raises: OSError."""
     if os.path.basename(path) == STORE_NAME and not os.path.lexists(path):
-        os.mkdir(path, 0o700)
+        files.make_directory(path)
 
 
 def is_drive(path: str) -> bool:

@@ -8,6 +8,7 @@ from typing import Final
 
 from sos.base.text_input import decode_text
 from sos.config.environment_file import parse_assignments, unquoted
+from sos.host import files
 
 FILE_NAME: Final = "root-keys"
 # This marker exists until the file is first written, so that a deletion can be recognized.
@@ -38,6 +39,6 @@ def read_file(directory: str) -> RootPair:
 
     A variable that the file does not set is empty. Raises: OSError, ValueError if it is not text.
     """
-    with open(os.path.join(directory, FILE_NAME), "rb") as stream:
+    with open(os.path.join(directory, FILE_NAME), "rb", opener=files.open_file) as stream:
         values = parse_assignments(decode_text(stream.read(_FILE_BYTES_MAX)))
     return RootPair(values.get(ACCESS_VARIABLE, ""), values.get(SECRET_VARIABLE, ""))

@@ -3,14 +3,18 @@
 After a mount over that directory, its path leads to another drive until the core notices and stops.
 The process therefore holds the directory open, and ``anchored`` leads each path through that
 descriptor. This needs no system call, and unlike a check before each write it leaves no race.
-``SystemDisk`` anchors its paths, and code that bypasses it must call ``anchored`` itself.
+``SystemDisk`` anchors its paths, and code that bypasses it must call ``anchored`` itself. Only
+Linux has such paths. Elsewhere, ``anchored`` changes nothing.
 """
 
 from __future__ import annotations
 
 import os
+import sys
 from contextlib import suppress
 from pathlib import PurePath
+
+from sos.host import files
 
 # The descriptor's path for each spelling of the directory. All of them end with a slash.
 _anchors: dict[str, str] = {}
@@ -31,8 +35,9 @@ class _AnchoredPath(str):
 
 def anchor_directory(path: str) -> None:
     """Hold ``path`` open for the life of this process. Its first use reports any error."""
-    with suppress(OSError):
-        anchor_to(path, os.open(path, os.O_PATH | os.O_DIRECTORY))
+    if sys.platform == "linux":
+        with suppress(OSError):
+            anchor_to(path, os.open(path, os.O_PATH | os.O_DIRECTORY))
 
 
 def anchor_to(path: str, descriptor: int) -> None:
@@ -55,16 +60,16 @@ def anchored(path: str | os.PathLike[str]) -> str:
 def remove_file(path: str | os.PathLike[str]) -> None:
     """Unlink ``path`` if it exists. Raises: OSError."""
     with suppress(FileNotFoundError):
-        os.unlink(anchored(path))
+        files.unlink(anchored(path))
 
 
 def ensure_directory(path: str | os.PathLike[str]) -> None:
     """Create a private directory, unless its name exists. Raises: OSError."""
     with suppress(FileExistsError):
-        os.mkdir(anchored(path), 0o700)
+        files.make_directory(anchored(path))
 
 
 def overwrite(path: str | os.PathLike[str], data: bytes) -> None:
     """Write a private file in place, without a sync. Raises: OSError."""
-    with open(os.open(anchored(path), os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600), "wb") as file:
+    with open(anchored(path), "wb", opener=files.open_file) as file:
         file.write(data)

@@ -5,39 +5,96 @@ from __future__ import annotations
 import errno
 import os
 import stat
+import sys
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, ExitStack, contextmanager
 from pathlib import Path
+
+Folder = int | str  # A descriptor or, on Windows, a path. ``os.scandir`` and ``os.stat`` take both.
 
 
 @contextmanager
 def open_below(root: Path, path: str) -> Iterator[int]:
-    """Open ``path`` for reading, as a directory if it ends in a slash. A pipe does not block.
+    """Open a file for reading. A pipe does not block.
 
     Raises: OSError, with ELOOP if any part of ``path`` is a link.
     """
-    if not hasattr(os, "O_NOFOLLOW"):
-        raise OSError(errno.ENOTSUP, "this system cannot open files without following links")
-    *folders, name = path.split("/")
-    if {"", ".", ".."}.intersection(path.removesuffix("/").split("/")) or "\0" in path:
-        raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT))
-    descriptor = os.open(root, os.O_RDONLY | os.O_DIRECTORY)
+    *folders, name = _names(path)
+    with _enter(root, folders) as folder:
+        descriptor = _open_in(folder, name)
     try:
-        for folder in folders:
-            descriptor = _descend(descriptor, folder, os.O_DIRECTORY)
-        if name:
-            descriptor = _descend(descriptor, name, os.O_NONBLOCK | os.O_NOCTTY)
         yield descriptor
     finally:
         os.close(descriptor)
 
 
-def _descend(parent: int, name: str, flags: int) -> int:
-    try:
-        child = os.open(name, os.O_RDONLY | os.O_NOFOLLOW | flags, dir_fd=parent)
-    except OSError as error:
-        if stat.S_ISLNK(os.lstat(name, dir_fd=parent).st_mode):
-            raise OSError(errno.ELOOP, f"the symbolic link {name!r} is not followed") from error
-        raise
-    os.close(parent)
-    return child
+def folder_below(root: Path, path: str) -> AbstractContextManager[Folder]:
+    """Like ``open_below``, for a directory. ``path`` may end in a slash."""
+    return _enter(root, _names(path.removesuffix("/")))
+
+
+def status_below(root: Path, path: str) -> os.stat_result:
+    """Like ``os.lstat``. Raises: OSError, with ELOOP if a folder in ``path`` is a link."""
+    *folders, name = _names(path)
+    with _enter(root, folders) as folder:
+        return _status_in(folder, name)
+
+
+def _names(path: str) -> list[str]:
+    names = path.split("/")
+    if {"", ".", ".."}.intersection(names) or "\0" in path:
+        raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT))
+    return names
+
+
+if sys.platform == "win32":
+    from sos.host.windows_files import NO_FOLLOW, holding_name, is_legal_name, open_file
+
+    _LONG = "\\\\?\\"  # Without this prefix, a file with a long path would seem to be missing.
+
+    @contextmanager
+    def _enter(root: Path, folders: list[str]) -> Iterator[str]:
+        path = str(root)
+        with ExitStack() as held:
+            for folder in folders:
+                path = _join(path, folder)
+                held.enter_context(holding_name(path))
+            yield path
+
+    def _open_in(folder: str, name: str) -> int:
+        return open_file(_join(folder, name), os.O_RDONLY | NO_FOLLOW)
+
+    def _status_in(folder: str, name: str) -> os.stat_result:
+        return os.lstat(_join(folder, name))
+
+    def _join(folder: str, name: str) -> str:
+        if not is_legal_name(name):
+            raise OSError(errno.EINVAL, f"Windows does not allow the name {name!r}")
+        path = os.path.abspath(os.path.join(folder, name))
+        if path.startswith(_LONG):
+            return path
+        return f"{_LONG}UNC{path[1:]}" if path.startswith("\\") else _LONG + path
+
+else:
+
+    @contextmanager
+    def _enter(root: Path, folders: list[str]) -> Iterator[int]:
+        descriptor = os.open(root, os.O_RDONLY | os.O_DIRECTORY)
+        try:
+            for folder in folders:
+                parent, descriptor = descriptor, _open_in(descriptor, folder, os.O_DIRECTORY)
+                os.close(parent)
+            yield descriptor
+        finally:
+            os.close(descriptor)
+
+    def _open_in(folder: int, name: str, flags: int = os.O_NONBLOCK | os.O_NOCTTY) -> int:
+        try:
+            return os.open(name, os.O_RDONLY | os.O_NOFOLLOW | flags, dir_fd=folder)
+        except OSError as error:
+            if stat.S_ISLNK(_status_in(folder, name).st_mode):
+                raise OSError(errno.ELOOP, f"the symbolic link {name!r} is not followed") from error
+            raise
+
+    def _status_in(folder: int, name: str) -> os.stat_result:
+        return os.stat(name, dir_fd=folder, follow_symlinks=False)

@@ -7,32 +7,39 @@ from __future__ import annotations
 
 import ctypes
 import errno
+import mmap
 import os
 import struct
 import sys
+from collections.abc import Callable
 from typing import Final
 
 from sos.host.disk import SystemDisk, SystemFile
 
-_syscall: Final = ctypes.PyDLL(None).syscall  # These calls never wait, so they keep the GIL.
-# The path of another drive may lead to a new mount, where an open must stall only its own thread.
-_open_syscall: Final = ctypes.CDLL(None).syscall
 _OPENAT2: Final = 437
 _CACHESTAT: Final = 451
 _AT_FDCWD: Final = -100
 _RESOLVE_CACHED: Final = 0x20
-# Updating the access time could wait for the file system's journal.
-_FLAGS: Final = os.O_RDONLY | os.O_CLOEXEC | os.O_NONBLOCK | getattr(os, "O_NOATIME", 0)
-_OPEN_HOW: Final = struct.pack("3Q", _FLAGS, 0, _RESOLVE_CACHED)
-_OPEN_HOW_BYTES: Final = ctypes.c_size_t(len(_OPEN_HOW))
-_PAGE_BYTES: Final = os.sysconf("SC_PAGE_SIZE")
 _PageCounts: Final = ctypes.c_uint64 * 5  # struct cachestat, which starts with the cached pages
 _LOCAL_TYPES: Final = (0xEF53, 0x58465342, 0x9123683E)  # statfs(2): ext4, XFS, Btrfs
+_syscall: Callable[..., int]
+_open_syscall: Callable[..., int]
+_OPEN_HOW: bytes
+_OPEN_HOW_BYTES: Final = ctypes.c_size_t(struct.calcsize("3Q"))
+if sys.platform == "linux":
+    _syscall = ctypes.PyDLL(None).syscall  # These calls never wait, so they keep the GIL.
+    # The path of another drive may lead to a new mount, where an open must stall only its thread.
+    _open_syscall = ctypes.CDLL(None).syscall
+    # Updating the access time could wait for the file system's journal.
+    _FLAGS: Final = os.O_RDONLY | os.O_CLOEXEC | os.O_NONBLOCK | getattr(os, "O_NOATIME", 0)
+    _OPEN_HOW = struct.pack("3Q", _FLAGS, 0, _RESOLVE_CACHED)
 
 
 def cached_read_obstacle(directory: str) -> str | None:
     """Return why ``CachedDisk`` cannot serve ``directory``, or None. This call may block."""
-    if sys.platform != "linux" or not hasattr(os, "RWF_NOWAIT"):
+    if sys.platform != "linux":
+        return "only Linux offers such reads"
+    if not hasattr(os, "RWF_NOWAIT"):
         return "this build of Python lacks os.RWF_NOWAIT"
     libc = ctypes.CDLL(None, use_errno=True)
     status = (ctypes.c_ulong * 32)()  # struct statfs, which starts with the type
@@ -81,4 +88,4 @@ class CachedFile(SystemFile):
         counts = _PageCounts()
         if _syscall(_CACHESTAT, self._fd, struct.pack("2Q", offset, count), counts, 0) < 0:
             return False  # The call needs Linux 6.5.
-        return bool(counts[0] * _PAGE_BYTES < offset % _PAGE_BYTES + count)
+        return bool(counts[0] * mmap.PAGESIZE < offset % mmap.PAGESIZE + count)

@@ -8,8 +8,8 @@ from __future__ import annotations
 
 import ctypes
 import errno
-import fcntl
 import os
+import sys
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager, suppress
 from typing import Final, TypeVar
@@ -17,17 +17,17 @@ from typing import Final, TypeVar
 from sos.base.errors import (
     is_shortage,
 )
+from sos.host import files
 from sos.host.anchor import anchored
 from sos.host.disk_interface import FileIdentity
 from sos.host.io_errors import as_disk_full, lock_is_held, sync_failed
 
-FILE_MODE: Final = 0o600
-DIRECTORY_MODE: Final = 0o700
 _ZEROS_BYTES: Final = 1 << 20
 _SCARCE_INODES: Final = 4096
 _INODE_BYTES: Final = 1 << 20  # A reserve of 512 MiB thus also reserves 512 inodes.
-_LIBC: Final = ctypes.CDLL(None)
 _SYNC_FILE_RANGE_WRITE: Final = 2
+if sys.platform == "linux":
+    _LIBC: Final = ctypes.CDLL(None)
 
 _Bytes = bytes | bytearray | memoryview
 _Target = TypeVar("_Target")
@@ -37,17 +37,20 @@ def preallocate(descriptor: int, offset: int, count: int) -> None:
     """Allocate disk blocks for a range of a file.
 
     If the file system has no ``fallocate``, glibc writes to each block and musl reports EOPNOTSUPP.
-    This function then appends zeros up to the end of the range. It never writes inside the file,
-    where it could race with another writer. Raises: OSError.
+    In that case, and outside Linux, this function appends zeros up to the end of the range. It
+    never writes inside the file, where it could race with another writer. Raises: OSError.
     """
-    try:
-        os.posix_fallocate(descriptor, offset, count)
-    except OSError as error:
-        if error.errno != errno.EOPNOTSUPP:
-            raise
-        stop = offset + count
-        for start in range(os.fstat(descriptor).st_size, stop, _ZEROS_BYTES):
-            write_all(os.pwrite, descriptor, bytes(min(_ZEROS_BYTES, stop - start)), start)
+    if sys.platform == "linux":
+        try:
+            os.posix_fallocate(descriptor, offset, count)
+        except OSError as error:
+            if error.errno != errno.EOPNOTSUPP:
+                raise
+        else:
+            return
+    stop = offset + count
+    for start in range(os.fstat(descriptor).st_size, stop, _ZEROS_BYTES):
+        write_all(files.pwrite, descriptor, bytes(min(_ZEROS_BYTES, stop - start)), start)
 
 
 def write_all(
@@ -73,13 +76,13 @@ class SystemFile:
 
     def pwrite(self, data: _Bytes, offset: int) -> None:
         try:
-            write_all(os.pwrite, self._fd, data, offset)
+            write_all(files.pwrite, self._fd, data, offset)
         except OSError as error:
             raise as_disk_full(error, self._path) from error
 
     def pread(self, count: int, offset: int) -> bytes:
         try:
-            data = os.pread(self._fd, count, offset)
+            data = files.pread(self._fd, count, offset)
         except IsADirectoryError as error:  # Opening a directory for reading succeeds.
             error.filename = self._path
             raise
@@ -88,7 +91,7 @@ class SystemFile:
         parts = [data]
         done = len(data)
         while done < count:  # One read returns at most 2 GiB, and a signal may shorten it.
-            data = os.pread(self._fd, count - done, offset + done)
+            data = files.pread(self._fd, count - done, offset + done)
             if not data:
                 break
             parts.append(data)
@@ -99,7 +102,7 @@ class SystemFile:
         """Fill ``buffer``, stopping at the end of the file. Returns the number of bytes read."""
         done = 0
         while done < len(buffer):
-            count = os.preadv(self._fd, [buffer[done:]], offset + done)
+            count = files.pread_into(self._fd, buffer[done:], offset + done)
             if not count:
                 break
             done += count
@@ -110,12 +113,13 @@ class SystemFile:
 
         The result is also False after any error, and on file systems without ``RWF_NOWAIT``.
         """
-        if not hasattr(os, "RWF_NOWAIT"):  # Python builds for old Linux versions lack the flag.
-            return False
-        try:
-            return os.preadv(self._fd, [buffer], offset, os.RWF_NOWAIT) == len(buffer)
-        except (OSError, NotImplementedError):
-            return False
+        # Python builds for old Linux versions lack the flag.
+        if sys.platform == "linux" and hasattr(os, "RWF_NOWAIT"):
+            try:
+                return os.preadv(self._fd, [buffer], offset, os.RWF_NOWAIT) == len(buffer)
+            except (OSError, NotImplementedError):
+                return False
+        return False
 
     def pread_direct(self, buffer: memoryview, offset: int) -> int:
         """Like ``pread_into``, but bypass the page cache if everything is aligned to 4 KiB.
@@ -123,20 +127,20 @@ class SystemFile:
         This reopens the path, so use it only for files that are never replaced.
         """
         with suppress(OSError):  # The buffered read below reports any real problem.
-            fd = os.open(anchored(self._path), os.O_RDONLY | os.O_DIRECT | os.O_CLOEXEC)
-            with closing(SystemFile(fd, self._path)) as direct:
-                return direct.pread_into(buffer, offset)
+            if direct := _open_direct(self._path, os.O_RDONLY):
+                with closing(direct):
+                    return direct.pread_into(buffer, offset)
         return self.pread_into(buffer, offset)
 
     def fsync(self) -> None:
         try:
-            os.fsync(self._fd)
+            files.sync(self._fd)
         except OSError as error:
             raise sync_failed(self._path, error) from error
 
     def fdatasync(self) -> None:
         try:
-            os.fdatasync(self._fd)
+            files.sync_data(self._fd)
         except OSError as error:
             raise sync_failed(self._path, error) from error
 
@@ -154,12 +158,12 @@ class SystemFile:
 
     def start_writeback(self) -> None:
         # The result is ignored, because the next fsync reports any write error.
-        whole = ctypes.c_int64(0)
-        _LIBC.sync_file_range(self._fd, whole, whole, _SYNC_FILE_RANGE_WRITE)
+        if sys.platform == "linux":
+            whole = ctypes.c_int64(0)
+            _LIBC.sync_file_range(self._fd, whole, whole, _SYNC_FILE_RANGE_WRITE)
 
     def drop_cache(self) -> None:
-        """Evict the file's clean pages from the page cache, and start writing its dirty pages."""
-        os.posix_fadvise(self._fd, 0, 0, os.POSIX_FADV_DONTNEED)
+        files.drop_cache(self._fd)
 
     def identity(self) -> FileIdentity:
         return FileIdentity(inode=os.fstat(self._fd).st_ino, birth_ns=_birth_ns(self._fd))
@@ -176,7 +180,7 @@ class SystemFile:
 
 
 class SystemLock:
-    """An ``flock`` that is held through an open descriptor."""
+    """A lock that is held through an open descriptor."""
 
     __slots__ = ("_fd",)
 
@@ -205,12 +209,10 @@ def name_exists(path: str | os.PathLike[str]) -> bool:
 
 def free_bytes(path: str | os.PathLike[str]) -> int:
     """The free space on the disk of ``path``, reduced if inodes are scarce. Raises: OSError."""
-    space = os.statvfs(path)
-    free = space.f_bavail * space.f_frsize
-    # File systems without an inode limit report 0 in total or -1 free.
-    if space.f_files and 0 <= space.f_favail < _SCARCE_INODES:
-        return min(free, space.f_favail * _INODE_BYTES)
-    return free
+    space = files.space(path)
+    if space.free_inodes is not None and space.free_inodes < _SCARCE_INODES:
+        return min(space.free_bytes, space.free_inodes * _INODE_BYTES)
+    return space.free_bytes
 
 
 class DirectoryMark:
@@ -249,18 +251,18 @@ class SystemDiskReader:
 
 
 class SystemDisk(SystemDiskReader):
-    """The real ``Disk``. Files are 0600 and directories 0700, as they hold keys and user data."""
+    """The real ``Disk``. Files and directories are private, as they hold keys and user data."""
 
     def create(self, path: str) -> SystemFile:
-        flags = os.O_RDWR | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC
+        flags = os.O_RDWR | os.O_CREAT | os.O_EXCL
         try:
-            return self._file(os.open(anchored(path), flags, FILE_MODE), path)
+            return self._file(files.open_file(anchored(path), flags), path)
         except OSError as error:
             raise as_disk_full(error, path) from error
 
     def open(self, path: str, *, writable: bool = False) -> SystemFile:
-        flags = (os.O_RDWR if writable else os.O_RDONLY) | os.O_CLOEXEC
-        return self._file(os.open(anchored(path), flags), path)
+        flags = os.O_RDWR if writable else os.O_RDONLY
+        return self._file(files.open_file(anchored(path), flags), path)
 
     def _file(self, fd: int, path: str) -> SystemFile:
         """Wrap a descriptor for ``create`` and ``open``. Subclasses may override this."""
@@ -268,30 +270,23 @@ class SystemDisk(SystemDiskReader):
 
     def open_direct(self, path: str) -> SystemFile | None:
         """Open ``path`` for O_DIRECT writes, aligned to 4 KiB. Returns None if unsupported."""
-        try:
-            return SystemFile(
-                os.open(anchored(path), os.O_WRONLY | os.O_DIRECT | os.O_CLOEXEC), path
-            )
-        except OSError as error:
-            if error.errno == errno.EINVAL:
-                return None
-            raise
+        return _open_direct(path, os.O_WRONLY)
 
     def rename(self, old: str, new: str) -> None:
         try:
-            os.rename(anchored(old), anchored(new))
+            files.replace(anchored(old), anchored(new))
         except OSError as error:
             raise as_disk_full(error, new) from error
 
     def unlink(self, path: str) -> None:
         try:
-            os.unlink(anchored(path))
+            files.unlink(anchored(path))
         except OSError as error:  # On a copy-on-write file system, unlinking needs space.
             raise as_disk_full(error, path) from error
 
     def mkdir(self, path: str) -> None:
         try:
-            os.mkdir(anchored(path), DIRECTORY_MODE)
+            files.make_directory(anchored(path))
         except OSError as error:
             raise as_disk_full(error, path) from error
 
@@ -309,9 +304,9 @@ class SystemDisk(SystemDiskReader):
             directory.fsync()
 
     def lock(self, path: str) -> SystemLock:
-        fd = os.open(anchored(path), os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, FILE_MODE)
+        fd = files.open_file(anchored(path), os.O_RDWR | os.O_CREAT)
         try:
-            fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            files.lock(fd)
         except BlockingIOError as error:
             os.close(fd)
             raise lock_is_held(path) from error
@@ -341,20 +336,28 @@ class OwnerPreservingDisk(SystemDisk):
         return lock
 
 
+def _open_direct(path: str, flags: int) -> SystemFile | None:
+    if sys.platform == "linux":
+        try:
+            return SystemFile(os.open(anchored(path), flags | os.O_DIRECT), path)
+        except OSError as error:
+            if error.errno != errno.EINVAL:
+                raise
+    return None
+
+
 def _open_directory(path: str) -> SystemFile:
-    return SystemFile(os.open(anchored(path), os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC), path)
+    return SystemFile(files.open_directory(anchored(path)), path)
 
 
 def _give_to_owner(path: str) -> None:
-    owner = os.stat(os.path.dirname(path) or ".")
-    if os.geteuid() == 0:
-        os.chown(path, owner.st_uid, owner.st_gid)
+    files.set_owner(path, os.stat(os.path.dirname(path) or "."))
 
 
 def give_all_to_owner(path: str) -> None:
     """Give ``path`` and everything that a library created in it to the owner of its parent."""
-    for directory, _, files in os.walk(path):
-        for name in (directory, *(os.path.join(directory, file) for file in files)):
+    for directory, _, names in os.walk(path):
+        for name in (directory, *(os.path.join(directory, file) for file in names)):
             _give_to_owner(name)
 
 
@@ -384,8 +387,14 @@ _STATX_BTIME: Final = 0x800
 
 
 def _birth_ns(fd: int) -> int:
-    """The creation time of the file, or 0 if libc or the file system does not provide it."""
-    statx = getattr(ctypes.CDLL(None, use_errno=True), "statx", None)
+    """The creation time of the file, or 0 if libc or the file system does not provide it.
+
+    Only Linux needs it, because APFS and NTFS do not give a new file the id of a deleted one. NTFS
+    also changes the creation time of a file that replaces another, which would look like a copy.
+    """
+    statx = None
+    if sys.platform == "linux":
+        statx = getattr(_LIBC, "statx", None)
     if statx is None:
         return 0
     answer = _Statx()

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import os
 import sys
+import unicodedata
 from typing import Final
 
 if sys.platform == "win32":
@@ -35,7 +36,7 @@ open_for_lock: Final = _system.open_for_lock
 lock: Final = _system.lock
 unlock: Final = _system.unlock
 space: Final = _system.space
-allocated_bytes: Final = _system.allocated_bytes
+path_problem: Final = _system.path_problem
 
 current_user: Final = _access.current_user
 owner_of: Final = _access.owner_of
@@ -52,6 +53,30 @@ def make_directories(path: str | os.PathLike[str]) -> None:
     except OSError:  # A read-only file system may report EROFS instead of EEXIST.
         if not os.path.isdir(path):
             raise
+
+
+def comparable_path(path: str) -> str:
+    """Resolve links. On macOS and Windows, also remove the differences that the system ignores."""
+    real = os.path.normcase(os.path.realpath(path))
+    return unicodedata.normalize("NFD", real).casefold() if sys.platform == "darwin" else real
+
+
+if sys.platform == "win32":
+
+    def allocated_bytes(status: os.stat_result) -> int:
+        return status.st_size
+
+    def changed_ns(status: os.stat_result) -> int:
+        return status.st_mtime_ns  # ``st_ctime`` is the time of creation here.
+
+else:
+
+    def allocated_bytes(status: os.stat_result) -> int:
+        return status.st_blocks * 512
+
+    def changed_ns(status: os.stat_result) -> int:
+        """A time that every write to the file changes."""
+        return status.st_ctime_ns
 
 
 def is_root() -> bool:

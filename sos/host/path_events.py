@@ -7,6 +7,7 @@ import ctypes
 import os
 import select
 import struct
+import sys
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from typing import Final
@@ -50,7 +51,11 @@ class PathEvents:
 @contextmanager
 def folder_events(path: str) -> Iterator[asyncio.Event]:
     """Yield an event that is set when ``path`` gains or loses a folder, if inotify is available."""
-    changed, loop, libc = asyncio.Event(), asyncio.get_running_loop(), ctypes.CDLL(None)
+    changed = asyncio.Event()
+    if sys.platform != "linux":
+        yield changed
+        return
+    loop, libc = asyncio.get_running_loop(), ctypes.CDLL(None)
 
     def read() -> None:
         events = os.read(inotify, 4096)

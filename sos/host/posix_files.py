@@ -33,10 +33,6 @@ def pread(fd: int, count: int, offset: int) -> bytes:
     return os.pread(fd, count, offset)
 
 
-def pread_into(fd: int, buffer: memoryview, offset: int) -> int:
-    return os.preadv(fd, [buffer], offset)
-
-
 def pwrite(fd: int, data: bytes | bytearray | memoryview, offset: int) -> int:
     return os.pwrite(fd, data, offset)
 
@@ -54,6 +50,12 @@ if sys.platform == "darwin":
             os.fsync(fd)
 
     sync_data = sync
+
+    def pread_into(fd: int, buffer: memoryview, offset: int) -> int:
+        data = os.pread(fd, len(buffer), offset)  # Builds for macOS 10 lack ``os.preadv``.
+        buffer[: len(data)] = data
+        return len(data)
+
 else:
 
     def sync(fd: int) -> None:
@@ -62,6 +64,9 @@ else:
 
     def sync_data(fd: int) -> None:
         os.fdatasync(fd)
+
+    def pread_into(fd: int, buffer: memoryview, offset: int) -> int:
+        return os.preadv(fd, [buffer], offset)
 
 
 def sync_path(path: _Path) -> None:
@@ -91,8 +96,12 @@ def protect_directory(path: _Path) -> None:
     """Keep the files that a library creates in ``path`` private. Here their own modes do that."""
 
 
-def open_for_lock(path: _Path) -> int:
-    """Open an existing file or directory for ``lock``."""
+def open_for_lock(path: _Path, *, may_write: bool = True) -> int:
+    """Open an existing file or directory for ``lock``.
+
+    Windows cannot lock a directory. It locks a file inside, which it creates if ``may_write``.
+    """
+    del may_write
     return os.open(path, os.O_RDONLY | os.O_NONBLOCK)
 
 
@@ -117,8 +126,13 @@ def space(path: _Path) -> Space:
     )
 
 
-def allocated_bytes(status: os.stat_result) -> int:
-    return status.st_blocks * 512
+def path_problem(path: str, inner_length: int) -> str:
+    """Continue a sentence about an absolute path that this system cannot use, or return "".
+
+    ``inner_length`` is the length of the longest path below it.
+    """
+    del path, inner_length
+    return ""
 
 
 def current_user() -> int:

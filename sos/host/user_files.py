@@ -7,6 +7,7 @@ from collections.abc import Callable
 from typing import BinaryIO, Final
 
 from sos.base.text_input import BYTE_ORDER_MARK, decode_text, trim
+from sos.host import files
 
 _FILE_BYTES_MAX: Final = 1 << 20
 
@@ -36,7 +37,7 @@ def resolve_path(text: str, warn: Callable[[str], None]) -> str:
 def read_file(path: str) -> bytes:
     """The content of a small file. Raises: ValueError that names the cause."""
     try:
-        with open(path, "rb") as stream:
+        with open(path, "rb", opener=files.open_file) as stream:
             return read_stream(stream)
     except OSError as error:
         raise ValueError(error.strerror) from error

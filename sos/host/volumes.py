@@ -1,12 +1,14 @@
 """Finds the mount, the pool of space and the physical disks behind a path.
 
-It reads /proc and /sys, and needs no /dev, which containers and systemd's sandbox hide.
+It reads /proc and /sys, and needs no /dev, which containers and systemd's sandbox hide. Outside
+Linux, it finds only the mount and the pool.
 """
 
 from __future__ import annotations
 
 import os
 import re
+import sys
 import zlib
 from contextlib import suppress
 from pathlib import Path
@@ -36,6 +38,8 @@ class Volume:
 def volume_of(path: str) -> Volume:
     """Describe ``path``, or where it would be created. This can hang. Raises: OSError."""
     path = existing_parent(os.path.abspath(path))
+    if sys.platform != "linux":
+        return Volume(mount_point=mount_point_of(path), pool=os.stat(path).st_dev)
     wanted = mount_id(path)
     row = next((row for row in _rows(_MOUNTS) if row[0] == wanted), None)
     if row is None:  # The table omits the mount that contains a chroot.
@@ -89,7 +93,9 @@ def _disks_below(device: Path) -> set[str]:
 
 def mount_id(path: str) -> str:
     """The mount id of ``path``, from proc_pid_fdinfo(5), or "" without /proc. Raises: OSError."""
-    descriptor = os.open(path, getattr(os, "O_PATH", os.O_RDONLY))
+    if sys.platform != "linux":
+        return ""
+    descriptor = os.open(path, os.O_PATH)
     try:
         rows = _rows(Path(f"/proc/self/fdinfo/{descriptor}"))
         return next((row[1] for row in rows if row[0] == "mnt_id:"), "")
@@ -134,6 +140,8 @@ def _mount_points() -> set[str]:
 
 
 def _rows(table: Path) -> list[list[str]]:
+    if sys.platform != "linux":  # The fstab of macOS would list mounts that no table confirms.
+        return []
     rows = (re.findall(r"[^ \t]+", line) for line in _read(table).split("\n"))
     return [row for row in rows if len(row) > 1 and not row[0].startswith("#")]
 

@@ -53,7 +53,7 @@ class ScrubStateFile:
     def load(self) -> SavedScrubState:
         """Load the saved state. A torn, missing or newer file gives a fresh start."""
         try:
-            document = json.loads(self._path.read_text())
+            document = json.loads(self._path.read_text("utf-8"))
             if document.get("version", _VERSION) > _VERSION:
                 return SavedScrubState(Position())
             if document["node"] != self._node:

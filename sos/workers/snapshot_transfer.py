@@ -27,6 +27,7 @@ from sos.blob.store.disk_threads import await_uncancelled
 from sos.catalog.integrity.scan import scan_copy
 from sos.catalog.schema.model import NodeId
 from sos.catalog.store.environment import INCOMING, LmdbError
+from sos.host import files
 from sos.host.anchor import anchored, ensure_directory, remove_file
 from sos.host.disk import free_bytes, write_all
 from sos.host.io_errors import is_disk_fault
@@ -134,7 +135,7 @@ class SnapshotServer:
                     return
                 await self._write_snapshot(path, exchange.sender)
         try:
-            descriptor = os.open(anchored(path), os.O_RDONLY | os.O_CLOEXEC)
+            descriptor = files.open_file(anchored(path), os.O_RDONLY)
         except FileNotFoundError:
             await exchange.answer(Status.NOT_HERE)
             return
@@ -153,7 +154,7 @@ class SnapshotServer:
         os.utime(descriptor, ns=(now_ns, now_ns))
 
     async def _pieces(self, descriptor: int, offset: int) -> AsyncIterator[tuple[bytes, int]]:
-        while piece := await asyncio.to_thread(os.pread, descriptor, BLOCK_BYTES, offset):
+        while piece := await asyncio.to_thread(files.pread, descriptor, BLOCK_BYTES, offset):
             self._touch(descriptor)  # A long transfer must not make the snapshot look abandoned.
             await self._throttle(len(piece))
             yield piece, crc64nvme(piece)
@@ -174,7 +175,7 @@ class SnapshotServer:
             )
             await asyncio.to_thread(self._reader.copy_snapshot, part)
             hit("snapshot.before_rename")
-            os.rename(anchored(part), anchored(path))
+            files.replace(anchored(part), anchored(path))
             hit("snapshot.after_rename")
             self._served.add(member)
         # The disk is full, or a newer fetch by the same member deleted the file.
@@ -253,12 +254,10 @@ class SnapshotFetcher:
         report(Downloaded(0, 0))  # This signals that the space check passed.
         token = self._ids.random_bytes(_TOKEN_HEX // 2).hex()
         path = self._directory / token
-        descriptor = os.open(
-            anchored(path), os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600
-        )
+        descriptor = files.open_file(anchored(path), os.O_WRONLY | os.O_CREAT | os.O_EXCL)
         try:
             await self._download(found[0], token, descriptor, report)
-            await await_uncancelled(asyncio.to_thread(os.fsync, descriptor))
+            await await_uncancelled(asyncio.to_thread(files.sync, descriptor))
             await self._verify(path)
         except BaseException as error:
             _stop_for_disk(error, path, self._on_fatal)
@@ -284,14 +283,14 @@ class SnapshotFetcher:
                     report(Downloaded(offset, size_bytes))
                     async for piece, _ in answer.body():
                         await await_uncancelled(
-                            asyncio.to_thread(write_all, os.pwrite, descriptor, piece, offset)
+                            asyncio.to_thread(write_all, files.pwrite, descriptor, piece, offset)
                         )
                         offset += len(piece)
                         report(Downloaded(offset, size_bytes))
                         if piece:
                             attempts = 0
                         if offset % COPY_SYNC_BYTES < len(piece):
-                            await await_uncancelled(asyncio.to_thread(os.fdatasync, descriptor))
+                            await await_uncancelled(asyncio.to_thread(files.sync_data, descriptor))
                         hit("resync.catalog.half")
             except NotHere as error:
                 raise Unavailable("the peer no longer has the snapshot") from error

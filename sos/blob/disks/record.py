@@ -19,6 +19,7 @@ import msgspec
 from sos.base.errors import Corruption
 from sos.base.features import check_version
 from sos.base.values import value
+from sos.host import files
 from sos.host.anchor import anchored
 from sos.host.atomic_file import decode_document, encode_document, read_file, write_file
 from sos.host.disk import SystemDisk
@@ -93,7 +94,7 @@ def write_record(data: str, record: DiskRecord) -> None:
 def remove_record(data: str) -> None:
     """Remove the record of a node that has no blob disk left. Raises: OSError."""
     with suppress(FileNotFoundError):
-        os.unlink(anchored(os.path.join(data, RECORD_NAME)))
+        files.unlink(anchored(os.path.join(data, RECORD_NAME)))
 
 
 def read_marker(path: str) -> Marker | None:

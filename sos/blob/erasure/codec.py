@@ -24,6 +24,7 @@ from sos.base.checksum import crc32
 from sos.base.errors import NodeUnavailable
 from sos.base.limits import KIB, MIB
 from sos.blob.store.buffers import Buffer, block_buffer
+from sos.host.platform import can_supervise, needs_linux
 
 _TABLE_BYTES: Final = 32  # ISA-L expands each coefficient to a table of this size.
 # Up to this many multiplications, the handoff to a thread costs more than the coding.
@@ -91,6 +92,8 @@ def _has_library() -> bool:
 @cache
 def load_library() -> ctypes.CDLL:
     """Load ISA-L. Raises: CodecMissing."""
+    if not can_supervise():
+        raise CodecMissing(needs_linux("erasure coding"))
     package = find_spec("pyeclib")
     wheel = [] if package is None else package.submodule_search_locations or []
     bundled = (path for one in wheel for path in Path(f"{one}.libs").glob("libisal*.so*"))

@@ -8,7 +8,6 @@ is ignored.
 
 from __future__ import annotations
 
-import fcntl
 import os
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
@@ -18,8 +17,8 @@ from sos.base.clock import Clock
 from sos.base.errors import Unavailable
 from sos.blob.store.layout import PINS, blob_id_of_name, blob_path
 from sos.catalog.schema.model import BlobId
+from sos.host import files
 from sos.host.anchor import anchored
-from sos.host.disk import FILE_MODE
 
 PIN_S: Final = 30.0  # The reader renews its pins every 5 s.
 _NS: Final = 1_000_000_000
@@ -61,7 +60,7 @@ class Pins:
                 continue
             with self.unpinned(blob_id) as has_ended, suppress(FileNotFoundError):
                 if has_ended:
-                    os.unlink(anchored(self._path(blob_id)))
+                    files.unlink(anchored(self._path(blob_id)))
 
     def _is_pinned(self, path: str) -> bool:
         try:
@@ -78,7 +77,7 @@ class Pins:
         """Exclude all other processes and threads of this node, so a pin never races a drop."""
         fd = _create(f"{self._directory}/{PINS}/lock")
         try:
-            fcntl.flock(fd, fcntl.LOCK_EX)
+            files.lock(fd, wait=True)
             yield
         finally:
             os.close(fd)
@@ -86,6 +85,6 @@ class Pins:
 
 def _create(path: str) -> int:
     try:
-        return os.open(anchored(path), os.O_CREAT | os.O_WRONLY | os.O_CLOEXEC, FILE_MODE)
+        return files.open_file(anchored(path), os.O_CREAT | os.O_WRONLY)
     except OSError as error:
         raise Unavailable(f"no blob can be pinned or dropped: {error.strerror}") from error

@@ -21,9 +21,10 @@ from sos.blob.disks.record import (
     read_record,
     write_marker,
 )
-from sos.config.blob_dirs import home_directory, is_same_path, overlap
+from sos.config.blob_dirs import home_directory, is_same_path, overlap, unusable_name
 from sos.config.model import NodeConfig
-from sos.host.disk import DIRECTORY_MODE, SystemDisk
+from sos.host import files
+from sos.host.disk import SystemDisk
 from sos.host.disk_usage import DiskState
 from sos.host.volumes import missing_mount
 
@@ -82,7 +83,7 @@ def enrol(
     marker = inspect(path, node=record.node, cluster=record.cluster)
     known = next((d for d in record.disks if marker and d.disk_id == marker.disk_id), None)
     others = [d.path for d in record.disks if d.use.is_read and d.path != path and d is not known]
-    if (problem := overlap(path, others, data)) is not None:
+    if (problem := unusable_name(path) or overlap(path, others, data)) is not None:
         raise DiskRefused(problem)
     if known is not None:
         is_copy = not is_same_path(known.path, path) and marker_if_readable(known.path) == marker
@@ -94,7 +95,7 @@ def enrol(
     disk = KnownDisk(path=path, disk_id=ids.random_bytes(_ID_BYTES).hex())
     try:
         _make_directories(Path(path))
-        if os.statvfs(path).f_blocks == 0:
+        if files.space(path).total_bytes == 0:
             raise DiskRefused("is on a file system that reports no size: use another one")
         write_marker(path, record.marker_of(disk))
     except (OSError, FatalStop) as error:
@@ -116,9 +117,9 @@ def marker_if_readable(path: str) -> Marker | None:
 
 
 def _make_directories(path: Path) -> None:
-    if not path.exists():
+    if not path.exists() and path != path.parent:  # A drive letter may not exist.
         _make_directories(path.parent)
-        path.mkdir(DIRECTORY_MODE)
+        files.make_directory(path)
         SystemDisk().fsync_directory(str(path.parent))
 
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import fcntl
 import os
 import threading
 from contextlib import suppress
@@ -11,12 +10,13 @@ from typing import Final
 
 from sos.blob.store.layout import TEMPORARY
 from sos.cluster.disks.enrolment import marker_if_readable
+from sos.host import files
 
 IN_USE: Final = "is in use by a running node: stop that node, or use another directory"
 
 
 class DiskLock:
-    """An ``flock`` on the directory itself, which needs no free space. Any thread may use it."""
+    """A lock on the directory itself, which needs no free space. Any thread may use it."""
 
     def __init__(self) -> None:
         self._held: tuple[int, os.stat_result] | None = None
@@ -49,7 +49,7 @@ class DiskLock:
         if before is None:
             return
         with suppress(OSError):
-            fcntl.flock(before[0], fcntl.LOCK_UN)
+            files.unlock(before[0])
         try:  # The last close completes a lazy unmount, which waits for the disk.
             threading.Thread(target=_close, args=(before[0],), name="disk", daemon=True).start()
         except RuntimeError:
@@ -68,7 +68,7 @@ def is_locked(path: str) -> bool:
 
 def _has_holder(path: str) -> bool:
     try:
-        descriptor = _open_locked(path)
+        descriptor = _open_locked(path, may_write=False)
     except OSError:
         return False
     if descriptor is not None:
@@ -76,10 +76,10 @@ def _has_holder(path: str) -> bool:
     return descriptor is None
 
 
-def _open_locked(path: str) -> int | None:
-    descriptor = os.open(path, os.O_RDONLY | os.O_NONBLOCK)
+def _open_locked(path: str, *, may_write: bool = True) -> int | None:
+    descriptor = files.open_for_lock(path, may_write=may_write)
     try:
-        fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        files.lock(descriptor)
     except OSError as error:
         _close(descriptor)
         if isinstance(error, BlockingIOError):

@@ -207,7 +207,9 @@ class DiskMonitor:
     def _judge(self, disk: KnownDisk, watch: _Watch, usage: DiskUsage) -> None:
         note = Path(failure_note(self.data, disk))
         if disk.fault is None and not usage.state.is_lost and note.exists():
-            usage = _failed(disk, note.read_text(errors="replace") or "a gateway met an error")
+            usage = _failed(
+                disk, note.read_text("utf-8", errors="replace") or "a gateway met an error"
+            )
         if usage.state.is_lost:
             has_new_cause = usage.state is DiskState.MISSING and usage.reason != disk.reason
             if usage.state is not disk.fault or has_new_cause:

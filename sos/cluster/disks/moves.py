@@ -21,6 +21,7 @@ from sos.cluster.disks.enrolment import with_disk
 from sos.cluster.disks.monitor import DiskMonitor
 from sos.cluster.disks.probe import in_thread
 from sos.cluster.jobs import Jobs, JobSlot
+from sos.host import files
 from sos.host.disk_usage import DiskState
 from sos.workers.disk_moves import MoveBlobs, MoveStep
 
@@ -53,7 +54,7 @@ def count_blobs(path: str) -> tuple[int, int]:
             for entry in entries:
                 with suppress(FileNotFoundError):
                     if blob_id_of_name(entry.name) is not None:
-                        size_bytes += entry.stat().st_blocks * 512
+                        size_bytes += files.allocated_bytes(entry.stat())
                         count += 1
     return count, size_bytes
 

@@ -20,8 +20,9 @@ from sos.blob.store.layout import PINS, prepare_directories
 from sos.cluster.disks.enrolment import READ_ONLY, describe, other_owner
 from sos.cluster.disks.lock import IN_USE, DiskLock
 from sos.cluster.disks.ownership import Owner, Ownership
+from sos.host import files
 from sos.host.anchor import anchored
-from sos.host.disk import FILE_MODE, SystemDisk, free_bytes
+from sos.host.disk import SystemDisk, free_bytes
 from sos.host.disk_usage import DiskState, DiskUsage
 from sos.host.io_errors import is_caused_by_full_disk, is_no_space
 from sos.host.volumes import Volume, volume_of
@@ -79,8 +80,7 @@ def _cached_volume(path: str, _version: tuple[int, int]) -> Volume:
 
 def measure(path: str, state: DiskState, reserve_bytes: int | None = None) -> DiskUsage:
     """Return the figures of the file system at ``path``. Raises: OSError."""
-    space = os.statvfs(path)
-    total_bytes = space.f_blocks * space.f_frsize
+    total_bytes = files.space(path).total_bytes
     return DiskUsage(
         path=path,
         state=state,
@@ -105,7 +105,7 @@ def probe(path: str, claim: Claim, *, is_thorough: bool, prepares: bool) -> Disk
     try:
         if (obstacle := _obstacle(read_marker(path), claim)) is not None:
             return lost(DiskState.MISSING, obstacle)
-        if os.statvfs(path).f_flag & os.ST_RDONLY:
+        if files.space(path).is_read_only:
             return lost(DiskState.FAILED, READ_ONLY)
         if is_thorough and (obstacle := _take(path, claim)) is not None:
             return lost(DiskState.MISSING, obstacle)
@@ -166,10 +166,10 @@ def read_from_device(path: str) -> None:
 def _test_write(path: str) -> None:
     """Write in a subdirectory, which an empty mount point lacks. A full disk is not a failure."""
     try:
-        descriptor = os.open(anchored(f"{path}/{PINS}/probe"), os.O_WRONLY | os.O_CREAT, FILE_MODE)
+        descriptor = files.open_file(anchored(f"{path}/{PINS}/probe"), os.O_WRONLY | os.O_CREAT)
         try:
             os.write(descriptor, b"\n")
-            os.fsync(descriptor)
+            files.sync(descriptor)
         finally:
             with suppress(OSError):
                 os.close(descriptor)

@@ -10,6 +10,7 @@ from typing import Final
 
 from sos.base.errors import is_shortage
 from sos.config.disk_sizes import DiskSizes
+from sos.host import files
 from sos.host.disk import free_bytes
 from sos.host.disk_usage import DiskState, DiskUsage, one_per_file_system
 from sos.host.volumes import volume_of
@@ -47,8 +48,7 @@ class DiskSpaceMonitor:
     def look(self) -> bool:
         """Measure the free space, and return whether ``is_low`` changed."""
         try:
-            space = os.statvfs(self._path)
-            self.total_bytes = space.f_blocks * space.f_frsize
+            self.total_bytes = files.space(self._path).total_bytes
         except OSError as error:
             _raise_unless_shortage(error)
         factor = _RELEASE_FACTOR if self.is_low else 1.0

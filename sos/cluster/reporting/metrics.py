@@ -27,6 +27,7 @@ from sos.cluster.reporting.catalog_metrics import (
 )
 from sos.cluster.reporting.drive_metrics import DriveMetrics
 from sos.cluster.reporting.status import all_warnings, leader_rows, under_replication
+from sos.host import files
 from sos.link.protocol import MetricsRequest
 from sos.link.server import GatewayConnection
 from sos.net.tls import CertificateWarnings
@@ -361,7 +362,7 @@ def directory_bytes(directory: Path) -> float:
     try:
         for path in directory.rglob("*"):
             with suppress(FileNotFoundError):
-                total += path.stat().st_blocks * 512
+                total += files.allocated_bytes(path.stat())
     except OSError:  # File descriptors may be exhausted, and then the other metrics matter most.
         return nan
     return float(total)

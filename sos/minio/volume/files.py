@@ -13,7 +13,7 @@ from itertools import groupby, islice
 from pathlib import Path
 from typing import BinaryIO, Final
 
-from sos.host.below import open_below
+from sos.host.below import folder_below, open_below
 from sos.minio.volume.model import Fault, Problem, VolumeError
 
 _ABSENT: Final = (errno.ENOENT, errno.ENOTDIR, errno.ENAMETOOLONG)
@@ -28,6 +28,8 @@ def open_file(drive: Path, path: str) -> BinaryIO | None:
         with open_below(drive, path) as descriptor:
             if stat.S_ISREG(os.fstat(descriptor).st_mode):
                 return open(os.dup(descriptor), "rb", _BUFFER_BYTES)
+    except IsADirectoryError:
+        return None
     except OSError as error:
         if error.errno == errno.ELOOP:
             raise Fault(str(error.strerror), Problem.LINK) from error
@@ -46,7 +48,7 @@ def has_file(drive: Path, path: str) -> bool:
 def subfolders(drive: Path, path: str) -> Iterator[str]:
     """Yield the names of the folders and links in a folder. Raises: VolumeError."""
     try:
-        opening = open_below(drive, f"{path}/") if path else nullcontext(str(drive))
+        opening = folder_below(drive, path) if path else nullcontext(str(drive))
         with opening as folder, os.scandir(folder) as entries:
             yield from (one.name for one in entries if one.is_symlink() or one.is_dir())
     except OSError as error:

@@ -20,7 +20,8 @@ import msgspec
 from sos.base.errors import SosError
 from sos.base.limits import KEY_BYTES_MAX, MIB
 from sos.config.drive_paths import STORE_NAME
-from sos.host.below import open_below
+from sos.host.below import folder_below, open_below, status_below
+from sos.host.files import changed_ns
 from sos.minio.volume.model import SYSTEM_BUCKET
 from sos.s3.protocol.version_ids import NULL_ID
 from sos.tools.importer.listing import SourceVersion, Unlisted, is_utf8
@@ -70,7 +71,7 @@ class FolderTree:
             yield from (one for one in entries if one.name not in _NO_DATA)
 
     def walk(self, bucket: str, prefix: str = "") -> Iterator[LocalVersion | Unlisted]:
-        with _explained(), open_below(self._root, f"{bucket}/{prefix}") as folder:
+        with _explained(), folder_below(self._root, f"{bucket}/{prefix}") as folder:
             is_empty = True
             with os.scandir(folder) as entries:
                 for entry in entries:
@@ -118,14 +119,12 @@ class FolderTree:
 
     def _status(self, path: str) -> os.stat_result | None:
         """Return the status of a file or an empty folder, or None if there is none."""
-        parent, _, name = path.rpartition("/")
         with _explained():
             try:
-                with open_below(self._root, f"{parent}/") as folder:
-                    if not name:
-                        with os.scandir(folder) as entries:
-                            return None if any(entries) else os.fstat(folder)
-                    status = os.stat(name, dir_fd=folder, follow_symlinks=False)
+                if path.endswith("/"):
+                    with folder_below(self._root, path) as folder, os.scandir(folder) as entries:
+                        return None if any(entries) else os.stat(folder)
+                status = status_below(self._root, path)
             except (FileNotFoundError, NotADirectoryError):
                 return None
         if stat.S_ISDIR(status.st_mode):
@@ -188,7 +187,7 @@ def _check_key(key: str) -> None:
 
 def _check_unchanged(file: int, before: os.stat_result) -> None:
     now = os.fstat(file)
-    has_same_content = (now.st_size, now.st_ctime_ns) == (before.st_size, before.st_ctime_ns)
+    has_same_content = (now.st_size, changed_ns(now)) == (before.st_size, changed_ns(before))
     if not (os.path.samestat(now, before) and has_same_content):
         raise SosError(_CHANGED)
 

@@ -274,7 +274,7 @@ MUTANTS: Final = (
             Edit(
                 "SystemFile.fdatasync",
                 "except OSError as error: ...",
-                "except OSError: os.fdatasync(self._fd)",
+                "except OSError: files.sync_data(self._fd)",
             ),
             # The simulation replaces the disk, so the journal must retry too.
             Edit(
@@ -422,7 +422,9 @@ MUTANTS: Final = (
         edits=[
             delete("CatalogStore.install_snapshot", "sync_path(... / DATA_FILE)"),
             # The gateway that downloads the snapshot also syncs it.
-            delete("SnapshotFetcher.fetch", "await ANY_wrapper(asyncio.to_thread(os.fsync, ...))"),
+            delete(
+                "SnapshotFetcher.fetch", "await ANY_wrapper(asyncio.to_thread(files.sync, ...))"
+            ),
         ],
         tests={
             "crash": ["test_snapshot_is_durable_before_it_becomes_current"],
