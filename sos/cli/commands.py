@@ -12,12 +12,14 @@ from click.shell_completion import CompletionItem
 
 from sos import __version__
 from sos.base.errors import ConfigProblems, SosError
-from sos.cli.options import NodeCommand, given_flags, node_options, require_linux
+from sos.cli.options import NodeCommand, given_flags, node_options
 from sos.cli.verbs import Verbs
 from sos.config.drive_paths import expand_paths
 from sos.config.model import Config
 from sos.config.rendering import describe
 from sos.host.imports import preload
+from sos.host.platform import require_linux
+from sos.host.terminal import use_utf8_output
 
 
 class _Lazy(NamedTuple):
@@ -154,18 +156,6 @@ _MINIO_FLAGS: Final = {
 class _Commands(Verbs):
     """Imports a command's module on first use, so that `sos serve` and `sos --help` start fast."""
 
-    # These run a node, or open a node's data directory.
-    _LINUX_ONLY: Final = frozenset({"demo", "minio", "recover", "rejoin", "serve", "verify"})
-
-    def resolve_command(
-        self, ctx: click.Context, args: list[str]
-    ) -> tuple[str | None, click.Command | None, list[str]]:
-        name, command, rest = super().resolve_command(ctx, args)
-        wants_help = ctx.resilient_parsing or not set(rest).isdisjoint(ctx.help_option_names)
-        if name in self._LINUX_ONLY and not wants_help:
-            require_linux(f"sos {name}")
-        return name, command, rest
-
     def list_commands(self, ctx: click.Context) -> list[str]:
         return sorted([*super().list_commands(ctx), *_LAZY])
 
@@ -236,7 +226,7 @@ def config_check(config_file: str | None, **flags: tuple[str, ...]) -> None:
     """Check the settings and print them as TOML, without secrets."""
     load = partial(_load, config_file, flags)
     if len(paths := expand_paths(flags["directories"])) > 1:
-        require_linux("sos config check DIR DIR...")
+        require_linux("a store of several drives")
         from sos.node.drives.files import Inspector
         from sos.node.drives.supervisor import check_drives
 
@@ -254,8 +244,10 @@ def _load(file: str | None, flags: dict[str, tuple[str, ...]], *directory: str) 
 
 def run() -> None:
     """Run the command line. An error gives one line on stderr and a nonzero exit code."""
+    use_utf8_output()
     try:
-        code = sos.main(standalone_mode=False, prog_name="sos")
+        # Click would expand wildcards and variables on Windows, even in keys and secrets.
+        code = sos.main(standalone_mode=False, windows_expand_args=False, prog_name="sos")
         raise SystemExit(code if isinstance(code, int) else 0)
     except ConfigProblems as error:
         for problem in error.problems:

@@ -5,13 +5,14 @@ from __future__ import annotations
 import os
 import sys
 from collections.abc import Callable
-from typing import Final, TextIO
+from typing import Final
 
 import click
 
 from sos.admin.client import for_terminal
 from sos.cli.options import CommandFailed, Function, fail
 from sos.cli.target.resolver import current_target
+from sos.host.terminal import is_background_job, is_terminal
 
 _YES: Final = "sos.yes"
 
@@ -58,29 +59,17 @@ def confirm(
 
 def require_terminal(risk: str) -> None:
     """End a command whose required question must not be answered from a pipe."""
-    if click.get_current_context().params["as_json"] or not _is_terminal(sys.stdin):
+    if click.get_current_context().params["as_json"] or not is_terminal(sys.stdin):
         fail(f"{risk}, so nothing was changed: add --yes", 2)
 
 
 def _is_interactive(context: click.Context) -> bool:
     if context.params.get("force") or context.params.get("as_json"):
         return False
-    if not (_is_terminal(sys.stdin) and _is_terminal(sys.stdout)) or _is_background_job():
+    if not (is_terminal(sys.stdin) and is_terminal(sys.stdout)) or is_background_job():
         return False
     setting = os.environ.get("SOS_CONFIRM") or "on"
     try:
         return bool(click.BOOL(setting))
     except click.BadParameter:
         fail(f"SOS_CONFIRM {setting!r}: expected on or off", 2)
-
-
-def _is_background_job() -> bool:
-    """Whether reading the terminal would stop this process, as under `timeout` in a script."""
-    try:
-        return os.name == "posix" and os.tcgetpgrp(sys.stdin.fileno()) != os.getpgrp()
-    except OSError:  # Job control applies only to the controlling terminal.
-        return False
-
-
-def _is_terminal(stream: TextIO | None) -> bool:
-    return stream is not None and stream.isatty()

@@ -3,14 +3,12 @@
 from __future__ import annotations
 
 import os
-import sys
 from collections.abc import Callable, Mapping
 from importlib import import_module
 from typing import Any, NoReturn, TypeVar, cast
 
 import click
 
-from sos.base.errors import StartRefused
 from sos.base.text_input import trim
 from sos.config.model import SETTINGS
 from sos.config.parsers import BOOLEAN
@@ -131,12 +129,6 @@ def fail(message: str, exit_code: int = 1) -> NoReturn:
 
 def warn(message: str) -> None:
     click.echo(f"sos: warning: {message}", err=True)
-
-
-def require_linux(command: str) -> None:
-    """Raise StartRefused on another operating system. Client commands do not need this check."""
-    if sys.platform != "linux":
-        raise StartRefused(f"`{command}` needs Linux: run it in a container or a virtual machine")
 
 
 def admins_option(function: Function) -> Function:

@@ -5,13 +5,13 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import os
-import signal
 from collections.abc import Callable, Coroutine
 from typing import Any, TypeVar
 
 from sos.base import failpoints
 from sos.cli.options import CommandFailed
 from sos.host.allocator import reuse_large_buffers
+from sos.host.process.signals import on_stop_signal
 
 Result = TypeVar("Result")
 
@@ -37,9 +37,7 @@ def run_tool(
             received.append(number)
             task.cancel()
 
-        with contextlib.suppress(NotImplementedError):  # On Windows, asyncio handles Ctrl-C.
-            for number in (signal.SIGINT, signal.SIGTERM):
-                asyncio.get_running_loop().add_signal_handler(number, cancel, number)
+        on_stop_signal(cancel)
         return await work
 
     with contextlib.closing(work):

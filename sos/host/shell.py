@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import re
 import shlex
 import sys
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import Final
 
 # PowerShell needs the suffix for `curl`, which is otherwise an alias of another command.
@@ -19,6 +20,28 @@ def export_command(variables: Mapping[str, str]) -> str:
 
 def program_command(path: str) -> str:
     return f"& {_literal(path)}" if sys.platform == "win32" else shlex.quote(path)
+
+
+def join_words(words: Iterable[str]) -> str:
+    """Quote and join arguments."""
+    if sys.platform != "win32":
+        return shlex.join(words)
+    return " ".join(w if re.fullmatch(r"[\w:\\/.=-]+", w) else _literal(w) for w in words)
+
+
+def with_variables(variables: Mapping[str, str], command: str) -> str:
+    if sys.platform == "win32" and variables:
+        return f"{export_command(variables)}; {command}"
+    return "".join(f"{name}={shlex.quote(value)} " for name, value in variables.items()) + command
+
+
+def split_words(line: str) -> list[str]:
+    """Split a configured command. On Windows, a backslash is part of a path. Raises: ValueError."""
+    lexer = shlex.shlex(line, posix=True)
+    lexer.whitespace_split, lexer.commenters = True, ""
+    if sys.platform == "win32":
+        lexer.escape, lexer.quotes = "", '"'
+    return list(lexer)
 
 
 def _literal(text: str) -> str:

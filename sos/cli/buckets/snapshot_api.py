@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import json
-import shlex
 import time
 import uuid
 from collections.abc import Iterator
@@ -22,6 +21,7 @@ from sos.cli.options import fail
 from sos.cli.progress import LiveLine
 from sos.cli.target.resolver import current_target
 from sos.cli.target.s3_port import RETRY
+from sos.host.shell import join_words
 from sos.tools.transfer.s3_client import S3Client
 from sos.tools.transfer.s3_replies import Reply, S3Refused
 from sos.tools.transfer.s3_settings import S3Settings
@@ -140,7 +140,7 @@ def command_line(*words: str) -> str:
     for flag in ("endpoint", "admin", "admin_ca", "data"):
         if value := click.get_current_context().params[flag]:
             line += [f"--{flag.replace('_', '-')}", value]
-    return shlex.join(line)
+    return join_words(line)
 
 
 def describe_task(task: JsonObject) -> str:

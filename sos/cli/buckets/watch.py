@@ -14,10 +14,11 @@ from sos.base.backoff import Backoff
 from sos.base.bucket_names import check_bucket_name
 from sos.base.log_text import printable
 from sos.base.times import format_iso_time
-from sos.cli.live_output import PIPE_CHECK_S, is_output_closed, note
+from sos.cli.live_output import PIPE_CHECK_S, note
 from sos.cli.options import TRIMMED, fail
 from sos.cli.target.flags import endpoint_options
 from sos.cli.target.s3_port import s3_settings
+from sos.host.terminal import is_output_closed
 from sos.tools.transfer.s3_client import RetryPolicy, S3Client
 from sos.tools.transfer.s3_replies import S3Refused, S3Unreachable
 from sos.tools.transfer.s3_settings import S3Settings

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import re
-import shlex
 from copy import deepcopy
 from dataclasses import replace
 from typing import Any, Final, NoReturn
@@ -17,6 +16,7 @@ from sos.cli.minio.distributed import HostList
 from sos.cli.minio.translation import ServerFlags, data_directories, translate
 from sos.cli.minio.variables import Variables
 from sos.config.model import Config
+from sos.host.shell import split_words
 
 _SWITCH: Final = "--(?:quiet|json|anonymous)"
 _PORT_FLAGS: Final = {
@@ -93,7 +93,7 @@ def server(**given: Any) -> None:  # noqa: ANN401
     """
     variables = Variables(os.environ)
     try:
-        options = server.make_context("server", shlex.split(variables.take("OPTS"))).params
+        options = server.make_context("server", split_words(variables.take("OPTS"))).params
     except (ValueError, click.UsageError) as error:
         raise click.UsageError(f"MINIO_OPTS: {error}") from error
     given = {name: given[name] or options[name] for name in given}

@@ -15,6 +15,7 @@ from sos.cluster.bootstrap.identity import lock_stopped
 from sos.cluster.recovery.force_recover import Survey, survey_directory
 from sos.config.drive_paths import expand_paths, store_of
 from sos.host.disk import OwnerPreservingDisk
+from sos.host.platform import require_linux
 from sos.node.drives.files import Inspector
 from sos.node.drives.layout import recorded_layout
 from sos.node.drives.returning import StoredNode, read_node
@@ -25,6 +26,7 @@ def data_paths(arguments: Sequence[str]) -> list[str]:
     """Expand ranges, and find the stores in converted MinIO volumes. Raises: ConfigProblems."""
     if len(paths := expand_paths(arguments)) == 1:
         return [store_of(paths[0])]
+    require_linux("a store of several drives")
     stores = Inspector().ask(paths, store_of, "")
     return [stores[path] or path for path in paths]
 

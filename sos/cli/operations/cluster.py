@@ -24,6 +24,7 @@ from sos.cli.target.flags import admin_option
 from sos.cli.verbs import Verbs
 from sos.config.assembly import read_cluster_key
 from sos.config.cluster_key import check_new_key
+from sos.host import files
 
 _POLL_S: Final = 0.3
 _NO_CHANGE: Final = (
@@ -153,12 +154,8 @@ def _new_key(path: str) -> str:
 
 def _create_key_file(path: str) -> None:
     """Write a random key durably, so that the cluster never has a key that the operator lacks."""
-    with open(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "w") as file:
+    with open(path, "x", newline="", opener=files.open_file) as file:
         file.write(f"{secrets.token_hex(32)}\n")
         file.flush()
-        os.fsync(file.fileno())
-    directory = os.open(os.path.dirname(os.path.abspath(path)), os.O_RDONLY)
-    try:
-        os.fsync(directory)
-    finally:
-        os.close(directory)
+        files.sync(file.fileno())
+    files.sync_path(os.path.dirname(os.path.abspath(path)))

@@ -24,12 +24,13 @@ from sos.base.times import format_iso_time
 from sos.base.trace import Poll
 from sos.base.units import format_bytes
 from sos.cli.credentials import data_option, signing_secret
-from sos.cli.live_output import PIPE_CHECK_S, is_output_closed, note
+from sos.cli.live_output import PIPE_CHECK_S, note
 from sos.cli.options import TRIMMED
 from sos.cli.replies import decode
 from sos.cli.target.flags import admins_option
 from sos.cli.trace.coverage import Coverage, Page
 from sos.cli.trace.poller import Poller
+from sos.host.terminal import is_output_closed
 from sos.net.address import Address
 
 _FILTER_BYTES_MAX: Final = 1024

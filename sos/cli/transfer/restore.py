@@ -17,7 +17,7 @@ from sos.base.limits import KEY_BYTES_MAX
 from sos.cli.credentials import from_environment, root_secret
 from sos.cli.minio.variables import Variables, master_keys, root_login
 from sos.cli.operations.scrub import scrub_reachable
-from sos.cli.options import DIRECTORY, TRIMMED, UserPath, fail, require_linux
+from sos.cli.options import DIRECTORY, TRIMMED, UserPath, fail
 from sos.cli.progress import TransferProgress
 from sos.cli.protection import namesakes_option, report_differences, strict_option
 from sos.cli.target.directories import container_directory, default_directory
@@ -30,6 +30,7 @@ from sos.config.drive_paths import expand_paths
 from sos.config.master_key import MasterKeys, parse_master_keys, read_master_keys
 from sos.config.parsers import DIRECTORY_LIST
 from sos.config.root_keys_file import SECRET_VARIABLE
+from sos.host.platform import require_linux
 from sos.net.address import Address
 from sos.tools.backup.repository import Repository
 from sos.tools.restore.bucket import BucketRequest, RestoredBucket, restore_bucket
@@ -202,7 +203,6 @@ def restore(
             raise click.UsageError("give --data DIR, --missing, or --bucket NAME with --into NEW")
         if reuse_disks and not blob_dirs:
             raise click.UsageError("--reuse-disks needs a --blob-dir for each disk")
-        require_linux("sos restore --data")
         from sos.tools.restore.node import NodeRequest, restore_node
 
         minio = Variables(os.environ)
@@ -274,6 +274,7 @@ def _onto_drives(
     arguments: list[str], request: NodeRequest, listen: str | None, master_key: str
 ) -> tuple[_Restore, str | None]:
     """Also return the backup of an unfinished restore, which may no longer be the latest."""
+    require_linux("a store of several drives")
     from sos.node.drives.settings import absolute_paths
     from sos.tools.restore.drive_targets import read_plan
     from sos.tools.restore.drives import restore_drives

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import shlex
 from collections.abc import Iterator
 from dataclasses import asdict
 from typing import IO, TYPE_CHECKING, Any
@@ -17,6 +16,7 @@ from sos.base.times import format_time
 from sos.base.units import format_bytes
 from sos.catalog.schema.differences import ProtectionDifference
 from sos.catalog.schema.replicas.placement import FULL_REPLICATION
+from sos.host.shell import join_words, with_variables
 from sos.tools.backup.manifest import Manifest
 from sos.tools.restore.bucket import RestoredBucket
 from sos.tools.restore.missing import RestoredBlobs
@@ -117,7 +117,7 @@ def _describe_node(manifest: Manifest, node: RestoredNode, minio_user: str | Non
     if minio_user is None:
         flags = [word for path in node.blob_dirs for word in ("--blob-dir", path)]
         flags += ["--listen", node.listen] if node.listen else []
-        yield f"\n  sos serve {shlex.join([*(node.drives or [node.data]), *flags])}\n"
+        yield f"\n  sos serve {join_words([*(node.drives or [node.data]), *flags])}\n"
     else:
         yield from _describe_minio_start(node, minio_user)
     if node.drives:
@@ -133,7 +133,7 @@ def _describe_node(manifest: Manifest, node: RestoredNode, minio_user: str | Non
         yield "The keys are those of the backup. Without the master key, root-keys was not written."
     yield "Keys that were revoked or rotated after the backup are valid again: revoke them again."
     yield "Users and policies are as in the backup too. Temporary credentials must be renewed."
-    resume = f"sos lifecycle resume --data {shlex.quote(node.data)}"
+    resume = f"sos lifecycle resume --data {join_words([node.data])}"
     yield f"Lifecycle rules are paused. Check them, then run `{resume}`."
     if manifest.feature_level >= LEVEL_SNAPSHOTS:
         yield "Until then, snapshot schedules and history windows delete nothing either."
@@ -158,9 +158,10 @@ def _describe_node(manifest: Manifest, node: RestoredNode, minio_user: str | Non
 
 
 def _describe_minio_start(node: RestoredNode, user: str) -> Iterator[str]:
-    disks = f"SOS_BLOB_DIR={shlex.quote(','.join(node.blob_dirs))} " if node.blob_dirs else ""
-    listen = f"SOS_LISTEN={shlex.quote(node.listen)} " if node.listen else ""
-    yield f"\n  {disks}{listen}sos minio server {shlex.join(node.drives or [node.data])}\n"
+    settings = {"SOS_BLOB_DIR": ",".join(node.blob_dirs), "SOS_LISTEN": node.listen}
+    variables = {name: value for name, value in settings.items() if value}
+    command = f"sos minio server {join_words(node.drives or [node.data])}"
+    yield f"\n  {with_variables(variables, command)}\n"
     if user != node.root_access_key:
         yield f"MINIO_ROOT_USER will replace the backup's root user, {node.root_access_key}."
     yield "For a rehearsal, unset MINIO_NOTIFY_WEBHOOK_*, or the original's receivers get events."

@@ -12,7 +12,6 @@ from typing import Final
 
 import click
 import msgspec
-import uvloop
 from click.core import ParameterSource
 from rich import box
 from rich.console import Console
@@ -25,6 +24,7 @@ from sos.cli.quantities import SIZE_LIMIT
 from sos.cli.signing_options import signing_options
 from sos.cli.tool_runner import run_tool
 from sos.cli.trials.prove import client_tls_context
+from sos.host.event_loop import new_event_loop
 from sos.host.user_files import read_file
 from sos.tools.bench.plan import (
     CONNECTIONS_MAX,
@@ -171,7 +171,7 @@ def _run(plan: Plan, as_json: bool) -> None:
     run = Run(plan, line.show)
     try:
         with line:
-            run_tool(run.run(), loop_factory=uvloop.new_event_loop)
+            run_tool(run.run(), loop_factory=new_event_loop)
     finally:
         if as_json:
             click.echo(json.dumps(run.report.to_document(), indent=2))

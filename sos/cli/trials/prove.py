@@ -16,9 +16,11 @@ import click
 from click.core import ParameterSource
 from rich.console import Console
 
-from sos.cli.options import TRIMMED, UserPath, require_linux
+from sos.cli.options import TRIMMED, UserPath
 from sos.cli.signing_options import signing_options
 from sos.cli.trials.prove_output import PipeSafeOutput, print_report, show_progress
+from sos.host.platform import require_linux
+from sos.host.process.signals import STOP_SIGNALS, on_stop_signal
 from sos.net.trust import verifying_context
 from sos.tools.prove.client import Credentials
 from sos.tools.prove.html_report import render
@@ -145,7 +147,7 @@ def prove(
     files = [path for path in (json_file, html_file) if path is not None]
     cluster = None
     if local:
-        require_linux("sos prove --local")
+        require_linux("`sos prove --local`")
         _truncate(files)
         cluster = LocalCluster()
         parsed, credentials = cluster.endpoints(), cluster.credentials
@@ -251,9 +253,12 @@ async def _run(
     """
     task = asyncio.create_task(run.run() if cluster is None else check_local(run, cluster, faults))
     interrupts = 0
+    ignored = {number for number in STOP_SIGNALS if signal.getsignal(number) is signal.SIG_IGN}
 
-    def interrupt() -> None:
+    def interrupt(number: int) -> None:
         nonlocal interrupts
+        if number in ignored:  # As in a background job of a script.
+            return
         interrupts += 1
         if interrupts == 1:
             console.print(
@@ -268,10 +273,7 @@ async def _run(
         else:
             run.leave()
 
-    loop = asyncio.get_running_loop()
-    for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
-        if signal.getsignal(number) is not signal.SIG_IGN:  # Respect nohup.
-            loop.add_signal_handler(number, interrupt)
+    on_stop_signal(interrupt, hangup=True)
     progress = asyncio.create_task(show_progress(run, console))
     try:
         return await task, interrupts > 0

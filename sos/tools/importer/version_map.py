@@ -16,6 +16,7 @@ from pathlib import Path
 import msgspec
 
 from sos.base.errors import SosError, StartRefused
+from sos.host import files
 from sos.host.disk import SystemDisk
 from sos.service.ingest.messages import CHANGES_MAX
 from sos.tools.importer.pairs import Pair
@@ -79,8 +80,8 @@ class VersionMap:
                 for row in self._database.execute("SELECT * FROM map"):
                     file.write(msgspec.json.encode(_Row(*row)) + b"\n")
                 file.flush()
-                os.fsync(file.fileno())
-            partial.replace(self._path)
+                files.sync(file.fileno())
+            files.replace(partial, self._path)
             SystemDisk().fsync_directory(str(self._path.parent))
         except (OSError, sqlite3.Error) as error:
             raise SosError(f"cannot write the version map {self._path}: {error}") from error

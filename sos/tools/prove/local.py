@@ -18,8 +18,8 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
+from sos.host.mounts import enter_private_mounts, mount_small_disk, unmount
 from sos.tools.prove.client import Connection, ConnectionLost, Credentials
-from sos.tools.prove.disk import enter_private_mounts, mount_small_disk, unmount
 from sos.tools.prove.links import Links
 from sos.tools.prove.processes import is_alive, reserve_ports, signal_tree
 from sos.tools.prove.s3 import Endpoint, parse_endpoint

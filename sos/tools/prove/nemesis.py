@@ -87,12 +87,12 @@ class Nemesis:
         return leader is not None and await self._kill(leader)
 
     async def _pause(self, node: LocalNode) -> bool:
-        node.signal(signal.SIGSTOP)
+        node.signal(signal.Signals["SIGSTOP"])
         try:
             await self._hold()
             code, _ = await node.ask("/healthz", timeout_s=_SILENT_S)
         finally:
-            node.signal(signal.SIGCONT)
+            node.signal(signal.Signals["SIGCONT"])
         await self._cluster.wait_ready([node])
         return code == 0
 

@@ -22,10 +22,12 @@ from sos.cluster.disks.enrolment import DiskRefused, enrol, inspect, marker_if_r
 from sos.cluster.disks.lock import IN_USE, DiskLock, is_locked
 from sos.cluster.disks.probe import known_volume, measure
 from sos.config.blob_dirs import check_blob_dirs, home_directory, is_same_path
+from sos.host import files
 from sos.host.disk_usage import DiskState
+from sos.host.trees import set_tree_owner, syncing_file_system
 from sos.host.volumes import volume_of
 from sos.tools.restore.staging import TooLittleSpace
-from sos.tools.restore.target import Target, nearest_existing, syncing_file_system, used_bytes
+from sos.tools.restore.target import Target, nearest_existing, used_bytes
 
 SET_ASIDE_NAME: Final = "not-in-backup"
 
@@ -97,7 +99,7 @@ class BlobDisks:
         """
         with ExitStack() as stack:
             for path in self._disks:
-                os.makedirs(path, mode=0o700, exist_ok=True)
+                files.make_directories(path)
                 lock = DiskLock()
                 if not lock.acquire(path):
                     raise StartRefused(f"--blob-dir {path!r} {IN_USE}")
@@ -128,15 +130,11 @@ class BlobDisks:
     def _give_to_node(self) -> None:
         """Give what root has written to the owner of the data directory, who runs the node."""
         owner = self._target.path.stat()
-        if os.geteuid() != 0 or owner.st_uid == 0:
+        if not files.is_root() or owner.st_uid == 0:
             return
-        ids = owner.st_uid, owner.st_gid
-        os.lchown(self._target.path / RECORD_NAME, *ids)
+        files.set_owner(self._target.path / RECORD_NAME, owner)
         for path in self._disks:
-            for _, _, names, descriptor in os.fwalk(os.path.realpath(path)):
-                os.fchown(descriptor, *ids)
-                for name in names:
-                    os.chown(name, *ids, dir_fd=descriptor, follow_symlinks=False)
+            set_tree_owner(path, owner)
 
     def roomiest(self) -> str:
         """Return the directory for the next blob."""
@@ -177,4 +175,4 @@ class BlobDisks:
 def _move_aside(file: Path) -> None:
     aside = file.parents[1] / SET_ASIDE_NAME
     aside.mkdir(mode=0o700, exist_ok=True)
-    file.rename(aside / file.name)
+    files.replace(file, aside / file.name)

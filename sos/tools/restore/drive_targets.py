@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import fcntl
 import os
 import shlex
 from collections import Counter
@@ -21,6 +20,7 @@ from sos.catalog.schema.replicas.erasure import ENCODED_BYTES_MIN
 from sos.cluster.bootstrap.identity import RESTORING_NAME
 from sos.cluster.health.capacity import fitting_bytes
 from sos.cluster.health.drive_plan import REPLICAS, default_scheme
+from sos.host import files
 from sos.host.atomic_file import write_file
 from sos.host.disk import OwnerPreservingDisk
 from sos.host.volumes import volume_of
@@ -121,10 +121,10 @@ def claimed(paths: Sequence[str]) -> Iterator[None]:
     with ExitStack() as stack:
         for path in paths:
             prepare_directory(path)
-            descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY)
+            descriptor = files.open_for_lock(path)
             stack.callback(os.close, descriptor)
             try:
-                fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+                files.lock(descriptor)
             except BlockingIOError:
                 raise StartRefused(f"another restore is filling {path}: wait for it") from None
         yield

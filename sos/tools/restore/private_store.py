@@ -18,6 +18,7 @@ from sos.base.errors import SosError, StartRefused
 from sos.base.limits import EPHEMERAL_PORTS
 from sos.cluster.health.status_types import ClusterStatus, parse_status
 from sos.config.drive_paths import INSIDE_RESTORE
+from sos.host import files
 from sos.host.process.child import child_command
 from sos.net.address import Address, is_loopback
 from sos.net.binding import open_listener
@@ -106,7 +107,7 @@ def private_store(
         s3, admin = (Address(host=host, port=each.getsockname()[1]) for each in (one, other))
     flags = (f"--listen={listen}", f"--s3={s3}", f"--admin={admin}", "--log-level=error")
     owner, as_owner = os.stat(paths[0]), dict[str, Any]()
-    if os.geteuid() == 0 and owner.st_uid != 0:
+    if files.is_root() and owner.st_uid != 0:
         as_owner = {"user": owner.st_uid, "group": owner.st_gid, "extra_groups": ()}
     with (
         tempfile.TemporaryFile("a+", encoding="utf-8", errors="replace") as log,

@@ -7,7 +7,6 @@ else that the earlier attempt wrote here.
 
 from __future__ import annotations
 
-import ctypes
 import os
 import re
 import secrets
@@ -27,8 +26,10 @@ from sos.config import region_file, root_keys_file
 from sos.config.data_path import check_data_path
 from sos.config.disk_sizes import DiskSizes, sizes_for
 from sos.config.model import TestConfig
+from sos.host import files
 from sos.host.atomic_file import write_file
 from sos.host.disk import OwnerPreservingDisk, free_bytes, give_all_to_owner
+from sos.host.trees import syncing_file_system
 from sos.node.launcher import prepare_directory
 from sos.tools.restore.staging import TooLittleSpace
 
@@ -84,8 +85,8 @@ class Target:
 
     def sizes(self) -> DiskSizes:
         """Return the sizes that a node will use on this disk."""
-        space = os.statvfs(nearest_existing(self.path))
-        return sizes_for(space.f_blocks * space.f_frsize, TestConfig())
+        space = files.space(nearest_existing(self.path))
+        return sizes_for(space.total_bytes, TestConfig())
 
     def check_space(self, needed_bytes: int, *, sharers: int = 1) -> int:
         """Return the space beside ``needed_bytes`` and the reserve. Raises: TooLittleSpace.
@@ -122,7 +123,7 @@ class Target:
             write_file(disk, str(path), RESTORING_NAME, mark)
             hit("restore.after_marker")
             for part in PARTS:
-                (path / part).mkdir(mode=0o700, exist_ok=True)
+                files.make_directories(path / part)
             with syncing_file_system(path):
                 yield
                 for part in PARTS:
@@ -146,21 +147,7 @@ def nearest_existing(path: Path) -> Path:
 
 def used_bytes(path: Path) -> int:
     return sum(
-        os.lstat(os.path.join(directory, name)).st_blocks * 512
+        files.allocated_bytes(os.lstat(os.path.join(directory, name)))
         for directory, _, names in os.walk(path)
         for name in names
     )
-
-
-@contextmanager
-def syncing_file_system(path: Path) -> Iterator[None]:
-    """Sync all files after the block (syncfs(2)), which is much faster than an fsync for each."""
-    # ``syncfs`` reports the write errors that occurred since the descriptor was opened.
-    descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-    try:
-        yield
-        if ctypes.CDLL(None, use_errno=True).syncfs(descriptor) != 0:
-            number = ctypes.get_errno()
-            raise OSError(number, os.strerror(number), str(path))
-    finally:
-        os.close(descriptor)

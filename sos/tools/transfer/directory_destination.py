@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Final
 
 from sos.base.errors import DISK_FAULT_ERRNOS
+from sos.host import files
 from sos.tools.transfer.destination import (
     TEMPORARY_FOLDER,
     DestinationDenied,
@@ -53,9 +54,9 @@ class DirectoryDestination:
                 raise FileUnreadable(f"cannot read {path}: {error.strerror}") from error
 
     async def list(self, folder: str = "") -> AsyncIterator[StoredFile]:
-        files = self._walk(folder)
+        found = self._walk(folder)
         with _reporting("list", self._root / folder):
-            while batch := await asyncio.to_thread(tuple, islice(files, _LISTING_BATCH)):
+            while batch := await asyncio.to_thread(tuple, islice(found, _LISTING_BATCH)):
                 for file in batch:
                     yield file
 
@@ -74,7 +75,7 @@ class DirectoryDestination:
             self._make_folder(temporary.parent)
             try:
                 _write_synced(temporary, data)
-                temporary.replace(path)
+                files.replace(temporary, path)
             except OSError:
                 with suppress(OSError):
                     temporary.unlink()
@@ -84,12 +85,12 @@ class DirectoryDestination:
         _sync_folder(path.parent)
 
     def _make_folder(self, folder: Path) -> None:
-        if folder in self._durable_folders:
+        if folder in self._durable_folders or folder == folder.parent:  # Drive Q: may be missing.
             return
         is_inside = folder != self._root and folder.is_relative_to(self._root)
         if is_inside or not folder.is_dir():
             self._make_folder(folder.parent)
-            folder.mkdir(mode=0o700, exist_ok=True)
+            files.make_directories(folder)
             _sync_folder(folder.parent)
         self._durable_folders.add(folder)
 
@@ -112,35 +113,30 @@ class DirectoryDestination:
 
 
 def _write_synced(path: Path, data: bytes) -> None:
-    with open(path, "wb", opener=lambda name, flags: os.open(name, flags, 0o600)) as file:
+    with open(path, "wb", opener=files.open_file) as file:
         file.write(data)
         file.flush()
-        os.fsync(file.fileno())
+        files.sync(file.fileno())
 
 
 def _read(path: Path, offset: int, size: int | None) -> bytes:
-    with path.open("rb") as file:
+    with open(path, "rb", opener=files.open_file) as file:
         file.seek(offset)
         return file.read(size)
 
 
 def _remove(path: Path) -> None:
     with suppress(FileNotFoundError):
-        path.unlink()
+        files.unlink(path)
         _sync_folder(path.parent)
 
 
 def _sync_folder(folder: Path) -> None:
-    if os.name != "posix":  # Windows cannot open a directory.
-        return
-    descriptor = os.open(folder, os.O_RDONLY)
     try:
-        os.fsync(descriptor)
+        files.sync_path(folder)
     except OSError as error:
         if error.errno not in (errno.EINVAL, errno.ENOTSUP):  # SMB and some FUSE mounts refuse.
             raise
-    finally:
-        os.close(descriptor)
 
 
 @contextmanager

@@ -21,6 +21,7 @@ import msgspec
 from sos.base.clock import SystemClock
 from sos.base.errors import StartRefused
 from sos.base.text_input import trim
+from sos.host.shell import split_words
 from sos.s3.auth.signer import Credentials
 from sos.tools.transfer.s3_profiles import Profile, chosen_profile, read_profile
 from sos.tools.transfer.s3_replies import CredentialsExpired
@@ -187,7 +188,7 @@ class _Process:
 
     async def _run(self) -> bytes:
         process = await asyncio.create_subprocess_exec(
-            *shlex.split(self._command), stdout=asyncio.subprocess.PIPE, env=dict(self._environ)
+            *split_words(self._command), stdout=asyncio.subprocess.PIPE, env=dict(self._environ)
         )
         assert process.stdout is not None
         output = b""

@@ -40,6 +40,7 @@ from sos.catalog.store.environment import (
 from sos.catalog.store.views import View
 from sos.cluster.bootstrap.identity import read_identity
 from sos.cluster.schedulers.snapshot_install import is_as_installed
+from sos.host.scheduling import lower_priority
 from sos.raft.messages import decode_members
 from sos.tools.verify.findings import FINDINGS_MAX, Finding, shortage_message
 from sos.tools.verify.readonly import ReadOnlyDisk
@@ -98,7 +99,7 @@ class Reporter:
 def main() -> None:
     """Run the child process."""
     directory = Path(sys.argv[1])
-    os.nice(5)
+    lower_priority(5)
     reporter = Reporter()
     reporter.begin()
     try:

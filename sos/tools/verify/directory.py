@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import fcntl
 import json
 import os
 import signal
@@ -36,8 +35,9 @@ from sos.cluster.bootstrap.identity import (
     read_identity,
     unfinished_restore_message,
 )
+from sos.host import files
 from sos.host.process.child import child_command
-from sos.host.process.signals import is_crash
+from sos.host.process.signals import is_crash, is_killed
 from sos.node.disk_errors import inaccessible_path
 from sos.raft.log.journal import FileJournal, open_journal
 from sos.raft.snapshot import detached_message, will_attach
@@ -110,7 +110,7 @@ def _locked(path: Path) -> Iterator[None]:
     if os.path.lexists(path / RESTORING_NAME):
         raise NotVerifiable(unfinished_restore_message(str(path)))
     try:
-        descriptor = os.open(path / LOCK_NAME, os.O_RDONLY | os.O_CLOEXEC)
+        descriptor = files.open_for_lock(path / LOCK_NAME)
     except FileNotFoundError:
         descriptor = None
     except OSError as error:
@@ -127,7 +127,7 @@ def _locked(path: Path) -> Iterator[None]:
         return
     try:
         try:
-            fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            files.lock(descriptor)
         except BlockingIOError as error:
             raise NotVerifiable(
                 f"{path} is in use by a running node, or another command: stop it first, or use "
@@ -329,7 +329,7 @@ class _Verification:
         last = stderr.strip().rpartition("\n")[2][-_ERROR_CHARS:]
         code = process.returncode
         how = f"of {signal.Signals(-code).name}" if code < 0 else f"with {code}: {last}"
-        if not has_begun or (code < 0 and not is_crash(code)):
+        if not has_begun or is_killed(code) or (code < 0 and not is_crash(code)):
             raise NotVerifiable(
                 f"not checked to the end: its reader ended {how}, possibly for lack of memory "
                 "(see `dmesg`)"

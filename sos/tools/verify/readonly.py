@@ -10,6 +10,7 @@ import os
 from collections.abc import Callable
 from contextlib import AbstractContextManager, nullcontext
 
+from sos.host import files
 from sos.host.disk import SystemDiskReader, SystemFile
 from sos.host.disk_interface import FileIdentity, Lock
 
@@ -76,7 +77,7 @@ class ReadOnlyDisk(SystemDiskReader):
         """Open a file and evict its cached pages, which could hide corruption on the disk."""
         if path in self._placeholders:
             return ReadOnlyFile(None, self._on_read)
-        file = SystemFile(os.open(path, os.O_RDONLY | os.O_CLOEXEC), path)
+        file = SystemFile(files.open_file(path, os.O_RDONLY), path)
         file.drop_cache()
         return ReadOnlyFile(file, self._on_read)
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import socket
+import sys
 import time
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
@@ -14,8 +15,9 @@ from sos.base.errors import StartRefused
 from sos.cli.minio.conversion.probes import start_child
 from sos.config.model import AdminConfig, Config, Provisioning
 from sos.net.address import Address
-from sos.node.drives.supervisor import serve_drives
-from sos.node.supervisor import serve
+from sos.node.modes import serve, serve_drives
+
+assert sys.platform == "linux"
 
 _POLL_S: Final = 0.1
 _START_S_MAX: Final = 600.0

@@ -25,6 +25,8 @@ from sos.net.binding import open_listener
 from sos.node.launcher import prepare_directory
 from sos.node.supervisor_loop import SupervisorLoop
 
+assert sys.platform == "linux"
+
 _POLL_S: Final = 0.05
 _PORT_PATIENCE_S: Final = 2.0
 

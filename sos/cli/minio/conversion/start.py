@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import sys
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
@@ -10,7 +11,6 @@ from functools import partial
 
 from sos.base.errors import FatalStop, StartRefused
 from sos.base.text_input import trim
-from sos.cli.minio.conversion.probes import run_behind_probes
 from sos.cli.minio.conversion.state import (
     DriveState,
     Record,
@@ -22,6 +22,7 @@ from sos.cli.minio.conversion.state import (
 from sos.cli.minio.translation import ServerFlags
 from sos.config.drive_paths import STORE_NAME
 from sos.config.model import Config
+from sos.host.platform import require_linux
 from sos.node.drives.files import Inspector
 
 Load = Callable[[str], Config]
@@ -49,7 +50,32 @@ def open_volumes(
     is_new = not any(state.has_inner_store for state in states)
     must_convert = is_new or any(state.is_unfinished for state in states)
     if must_convert or any(state.activity_ns not in (0, *record.activity_ns) for state in states):
-        config = load(stores[0])
+        _convert(volumes, record, load(stores[0]), flags, port_flags, must_convert=must_convert)
+        record = _newest_record(_read_states(volumes, inspector))
+    inspector.ask(volumes, partial(_share, record), None)
+
+    def load_converted(path: str) -> Config:
+        config = load(path)
+        assert config.provisioning is not None
+        wanted = replace(config.provisioning, kept_folders=record.folders)
+        return replace(config, provisioning=wanted)
+
+    return stores, load_converted
+
+
+def _convert(
+    volumes: list[str],
+    record: Record,
+    config: Config,
+    flags: ServerFlags,
+    port_flags: Mapping[str, str],
+    *,
+    must_convert: bool,
+) -> None:
+    """Convert the volumes, or else review what MinIO has written since their conversion."""
+    require_linux("converting a volume of MinIO in place")
+    if sys.platform == "linux":
+        from sos.cli.minio.conversion.probes import run_behind_probes
 
         def work() -> None:
             if must_convert:  # The listings can be large, and a container's /tmp read-only.
@@ -64,16 +90,6 @@ def open_volumes(
                 conversion.review()
 
         run_behind_probes(work, config, port_flags)
-        record = _newest_record(_read_states(volumes, inspector))
-    inspector.ask(volumes, partial(_share, record), None)
-
-    def load_converted(path: str) -> Config:
-        config = load(path)
-        assert config.provisioning is not None
-        wanted = replace(config.provisioning, kept_folders=record.folders)
-        return replace(config, provisioning=wanted)
-
-    return stores, load_converted
 
 
 def _read_states(volumes: Sequence[str], inspector: Inspector) -> list[DriveState]:

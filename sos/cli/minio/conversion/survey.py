@@ -20,6 +20,7 @@ from sos.cli.progress import TransferProgress
 from sos.cluster.health.drive_plan import REPLICAS
 from sos.config.disk_sizes import sizes_for
 from sos.config.model import Config
+from sos.host.files import allocated_bytes
 from sos.tools.importer.listing import Unlisted
 from sos.tools.importer.local_store import open_tree, refuse_running_minio
 from sos.tools.importer.local_tree import LocalVersion
@@ -135,4 +136,4 @@ def check_space(stores: Sequence[str], survey: Survey, config: Config) -> None:
 
 def _used_bytes(store: str) -> int:
     files = (os.path.join(folder, name) for folder, _, names in os.walk(store) for name in names)
-    return sum(os.lstat(path).st_blocks * 512 for path in files)
+    return sum(allocated_bytes(os.lstat(path)) for path in files)

@@ -6,6 +6,7 @@ import asyncio
 import json
 import os
 import shlex
+import sys
 import time
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import closing, suppress
@@ -32,6 +33,8 @@ from sos.tools.importer.bucket import Options
 from sos.tools.importer.local_store import open_directories
 from sos.tools.importer.report import Kind, Problem, Report, Sample
 from sos.tools.importer.run import run_import
+
+assert sys.platform == "linux"
 
 _MINIO_SILENT_S_MAX: Final = 17.0  # An idle MinIO writes to each drive every 15 seconds.
 _WATCH_S: Final = 0.5
