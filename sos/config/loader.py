@@ -189,6 +189,8 @@ def _parse_toml(text: str) -> dict[str, Any]:
             raise ValueError(f"{error}: the line has a {name}; retype it in ASCII") from error
         if line.startswith("```"):
             raise ValueError(f"{error}: remove the Markdown code fence") from error
+        if str(error).startswith(("Unescaped", "Invalid hex value")):
+            raise ValueError(f"{error}: put text with backslashes in 'single quotes'") from error
         if str(error).startswith(("Invalid value", "Expected newline")):
             raise ValueError(f"{error}: text and sizes need quotation marks") from error
         raise

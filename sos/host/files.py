@@ -38,6 +38,7 @@ unlock: Final = _system.unlock
 space: Final = _system.space
 path_problem: Final = _system.path_problem
 
+access_advice: Final = _access.access_advice
 current_user: Final = _access.current_user
 owner_of: Final = _access.owner_of
 protect_directory: Final = _access.protect_directory

@@ -8,7 +8,7 @@ import os
 import select
 import struct
 import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from typing import Final
 
@@ -24,10 +24,13 @@ _POLL_WITHOUT_EVENTS_S: Final = 0.1
 class PathEvents:
     """Check the path whenever this object is readable, and at least every ``poll_s``.
 
-    The descriptors stay open until the process exits.
+    The descriptors stay open until the process exits. Only Linux has events.
     """
 
     def __init__(self, path: str) -> None:
+        self.poll_s = _POLL_S
+        if sys.platform != "linux":
+            return
         self.poll_s = _POLL_WITHOUT_EVENTS_S
         self._sources = select.epoll()
         libc = ctypes.CDLL(None)
@@ -39,12 +42,19 @@ class PathEvents:
             self._sources.register(os.open("/proc/self/mounts", os.O_RDONLY), select.EPOLLPRI)
             self.poll_s = _POLL_S
 
-    def fileno(self) -> int:
-        return self._sources.fileno()
+    if sys.platform == "linux":
+
+        def fileno(self) -> int:
+            return self._sources.fileno()
+
+    def subscribe(self, callback: Callable[[], None]) -> None:
+        """Make the running event loop call ``callback`` while there are events."""
+        if sys.platform == "linux":
+            asyncio.get_running_loop().add_reader(self.fileno(), callback)
 
     def clear(self) -> None:
         """Discard the events so far. Call this before each check."""
-        if self._inotify in dict(self._sources.poll(0)):
+        if sys.platform == "linux" and self._inotify in dict(self._sources.poll(0)):
             os.read(self._inotify, 65536)
 
 

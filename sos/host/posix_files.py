@@ -135,6 +135,17 @@ def path_problem(path: str, inner_length: int) -> str:
     return ""
 
 
+def access_advice(path: str) -> str:
+    """Name the user ids, because a container's user is unknown on the host that owns the mount."""
+    user, owner = current_user(), owner_of(path)
+    if user == owner:
+        return f"change the mode of {path}"
+    return (
+        f"run `chown -R {user}` on it (for a container, on the host's directory), or run SOS as "
+        f'user {owner} (in Compose, `user: "{owner}"`)'
+    )
+
+
 def current_user() -> int:
     return os.geteuid()
 

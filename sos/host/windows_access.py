@@ -56,6 +56,10 @@ def owner_of(target: str | os.PathLike[str] | int) -> str:
         return _sid_text(owner)
 
 
+def access_advice(_path: str) -> str:
+    return "give this user full control of it"
+
+
 def private_attributes() -> bytes:
     """The SECURITY_ATTRIBUTES for a new object that only this user and the system can access."""
     layout = struct.Struct("LPi0P")

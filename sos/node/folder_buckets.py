@@ -7,7 +7,6 @@ therefore belongs to a deleted bucket, and is removed if it is empty.
 from __future__ import annotations
 
 import asyncio
-import fcntl
 import os
 import time
 from contextlib import suppress
@@ -26,6 +25,7 @@ from sos.cluster.bootstrap.identity import OWN_FOLDERS
 from sos.config.blob_dirs import home_directory
 from sos.config.drive_paths import has_store, store_of
 from sos.config.model import Config
+from sos.host import files
 from sos.host.disk import SystemDisk
 from sos.host.path_events import folder_events
 from sos.s3.documents.create_bucket import initial_settings
@@ -99,7 +99,7 @@ class _Volume:
                 if markers := await asyncio.to_thread(self._prepare_markers):
                     # Without the lock, a slow gateway could create a deleted bucket again.
                     with await asyncio.to_thread(open, f"{markers}.lock", "ab") as lock:
-                        await asyncio.to_thread(fcntl.flock, lock, fcntl.LOCK_EX)
+                        await asyncio.to_thread(files.lock, lock.fileno(), wait=True)
                         await self._reconcile(markers)
             except (OSError, SosError) as error:
                 self._seldom.warning("folder.scan.failed", "", path=str(self.path), why=str(error))
@@ -112,7 +112,7 @@ class _Volume:
             markers = markers.with_name(markers.name + quote(str(self.path), safe=""))
         if not has_store(store) or not (markers.exists() or self._folders()):
             return None
-        markers.mkdir(mode=0o700, parents=True, exist_ok=True)
+        files.make_directories(markers)
         return markers
 
     def _folders(self) -> set[str]:

@@ -21,12 +21,13 @@ from sos.cluster.bootstrap.identity import PARTS
 from sos.cluster.disks.enrolment import check_new_flags
 from sos.config.drive_paths import is_drive
 from sos.config.model import SETTINGS, Config
+from sos.host import files
 from sos.host.imports import preload
 from sos.host.io_errors import start_refusal
 from sos.host.memory_file import new_memory_file
 from sos.host.process.child import child_command
 from sos.host.process.fork import Process, can_fork, fork_main
-from sos.host.volumes import mount_id
+from sos.host.volumes import existing_parent, mount_id
 from sos.link.position import PAGE_BYTES
 from sos.net.address import Address
 from sos.net.binding import open_listener, reachable_wildcard, wait_for_own_name
@@ -289,31 +290,32 @@ def _open_private(path: str, flags: int) -> int:
 
 
 def prepare_directory(path: str) -> bool:
-    """Create the data directory with mode 0700 and check that it is usable.
+    """Create a private data directory and check that it is usable.
 
     Returns whether it is new. Raises: StartRefused.
     """
     is_new = not os.path.exists(path)
     try:
-        os.makedirs(path, mode=0o700, exist_ok=True)
+        files.make_directories(path)
     except OSError as error:
         advice = (
-            f"; create it and {_owner_advice(path)}" if isinstance(error, PermissionError) else ""
+            f"; create it and {_access_advice(path)}" if isinstance(error, PermissionError) else ""
         )
         unusable = StartRefused(f"--data {path}: cannot be made: {error.strerror}{advice}")
         raise start_refusal(path, error) or unusable from error
-    if os.statvfs(path).f_flag & os.ST_RDONLY:
+    space = files.space(path)
+    if space.is_read_only:
         raise StartRefused(
             f"--data {path}: its file system is read-only; Linux may have remounted it after "
             "a disk error (see `dmesg`)"
         )
-    if os.statvfs(path).f_blocks == 0:
+    if space.total_bytes == 0:
         raise StartRefused(
             f"--data {path}: its file system reports no size (as ramfs does), so free space "
             "cannot be watched; use another file system"
         )
     if not os.access(path, os.W_OK | os.X_OK | os.R_OK):
-        raise StartRefused(f"--data {path}: not writable by this user; {_owner_advice(path)}")
+        raise StartRefused(f"--data {path}: not writable by this user; {_access_advice(path)}")
     for part in (os.path.join(path, name) for name in PARTS):
         # The reserve covers one file system, and quarantine moves a damaged part by renaming it.
         if os.path.islink(part) or _is_mount_point(part):
@@ -321,20 +323,15 @@ def prepare_directory(path: str) -> bool:
                 f"{part} is a link or a mount point: a data directory must be on one file "
                 "system; move the content into the directory itself"
             )
+    try:
+        files.protect_directory(path)
+    except OSError as error:
+        raise StartRefused(f"--data {path}: cannot be made private: {error.strerror}") from error
     return is_new
 
 
-def _owner_advice(path: str) -> str:
-    """Name the user ids, because a container's user is unknown on the host that owns the mount."""
-    while not os.path.exists(path):
-        path = os.path.dirname(os.path.abspath(path))
-    user, owner = os.geteuid(), os.stat(path).st_uid
-    if user == owner:
-        return f"change the mode of {path}"
-    return (
-        f"run `chown -R {user}` on it (for a container, on the host's directory), or run SOS as "
-        f'user {owner} (in Compose, `user: "{owner}"`)'
-    )
+def _access_advice(path: str) -> str:
+    return files.access_advice(existing_parent(os.path.abspath(path)))
 
 
 def _is_mount_point(path: str) -> bool:

@@ -103,5 +103,5 @@ def watch_directory(path: str, stop: Callable[[FatalStop], None]) -> None:
         loop.call_later(until_tick_s(events.poll_s), poll)
         check()
 
-    loop.add_reader(events.fileno(), check)
+    events.subscribe(check)
     poll()

@@ -140,6 +140,8 @@ def test_files_are_read_in_any_unicode_encoding(encoding, tmp_path):
         ("[log]\nlevel = \u201cinfo\u201d\n", "utf-8", "left double quotation mark"),
         ("[node]\nmemory_bytes = 1GiB\n", "utf-8", "sizes need quotation marks"),
         ("[log]\nlevel = info\n", "utf-8", "need quotation marks"),
+        ('[node]\ndata = "C:\\data"\n', "utf-8", "backslashes in 'single quotes'"),
+        ('[node]\ndata = "C:\\Users"\n', "utf-8", "backslashes in 'single quotes'"),
         ("```toml\n[log]\n```\n", "utf-8", "Markdown code fence"),
         ("[Node]\nmemory-bytes = 1\n", "utf-8", "did you mean node.memory_bytes"),
     ],
