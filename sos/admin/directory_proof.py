@@ -13,6 +13,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from typing import Final
 
+from sos.host import files
+
 _SECRET_CHARS: Final = 64
 
 
@@ -21,21 +23,21 @@ def _path(directory: str, challenge: str) -> str:
     return os.path.join(directory, f"rotate-root.{challenge}")
 
 
-def _node_user(directory: str) -> int:
-    """Return the node's user id, which need not own the directory itself. Raises: OSError."""
-    return os.stat(os.path.join(directory, "identity")).st_uid
+def _identity(directory: str) -> str:
+    """Return a file of the node's user, who need not own the directory itself."""
+    return os.path.join(directory, "identity")
 
 
 @contextmanager
 def placed_secret(directory: str, challenge: str) -> Iterator[str]:
     """Keep a new secret in the directory for the duration of one request. Raises: OSError."""
-    path, user = _path(directory, challenge), _node_user(directory)
+    path, identity = _path(directory, challenge), os.stat(_identity(directory))
     secret = secrets.token_hex(_SECRET_CHARS // 2)
-    descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
+    descriptor = files.open_file(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
     try:
         with open(descriptor, "w", encoding="ascii") as stream:
-            if os.fstat(descriptor).st_uid != user:  # under sudo
-                os.fchown(descriptor, user, -1)
+            if os.fstat(descriptor).st_uid != identity.st_uid:  # under sudo
+                files.set_owner(descriptor, identity)
             stream.write(secret)
         yield secret
     finally:
@@ -45,10 +47,10 @@ def placed_secret(directory: str, challenge: str) -> Iterator[str]:
 
 def read_secret(directory: str, challenge: str) -> str | None:
     """Return the secret that the node's own user has placed for ``challenge``, if any."""
-    flags = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK
+    flags = os.O_RDONLY | files.NO_FOLLOW | files.NON_BLOCKING
     try:
-        with open(os.open(_path(directory, challenge), flags), encoding="ascii") as stream:
-            if os.fstat(stream.fileno()).st_uid != _node_user(directory):
+        with open(files.open_file(_path(directory, challenge), flags), encoding="ascii") as stream:
+            if files.owner_of(stream.fileno()) != files.owner_of(_identity(directory)):
                 return None
             secret = stream.read(_SECRET_CHARS)
     except (OSError, UnicodeDecodeError):

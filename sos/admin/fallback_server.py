@@ -14,6 +14,8 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Final
 
+from sos.net.tcp import defer_accept
+
 WAITING_FIELD: Final = "waits_for_room"
 HTTPS_FIELD: Final = "needs_https"
 TLS_FIRST_BYTE: Final = b"\x16"  # the content type of a handshake record (RFC 8446 section 5.1)
@@ -52,7 +54,7 @@ class FallbackServer:
         tls: ssl.SSLContext | None = None,
     ) -> None:
         listener.setblocking(False)
-        listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_DEFER_ACCEPT, _DEFER_ACCEPT_S)
+        defer_accept(listener, _DEFER_ACCEPT_S)
         self._listener = listener
         self._tls = tls
         self._response = respond

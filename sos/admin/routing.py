@@ -62,6 +62,7 @@ class Stores:
     webhooks: Webhooks
     serves_iam_api: bool = True  # ``--s3-iam-api``
     minio_compat: bool = False  # ``--s3-compat minio``
+    is_single_process: bool = False
 
 
 class AdminBackend(Protocol):

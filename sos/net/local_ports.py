@@ -10,8 +10,12 @@ from __future__ import annotations
 import os
 import socket
 import struct
+import sys
 from contextlib import suppress
 from typing import Final
+
+from sos.host.files import pread, pwrite
+from sos.net.private_socket import unix_socket
 
 _ENTRY: Final = struct.Struct("256pii")  # Host, process id and descriptor. The port is the index.
 _PEER: Final = struct.Struct("iII")  # struct ucred: process, user and group
@@ -26,19 +30,19 @@ class LocalPorts:
     def publish(self, host: str, port: int, private_address: int) -> None:
         """Announce a private socket of this process."""
         entry = _ENTRY.pack(host.encode(), os.getpid(), private_address)
-        os.pwrite(self.descriptor, entry, port * _ENTRY.size)
+        pwrite(self.descriptor, entry, port * _ENTRY.size)
 
     def withdraw(self, port: int) -> None:
         """Remove an entry, because its process id or descriptor may be reused."""
-        os.pwrite(self.descriptor, bytes(_ENTRY.size), port * _ENTRY.size)
+        pwrite(self.descriptor, bytes(_ENTRY.size), port * _ENTRY.size)
 
     def connect(self, host: str, port: int) -> socket.socket | None:
         """Connect without waiting, or return None if the caller must use TCP. Raises: OSError."""
-        entry = os.pread(self.descriptor, _ENTRY.size, port * _ENTRY.size)
+        entry = pread(self.descriptor, _ENTRY.size, port * _ENTRY.size)
         published_host, pid, private_address = _ENTRY.unpack(entry.ljust(_ENTRY.size, b"\0"))
         if published_host != host.encode():
             return None
-        sock = socket.socket(socket.AF_UNIX)
+        sock = unix_socket()
         sock.setblocking(False)
         with suppress(OSError):
             sock.connect(f"/proc/{pid}/fd/{private_address}")
@@ -50,5 +54,7 @@ class LocalPorts:
 
 def is_same_user(sock: socket.socket) -> bool:
     """Return whether the other end of a Unix socket belongs to this process's user."""
+    if sys.platform != "linux":
+        return False
     _, user, _ = _PEER.unpack(sock.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _PEER.size))
     return bool(user == os.geteuid())

@@ -3,7 +3,8 @@
 A supervisor starts one core, one or more gateways and an admin process. The core runs Raft, writes
 the catalog and answers admin requests. Gateways serve S3 and move all blob data, and gateway 0 also
 runs background jobs. The admin process serves the admin port and the console. Read ``supervisor``
-first, then ``core``, ``gateway`` and ``admin_main``.
+first, then ``core``, ``gateway`` and ``admin_main``. ``single_process`` runs the same components
+without a supervisor.
 
 The core responds to a gateway only after the entry was applied locally or on the leader. After a
 ``FatalStop``, it acknowledges nothing more.

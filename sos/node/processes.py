@@ -22,6 +22,8 @@ from sos.host.process.fork import Process
 from sos.host.process.signals import is_crash
 from sos.node.launcher import Launcher
 
+assert sys.platform == "linux"
+
 # The part of DRAIN_S_MAX in which the core transfers leadership and closes the catalog.
 _CORE_STOP_S: Final = 2.0
 _KILL_S: Final = 0.5  # The part of DRAIN_S_MAX that is left for SIGKILL.

@@ -1,45 +1,78 @@
 """Runs the core, one gateway and the admin server on one event loop, without a supervisor.
 
-Socket pairs join the components, so only the S3 and admin ports are open.
+Socket pairs join the components, so only the S3 and admin ports are open. After a full disk or a
+shortage, the process replaces itself, because the state of the failed core must not be reused.
 """
 
 from __future__ import annotations
 
 import asyncio
 import os
+import pickle
 import signal
+import sys
+import time
 from collections.abc import Mapping
 from functools import partial
-from typing import Any, Final, NoReturn
+from math import inf
+from typing import Any, Final, NamedTuple, NoReturn
 
 from sos.base.clock import SystemClock
-from sos.base.errors import EXIT_DISK, EXIT_USAGE
+from sos.base.errors import EXIT_DISK, EXIT_FULL, EXIT_SHORT, EXIT_USAGE, StartRefused
 from sos.base.limits import DRAIN_S_MAX
-from sos.base.telemetry import log
+from sos.base.telemetry import log, make_lossy
 from sos.cluster.recovery.directory_checks import OpenDirectory
 from sos.config.model import Config
 from sos.host.anchor import anchor_directory
 from sos.host.disk import DirectoryMark
 from sos.host.imports import preload
+from sos.host.process.restart import Restart, resume
 from sos.host.process.signals import STOP_SIGNALS, on_stop_signal
 from sos.link.address import InProcessAddress
 from sos.net.in_process import InProcessListener
 from sos.node import admin_main, core_main, gateway
-from sos.node.disk_errors import record_disk_error
+from sos.node.disk_errors import has_space_again, record_disk_error
 from sos.node.inheritance import Inheritance
 from sos.node.launcher import PRIVATE_SOCKETS, SystemLauncher
-from sos.node.starts import prepare_start
+from sos.node.starts import (
+    FULL_AGAIN_DELAY_S,
+    RESTART_WINDOW_S,
+    SPACE_POLL_S,
+    open_fallback,
+    prepare_start,
+    report_full_disk,
+    report_repeated_failure,
+)
 
 _CORE_STOP_S: Final = 2.0
 _ADMIN_STOP_S: Final = 0.4
 
 
+class _Start(NamedTuple):
+    """What a process passes on to its replacement."""
+
+    config: Config
+    port_flags: dict[str, str]
+    restarts_s: dict[int, float]  # The monotonic time of the last restart for each exit code.
+
+
 def serve(config: Config, port_flags: Mapping[str, str]) -> NoReturn:
     """Run the node, and exit with its code. Raises: StartRefused."""
-    for number in STOP_SIGNALS:  # Until the loop runs, there is nothing to drain.
+    _exit_on_signals()
+    _serve(_Start(config, dict(port_flags), {}))
+
+
+def _exit_on_signals() -> None:
+    """Until the loop runs, there is nothing to drain."""
+    for number in STOP_SIGNALS:
         signal.signal(number, lambda *_: os._exit(0))
+
+
+def _serve(start: _Start) -> NoReturn:
+    config, stop = start.config, asyncio.Event()
+    restart = Restart("sos.node.single_process", pickle.dumps(tuple(start)))
     prepare_start(config)
-    launcher = SystemLauncher(config, flags=port_flags)
+    launcher = SystemLauncher(config, flags=start.port_flags)
     ports = launcher.open_ports()
     directory = DirectoryMark(config.node.data)
     if config.node.https:
@@ -55,6 +88,10 @@ def serve(config: Config, port_flags: Mapping[str, str]) -> NoReturn:
                 launcher.remove_new_directory()
             elif code == EXIT_DISK and not directory.is_replaced():
                 record_disk_error(config, SystemClock().wall_ms())
+            elif code in (EXIT_FULL, EXIT_SHORT) and not stop.is_set():
+                restart.attempt(str(code))
+                lacking = "disk space" if code == EXIT_FULL else "memory or descriptors"
+                sys.stderr.write(f"sos: the node lacks {lacking}: free some, and start it again\n")
         finally:
             os._exit(code)
 
@@ -68,17 +105,17 @@ def serve(config: Config, port_flags: Mapping[str, str]) -> NoReturn:
         link=InProcessAddress(),
         exit_now=exit_now,
     )
-    exit_now(core_main.open_and_run(shared, "node", partial(_run, shared)))
+    exit_now(core_main.open_and_run(shared, "node", partial(_run, shared, stop)))
 
 
-async def _run(shared: Inheritance, opened: OpenDirectory) -> NoReturn:
-    """Serve until a signal or a failure. Then stop the components in the supervisor's order."""
+async def _run(shared: Inheritance, stop: asyncio.Event, opened: OpenDirectory) -> NoReturn:
+    """Serve until a failure, or until a signal sets ``stop``. Stop in the supervisor's order."""
     stop_gateway, stop_core, stop_admin, skip_drain = (asyncio.Event() for _ in range(4))
 
     def on_signal(number: int) -> None:
-        if number == signal.SIGINT and stop_gateway.is_set():
+        if number == signal.SIGINT and stop.is_set():
             skip_drain.set()
-        stop_gateway.set()
+        stop.set()
 
     on_stop_signal(on_signal, hangup=True)
     if shared.config.node.https:
@@ -88,7 +125,7 @@ async def _run(shared: Inheritance, opened: OpenDirectory) -> NoReturn:
     core = asyncio.create_task(core_main.serve(shared, opened, stop_core))
     s3 = asyncio.create_task(gateway.serve(shared, None, stop_gateway))
     admin = asyncio.create_task(_serve_admin(shared, stop_admin))
-    await _wait_for_any(stop_gateway, core, s3, admin)
+    await _wait_for_any(stop, core, s3, admin)
     stop_gateway.set()
     await _wait_for_any(skip_drain, core, s3, limit_s=DRAIN_S_MAX - _CORE_STOP_S - _ADMIN_STOP_S)
     stop_core.set()
@@ -119,3 +156,38 @@ async def _serve_admin(shared: Inheritance, stop: asyncio.Event) -> None:
     if not stop.is_set():
         await asyncio.to_thread(preload, ["sos.admin.http_server"])
         await admin_main.serve(shared, certificate, stop)
+
+
+def main() -> int:
+    """Continue after ``Restart``, by the rules of the supervisor's ``RestartPolicy``."""
+    _exit_on_signals()
+    make_lossy()
+    state, argument = resume()
+    start, code = _Start(*pickle.loads(state)), int(argument)  # noqa: S301 - from this process
+    is_again = time.monotonic() - start.restarts_s.get(code, -inf) < RESTART_WINDOW_S
+    if code == EXIT_FULL:
+        _wait_for_space(start.config, FULL_AGAIN_DELAY_S if is_again else SPACE_POLL_S)
+    elif is_again:
+        report_repeated_failure(code)
+        return code
+    start.restarts_s[code] = time.monotonic()
+    try:
+        _serve(start)
+    except StartRefused as error:
+        sys.stderr.write(f"sos: {error}\n")
+        return error.exit_code
+
+
+def _wait_for_space(config: Config, at_least_s: float) -> None:
+    fallback, not_before = open_fallback(config), time.monotonic() + at_least_s
+    report_full_disk(config)
+    while time.monotonic() < not_before or not has_space_again(config):
+        time.sleep(SPACE_POLL_S)
+        if fallback is not None:
+            fallback.answer()
+    if fallback is not None:
+        fallback.close()
+
+
+if __name__ == "__main__":
+    raise SystemExit(main())

@@ -43,6 +43,8 @@ from sos.node.starts import (
 )
 from sos.node.supervisor_loop import SupervisorLoop
 
+assert sys.platform == "linux"
+
 
 class DiskSpaceWaiter:
     """Restarts nodes that stopped on a full disk once space is free, any number of times.

@@ -5,12 +5,15 @@ from __future__ import annotations
 import select
 import signal
 import socket
+import sys
 import time
 from collections import deque
 from collections.abc import Callable, Sequence
 from types import FrameType
 
 from sos.node.processes import NodePhase, NodeProcesses
+
+assert sys.platform == "linux"
 
 
 class SupervisorLoop:

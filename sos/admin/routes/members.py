@@ -9,13 +9,14 @@ from msgspec import Meta, Struct
 
 from sos.admin.audit import Audit
 from sos.admin.authentication import AuthPolicy, Barrier, DirectoryAccess
-from sos.admin.messages import JsonObject, Response, json_response
+from sos.admin.messages import JsonObject, Response, error_response, json_response
 from sos.admin.routes.table import ROUTES, NoArguments
 from sos.admin.routing import Call
 from sos.base.admin_actions import Admin
 from sos.catalog.schema.replicas.erasure import parse_scheme
 from sos.catalog.schema.replicas.placement import AWAY_MAX_S
 from sos.cluster.root_key_sync import DIRECTORY_SIGNER
+from sos.host.platform import needs_supervisor
 
 
 @ROUTES.route(
@@ -46,6 +47,8 @@ async def change_members(call: Call, change: JsonObject) -> Response:
     - `role`: for `add`, `voter` or `storage` (default: the node's `--role`).
     - `lost`: how many blobs may be lost because only the removed member stored them (default 0).
     """
+    if change.get("action") in ("add", "replace") and call.stores.is_single_process:
+        return error_response(409, needs_supervisor("a cluster"))
     signer = call.caller.access_key or DIRECTORY_SIGNER
     requests = call.stores.member.membership.change_requests
     return json_response(await requests.ask(change, signer))

@@ -7,14 +7,17 @@ writing one can fail.
 
 from __future__ import annotations
 
+import faulthandler
 import os
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
 from sos.host.anchor import anchored, overwrite
+from sos.host.files import open_file
 
 MARK_NAME: Final = "suspect"
+_CRASH_NAME: Final = "crash"  # It counts only if it is not empty.
 _CORRUPT_BODIES_NAME: Final = "rotten"
 
 
@@ -23,13 +26,32 @@ def suspect(catalog: Path) -> None:
     _leave(catalog / MARK_NAME)
 
 
+def record_crashes(catalog: Path) -> None:
+    """Request a full check if this process crashes. A supervisor does that for its children."""
+    with suppress(OSError):
+        flags = os.O_WRONLY | os.O_CREAT | os.O_APPEND
+        faulthandler.enable(open_file(anchored(catalog / _CRASH_NAME), flags))
+
+
+def requests(catalog: Path) -> list[Path]:
+    """Return the files that request a full check."""
+    mark, crash = catalog / MARK_NAME, catalog / _CRASH_NAME
+    found = [mark] if mark.exists() else []
+    with suppress(OSError):
+        if crash.stat().st_size:
+            found.append(crash)
+    return found
+
+
 def is_suspect(catalog: Path) -> bool:
-    return (catalog / MARK_NAME).exists()
+    return bool(requests(catalog))
 
 
 def clear(catalog: Path) -> None:
     """Remove the request, after the check passed or could not finish in time."""
     _remove(catalog / MARK_NAME)
+    with suppress(OSError):
+        os.truncate(anchored(catalog / _CRASH_NAME), 0)
 
 
 def note_corrupt_bodies(catalog: Path) -> None:

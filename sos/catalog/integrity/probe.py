@@ -154,7 +154,7 @@ def _check_suspect(view: View, path: Path, scanned_sum: int | None) -> None:
     try:
         _check_all(view, path, scanned_sum)
     except Corruption as error:
-        mark = path.with_name(check_markers.MARK_NAME)
+        mark = " and ".join(map(str, check_markers.requests(path.parent)))
         raise Corruption(
             f"{error} (without {mark} it starts, until it meets this again)"
         ) from error

@@ -8,14 +8,38 @@ is intact.
 
 from __future__ import annotations
 
+from collections.abc import Collection
+
+from sos.base.errors import StartRefused
+from sos.catalog.schema.codec import decode_formation
+from sos.cluster.bootstrap.formation_record import member_nodes
+from sos.cluster.bootstrap.identity import DataDirectory, Prepared
 from sos.config.model import Config, NodeConfig
+from sos.host.platform import needs_supervisor
 from sos.net.address import is_loopback
 from sos.raft.member_list import MemberList
 
 
 def listen_duration_s(config: Config) -> float:
     """Return how long an empty node listens for former peers. Without a cluster key it had none."""
+    if config.node.single_process:  # It has no node port.
+        return 0.0
     return config.test.alone_s if config.secrets.cluster_key or config.hosts else 0.0
+
+
+def check_directory(config: NodeConfig, directory: DataDirectory) -> None:
+    """Raise StartRefused if a node in one process would need peers to be rebuilt or formed."""
+    formation = directory.identity.formation
+    if directory.damage is not None:
+        check_members(config, directory, ())
+    elif config.single_process and isinstance(formation, Prepared):
+        check_members(config, directory, member_nodes(decode_formation(formation.record)))
+
+
+def check_members(config: NodeConfig, directory: DataDirectory, nodes: Collection[str]) -> None:
+    """Raise StartRefused if a node in one process is not the only member."""
+    if config.single_process and set(nodes) != {directory.identity.node}:
+        raise StartRefused(needs_supervisor(f"{config.data} belongs to a cluster, which"))
 
 
 def warnings(config: NodeConfig, members: MemberList) -> list[str]:

@@ -21,6 +21,7 @@ _PR_SET_PDEATHSIG: Final = 1
 _SYNCHRONIZE: Final = 0x0010_0000
 _PARENT_POLL_S: Final = 0.1
 _EXIT_ORPHAN: Final = 71  # The parent is gone, so no process reads this code.
+_parents: list[int] = []  # The arguments of ``die_with_parent``. A fork appends its own.
 
 
 def die_with_parent(parent: int) -> None:
@@ -30,6 +31,7 @@ def die_with_parent(parent: int) -> None:
     children only from their main thread. If the parent has died already, this process exits at
     once. Other systems than Linux have no such signal, so a thread waits for the parent there.
     """
+    _parents.append(parent)
     if sys.platform != "linux":
         threading.Thread(target=_exit_after, args=(parent,), daemon=True).start()
         return
@@ -57,6 +59,12 @@ def child_command(module: str, *arguments: str) -> list[str]:
     return [sys.executable, "-m", "sos.host.process.child", str(os.getpid()), module, *arguments]
 
 
+def successor_command(module: str, *arguments: str) -> list[str]:
+    """The command line that runs ``module`` in place of this process, tied to the same parent."""
+    tie = ["sos.host.process.child", str(_parents[-1])] if _parents else []
+    return [sys.executable, "-m", *tie, module, *arguments]
+
+
 def main() -> None:
     """Set the parent-death signal, then run MODULE as ``python -m`` would."""
     if len(sys.argv) < 3 or not sys.argv[1].isdigit():
@@ -69,4 +77,6 @@ def main() -> None:
 
 
 if __name__ == "__main__":
-    main()
+    from sos.host.process import child  # Other modules see the ``_parents`` of this copy.
+
+    child.main()

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import signal
 import sys
 from collections.abc import Callable
@@ -38,6 +39,14 @@ def on_stop_signal(callback: Callable[[int], object], *, hangup: bool = False) -
             loop.add_signal_handler(number, callback, number)
         if hangup and signal.getsignal(signal.SIGHUP) is not signal.SIG_IGN:
             loop.add_signal_handler(signal.SIGHUP, callback, signal.SIGHUP)
+
+
+def kill(pid: int) -> None:
+    """End a process at once. Raises: OSError."""
+    if sys.platform == "win32":
+        os.kill(pid, signal.SIGTERM)
+    else:
+        os.kill(pid, signal.SIGKILL)
 
 
 def is_crash(exit_code: int) -> bool:

@@ -109,6 +109,7 @@ class CoreAdminBackend:
             replication=ReplicationSettings(member),
             tasks=Tasks(member, replica.leader_tasks.pending, lambda _: exemptions.pending()),
             webhooks=Webhooks(member, clock),
+            is_single_process=self._config.node.single_process,
             serves_iam_api=self._config.s3.iam_api,
             minio_compat=self._config.s3.compat == "minio",
         )

@@ -26,7 +26,7 @@ from sos.base.errors import (
     is_shortage,
 )
 from sos.base.telemetry import log
-from sos.catalog.integrity.check_markers import suspect
+from sos.catalog.integrity.check_markers import record_crashes, suspect
 from sos.catalog.schema.model import FormationRecord, NodeId
 from sos.catalog.store.catalog_store import CatalogStore
 from sos.cluster.bootstrap import single_node
@@ -67,7 +67,29 @@ from sos.raft.transport.identity_rules import LocalIdentity
 from sos.raft.transport.node_transport import NodeTransport
 
 _LEADER_TRANSFER_S: Final = 1.5  # How long a shutdown waits for another member to take over.
+_CORE_MODULES: Final = (
+    "sos.raft",
+    "sos.cluster",
+    "sos.catalog",
+    "sos.node.core",
+    "sos.link.server",
+)
+_SHARED_MODULES: Final = ("sos.base", "sos.host", "sos.net")
 OpenCatalog = Callable[[DataDirectory, FormationRecord, FileJournal, int], CatalogStore]
+
+
+def is_core_error(error: BaseException) -> bool:
+    """Whether an uncaught error on a shared loop is the core's, judged by its outermost frames.
+
+    The gateway and the admin server survive such errors, which a client may be able to cause.
+    """
+    if isinstance(error, FatalStop):
+        return True
+    for frame, _ in traceback.walk_tb(error.__traceback__):
+        module: str = frame.f_globals.get("__name__", "")
+        if module.startswith("sos.") and not module.startswith(_SHARED_MODULES):
+            return module.startswith(_CORE_MODULES)
+    return False
 
 
 class CoreProcess:
@@ -104,6 +126,7 @@ class CoreProcess:
         loop = asyncio.get_running_loop()
         loop.set_exception_handler(self._on_loop_error)
         config = self._config
+        single_node.check_directory(config.node, self._directory)
         self._tls = LocalTls(
             config,
             disk=self._disk,
@@ -244,6 +267,9 @@ class CoreProcess:
             stop=self.stop_now,
         )
         replica = build_replica(resources)
+        single_node.check_members(config.node, directory, replica.member.raft.members.nodes)
+        if config.node.single_process:
+            record_crashes(self._catalog)
         replica.master_key.check_at_start()
         replica.root_key.start()
         log.info("core.formed", cluster=record.cluster_id, root_keys=replica.root_key.path)
@@ -400,8 +426,8 @@ class CoreProcess:
         error = context.get("exception")
         if isinstance(error, asyncio.CancelledError):
             return  # The loop cancels its own stream tasks when it shuts down.
-        if isinstance(error, BaseException) and (
-            is_disk_fault(error) or not isinstance(error, OSError)
-        ):
-            self.stop_now(error)
+        if isinstance(error, BaseException):
+            is_own = is_core_error(error) or not self._config.node.single_process
+            if is_disk_fault(error) or (is_own and not isinstance(error, OSError)):
+                self.stop_now(error)
         log.warning("core.loop", message=context.get("message"), why=repr(error))

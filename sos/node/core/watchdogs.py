@@ -13,8 +13,6 @@ is waiting for the disk is never killed.
 from __future__ import annotations
 
 import asyncio
-import os
-import signal
 from collections.abc import Callable, Set
 from typing import Final
 
@@ -23,6 +21,7 @@ from sos.base.telemetry import log
 from sos.base.ticks import until_tick_s
 from sos.host.disk import DirectoryMark
 from sos.host.path_events import PathEvents
+from sos.host.process.signals import kill
 
 _STOPPED: Final = "T"
 _ASLEEP: Final = "S"
@@ -66,7 +65,7 @@ class GatewayWatchdog:
             if stopped >= self._checks_max or silence >= _RUNNING_LIMIT_FACTOR * self._checks_max:
                 seconds = max(stopped, silence)
                 log.error("core.stopped_reader.killed", pid=pid, state=state, seconds=seconds)
-                os.kill(pid, signal.SIGKILL)
+                kill(pid)
 
     def _state(self, pid: int) -> str | None:
         """Return the state as in proc(5), or None if the process is gone or belongs to another

@@ -31,6 +31,7 @@ from sos.config.drive_paths import CONVERSION_NAME, RECORD_NAME
 from sos.config.https_files import HttpsFiles
 from sos.host.atomic_file import decode_document, encode_document, read_file, write_file
 from sos.host.disk import SystemDisk
+from sos.host.files import pread, space
 from sos.host.memory_file import new_memory_file
 from sos.host.process.fork import Process, can_fork, fork_call
 from sos.host.volumes import missing_mount, volume_of
@@ -84,7 +85,7 @@ class Inspector:
                 time.sleep(_POLL_S)
             for path, answer in answers.items():
                 if self._children[path].poll() == 0:
-                    content = os.pread(answer, os.fstat(answer).st_size, 0)
+                    content = pread(answer, os.fstat(answer).st_size, 0)
                     findings[path] = msgspec.json.decode(content, type=type(default))
         return findings
 
@@ -124,7 +125,7 @@ def _inspect(path: str) -> Finding:
         return Finding(problem=problem, state=DriveState.FOREIGN)
     content = next((entry.name for entry in sorted(Path(path).iterdir()) if _is_data(entry)), "")
     volume = volume_of(path)
-    is_read_only = volume.is_halted or os.statvfs(path).f_flag & os.ST_RDONLY
+    is_read_only = volume.is_halted or space(path).is_read_only
     node, phase = _read_identity(path)
     return Finding(
         real_path=os.path.realpath(path),

@@ -26,7 +26,8 @@ from sos.base.ticks import until_tick_s
 from sos.cluster.health.drive_types import DriveStatus
 from sos.config.drive_paths import DRIVES_MAX, INSIDE_RESTORE
 from sos.host.atomic_file import decode_document, encode_document
-from sos.node.drives.guard import ConnectionGuard
+from sos.host.files import pread, pwrite
+from sos.net.connection_guard import ConnectionGuard
 
 if TYPE_CHECKING:
     from sos.link import CoreLink
@@ -65,12 +66,12 @@ class DriveHealth:
         """Put the supervisor's view of the drives behind the page of numbers."""
         if drives != self._drives:
             document = encode_document({"drives": msgspec.to_builtins(drives)})
-            os.pwrite(self._descriptor, document + b"\0", mmap.PAGESIZE)
+            pwrite(self._descriptor, document + b"\0", mmap.PAGESIZE)
             self._drives = drives
 
     def published(self) -> list[DriveStatus]:
         """Return that view, or during a write the previous one. A hung drive could hold a lock."""
-        content = os.pread(self._descriptor, os.fstat(self._descriptor).st_size, mmap.PAGESIZE)
+        content = pread(self._descriptor, os.fstat(self._descriptor).st_size, mmap.PAGESIZE)
         if document := decode_document(content.partition(b"\0")[0]):
             self._drives = msgspec.convert(document["drives"], list[DriveStatus])
         return self._drives

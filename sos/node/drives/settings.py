@@ -17,6 +17,7 @@ from sos.config.data_path import check_data_path
 from sos.config.https_files import HttpsFiles
 from sos.config.model import SETTINGS, Config, DriveConfig
 from sos.config.parsers import Seed
+from sos.host.platform import needs_supervisor
 from sos.net.address import Address, is_loopback, parse_address
 from sos.node.drives.layout import Finding, Layout, single_node
 
@@ -54,6 +55,8 @@ def with_recorded_listen(config: Config, layout: Layout | None) -> Config:
 
 def check_settings(config: Config, findings: Mapping[str, Finding], layout: Layout | None) -> None:
     """Raise ConfigProblems for settings that cannot apply to several drives."""
+    if config.node.single_process:
+        raise ConfigProblems([needs_supervisor("a store on several drives")])
     _check_distinct([(path, found.real_path or path) for path, found in findings.items()])
     node = config.node
     is_growing = layout is None and single_node(findings) is not None

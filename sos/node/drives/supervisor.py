@@ -47,6 +47,8 @@ from sos.node.launcher import PORT_FLAGS, SharedPorts, preload_processes, prepar
 from sos.node.supervisor import preload_node_tls, serve
 from sos.node.supervisor_loop import SupervisorLoop
 
+assert sys.platform == "linux"
+
 _INSPECT_S: Final = 2.0
 _SERVING_S: Final = 5.0  # A majority serves if a drive has passed a health check this recently.
 _RESTART_S_MAX: Final = 60.0

@@ -10,6 +10,7 @@ import ctypes
 import os
 import signal
 import socket
+import sys
 import time
 from collections.abc import Callable
 from contextlib import suppress
@@ -29,13 +30,15 @@ class ConnectionGuard:
 
     def __init__(self, is_behind: Callable[[float], bool]) -> None:
         """``is_behind`` says whether other drives have been healthy since a given time."""
-        self._channel, other = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+        self._channel, other = socket.socketpair(type=socket.SOCK_SEQPACKET)
         with other:
             run = partial(_run, other, is_behind)
             fork_call(run, name="sos.guard", descriptors=[other.fileno()])
 
     def track(self, key: int, descriptor: int | None) -> None:
         """Report a connection that has opened, or without a descriptor, one that has closed."""
+        if sys.platform != "linux":
+            return
         with suppress(OSError):
             socket.send_fds(
                 self._channel, [b"%d" % key], [] if descriptor is None else [descriptor]
@@ -47,6 +50,8 @@ class ConnectionGuard:
 
 
 def _run(channel: socket.socket, is_behind: Callable[[float], bool]) -> None:
+    if sys.platform != "linux":
+        return
     signal.signal(signal.SIGTERM, signal.SIG_IGN)  # The guard ends with its gateway.
     channel.settimeout(_POLL_S)
     libc, held = ctypes.CDLL(None), dict[bytes, int]()
