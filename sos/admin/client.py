@@ -13,7 +13,7 @@ from sos.admin.endpoint import AdminEndpoint
 from sos.admin.fallback_server import HTTPS_FIELD, WAITING_FIELD
 from sos.admin.messages import CREDENTIAL_FIELD, JsonObject
 from sos.admin.signing import CHALLENGE_PATH, RANDOM_BYTES, RequestSignature
-from sos.base.errors import SosError
+from sos.base.errors import CredentialMissing, SosError
 from sos.host.imports import preload
 from sos.net.address import Address, is_loopback
 
@@ -56,6 +56,10 @@ class AdminUnavailable(AdminRefused):
 
 class CredentialRefused(AdminRefused):
     """The node runs with ``--admin-auth all``, and accepted none of the endpoint's credentials."""
+
+
+class OwnKeyRefused(AdminRefused, CredentialMissing):
+    """The key in the AWS variables signed in place of the root key, and lacks the right."""
 
 
 class TlsFailed(AdminRefused):
@@ -194,6 +198,7 @@ def request_json(
     response = send_request(
         address, method, path, body=body, root_secret_key=root_secret_key, timeout_s=timeout_s
     )
+    check_own_key(response, address, root_secret_key)
     if response.status != 200:
         kind = AdminUnavailable if response.status == 503 else AdminRefused
         raise kind(response.describe(address))
@@ -244,6 +249,18 @@ class _Connection:
 
     def close(self) -> None:
         self._http.close()
+
+
+def check_own_key(response: AdminResponse, address: Address, secret: str | None) -> None:
+    """Raise OwnKeyRefused if ``secret`` is not root's, and may not use the route."""
+    is_own = secret in AdminEndpoint.of(address).signers
+    # "AccessDenied" comes from IAM, after the route has accepted the key.
+    if response.status == 403 and is_own and not response.message.startswith("AccessDenied:"):
+        raise OwnKeyRefused(
+            "AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY were refused: "
+            f"{response.describe(address)}. For the root key, give --data DIR of a node, or "
+            "export SOS_DATA or SOS_ROOT_SECRET_KEY"
+        )
 
 
 def check_scheme(response: AdminResponse, address: Address) -> None:

@@ -57,6 +57,12 @@ class SosError(Exception):
     """The base class of all errors that SOS raises deliberately."""
 
 
+class CredentialMissing(SosError):
+    """A command was given no credential with which it may run."""
+
+    exit_code = EXIT_USAGE
+
+
 class Unavailable(SosError):
     """The request was certainly **not** applied, so it is safe to retry."""
 

@@ -11,7 +11,7 @@ import click
 from click.shell_completion import CompletionItem
 
 from sos import __version__
-from sos.base.errors import ConfigProblems, SosError
+from sos.base.errors import ConfigProblems, CredentialMissing, SosError, StartRefused
 from sos.cli.options import NodeCommand, given_flags, node_options
 from sos.cli.verbs import Verbs
 from sos.config.drive_paths import expand_paths
@@ -259,11 +259,14 @@ def run() -> None:
     except click.ClickException as error:
         sys.stderr.write(f"sos: {_describe_error(error)}\n")
         raise SystemExit(error.exit_code) from None
+    except (StartRefused, CredentialMissing) as error:
+        sys.stderr.write(f"sos: {error}\n")
+        raise SystemExit(error.exit_code) from None
     except BrokenPipeError:
         raise SystemExit(1) from None  # The reader closed the pipe, as `head` does.
     except SosError as error:
         sys.stderr.write(f"sos: {error}\n")
-        raise SystemExit(error.exit_code) from None
+        raise SystemExit(1) from None
     except OSError as error:
         what = "the output cannot be written: " if error.filename is None else ""
         sys.stderr.write(f"sos: {what}{error.strerror if what else error}\n")

@@ -16,6 +16,7 @@ from sos.admin.client import (
     RESPONSE_S_MAX,
     AdminRefused,
     AdminUnreachable,
+    check_own_key,
     for_terminal,
     request_json,
     send_request,
@@ -112,6 +113,7 @@ def _start(admin: Address, secret: str) -> str:
         response = send_request(admin, "POST", "/scrub", body={}, root_secret_key=secret)
         if response.status == 200:
             return decode(response.field("request"), str)
+        check_own_key(response, admin, secret)
         if (
             response.status != 503
             or response.field("needs_person")

@@ -162,14 +162,14 @@ class Target:
         if may_pin and self.node and directories.is_admin_port(self.node, address):
             with suppress(ValueError):  # The node has no certificate, or this user cannot read it.
                 tls = pinned_context(self.node.admin_certificate)
-        signers = own_signer()
-        secrets = (*available_secrets(self.directory), *signers)
+        secrets = available_secrets(self.directory)
+        signers = {own: headers for own, headers in own_signer().items() if own not in secrets}
         return AdminEndpoint(
             host=address.host,
             port=address.port,
             tls=tls,
             token=self._token,
-            secrets=secrets,
+            secrets=(*secrets, *signers),
             signers=signers,
         )
 

@@ -11,7 +11,7 @@ from typing import Final
 
 import msgspec
 
-from sos.admin.client import AdminRefused, AdminUnreachable, send_request
+from sos.admin.client import AdminRefused, AdminUnreachable, check_own_key, send_request
 from sos.base.backoff import Backoff
 from sos.base.errors import SosError
 from sos.base.trace import LEASE_S, Poll
@@ -107,5 +107,6 @@ class Poller:
             raise AdminRefused(
                 f"the node at {admin} runs an older release without traces: ask an upgraded node"
             )
+        check_own_key(response, admin, self._root_secret_key)
         failure = AdminUnreachable if response.status >= 500 else AdminRefused
         raise failure(response.describe(admin))
