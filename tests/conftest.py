@@ -12,6 +12,7 @@ from pathlib import Path
 
 import pytest
 
+from sos.host.platform import can_supervise
 from tests.support.cluster.fork_server import FORK_SERVERS
 from tests.support.faults import points
 
@@ -75,6 +76,12 @@ def _nodes_are_forked(request: pytest.FixtureRequest) -> Iterator[None]:
     is_new = request.node.get_closest_marker("new_interpreters")
     with nullcontext() if is_new else FORK_SERVERS.used():
         yield
+
+
+@pytest.fixture(scope="module", params=["supervised", "single"] if can_supervise() else ["single"])
+def mode_flags(request: pytest.FixtureRequest) -> list[str]:
+    """The flags of `sos serve` for each way in which this system can run a single node."""
+    return ["--single-process"] if request.param == "single" else []
 
 
 @pytest.fixture(scope="module")

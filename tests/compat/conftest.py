@@ -1,7 +1,8 @@
 r"""Fixtures that select the endpoints for the compatibility suite.
 
 By default, each test runs against an in-process endpoint over HTTP, the same over TLS, and a
-cluster of three real nodes. To test other endpoints, give their URLs::
+single-process node. On Linux it also runs against a cluster of three real nodes, and a node on the
+stand-in for macOS. To test other endpoints, give their URLs::
 
     SOS_COMPAT_ENDPOINTS=http://127.0.0.1:9000,http://127.0.0.1:9001 \
     SOS_COMPAT_ACCESS_KEY=... SOS_COMPAT_SECRET_KEY=... pytest tests/compat
@@ -25,9 +26,11 @@ import boto3
 import pytest
 from botocore.config import Config
 
+from sos.host.platform import can_supervise
 from sos.net.tls import tls_context
 from tests.support.cluster.fork_server import FORK_SERVERS
 from tests.support.cluster.nodes import ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster
+from tests.support.platforms.macos import MacOs
 from tests.support.s3 import endpoint as s3_single
 from tests.support.s3.raw_client import Credentials, RawClient
 from tests.support.s3.tls import make_certificate
@@ -71,7 +74,17 @@ class Site:
 
 
 def _modes() -> list[str]:
-    return ["given"] if ENDPOINTS else ["http", "tls", "cluster"]
+    if ENDPOINTS:
+        return ["given"]
+    return ["http", "tls", "single", *(("cluster", "macos") if can_supervise() else ())]
+
+
+def _real_nodes(mode: str, data: Path) -> Cluster:
+    if mode == "cluster":
+        return Cluster(data)
+    if mode == "single":
+        return Cluster(data, count=1, flags=["--single-process"])
+    return MacOs(data).node()
 
 
 @pytest.fixture(scope="session", params=_modes())
@@ -88,8 +101,8 @@ def site(
         )
         return
     data = tmp_path_factory.mktemp("site")
-    if request.param == "cluster":
-        with Cluster(data) as cluster:
+    if request.param in ("single", "cluster", "macos"):
+        with _real_nodes(request.param, data) as cluster:
             with FORK_SERVERS.used():
                 cluster.start()
             yield Site(

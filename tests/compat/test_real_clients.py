@@ -33,13 +33,13 @@ PASTE_LINES = dict(re.findall(r"^\| (.+?) \| `(.+?)`", PASTE_TABLE.split("\n## "
 
 
 @pytest.fixture(scope="module")
-def node_in_mode(tmp_path_factory):
+def node_in_mode(tmp_path_factory, mode_flags):
     """Returns the node for a value of ``--s3-compat``, and starts it on first use."""
     with contextlib.ExitStack() as stack:
 
         @functools.cache
         def node(compat, encrypts):
-            flags = [] if compat == "aws" else ["--s3-compat", compat]
+            flags = mode_flags if compat == "aws" else [*mode_flags, "--s3-compat", compat]
             key = {"SOS_MASTER_KEY": MASTER_KEY} if encrypts else {}
             cluster = Cluster(
                 tmp_path_factory.mktemp(compat), count=1, flags=flags, environment=key

@@ -307,9 +307,10 @@ def client(tmp_path_factory):
 
 
 @pytest.fixture
-def client_with_master_key(tmp_path):
+def client_with_master_key(tmp_path, mode_flags):
     credentials = Credentials(access_key=ROOT_ACCESS_KEY, secret_key=ROOT_SECRET_KEY)
-    with Cluster(tmp_path, count=1, environment={"SOS_MASTER_KEY": MASTER_KEY}) as cluster:
+    environment = {"SOS_MASTER_KEY": MASTER_KEY}
+    with Cluster(tmp_path, count=1, flags=mode_flags, environment=environment) as cluster:
         cluster.start()
         with RawClient("127.0.0.1", cluster.nodes[0].s3_port, credentials) as client:
             yield client

@@ -13,10 +13,10 @@ def read(s3, bucket, key):
     return s3.get_object(Bucket=bucket, Key=key)["Body"].read()
 
 
-def test_restored_catalog_keeps_the_count_of_shared_parts(tmp_path):
+def test_restored_catalog_keeps_the_count_of_shared_parts(tmp_path, mode_flags):
     """P13: after a restore, deleting one copy leaves the bytes of the other."""
     at, backup = {"Bucket": "data", "Key": "staged"}, tmp_path / "backup"
-    with Cluster(tmp_path, count=1) as cluster:
+    with Cluster(tmp_path, count=1, flags=mode_flags) as cluster:
         cluster.start()
         (node,) = cluster.nodes
         s3 = s3_client(node)

@@ -41,8 +41,8 @@ VERSIONED = {"VersioningConfiguration": {"Status": "Enabled"}}
 
 
 @pytest.fixture(scope="module")
-def cluster(tmp_path_factory):
-    flags = ["--s3-domain=s3.test"]
+def cluster(tmp_path_factory, mode_flags):
+    flags = ["--s3-domain=s3.test", *mode_flags]
     with Cluster(tmp_path_factory.mktemp("client"), count=1, flags=flags) as cluster:
         cluster.start()
         feed_bucket(cluster.nodes[0], "lake")

@@ -27,6 +27,7 @@ from tests.support.faults.points import armed
 
 PASSPHRASE: Final = "test passphrase for backups"
 COMMAND_S_MAX: Final = 240.0
+_SYSTEM_VARIABLES = ("PATH", "SYSTEMROOT", "TEMP", "USERPROFILE")  # Windows needs all four.
 
 
 def admin(node: TestNode) -> tuple[str, str]:
@@ -36,7 +37,7 @@ def admin(node: TestNode) -> tuple[str, str]:
 def environment(variables: Mapping[str, str] | None = None) -> dict[str, str]:
     """Return the test secrets and ``variables``, without the user's own settings."""
     return {
-        "PATH": os.environ["PATH"],
+        **{name: os.environ[name] for name in _SYSTEM_VARIABLES if name in os.environ},
         "SOS_ROOT_SECRET_KEY": ROOT_SECRET_KEY,
         "SOS_BACKUP_PASSPHRASE": PASSPHRASE,
         "AWS_ACCESS_KEY_ID": ROOT_ACCESS_KEY,

@@ -26,6 +26,7 @@ from typing import Final
 
 from sos.cli.main import main
 from sos.host.imports import preload
+from sos.host.platform import can_supervise
 
 _REPOSITORY: Final = Path(__file__).parents[3]
 _NODE_MODULES: Final = (
@@ -49,7 +50,7 @@ _COMMAND_MODULES: Final = (
 )
 _MESSAGE_BYTES_MAX: Final = 1 << 18
 _COMMAND_S_MAX: Final = 300.0
-_LIBC: Final = ctypes.CDLL(None, use_errno=True)
+_LIBC: Final = ctypes.CDLL(None, use_errno=True) if can_supervise() else None
 _SYS_PIDFD_OPEN: Final = 434  # Conda's Python lacks os.pidfd_open.
 
 
@@ -206,9 +207,9 @@ class ForkServers:
     @contextmanager
     def used(self) -> Iterator[None]:
         """Fork nodes inside this block. Benchmarks and chaos runs start new interpreters
-        instead.
+        instead, and so do other systems than Linux.
         """
-        were_used, self.are_used = self.are_used, True
+        were_used, self.are_used = self.are_used, can_supervise()
         try:
             yield
         finally:

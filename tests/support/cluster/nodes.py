@@ -22,6 +22,7 @@ from types import TracebackType
 from typing import Final, TypeVar
 
 from sos import testing
+from sos.host.platform import can_supervise
 from sos.testing._cluster import poll_intervals_s, seed_list
 from sos.testing._node import Node
 from sos.tools.prove import processes
@@ -116,7 +117,7 @@ class TestNode(Node):
         """Return the pids of the node's children from /proc, keyed "core", "gateway-0" and so
         on.
         """
-        if self.process is None:
+        if self.process is None or not can_supervise():
             return {}
         found: dict[str, int] = {}
         gateways = 0
@@ -198,7 +199,8 @@ class Cluster(testing.Cluster):
             sys.stderr.write(self.describe())
         for node in self.nodes:
             if node.process is not None:
-                node.signal_children(signal.SIGCONT)
+                if can_supervise():
+                    node.signal_children(signal.SIGCONT)
                 node.kill()
         super().__exit__(kind, error, trace)
 

@@ -19,8 +19,6 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, TypeVar
 
-import uvloop
-
 from sos.base.clock import SystemClock, SystemIds
 from sos.base.errors import OutcomeUnknown, Unavailable
 from sos.base.limits import COMMIT_S_MAX
@@ -37,6 +35,7 @@ from sos.catalog.schema.model import AccessKeyId, BlobId, FormationRecord, Membe
 from sos.catalog.schema.results import Result
 from sos.catalog.store.catalog_store import CatalogStore
 from sos.catalog.store.views import View
+from sos.host import event_loop
 from sos.link.protocol import Barrier, MemberState, NodeState
 from sos.net.tls_state import TlsState
 from sos.peer.credentials import NodeCredentials
@@ -232,7 +231,7 @@ def serve(
             ready.set()
             await stop[0].wait()
 
-    thread = threading.Thread(target=lambda: uvloop.run(main()), daemon=True)
+    thread = threading.Thread(target=lambda: event_loop.run(main()), daemon=True)
     thread.start()
     try:
         deadline = time.monotonic() + 20

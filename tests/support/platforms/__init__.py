@@ -1,0 +1,1 @@
+"""Checks on Linux that SOS can run on macOS and Windows."""
