@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import sys
 from dataclasses import dataclass
 from enum import Enum, auto
 
 from _environment import PYTHON
 
 Command = tuple[str, ...]
+IS_LINUX = sys.platform == "linux"
 _SOURCES = ("sos", "tests", "scripts", "deploy")
 
 
@@ -27,6 +29,7 @@ class Part:
     purpose: str
     load: Load = Load.COMPUTES
     commands: tuple[Command, ...] = ()
+    linux_commands: tuple[Command, ...] = ()  # further commands, which other systems leave out
 
 
 def _python(*arguments: str) -> Command:
@@ -41,21 +44,23 @@ PARTS = (
             _python("-m", "ruff", "format", "--check", *_SOURCES),
             _python("-m", "ruff", "check", *_SOURCES),
             (str(PYTHON.with_name("lint-imports")), "--no-cache"),
-            _python("scripts/javascript.py"),
         ),
+        linux_commands=(_python("scripts/javascript.py"),),
     ),
     Part(
         "type",
-        "mypy --strict on the source",
-        commands=(_python("-m", "mypy", "--strict", "sos"),),
+        "mypy --strict on the source, for Linux, macOS and Windows",
+        commands=(
+            _python("-m", "mypy", "--strict", "--platform=linux", "sos"),
+            _python("scripts/platform_types.py", "darwin"),
+            _python("scripts/platform_types.py", "win32"),
+        ),
     ),
     Part(
         "docs",
         "the manual builds without broken links, and its reference is current",
-        commands=(
-            _python("scripts/reference.py", "--check"),
-            _python("-m", "mkdocs", "build", "--strict"),
-        ),
+        commands=(_python("-m", "mkdocs", "build", "--strict"),),
+        linux_commands=(_python("scripts/reference.py", "--check"),),
     ),
     Part("unit", "single modules"),
     Part("property", "generated inputs, checked against models"),
@@ -68,4 +73,5 @@ PARTS = (
     Part("prove", "`sos prove` against correct and faulty stores"),
     Part("chaos", "real nodes under faults and load, with a check of the history", Load.REAL_TIME),
     Part("mutants", "deliberate bugs still fit the code, and tests catch them"),
+    Part("emulated", "the wheel on Windows' Python under Wine, and on arm64 under QEMU"),
 )

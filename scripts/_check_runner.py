@@ -16,7 +16,7 @@ from contextlib import suppress
 from dataclasses import asdict, dataclass
 from pathlib import Path
 
-from _check_parts import Command, Load, Part
+from _check_parts import IS_LINUX, Command, Load, Part
 from _environment import ROOT, say
 
 from tests.support.check.results import Result, read_results
@@ -25,7 +25,7 @@ from tests.support.check.selection import Selection
 from tests.support.ports import split_ports
 
 # With more cores, a lane's range of ports would be too small.
-CORES = min(12, len(os.sched_getaffinity(0)))
+CORES = min(12, len(os.sched_getaffinity(0)) if IS_LINUX else os.cpu_count() or 1)
 # One more lane than cores fills the gaps. Further lanes would only keep more idle nodes running.
 _LANE_COUNT = CORES + 1
 # How many jobs of each load should be able to run at once.
@@ -71,11 +71,35 @@ def _reaped_cpu_s() -> float:
 
 
 def _idle_s() -> float:
-    """Return how long the average core has been idle since boot."""
+    """Return how long the average core has been idle since boot. Only Linux reports that."""
     try:
         return float(Path("/proc/uptime").read_text().split()[1]) / (os.cpu_count() or 1)
     except OSError:
         return 0.0
+
+
+if sys.platform == "win32":
+    _OWN_GROUP = {"creationflags": subprocess.CREATE_NEW_PROCESS_GROUP}
+
+    def _interrupt_group(process: subprocess.Popen[bytes]) -> None:
+        # Ctrl-C cannot be sent to one group, and a tree cannot be found once its root has exited.
+        _kill_group(process)
+
+    def _kill_group(process: subprocess.Popen[bytes]) -> None:
+        if process.poll() is None:
+            subprocess.run(["taskkill", "/F", "/T", "/PID", str(process.pid)], capture_output=True)
+            process.kill()
+
+else:
+    _OWN_GROUP = {"start_new_session": True}
+
+    def _interrupt_group(process: subprocess.Popen[bytes]) -> None:
+        with suppress(ProcessLookupError, PermissionError):  # macOS refuses a group of zombies.
+            os.killpg(process.pid, signal.SIGINT)
+
+    def _kill_group(process: subprocess.Popen[bytes]) -> None:
+        with suppress(ProcessLookupError, PermissionError):
+            os.killpg(process.pid, signal.SIGKILL)
 
 
 class _RunningJob:
@@ -94,6 +118,8 @@ class _RunningJob:
             "PYTEST_DEBUG_TEMPROOT": str(self._scratch),
             "PYTEST_ADDOPTS": "",  # They are in the command, and must not reach nested runs.
         }
+        if sys.platform == "win32":
+            settings["PYTHONUTF8"] = "1"  # The tests read the repository's files as text.
         with self._output.open("wb") as output:
             self._process = subprocess.Popen(
                 [*job.command, *(self._write_batch() if job.selections else ())],
@@ -102,7 +128,7 @@ class _RunningJob:
                 stdin=subprocess.DEVNULL,
                 stdout=output,
                 stderr=subprocess.STDOUT,
-                start_new_session=True,  # so that ``stop`` reaches everything that it started
+                **_OWN_GROUP,  # so that ``stop`` reaches everything that it started
             )
 
     def _write_batch(self) -> list[str]:
@@ -149,14 +175,12 @@ class _RunningJob:
 
     def interrupt(self) -> None:
         """Act as Ctrl-C does, so that the tests stop their nodes and unmount their disks."""
-        with suppress(ProcessLookupError):
-            os.killpg(self._process.pid, signal.SIGINT)
+        _interrupt_group(self._process)
 
     def stop(self) -> None:
         with suppress(subprocess.TimeoutExpired, KeyboardInterrupt):
             self._process.wait(_STOP_GRACE_S)
-        with suppress(ProcessLookupError):
-            os.killpg(self._process.pid, signal.SIGKILL)
+        _kill_group(self._process)
         self._process.wait()
 
     def show(self, remark: str) -> None:
@@ -210,14 +234,15 @@ def run(jobs: list[Job], saved: SavedRun) -> list[Outcome]:
                 if outcome := each.poll():
                     running.remove(each)
                     outcomes.append(outcome)
-                    each.show(f"CPU {outcome.cpu_s:.0f} s")
+                    each.show(f"CPU {outcome.cpu_s:.0f} s" if IS_LINUX else "done")
                     if outcome.has_passed:  # the report of a failure refers to its files
                         remover.submit(each.remove_files)
             if time.monotonic() - reported > _PROGRESS_INTERVAL_S:
                 idle = (_idle_s() - idle_s) / (time.monotonic() - reported)
                 reported, idle_s = time.monotonic(), _idle_s()
                 progress = _describe_progress(outcomes, running)
-                say(f"    {progress}; waiting: {len(waiting)} jobs; CPU idle: {idle:.0%}")
+                load = f"; CPU idle: {idle:.0%}" if IS_LINUX else ""
+                say(f"    {progress}; waiting: {len(waiting)} jobs{load}")
             time.sleep(0.1)
     finally:
         for each in running:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import struct
+import sys
 import time
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
@@ -41,6 +42,8 @@ class StealTime:
 
 
 def _stolen_s() -> float:
+    if sys.platform != "linux":
+        return 0.0
     try:
         ticks = int(Path("/proc/stat").read_text().split(maxsplit=9)[8])
     except OSError:

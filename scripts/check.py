@@ -12,12 +12,13 @@ The script needs Python 3.11+ and a package index. It creates `.venv-scripts` fr
 Chromium. Beyond the quick check, it installs nginx, HAProxy and real S3 clients (below
 `.clients/`, with pip, npm and micromamba). A test whose program or privilege is missing is skipped
 and named. The lint part needs npm, and fails if npm is missing and cannot be installed.
+
+On macOS and Windows it runs the portable checks and tests, and lists what it leaves out.
 """
 
 from __future__ import annotations
 
 import argparse
-import fcntl
 import os
 import re
 import shlex
@@ -31,14 +32,14 @@ from pathlib import Path
 
 sys.path.insert(1, str(Path(__file__).resolve().parent.parent))
 
-from _check_parts import PARTS, Part
+from _check_parts import IS_LINUX, PARTS, Part
 from _check_runner import LANES, Job, run
-from _check_summary import print_parts, print_totals
+from _check_summary import print_left_out, print_parts, print_totals
 from _check_tools import install_for
 from _environment import PYTHON, ROOT, fail, run_inside, say
 from _host import StealTime
 
-from tests.support.check import plan
+from tests.support.check import plan, portable_tests
 from tests.support.check.cpu_times import RECORDED, CpuTimes
 from tests.support.check.results import Result
 from tests.support.check.saved_run import SavedRun, digest_of_sources
@@ -86,10 +87,16 @@ def _parser() -> argparse.ArgumentParser:
     return parser
 
 
+def _with_slashes(name: str) -> str:
+    path, separator, case = name.partition("::")
+    return path.replace(os.sep, "/") + separator + case
+
+
 def _parse_arguments() -> argparse.Namespace:
     parser = _parser()
     arguments = parser.parse_intermixed_args()
     known = [part.name for part in PARTS]
+    arguments.names = [_with_slashes(name) for name in arguments.names]
     arguments.tests = [name for name in arguments.names if "/" in name or name == "tests"]
     arguments.parts = [name for name in arguments.names if name not in arguments.tests]
     arguments.is_quick = not (arguments.full or arguments.all or arguments.long or arguments.tests)
@@ -120,13 +127,19 @@ def _choose_tests(arguments: argparse.Namespace, times: CpuTimes) -> tuple[str, 
         return f"shard {shard} of {shards}", plan.shard_of_all(shard, shards, times)
     if arguments.all:
         return "all tests", select(["tests"])
+    if not IS_LINUX:
+        return "the portable check", select(["tests"])
     return "the quick check", plan.quick_check()
 
 
 def _static_jobs(arguments: argparse.Namespace, parts: list[Part]) -> list[Job]:
     if arguments.tests or arguments.long or (arguments.shard and arguments.shard[0] != 1):
         return []
-    return [Job(part=part, command=command) for part in parts for command in part.commands]
+    return [
+        Job(part=part, command=command)
+        for part in parts
+        for command in part.commands + (part.linux_commands if IS_LINUX else ())
+    ]
 
 
 def _test_jobs(
@@ -166,10 +179,12 @@ def _saved_run(arguments: argparse.Namespace) -> Iterator[SavedRun]:
         with tempfile.TemporaryDirectory(prefix="sos-results-") as scratch:
             yield SavedRun(Path(scratch))
         return
+    from sos.host import files  # Only the scripts' environment has the dependencies of SOS.
+
     _SAVED_RUN.mkdir(exist_ok=True)
-    with (_SAVED_RUN / "lock").open("w") as lock:
+    with (_SAVED_RUN / "lock").open("a+") as lock:
         try:
-            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            files.lock(lock.fileno())
         except BlockingIOError:
             fail("another run of --all uses this checkout; wait until it ends")
         saved = SavedRun(_SAVED_RUN, digest_of_sources(ROOT))
@@ -198,6 +213,9 @@ def _check(arguments: argparse.Namespace, saved: SavedRun) -> bool:
         title, selections = _choose_tests(arguments, times)
     except ValueError as error:
         fail(str(error))
+    is_restricted = not IS_LINUX and not arguments.tests
+    if is_restricted:
+        selections = portable_tests.restrict(selections)
     layers = {part.name for part in PARTS}
     if outside := [selection.file for selection in selections if selection.layer not in layers]:
         fail(f"{outside[0]} is in no test layer; add its folder to scripts/_check_parts.py")
@@ -210,9 +228,11 @@ def _check(arguments: argparse.Namespace, saved: SavedRun) -> bool:
     tests = _test_jobs(parts, selections, times, saved.passed(), options)
     static = _static_jobs(arguments, parts)
     if empty := set(arguments.parts) - {job.part.name for job in static + tests}:
-        fail(f"{title} has nothing in {', '.join(sorted(empty))}; try --all")
+        advice = "try --all" if IS_LINUX else "try --all on Linux"
+        fail(f"{title} has nothing in {', '.join(sorted(empty))}; {advice}")
     chosen = [selection for job in tests for selection in job.selections]
-    install_for(chosen, with_clients=not arguments.is_quick)
+    if IS_LINUX:
+        install_for(chosen, with_clients=not arguments.is_quick)
 
     say(f"running {title}")
     started, steal = time.monotonic(), StealTime()
@@ -225,11 +245,14 @@ def _check(arguments: argparse.Namespace, saved: SavedRun) -> bool:
 
     say(f"--- summary of {title}")
     print_parts(outcomes)
+    if is_restricted:
+        print_left_out(parts)
     if kept:
         outdated = kept & saved.passed_with_other_sources()
         say(f"passed in an earlier run: {len(kept):,}, before files changed: {len(outdated):,}")
     elapsed_s, cpu_s = time.monotonic() - started, sum(outcome.cpu_s for outcome in outcomes)
-    say(f"elapsed {elapsed_s:.0f} s; CPU time {cpu_s:.0f} s; steal time {steal.share():.0%}")
+    usage = f"; CPU time {cpu_s:.0f} s; steal time {steal.share():.0%}" if IS_LINUX else ""
+    say(f"elapsed {elapsed_s:.0f} s{usage}")
     print_totals(outcomes)
     return has_passed
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import sys
 from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import Path
@@ -14,6 +15,8 @@ class CpuMeter:
         self.orphans_s = 0.0
 
     def total_s(self) -> float:
+        if sys.platform != "linux":
+            return sum(os.times()[:4])  # This omits running children, and on Windows all children.
         return self.orphans_s + _tree_cpu_s(os.getpid())
 
     def add_orphans(self, pids: Iterable[int]) -> None:

@@ -32,7 +32,7 @@ class CpuTimes:
     @classmethod
     def read(cls, path: Path = RECORDED) -> CpuTimes:
         by_file, current = {}, FileTimes()
-        for line in path.read_text().removeprefix(_HEADER).splitlines():
+        for line in path.read_text("utf-8").removeprefix(_HEADER).splitlines():
             name, seconds = line.rsplit(maxsplit=1)
             if name.startswith(" "):
                 current.slow_cases_s[name.strip()] = float(seconds)

@@ -15,6 +15,8 @@ from tests.support.check.selection import ROOT, Selection, select
 from tests.support.faults import points
 
 SHARES: Final = 6
+# These tests install Wine and QEMU, so they are in no share.
+ONLY_IN_ALL: Final = "tests/emulated/"
 # A cheaper file stays in one piece, so that its cases share their nodes.
 _WHOLE_FILE_S_MAX: Final = 90.0
 # A pytest process spends up to 10 CPU seconds on imports, with its fork servers.
@@ -34,17 +36,19 @@ def full_check(share: int, times: CpuTimes) -> list[Selection]:
     """
     fixed = {selection.file: selection for selection in select(fixed_tests.FULL)}
 
-    def without_fixed(files: Iterable[str]) -> Iterator[Selection]:
+    def rotating(files: Iterable[str]) -> Iterator[Selection]:
         for file in sorted(files):
+            if file.startswith(ONLY_IN_ALL):
+                continue
             if file not in fixed:
                 yield Selection(file)
             elif not fixed[file].is_whole_file:
                 yield Selection(file, excluded=fixed[file].included)
 
     existing = {selection.file for selection in select(["tests"])}
-    recorded = _split_slow_files(without_fixed(times.by_file), times)
+    recorded = _split_slow_files(rotating(times.by_file), times)
     balanced = _divide(recorded, SHARES, times.estimate_s)[share - 1]
-    new = without_fixed(existing - times.by_file.keys())
+    new = rotating(existing - times.by_file.keys())
     return [
         *fixed.values(),
         *(each for each in balanced if each.file in existing),
@@ -58,7 +62,7 @@ def shard_of_all(shard: int, shards: int, times: CpuTimes) -> list[Selection]:
 
 
 def files_with_long_tests() -> list[Selection]:
-    return [each for each in select(["tests"]) if "mark.long" in (ROOT / each.file).read_text()]
+    return [each for each in select(["tests"]) if b"mark.long" in (ROOT / each.file).read_bytes()]
 
 
 def share_of_commit(repository: Path = ROOT) -> int:

@@ -21,9 +21,11 @@ class SavedRun:
     def __init__(self, folder: Path, sources: str = "") -> None:
         self._folder = folder
         self._suffix = f"-{sources}.jsonl"
+        self._last_ns = 0
 
     def new_file(self) -> Path:
-        path = self._folder / f"{time.time_ns()}{self._suffix}"
+        self._last_ns = max(time.time_ns(), self._last_ns + 1)  # Windows' clock is coarse.
+        path = self._folder / f"{self._last_ns}{self._suffix}"
         path.touch()
         return path
 

@@ -64,5 +64,5 @@ def select(names: Iterable[str]) -> list[Selection]:
         if not found or not (found[0].is_file() and found[0].match("test_*.py")):
             raise ValueError(f"{location} is neither a test file nor a folder of test files")
         for file in found:
-            patterns.setdefault(str(file.relative_to(ROOT)), []).append(pattern or EVERY_CASE)
+            patterns.setdefault(file.relative_to(ROOT).as_posix(), []).append(pattern or EVERY_CASE)
     return [Selection(file, tuple(each), must_match=True) for file, each in patterns.items()]

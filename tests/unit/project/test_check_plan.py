@@ -7,7 +7,7 @@ from collections import Counter
 import pytest
 import yaml
 
-from tests.support.check import fixed_tests, plan
+from tests.support.check import fixed_tests, plan, portable_tests
 from tests.support.check.cpu_times import CpuTimes, FileTimes
 from tests.support.check.results import Result
 from tests.support.check.selection import ROOT, Selection, select
@@ -51,7 +51,9 @@ def test_six_shares_run_each_fixed_test_six_times_and_every_other_once(collected
 
     runs = runs_of([each for share in SHARES for each in plan.full_check(share, times)], collected)
 
-    assert [c for c in every_case(collected) if runs[c] != (6 if c in fixed else 1)] == []
+    emulated = runs_of(select(["tests/emulated"]), collected)
+    expected = dict.fromkeys(fixed, 6) | dict.fromkeys(emulated, 0)
+    assert [case for case in every_case(collected) if runs[case] != expected.get(case, 1)] == []
 
 
 @with_any_times
@@ -73,6 +75,12 @@ def test_full_check_includes_the_quick_check_and_all_unit_tests(collected):
 
 def test_every_fixed_name_matches_a_test(collected):
     assert [name for name in fixed_tests.FULL if not runs_of(select([name]), collected)] == []
+
+
+def test_every_portable_name_matches_a_test(collected):
+    names = portable_tests.PORTABLE + portable_tests.EXCEPT
+
+    assert [name for name in names if not runs_of(select([name]), collected)] == []
 
 
 def test_added_and_deleted_files_move_no_other_test(monkeypatch):

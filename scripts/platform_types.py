@@ -1,0 +1,56 @@
+"""Type-checks SOS for another system than Linux.
+
+    python3 scripts/platform_types.py darwin
+    python3 scripts/platform_types.py win32
+
+To save time, mypy reads only the modules whose result can differ from that on Linux: those that
+use the operating system or `sys.platform`, and those that import one of the latter.
+"""
+
+from __future__ import annotations
+
+import argparse
+import gc
+import subprocess
+import sys
+from pathlib import Path
+
+sys.path.insert(1, str(Path(__file__).resolve().parent.parent))
+
+from _environment import ROOT, run_inside
+
+from tests.support.platforms.source import SYSTEM_MODULES, imports_of, read_modules
+
+# The other modules become Any, which these strict checks would report. The run for Linux has them.
+_OPTIONS = (
+    *("--follow-imports=skip", "--allow-subclassing-any", "--allow-untyped-decorators"),
+    *("--no-warn-return-any", "--no-warn-unused-ignores", "--no-warn-redundant-casts"),
+)
+
+
+def _system_dependent_files() -> list[str]:
+    modules = read_modules()
+    differing = SYSTEM_MODULES | {each.name for each in modules if "sys.platform" in each.text}
+    return [
+        each.path.relative_to(ROOT).as_posix()
+        for each in modules
+        # asyncio differs only in its functions for Unix sockets.
+        if differing & {each.name, *imports_of(each.tree)} or "_unix_" in each.text
+    ]
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
+    parser.add_argument("platform", choices=("darwin", "win32"))
+    platform = parser.parse_args().platform
+    run_inside("dev")
+    gc.disable()  # The collector would scan the syntax trees again and again.
+    options = (f"--platform={platform}", f"--cache-dir=.mypy_cache/{platform}", *_OPTIONS)
+    command = [sys.executable, "-m", "mypy", *options, *_system_dependent_files()]
+    return subprocess.call(command, cwd=ROOT)
+
+
+if __name__ == "__main__":
+    sys.exit(main())
