@@ -45,7 +45,9 @@ SHORTAGE_ERRNOS: Final = {
 }
 # The disk failed to read or write, or the file system (ext4, XFS) found its metadata corrupt. Only
 # Linux has EUCLEAN.
-DISK_FAULT_ERRNOS: Final = (errno.EIO, getattr(errno, "EUCLEAN", errno.EIO), errno.EBADMSG)
+DISK_FAULT_ERRNOS: Final = tuple(
+    number for number, name in errno.errorcode.items() if name in ("EIO", "EUCLEAN", "EBADMSG")
+)
 _NO_THREAD: Final = "can't start new thread"  # CPython has no exception type for this.
 
 # The marker file that a process leaves in the data directory when it exits because of damage. The

@@ -7,10 +7,12 @@ import io
 import os
 import select
 import sys
-from typing import TextIO
+from typing import Final, TextIO
 
 if sys.platform == "win32":
     import msvcrt
+
+_ENABLE_VIRTUAL_TERMINAL_PROCESSING: Final = 4
 
 
 def use_utf8_output() -> None:
@@ -28,6 +30,15 @@ def is_terminal(stream: TextIO | None) -> bool:
         handle = ctypes.c_void_p(msvcrt.get_osfhandle(stream.fileno()))
         return bool(ctypes.windll.kernel32.GetConsoleMode(handle, ctypes.byref(ctypes.c_ulong())))
     return True
+
+
+def enable_log_colors() -> None:
+    """A Windows console would otherwise print the log's escape sequences as text."""
+    if sys.platform == "win32" and is_terminal(sys.stderr):
+        kernel, mode = ctypes.windll.kernel32, ctypes.c_ulong()
+        handle = ctypes.c_void_p(msvcrt.get_osfhandle(sys.stderr.fileno()))
+        kernel.GetConsoleMode(handle, ctypes.byref(mode))
+        kernel.SetConsoleMode(handle, mode.value | _ENABLE_VIRTUAL_TERMINAL_PROCESSING)
 
 
 def is_background_job() -> bool:

@@ -7,6 +7,8 @@ from __future__ import annotations
 
 import asyncio
 import ctypes
+import errno
+import select
 import selectors
 import signal
 import sys
@@ -27,7 +29,8 @@ class WindowsLoop(asyncio.SelectorEventLoop):
             super().run_forever()
             return
         # Ctrl-C does not interrupt Winsock's select, so it must write to the loop's own socket.
-        former = signal.set_wakeup_fd(self._csock.fileno())  # type: ignore[attr-defined]
+        wakeup = self._csock.fileno()  # type: ignore[attr-defined]
+        former = signal.set_wakeup_fd(wakeup, warn_on_full_buffer=False)
         try:
             super().run_forever()
         finally:
@@ -49,6 +52,21 @@ class _Selector(selectors.SelectSelector):
         if timeout_s is not None:
             timeval = (ctypes.c_long * 2)(*divmod(round(timeout_s * 1e6), 1_000_000))
         if _WINSOCK.select(0, *sets, timeval) < 0:
-            raise ctypes.WinError(ctypes.get_last_error())
+            code = ctypes.get_last_error()
+            closed = {sock for sock in readers | writers if _is_closed(sock)}
+            if not closed:
+                raise ctypes.WinError(code)
+            # Forget them, as epoll does. One connection must not stop the loop.
+            readers -= closed
+            writers -= closed
+            return [], [], []
         readable, writable, failed = (ready[1 : ready[0] + 1] for ready in sets)
         return readable, writable + failed, []
+
+
+def _is_closed(sock: int) -> bool:
+    try:
+        select.select([sock], [], [], 0)
+    except OSError as error:
+        return error.errno == errno.ENOTSOCK
+    return False

@@ -15,6 +15,7 @@ from sos.base.clock import Clock
 from sos.base.errors import StartRefused
 from sos.base.telemetry import log
 from sos.base.times import format_time
+from sos.host.files import changed_ns
 from sos.host.user_files import clean_pem, read_file
 from sos.net.key_pair import load_key_pair
 
@@ -217,7 +218,7 @@ def _stamp(path: str) -> tuple[int, ...] | None:
         found = os.stat(path)
     except OSError:
         return None
-    return found.st_ino, found.st_size, found.st_ctime_ns
+    return found.st_ino, found.st_size, changed_ns(found)
 
 
 def _no_password() -> str:

@@ -14,6 +14,7 @@ from sos.config.drive_paths import UNFINISHED_CONVERSION
 from sos.config.model import Config
 from sos.host.address_space import limit_malloc_arenas
 from sos.host.resources import raise_open_files_limit
+from sos.host.terminal import enable_log_colors
 from sos.net.binding import open_listener
 from sos.node.disk_errors import check_disk_errors
 
@@ -34,6 +35,7 @@ def prepare_start(config: Config) -> None:
             "MinIO's own paths to finish it"
         )
     make_lossy()
+    enable_log_colors()
     log.set_format(config.log.format)
     check_disk_errors(config, SystemClock().wall_ms())
     raise_open_files_limit()

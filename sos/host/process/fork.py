@@ -24,6 +24,9 @@ from typing import Any, Final, Protocol
 from sos.host.allocator import fill_heap_gaps
 from sos.host.process.child import die_with_parent
 
+# Portable modules import this one for ``can_fork``, and Windows lacks these names.
+_WNOHANG: Final = 1
+_SIGKILL: Final = 9
 _PR_SET_NAME: Final = 15
 _EXIT_BUG: Final = 1  # Python's exit code for an uncaught exception.
 
@@ -52,7 +55,7 @@ class Forked:
 
     def poll(self) -> int | None:
         """The exit code, negative for a signal, or None while the child runs."""
-        return self._reap(os.WNOHANG)
+        return self._reap(_WNOHANG)
 
     def wait(self) -> int:
         """Wait for the child to exit, and return its exit code."""
@@ -64,7 +67,7 @@ class Forked:
         self._send(signal.SIGTERM)
 
     def kill(self) -> None:
-        self._send(signal.SIGKILL)
+        self._send(_SIGKILL)
 
     def _reap(self, options: int) -> int | None:
         if self.returncode is None:
@@ -125,6 +128,8 @@ def fork_call(
     without: Iterable[str] = (),
 ) -> Forked:
     """Like ``fork_main``, for a function that returns the exit code."""
+    if sys.platform != "linux":
+        raise AssertionError("only Linux forks")
     assert can_fork(), "other threads may hold locks"
     sys.stdout.flush()
     sys.stderr.flush()
@@ -188,6 +193,8 @@ def _become(
     name: str, argument: str, kept: set[int], output: int | None, without: Iterable[str]
 ) -> None:
     """Reset the process state, as ``exec`` would."""
+    if sys.platform != "linux":
+        raise AssertionError("only Linux forks")
     atexit._clear()  # noqa: SLF001 - those of the parent
     os.setpgid(0, 0)  # Ctrl-C in a terminal must reach only the supervisor.
     signal.set_wakeup_fd(-1)

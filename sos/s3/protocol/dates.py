@@ -140,4 +140,6 @@ def parse_iso_ms(text: str) -> int | None:
 
 def format_amz_date(seconds: int) -> str:
     """``20261125T101112Z``, as SigV4 signs it."""
-    return datetime.fromtimestamp(seconds, UTC).strftime("%Y%m%dT%H%M%SZ")
+    # A client chooses the time, and ``fromtimestamp`` fails after the year 3000 on Windows.
+    whole_seconds, _, _ = format_iso_ms(seconds * 1000).partition(".")
+    return whole_seconds.replace("-", "").replace(":", "") + "Z"

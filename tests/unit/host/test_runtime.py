@@ -63,6 +63,19 @@ def test_loop_watches_more_than_512_sockets():
         assert event_loop.run(receive(pairs)) == [b"x"] * 600
 
 
+def test_loop_survives_a_watched_socket_that_is_closed():
+    async def scenario():
+        loop = asyncio.get_running_loop()
+        with listen() as listener:
+            descriptor = listener.fileno()
+            loop.add_reader(descriptor, pytest.fail)
+            await asyncio.sleep(0.05)
+        await asyncio.sleep(0.05)
+        return loop.remove_reader(descriptor)
+
+    assert event_loop.run(scenario())
+
+
 def test_stop_signal_wakes_an_idle_loop():
     output = subprocess.check_output([sys.executable, "-c", _STOPPED], timeout=60)
 

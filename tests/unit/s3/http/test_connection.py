@@ -47,6 +47,7 @@ class Handler:
         self.connection = Connection(self, asyncio.get_running_loop(), lambda _: None)
         transport = create_autospec(asyncio.Transport, instance=True)
         transport.is_closing.return_value = False
+        transport.get_write_buffer_size.return_value = 0
         self.transport = transport
         self.connection.connection_made(transport)
 
