@@ -37,7 +37,6 @@ class Space:
 
     total_bytes: int
     free_bytes: int  # What this user may still write.
-    used_bytes: int
     free_inodes: int | None = None  # None means unlimited.
     is_read_only: bool = False
 

@@ -119,7 +119,6 @@ def space(path: _Path) -> Space:
     return Space(
         total_bytes=found.f_blocks * found.f_frsize,
         free_bytes=found.f_bavail * found.f_frsize,
-        used_bytes=(found.f_blocks - found.f_bfree) * found.f_frsize,
         # File systems without an inode limit report 0 in total or -1 free.
         free_inodes=found.f_favail if found.f_files and found.f_favail >= 0 else None,
         is_read_only=bool(found.f_flag & os.ST_RDONLY),

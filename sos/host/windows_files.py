@@ -186,8 +186,8 @@ def unlock(fd: int) -> None:
 
 
 def space(path: _Path) -> Space:
-    total, used, free = shutil.disk_usage(path)
-    return Space(total_bytes=total, free_bytes=free, used_bytes=used)
+    total, _, free = shutil.disk_usage(path)
+    return Space(total_bytes=total, free_bytes=free)
 
 
 def is_legal_name(name: str) -> bool:

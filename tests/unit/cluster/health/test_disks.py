@@ -206,7 +206,7 @@ def test_a_disk_is_low_below_its_reserve_and_full_below_its_floor(
 
     class Space:
         f_frsize = 1
-        f_files = f_bfree = f_flag = 0
+        f_files = f_flag = 0
         f_blocks = 1000 * MIB
 
         @property
