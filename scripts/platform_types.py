@@ -3,7 +3,7 @@
     python3 scripts/platform_types.py darwin
     python3 scripts/platform_types.py win32
 
-To save time, mypy reads only the modules whose result can differ from that on Linux: those that
+To save time, mypy checks only the modules whose result can differ from that on Linux: those that
 use the operating system or `sys.platform`, and those that import one of the latter.
 """
 
@@ -21,12 +21,6 @@ from _environment import ROOT, run_inside
 
 from tests.support.platforms.source import SYSTEM_MODULES, imports_of, read_modules
 
-# The other modules become Any, which these strict checks would report. The run for Linux has them.
-_OPTIONS = (
-    *("--follow-imports=skip", "--allow-subclassing-any", "--allow-untyped-decorators"),
-    *("--no-warn-return-any", "--no-warn-unused-ignores", "--no-warn-redundant-casts"),
-)
-
 
 def _system_dependent_files() -> list[str]:
     modules = read_modules()
@@ -34,6 +28,7 @@ def _system_dependent_files() -> list[str]:
     return [
         each.path.relative_to(ROOT).as_posix()
         for each in modules
+        if not each.is_linux_only
         # asyncio differs only in its functions for Unix sockets.
         if differing & {each.name, *imports_of(each.tree)} or "_unix_" in each.text
     ]
@@ -47,9 +42,9 @@ def main() -> int:
     platform = parser.parse_args().platform
     run_inside("dev")
     gc.disable()  # The collector would scan the syntax trees again and again.
-    options = (f"--platform={platform}", f"--cache-dir=.mypy_cache/{platform}", *_OPTIONS)
-    command = [sys.executable, "-m", "mypy", *options, *_system_dependent_files()]
-    return subprocess.call(command, cwd=ROOT)
+    options = (f"--platform={platform}", f"--cache-dir=.mypy_cache/{platform}")
+    command = [sys.executable, "-m", "mypy", "--follow-imports=silent", *options]
+    return subprocess.call([*command, *_system_dependent_files()], cwd=ROOT)
 
 
 if __name__ == "__main__":

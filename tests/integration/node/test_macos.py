@@ -56,7 +56,7 @@ def test_stand_in_lacks_what_only_linux_has(macos, tmp_path):
     done = macos.python("-c", PRINT_WORKING_CALLS, portable, *LINUX_CALLS)
 
     assert output_of(done).splitlines() == [portable]
-    assert macos.flushed_with("fsync") == [tmp_path]
+    assert macos.flushed_with("fsync") == [(tmp_path, tmp_path.stat().st_ino)]
 
 
 def test_every_module_imports_unless_it_is_for_another_system(macos):
@@ -80,10 +80,9 @@ def test_put_is_acknowledged_after_full_flushes_of_its_blob_and_the_log(macos):
 
         flushed = macos.flushed_with("F_FULLFSYNC")[earlier:]
         blob = blob_file(node, blob_of(node, "blob"))
-        folder_at = flushed.index(blob.parent)
-        assert any(blob.stem in path.name for path in flushed[:folder_at]), flushed
-        after_blob = flushed[folder_at:]
-        assert any(path.is_relative_to(node.data / "journal") for path in after_blob), flushed
+        folder_at = [each.path for each in flushed].index(blob.parent)
+        assert blob.stat().st_ino in [each.inode for each in flushed[:folder_at]]
+        assert node.data / "journal" in [each.path.parent for each in flushed[folder_at:]]
         assert cluster.stop_node(node) == 0
     assert macos.flushed_with("fsync") == []  # On macOS it leaves the data in the drive's cache.
 
@@ -124,7 +123,7 @@ def test_backup_and_restore_use_full_flushes(macos, tmp_path):
         assert {key: get_settled(node, key).body for key in OBJECTS} == OBJECTS
 
     for folder in (backup, node.data):
-        assert any(path.is_relative_to(folder) for path in macos.flushed_with("F_FULLFSYNC"))
+        assert any(path.is_relative_to(folder) for path, _ in macos.flushed_with("F_FULLFSYNC"))
     assert macos.flushed_with("fsync") == []
 
 

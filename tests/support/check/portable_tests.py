@@ -18,7 +18,7 @@ def _names(text: str) -> list[str]:
 
 # Folders and files.
 PORTABLE: Final = _names("""
-    unit/s3 unit/service unit/iam
+    unit/s3 unit/service unit/iam unit/host/test_file_calls.py
     unit/catalog/test_codec.py unit/catalog/test_records.py unit/catalog/test_rules.py
     unit/cluster/test_wire_format.py unit/raft/test_rules.py
     property/test_encrypted_blocks.py property/test_s3_signatures.py
@@ -30,6 +30,8 @@ PORTABLE: Final = _names("""
 """)
 # The files and cases among them that need Linux.
 EXCEPT: Final = _names("""
+    unit/s3/http/test_connection.py unit/s3/http/test_direct_reads.py
+    unit/s3/test_early_requests.py unit/s3/test_xml_loading.py
 """)
 
 

@@ -11,10 +11,16 @@ import shutil
 import subprocess
 import sys
 from pathlib import Path
+from typing import NamedTuple
 
 from tests.support.cluster.backups import environment
 from tests.support.cluster.nodes import MASTER_KEY, REPOSITORY, ROOT_ACCESS_KEY, Cluster
 from tests.support.platforms.source import SYSTEM_MODULES, names_on
+
+
+class Flushed(NamedTuple):
+    path: Path
+    inode: int  # Identifies a file that was renamed afterwards.
 
 
 class MacOs:
@@ -55,7 +61,8 @@ class MacOs:
         """Run ``sos WORDS``."""
         return self.python("-m", "sos", *words, cwd=cwd)
 
-    def flushed_with(self, call: str) -> list[Path]:
+    def flushed_with(self, call: str) -> list[Flushed]:
         """Return the file of each completed "F_FULLFSYNC" or "fsync", in order."""
         lines = (self._site / "flushes").read_text().splitlines()
-        return [Path(line.partition(" ")[2]) for line in lines if line.startswith(f"{call} ")]
+        records = (line.split(" ", 2) for line in lines)
+        return [Flushed(Path(path), int(inode)) for name, inode, path in records if name == call]

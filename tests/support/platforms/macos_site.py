@@ -44,9 +44,10 @@ def _record_flushes():
 
     def flush(call, file):
         fsync(file)
-        path = readlink(f"/proc/self/fd/{file if isinstance(file, int) else file.fileno()}")
+        descriptor = file if isinstance(file, int) else file.fileno()
+        path = readlink(f"/proc/self/fd/{descriptor}")
         with open(os.path.join(_HERE, "flushes"), "a") as record:
-            record.write(f"{call} {path}\n")
+            record.write(f"{call} {os.fstat(descriptor).st_ino} {path}\n")
 
     def control_or_flush(file, command, *arguments):
         if command != _F_FULLFSYNC:
@@ -93,8 +94,8 @@ def _audit(event, arguments):
 
 
 if __name__ == "sitecustomize":
-    _load_standard_library()
     _remove_names()
+    _load_standard_library()
     _record_flushes()
     for unaudited in ("stat", "lstat", "statvfs", "readlink"):
         _check_paths_of(os, unaudited)

@@ -132,6 +132,20 @@ def test_name_that_matches_no_test_fails(repository):
     assert repository.check("tests/unit/test_planted.py::test_plant") == (1, [])
 
 
+def test_other_systems_run_the_portable_tests_and_list_the_rest(repository):
+    repository.planted.with_name("test_linux.py").write_text("import no_such_module")
+    with (repository.root / "scripts/_check_parts.py").open("a") as parts:
+        parts.write("IS_LINUX = False\n")
+    with (repository.root / "tests/support/check/portable_tests.py").open("a") as names:
+        names.write("PORTABLE = ['tests/unit/test_planted.py']\n")
+        names.write("EXCEPT = ['tests/unit/test_planted.py::*[c]']\n")
+
+    assert repository.check("unit") == (0, [A, B])
+    assert "1 of 2 test files; some cases in 1 of the files that run" in repository.output
+    assert repository.check("chaos") == (2, [])
+    assert "on Linux" in repository.output
+
+
 def test_long_runs_only_the_marked_cases(repository):
     assert repository.check("--long") == (0, [C])
 
