@@ -2,14 +2,20 @@
 
 The guard examines the records that a change stores or deletes, and not the action that staged them.
 It therefore covers every API and every action.
+
+Until an identity administers, anyone with ``iam:*`` can obtain its credentials, and no record says
+who did. So a promotion is refused if it would reach a key or a session that already exists.
 """
 
 from __future__ import annotations
 
+import shlex
+from collections.abc import Iterator
+
 from sos.base.admin_actions import ADMIN_ACTIONS, ADMINISTRATOR_POLICY, Admin
 from sos.catalog.rules.identity_draft import IdentityDraft
 from sos.catalog.rules.identity_reader import IdentityReader
-from sos.catalog.schema.identities import AnyRecord, IdentityRecord, PolicyRecord
+from sos.catalog.schema.identities import AnyRecord, IdentityKind, IdentityRecord, PolicyRecord
 from sos.catalog.schema.model import AccessKeyRecord
 from sos.iam.actors import Actor, SignedCaller
 from sos.iam.errors import InvalidInput
@@ -25,8 +31,47 @@ def guard_administrators(actor: Actor, draft: IdentityDraft) -> None:
         if any(_administers(draft, new) for _, new in draft.changes()):
             raise InvalidInput(message="Only the root account can have administrators.")
         return
-    if not isinstance(actor, SignedCaller):
+    if isinstance(actor, SignedCaller):
+        _check_permission(actor, draft)
+    for _, new in draft.changes():
+        for identity in _promoted(draft, new):
+            _refuse_earlier_credentials(draft, identity)
+
+
+def _promoted(draft: IdentityDraft, record: AnyRecord | None) -> Iterator[IdentityRecord]:
+    """Yield the stored identities that begin to administer through ``record``."""
+    if not isinstance(record, IdentityRecord | PolicyRecord) or not _administers(draft, record):
         return
+    stored = IdentityReader(draft.view)
+    old = stored.identity(record.unique_id) or stored.policy(record.unique_id)
+    if old is None or _administers(stored, old):
+        return
+    if isinstance(record, IdentityRecord):
+        yield record
+    for holder in draft.referrers(record.account, record.unique_id):
+        yield from _promoted(draft, holder)
+
+
+def _refuse_earlier_credentials(draft: IdentityDraft, identity: IdentityRecord) -> None:
+    if identity.kind is IdentityKind.ROLE:
+        raise InvalidInput(
+            message=f"This would promote everyone who has assumed the role {identity.name}. "
+            "Create a new role together with its policy: see `sos role create --help`."
+        )
+    for key in draft.keys_of(identity.account, identity.unique_id):
+        old = IdentityReader(draft.view).access_key(key.access_key)
+        if old is None or not key.enabled:
+            continue
+        if (old.secret_key, old.sealed_secret) == (key.secret_key, key.sealed_secret):
+            arguments = shlex.join([identity.name, key.access_key])
+            raise InvalidInput(
+                message=f"This would make {identity.name} an administrator, with a key that "
+                "someone else may have issued. Create a new user, or run "
+                f"`sos user key delete {arguments}`, repeat this change, and create a new key."
+            )
+
+
+def _check_permission(actor: SignedCaller, draft: IdentityDraft) -> None:
     denial = admin_denials(actor.caller, actor.context)[Admin.IDENTITIES]
     if not denial:
         return

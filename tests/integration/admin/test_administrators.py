@@ -29,13 +29,16 @@ from tests.support.oidc.issuer import AUDIENCE, LoopbackIssuer
 
 SIGNED = [row for row in ROUTES.declared() if isinstance(row[2], Route)]
 GUARDED = [row for row in SIGNED if not row[2].auth.accepts_any_key]
+TOKEN = "a-token-that-only-reads-the-state-0123456789"
 WILDCARDS = ["*", "iam:*", "admin:*", "sos:*"]
 
 
 @pytest.fixture(scope="module")
 def root(tmp_path_factory):
     with Cluster(
-        tmp_path_factory.mktemp("admins"), count=1, environment={"SOS_ADMIN_AUTH": "all"}
+        tmp_path_factory.mktemp("admins"),
+        count=1,
+        environment={"SOS_ADMIN_AUTH": "all", "SOS_ADMIN_TOKEN": TOKEN},
     ) as cluster:
         cluster.start()
         yield ConsoleClient(cluster.nodes[0]).sign_in()
@@ -43,9 +46,16 @@ def root(tmp_path_factory):
 
 @pytest.fixture(scope="module")
 def alice(root):
-    key = root.new_user("alice")
-    root.iam("AttachUserPolicy", UserName="alice", PolicyArn="SOSAdministrator")
-    return key
+    return run_json(root.node, "user", "create", "alice", "--policy", "SOSAdministrator")
+
+
+def administrator_role(root, name, document):
+    steps = {
+        "CreateRole": {"RoleName": name, "AssumeRolePolicyDocument": document},
+        "AttachRolePolicy": {"RoleName": name, "PolicyArn": "SOSAdministrator"},
+    }
+    actions = [{"action": action, "arguments": values} for action, values in steps.items()]
+    return root.admin("POST", "/iam", {"actions": actions}).json["results"][0]["Role"]["Arn"]
 
 
 def send(root, key, method="GET", path="/buckets", body=None):
@@ -143,18 +153,20 @@ def test_only_an_administrator_reads_the_state(root, alice):
         assert ConsoleClient(root.node).sign_in(**alice).api("GET", route).status == 200
 
 
+def run_command(command, variables):
+    kept = {name: text for name, text in os.environ.items() if name[:4] not in ("SOS_", "AWS_")}
+    words = [sys.executable, "-m", "sos", *command.split()]
+    return subprocess.run(words, env=kept | variables, capture_output=True, text=True, check=False)
+
+
 def test_commands_use_the_administrators_key_and_log_her_name(root, alice):
     variables = {
-        name: text for name, text in os.environ.items() if name[:4] not in ("SOS_", "AWS_")
-    }
-    variables |= {
         "SOS_ADMIN": f"{root.node.host}:{root.node.admin_port}",
         "AWS_ACCESS_KEY_ID": alice["access_key"],
         "AWS_SECRET_ACCESS_KEY": alice["secret_key"],
     }
     for command in ("user create bob", "bucket create photos", "snapshot list photos", "status"):
-        arguments = [sys.executable, "-m", "sos", *command.split()]
-        done = subprocess.run(arguments, env=variables, capture_output=True, text=True, check=False)
+        done = run_command(command, variables)
         assert done.returncode == 0, done.stderr
     lines = [
         json.loads(line)
@@ -199,9 +211,8 @@ def test_a_users_own_session_administers_but_an_assumed_role_does_not(root, alic
     key = root.new_user("trusted")
     arn = root.iam("GetUser", UserName="trusted")["User"]["Arn"]
     trust = policy({"Effect": "Allow", "Action": "sts:AssumeRole", "Principal": {"AWS": arn}})
-    role = root.iam("CreateRole", RoleName="ops", AssumeRolePolicyDocument=trust)["Role"]
-    root.iam("AttachRolePolicy", RoleName="ops", PolicyArn="SOSAdministrator")
-    assumed = session(root, key, "assume_role", RoleArn=role["Arn"], RoleSessionName="test")
+    role = administrator_role(root, "ops", trust)
+    assumed = session(root, key, "assume_role", RoleArn=role, RoleSessionName="test")
     assert "AssumeRole cannot administer" in send(root, assumed).message
 
 
@@ -249,8 +260,9 @@ def test_a_web_identity_role_administers_until_its_sessions_end(root):
         arguments["WebIdentityToken"] = issuer.token()
         unused = {"access_key": "none", "secret_key": "none"}
         key = session(root, unused, "assume_role_with_web_identity", **arguments)
-    assert send(root, key).status == 403
-    root.iam("AttachRolePolicy", RoleName="pipeline", PolicyArn="SOSAdministrator")
+        assert send(root, key).status == 403
+        arguments["RoleArn"] = administrator_role(root, "admin-pipeline", text)
+        key = session(root, unused, "assume_role_with_web_identity", **arguments)
     assert send(root, key).status == 200
     run_json(root.node, "session", "delete", "job", "--issuer", issuer.url)
     assert send(root, key).status == 403
@@ -260,3 +272,19 @@ def test_a_web_identity_role_administers_until_its_sessions_end(root):
 def test_an_administrator_cannot_replace_the_root_key(root, alice, action):
     step = {"action": action, "arguments": {"AccessKeyId": ROOT_ACCESS_KEY}}
     assert send(root, alice, "POST", "/iam", {"actions": [step]}).status in (404, 409)
+
+
+@pytest.mark.parametrize("command", ["user list", "scrub --now", "trace"])
+def test_a_key_of_no_administrator_counts_as_a_missing_credential(root, command):
+    unrelated = {"access_key": "elsewhere", "secret_key": "of-another-store"}
+    for key in (unrelated, root.new_user(command.replace(" ", "-"))):
+        variables = {
+            "SOS_ADMIN": f"{root.node.host}:{root.node.admin_port}",
+            "SOS_ADMIN_TOKEN": TOKEN,
+            "AWS_ACCESS_KEY_ID": key["access_key"],
+            "AWS_SECRET_ACCESS_KEY": key["secret_key"],
+        }
+        refused = run_command(command, variables)
+        assert refused.returncode == 2, refused.stderr
+        assert "AWS_ACCESS_KEY_ID" in refused.stderr
+        assert "SOS_ROOT_SECRET_KEY" in refused.stderr

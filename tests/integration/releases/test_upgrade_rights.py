@@ -24,4 +24,4 @@ def test_only_the_new_builtin_policy_waits_for_the_last_member(tmp_path):
         assert pair["access_key"] in listing.stdout
         assert listing.stderr == ""
         for name in ("SOSAdministrator", "SOSOwnKeysAccess", "SOSSnapshotReadAccess"):
-            assert "every member" in refusal(node, "user", "attach", "app", name)
+            assert "every member" in refusal(node, "user", "create", "dana", "--policy", name)

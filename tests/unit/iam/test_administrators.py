@@ -6,11 +6,12 @@ import msgspec
 import pytest
 
 from sos.base.admin_actions import Admin
+from sos.iam.errors import InvalidInput
 from sos.minio.admin.service import ROUTES as MINIO_ROUTES
 from sos.s3.access.administration import admin_denials
 from sos.s3.errors import AccessDenied
 from tests.support.cluster.identity import allow, policy
-from tests.unit.iam.directories import ARN, READ, TRUST
+from tests.unit.iam.directories import ARN, OPERATOR, READ, TRUST, step
 
 BUILTIN = "arn:aws:iam::aws:policy/SOSAdministrator"
 GRANT = policy(allow(Admin.BUCKETS))
@@ -21,6 +22,10 @@ ALICE, BOB = {"UserName": "alice"}, {"UserName": "bob"}
 def actions(iam, actor):
     denials = admin_denials(iam.signed(actor.caller.access_key).caller, {})
     return {action for action, reason in denials.items() if not reason}
+
+
+def new_key(iam, actor=OPERATOR, **user):
+    return iam.signed(iam("CreateAccessKey", actor, **user)["AccessKey"]["AccessKeyId"])
 
 
 def inline(document):
@@ -59,8 +64,8 @@ def test_a_stored_policy_keeps_the_name_of_the_built_in_one(iam):
     iam("CreatePolicy", PolicyName="SOSAdministrator", PolicyDocument=READ)
     iam("AttachUserPolicy", **ALICE, PolicyArn="SOSAdministrator")
     assert actions(iam, alice) == set()
-    iam("AttachUserPolicy", **ALICE, PolicyArn=BUILTIN)
-    assert actions(iam, alice) == set(Admin)
+    iam("AttachUserPolicy", **iam.create("User", "bob"), PolicyArn=BUILTIN)
+    assert actions(iam, new_key(iam, **BOB)) == set(Admin)
 
 
 def test_an_import_cannot_name_the_built_in_policy(iam):
@@ -69,7 +74,7 @@ def test_an_import_cannot_name_the_built_in_policy(iam):
 
 
 def test_granting_an_action_needs_the_new_feature_level(iam, monkeypatch):
-    iam.user("alice")
+    iam.create("User", "alice")
     proposed = []
     monkeypatch.setattr(iam, "apply", proposed.append)
     iam("PutUserPolicy", **ALICE, **inline(READ))
@@ -81,14 +86,19 @@ def test_granting_an_action_needs_the_new_feature_level(iam, monkeypatch):
 @pytest.fixture
 def manager(iam):
     """A user with every wildcard. Alice is in "admins", but a Deny of "staff" holds her back."""
-    iam.user("alice", AccessKeyId="alice-key")
-    iam.user("bob")
+    iam.create("User", "alice")
+    iam.create("User", "bob")
     for name, document in (("admins", GRANT), ("staff", DENY), ("readers", READ)):
         iam("CreatePolicy", PolicyName=name, PolicyDocument=document)
         iam("AttachGroupPolicy", **iam.create("Group", name), PolicyArn=name)
         iam("AddUserToGroup", **ALICE, GroupName=name)
     iam("CreatePolicyVersion", **version("readers", GRANT) | {"SetAsDefault": False})
-    iam("AttachRolePolicy", **iam.create("Role", "deploy"), PolicyArn=BUILTIN)
+    iam("IssueAccessKey", **ALICE, AccessKeyId="alice-key")
+    role = [
+        step("CreateRole", RoleName="deploy", AssumeRolePolicyDocument=TRUST),
+        step("AttachRolePolicy", RoleName="deploy", PolicyArn=BUILTIN),
+    ]
+    asyncio.run(iam.directory.run_all(OPERATOR, role))
     return iam.user("manager", allow(["*", "iam:*", "admin:*", "sos:*"]))
 
 
@@ -117,6 +127,7 @@ def manager(iam):
 )
 def test_only_an_administrator_changes_administrators(iam, manager, action, arguments):
     assert iam.error(action, manager, **arguments) == "AccessDenied"
+    iam("DeleteAccessKey", manager, AccessKeyId=manager.caller.access_key)
     iam(action, iam.user("chief", allow(["iam:*", Admin.IDENTITIES])), **arguments)
 
 
@@ -163,3 +174,40 @@ def test_one_action_does_not_lead_to_the_others(iam):
     alice = iam.user("alice", allow(["iam:*", Admin.BUCKETS]))
     iam("CreateAccessKey", alice)
     assert iam.error("AttachUserPolicy", alice, **ALICE, PolicyArn=BUILTIN) == "AccessDenied"
+
+
+@pytest.mark.parametrize(
+    ("action", "arguments"),
+    [
+        ("AttachUserPolicy", BOB | {"PolicyArn": BUILTIN}),
+        ("PutUserPolicy", BOB | inline(GRANT)),
+        ("AddUserToGroup", BOB | {"GroupName": "admins"}),
+        ("AttachGroupPolicy", {"GroupName": "readers", "PolicyArn": BUILTIN}),
+        ("CreatePolicyVersion", version("readers", GRANT)),
+        ("SetDefaultPolicyVersion", {"PolicyArn": f"{ARN}policy/readers", "VersionId": "v2"}),
+    ],
+)
+def test_a_promotion_does_not_reach_an_earlier_key(iam, manager, action, arguments):
+    iam("AddUserToGroup", manager, **BOB, GroupName="readers")
+    earlier = new_key(iam, manager, **BOB)
+    with pytest.raises(InvalidInput, match=f"sos user key delete bob {earlier.caller.access_key}"):
+        iam(action, **arguments)
+    assert actions(iam, earlier) == set()
+    iam("DeleteAccessKey", **BOB, AccessKeyId=earlier.caller.access_key)
+    iam(action, **arguments)
+    assert Admin.BUCKETS in actions(iam, new_key(iam, **BOB))
+
+
+def test_a_promotion_notices_a_password_that_is_set_meanwhile(iam, manager):
+    iam.overtaking.append(step("PutMinioUser", **BOB, SecretAccessKey="known to others"))
+    assert iam.error("AttachUserPolicy", **BOB, PolicyArn=BUILTIN) == "InvalidInput"
+    iam("PutMinioUser", **BOB, SecretAccessKey="a new password", Policies=["admins"])
+    assert actions(iam, iam.signed("bob")) == {Admin.BUCKETS}
+
+
+def test_neither_a_role_nor_an_issuer_can_be_prepared(iam, manager):
+    assert (
+        iam.error("CreateOpenIDConnectProvider", manager, Url="https://a.example") == "AccessDenied"
+    )
+    iam("CreateRole", manager, RoleName="ci", AssumeRolePolicyDocument=TRUST)
+    assert iam.error("AttachRolePolicy", RoleName="ci", PolicyArn=BUILTIN) == "InvalidInput"
