@@ -110,18 +110,21 @@ class Directory:
                 if step.action.is_write:
                     _audit(actor, client, step, plan, outcome)
 
-    def _plan(self, actor: Actor, steps: Sequence[Step], view: View) -> _Plan:
-        if isinstance(actor, SignedCaller):
-            actor = actor.refreshed(view)
-        draft = IdentityDraft(view)
-        scope = Scope(
+    def scope(self, actor: Actor, view: View) -> Scope:
+        return Scope(
             actor=actor,
             view=view,
-            draft=draft,
+            draft=IdentityDraft(view),
             now_ms=self._clock.wall_ms(),
             ids=self._ids,
             master_keys=self._master_keys,
         )
+
+    def _plan(self, actor: Actor, steps: Sequence[Step], view: View) -> _Plan:
+        if isinstance(actor, SignedCaller):
+            actor = actor.refreshed(view)
+        scope = self.scope(actor, view)
+        draft = scope.draft
         results = [step.run(scope) for step in steps]
         guard_administrators(actor, draft)
         return _Plan(results, draft.command(actor.signer) if draft.has_changes else None)

@@ -9,6 +9,7 @@ from __future__ import annotations
 from dataclasses import dataclass, fields
 from typing import Any, Final
 
+from sos.iam.actions import ACTIONS
 from sos.iam.actors import SignedCaller
 from sos.iam.declaration import Action, Step
 from sos.iam.scope import Scope
@@ -55,6 +56,21 @@ def own_step(step: Step, *, minio_compat: bool) -> Step:
     """Return ``step`` as an action on the caller's own keys. Raises: AccessDenied."""
     if step.action.name not in _PERMISSIONS:
         raise AccessDenied(message=f"{step.action.name} is not an action on your own keys.")
-    declared = {each.name: getattr(step.action, each.name) for each in fields(Action)}
-    needs_allow = step.action.is_write and not minio_compat
-    return _OwnAction(**declared, needs_allow=needs_allow).step(step.arguments)
+    return _own_action(step.action, minio_compat).step(step.arguments)
+
+
+def own_denials(scope: Scope, *, minio_compat: bool) -> dict[str, str]:
+    """Return the actions that the caller may not run on its own keys, each with the reason."""
+    assert isinstance(scope.actor, SignedCaller)
+    denials = {}
+    for name in _PERMISSIONS:
+        try:
+            _own_action(ACTIONS[name], minio_compat).authorize(scope, scope.actor, {"name": ""})
+        except AccessDenied as error:
+            denials[name] = error.message
+    return denials
+
+
+def _own_action(action: Action, minio_compat: bool) -> Action:
+    declared = {each.name: getattr(action, each.name) for each in fields(Action)}
+    return _OwnAction(**declared, needs_allow=action.is_write and not minio_compat)

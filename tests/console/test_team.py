@@ -16,10 +16,12 @@ from tests.support.browser import PHONE, overflows_sideways, visit
 from tests.support.cluster.identity import allow, policy
 
 
-def create_user(page, name, level, **fields):
+def create_user(page, name, level, *options, **fields):
     visit(page, "/users")
     press(page, "Create user")
     page.get_by_role("radio", name=level).check()
+    for label in options:
+        page.get_by_label(label).check()
     for label, value in {"Name": name, **fields}.items():
         page.get_by_label(label, exact=True).fill(value)
     press(page, "Create")
@@ -65,31 +67,35 @@ def test_administrator_manages_a_bucket_and_opens_every_page(administrator, s3):
     expect(page.get_by_text("is now verifying its replicas")).to_be_visible()
 
 
-def test_navigation_follows_a_single_action(page, open_console):
-    keys = create_user(page, "second-site", "None yet")
+def test_navigation_follows_a_single_action(page, open_console, admin):
+    visit(page, "/users")
+    press(page, "Create user")
+    page.get_by_label("Name", exact=True).fill("second-site")
+    page.get_by_label("Create an access key").uncheck()
+    press(page, "Create")
     page.get_by_role("link", name="second-site").click()
     document = policy(allow("sos:AdminMirrors"))
     submit(page, "Add inline policy", "Create", {"Name": "mirrors", "Document": document})
     expect(card(page, "Inline policies")).to_contain_text("sos:AdminMirrors")
-    page = open_console(keys)
+    step = {"action": "CreateAccessKey", "arguments": {"UserName": "second-site"}}
+    key = admin("POST", "/iam", {"actions": [step]})["results"][0]["AccessKey"]
+    page = open_console((key["AccessKeyId"], key["SecretAccessKey"]))
     visit(page, "/keys")
     expect(sections(page)).to_have_text(["Buckets", "Connect", "My keys", "Mirrors", "Cluster"])
     expect(page.get_by_text("This needs sos:AdminIdentities")).to_be_visible()
 
 
-def test_user_sees_one_bucket_and_manages_own_keys(
-    administrator, admin, open_console, node, s3, bucket
-):
+def test_user_sees_one_bucket_and_manages_own_keys(administrator, open_console, node, s3, bucket):
     s3.create_bucket(Bucket="private")
-    keys = create_user(administrator, "erin", "Read and write", Buckets=bucket)
+    keys = create_user(
+        administrator, "erin", "Read and write", "Manages their own keys", Buckets=bucket
+    )
     expect(row(administrator, "erin")).to_contain_text(f"write, delete, read snapshots in {bucket}")
     page = open_console(keys)
     visit(page, "/buckets")
     expect(sections(page)).to_have_text(["Buckets", "Connect", "My keys"])
     expect(page.locator(".bucket-link")).to_have_text([bucket])
 
-    grant = {"UserName": "erin", "PolicyArn": "arn:aws:iam::aws:policy/SOSOwnKeysAccess"}
-    admin("POST", "/iam", {"actions": [{"action": "AttachUserPolicy", "arguments": grant}]})
     page.get_by_role("link", name="My keys").click()
     expect(row(page, keys[0])).to_contain_text("This login")
     submit(page, "Create key", "Create", {"Name": MARKUP})
@@ -104,6 +110,16 @@ def test_user_sees_one_bucket_and_manages_own_keys(
     assert not overflows_sideways(page)
     submit(page, f"Delete {own[0]}", "Delete")
     expect(page.locator("tbody tr")).to_have_count(1)
+
+
+def test_own_keys_offer_no_change_without_the_right(page, open_console):
+    keys = create_user(page, "gina", "None yet")
+    page = open_console(keys)
+    visit(page, "/my-keys")
+    expect(row(page, keys[0])).to_contain_text("This login")
+    expect(page.get_by_role("button", name="Create key")).to_have_count(0)
+    expect(row(page, keys[0]).get_by_role("button")).to_have_count(0)
+    expect(page.get_by_text("sos user attach gina SOSOwnKeysAccess")).to_be_visible()
 
 
 def test_administrator_narrows_a_user_and_ends_the_login(administrator, open_console, node, bucket):

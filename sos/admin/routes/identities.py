@@ -86,7 +86,8 @@ class OwnAction(Struct, frozen=True, forbid_unknown_fields=True):
 async def manage_own_keys(call: Call, body: OwnAction) -> Response:
     """Run ListAccessKeys, IssueAccessKey, UpdateAccessKey or DeleteAccessKey for the signer's user.
 
-    The reply is that of `POST /iam`, with the `rights` of the listed keys.
+    The reply is that of `POST /iam`, with the `rights` of the listed keys. `denials` has the
+    reason for each of these actions that the signer may not run.
     """
     if call.caller.login is None:
         return error_response(403, "the root key belongs to no user: name a user")

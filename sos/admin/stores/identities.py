@@ -28,7 +28,7 @@ from sos.iam.actors import Operator, SignedCaller
 from sos.iam.declaration import Step
 from sos.iam.directory import Directory
 from sos.iam.issuer_check import IssuerCheck
-from sos.iam.own_keys import own_step
+from sos.iam.own_keys import own_denials, own_step
 from sos.iam.results import IssuerFinding
 from sos.iam.shapes import Paging
 from sos.s3.access.explain import Explanation, explain
@@ -111,7 +111,11 @@ class Identities:
         rights = await rights_of(
             store, "key", ids, account=actor.account, now_ms=now_ms, hides_buckets=True
         )
-        return json_response({"results": [result], "rights": msgspec.to_builtins(rights)})
+        with store.view() as view:
+            denials = own_denials(self._directory.scope(actor, view), minio_compat=minio_compat)
+        return json_response(
+            {"results": [result], "rights": msgspec.to_builtins(rights), "denials": denials}
+        )
 
     async def rights(self, account: str, kind: str, names: Sequence[str]) -> dict[str, Rights]:
         account_id, now_ms = await self._keys.find_account(account), self._clock.wall_ms()

@@ -57,7 +57,8 @@ def create(
 ) -> None:
     """Create the user NAME with an access key. The secret is shown only once.
 
-    If any part is refused, nothing is created.
+    If any part is refused, nothing is created. With `--policy SOSOwnKeysAccess`, a person can
+    manage their own keys.
 
     Example: `sos user create app --bucket photos --access write`
     """

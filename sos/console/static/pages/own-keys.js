@@ -4,11 +4,12 @@ import { ownsKeys } from "../lib/administration.js";
 import { session } from "../lib/api.js";
 import { fill, h } from "../lib/dom.js";
 import { formatTime, visible } from "../lib/format.js";
-import { badge, button, emptyState, iconButton, load, pageHeader, table } from "../lib/ui.js";
+import { badge, button, emptyState, iconButton, load, notice, pageHeader, table } from "../lib/ui.js";
 import { keyStateBadge } from "./identities/cards.js";
 import { confirm } from "./identities/dialogs.js";
 import { createOwnKey, runOnOwnKeys } from "./keys/own.js";
 import { rightsView } from "./shared/rights.js";
+import { withCode } from "./shared/widgets.js";
 
 const TITLE = "My keys";
 const NO_USER = "This login is not a user. An administrator can create a key for you.";
@@ -24,21 +25,26 @@ export async function render(container) {
   const run = (dialog, key) => async () => (await dialog(key)) && refresh();
 
   async function list() {
-    const { results, rights } = await runOnOwnKeys("ListAccessKeys");
+    const { results, rights, denials } = await runOnOwnKeys("ListAccessKeys");
     const rows = results[0].AccessKeyMetadata.map((key) => ({ ...key, may: rights[key.AccessKeyId] }));
-    return table(TITLE, columns(run), rows);
+    const denial = denials.IssueAccessKey;
+    fill(actions, !denial && create);
+    return [table(TITLE, columns(run, denials), rows), denial && notice("info", withCode(denial))];
   }
 
-  const actions = button("Create key", { icon: "plus", kind: "primary", onclick: run(createOwnKey) });
+  const actions = h("div");
+  const create = button("Create key", { icon: "plus", kind: "primary", onclick: run(createOwnKey) });
   const description = "Give each program its own key. No key can do more than you can.";
   fill(container, pageHeader(TITLE, { description, actions }), content);
   await refresh();
 }
 
-function columns(run) {
+function columns(run, denials) {
   const actions = (key) => [
-    iconButton("power", `${switchVerb(key)} ${key.AccessKeyId}`, { onclick: run(switchKey, key) }),
-    iconButton("trash", `Delete ${key.AccessKeyId}`, { onclick: run(deleteKey, key) }),
+    !denials.UpdateAccessKey &&
+      iconButton("power", `${switchVerb(key)} ${key.AccessKeyId}`, { onclick: run(switchKey, key) }),
+    !denials.DeleteAccessKey &&
+      iconButton("trash", `Delete ${key.AccessKeyId}`, { onclick: run(deleteKey, key) }),
   ];
   return [
     { label: "Key", cell: nameCell },

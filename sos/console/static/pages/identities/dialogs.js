@@ -19,6 +19,7 @@ const EXAMPLE_POLICY = allowing({
 const EXAMPLE_TRUST = allowing({ Principal: { AWS: "ARN OF A USER" }, Action: "sts:AssumeRole" });
 // A stored policy may have the same name, so only the ARN is certain to mean the built-in one.
 const ADMINISTRATOR_ARN = "arn:aws:iam::aws:policy/SOSAdministrator";
+const OWN_KEYS_ARN = "arn:aws:iam::aws:policy/SOSOwnKeysAccess";
 
 /** Only the root account has administrators. */
 function levelsIn({ account }) {
@@ -40,6 +41,7 @@ export async function create(directory, kind) {
   const trust = policyEditor(EXAMPLE_TRUST);
   const [wantsKey, keyLabel] = checkbox("Create an access key");
   wantsKey.checked = kind === USER;
+  const [ownsKeys, ownKeysLabel] = checkbox("Manages their own keys (for a person)");
   const results = await formDialog({
     title: `Create ${kind.noun}`,
     kind: "wide",
@@ -49,6 +51,7 @@ export async function create(directory, kind) {
       field("Policy", policy, "Optional, such as read-only. Its rights are added."),
       suggestions,
       kind === USER && keyLabel,
+      kind === USER && ownKeysLabel,
       kind === ROLE && field("Trust policy", trust, "Says who may assume the role."),
     ],
     submitLabel: "Create",
@@ -57,6 +60,7 @@ export async function create(directory, kind) {
       const AssumeRolePolicyDocument = kind === ROLE ? trust.value : undefined;
       const access = grant?.read();
       const policies = [policy.value.trim(), grant?.level() === "administrator" && ADMINISTRATOR_ARN];
+      if (ownsKeys.checked) policies.push(OWN_KEYS_ARN);
       const actions = [[`Create${kind.title}`, { ...named, AssumeRolePolicyDocument }]];
       if (access) actions.push([`Put${kind.title}Access`, { ...named, ...access }]);
       for (const PolicyArn of policies.filter(Boolean)) {

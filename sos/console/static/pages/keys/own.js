@@ -13,7 +13,7 @@ const LEVELS = {
   all: { label: "All my rights", hint: "For yourself, such as to replace the key of this login." },
 };
 
-/** Resolves to {results, rights}. */
+/** Resolves to {results, rights, denials}. */
 export function runOnOwnKeys(action, values = {}) {
   return admin("POST", "/iam/own", { body: { actions: [{ action, arguments: values }] } });
 }
