@@ -173,6 +173,7 @@ def open_writer(directory: Path, *, expected_bytes: int = 0) -> Environment:
             map_size=_first_map_bytes(directory / DATA_FILE, expected_bytes),
             # None selects the format of the existing file.
             lib_version=None if stored_bytes else _NEW_FILE_LIB_VERSION,
+            create=False,  # On Windows, the binding's mkdir garbles a path that is not ASCII.
             mode=0o600,
             metasync=False,
             max_readers=READERS_MAX,
