@@ -39,6 +39,12 @@ HERE = ROOT / "tests" / "compat" / "clients"
 SCENARIOS = HERE / "scenarios"
 HOME = ROOT / ".clients"
 OLDER_MINIO = ("minio-2023.08", "minio-2024.02", "minio-2024.12")
+OTHER_PLATFORMS = ("win-64", "linux-aarch64")  # Python for `emulate.py`
+CONDA_GROUPS = (
+    *("conda", "stores", "opentofu", "helm", "control-plane", "jdk"),
+    *OLDER_MINIO,
+    *OTHER_PLATFORMS,
+)
 CHECKED_GROUPS = (
     *("small", "tigris", "conda", "stores", "javascript", "oidc", "helm", "kubernetes"),
     *OLDER_MINIO,
@@ -159,9 +165,11 @@ def install(group: str) -> Path:
         return home
     shutil.rmtree(home, ignore_errors=True)
     say(f"installing the clients of {pins.name}")
-    if group in ("conda", "stores", "opentofu", "helm", "control-plane", "jdk", *OLDER_MINIO):
-        channel = ("--override-channels", "-c", "conda-forge")
-        _run(["micromamba", "create", "-y", "-q", "-p", str(home), *channel, "-f", str(pins)])
+    if group in CONDA_GROUPS:
+        options = ["--override-channels", "-c", "conda-forge"]
+        if group in OTHER_PLATFORMS:
+            options += ["--platform", group, "--no-pyc"]
+        _run(["micromamba", "create", "-y", "-q", "-p", str(home), *options, "-f", str(pins)])
     elif group == "keycloak":
         _unpack_from_maven(pins, home)
     elif group in NPM_LOCKS:

@@ -1,0 +1,1 @@
+"""The built wheel on other systems, which `scripts/emulate.py` provides."""

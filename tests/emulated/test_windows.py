@@ -1,0 +1,293 @@
+"""The wheel on Windows' Python, under Wine. Every path has a space and an accent."""
+
+import re
+import shutil
+import socket
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, suppress
+from itertools import count
+
+import pytest
+from botocore.exceptions import BotoCoreError
+
+from sos.client import Client, ConditionFailed, IfAbsent, Move, Put
+from tests.emulated.installation import (
+    FOLDER,
+    OBJECTS,
+    WAIT_S,
+    Installation,
+    address_flags,
+    copy_checkout,
+    emulated,
+)
+from tests.support.cluster.nodes import MASTER_KEY, REPOSITORY, free_demo_ports, free_ports
+from tests.support.cluster.objects import until
+from tests.support.cluster.operator import error_code
+from tests.support.console_client import ConsoleClient
+from tests.support.manual import read_blocks
+
+pytestmark = [pytest.mark.long, pytest.mark.timeout(1800)]
+
+# Test files that import nothing from `tests`, and so can run inside Wine.
+SELF_CONTAINED = [
+    REPOSITORY / "tests/unit/host/test_file_calls.py",
+    *sorted(REPOSITORY.glob("tests/emulated/guest/[a-z]*.py")),
+]
+MORE_TESTS = """
+def test_node_was_emptied(sos_s3):
+    assert sos_s3.list_buckets()["Buckets"] == []
+
+def test_cluster(sos_cluster):
+    pass
+"""
+WAITING_TEST = """
+import os, time
+
+def test_waits(sos_s3):
+    sos_s3.create_bucket(Bucket="left")
+    print("process", os.getpid(), "uses", sos_s3.meta.endpoint_url, flush=True)
+    time.sleep(3600)
+"""
+
+
+@pytest.fixture(scope="module")
+def windows(wheel, tmp_path_factory):
+    """A virtual environment, in which Windows' pip has resolved the wheel's dependencies."""
+    home = tmp_path_factory.mktemp("windows") / FOLDER
+    home.mkdir()
+    scripts = home / "venv" / "Scripts"
+    with emulated("windows") as system:
+        installed = Installation(system, scripts / "python.exe", (scripts / "sos.exe",), home)
+        installed.run(system.python, "-m", "venv", "--without-pip", home / "venv")
+        pip = (system.python, "-m", "pip", "--python", installed.python, "--quiet")
+        installed.run(*pip, "install", "--no-compile", f"{system.path(wheel)}[testing]", "pytest")
+        yield installed
+
+
+@pytest.fixture(scope="module")
+def node(windows):
+    with windows.serving(windows.directory / "shared node") as node:
+        yield node
+
+
+@pytest.fixture
+def s3(node):
+    with closing(node.client()) as s3:
+        yield s3
+
+
+@pytest.fixture
+def temporary(windows, folder, monkeypatch):
+    """The directory for the temporary files of the test's commands."""
+    directory = folder / "temporary"
+    directory.mkdir()
+    monkeypatch.setitem(windows.system.environment, "TMPDIR", windows.system.path(directory))
+    return directory
+
+
+def is_listening(port):
+    with socket.socket() as probe:
+        return probe.connect_ex(("127.0.0.1", port)) == 0
+
+
+def test_pytest_example_of_the_readme_passes(windows, folder, temporary):
+    [example] = [block.code for block in read_blocks("README.md") if "(sos_s3)" in block.code]
+    (folder / "test_example.py").write_text(example + MORE_TESTS)
+    output = windows.run(windows.python, "-m", "pytest", "-rs", "-Werror", folder)
+    assert "platform win32" in output
+    assert "2 passed, 1 skipped" in output
+    assert "Linux" in output
+    assert not list(temporary.glob("sos-*"))
+
+
+@pytest.mark.parametrize("file", SELF_CONTAINED, ids=lambda file: file.stem)
+def test_self_contained_tests_pass(windows, folder, temporary, file):
+    shutil.copy(file, folder)
+    windows.run(windows.python, "-m", "pytest", "-q", folder / file.name)
+
+
+def test_killed_pytest_leaves_no_node_and_no_files(windows, folder, temporary):
+    (folder / "test_waiting.py").write_text(WAITING_TEST)
+    with windows.started(windows.python, "-m", "pytest", "-s", folder) as job:
+        pid, port = job.wait_for_output(r"process (\d+) uses http://.*:(\d+)").groups()
+        assert is_listening(int(port))
+        assert list(temporary.glob("sos-*"))
+        windows.run("taskkill", "/f", "/pid", pid)
+        until(lambda: not is_listening(int(port)), "the node has ended", 60)
+        until(lambda: not list(temporary.glob("sos-*")), "the node's files are removed", 60)
+
+
+def test_restart_after_ctrl_c_keeps_the_objects(windows, folder):
+    with windows.serving(folder) as node:
+        node.fill("kept")
+    assert not is_listening(node.s3_port)
+    windows.sos("verify", folder)
+    with windows.serving(folder) as node:
+        assert node.read("kept") == OBJECTS
+
+
+def test_kill_under_load_loses_no_acknowledged_write(windows, folder):
+    acknowledged = {}
+
+    def write(size):
+        with suppress(BotoCoreError):
+            for number in count():
+                key, body = f"{size}-{number}", OBJECTS["large"][number : number + size]
+                s3.put_object(Bucket="load", Key=key, Body=body)
+                acknowledged[key] = body
+
+    with ThreadPoolExecutor(4) as pool, windows.serving(folder) as node:
+        s3 = node.client()
+        s3.create_bucket(Bucket="load")
+        writers = [pool.submit(write, size) for size in (100, 16_000, 70_000, 1_200_000)]
+        until(lambda: len(acknowledged) > 100 or all(w.done() for w in writers), "writes", WAIT_S)
+        assert not [writer.result() for writer in writers if writer.done()]
+        node.job.kill()
+    with windows.serving(folder) as node:
+        stored = node.read("load")
+    assert not [key for key, body in acknowledged.items() if stored.get(key) != body]
+
+
+def test_second_start_is_refused(windows, node):
+    node.fill("first")
+    (port,) = free_ports(1, in_a_row=4)
+    refusal = windows.sos("serve", node.data, *address_flags(port), code=2)
+    assert "is in use by a running node" in refusal
+    assert node.read("first") == OBJECTS
+
+
+def test_drives_need_linux(windows, folder):
+    (port,) = free_ports(1, in_a_row=4)
+    drives = [folder / name for name in ("a", "b", "c")]
+    [line] = windows.sos("serve", *drives, *address_flags(port), code=2).splitlines()
+    assert "Linux" in line
+    assert not list(folder.iterdir())
+
+
+def test_console_serves_its_files_and_objects(node):
+    console = ConsoleClient(node)
+    page = console.request("GET", "/console/").body.decode()
+    types = {"js": "text/javascript", "css": "text/css", "svg": "image/svg+xml"}
+    files = dict(re.findall(r'(?:src|href)="([\w/]+\.(\w+))"', page))
+    assert set(files.values()) == set(types)
+    for name, suffix in files.items():
+        reply = console.request("GET", f"/console/{name}")
+        assert (reply.status, reply.headers.get_content_type()) == (200, types[suffix])
+    assert console.s3("GET").status == 401
+    console.sign_in(**node.root_key)
+    assert console.s3("PUT", "console").status == 200
+    for key, body in OBJECTS.items():
+        assert console.s3("PUT", "console", key, body=body).status == 200
+        assert console.s3("GET", "console", key).body == body
+    assert console.admin("GET", "/status").json["ready"]
+
+
+def test_user_has_only_the_given_access(windows, node):
+    node.fill("photos")
+    access = ("--bucket", "photos", "--access", "read")
+    key = windows.sos_json("user", "create", "app", *access, "--data", node.data)
+    assert node.read("photos", key) == OBJECTS
+    with closing(node.client(key)) as s3:
+        assert error_code(s3.delete_object, Bucket="photos", Key="large") == "AccessDenied"
+
+
+def test_rollback_returns_to_the_snapshot(windows, node, s3):
+    node.fill("www")
+    windows.sos("snapshot", "create", "www", "launch", "--data", node.data)
+    for key in OBJECTS:
+        s3.delete_object(Bucket="www", Key=key)
+    changes = windows.sos("snapshot", "diff", "www", "launch", "--data", node.data)
+    assert changes.count("deleted") == len(OBJECTS)
+    windows.sos("snapshot", "rollback", "www", "launch", "--yes", "--data", node.data)
+    assert node.read("www") == OBJECTS
+
+
+def test_transaction_publishes_a_multipart_upload(node, s3, folder):
+    body = OBJECTS["large"] * 4
+    (folder / "rows").write_bytes(body)
+    s3.create_bucket(Bucket="lake")
+    s3.upload_file(folder / "rows", "lake", "staged")
+    is_new = [IfAbsent("manifest")]
+    publish = [Move("rows", source="staged"), Put("manifest", "first")]
+    Client(s3).transaction("lake", publish, conditions=is_new)
+    with pytest.raises(ConditionFailed):
+        Client(s3).transaction("lake", [Put("manifest", "second")], conditions=is_new)
+    assert node.read("lake") == {"rows": body, "manifest": b"first"}
+
+
+def test_https_and_encryption_at_rest(windows, folder):
+    data, key_file = folder / "data", folder / "master key"
+    key_file.write_text(MASTER_KEY + "\r\n")
+
+    def is_stored_in_clear():
+        files = filter(lambda path: path.is_file(), (data / "blobs").rglob("*"))
+        return any(OBJECTS["large"][:64] in file.read_bytes() for file in files)
+
+    with windows.serving(data, "--https=true", "--master-key-file", key_file) as node:
+        node.fill("secret", ServerSideEncryption="AES256")
+        assert node.read("secret") == OBJECTS
+        assert not is_stored_in_clear()
+        node.fill("clear")
+        assert is_stored_in_clear()
+        assert windows.sos_json("status", "--data", data)["ready"]
+
+
+def test_backup_is_restored_on_both_systems(windows, linux, node, folder):
+    node.fill("saved")
+    (folder / "passphrase").write_text("mot de passe très long\r\n", "utf-8")
+    backups = (folder / "backups", "--passphrase-file", folder / "passphrase")
+    for _ in range(2):
+        windows.sos("backup", "create", *backups, "--data", node.data)
+    windows.sos("backup", "prune", *backups, "--keep-last", "1", "--yes")
+    windows.sos("backup", "verify", *backups)
+    windows.sos("restore", *backups, "--bucket", "saved", "--into", "copy", "--data", node.data)
+    assert node.read("copy") == OBJECTS
+    for name, installed in {"windows": windows, "linux": linux}.items():
+        installed.sos("restore", *backups, "--data", folder / name)
+        with installed.serving(folder / name) as restored:
+            assert restored.read("saved", node.root_key) == OBJECTS
+
+
+def test_import_of_folders(windows, node, folder):
+    files = {"top.txt": OBJECTS["inline"], "année 1/日本/large.bin": OBJECTS["large"]}
+    for name, body in files.items():
+        (folder / "files" / name).parent.mkdir(parents=True, exist_ok=True)
+        (folder / "files" / name).write_bytes(body)
+    windows.sos("import", "--from", folder, "--deep", "--data", node.data)
+    assert node.read("files") == files
+
+
+def test_import_from_a_linux_node(windows, linux, node, folder):
+    with linux.serving(folder) as source:
+        source.fill("remote")
+        windows.sos(
+            *("import", "--from", source.endpoint, "--data", node.data),
+            AWS_ACCESS_KEY_ID=source.root_key["access_key"],
+            AWS_SECRET_ACCESS_KEY=source.root_key["secret_key"],
+        )
+    assert node.read("remote") == OBJECTS
+
+
+@pytest.mark.parametrize("creator", ["linux", "windows"])
+def test_directory_moves_between_the_systems(windows, linux, folder, creator):
+    first, second = (linux, windows) if creator == "linux" else (windows, linux)
+    with first.serving(folder) as node:
+        node.fill("first", ServerSideEncryption="AES256")
+    with second.serving(folder) as node:
+        assert node.read("first") == OBJECTS
+        node.fill("second")
+    with first.serving(folder) as node:
+        assert node.read("first") == node.read("second") == OBJECTS
+    linux.sos("verify", folder)
+
+
+def test_demo_script_runs_in_a_fresh_checkout(windows, folder, temporary):
+    script = copy_checkout(folder / "checkout") / "scripts" / "demo.py"
+    s3_port, admin_port = free_demo_ports()
+    ports = (f"--s3-port={s3_port}", f"--admin-port={admin_port}")
+    with windows.started(windows.system.python, script, *ports) as job:
+        job.wait_for_output("every step passed")
+        assert is_listening(s3_port)
+        assert job.press_ctrl_c() == 0
+    assert not is_listening(s3_port)
+    assert not list(temporary.glob("sos-*"))
