@@ -30,6 +30,7 @@ pytestmark = [pytest.mark.long, pytest.mark.timeout(1800)]
 
 # Test files that import nothing from `tests`, and so can run inside Wine.
 SELF_CONTAINED = [
+    REPOSITORY / "tests/unit/host/test_runtime.py",
     REPOSITORY / "tests/unit/host/test_file_calls.py",
     *sorted(REPOSITORY.glob("tests/emulated/guest/[a-z]*.py")),
 ]

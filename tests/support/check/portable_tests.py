@@ -19,6 +19,7 @@ def _names(text: str) -> list[str]:
 # Folders and files.
 PORTABLE: Final = _names("""
     unit/s3 unit/service unit/iam unit/host/test_file_calls.py
+    unit/host/test_runtime.py unit/net/test_key_pair.py
     unit/catalog/test_codec.py unit/catalog/test_records.py unit/catalog/test_rules.py
     unit/cluster/test_wire_format.py unit/raft/test_rules.py
     property/test_encrypted_blocks.py property/test_s3_signatures.py

@@ -71,9 +71,10 @@ def test_loop_survives_a_watched_socket_that_is_closed():
             loop.add_reader(descriptor, pytest.fail)
             await asyncio.sleep(0.05)
         await asyncio.sleep(0.05)
-        return loop.remove_reader(descriptor)
+        loop.remove_reader(descriptor)
+        return "finished"
 
-    assert event_loop.run(scenario())
+    assert event_loop.run(scenario()) == "finished"
 
 
 def test_stop_signal_wakes_an_idle_loop():
