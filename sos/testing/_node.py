@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any, ClassVar, Final, Protocol
 
 from sos.host.platform import can_supervise
-from sos.tools.prove.processes import child_pids, is_alive, signal_tree
+from sos.host.process.running import child_pids, is_alive, signal_tree
 
 HOST: Final = "127.0.0.1"
 

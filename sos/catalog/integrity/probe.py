@@ -80,10 +80,11 @@ def probe(directory: str | Path, *, will_serve: bool = False) -> tuple[NodeId, .
     size_bytes = (path / DATA_FILE).stat().st_size
     is_small = size_bytes <= SCANNED_BYTES_MAX
     scanned_sum = None
-    if sys.platform == "linux" and (is_small or is_suspect) and size_bytes >= PARALLEL_BYTES_MIN:
+    if sys.platform == "linux":
         from sos.catalog.integrity.parallel_scan import scan_in_parallel
 
-        scanned_sum = scan_in_parallel(path / DATA_FILE, min(usable_cpus(), _PROCESSES_MAX))
+        if (is_small or is_suspect) and size_bytes >= PARALLEL_BYTES_MIN:
+            scanned_sum = scan_in_parallel(path / DATA_FILE, min(usable_cpus(), _PROCESSES_MAX))
     try:
         environment = open_writer(path)
         try:

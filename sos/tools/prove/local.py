@@ -19,9 +19,10 @@ from pathlib import Path
 from typing import Any
 
 from sos.host.mounts import enter_private_mounts, mount_small_disk, unmount
+from sos.host.process.running import is_alive, signal_tree
 from sos.tools.prove.client import Connection, ConnectionLost, Credentials
 from sos.tools.prove.links import Links
-from sos.tools.prove.processes import is_alive, reserve_ports, signal_tree
+from sos.tools.prove.processes import reserve_ports
 from sos.tools.prove.s3 import Endpoint, parse_endpoint
 
 NODES = 3

@@ -1,13 +1,11 @@
-"""Finds free ports and signals processes, for starting nodes and injecting faults."""
+"""Finds free ports for the processes of local nodes."""
 
 from __future__ import annotations
 
-import os
 import random
 import socket
 from collections.abc import Iterator, Sequence
-from contextlib import ExitStack, contextmanager, suppress
-from pathlib import Path
+from contextlib import ExitStack, contextmanager
 from typing import Final
 
 # The kernel's ephemeral ports start above this range.
@@ -75,39 +73,3 @@ def _can_bind(port: int) -> bool:
         except OSError:
             return False
         return True
-
-
-def child_pids(parent: int) -> list[int]:
-    """Return the direct children of a process, from /proc."""
-    found = []
-    for entry in os.listdir("/proc"):
-        if not entry.isdigit():
-            continue
-        try:
-            stat = Path(f"/proc/{entry}/stat").read_text()
-        except OSError:
-            continue
-        if int(stat.rpartition(")")[2].split()[1]) == parent:
-            found.append(int(entry))
-    return sorted(found)
-
-
-def is_alive(pid: int) -> bool:
-    """Whether the process is running.
-
-    A zombie counts as dead only once its last thread has released its files and ports.
-    """
-    try:
-        stat = Path(f"/proc/{pid}/stat").read_text()
-    except OSError:
-        return False
-    fields = stat.rpartition(")")[2].split()  # proc_pid_stat(5), starting at the third field
-    state, threads = fields[0], int(fields[17])
-    return state != "Z" or threads > 1
-
-
-def signal_tree(pid: int, number: int) -> None:
-    """Send a signal to a process and its children (SIGSTOP, SIGCONT)."""
-    for one in (pid, *child_pids(pid)):
-        with suppress(ProcessLookupError):
-            os.kill(one, number)

@@ -72,7 +72,7 @@ def check_paths(paths: tuple[str, ...], backup_id: str) -> Plan | None:
         if path not in existing:
             raise StartRefused(f"{path} does not exist, unlike {existing[0]}: mount or create it")
         prepare_directory(path)
-        if os.geteuid() == 0 and os.stat(path).st_uid != os.stat(paths[0]).st_uid:
+        if files.is_root() and os.stat(path).st_uid != os.stat(paths[0]).st_uid:
             raise StartRefused(f"{path} and {paths[0]} must both belong to the user of SOS")
     return plan
 

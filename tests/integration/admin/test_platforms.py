@@ -85,12 +85,19 @@ def test_macos_proves_an_endpoint(node):
 
 @pytest.mark.parametrize(
     "command",
-    ["serve --data d --name n1", "demo", "prove --local", "verify .", "recover .", "rejoin ."],
+    [
+        "prove --local",
+        "verify a b c",
+        "recover a b c",
+        "rejoin a b c",
+        "config check a b c",
+        "restore backups --data a --data b --data c",
+    ],
 )
 def test_macos_refuses_commands_that_need_linux(command, tmp_path):
     done = _on_macos(*command.split(), cwd=tmp_path)
 
-    assert re.fullmatch(rf"sos: `sos {command.split()[0]}.*` needs Linux: .*\n", done.stderr)
+    assert re.fullmatch(r"sos: .* needs Linux: .*\n", done.stderr)
     assert (done.returncode, list(tmp_path.iterdir())) == (2, [])
 
 

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from sos.tools.prove.processes import child_pids, is_alive
+from sos.host.process.running import child_pids, is_alive
 from tests.support.cluster.nodes import REPOSITORY, free_ports, poll_intervals_s
 
 USER_VARIABLES = {

@@ -12,8 +12,8 @@ from urllib.parse import urlsplit
 
 import pytest
 
+from sos.host.process.running import child_pids, is_alive
 from sos.testing import Cluster
-from sos.tools.prove.processes import child_pids, is_alive
 from tests.integration.tools.test_testing_plugin import wait
 
 FORKS = """

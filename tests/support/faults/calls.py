@@ -10,7 +10,7 @@ from typing import NoReturn
 def failing(number: int) -> Callable[..., NoReturn]:
     """Return a function that takes any arguments and raises OSError with errno ``number``."""
 
-    def call(*_: object) -> NoReturn:
+    def call(*_: object, **__: object) -> NoReturn:
         raise OSError(number, os.strerror(number))
 
     return call

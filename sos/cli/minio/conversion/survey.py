@@ -5,6 +5,7 @@ from __future__ import annotations
 import hashlib
 import os
 import shutil
+import sys
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -26,6 +27,8 @@ from sos.tools.importer.local_store import open_tree, refuse_running_minio
 from sos.tools.importer.local_tree import LocalVersion
 from sos.tools.importer.minio_iam import read_identities
 from sos.tools.importer.minio_system import SystemFiles, bucket_documents
+
+assert sys.platform == "linux"
 
 _ROW_BYTES: Final = 2 * KIB  # For a version in the catalog, the listings and the map of ids.
 _BLOCK_BYTES: Final = 4 * KIB
