@@ -9,7 +9,7 @@ from typing import Final, Protocol
 
 from sos.host.anchor import anchored
 from sos.net.in_process import InProcessListener
-from sos.net.private_socket import connect_now, unix_socket
+from sos.net.private_socket import connect_now, descriptor_path, unix_socket
 
 SOCKET_NAME: Final = "link.sock"
 
@@ -59,7 +59,7 @@ class LinkAddress:
 
     @property
     def _path(self) -> str:
-        return f"/proc/self/fd/{self._descriptor}/{SOCKET_NAME}"
+        return f"{descriptor_path(self._descriptor)}/{SOCKET_NAME}"
 
     def listen(self) -> socket.socket:
         """Return a listening socket with mode 0600, replacing the socket file of a dead core."""

@@ -5,12 +5,14 @@ from __future__ import annotations
 import errno
 import ipaddress
 import itertools
+import re
 import signal
 import socket
 import sys
 import time
-from collections.abc import Callable
-from contextlib import ExitStack
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, suppress
+from pathlib import Path
 from types import FrameType
 from typing import Any, Final
 
@@ -45,6 +47,17 @@ def _is_local(address: SocketAddress) -> bool:
     except OSError as error:
         return error.errno not in _NOT_LOCAL  # The real bind reports any other error.
     return True
+
+
+def machine_addresses() -> Iterator[str]:
+    """Yield the addresses of this machine's interfaces, without asking DNS. Only Linux lists any."""
+    with suppress(OSError):
+        yield from re.findall(r"([\d.]+)\n +/32 host LOCAL", Path("/proc/net/fib_trie").read_text())
+    with suppress(OSError):
+        for line in sorted(Path("/proc/net/if_inet6").read_bytes().splitlines()):
+            address = ipaddress.IPv6Address(int(line.split()[0], 16))
+            if not address.is_link_local:
+                yield str(address)
 
 
 def reachable_wildcard(listen: Address, advertised: Address) -> Address:

@@ -40,7 +40,8 @@ def main() -> int:
     log.configure(level=config.log.level, node=config.node.name, process="admin")
     certificate = load_certificate(config)
     # Loading aiohttp waits for the first client, so it does not compete with the start of S3.
-    _wait_until_needed(inheritance)
+    with selectors.DefaultSelector() as clients:
+        _wait_until_needed(inheritance, clients)
     try:
         preload(["sos.admin.http_server"])
         event_loop.run(_run(inheritance, certificate))
@@ -66,9 +67,9 @@ def load_certificate(config: Config) -> Certificate | None:
     return certificate
 
 
-def _wait_until_needed(inheritance: Inheritance) -> None:
+def _wait_until_needed(inheritance: Inheritance, clients: selectors.BaseSelector) -> None:
     """Wait until this node's own port has a client, or this drive must serve the shared address."""
-    clients, own = selectors.PollSelector(), inheritance.sockets["admin"].fileno()
+    own = inheritance.sockets["admin"].fileno()
     clients.register(own, selectors.EVENT_READ)
     if not inheritance.config.drive:
         clients.select()

@@ -18,6 +18,7 @@ from sos.config import root_keys_file
 from sos.config.https_files import HttpsFiles, generated_ca
 from sos.config.model import Config
 from sos.config.root_keys_file import ACCESS_VARIABLE, SECRET_VARIABLE, RootPair
+from sos.host.shell import CAN_SOURCE, export_command, export_from_file, export_path, shell_path
 from sos.host.user_files import clean_pem, read_file
 from sos.net.address import ANY_HOSTS, Address, is_loopback, reachable_address
 
@@ -39,7 +40,7 @@ def render_banner(config: Config, root: RootPair, drives: Sequence[DriveStatus] 
     """The text of the banner. ``root`` only decides how the lines to paste read the secret."""
     s3, admin = config.s3, config.admin.listen
     path = os.path.join(config.node.data, root_keys_file.FILE_NAME)
-    keys = _shell_path(path)
+    keys = shell_path(path)
     endpoint = s3_url(config)
     what = f"a store on {config.drive.count} drives" if config.drive else f"node {config.node.name}"
     lines = [
@@ -60,14 +61,14 @@ def render_banner(config: Config, root: RootPair, drives: Sequence[DriveStatus] 
         "`sos status` shows the addresses again. --log-level warning hides the request log.",
         "To use `sos` and the AWS CLI, paste this into another terminal:",
         "",
-        f"  export SOS_DATA={_shell_path(drive_range(drives) or config.node.data)}",
-        *([_OWN_KEYS_LINE] if is_deleted else _key_lines(keys, root)),
-        f"  export AWS_DEFAULT_REGION={s3.region} AWS_ENDPOINT_URL={shlex.quote(endpoint)}",
+        f"  {export_path('SOS_DATA', drive_range(drives) or config.node.data)}",
+        *([_OWN_KEYS_LINE] if is_deleted else _key_lines(path, root)),
+        "  " + export_command({"AWS_DEFAULT_REGION": s3.region, "AWS_ENDPOINT_URL": endpoint}),
     ]
     if ca := generated_ca(config.node.data, s3.tls_cert):
-        lines.append(f"  export AWS_CA_BUNDLE={_shell_path(ca)}")
+        lines.append(f"  {export_path('AWS_CA_BUNDLE', ca)}")
     elif s3.tls_cert and is_self_signed(_certificate(s3.tls_cert)):
-        lines.append(f"  export AWS_CA_BUNDLE={_shell_path(os.path.abspath(s3.tls_cert))}")
+        lines.append(f"  {export_path('AWS_CA_BUNDLE', os.path.abspath(s3.tls_cert))}")
     lines += ["  aws s3 ls" if s3.buckets else "  aws s3 mb s3://my-bucket", ""]
     if config.node.https:
         lines += _trust_lines(config)
@@ -99,7 +100,7 @@ def _trust_lines(config: Config) -> list[str]:
         "A browser warns until you import this certificate as an authority in its settings.",
         "The console's Connect page has the commands for that, and for other clients.",
         "",
-        f"  File       {_shell_path(ca)}",
+        f"  File       {shell_path(ca)}",
         f"  Download   {console_url(config)}ca.crt",
         f"  SHA-256    {fingerprint(_certificate(ca))}",
         "",
@@ -148,25 +149,17 @@ def _wildcard_note(listen: Address) -> str:
 
 
 def _key_lines(path: str, root: RootPair) -> list[str]:
-    """Shell lines that export the root keys from the file at ``path``, which is already quoted."""
-    if shlex.quote(root.secret_key) == root.secret_key:
+    """Shell lines that export the root keys from the file at ``path``."""
+    if CAN_SOURCE and shlex.quote(root.secret_key) == root.secret_key:
         return [
-            f"  . {path}",
+            f"  . {shell_path(path)}",
             f"  export AWS_ACCESS_KEY_ID=${ACCESS_VARIABLE}",
             f"  export AWS_SECRET_ACCESS_KEY=${SECRET_VARIABLE}",
         ]
     # The file is not a shell script: sourcing it would expand or run parts of this secret.
     is_quoted = f"={root.secret_key}\n".encode() not in root_keys_file.render_file(root)
-    unquote = " | sed 's/^.//; s/.$//'" if is_quoted else ""
     return [
-        f"  export AWS_ACCESS_KEY_ID=\"$(sed -n 's/^{ACCESS_VARIABLE}=//p' {path})\"",
-        f"  export AWS_SECRET_ACCESS_KEY=\"$(sed -n 's/^{SECRET_VARIABLE}=//p' {path}{unquote})\"",
+        "  " + export_from_file("AWS_ACCESS_KEY_ID", path, ACCESS_VARIABLE),
+        "  "
+        + export_from_file("AWS_SECRET_ACCESS_KEY", path, SECRET_VARIABLE, is_quoted=is_quoted),
     ]
-
-
-def _shell_path(path: str) -> str:
-    """Quote an absolute path for a shell, with ``~`` for the home directory."""
-    home = os.path.expanduser("~").rstrip("/") + "/"
-    if home != "/" and path.startswith(home):
-        return "~/" + shlex.quote(path.removeprefix(home))
-    return shlex.quote(path)

@@ -6,12 +6,10 @@ The gateways and the admin process reload the file as they do any other certific
 from __future__ import annotations
 
 import os
-import re
 import socket
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from datetime import UTC, datetime
-from ipaddress import IPv6Address
 from pathlib import Path
 from typing import Final
 from urllib.parse import urlsplit
@@ -24,6 +22,7 @@ from sos.config.https_files import HttpsFiles
 from sos.config.model import Config
 from sos.config.parsers import parse_certificate_host
 from sos.net.address import ANY_HOSTS
+from sos.net.binding import machine_addresses
 from sos.net.generated_certificate import Authority, write_pem
 
 _CHECK_INTERVAL_S: Final = 60.0  # An address from DHCP may arrive after the node has started.
@@ -113,18 +112,7 @@ def _hosts(config: Config) -> Iterator[str]:
     for domain in s3.domains:
         hosts += [domain, f"*.{domain}"]
     if any(host in ANY_HOSTS for host in listening):
-        hosts += list(dict.fromkeys(_machine_addresses()))[:_ADDRESSES_MAX]
+        hosts += list(dict.fromkeys(machine_addresses()))[:_ADDRESSES_MAX]
     for host in hosts:
         with suppress(ValueError):  # A machine's name, for example, can be any text.
             yield parse_certificate_host(host)
-
-
-def _machine_addresses() -> Iterator[str]:
-    """Yield the addresses of this machine's interfaces, without asking DNS."""
-    with suppress(OSError):
-        yield from re.findall(r"([\d.]+)\n +/32 host LOCAL", Path("/proc/net/fib_trie").read_text())
-    with suppress(OSError):
-        for line in sorted(Path("/proc/net/if_inet6").read_bytes().splitlines()):
-            address = IPv6Address(int(line.split()[0], 16))
-            if not address.is_link_local:
-                yield str(address)

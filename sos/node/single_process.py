@@ -7,8 +7,8 @@ shortage, the process replaces itself, because the state of the failed core must
 from __future__ import annotations
 
 import asyncio
+import json
 import os
-import pickle
 import signal
 import sys
 import time
@@ -16,6 +16,8 @@ from collections.abc import Mapping
 from functools import partial
 from math import inf
 from typing import Any, Final, NamedTuple, NoReturn
+
+import msgspec
 
 from sos.base.clock import SystemClock
 from sos.base.errors import EXIT_DISK, EXIT_FULL, EXIT_SHORT, EXIT_USAGE, StartRefused
@@ -70,7 +72,7 @@ def _exit_on_signals() -> None:
 
 def _serve(start: _Start) -> NoReturn:
     config, stop = start.config, asyncio.Event()
-    restart = Restart("sos.node.single_process", pickle.dumps(tuple(start)))
+    restart = Restart("sos.node.single_process", json.dumps(msgspec.to_builtins(start)).encode())
     prepare_start(config)
     launcher = SystemLauncher(config, flags=start.port_flags)
     ports = launcher.open_ports()
@@ -163,7 +165,7 @@ def main() -> int:
     _exit_on_signals()
     make_lossy()
     state, argument = resume()
-    start, code = _Start(*pickle.loads(state)), int(argument)  # noqa: S301 - from this process
+    start, code = msgspec.convert(json.loads(state), _Start, str_keys=True), int(argument)
     is_again = time.monotonic() - start.restarts_s.get(code, -inf) < RESTART_WINDOW_S
     if code == EXIT_FULL:
         _wait_for_space(start.config, FULL_AGAIN_DELAY_S if is_again else SPACE_POLL_S)

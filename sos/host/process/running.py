@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
@@ -32,3 +33,49 @@ def running_programs(prefix: str) -> Iterator[Program]:
             continue
         if os.path.basename(program).startswith(prefix):
             yield Program(int(process.name), arguments)
+
+
+def child_state(pid: int, parent: int) -> str | None:
+    """Return the state as in proc(5), or None if the process is gone or has another parent."""
+    try:
+        with open(f"/proc/{pid}/stat") as file:
+            state, its_parent = file.read().rpartition(")")[2].split()[:2]
+    except OSError:
+        return None
+    return state if int(its_parent) == parent else None
+
+
+def child_pids(parent: int) -> list[int]:
+    """Return the direct children of a process, from /proc."""
+    found = []
+    for entry in os.listdir("/proc"):
+        if not entry.isdigit():
+            continue
+        try:
+            stat = Path(f"/proc/{entry}/stat").read_text()
+        except OSError:
+            continue
+        if int(stat.rpartition(")")[2].split()[1]) == parent:
+            found.append(int(entry))
+    return sorted(found)
+
+
+def is_alive(pid: int) -> bool:
+    """Whether the process is running.
+
+    A zombie counts as dead only once its last thread has released its files and ports.
+    """
+    try:
+        stat = Path(f"/proc/{pid}/stat").read_text()
+    except OSError:
+        return False
+    fields = stat.rpartition(")")[2].split()  # proc_pid_stat(5), starting at the third field
+    state, threads = fields[0], int(fields[17])
+    return state != "Z" or threads > 1
+
+
+def signal_tree(pid: int, number: int) -> None:
+    """Send a signal to a process and its children (SIGSTOP, SIGCONT)."""
+    for one in (pid, *child_pids(pid)):
+        with suppress(ProcessLookupError):
+            os.kill(one, number)

@@ -21,6 +21,7 @@ from sos.base.telemetry import log
 from sos.base.ticks import until_tick_s
 from sos.host.disk import DirectoryMark
 from sos.host.path_events import PathEvents
+from sos.host.process.running import child_state
 from sos.host.process.signals import kill
 
 _STOPPED: Final = "T"
@@ -48,7 +49,7 @@ class GatewayWatchdog:
 
     def look(self, reading: Set[int], silent: Set[int] = frozenset()) -> None:
         """Check the processes that hold a view (``reading``) or sent no heartbeat (``silent``)."""
-        states = {pid: self._state(pid) for pid in reading | silent}
+        states = {pid: child_state(pid, self._parent) for pid in reading | silent}
         self._stopped_checks = {
             pid: self._stopped_checks.get(pid, 0) + 1
             for pid, state in states.items()
@@ -66,17 +67,6 @@ class GatewayWatchdog:
                 seconds = max(stopped, silence)
                 log.error("core.stopped_reader.killed", pid=pid, state=state, seconds=seconds)
                 kill(pid)
-
-    def _state(self, pid: int) -> str | None:
-        """Return the state as in proc(5), or None if the process is gone or belongs to another
-        node.
-        """
-        try:
-            with open(f"/proc/{pid}/stat") as file:
-                state, parent = file.read().rpartition(")")[2].split()[:2]
-        except OSError:
-            return None
-        return state if int(parent) == self._parent else None
 
 
 def watch_directory(path: str, stop: Callable[[FatalStop], None]) -> None:

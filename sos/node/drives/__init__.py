@@ -1,6 +1,6 @@
 """One machine with several drives: a node for each drive, behind one S3 and one admin address.
 
 ``layout`` decides which drive a path is, ``files`` reads and writes the drives, and ``supervisor``
-runs their nodes. ``health`` decides which nodes accept clients, and ``guard`` frees the clients of
-a hung node. See docs/operating/drives.md.
+runs their nodes. ``health`` decides which nodes accept clients, and ``sos.net.connection_guard``
+frees the clients of a hung node. See docs/operating/drives.md.
 """

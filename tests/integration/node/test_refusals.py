@@ -403,9 +403,11 @@ def _stopped_with_an_object(alone: Cluster) -> TestNode:
 @pytest.mark.parametrize(
     "shortage", ["address space", pytest.param("killed", marks=needs("strace"))]
 )
-def test_start_without_memory_does_not_report_catalog_damage(tmp_path: Path, shortage: str) -> None:
+def test_start_without_memory_does_not_report_catalog_damage(
+    tmp_path: Path, shortage: str, mode_flags
+) -> None:
     """The catalog cannot be mapped, or the kernel kills the child process that checks it."""
-    with Cluster(tmp_path, count=1) as alone:
+    with Cluster(tmp_path, count=1, flags=mode_flags) as alone:
         node = _stopped_with_an_object(alone)
         node.prefix = ("prlimit", f"--as={256 << 20}")
         if shortage == "killed":
@@ -417,6 +419,7 @@ def test_start_without_memory_does_not_report_catalog_damage(tmp_path: Path, sho
         assert node.process is not None
         assert node.process.wait(timeout=30) == EXIT_SHORT
         assert "Traceback" not in node.log_path.read_text()
+        assert "twice within a minute" in node.log_tail()
         assert shortage == "killed" or "address space is exhausted" in node.log_path.read_text()
         node.process, node.prefix = None, ()
         alone.start()

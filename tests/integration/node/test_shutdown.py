@@ -21,10 +21,7 @@ from tests.support.cluster.nodes import (
 from tests.support.cluster.objects import MIB, content, get_settled
 from tests.support.s3.raw_client import Credentials, Mode, RawClient
 
-pytestmark = [
-    pytest.mark.new_interpreters,
-    pytest.mark.parametrize("flags", [(), ("--single-process",)], ids=["supervised", "single"]),
-]
+pytestmark = pytest.mark.new_interpreters
 
 BUCKET = "return"  # The bucket that tests.support.cluster.objects uses.
 LARGE = content("large", 32 * MIB)
@@ -75,9 +72,9 @@ def _started(cluster: Cluster) -> TestNode:
     return node
 
 
-def test_sigterm_drains_requests_and_cuts_off_stalled_ones(tmp_path: Path, flags) -> None:
+def test_sigterm_drains_requests_and_cuts_off_stalled_ones(tmp_path: Path, mode_flags) -> None:
     """The node exits with 0 within 10 s. Requests finish in that time or leave nothing behind."""
-    with Cluster(tmp_path, count=1, flags=flags) as cluster:
+    with Cluster(tmp_path, count=1, flags=mode_flags) as cluster:
         node = _started(cluster)
         assert node.process is not None
         good, rest = _begin_upload(node, "good")
@@ -112,9 +109,9 @@ def test_sigterm_drains_requests_and_cuts_off_stalled_ones(tmp_path: Path, flags
         assert get_settled(node, "endless").status == 404
 
 
-def test_io_error_during_the_drain_is_recorded(tmp_path: Path, flags) -> None:
+def test_io_error_during_the_drain_is_recorded(tmp_path: Path, mode_flags) -> None:
     """P19: the node must record the error and exit with its code, so that the next start scrubs."""
-    with Cluster(tmp_path, count=1, flags=flags) as cluster:
+    with Cluster(tmp_path, count=1, flags=mode_flags) as cluster:
         trigger = tmp_path / "trigger"
         cluster.nodes[0].environment["SOS_FAILPOINTS"] = f"put.spool.written=eio@{trigger}"
         node = _started(cluster)
@@ -134,9 +131,9 @@ def test_io_error_during_the_drain_is_recorded(tmp_path: Path, flags) -> None:
         assert (node.data / "blobs" / "disk-errors").exists()
 
 
-def test_io_error_stops_a_node_that_cannot_write_its_log(tmp_path: Path, flags) -> None:
+def test_io_error_stops_a_node_that_cannot_write_its_log(tmp_path: Path, mode_flags) -> None:
     """P19: the log file may be on the same failing disk."""
-    with Cluster(tmp_path, count=1, flags=flags) as cluster:
+    with Cluster(tmp_path, count=1, flags=mode_flags) as cluster:
         (node,), trigger = cluster.nodes, tmp_path / "trigger"
         node.prefix = ("sh", "-c", 'exec "$@" >/dev/full 2>&1', "sh")
         node.environment["PYTHONUNBUFFERED"] = ""  # Output is buffered, as in a service.
@@ -155,9 +152,9 @@ def test_io_error_stops_a_node_that_cannot_write_its_log(tmp_path: Path, flags) 
         assert (node.data / "blobs" / "disk-errors").exists()
 
 
-def test_ctrl_c_twice_ends_the_drain(tmp_path: Path, flags) -> None:
+def test_ctrl_c_twice_ends_the_drain(tmp_path: Path, mode_flags) -> None:
     """A second Ctrl-C does not wait for clients. The node exits with 0 and loses no data."""
-    with Cluster(tmp_path, count=1, flags=flags) as cluster:
+    with Cluster(tmp_path, count=1, flags=mode_flags) as cluster:
         node = _started(cluster)
         assert node.process is not None
         children = node.children()
