@@ -50,7 +50,7 @@ def _is_local(address: SocketAddress) -> bool:
 
 
 def machine_addresses() -> Iterator[str]:
-    """Yield the addresses of this machine's interfaces, without asking DNS. Only Linux lists any."""
+    """Yield the addresses of this machine's interfaces, without asking DNS. Only on Linux."""
     with suppress(OSError):
         yield from re.findall(r"([\d.]+)\n +/32 host LOCAL", Path("/proc/net/fib_trie").read_text())
     with suppress(OSError):

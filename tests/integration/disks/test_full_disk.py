@@ -261,7 +261,7 @@ def test_full_disk_at_startup_gives_a_message_and_an_exit_code(cluster: Cluster)
 
 
 def test_node_whose_disk_fills_during_a_write_restarts_when_space_is_freed(
-    tmp_path: Path, flags
+    tmp_path: Path, mode_flags
 ) -> None:
     """The node waits for space and restarts, instead of exiting as it does for a failed disk."""
     alone, paused = Cluster(tmp_path, count=1, flags=mode_flags), tmp_path / "paused"
