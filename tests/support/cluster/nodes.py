@@ -23,7 +23,7 @@ from typing import Final, TypeVar
 
 from sos import testing
 from sos.host.platform import can_supervise
-from sos.host.process.running import child_pids, is_alive, signal_tree
+from sos.host.process.running import child_pids, is_alive
 from sos.testing._cluster import poll_intervals_s, seed_list
 from sos.testing._node import Node
 from sos.tools.prove import processes
