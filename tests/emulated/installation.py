@@ -195,11 +195,12 @@ class Installation:
         return json.loads(self.sos(*words, "--json"))
 
     @contextmanager
-    def serving(self, data, *flags):
+    def serving(self, data, *flags, **variables):
         """Run a node. Unless the block has ended it, Ctrl-C must stop it cleanly."""
         (port,) = free_ports(1, in_a_row=4)
         authority = str(data / "tls" / "ca.crt") if "--https=true" in flags else None
-        with self.started(*self.program, "serve", data, *address_flags(port), *flags) as job:
+        command = (*self.program, "serve", data, *address_flags(port), *flags)
+        with self.started(*command, **variables) as job:
             node = Node(job, data, port, port + 1, authority)
             job.wait_until(node.is_ready, "the node is ready")
             yield node

@@ -5,6 +5,7 @@ from contextlib import closing
 import pytest
 
 from tests.emulated.installation import OBJECTS, Installation, emulated
+from tests.support.cluster.nodes import MASTER_KEY
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(1800)]
 
@@ -29,9 +30,12 @@ def arm64(linux, wheel, tmp_path_factory):
 
 
 def test_directory_moves_between_the_processors(arm64, linux, folder, mode_flags):
-    with linux.serving(folder) as node:
+    with linux.serving(folder, SOS_MASTER_KEY=MASTER_KEY) as node:
         node.fill("from-x86", ServerSideEncryption="AES256")
-    with arm64.serving(folder, "--gateways=1", *mode_flags) as node, closing(node.client()) as s3:
+    with (
+        arm64.serving(folder, "--gateways=1", *mode_flags, SOS_MASTER_KEY=MASTER_KEY) as node,
+        closing(node.client()) as s3,
+    ):
         assert node.read("from-x86") == OBJECTS
         node.fill("from-arm")
         for algorithm in ("CRC32C", "CRC64NVME", "SHA1", "SHA256"):
@@ -39,7 +43,7 @@ def test_directory_moves_between_the_processors(arm64, linux, folder, mode_flags
             s3.put_object(Bucket="from-arm", Key="large", Body=body, ChecksumAlgorithm=algorithm)
         assert arm64.sos_json("status", "--data", folder)["ready"]
     linux.sos("verify", folder)
-    with linux.serving(folder) as node:
+    with linux.serving(folder, SOS_MASTER_KEY=MASTER_KEY) as node:
         assert node.read("from-arm") == OBJECTS
 
 

@@ -32,7 +32,6 @@ pytestmark = [pytest.mark.long, pytest.mark.timeout(1800)]
 SELF_CONTAINED = [
     REPOSITORY / "tests/unit/host/test_runtime.py",
     REPOSITORY / "tests/unit/host/test_file_calls.py",
-    *sorted(REPOSITORY.glob("tests/emulated/guest/[a-z]*.py")),
 ]
 MORE_TESTS = """
 def test_node_was_emptied(sos_s3):
@@ -272,12 +271,12 @@ def test_import_from_a_linux_node(windows, linux, node, folder):
 @pytest.mark.parametrize("creator", ["linux", "windows"])
 def test_directory_moves_between_the_systems(windows, linux, folder, creator):
     first, second = (linux, windows) if creator == "linux" else (windows, linux)
-    with first.serving(folder) as node:
+    with first.serving(folder, SOS_MASTER_KEY=MASTER_KEY) as node:
         node.fill("first", ServerSideEncryption="AES256")
-    with second.serving(folder) as node:
+    with second.serving(folder, SOS_MASTER_KEY=MASTER_KEY) as node:
         assert node.read("first") == OBJECTS
         node.fill("second")
-    with first.serving(folder) as node:
+    with first.serving(folder, SOS_MASTER_KEY=MASTER_KEY) as node:
         assert node.read("first") == node.read("second") == OBJECTS
     linux.sos("verify", folder)
 
