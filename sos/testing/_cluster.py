@@ -37,6 +37,8 @@ _OWN_SETTINGS: Final = frozenset(
     | {"listen", "blob-listen", "s3", "admin", "dial", "blob-dial", "s3-tls-cert", "s3-tls-key"}
     | {"root-access-key", "root-secret-key", "cluster-key", "cluster-key-file"}
 )
+# Settings with these prefixes count on separate processes, so their node keeps the supervisor.
+_PROCESS_VARIABLES: Final = ("SOS_GATEWAYS", "SOS_FAILPOINTS", "SOS_TEST_")
 
 
 @dataclass(frozen=True)
@@ -69,7 +71,10 @@ class Cluster:
         self._count = nodes
         self._access_key = "SOS" + secrets.token_hex(8).upper()
         self._secret_key = secrets.token_hex(20)
-        self._variables = {"SOS_GATEWAYS": "1", **_as_variables(settings or {})}
+        given = _as_variables(settings or {})
+        self._variables = {"SOS_GATEWAYS": "1", **given}
+        if nodes == 1 and not any(name.startswith(_PROCESS_VARIABLES) for name in given):
+            self._variables.setdefault("SOS_SINGLE_PROCESS", "true")
         if "SOS_MASTER_KEY_FILE" not in self._variables:
             self._variables.setdefault("SOS_MASTER_KEY", secrets.token_hex(32))
         self._nodes: list[Node] = []

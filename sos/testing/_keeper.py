@@ -5,7 +5,6 @@ from __future__ import annotations
 import atexit
 import json
 import os
-import re
 import socket
 import subprocess
 import sys
@@ -15,10 +14,10 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from itertools import count
-from pathlib import Path
 from typing import Any, Final
 
 from sos.host.files import pread
+from sos.host.process.running import own_context
 from sos.testing._node import ClusterError
 
 MESSAGE_BYTES_MAX: Final = 1 << 17
@@ -87,11 +86,7 @@ def inherited_variables() -> dict[str, str]:
 
 def _inheritance() -> object:
     """Return the state that a new keeper would inherit, and pass on to its nodes."""
-    own = Path("/proc/self")
-    status = (own / "status").read_bytes()
-    identity = re.findall(rb"^(?:Umask|Uid|Gid|Groups|Cpus_allowed):.*", status, re.MULTILINE)
-    namespaces = [os.path.realpath(own / "ns" / kind) for kind in ("mnt", "net")]
-    return inherited_variables(), identity, namespaces
+    return inherited_variables(), own_context()
 
 
 class Keeper:

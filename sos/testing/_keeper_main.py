@@ -26,10 +26,10 @@ from typing import Final
 
 from sos.host.imports import preload
 from sos.host.process.fork import fork_main
+from sos.host.process.running import child_pids
 from sos.testing._keeper import MESSAGE_BYTES_MAX
 from sos.testing._s3_proxy import S3Proxy
 from sos.tools.prove.links import LinkFault, Links
-from sos.tools.prove.processes import child_pids
 
 assert sys.platform == "linux"
 
@@ -37,9 +37,7 @@ _PRELOADED: Final = (
     "sos.cli.commands",
     "sos.config.loader",
     "sos.node.supervisor",
-    "sos.node.admin_main",
-    "sos.node.core_main",
-    "sos.node.gateway",
+    "sos.node.single_process",  # It imports the core, the gateway and the admin server.
 )
 _PR_SET_CHILD_SUBREAPER: Final = 36
 _PARENT_POLL_S: Final = 0.25

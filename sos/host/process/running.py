@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
@@ -22,6 +23,15 @@ class Program(NamedTuple):
             return Path(its_path) == our_path.resolve()
         except OSError:
             return False
+
+
+def own_context() -> object:
+    """Return the umask, user, groups, CPUs and namespaces that a child would inherit on Linux."""
+    own = Path("/proc/self")
+    status = (own / "status").read_bytes()
+    identity = re.findall(rb"^(?:Umask|Uid|Gid|Groups|Cpus_allowed):.*", status, re.MULTILINE)
+    namespaces = [os.path.realpath(own / "ns" / kind) for kind in ("mnt", "net")]
+    return identity, namespaces
 
 
 def running_programs(prefix: str) -> Iterator[Program]:
