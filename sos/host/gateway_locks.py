@@ -67,17 +67,16 @@ class GatewayLocks:
 
     def _lock(self, keys: Collection[bytes], *, is_locked: bool) -> bool:
         """Lock or unlock one byte per key. Return False if another gateway holds one of them."""
-        if sys.platform != "linux" or self._descriptor is None:
-            return True
-        kind = fcntl.F_WRLCK if is_locked else fcntl.F_UNLCK
-        for key in keys:
-            offset = int.from_bytes(hashlib.blake2b(key, digest_size=7).digest())
-            try:
-                fcntl.fcntl(
-                    self._descriptor,
-                    fcntl.F_OFD_SETLK,
-                    _FLOCK.pack(kind, os.SEEK_SET, offset, 1, 0),
-                )
-            except BlockingIOError:
-                return False
+        if sys.platform == "linux" and self._descriptor is not None:
+            kind = fcntl.F_WRLCK if is_locked else fcntl.F_UNLCK
+            for key in keys:
+                offset = int.from_bytes(hashlib.blake2b(key, digest_size=7).digest())
+                try:
+                    fcntl.fcntl(
+                        self._descriptor,
+                        fcntl.F_OFD_SETLK,
+                        _FLOCK.pack(kind, os.SEEK_SET, offset, 1, 0),
+                    )
+                except BlockingIOError:
+                    return False
         return True

@@ -18,9 +18,9 @@ _MEMORY_STATUS: Final = struct.Struct("=I4xQ48x")  # MEMORYSTATUSEX: dwLength, u
 
 def open_files_max() -> int:
     """The current descriptor limit. It is not cached, because it can change at run time."""
-    if sys.platform == "win32":
-        return _WINDOWS_FILES_MAX
-    return resource.getrlimit(resource.RLIMIT_NOFILE)[0]
+    if sys.platform != "win32":
+        return resource.getrlimit(resource.RLIMIT_NOFILE)[0]
+    return _WINDOWS_FILES_MAX
 
 
 def raise_open_files_limit() -> None:
@@ -34,10 +34,10 @@ def raise_open_files_limit() -> None:
 
 def address_space_max() -> int | None:
     """The bytes that ``ulimit -v`` allows, or None. Only Linux enforces this limit."""
-    if sys.platform != "linux":
-        return None
-    limit = resource.getrlimit(resource.RLIMIT_AS)[0]
-    return None if limit == resource.RLIM_INFINITY else limit
+    if sys.platform == "linux":
+        limit = resource.getrlimit(resource.RLIMIT_AS)[0]
+        return None if limit == resource.RLIM_INFINITY else limit
+    return None
 
 
 def physical_memory_bytes() -> int:

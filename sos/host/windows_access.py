@@ -48,7 +48,7 @@ def current_user() -> str:
     answer = (LPVOID * 32)()  # TOKEN_USER starts with a pointer to the SID, which follows it.
     size = DWORD(ctypes.sizeof(answer))
     check(_token(_CURRENT_PROCESS_TOKEN, _TOKEN_USER, answer, size, byref(size)))
-    return _sid_text(answer[0])
+    return _sid_text(LPVOID(answer[0]))
 
 
 def owner_of(target: str | os.PathLike[str] | int) -> str:

@@ -28,16 +28,18 @@ def load_key_pair(
     """Like ``load_cert_chain``, for PEM text. Raises: OSError, ValueError."""
     if sys.platform != "linux":
         load_through_disk(context, chain, key, password)
-        return
-    with (
-        open(new_memory_file("sos-pem"), "wb", 0) as chain_file,
-        open(new_memory_file("sos-pem"), "wb", 0) as key_file,
-    ):
-        chain_file.write(chain)
-        key_file.write(key)
-        context.load_cert_chain(
-            f"/proc/self/fd/{chain_file.fileno()}", f"/proc/self/fd/{key_file.fileno()}", password
-        )
+    else:
+        with (
+            open(new_memory_file("sos-pem"), "wb", 0) as chain_file,
+            open(new_memory_file("sos-pem"), "wb", 0) as key_file,
+        ):
+            chain_file.write(chain)
+            key_file.write(key)
+            context.load_cert_chain(
+                f"/proc/self/fd/{chain_file.fileno()}",
+                f"/proc/self/fd/{key_file.fileno()}",
+                password,
+            )
 
 
 def load_through_disk(

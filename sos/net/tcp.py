@@ -45,9 +45,9 @@ def has_unsent(sock: socket.socket) -> bool:
 
 def unread_bytes(sock: socket.socket) -> int:
     """How many bytes ``receive_into`` can take now."""
-    if sys.platform != "linux":
-        return 0
-    return int.from_bytes(fcntl.ioctl(sock.fileno(), termios.FIONREAD, bytes(4)), sys.byteorder)
+    if sys.platform == "linux":
+        return int.from_bytes(fcntl.ioctl(sock.fileno(), termios.FIONREAD, bytes(4)), sys.byteorder)
+    return 0
 
 
 def receive_into(sock: socket.socket, space: memoryview) -> int:

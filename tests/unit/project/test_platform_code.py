@@ -33,11 +33,11 @@ def _is_platform_name(dotted):
     return len({name in names_on(each, module) for each in ("linux", "darwin", "win32")}) > 1
 
 
-def _platform_code(tree, linux_only):
+def _platform_code(tree, linux_only, is_guard=False):
     """Yield the platform code in ``tree``. A test of the system may guard a Linux-only import."""
     for node in ast.iter_child_nodes(tree):
         match node:
-            case ast.Compare() if isinstance(tree, ast.If) and linux_only & {*imports_of(tree)}:
+            case ast.Attribute(ast.Name("sys"), "platform") if is_guard:
                 continue
             case ast.Import() | ast.ImportFrom():
                 yield from filter(_is_platform_name, imports_of(node))
@@ -53,7 +53,8 @@ def _platform_code(tree, linux_only):
                 yield "the C library"
             case ast.Constant(str(text)) if re.match(r"/(proc|sys)(/|$)", text):
                 yield text
-        yield from _platform_code(node, linux_only)
+        guards = isinstance(tree, ast.If) and node is tree.test and linux_only & {*imports_of(tree)}
+        yield from _platform_code(node, linux_only, is_guard or bool(guards))
 
 
 def test_platform_code_stays_in_host_and_net(modules):
