@@ -18,7 +18,6 @@ from sos.config.drive_paths import expand_paths
 from sos.config.model import Config
 from sos.config.rendering import describe
 from sos.host.imports import preload
-from sos.host.platform import require_linux
 from sos.host.terminal import use_utf8_output
 
 
@@ -226,11 +225,9 @@ def config_check(config_file: str | None, **flags: tuple[str, ...]) -> None:
     """Check the settings and print them as TOML, without secrets."""
     load = partial(_load, config_file, flags)
     if len(paths := expand_paths(flags["directories"])) > 1:
-        require_linux("a store of several drives")
-        from sos.node.drives.files import Inspector
-        from sos.node.drives.supervisor import check_drives
+        from sos.node.modes import check_drives
 
-        checked, _, _ = check_drives(paths, load, Inspector())
+        checked = check_drives(paths, load)
     else:
         checked = load(*paths)
     click.echo(describe(checked))

@@ -60,7 +60,7 @@ async def accept_tls(
         context,
         handshake,
         server_side=True,
-        ssl_handshake_timeout=HEADERS_S_MAX,
+        ssl_handshake_timeout=int(HEADERS_S_MAX),
         # The default would drop the unsent end of a slow download 30 s after ``close``.
         # The connection has its own deadline for a client that stops reading.
         ssl_shutdown_timeout=BODY_S_MAX,

@@ -35,3 +35,14 @@ def serve_drives(
 
         return supervisor.serve_drives(paths, load, port_flags)
     raise StartRefused(needs_supervisor("a store on several drives"))
+
+
+def check_drives(paths: Sequence[str], load: Callable[[str], Config]) -> Config:
+    """Check the drives as a start does, and return their settings. Raises: StartRefused."""
+    if sys.platform == "linux":
+        from sos.node.drives import supervisor
+        from sos.node.drives.files import Inspector
+
+        config, _, _ = supervisor.check_drives(paths, load, Inspector())
+        return config
+    raise StartRefused(needs_supervisor("a store on several drives"))

@@ -23,6 +23,7 @@ from sos.cluster.recovery.force_recover import listed_members, open_probed_catal
 from sos.config.master_key import MasterKeys
 from sos.config.model import Config
 from sos.host.disk import SystemDisk
+from sos.host.files import allocated_bytes
 from sos.host.volumes import volume_of
 from sos.net.binding import open_listener
 from sos.node.core.startup import check_formed_settings
@@ -85,7 +86,7 @@ def _check_catalog(config: Config, directory: DataDirectory, others: Sequence[st
         with store.view() as view:
             blob_bytes = view.counters().blob_bytes
     files = Path(directory.part("catalog")).rglob("*")
-    catalog_bytes = sum(file.stat().st_blocks * 512 for file in files)
+    catalog_bytes = sum(allocated_bytes(file.stat()) for file in files)
     pools = [volume_of(path).pool for path in others]
     rooms = [
         shutil.disk_usage(path).free // pools.count(pool) - catalog_bytes
