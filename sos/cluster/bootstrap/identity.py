@@ -12,6 +12,7 @@ import os
 import re
 from dataclasses import replace
 from operator import ne
+from shlex import quote
 from typing import Final
 
 from sos.base import failpoints
@@ -102,9 +103,9 @@ class DataDirectory:
         if found.is_copy:
             raise StartRefused(
                 f"{path} is a copy of another data directory, or was moved by a tool that copies. "
-                f"If no node ever ran on a newer state of it, run `sos rejoin {path} --moved`. "
-                f"Otherwise start the original, or run `sos rejoin {path}` to rebuild this node "
-                "as an empty member"
+                "If no node ever ran on a newer state of it, run "
+                f"`sos rejoin {quote(path)} --moved`. Otherwise start the original, or run "
+                f"`sos rejoin {quote(path)}` to rebuild this node as an empty member"
             )
         identity = found.identity
         if identity.name != name:
@@ -447,8 +448,8 @@ def left_behind_message(path: str) -> str:
     """Return the exit message of a node that a `sos recover` left out."""
     return (
         f"{path} stayed behind a `sos recover`, and its cluster goes on without it: if that "
-        f"command names this node, run it here too; otherwise `sos rejoin {path}` makes it an "
-        "empty member (if the recovery was a mistake, see "
+        f"command names this node, run it here too; otherwise `sos rejoin {quote(path)}` "
+        "makes it an empty member (if the recovery was a mistake, see "
         "`sos help undo-a-recovery`)"
     )
 

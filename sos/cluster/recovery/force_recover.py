@@ -18,6 +18,7 @@ from contextlib import closing, suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
+from shlex import quote
 from typing import Final
 
 from sos.base.advice import without_advice
@@ -338,7 +339,7 @@ def _own_directory(
     if found is None or not isinstance(found.identity.formation, Formed):
         raise StartRefused(f"{path} belongs to no cluster: nothing can be recovered from it")
     if found.is_copy and not may_be_copy:
-        raise StartRefused(f"{path} is a copy: see `sos rejoin {path} --moved`")
+        raise StartRefused(f"{path} is a copy: see `sos rejoin {quote(path)} --moved`")
     return DataDirectory(disk, path, found.identity), None
 
 

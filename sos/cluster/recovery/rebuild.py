@@ -15,6 +15,7 @@ docs/internals/recovery.md.
 from __future__ import annotations
 
 from collections.abc import Callable, Set
+from shlex import quote
 from typing import Final
 
 from sos.base import failpoints
@@ -77,7 +78,8 @@ def load_or_rebuild(
     # Only an interrupted recovery leaves a note beside this marker.
     if OnlyMember(disk, path).is_marked:
         raise StartRefused(
-            f"{why}; and `sos recover` was cut short: repeat `sos recover {path} --only {name}`"
+            f"{why}; and `sos recover` was cut short: "
+            f"repeat `sos recover {quote(path)} --only {name}`"
         )
     own = any_mark(disk, path) if directory is None else directory.identity.incarnation
     _refuse_repeated_rebuild(disk, path, clock.wall_ms(), why, incarnation=own)
@@ -117,7 +119,7 @@ def _refuse_repeated_rebuild(
             raise StartRefused(
                 f"{why}; and it came back as an empty member just before, because {aside.why}: "
                 f"check its disk; a start {_REBUILD_INTERVAL_S // 60} minutes after that tries "
-                f"again, and `sos rejoin {path}` does at once",
+                f"again, and `sos rejoin {quote(path)}` does at once",
                 exit_code=EXIT_DAMAGE,
             )
 
@@ -225,7 +227,7 @@ def rejoin_empty(
         if not _has_peers(path, disk, identity):
             raise StartRefused(
                 f"{path} is the only member of its cluster, so no other node could restore its "
-                f"data; if no newer copy of it ever ran, use `sos rejoin {path} --moved`"
+                f"data; if no newer copy of it ever ran, use `sos rejoin {quote(path)} --moved`"
             )
         other = None
         if _holds_promises(identity):
@@ -241,8 +243,9 @@ def rejoin_empty(
             raise StartRefused(
                 f"{path} belongs to one of two members, and {other} alone is no majority, so it "
                 f"could not be admitted again. If it is damaged, it may still have what {other} "
-                f"lacks: stop both, `sos recover {path} --only {name},{other}`; only if it is a "
-                f"backup, or nothing in it can be used: `sos recover DIR --only {other}` there. "
+                f"lacks: stop both, `sos recover {quote(path)} --only {name},{other}`; "
+                "only if it is a backup, or nothing in it can be used: "
+                f"`sos recover DIR --only {other}` there. "
                 f"Use `--force` if {other} serves without this node, because it was removed or "
                 "left out by a recovery"
             )
@@ -255,7 +258,7 @@ def rejoin_empty(
                 "rebuilt, and its data may be all that is left. Start the others first; if too "
                 "few of them are left: `sos recover` with this node among the survivors. Use "
                 "`--force` if they serve, and only this machine cannot reach them. If the "
-                f"directory was only moved: `sos rejoin {path} --moved`"
+                f"directory was only moved: `sos rejoin {quote(path)} --moved`"
             )
         _list_quarantine(disk, path)  # Fail now, before a new incarnation exists.
         renewed = DataDirectory.renew(
@@ -339,8 +342,8 @@ def _identity_or_none(disk: Disk, path: str, name: str | None) -> Identity | Non
         if name is not None:
             return None
         raise StartRefused(
-            f"{path} no longer records its node's name: run `sos rejoin {path} --name NAME` with "
-            "that name",
+            f"{path} no longer records its node's name: "
+            f"run `sos rejoin {quote(path)} --name NAME` with that name",
             exit_code=EXIT_DAMAGE,
         ) from error
     if name not in (None, identity.name):

@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 
 from sos.base.errors import StartRefused
+from sos.cluster.bootstrap.identity import left_behind_message
 from sos.cluster.disks.lock import DiskLock, is_locked
 from sos.config.blob_dirs import check_blob_dirs
 from sos.config.data_path import check_data_path
@@ -205,3 +206,7 @@ def test_native_path_is_accepted(home):
 def test_blob_directories_that_differ_in_case_are_distinct_only_on_linux(home):
     problems = check_blob_dirs([str(home / "disk"), str(home / "DISK")], str(home / "data"))
     assert len(problems) == (sys.platform != "linux")
+
+
+def test_advised_command_quotes_a_path_with_a_space(home):
+    assert f"`sos rejoin '{home}'`" in left_behind_message(str(home))
