@@ -158,9 +158,11 @@ def windows() -> Iterator[System]:
     shutil.rmtree(home / "lib", ignore_errors=True)
     wheels, packages = home / "wheels", home / "Lib" / "site-packages"
     _install_packages(wheels, packages, _lock_for(_WINDOWS_MARKERS), ("win_amd64",))
-    with tempfile.TemporaryDirectory(prefix="sos-wine-") as prefix:
+    # Windows' temporary files are below the user's name, which often has a space or an accent.
+    with tempfile.TemporaryDirectory(prefix="sos-wine é-") as prefix:
         environment = _inherited_environment() | {
             "WINEPREFIX": prefix,
+            "TMPDIR": prefix,  # for Python's files, and for the socket of Wine's server
             "WINEDEBUG": "-all",
             # Without these parts, Wine downloads neither Mono nor Gecko, and adds no menu entries.
             "WINEDLLOVERRIDES": "mscoree,mshtml,winemenubuilder.exe=",

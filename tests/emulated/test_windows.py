@@ -5,7 +5,9 @@ import shutil
 import socket
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
+from dataclasses import replace
 from itertools import count
+from pathlib import Path
 
 import pytest
 from botocore.exceptions import BotoCoreError
@@ -51,17 +53,23 @@ def test_waits(sos_s3):
 
 
 @pytest.fixture(scope="module")
-def windows(wheel, tmp_path_factory):
-    """A virtual environment, in which Windows' pip has resolved the wheel's dependencies."""
+def wine(tmp_path_factory):
+    """Windows' Python, without SOS."""
     home = tmp_path_factory.mktemp("windows") / FOLDER
     home.mkdir()
-    scripts = home / "venv" / "Scripts"
     with emulated("windows") as system:
-        installed = Installation(system, scripts / "python.exe", (scripts / "sos.exe",), home)
-        installed.run(system.python, "-m", "venv", "--without-pip", home / "venv")
-        pip = (system.python, "-m", "pip", "--python", installed.python, "--quiet")
-        installed.run(*pip, "install", "--no-compile", f"{system.path(wheel)}[testing]", "pytest")
-        yield installed
+        yield Installation(system, system.python, (), home)
+
+
+@pytest.fixture(scope="module")
+def windows(wine, wheel):
+    """A virtual environment, in which Windows' pip has resolved the wheel's dependencies."""
+    venv = wine.directory / "venv"
+    python = venv / "Scripts" / "python.exe"
+    wine.run(wine.python, "-m", "venv", "--without-pip", venv)
+    pip = (wine.python, "-m", "pip", "--python", python, "--quiet")
+    wine.run(*pip, "install", "--no-compile", f"{wine.system.path(wheel)}[testing]", "pytest")
+    return replace(wine, python=python, program=(python.with_name("sos.exe"),))
 
 
 @pytest.fixture(scope="module")
@@ -77,12 +85,11 @@ def s3(node):
 
 
 @pytest.fixture
-def temporary(windows, folder, monkeypatch):
-    """The directory for the temporary files of the test's commands."""
-    directory = folder / "temporary"
-    directory.mkdir()
-    monkeypatch.setitem(windows.system.environment, "TMPDIR", windows.system.path(directory))
-    return directory
+def temporary_files(wine):
+    """A function that returns the temporary files that SOS has made during the test."""
+    directory = Path(wine.system.environment["TMPDIR"])
+    earlier = set(directory.glob("sos-*"))
+    return lambda: set(directory.glob("sos-*")) - earlier
 
 
 def is_listening(port):
@@ -90,31 +97,31 @@ def is_listening(port):
         return probe.connect_ex(("127.0.0.1", port)) == 0
 
 
-def test_pytest_example_of_the_readme_passes(windows, folder, temporary):
+def test_pytest_example_of_the_readme_passes(windows, folder, temporary_files):
     [example] = [block.code for block in read_blocks("README.md") if "(sos_s3)" in block.code]
     (folder / "test_example.py").write_text(example + MORE_TESTS)
     output = windows.run(windows.python, "-m", "pytest", "-rs", "-Werror", folder)
     assert "platform win32" in output
     assert "2 passed, 1 skipped" in output
     assert "Linux" in output
-    assert not list(temporary.glob("sos-*"))
+    assert not temporary_files()
 
 
 @pytest.mark.parametrize("file", SELF_CONTAINED, ids=lambda file: file.stem)
-def test_self_contained_tests_pass(windows, folder, temporary, file):
+def test_self_contained_tests_pass(windows, folder, file):
     shutil.copy(file, folder)
     windows.run(windows.python, "-m", "pytest", "-q", folder / file.name)
 
 
-def test_killed_pytest_leaves_no_node_and_no_files(windows, folder, temporary):
+def test_killed_pytest_leaves_no_node_and_no_files(windows, folder, temporary_files):
     (folder / "test_waiting.py").write_text(WAITING_TEST)
     with windows.started(windows.python, "-m", "pytest", "-s", folder) as job:
         pid, port = job.wait_for_output(r"process (\d+) uses http://.*:(\d+)").groups()
         assert is_listening(int(port))
-        assert list(temporary.glob("sos-*"))
+        assert temporary_files()
         windows.run("taskkill", "/f", "/pid", pid)
         until(lambda: not is_listening(int(port)), "the node has ended", 60)
-        until(lambda: not list(temporary.glob("sos-*")), "the node's files are removed", 60)
+        until(lambda: not temporary_files(), "the node's files are removed", 60)
 
 
 def test_restart_after_ctrl_c_keeps_the_objects(windows, folder):
@@ -281,13 +288,13 @@ def test_directory_moves_between_the_systems(windows, linux, folder, creator):
     linux.sos("verify", folder)
 
 
-def test_demo_script_runs_in_a_fresh_checkout(windows, folder, temporary):
+def test_demo_script_runs_in_a_fresh_checkout(wine, folder, temporary_files):
     script = copy_checkout(folder / "checkout") / "scripts" / "demo.py"
     s3_port, admin_port = free_demo_ports()
     ports = (f"--s3-port={s3_port}", f"--admin-port={admin_port}")
-    with windows.started(windows.system.python, script, *ports) as job:
+    with wine.started(wine.python, script, *ports) as job:
         job.wait_for_output("every step passed")
         assert is_listening(s3_port)
         assert job.press_ctrl_c() == 0
     assert not is_listening(s3_port)
-    assert not list(temporary.glob("sos-*"))
+    assert not temporary_files()
