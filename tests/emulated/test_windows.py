@@ -12,6 +12,8 @@ from pathlib import Path
 import pytest
 from botocore.exceptions import BotoCoreError
 
+from sos.base.errors import EXIT_DAMAGE
+from sos.cli.commands import sos
 from sos.client import Client, ConditionFailed, IfAbsent, Move, Put
 from tests.emulated.installation import (
     FOLDER,
@@ -298,3 +300,79 @@ def test_demo_script_runs_in_a_fresh_checkout(wine, folder, temporary_files):
         assert job.press_ctrl_c() == 0
     assert not is_listening(s3_port)
     assert not temporary_files()
+
+
+def aws_variables(node):
+    key = node.root_key
+    return {"AWS_ACCESS_KEY_ID": key["access_key"], "AWS_SECRET_ACCESS_KEY": key["secret_key"]}
+
+
+def test_every_command_prints_its_help(windows):
+    script = (
+        "from sos.cli.commands import sos\n"
+        "for name in sos.list_commands(None):\n"
+        "    sos.main([name, '--help'], 'sos', standalone_mode=False)\n"
+    )
+    output = windows.run(windows.python, "-c", script)
+    assert re.findall(r"Usage: sos (\S+)", output) == sos.list_commands(None)
+
+
+def test_arguments_and_redirected_output_keep_their_characters(windows):
+    assert "'日本%OS%'" in windows.sos("日本%OS%", code=2)
+
+
+def test_backup_to_s3_takes_its_keys_from_a_program(windows, node, s3, folder):
+    node.fill("sent")
+    s3.create_bucket(Bucket="vault")
+    key = node.root_key
+    answer = {"Version": 1, "AccessKeyId": key["access_key"], "SecretAccessKey": key["secret_key"]}
+    (folder / "keys.py").write_text(f"import json; print(json.dumps({answer}))")
+    python, script, config = map(
+        windows.system.path, (windows.system.python, folder / "keys.py", folder / "config")
+    )
+    (folder / "config").write_text(f'[default]\ncredential_process = {python} "{script}"\n')
+    vault = ("s3://vault/a", "--endpoint", node.endpoint, "--data", node.data)
+    windows.sos("backup", "create", *vault, "--no-encryption", AWS_CONFIG_FILE=config)
+    windows.sos("restore", *vault, "--bucket", "sent", "--into", "back", **aws_variables(node))
+    assert node.read("back") == OBJECTS
+
+
+def test_backup_continues_after_ctrl_c_and_after_a_kill(windows, node, folder):
+    node.fill("slow")
+    create = ("backup", "create", "--no-encryption", "--data", node.data)
+    with windows.started(*windows.program, *create, folder, "--bytes-s=64KiB") as job:
+        job.wait_until(lambda: list(folder.glob("locks/*")), "the lock is taken")
+        assert job.press_ctrl_c() == 130
+    assert not list(folder.glob("locks/*"))
+    with windows.started(*windows.program, *create, folder, "--bytes-s=64KiB") as job:
+        job.wait_until(lambda: list(folder.glob("locks/*")), "the lock is taken")
+    assert "waiting" not in windows.sos(*create, folder).lower()
+    assert "cannot write Q:\\backups" in windows.sos(*create, "Q:\\backups", code=1)
+
+
+def test_bench_and_interrupted_prove_remove_their_buckets(windows, node, s3):
+    before, keys = s3.list_buckets()["Buckets"], aws_variables(node)
+    windows.sos("bench", node.endpoint, "--operation=mixed", "--seconds=1", "--rounds=1", **keys)
+    with windows.started(*windows.program, "prove", node.endpoint, "--rate=30", **keys) as job:
+        job.wait_until(lambda: len(s3.list_buckets()["Buckets"]) > len(before), "its bucket exists")
+        assert job.press_ctrl_c() == 130
+    assert "checking the history so far" in job.output
+    assert s3.list_buckets()["Buckets"] == before
+
+
+def test_compaction_removes_the_old_catalog(windows, node):
+    node.fill("compacted")
+    [old] = node.data.glob("catalog/*/data.mdb")
+    windows.sos("compact", "--data", node.data)
+    until(lambda: not old.exists(), "the old catalog is removed", 120)
+    assert node.read("compacted") == OBJECTS
+
+
+def test_truncated_catalog_is_refused_and_left_unchanged(windows, folder):
+    with windows.serving(folder) as node:
+        node.fill("cut")
+    [file] = folder.glob("catalog/*/data.mdb")
+    file.write_bytes(kept := file.read_bytes()[:8192])
+    refusal = windows.sos("serve", folder, *address_flags(node.s3_port), code=EXIT_DAMAGE)
+    assert "is damaged" in refusal
+    assert file.read_bytes() == kept

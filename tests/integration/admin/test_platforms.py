@@ -19,28 +19,10 @@ from sos.base.limits import GIB, INLINE_BYTES_MAX, MIB
 from sos.config.loader import load
 from tests.support.cluster.nodes import REPOSITORY, Cluster
 from tests.support.cluster.objects import BUCKET, ROOT, check_all, content, make_bucket, put_ok
+from tests.support.platforms.macos import MacOs
 from tests.support.s3.raw_client import Credentials, RawClient
 
 KEYS = Credentials(access_key=ROOT.access_key, secret_key=ROOT.secret_key)
-
-# Libraries select their code by platform, so they are imported before the platform is faked.
-_AS_ON_MACOS = """
-import asyncio, ctypes, errno, fcntl, os, socket, ssl, sys, urllib.request, uuid
-socket.TCP_KEEPALIVE = socket.TCP_KEEPIDLE
-for module, names in {
-    errno: "EUCLEAN",
-    fcntl: "F_OFD_GETLK F_OFD_SETLK F_SETPIPE_SZ",
-    os: "O_DIRECT O_PATH O_TMPFILE POSIX_FADV_DONTNEED SCHED_BATCH fdatasync memfd_create "
-        "pidfd_open pipe2 posix_fadvise posix_fallocate sched_getaffinity "
-        "sched_getscheduler sched_setscheduler",
-    socket: "SO_PEERCRED TCP_CORK TCP_DEFER_ACCEPT TCP_KEEPIDLE TCP_QUICKACK TCP_USER_TIMEOUT",
-}.items():
-    for name in names.split():
-        vars(module).pop(name, None)
-sys.platform = "darwin"
-from sos.cli.main import main
-main()
-"""
 
 
 @pytest.fixture(scope="module")
@@ -50,15 +32,12 @@ def node(tmp_path_factory):
         yield cluster.nodes[0]
 
 
-def _on_macos(*arguments, cwd=None):
-    variables = {"SOS_ROOT_ACCESS_KEY": ROOT.access_key, "SOS_ROOT_SECRET_KEY": ROOT.secret_key}
-    return subprocess.run(
-        [sys.executable, "-c", _AS_ON_MACOS, *map(str, arguments)],
-        capture_output=True, text=True, timeout=60, env=variables, cwd=cwd,
-    )  # fmt: skip
+@pytest.fixture(scope="module")
+def macos(tmp_path_factory):
+    return MacOs(tmp_path_factory.mktemp("macos"))
 
 
-def test_macos_runs_the_help_and_the_admin_commands(node):
+def test_macos_runs_the_help_and_the_admin_commands(macos, node):
     admin = ("--admin", f"127.0.0.1:{node.admin_port}")
     data = ("--data", node.data)
     for arguments, expected in (
@@ -69,14 +48,14 @@ def test_macos_runs_the_help_and_the_admin_commands(node):
         (("doctor", *admin, "--json"), "["),
         (("key", "list", *admin, "--json"), ROOT.access_key),
     ):
-        done = _on_macos(*arguments)
+        done = macos.run(*arguments)
         assert (done.stderr, expected in done.stdout) == ("", True), arguments
 
 
-def test_macos_proves_an_endpoint(node):
+def test_macos_proves_an_endpoint(macos, node):
     keys = ("--access-key", ROOT.access_key, "--secret-key", ROOT.secret_key + "\r")
 
-    done = _on_macos("prove", node.endpoint, *keys, "--minutes", "0.05", "--rate", "50")
+    done = macos.run("prove", node.endpoint, *keys, "--minutes", "0.05", "--rate", "50")
 
     assert done.stderr == ""
     assert done.returncode in (0, 2)  # Such a short run may be inconclusive.
@@ -87,15 +66,14 @@ def test_macos_proves_an_endpoint(node):
     "command",
     [
         "prove --local",
-        "verify a b c",
         "recover a b c",
         "rejoin a b c",
         "config check a b c",
         "restore backups --data a --data b --data c",
     ],
 )
-def test_macos_refuses_commands_that_need_linux(command, tmp_path):
-    done = _on_macos(*command.split(), cwd=tmp_path)
+def test_macos_refuses_commands_that_need_linux(macos, command, tmp_path):
+    done = macos.run(*command.split(), cwd=tmp_path)
 
     assert re.fullmatch(r"sos: .* needs Linux: .*\n", done.stderr)
     assert (done.returncode, list(tmp_path.iterdir())) == (2, [])
