@@ -28,7 +28,7 @@ from benchmarks.figures import CACHE, Figures, Options
 
 # Each of these names is a module with ``measure(figures, options)``.
 SCENARIOS = {
-    "startup": "time to the first S3 response, beside moto_server",
+    "startup": "time and CPU time to the first bucket, beside moto_server",
     "backup": "backup and import, beside rclone",
     "drive_restore": "a restore onto four drives beside an upload, and its memory as data grows",
     "imports": "an import's time beside the last release, and its memory as keys grow",
@@ -58,15 +58,15 @@ SCENARIOS = {
 }
 # The kinds of store that each scenario can compare.
 _STORE_KINDS = {
-    "stores": ("sos", "sos-no-tls", "commit", "minio", "garage", "seaweedfs"),
-    "idle": ("sos", "sos-no-tls", "commit", "minio"),
+    "stores": ("sos", "sos-no-tls", "sos-single-process", "commit", "minio", "garage", "seaweedfs"),
+    "idle": ("sos", "sos-no-tls", "sos-single-process", "commit", "minio"),
     "failover": ("sos", "sos-no-tls", "commit"),
     "fixtures": ("sos", "commit"),
     "listing": ("sos", "sos-no-tls", "commit", "minio", "garage", "seaweedfs"),
     "erasure": ("sos", "sos-no-tls", "commit", "minio"),
 }
 _STORES_HELP = "the loads of `sos bench` on each store (the default)"
-_STORE_CHOICES = "sos, sos-no-tls, commit:REVISION, minio, garage or seaweedfs"
+_STORE_CHOICES = "sos, sos-no-tls, sos-single-process, commit:REVISION, minio, garage or seaweedfs"
 
 
 def parse_arguments() -> argparse.Namespace:
@@ -118,6 +118,12 @@ def parse_arguments() -> argparse.Namespace:
     for scenario, store in product(arguments.only, arguments.stores):
         if store.partition(":")[0] not in _STORE_KINDS.get(scenario, ()):
             parser.error(f"the {scenario} scenario does not take --stores {store}")
+    if (
+        "stores" in arguments.only
+        and "sos-single-process" in arguments.stores
+        and arguments.nodes > 1
+    ):
+        parser.error("--stores sos-single-process needs --nodes 1")
     if "erasure" not in arguments.only and (arguments.layouts or arguments.loads):
         parser.error("--layouts and --loads need the erasure scenario")
     has_drives = not arguments.layouts or any("drives" in name for name in arguments.layouts)

@@ -11,6 +11,7 @@ import os
 import time
 from collections.abc import Sequence
 from contextlib import closing
+from dataclasses import replace
 from typing import Final
 
 import uvloop
@@ -30,9 +31,11 @@ _PAUSES: Final = 2  # For each method in each round.
 
 
 def measure(figures: Figures, options: Options) -> None:
+    kinds = options.stores or ("sos", "sos-single-process", "minio")
+    with_drives = replace(options, stores=[kind for kind in kinds if kind != "sos-single-process"])
     with (
-        lineup.running(figures, options, Layout(1, 4, Scheme(2, 1))) as on_drives,
-        lineup.running(figures, options, Layout(1)) as single,
+        lineup.running(figures, with_drives, Layout(1, 4, Scheme(2, 1)), ()) as on_drives,
+        lineup.running(figures, options, Layout(1), kinds) as single,
     ):
         uvloop.run(_measure(figures, options, [*single, *on_drives]))
 

@@ -86,6 +86,8 @@ async def start_sos(store: LocalStore, kind: str) -> None:
     }
     if kind == "sos-no-tls":
         variables["SOS_NODE_TLS"] = "off"
+    if kind == "sos-single-process":
+        variables["SOS_SINGLE_PROCESS"] = "true"
     if store.layout.has_master_key:
         variables["SOS_MASTER_KEY"] = secrets.token_hex(32)
     store.admin_ports = store.take_ports()

@@ -26,6 +26,7 @@ from sos.tools.prove.processes import free_ports
 _NAMES: Final = {
     "sos": "SOS",
     "sos-no-tls": "SOS without node TLS",
+    "sos-single-process": "SOS in one process",
     "minio": "MinIO",
     "garage": "Garage",
     "seaweedfs": "SeaweedFS",
@@ -87,6 +88,9 @@ def running(
     figures: Figures, options: Options, layout: Layout, default: Sequence[str] = ("sos", "minio")
 ) -> Iterator[list[LocalStore]]:
     """Yield the stores that started. A failed request ends the block, and becomes a problem."""
+    if not (options.stores or default):
+        yield []
+        return
     with created(options.stores or default, options.directory, layout) as stores:
         left_out = uvloop.run(start_all(stores, options.peers_directory))
         figures.problems += [

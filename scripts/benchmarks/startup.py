@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import os
 import socket
 import subprocess
 import sys
@@ -13,20 +14,24 @@ from pathlib import Path
 
 from _environment import fail, say
 
+from benchmarks import usage
 from benchmarks.figures import Figures, Options
 from sos.testing import Cluster
 from sos.testing._clients import new_client
 from sos.testing._keeper import _close_spare
 from sos.tools.prove.processes import reserve_ports
 
-MOTO = "first S3 response: moto_server"
-ONE_NODE = "first S3 response: Cluster(nodes=1)"
-THREE_NODES = "first S3 response: Cluster(nodes=3)"
+MOTO = "first bucket: moto_server"
+ONE_NODE = "first bucket: Cluster(nodes=1)"
+THREE_NODES = "first bucket: Cluster(nodes=3)"
 _READY_S = 60.0
 
 
 def measure(figures: Figures, options: Options) -> None:
-    """Alternate the three servers. Each sample ends with the response to a boto3 ListBuckets."""
+    """Alternate the three servers. Each sample ends with the response to a boto3 CreateBucket.
+
+    The CPU time is that of this process, which is the client, and of all its descendants.
+    """
     servers: dict[str, Callable[[], contextlib.AbstractContextManager[object]]] = {
         MOTO: partial(_moto, _install_moto(options.directory / "moto")),
         ONE_NODE: partial(_sos, 1),
@@ -35,10 +40,17 @@ def measure(figures: Figures, options: Options) -> None:
     for run in range(options.runs + 1):
         for name, server in servers.items():
             _close_spare()  # Like moto, each cluster starts without a prepared process.
-            start = time.perf_counter()
+            cpu_s, start = _cpu_s(), time.perf_counter()
             with server():
                 if run:  # The first run fills the bytecode and page caches, and loads boto3.
                     figures.add(name, time.perf_counter() - start, "s")
+                    figures.add(f"{name}, CPU time", _cpu_s() - cpu_s, "s")
+
+
+def _cpu_s() -> float:
+    own_s = time.process_time()  # Read first, to leave out the search for descendants.
+    own, *descendants = usage.process_tree(os.getpid())
+    return own_s + usage.cpu_s(descendants) + usage.reaped_cpu_s([own, *descendants])
 
 
 def _install_moto(environment: Path) -> Path:
@@ -57,7 +69,7 @@ def _install_moto(environment: Path) -> Path:
 @contextlib.contextmanager
 def _sos(nodes: int) -> Iterator[None]:
     with Cluster(nodes=nodes) as cluster:
-        cluster.client().list_buckets()
+        cluster.client().create_bucket(Bucket="first")
         yield
 
 
@@ -81,7 +93,7 @@ def _moto(program: Path) -> Iterator[None]:
                     fail("moto_server did not start")
                 time.sleep(0.01)
             with contextlib.closing(s3):
-                s3.list_buckets()
+                s3.create_bucket(Bucket="first")
                 yield
         finally:
             process.kill()

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import os
 import time
 from collections import Counter
 from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import Path
 
-from sos.tools.prove.processes import child_pids
+from sos.host.process.running import child_pids
 
 
 def process_tree(pid: int) -> list[int]:
@@ -23,6 +24,13 @@ def cpu_s(pids: Iterable[int]) -> float:
         with suppress(OSError):
             total_s += time.clock_gettime(~pid << 3 | 2)  # The id of clock_getcpuclockid(3).
     return total_s
+
+
+def reaped_cpu_s(pids: Iterable[int]) -> float:
+    """Return the CPU seconds of the children that the processes have waited for."""
+    rows = (line.rpartition(")")[2].split() for pid in pids for line in _proc_lines(pid, "stat"))
+    # These are cutime and cstime of proc_pid_stat(5).
+    return sum(int(row[13]) + int(row[14]) for row in rows) / os.sysconf("SC_CLK_TCK")
 
 
 def written_bytes(pids: Iterable[int]) -> int:
