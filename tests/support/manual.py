@@ -12,7 +12,7 @@ ROOT = Path(__file__).parents[2]
 FIRST_PAGES = ("README.md", "docs/guides/quick-start.md", "docs/guides/clients.md")
 # A block in any other language, or in none, counts as shell code, so that none is overlooked.
 _OTHER_LANGUAGES = {
-    *("diff", "haproxy", "hcl", "ini", "json", "mermaid", "nginx"),
+    *("diff", "haproxy", "hcl", "ini", "java", "json", "mermaid", "nginx"),
     *("python", "sql", "text", "toml", "xml", "yaml"),
 }
 _FENCED = re.compile(

@@ -251,14 +251,19 @@ def detach(client: Client, kind: Kind, name: str, policies: tuple[str, ...]) -> 
 @_templates.command("set-access")
 @pass_client
 @access_options
+@click.option("--all-buckets", is_flag=True, help="Grant --access to every bucket of the account.")
 @name_argument
-def set_access(client: Client, kind: Kind, access: JsonObject, name: str) -> None:
+def set_access(
+    client: Client, kind: Kind, access: JsonObject, all_buckets: bool, name: str
+) -> None:
     """Replace what --access grants the {kind} NAME. Its other policies stay.
 
     Example: `sos {kind} set-access reports --bucket photos --access read`
     """
     if not access:
         raise click.UsageError("give --access read or --access write")
+    if all_buckets == bool(access["Buckets"]):  # A forgotten --bucket must not widen the access.
+        raise click.UsageError("give either --bucket or --all-buckets")
     client.run_all([kind.action("Put{}Access", name, **access)])
     client.report_change(f"stored inline policy bucket-access of {kind} {name}")
 

@@ -5,7 +5,7 @@ import pytest
 from tests.integration.identity.test_commands import credentials
 from tests.support.cluster.identity import policy
 from tests.support.cluster.nodes import Cluster
-from tests.support.cluster.operator import error_code
+from tests.support.cluster.operator import error_code, run
 from tests.support.console_client import ConsoleClient
 
 
@@ -76,7 +76,9 @@ def test_prefix_limits_a_user_and_set_access_replaces_it(sos, node, s3, connect,
     assert f"list, read, write, delete in {name}/in/*\n" in sos("user list")
     [row] = ConsoleClient(node).sign_in(**pair).api("GET", "buckets").json["buckets"]
     assert row["prefixes"] == ["in/"]
-    sos(f"user set-access {name} --access read")
+    assert run(node, "user", "set-access", name, "--access", "read").exit_code
+    assert error_code(app.list_objects_v2, Bucket=name) == "AccessDenied"
+    sos(f"user set-access {name} --access read --all-buckets")
     assert error_code(app.put_object, Bucket=name, Key="in/a") == "AccessDenied"
     assert app.list_buckets()["Buckets"]
 
