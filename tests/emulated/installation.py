@@ -119,14 +119,18 @@ class Node:
         return {name.lower(): value for name, value in re.findall(r"SOS_ROOT_(\w+)=(\S+)", text)}
 
     def is_ready(self):
+        # The admin port loads its server on first use. Emulated, that can outlast a command's wait.
+        return self._is_ok(self.s3_port, "/_sos/readyz") and self._is_ok(self.admin_port, "/readyz")
+
+    def _is_ok(self, port, path):
         if self.authority:
             context = ssl.create_default_context(cafile=self.authority)
-            connection = HTTPSConnection(self.host, self.s3_port, timeout=10, context=context)
+            connection = HTTPSConnection(self.host, port, timeout=10, context=context)
         else:
-            connection = HTTPConnection(self.host, self.s3_port, timeout=10)
+            connection = HTTPConnection(self.host, port, timeout=10)
         with closing(connection):
-            connection.request("GET", "/_sos/readyz")
-            return connection.getresponse().status == 200 and (self.data / "root-keys").exists()
+            connection.request("GET", path)
+            return connection.getresponse().status == 200
 
     def client(self, key=None):
         key = key or self.root_key
@@ -185,7 +189,7 @@ class Installation:
 
     def run(self, *words, code=0, **variables):
         with self.started(*words, **variables) as job:
-            assert job.wait() == code
+            assert job.wait() == code, job.output
         return job.output
 
     def sos(self, *words, **options):

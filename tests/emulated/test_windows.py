@@ -161,7 +161,7 @@ def test_second_start_is_refused(windows, node):
     node.fill("first")
     (port,) = free_ports(1, in_a_row=4)
     refusal = windows.sos("serve", node.data, *address_flags(port), code=2)
-    assert "is in use by a running node" in refusal
+    assert "is in use by another process" in refusal
     assert node.read("first") == OBJECTS
 
 
