@@ -1,7 +1,8 @@
 # Short names for what scripts/ does; every one makes its own environment first.
 PARTS = lint type docs unit property sim crash compat integration console hostile prove chaos mutants
-LOCK = .venv-scripts/bin/pip-compile --quiet --upgrade --generate-hashes --strip-extras --all-build-deps --allow-unsafe --no-header \
-	--no-emit-find-links --no-emit-index-url --no-emit-trusted-host
+# One lock serves all systems. It includes setuptools, which builds SOS.
+LOCK = echo setuptools | uv pip compile --quiet --upgrade --universal --python-version 3.11 \
+	--generate-hashes --no-header -
 .PHONY: help check full all demo bench lock $(PARTS)
 
 help:
@@ -10,7 +11,7 @@ help:
 	@echo "make all           every test"
 	@echo "make demo          three nodes on this machine"
 	@echo "make bench         SOS beside the other stores that are installed"
-	@echo "make lock          newest versions of all packages into the lock files (after make lint)"
+	@echo "make lock          newest versions of all packages into the lock files (needs uv)"
 	@echo "make PART          one part: $(PARTS)"
 
 check:

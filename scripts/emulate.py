@@ -100,13 +100,16 @@ def _lock_for(markers: dict[str, str]) -> str:
     """Return another system's lock file. pip would evaluate the markers for this machine."""
     from packaging.markers import Marker
 
-    development = _LOCK_ENTRY.finditer(LOCKS["dev"].read_text())
-    entries = {one["name"]: one for one in development if one["name"] in _TEST_PACKAGES}
-    entries |= {one["name"]: one for one in _LOCK_ENTRY.finditer(LOCKS["run"].read_text())}
+    def locked(kind: str) -> list[re.Match[str]]:
+        found = _LOCK_ENTRY.finditer(LOCKS[kind].read_text())
+        return [one for one in found if not one["marker"] or Marker(one["marker"]).evaluate(system)]
+
+    system = markers | {"python_version": "3.11", "python_full_version": "3.11.0"}
+    entries = {one["name"]: one for one in locked("dev") if one["name"] in _TEST_PACKAGES}
+    entries |= {one["name"]: one for one in locked("run")}
     return "".join(
         f"{name}=={entry['version']} \\\n{entry['hashes']}"
         for name, entry in sorted(entries.items())
-        if not entry["marker"] or Marker(entry["marker"]).evaluate(markers)
     )
 
 
