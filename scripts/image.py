@@ -13,6 +13,7 @@ import argparse
 import os
 import shlex
 import shutil
+import signal
 import subprocess
 import sys
 from pathlib import Path
@@ -23,20 +24,44 @@ _CACHE = ROOT / "build" / "image"
 _BASE = "localhost/sos-base"
 _CHECKS = ("tests/integration/admin/image_checks.py", "tests/integration/minio/image_checks.py")
 PROGRAMS = ("buildah", "podman", "runc", "mmdebstrap")
+TARGETS = {"sos": "node", "sos-minio": "minio"}  # each image's stage in the Dockerfile
+NEEDS = f"root on Linux, and `apt-get install {' '.join(PROGRAMS)}`"
 # Podman limits the length of the run root's path.
 _STORAGE = (f"--root={_CACHE / 'storage'}", "--runroot=/run/sos-image", "--cgroup-manager=cgroupfs")
-_PODMAN = ("podman", *_STORAGE, "--runtime=runc", "--events-backend=none")
+PODMAN = ("podman", *_STORAGE, "--runtime=runc", "--events-backend=none")
 # During the build, pip trusts the same authorities as this machine, which may use a mirror.
 _AUTHORITIES = "/run/authorities.crt"
 
 
+def can_build() -> bool:
+    return sys.platform == "linux" and os.geteuid() == 0 and all(map(shutil.which, PROGRAMS))
+
+
+def call(*command: str | Path, **variables: str) -> int:
+    """Run a program in the checkout, and return its exit code.
+
+    After Ctrl-C, the program gets the time to remove its containers and mounts.
+    """
+    environment = os.environ | variables
+    with subprocess.Popen(
+        command, cwd=ROOT, env=environment, stdin=subprocess.DEVNULL, start_new_session=True
+    ) as process:
+        try:
+            return process.wait()
+        except (KeyboardInterrupt, SystemExit):
+            if process.poll() is None:
+                os.killpg(process.pid, signal.SIGINT)
+                process.wait()
+            raise
+
+
 def _run(*command: str | Path) -> None:
-    if subprocess.run(command, cwd=ROOT).returncode != 0:
+    if call(*command) != 0:
         fail(f"{command[0]} failed; see its output above")
 
 
 def _make_base() -> None:
-    if subprocess.run([*_PODMAN, "image", "exists", _BASE]).returncode == 0:
+    if subprocess.run([*PODMAN, "image", "exists", _BASE]).returncode == 0:
         return
     archive = _CACHE / "debian.tar"
     if not archive.exists():
@@ -44,10 +69,10 @@ def _make_base() -> None:
         partial = _CACHE / "partial.tar"
         _run("mmdebstrap", "--variant=apt", "--dpkgopt=force-unsafe-io", "bookworm", partial)
         partial.rename(archive)
-    _run(*_PODMAN, "import", f"--change=ENV=PIP_CERT={_AUTHORITIES}", archive, _BASE)
+    _run(*PODMAN, "import", f"--change=ENV=PIP_CERT={_AUTHORITIES}", archive, _BASE)
 
 
-def _build(*options: str) -> None:
+def _build(base: str, *options: str) -> None:
     _run(
         "buildah",
         *_STORAGE,
@@ -56,7 +81,7 @@ def _build(*options: str) -> None:
         "--format=docker",  # The OCI format has no health check.
         "--pull-never",
         "--isolation=chroot",
-        f"--build-arg=BASE={_BASE}",
+        f"--build-arg=BASE={base}",
         f"--volume=/etc/ssl/certs/ca-certificates.crt:{_AUTHORITIES}:ro",
         *options,
         ".",
@@ -67,20 +92,28 @@ def main() -> int:
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
-    parser.add_argument("--no-build", action="store_true", help="test the last images again")
+    source = parser.add_mutually_exclusive_group()
+    source.add_argument("--no-build", action="store_true", help="test the last images again")
+    source.add_argument("--base", metavar="IMAGE", help="pull this base image from its registry")
     options, pytest_arguments = parser.parse_known_args()
-    if os.geteuid() != 0 or not all(map(shutil.which, PROGRAMS)):
-        fail(f"this needs root, and `apt-get install {' '.join(PROGRAMS)}`")
+    if not can_build():
+        fail(f"this needs {NEEDS}")
     run_inside("dev")
     if not options.no_build:
         _CACHE.mkdir(parents=True, exist_ok=True)
-        _make_base()
-        _build("--tag=localhost/sos")
-        _build("--tag=localhost/sos-minio", "--target=minio")
-    pytest = [sys.executable, "-m", "pytest", *_CHECKS]
-    environment = {**os.environ, "PODMAN": shlex.join(_PODMAN)}
-    return subprocess.run([*pytest, *pytest_arguments], cwd=ROOT, env=environment).returncode
+        if options.base:
+            _run(*PODMAN, "pull", options.base)
+        else:
+            _make_base()
+        for name, target in TARGETS.items():
+            _build(options.base or _BASE, f"--tag=localhost/{name}", f"--target={target}")
+    pytest = (sys.executable, "-m", "pytest", *_CHECKS)
+    return call(*pytest, *pytest_arguments, PODMAN=shlex.join(PODMAN))
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    try:
+        sys.exit(main())
+    except KeyboardInterrupt:
+        say("stopped")
+        sys.exit(130)

@@ -1,10 +1,12 @@
-# Runs all tests in six shards, and builds the wheel and the image. Nothing is published.
+# Runs all tests on Linux and the portable ones on macOS and Windows, and builds the packages and
+# the image. Nothing is published.
 name: CI
 
 on:
   push:
     branches: [main]
   pull_request:
+  workflow_call: # from release.yml
 
 permissions:
   contents: read
@@ -45,20 +47,33 @@ jobs:
           init-shell: none
       - run: .ci/run --all --shard ${{ matrix.shard }}/6
 
-  wheel:
-    runs-on: ubuntu-24.04
-    timeout-minutes: 10
+  portable:
+    runs-on: ${{ matrix.system }}
+    timeout-minutes: 45
+    strategy:
+      fail-fast: false
+      matrix:
+        system: [macos-15, windows-2025]
     steps:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
-      - name: Build and install the wheel
-        run: |
-          python3 -m venv .venv
-          .venv/bin/pip install --require-hashes -r requirements.lock
-          .venv/bin/pip wheel --no-deps --no-build-isolation --wheel-dir dist .
-          .venv/bin/pip install --no-index dist/*.whl
-          .venv/bin/sos --version
+      - uses: actions/setup-python@v5
+        with:
+          python-version: "3.11"
+      - run: python scripts/check.py
+
+  packages:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 20
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
+      - run: python3 scripts/release.py --strict python chart
 
   image:
     runs-on: ubuntu-24.04

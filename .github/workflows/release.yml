@@ -1,0 +1,107 @@
+# A tag such as v1.2.3 builds, tests and publishes a release. See docs/contributing/releasing.md.
+# The jobs that may publish run no code of the repository. They upload the files that were tested.
+name: Release
+
+on:
+  push:
+    tags: ["v[0-9]*"]
+
+permissions:
+  contents: read
+
+jobs:
+  packages:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 20
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
+      - run: >-
+          python3 scripts/release.py --strict --tag "$GITHUB_REF_NAME"
+          --image-repository "ghcr.io/${GITHUB_REPOSITORY_OWNER,,}/sos" python chart
+      - uses: actions/upload-artifact@v4
+        with:
+          name: packages
+          path: dist
+          if-no-files-found: error
+
+  images:
+    needs: packages
+    runs-on: ${{ matrix.system }}
+    timeout-minutes: 45
+    strategy:
+      matrix:
+        system: [ubuntu-24.04, ubuntu-24.04-arm]
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - name: Install the tools
+        run: |
+          sudo apt-get update
+          sudo apt-get install --yes buildah mmdebstrap podman python3-venv runc
+      - run: >-
+          sudo python3 scripts/release.py --strict --tag "$GITHUB_REF_NAME"
+          --base docker.io/library/debian:12-slim images
+      - uses: actions/upload-artifact@v4
+        with:
+          name: images-${{ matrix.system }}
+          path: dist
+          if-no-files-found: error
+
+  checks:
+    needs: packages
+    uses: ./.github/workflows/ci.yml
+
+  publish-containers:
+    needs: [packages, images, checks]
+    runs-on: ubuntu-24.04
+    timeout-minutes: 20
+    environment: release
+    permissions:
+      packages: write
+    steps:
+      - uses: actions/download-artifact@v4
+        with:
+          path: dist
+          merge-multiple: true
+      - name: Log in
+        env:
+          TOKEN: ${{ github.token }}
+        run: |
+          podman login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<<"$TOKEN"
+          helm registry login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<<"$TOKEN"
+      - name: Push the images and the chart
+        run: |
+          version=${GITHUB_REF_NAME#v}
+          registry=ghcr.io/${GITHUB_REPOSITORY_OWNER,,}
+          for name in sos sos-minio; do
+            podman manifest create "$name"
+            for architecture in amd64 arm64; do
+              podman manifest add "$name" "docker-archive:dist/images/$name-$version-$architecture.tar"
+            done
+            # The OCI format has no health check.
+            podman manifest push --all --format v2s2 "$name" "docker://$registry/$name:$version"
+          done
+          helm push "dist/chart/sos-$version.tgz" "oci://$registry/charts"
+
+  # PyPI comes last, because it never accepts a second upload of a version.
+  publish-python:
+    needs: publish-containers
+    runs-on: ubuntu-24.04
+    timeout-minutes: 10
+    environment: release
+    permissions:
+      id-token: write # for trusted publishing, which needs no stored secret
+    steps:
+      - uses: actions/download-artifact@v4
+        with:
+          name: packages
+          path: dist
+      - uses: pypa/gh-action-pypi-publish@release/v1
+        with:
+          packages-dir: dist/python
