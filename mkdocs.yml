@@ -60,6 +60,7 @@ nav:
       - Measuring a store with sos bench: guides/bench.md
   - Operating:
       - Containers: operating/containers.md
+      - macOS, Windows and ARM: operating/platforms.md
       - Deploying: operating/deploying.md
       - Helm chart: operating/helm.md
       - Sizing: operating/sizing.md
@@ -123,3 +124,4 @@ nav:
       - contributing/testing.md
       - contributing/changing.md
       - contributing/promises.md
+      - contributing/releasing.md
