@@ -49,7 +49,8 @@ CLUSTER_KEY: Final = "test-cluster-key-0123456789"
 MASTER_KEY: Final = bytes(range(100, 132)).hex()  # A node has it only if a test passes it.
 ROOT_ACCESS_KEY: Final = "SOSTESTROOTKEY"
 ROOT_SECRET_KEY: Final = "test-root-secret-key-0123456789"
-READY_S: Final = 40.0  # Up to eight test runs may share two cores.
+# Up to eight test runs may share two cores. Outside Linux, each start also imports the server.
+READY_S: Final = 40.0 if can_supervise() else 150.0
 # Tests inject disk faults into the same node many times a minute, so these delays are short.
 _TEST_MODE: Final = {
     "SOS_TEST_MODE": "1",
