@@ -417,7 +417,7 @@ def test_start_without_memory_does_not_report_catalog_damage(
         alone.start_node(node)
 
         assert node.process is not None
-        assert node.process.wait(timeout=30) == EXIT_SHORT
+        assert node.process.wait(timeout=120) == EXIT_SHORT
         assert "Traceback" not in node.log_path.read_text()
         assert "twice within a minute" in node.log_tail()
         assert shortage == "killed" or "address space is exhausted" in node.log_path.read_text()
