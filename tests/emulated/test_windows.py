@@ -360,10 +360,14 @@ def test_bench_and_interrupted_prove_remove_their_buckets(windows, node, s3):
     assert s3.list_buckets()["Buckets"] == before
 
 
-def test_compaction_removes_the_old_catalog(windows, node):
+def test_compaction_removes_the_old_catalog(windows, node, s3):
     node.fill("compacted")
+    deleted = [{"Key": str(number)} for number in range(1000)]
+    for key in deleted:
+        s3.put_object(Bucket="compacted", Body=OBJECTS["large"][:16_000], **key)
+    s3.delete_objects(Bucket="compacted", Delete={"Objects": deleted})
     [old] = node.data.glob("catalog/*/data.mdb")
-    windows.sos("compact", "--data", node.data)
+    assert "little to free" not in windows.sos("compact", "--data", node.data)
     until(lambda: not old.exists(), "the old catalog is removed", 120)
     assert node.read("compacted") == OBJECTS
 
