@@ -1,4 +1,4 @@
-"""Lets users manage their own access keys. Pure.
+"""Lets users manage their own access keys.
 
 A change needs an Allow of its IAM action, because a new key outlives the one that created it. In
 MinIO mode it needs none, as with ``mc admin accesskey``. A Deny of either API's action applies.
