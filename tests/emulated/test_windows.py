@@ -94,6 +94,12 @@ def temporary_files(wine):
     return lambda: set(directory.glob("sos-*")) - earlier
 
 
+def pytest_in(windows, folder):
+    """Return the command for the tests in ``folder``. pytest then ignores the folder's parents."""
+    (folder / "pytest.ini").touch()
+    return windows.python, "-m", "pytest"
+
+
 def is_listening(port):
     with socket.socket() as probe:
         return probe.connect_ex(("127.0.0.1", port)) == 0
@@ -102,7 +108,7 @@ def is_listening(port):
 def test_pytest_example_of_the_readme_passes(windows, folder, temporary_files):
     [example] = [block.code for block in read_blocks("README.md") if "(sos_s3)" in block.code]
     (folder / "test_example.py").write_text(example + MORE_TESTS)
-    output = windows.run(windows.python, "-m", "pytest", "-rs", "-Werror", folder)
+    output = windows.run(*pytest_in(windows, folder), "-rs", "-Werror", folder)
     assert "platform win32" in output
     assert "2 passed, 1 skipped" in output
     assert "Linux" in output
@@ -112,12 +118,12 @@ def test_pytest_example_of_the_readme_passes(windows, folder, temporary_files):
 @pytest.mark.parametrize("file", SELF_CONTAINED, ids=lambda file: file.stem)
 def test_self_contained_tests_pass(windows, folder, file):
     shutil.copy(file, folder)
-    windows.run(windows.python, "-m", "pytest", "-q", folder / file.name)
+    windows.run(*pytest_in(windows, folder), "-q", folder / file.name)
 
 
 def test_killed_pytest_leaves_no_node_and_no_files(windows, folder, temporary_files):
     (folder / "test_waiting.py").write_text(WAITING_TEST)
-    with windows.started(windows.python, "-m", "pytest", "-s", folder) as job:
+    with windows.started(*pytest_in(windows, folder), "-s", folder) as job:
         pid, port = job.wait_for_output(r"process (\d+) uses http://.*:(\d+)").groups()
         assert is_listening(int(port))
         assert temporary_files()
