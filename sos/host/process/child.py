@@ -15,7 +15,10 @@ import signal
 import sys
 import threading
 import time
+from contextlib import suppress
 from typing import Final
+
+import sos
 
 _PR_SET_PDEATHSIG: Final = 1
 _SYNCHRONIZE: Final = 0x0010_0000
@@ -56,13 +59,21 @@ def _exit_after(parent: int) -> None:
 
 def child_command(module: str, *arguments: str) -> list[str]:
     """The command line that runs ``module`` as a child of this process."""
-    return [sys.executable, "-m", "sos.host.process.child", str(os.getpid()), module, *arguments]
+    return [*_interpreter(), "-m", "sos.host.process.child", str(os.getpid()), module, *arguments]
 
 
 def successor_command(module: str, *arguments: str) -> list[str]:
     """The command line that runs ``module`` in place of this process, tied to the same parent."""
     tie = ["sos.host.process.child", str(_parents[-1])] if _parents else []
-    return [sys.executable, "-m", *tie, module, *arguments]
+    return [*_interpreter(), "-m", *tie, module, *arguments]
+
+
+def _interpreter() -> list[str]:
+    """Keep files in the working directory from shadowing modules, unless SOS itself is there."""
+    with suppress(OSError):
+        if os.path.samefile(os.curdir, os.path.dirname(sos.__path__[0])):
+            return [sys.executable]
+    return [sys.executable, "-P"]
 
 
 def main() -> None:

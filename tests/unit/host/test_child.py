@@ -9,6 +9,9 @@ import sys
 import time
 from pathlib import Path
 
+import pytest
+
+from sos.host.process.child import child_command, successor_command
 from tests.support.cluster.nodes import is_alive
 from tests.support.cluster.objects import until
 
@@ -85,3 +88,20 @@ def test_orphaned_child_does_not_run() -> None:
         check=False,
     )
     assert (done.returncode, done.stderr) == (71, b"")
+
+
+@pytest.mark.parametrize("command", [child_command, successor_command])
+def test_child_imports_nothing_from_the_working_directory(command, tmp_path, monkeypatch) -> None:
+    for name in ("secrets.py", "sos.py"):
+        (tmp_path / name).write_text("raise SystemExit('a file of the user ran')")
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("PYTHONPATH", str(REPOSITORY))
+    monkeypatch.setattr("sos.host.process.child._parents", [])
+    done = subprocess.run(command("secrets"), capture_output=True, check=False)
+    assert (done.returncode, done.stderr) == (0, b"")
+
+
+def test_child_finds_a_checkout_that_is_not_installed(monkeypatch) -> None:
+    monkeypatch.chdir(REPOSITORY)
+    python, *arguments = child_command("secrets")
+    subprocess.run([python, "-S", "-E", *arguments], check=True)
