@@ -11,7 +11,6 @@ import socket
 import ssl
 import time
 from collections.abc import Callable
-from contextlib import suppress
 from typing import Final
 
 from sos.net.tcp import defer_accept
@@ -21,7 +20,7 @@ HTTPS_FIELD: Final = "needs_https"
 TLS_FIRST_BYTE: Final = b"\x16"  # the content type of a handshake record (RFC 8446 section 5.1)
 REQUEST_BYTES_MAX: Final = 64 * 1024
 _CLIENTS_MAX: Final = 64  # accepted in one call, and waiting between two calls
-_HANDSHAKE_S_MAX: Final = 10.0
+_REQUEST_S_MAX: Final = 10.0  # including the TLS handshake
 _DEFER_ACCEPT_S: Final = 5  # how long the kernel holds back a connection that has sent nothing
 
 
@@ -58,7 +57,7 @@ class FallbackServer:
         self._listener = listener
         self._tls = tls
         self._response = respond
-        self._deadlines_s: dict[ssl.SSLSocket, float] = {}  # of TLS clients, oldest first
+        self._deadlines_s: dict[socket.socket, float] = {}  # of waiting clients, oldest first
 
     def answer(self) -> None:
         """Answer the requests that have arrived. A TLS handshake advances by one round trip."""
@@ -67,36 +66,45 @@ class FallbackServer:
                 client, _ = self._listener.accept()
             except OSError:  # the backlog is empty; after any other error, the next call retries
                 break
-            with client, suppress(OSError):
-                client.setblocking(False)
-                if self._tls is None:
-                    _respond(client, self._response)
-                elif client.recv(1, socket.MSG_PEEK) != TLS_FIRST_BYTE:
-                    _respond(client, lambda _: USE_HTTPS)
-                else:
-                    secured = self._tls.wrap_socket(
-                        client, server_side=True, do_handshake_on_connect=False
-                    )
-                    self._deadlines_s[secured] = time.monotonic() + _HANDSHAKE_S_MAX
-        for secured, deadline_s in list(self._deadlines_s.items()):
-            may_wait = time.monotonic() < deadline_s and len(self._deadlines_s) <= _CLIENTS_MAX
-            if self._advance(secured) or not may_wait:
-                del self._deadlines_s[secured]
-                secured.close()
+            self._deadlines_s[client] = time.monotonic() + _REQUEST_S_MAX
+        clients, self._deadlines_s = self._deadlines_s, {}
+        for index, (client, deadline_s) in enumerate(clients.items()):
+            if (waiting := self._advance(client)) is None:
+                continue
+            if time.monotonic() < deadline_s and len(clients) - index <= _CLIENTS_MAX:
+                self._deadlines_s[waiting] = deadline_s
+            else:
+                waiting.close()
 
     def close(self) -> None:
-        for secured in self._deadlines_s:
-            secured.close()
+        for client in self._deadlines_s:
+            client.close()
         self._listener.close()
 
-    def _advance(self, client: ssl.SSLSocket) -> bool:
-        """Continue the handshake, and answer if the request is there. Returns True when done."""
+    def _advance(self, client: socket.socket) -> socket.socket | None:
+        """Answer and close, or return the socket on which the client has yet to send."""
+        respond = self._response
         try:
-            client.do_handshake()
-            _respond(client, self._response)
+            client.setblocking(False)
+            if self._tls is not None and not isinstance(client, ssl.SSLSocket):
+                if client.recv(1, socket.MSG_PEEK) == TLS_FIRST_BYTE:
+                    client = self._tls.wrap_socket(
+                        client, server_side=True, do_handshake_on_connect=False
+                    )
+                else:
+                    respond = _ask_for_https
+            if isinstance(client, ssl.SSLSocket):
+                client.do_handshake()
+            _respond(client, respond)
         except OSError as error:
-            return not isinstance(error, ssl.SSLWantReadError | ssl.SSLWantWriteError)
-        return True
+            if isinstance(error, BlockingIOError | ssl.SSLWantReadError | ssl.SSLWantWriteError):
+                return client
+        client.close()
+        return None
+
+
+def _ask_for_https(_request: bytes) -> bytes:
+    return USE_HTTPS
 
 
 def _respond(client: socket.socket, respond: Callable[[bytes], bytes]) -> None:
