@@ -70,7 +70,7 @@ def windows(wine, wheel):
     python = venv / "Scripts" / "python.exe"
     wine.run(wine.python, "-m", "venv", "--without-pip", venv)
     pip = (wine.python, "-m", "pip", "--python", python, "--quiet")
-    wine.run(*pip, "install", "--no-compile", f"{wine.system.path(wheel)}[testing]", "pytest")
+    wine.run(*pip, "install", f"{wine.system.path(wheel)}[testing]", "pytest")
     return replace(wine, python=python, program=(python.with_name("sos.exe"),))
 
 
