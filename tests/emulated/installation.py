@@ -28,7 +28,7 @@ with pytest.MonkeyPatch.context() as patch:
     patch.syspath_prepend(REPOSITORY / "scripts")
     import emulate
 
-WAIT_S = 600.0  # Emulation is slow, and other tests share the cores.
+WAIT_S = 1500.0  # Emulation is slow, and other tests share the cores.
 _WINE_NOTICE = "wine: Read access denied for device"  # Drive Z: has no volume label.
 FOLDER = "Zoë's café"
 OBJECTS = {

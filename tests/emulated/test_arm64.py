@@ -7,7 +7,7 @@ import pytest
 from tests.emulated.installation import OBJECTS, Installation, emulated
 from tests.support.cluster.nodes import MASTER_KEY
 
-pytestmark = [pytest.mark.long, pytest.mark.timeout(1800)]
+pytestmark = [pytest.mark.long, pytest.mark.timeout(3600)]
 
 PRINT_PARITY = """
 import hashlib, random

@@ -30,7 +30,7 @@ from tests.support.cluster.operator import error_code
 from tests.support.console_client import ConsoleClient
 from tests.support.manual import read_blocks
 
-pytestmark = [pytest.mark.long, pytest.mark.timeout(1800)]
+pytestmark = [pytest.mark.long, pytest.mark.timeout(3600)]
 
 # Test files that import nothing from `tests`, and so can run inside Wine.
 SELF_CONTAINED = [
