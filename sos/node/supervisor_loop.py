@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import atexit
 import select
 import signal
 import socket
@@ -64,6 +65,9 @@ class SupervisorLoop:
             signal.signal(number, self._on_signal)
         if signal.getsignal(signal.SIGHUP) is not signal.SIG_IGN:  # Respect nohup.
             signal.signal(signal.SIGHUP, self._on_signal)
+        # Python removes its handlers while it exits, and launchers such as uvx repeat a signal.
+        for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
+            atexit.register(signal.signal, number, signal.SIG_IGN)
 
     def wake_on(self, descriptor: int) -> None:
         """Also wake up while ``descriptor`` is readable."""
