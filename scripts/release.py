@@ -14,6 +14,7 @@ part replaces dist/PART, and leaves no files there if it fails. The summary name
 from __future__ import annotations
 
 import argparse
+import os
 import platform
 import re
 import shutil
@@ -114,6 +115,8 @@ def _test(build: Build, *arguments: str, **variables: str) -> None:
         else:
             facts = "".join(f", {fact.get('value')}" for fact in case.iter("property"))
             build.summary.append(f"passed {name}{facts}")
+    if added := os.environ.get("PYTEST_ADDOPTS"):
+        build.summary.append(f"PYTEST_ADDOPTS may have left out tests: {added}")
     if code != 0:
         raise Failed("the tests did not pass; see the output above")
 
