@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import asyncio
-import os
 import ssl
 from typing import Final
 
 import aiohttp
 
 from sos.admin.endpoint import AdminEndpoint
+from sos.net.resolver import reason_of
 
 _RESPONSE_BYTES_MAX: Final = 16 * 1024 * 1024
 
@@ -104,5 +104,7 @@ def _cause(error: Exception) -> str:
     if isinstance(error.__cause__, ssl.SSLError):  # Its errno is not that of the system.
         return "the TLS connection failed"
     if error.errno and not isinstance(error, aiohttp.ClientConnectorDNSError):
-        return os.strerror(error.errno)  # asyncio's own text is "Connect call failed"
+        # aiohttp's copy of the error lacks the error code of Windows.
+        original = error.__cause__ if isinstance(error.__cause__, OSError) else error
+        return reason_of(original)
     return error.strerror or type(error).__name__

@@ -10,6 +10,8 @@ from contextlib import ExitStack, closing
 
 import pytest
 
+from sos.admin.endpoint import AdminEndpoint
+from sos.admin.http_client import HttpConnection, RequestFailed
 from sos.base.errors import StartRefused
 from sos.base.limits import MIB
 from sos.host import event_loop
@@ -118,3 +120,13 @@ def test_memory_shortage_follows_the_limit():
     for limit_bytes, is_short in ((MIB, True), (memory_bytes(), False)):
         with closing(MemoryMonitor(limit_bytes, lambda: None)) as monitor:
             assert monitor.is_short() is is_short
+
+
+def test_command_for_a_stopped_node_reports_the_refusal():
+    with listen() as listener:
+        endpoint = AdminEndpoint(host="127.0.0.1", port=listener.getsockname()[1])
+
+    with closing(HttpConnection(endpoint, 60)) as admin, pytest.raises(RequestFailed) as raised:
+        admin.request("GET", "/status", b"", {})
+
+    assert "refused" in str(raised.value)
