@@ -9,7 +9,6 @@ import secrets
 import shutil
 import ssl
 import subprocess
-import sys
 import tempfile
 import time
 from collections.abc import Awaitable, Callable, Sequence
@@ -19,6 +18,7 @@ from pathlib import Path
 from typing import Any
 
 from sos.host.mounts import enter_private_mounts, mount_small_disk, unmount
+from sos.host.process.child import child_command
 from sos.host.process.running import is_alive, signal_tree
 from sos.tools.prove.client import Connection, ConnectionLost, Credentials
 from sos.tools.prove.links import Links
@@ -135,7 +135,7 @@ class LocalCluster:
         """Start a node without waiting for it. The node dies with this process."""
         seeds = ",".join(f"{one.name}=127.0.0.1:{one.node_port}" for one in self.nodes)
         command = [
-            *(sys.executable, "-m", "sos.host.process.child", str(os.getpid()), "sos", "serve"),
+            *child_command("sos", "serve"),
             *("--data", str(node.data), "--name", node.name, "--seeds", seeds, "--gateways", "1"),
             *("--s3", f"127.0.0.1:{node.s3_port}", "--admin", f"127.0.0.1:{node.admin_port}"),
         ]

@@ -117,9 +117,7 @@ class Served:
 
 
 def _space(free_bytes: int) -> SimpleNamespace:
-    return SimpleNamespace(
-        f_bavail=free_bytes, f_frsize=1, f_files=0, f_blocks=0, f_flag=0
-    )
+    return SimpleNamespace(f_bavail=free_bytes, f_frsize=1, f_files=0, f_blocks=0, f_flag=0)
 
 
 def _token(number: int) -> str:
