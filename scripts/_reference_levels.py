@@ -68,6 +68,11 @@ _ACTIONS = {
     ],
     "`sos issuer map`, or an issuer's internal URL, keys, plain HTTP or `azp`": [(49, 2)],
     "A restore from a history window, a purge in the console": [(126, 1), (127, 1)],
+    "A website configuration, also from a restore, import or promotion": [
+        (26, 1),
+        (30, 9),
+        (15, 3),
+    ],
     "`sos cluster raise-level`": [(12, 12), (88, 1)],
     "Setting a new erasure scheme, once every member supports the level": [
         (124, 1),

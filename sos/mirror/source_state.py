@@ -5,7 +5,8 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import Final
 
-from sos.catalog.schema.bucket_aspects import MIRRORED_SETTINGS
+from sos.base.features import LEVEL_MIRRORS
+from sos.catalog.schema.bucket_aspects import MIRRORED_SETTINGS, SETTINGS
 from sos.catalog.schema.mirrors import DESCRIPTION_SLOT, MirrorRecord, SourceState
 from sos.catalog.schema.model import BucketSetting, Versioning
 from sos.catalog.schema.protection import BucketProtection
@@ -56,7 +57,10 @@ def _settings_of(
         if setting in MIRRORED_SETTINGS
     }
     numbers = {setting.value for setting in settings}
-    others = tuple(each for each in protection.settings if each[0] not in numbers)
-    rest = replace(protection, bucket=name, settings=others)
+    others = [each for each in protection.settings if each[0] not in numbers]
+    # A member of 0.6.0 cannot decode a state with a newer setting, but never reads the description.
+    newer = [setting for setting in settings if SETTINGS[setting].level > LEVEL_MIRRORS]
+    others += [(setting.value, settings.pop(setting)) for setting in newer]
+    rest = replace(protection, bucket=name, settings=tuple(sorted(others)))
     settings[DESCRIPTION_SLOT] = encode(replace(offer.description, protection=rest.pack()))
     return protection.versioning, settings

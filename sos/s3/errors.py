@@ -679,7 +679,7 @@ class NoSuchWebsiteConfiguration(
     message="The specified bucket does not have a website configuration",
     fields=("BucketName",),
 ):
-    """The answer to ``?website``, which SOS cannot configure."""
+    """The answer to ``?website`` if the bucket has no website."""
 
 
 class ObjectLockConfigurationNotFoundError(
@@ -701,7 +701,10 @@ class NoSuchObjectLockConfiguration(
 
 
 class SnapshotInUse(
-    S3Error, status=409, message="A running rollback or fork needs the snapshot. Wait for its end."
+    S3Error,
+    status=409,
+    message="A running rollback or fork needs the snapshot, or the bucket's website is pinned to"
+    " it. Wait for the task's end, or pin another snapshot with `sos bucket website`.",
 ):
     """A task's snapshots cannot be deleted, and the one that it took cannot start another task."""
 

@@ -160,6 +160,7 @@ from sos.catalog.schema.replicas.placement import (
 from sos.catalog.schema.results import Rejection
 from sos.catalog.schema.signers import operator_id
 from sos.catalog.schema.transaction import CopyKey, DeleteKey, KeyCondition, PutKey, Transact
+from sos.catalog.schema.website import Pin, SetWebsite, Website
 from sos.catalog.store.catalog_store import CatalogStore
 from tests.support.samples.catalog import NODES, ROOT, Entry, Log, blob_body, formation, put, run
 from tests.support.samples.erasure import encoded_body
@@ -710,6 +711,14 @@ history_commands = st.one_of(
         fingerprint=st.just(bytes(32)),
         now_ms=numbers,
         write=st.builds(DeleteSnapshot, **in_bucket, name=snapshot_names),
+    ),
+    st.builds(
+        SetWebsite,
+        **in_bucket,
+        website=st.sampled_from([None, Website("i"), Website("i", pin=Pin("a"))]),
+        keeps_pin=st.booleans(),
+        keeps_fallback=st.booleans(),
+        is_snapshot_missing=st.booleans(),
     ),
     st.builds(SetHistoryWindow, **in_bucket, keep_s=numbers, now_ms=numbers),
     st.builds(

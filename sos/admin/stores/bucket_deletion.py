@@ -13,6 +13,7 @@ from sos.base.limits import UPLOADS_AT_ONCE_MAX
 from sos.base.times import format_time
 from sos.catalog.rules.history.leased_snapshots import has_own_history, leases_of
 from sos.catalog.rules.history.reads import snapshots_of
+from sos.catalog.rules.history.website_pin import website_of
 from sos.catalog.rules.task_state import pinned_snapshots
 from sos.catalog.rules.versions import has_lock
 from sos.catalog.schema.bucket_tasks import SetSnapshotSchedule
@@ -23,6 +24,7 @@ from sos.catalog.schema.model import BucketRecord, ObjectLock, VersionNumber
 from sos.catalog.schema.object_lock import is_locked
 from sos.catalog.schema.results import DeletedMany, Rejection, VersionPosition
 from sos.catalog.schema.tables import SCHEDULES
+from sos.catalog.schema.website import SetWebsite
 from sos.catalog.store.views import View
 from sos.cluster.clocks import ClusterClock
 
@@ -115,6 +117,8 @@ class BucketDeletion:
         now_ms = self._clock.wall_ms()
         if leases_of(view, bucket).leases:  # Otherwise the deletions would empty its mirrors.
             return EndMirrorLeases(bucket=name, now_ms=now_ms, revokes=True)
+        if website_of(view, bucket) is not None:  # It may pin a snapshot.
+            return SetWebsite(access_key=signer, bucket=name, website=None, access_epoch=epoch)
         if view.get(SCHEDULES, name) is not None:
             return SetSnapshotSchedule(
                 access_key=signer, bucket=name, every_s=0, keep=0, now_ms=now_ms, access_epoch=epoch

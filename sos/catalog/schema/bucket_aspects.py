@@ -70,6 +70,7 @@ class Aspect:
     # The remaining fields describe a setting.
     level: int = 0
     selector: str = ""  # The query parameter of its S3 operations.
+    in_use: bytes = b""  # A pattern that another store's document lacks if the setting is unset.
     default: bytes | None = None  # The stored document that its absence stands for.
     controls_access: bool = False  # Whether a change makes requests authorize again.
 
@@ -91,6 +92,7 @@ _WRITABLE: Final = omitted("A fork is writable.")
 _NEW_BUCKET: Final = omitted("A fork starts with the settings of a new bucket.")
 _BY_NAME: Final = carried("Grants to namesakes need `--allow-namesakes`.")
 _FROM_SOS: Final = carried("Only from SOS.")
+_WITHOUT_SNAPSHOT: Final = carried("A site that is pinned to a snapshot stays off.")
 _WEBHOOKS: Final = omitted("It names the original's webhooks.")
 _OWN_FEED: Final = omitted("A feed's positions belong to one bucket.")
 _OWN_PAST: Final = omitted("The copy has its own past.")
@@ -135,6 +137,7 @@ _DECLARED: Final = (
         remedy="Set it with PutBucketOwnershipControls.",
         level=features.LEVEL_ACCESS_CONTROL,
         selector="ownershipControls",
+        in_use=rb"ObjectOwnership>\s*\w",
         default=b"BucketOwnerEnforced",
         controls_access=True,
     ),
@@ -170,6 +173,7 @@ _DECLARED: Final = (
         remedy="Set it with PutObjectLockConfiguration.",
         level=features.LEVEL_ACCESS_CONTROL,
         selector="object-lock",
+        in_use=rb">Enabled<",
     ),
     Aspect(
         name="cors",
@@ -185,6 +189,22 @@ _DECLARED: Final = (
         remedy="Set it with PutBucketCors.",
         level=features.LEVEL_MULTIPART,
         selector="cors",
+    ),
+    Aspect(
+        name="website",
+        title="website configuration",
+        owner=Owner.BUCKET_ID,
+        secret=None,
+        deletion=Deletion.REMOVED,
+        bucket_restore=_WITHOUT_SNAPSHOT,
+        imports=_WITHOUT_SNAPSHOT,
+        fork=_PRIVATE,
+        mirror=_WITHOUT_SNAPSHOT,
+        if_missing=Consequence.STRICTER,
+        remedy="Set it with `sos bucket website`.",
+        level=features.LEVEL_ENCODED_BODIES,
+        selector="website",
+        in_use=rb"<(IndexDocument|RedirectAllRequestsTo)>",
     ),
     Aspect(
         name="tagging",
@@ -231,6 +251,7 @@ _DECLARED: Final = (
         remedy="Set it with PutBucketEncryption, which needs a master key.",
         level=features.LEVEL_QUOTAS,
         selector="encryption",
+        in_use=rb"<Rule>",
     ),
     Aspect(
         name="changes",

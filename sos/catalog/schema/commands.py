@@ -43,6 +43,7 @@ from sos.base.key_wrapping import WrappedKey
 from sos.base.values import value
 from sos.catalog.schema import mirrors
 from sos.catalog.schema.backups import CompletedBackup, HoldId, LifecyclePause, PauseReason
+from sos.catalog.schema.bucket_aspects import SETTINGS
 from sos.catalog.schema.bucket_tasks import (
     AdvanceTask,
     CancelTask,
@@ -158,6 +159,7 @@ from sos.catalog.schema.replicas.placement import (
 )
 from sos.catalog.schema.signers import operator_account, operator_id, parse_identity_id
 from sos.catalog.schema.transaction import PutKey, Transact, check_limits
+from sos.catalog.schema.website import SetWebsite
 
 COMMAND_REGISTRY: Final[Registry[Command]] = Registry("command")
 command = COMMAND_REGISTRY.declare
@@ -243,6 +245,10 @@ def _has_bindings(change: PutBucketSetting, start: bytes = BOUND_POLICY_START) -
     return change.setting is BucketSetting.POLICY and document.startswith(start)
 
 
+def _is_of_level_16(setting: BucketSetting) -> bool:
+    return SETTINGS[setting].level == LEVEL_ENCODED_BODIES
+
+
 # All versions have the same fields. They keep a setting from nodes that would not enforce it.
 @command(
     30,
@@ -270,6 +276,7 @@ def _has_bindings(change: PutBucketSetting, start: bytes = BOUND_POLICY_START) -
         LEVEL_ENCODED_BODIES,
         when=lambda c: _has_bindings(c) and has_level_16_keys(c.document.decode(errors="replace")),
     ),
+    Version(9, LEVEL_ENCODED_BODIES, when=lambda c: _is_of_level_16(c.setting)),
     fenced=True,
 )
 @value()
@@ -1142,6 +1149,7 @@ command(119, Version(1, LEVEL_PROTECTION), fenced=False)(AbandonFragments)
 command(101, Version(1, LEVEL_SNAPSHOTS), fenced=True)(CreateSnapshot)
 command(102, Version(1, LEVEL_SNAPSHOTS), fenced=True)(DeleteSnapshot)
 command(103, Version(1, LEVEL_SNAPSHOTS), fenced=True)(SetHistoryWindow)
+command(26, Version(1, LEVEL_ENCODED_BODIES), fenced=True)(SetWebsite)
 command(104, Version(1, LEVEL_SNAPSHOTS), fenced=False)(TrimHistory)
 command(105, Version(1, LEVEL_SNAPSHOTS), Version(2, LEVEL_PROTECTION), fenced=True)(StartRollback)
 command(106, Version(1, LEVEL_SNAPSHOTS), Version(2, LEVEL_PROTECTION), fenced=True)(StartFork)
@@ -1154,9 +1162,14 @@ command(123, Version(1, LEVEL_MIRRORS), fenced=False)(EndMirrorLeases)
 
 # --- mirrors --------------------------------------------------------------------------------------
 _WITH_PROTECTION: Final = (Version(1, LEVEL_MIRRORS), Version(2, LEVEL_PROTECTION))
+_WITH_NEWER_SETTING: Final = Version(
+    3,
+    LEVEL_ENCODED_BODIES,
+    when=lambda c: bool(c.handover) and any(map(_is_of_level_16, dict(c.handover.settings))),
+)
 command(13, *_WITH_PROTECTION, fenced=False)(mirrors.AddMirror)
 command(14, *_WITH_PROTECTION, fenced=False)(mirrors.ChangeMirror)
-command(15, *_WITH_PROTECTION, fenced=False)(mirrors.EndMirror)
+command(15, *_WITH_PROTECTION, _WITH_NEWER_SETTING, fenced=False)(mirrors.EndMirror)
 command(16, Version(1, LEVEL_MIRRORS), fenced=False)(mirrors.ReportMirror)
 command(17, Version(1, LEVEL_MIRRORS), fenced=False)(mirrors.BeginRound)
 command(18, Version(1, LEVEL_MIRRORS), fenced=False)(mirrors.StageChanges)
@@ -1464,6 +1477,7 @@ Command = (
     | FeedCommand
     | LeaseCommand
     | HistoryCommand
+    | SetWebsite
     | TaskCommand
     | mirrors.MirrorCommand
     | RecordDelivery

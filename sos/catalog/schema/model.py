@@ -224,6 +224,7 @@ class BucketSetting(Enum):
     ENCRYPTION = 9  # While it is set, no new object is stored in clear.
     CHANGES = 10  # Only the commands of the change feed write this setting.
     NOTIFICATION = 11
+    WEBSITE = 12
 
 
 MIRROR_BIT: Final = 1  # In ``BucketRecord.configured``, where no setting has this bit.

@@ -47,7 +47,7 @@ POLICY_ACTIONS: Final = frozenset(
 _UNUSED: Final = {
     BUCKET: (
         *("createbucketmetadatatableconfiguration", "deletebucketmetadatatableconfiguration"),
-        *("getbucketmetadatatableconfiguration", "deletebucketwebsite", "putbucketpolicystatus"),
+        *("getbucketmetadatatableconfiguration", "putbucketpolicystatus"),
     ),
     OBJECT: (
         *("getobjecttorrent", "getobjectversiontorrent", "getobjectversionforreplication"),

@@ -48,6 +48,7 @@ _NOUNS: Final = {
     "publicAccessBlock": "PublicAccessBlock",
     "retention": "ObjectRetention",
     "tagging": "BucketTagging",
+    "website": "BucketWebsite",
 }
 # The actions that these operations always need, but do not declare. A rename names its source.
 _UNDECLARED_ACTIONS: Final = {

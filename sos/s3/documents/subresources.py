@@ -1,4 +1,4 @@
-"""Answers requests for bucket configurations that SOS lacks, such as ``?website``. Pure.
+"""Answers requests for bucket configurations that SOS lacks, such as ``?logging``. Pure.
 
 Each answer is the one that AWS gives when the configuration is unset. The caller must first check
 that the bucket exists.
@@ -10,7 +10,6 @@ from typing import Final
 
 from sos.s3.errors import (
     NoSuchConfiguration,
-    NoSuchWebsiteConfiguration,
     ReplicationConfigurationNotFoundError,
     S3Error,
 )
@@ -29,7 +28,6 @@ _EMPTY_LISTS: Final = {
 }
 _NOT_FOUND: Final[dict[str, type[S3Error]]] = {
     "replication": ReplicationConfigurationNotFoundError,
-    "website": NoSuchWebsiteConfiguration,
 }
 
 

@@ -24,6 +24,7 @@ from sos.catalog.schema.lifecycle import pack_rules, unpack_rules
 from sos.catalog.schema.model import BOUND_POLICY_START, CARRIED_POLICY_START, BucketSetting
 from sos.catalog.schema.object_lock import pack_retention, unpack_retention
 from sos.catalog.schema.results import Done, Rejection
+from sos.catalog.schema.website import pack_website
 from sos.s3.access.bucket_settings import (
     REMOVED,
     Ownership,
@@ -70,6 +71,7 @@ from sos.s3.documents.tagging import (
     render_tagging,
     unpack_tags,
 )
+from sos.s3.documents.website import parse_website, render_stored_website
 from sos.s3.errors import (
     AccessForbidden,
     InvalidBucketAclWithObjectOwnership,
@@ -78,6 +80,7 @@ from sos.s3.errors import (
     NoSuchLifecycleConfiguration,
     NoSuchPublicAccessBlockConfiguration,
     NoSuchTagSet,
+    NoSuchWebsiteConfiguration,
     ObjectLockConfigurationNotFoundError,
     OwnershipControlsNotFoundError,
     S3Error,
@@ -85,6 +88,7 @@ from sos.s3.errors import (
 )
 from sos.s3.exchange import Response
 from sos.s3.handlers.common import handles, rejected
+from sos.s3.handlers.website_setting import delete_website, put_website
 from sos.s3.protection.description import for_policy_reader
 from sos.s3.protection.mirrors import describe_original
 from sos.s3.protocol.body import read_document
@@ -242,6 +246,12 @@ _DOCUMENT_TYPES: Final = {
         put_status=200,
         default=_NO_NOTIFICATIONS,
     ),
+    BucketSetting.WEBSITE: _DocumentType(
+        to_stored=lambda data, *_: pack_website(parse_website(data)),
+        to_document=render_stored_website,
+        missing=NoSuchWebsiteConfiguration,
+        put_status=200,
+    ),
 }
 
 
@@ -365,6 +375,9 @@ class SettingHandlers:
         await self._checker.check_access(exchange, operation)
         bucket = operation.bucket
         data = await read_document(exchange, operation.body)
+        if operation.setting is BucketSetting.WEBSITE:
+            await put_website(exchange, bucket, data)
+            return Response(status=kind.put_status)
         if operation.setting is BucketSetting.POLICY and self._settings.minio_compat:
             translated, ignored = from_minio(data, exchange.caller.principal.number)
             if ignored:
@@ -403,7 +416,10 @@ class SettingHandlers:
             record = await self._checker.find_bucket(exchange, bucket)
             if not record.configured >> setting.value & 1:
                 return
-        await self._change(exchange, bucket, setting, _DOCUMENT_TYPES[setting].removed)
+        if setting is BucketSetting.WEBSITE:
+            await delete_website(exchange, bucket)
+        else:
+            await self._change(exchange, bucket, setting, _DOCUMENT_TYPES[setting].removed)
 
     async def _change(
         self, exchange: Exchange, bucket: str, setting: BucketSetting, document: bytes | None

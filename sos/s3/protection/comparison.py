@@ -18,6 +18,7 @@ from sos.catalog.schema.encryption_default import BucketEncryption
 from sos.catalog.schema.model import CANONICAL_ID, BucketSetting, Versioning
 from sos.catalog.schema.object_lock import unpack_retention
 from sos.catalog.schema.protection import BucketProtection
+from sos.catalog.schema.website import unpack_website
 from sos.s3.access.acl import BUCKET_OWNER, grants_of
 from sos.s3.access.bucket_settings import Ownership, block_of, ownership_of
 from sos.s3.access.policy.ineffective import ineffective_denies
@@ -204,9 +205,10 @@ def _ordered(value: object) -> object:
 
 
 def _findings(name: str, old: _Side, new: _Side) -> Iterator[_Finding]:
-    if name in _COMPARISONS:
-        yield from _COMPARISONS[name](old, new)
-        return
+    return _COMPARISONS[name](old, new) if name in _COMPARISONS else _as_whole(name, old, new)
+
+
+def _as_whole(name: str, old: _Side, new: _Side) -> Iterator[_Finding]:
     aspect, before, after = ASPECTS[name], old.value(name), new.value(name)
     if before == after:
         return
@@ -395,6 +397,20 @@ def _identities(old: _Side, new: _Side) -> Iterator[_Finding]:
         yield _OPEN, f"{grants} this bucket and not {before.bucket}."
 
 
+def _website(old: _Side, new: _Side) -> Iterator[_Finding]:
+    stored = (side.documents.get(BucketSetting.WEBSITE) for side in (old, new))
+    before, after = (unpack_website(each) if each else None for each in stored)
+    remedy = f"Pin a snapshot with `sos bucket website {new.protection.bucket} --snapshot NAME`."
+    if after and after.pin and not (after.pin.number and new.protection.snapshots_of):
+        cause = f"its snapshot {after.pin.name} is not copied"
+        yield _STRICTER, f"The website is off, because {cause}. {remedy}"
+        if before and before._replace(pin=after.pin) == after:
+            return
+    elif before and before.pin and after and not after.pin:
+        yield _OPEN, f"The website serves live objects, but the original's is pinned. {remedy}"
+    yield from _as_whole("website", old, new)
+
+
 # The other aspects, and so every new setting, are compared as a whole.
 _COMPARISONS: Final = {
     "policy": _policy,
@@ -405,5 +421,6 @@ _COMPARISONS: Final = {
     "lifecycle_pause": _pause,
     "owner": _owner,
     "history": _history,
+    "website": _website,
     "identities": _identities,
 }

@@ -106,7 +106,7 @@ class MirrorProtection:
     def as_original(self) -> BucketProtection:
         """Return the present access, and the other settings that wait for a promotion."""
         current = self._paused(self.current())
-        received = self.mirror.settings.items()
+        received = self.sources[0].documents.items() if self.mirror.base else ()
         waiting = {setting: data for setting, data in received if setting in _WAITING_SETTINGS}
         return current.with_documents(waiting | current.documents)
 

@@ -176,6 +176,18 @@ _NOTIFICATION_RULE: Final = {
     "Event": _required(_many(_TOKEN)),
     "Filter": _group(S3Key=_group(FilterRule=_many(_group(Name=_required(_TOKEN), Value=_TEXT)))),
 }
+_ROUTING_RULE: Final = _group(
+    Condition=_group(KeyPrefixEquals=_TEXT, HttpErrorCodeReturnedEquals=_COUNT),
+    Redirect=_required(
+        _group(
+            HostName=_TOKEN,
+            Protocol=_TOKEN,
+            HttpRedirectCode=_COUNT,
+            ReplaceKeyWith=_TEXT,
+            ReplaceKeyPrefixWith=_TEXT,
+        )
+    ),
+)
 
 # By the name of the root element. Early releases of the AWS SDK for JavaScript v3 name the root
 # after its shape in the API model; those names are the aliases.
@@ -248,5 +260,14 @@ SCHEMAS: Final[Mapping[str, Element]] = {
         ExcludeFolders=_MINIO_FLAG,
         ExcludedPrefixes=_MINIO_EXTENSION,
         PurgeOnDelete=_MINIO_EXTENSION,
+    ),
+    "WebsiteConfiguration": _group(
+        IndexDocument=_group(Suffix=_required(_TEXT)),
+        ErrorDocument=_group(Key=_required(_TEXT)),
+        RedirectAllRequestsTo=_group(HostName=_required(_TOKEN), Protocol=_TOKEN),
+        RoutingRules=_group(RoutingRule=_many(_ROUTING_RULE)),
+        FallbackDocument=_group(Key=_TEXT),
+        Snapshot=_TOKEN,
+        SnapshotMissing=_BOOLEAN,
     ),
 }

@@ -51,7 +51,6 @@ _GUARDS: Final = {each for each in SETTINGS if SETTINGS[each].if_added is Conseq
 _LACKING: Final = {
     "notification": rb"<Event>|<EventBridgeConfiguration",
     "replication": rb"<Rule>",
-    "website": rb"<IndexDocument>|<RedirectAllRequestsTo>",
     "logging": rb"<TargetBucket>[^<]",
     "accelerate": rb">Enabled<",
     "requestPayment": rb">Requester<",
@@ -66,7 +65,6 @@ _NOT_NOTIFIED: Final = (
     "import, run `sos webhook create` and set it again"
 )
 _COMMENT: Final = re.compile(rb"<!--.*?-->", re.DOTALL)  # MinIO sends an example in a comment.
-_OWNERSHIP: Final = re.compile(rb"ObjectOwnership>\s*\w")  # Some stores send an empty element.
 _VERSIONING: Final = {"Enabled": Versioning.ENABLED, "Suspended": Versioning.SUSPENDED}
 
 
@@ -137,14 +135,8 @@ def parse_settings(
     documents = {
         setting: replies[selector].body
         for setting, selector in _SELECTORS.items()
-        if selector in replies
+        if selector in replies and re.search(SETTINGS[setting].in_use, replies[selector].body)
     }
-    if b">Enabled<" not in documents.get(BucketSetting.OBJECT_LOCK, b""):
-        documents.pop(BucketSetting.OBJECT_LOCK, None)
-    if b"<Rule>" not in documents.get(BucketSetting.ENCRYPTION, b""):
-        documents.pop(BucketSetting.ENCRYPTION, None)
-    if not _OWNERSHIP.search(documents.get(BucketSetting.OWNERSHIP, b"")):
-        documents.pop(BucketSetting.OWNERSHIP, None)
     acl = replies.get("acl")
     are_acls_disabled = b"BucketOwnerEnforced" in documents.get(BucketSetting.OWNERSHIP, b"")
     versioning = _parse_versioning(replies.get("versioning"), report)

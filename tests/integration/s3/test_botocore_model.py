@@ -87,6 +87,7 @@ IMPLEMENTED = {
     "GetObjectAttributes": {"ObjectAttributes": ["ObjectParts"]},
     "PutBucketAccelerateConfiguration": {"AccelerateConfiguration": {"Status": "Suspended"}},
     "PutBucketAcl": {"ACL": "private"},
+    "PutBucketWebsite": {"WebsiteConfiguration": {"IndexDocument": {"Suffix": "index.html"}}},
     "PutBucketCors": {"CORSConfiguration": {"CORSRules": [CORS_RULE]}},
     "PutBucketEncryption": {
         "ServerSideEncryptionConfiguration": {

@@ -318,7 +318,7 @@ def test_unsupported_settings_are_reported_and_no_policy_is_widened(node, old, b
         document = b"<WebsiteConfiguration><IndexDocument></IndexDocument></WebsiteConfiguration>"
         return with_body(refuse(200, ""), document) if "website" in request.query else None
 
-    website, policy = run(through=has_website)["problems"]
+    policy, website = run(through=has_website)["problems"]
 
     assert "website" in website["message"]
     assert "policy" in policy["message"]

@@ -414,7 +414,7 @@ GROUPS: tuple[Group, ...] = (
             ),
             Case(
                 name="PUT of a selector",
-                send=signed("PUT", on_bucket=True, query=[("website", "")], body=b"<x/>"),
+                send=signed("PUT", on_bucket=True, query=[("replication", "")], body=b"<x/>"),
                 status=501,
                 code="NotImplemented",
             ),

@@ -155,10 +155,10 @@ ROUTES: dict[str, Route] = {
         reads=True,
     ),
     "GetSubresource": _bucket(
-        "GET", 404, "NoSuchWebsiteConfiguration", query=_of("website"), reads=True
+        "GET", 404, "ReplicationConfigurationNotFoundError", query=_of("replication"), reads=True
     ),
     "PutSubresource": _bucket("PUT", 200, query=_of("logging"), body=b"<BucketLoggingStatus/>"),
-    "DeleteSubresource": _bucket("DELETE", 204, query=_of("website")),
+    "DeleteSubresource": _bucket("DELETE", 204, query=_of("replication")),
     "Unsupported": _object("GET", 501, "NotImplemented", query=_of("torrent"), reads=True),
     "PutObject": _object("PUT", 200, key="scratch", body=b"new"),
     "GetObject": _object("GET", 200, reads=True),

@@ -9,8 +9,8 @@ from typing import Final
 from sos.catalog.rules.bucket import authorized_bucket
 from sos.catalog.rules.history.reads import snapshots_of
 from sos.catalog.rules.history.snapshots import add_snapshot, remove_snapshot
+from sos.catalog.rules.history.website_pin import snapshots_in_use
 from sos.catalog.rules.registry import rule_for
-from sos.catalog.rules.task_state import pinned_snapshots
 from sos.catalog.rules.view import CatalogView, Decision, DeleteRow, PutBucket, PutRow, Write
 from sos.catalog.schema.bucket_tasks import RunSchedule, SetSnapshotSchedule, SnapshotSchedule
 from sos.catalog.schema.commands import Position
@@ -88,9 +88,9 @@ def decide_run_schedule(view: CatalogView, command: RunSchedule, position: Posit
 def _delete_surplus(
     view: CatalogView, bucket: BucketRecord, schedule: SnapshotSchedule, position: Position
 ) -> list[Write]:
-    """Delete the schedule's oldest snapshots. One that a fork is reading waits an interval."""
+    """Delete the schedule's oldest snapshots. One that is in use waits an interval."""
     own = [one for one in snapshots_of(view, bucket.bucket_id) if one.owner == _OWNER]
-    pinned = pinned_snapshots(view, bucket)
+    pinned = snapshots_in_use(view, bucket)
     surplus = [one for one in own[: -schedule.keep] if one.name not in pinned]
     schedule = replace(schedule, has_surplus=len(surplus) > _DELETED_MAX)
     writes: list[Write] = [PutRow(SCHEDULES, bucket.name, schedule)]

@@ -7,8 +7,8 @@ from dataclasses import replace
 from sos.catalog.rules.bucket import authorized_bucket
 from sos.catalog.rules.history.reads import find_snapshot, snapshots_of, state_at
 from sos.catalog.rules.history.trimming import queue_trim, snapshot_removal
+from sos.catalog.rules.history.website_pin import snapshots_in_use
 from sos.catalog.rules.registry import rule_for
-from sos.catalog.rules.task_state import pinned_snapshots
 from sos.catalog.rules.view import CatalogView, Decision, PutBucket, PutRow, Write
 from sos.catalog.schema.commands import Position
 from sos.catalog.schema.history import (
@@ -95,7 +95,7 @@ def decide_delete_snapshot(
     snapshot = find_snapshot(view, bucket, command.name)
     if snapshot is None:
         return Decision(Rejection.NO_SUCH_SNAPSHOT)
-    if snapshot.name in pinned_snapshots(view, bucket):
+    if snapshot.name in snapshots_in_use(view, bucket):
         return Decision(Rejection.SNAPSHOT_IN_USE)
     bucket, writes = remove_snapshot(view, bucket, snapshot, position)
     return Decision(Done(), [*writes, PutBucket(bucket)])

@@ -1,7 +1,7 @@
 """Operations on the configuration documents of a bucket. Pure.
 
 A *setting* is a document that SOS stores, such as the CORS rules. A *subresource* is a
-configuration that SOS lacks, such as a website. SOS reports it as AWS does when it is unset.
+configuration that SOS lacks, such as logging. SOS reports it as AWS does when it is unset.
 """
 
 from __future__ import annotations
@@ -26,6 +26,7 @@ _SETTINGS: Final = {
     "object-lock": (BucketSetting.OBJECT_LOCK, "bucketobjectlockconfiguration"),
     "encryption": (BucketSetting.ENCRYPTION, "encryptionconfiguration"),
     "notification": (BucketSetting.NOTIFICATION, "bucketnotification"),
+    "website": (BucketSetting.WEBSITE, "bucketwebsite"),
 }
 _SELECTORS: Final = {setting: selector for selector, (setting, _) in _SETTINGS.items()}
 
@@ -82,8 +83,9 @@ def _parse_delete_setting(request: Request) -> DeleteBucketSetting:
 
 
 def _setting_label(verb: str, setting: BucketSetting) -> str:
-    """Return the label in metrics and logs. Notifications were released as a subresource."""
-    return verb + ("Subresource" if setting is BucketSetting.NOTIFICATION else "BucketSetting")
+    """Return the label in metrics and logs. Two settings were released as subresources."""
+    was_subresource = setting in (BucketSetting.NOTIFICATION, BucketSetting.WEBSITE)
+    return verb + ("Subresource" if was_subresource else "BucketSetting")
 
 
 for _selector, (_setting, _name) in _SETTINGS.items():
@@ -115,8 +117,8 @@ for _selector, (_setting, _name) in _SETTINGS.items():
     )
     if _setting is BucketSetting.OBJECT_LOCK:
         continue  # object lock cannot be turned off
-    # Only the policy has a delete action of its own.
-    _verb = "delete" if _setting is BucketSetting.POLICY else "put"
+    # Only the policy and the website have delete actions of their own.
+    _verb = "delete" if _setting in (BucketSetting.POLICY, BucketSetting.WEBSITE) else "put"
     declare(
         Declaration(
             operation=DeleteBucketSetting,
@@ -143,7 +145,6 @@ SUBRESOURCES: Final = {
     "metrics": "metricsconfiguration",
     "replication": "replicationconfiguration",
     "requestPayment": "bucketrequestpayment",
-    "website": "bucketwebsite",
 }
 # The subresources whose PUT can state the default, such as "logging is off".
 WITH_DEFAULT: Final = frozenset({"accelerate", "logging", "requestPayment"})

@@ -410,7 +410,6 @@ UNSET_RESPONSES: dict[str, tuple[int, str]] = {  # AWS's response if the configu
     "metrics": (200, "ListMetricsConfigurationsResult"),
     "replication": (404, "ReplicationConfigurationNotFoundError"),
     "requestPayment": (200, "RequestPaymentConfiguration"),
-    "website": (404, "NoSuchWebsiteConfiguration"),
 }
 
 

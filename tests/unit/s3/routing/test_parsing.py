@@ -469,9 +469,9 @@ def test_subresources() -> None:
     get = find_operation("GET", "/buk?inventory&id=x")
     assert isinstance(get, GetSubresource)
     assert (get.selector, get.configuration_id) == ("inventory", "x")
-    delete = find_operation("DELETE", "/buk?website")
+    delete = find_operation("DELETE", "/buk?replication")
     assert isinstance(delete, DeleteSubresource)
-    assert delete.selector == "website"
-    error = refusal(find_operation, "PUT", "/buk?website", SIZE)
+    assert delete.selector == "replication"
+    error = refusal(find_operation, "PUT", "/buk?replication", SIZE)
     assert (error.status, error.code) == (501, "NotImplemented")
-    assert error.fields[0] == ("Header", "website")
+    assert error.fields[0] == ("Header", "replication")

@@ -1,0 +1,77 @@
+"""The stored website configuration of a bucket, and the command that changes it. Pure."""
+
+from __future__ import annotations
+
+from functools import lru_cache
+from typing import Final, NamedTuple
+
+from sos.base.packing import PackingError, pack, unpack
+from sos.base.values import value
+from sos.catalog.schema.fields import BucketName, items
+from sos.catalog.schema.layout import Layout
+from sos.catalog.schema.model import AccessKeyId
+
+
+class Redirect(NamedTuple):
+    """Where a visitor is sent. A part that is not given comes from the request."""
+
+    host: str = ""
+    protocol: str = ""
+    status: int = 0  # 0 means the default, which is 301.
+    key: str | None = None  # Replaces the whole key.
+    key_prefix: str | None = None  # Replaces the rule's prefix.
+
+
+class RoutingRule(NamedTuple):
+    """Redirects the keys under ``prefix``. With ``error_status``, only after that error."""
+
+    redirect: Redirect
+    prefix: str | None = None
+    error_status: int = 0
+
+
+class Pin(NamedTuple):
+    """Identifies a snapshot, so that a copy of the bucket never serves another of that name."""
+
+    name: str
+    number: int = 0  # 0 matches no snapshot. Every copy of the setting has it.
+
+
+class Website(NamedTuple):
+    """A website has either ``index_suffix`` or ``redirect_all``."""
+
+    index_suffix: str = ""
+    error_key: str = ""
+    fallback_key: str = ""  # Answers for a missing key, with status 200.
+    redirect_all: Redirect | None = None
+    rules: tuple[RoutingRule, ...] = ()
+    pin: Pin | None = None
+
+
+@value()
+class SetWebsite:
+    """Replace or remove a bucket's website. A new pin gets its number in apply."""
+
+    access_key: AccessKeyId
+    bucket: BucketName
+    website: Website | None
+    keeps_pin: bool = False  # Also refuses the removal of a pinned website.
+    keeps_fallback: bool = False
+    is_snapshot_missing: bool = False  # The pin gets no number, so the website is off.
+    access_epoch: int = 0
+
+
+_LAYOUT: Final = Layout(Website, " ".join(Website._fields))
+
+
+def pack_website(website: Website) -> bytes:
+    return pack(website)
+
+
+@lru_cache(maxsize=256)
+def unpack_website(stored: bytes) -> Website:
+    """Raises: PackingError."""
+    try:
+        return Website(**_LAYOUT.decode(items(unpack(stored))))
+    except (ValueError, TypeError, LookupError) as error:
+        raise PackingError("not a valid website configuration") from error

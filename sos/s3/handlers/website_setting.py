@@ -1,0 +1,66 @@
+"""Changes a bucket's website configuration.
+
+AWS's clients cannot state the extensions, so a PUT keeps those that its document omits.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import TYPE_CHECKING, Final
+
+from sos.catalog.schema.results import Done, Rejection
+from sos.catalog.schema.website import SetWebsite
+from sos.s3.access.bucket_snapshots import check_bucket_action
+from sos.s3.documents.website import ROOT, parse_website
+from sos.s3.errors import SnapshotInUse
+from sos.s3.handlers.common import rejected
+from sos.s3.protocol.xml import child_texts, parse_document
+from sos.s3.routing.operations import READ_SNAPSHOT
+
+if TYPE_CHECKING:
+    from sos.s3.access.permissions import BucketRules
+    from sos.s3.access.principal import Principal
+    from sos.s3.exchange import Exchange
+
+# A pin decides which objects the public reads, including deleted ones.
+_PIN_ACTIONS: Final = (READ_SNAPSHOT, "s3:putbucketpolicy")
+_TEMPORARY: Final = "A mirror or a running task can delete this snapshot. Pin another one."
+
+
+async def put_website(exchange: Exchange, bucket: str, data: bytes) -> None:
+    """Store the document. Raises: S3Error, NotAllowed."""
+    stated = child_texts(parse_document(data, ROOT))
+    command = SetWebsite(
+        access_key=exchange.access_key,
+        bucket=bucket,
+        website=parse_website(data),
+        keeps_pin="Snapshot" not in stated,
+        keeps_fallback="FallbackDocument" not in stated,
+        is_snapshot_missing=stated.get("SnapshotMissing") == "true",
+    )
+    await _propose(exchange, command)
+
+
+async def delete_website(exchange: Exchange, bucket: str) -> None:
+    """Remove the website. Only a caller who may unpin it can remove a pinned one."""
+    command = SetWebsite(access_key=exchange.access_key, bucket=bucket, website=None)
+    try:
+        await _propose(exchange, replace(command, keeps_pin=True))
+    except SnapshotInUse:
+        await _propose(exchange, command)
+
+
+async def _propose(exchange: Exchange, command: SetWebsite) -> None:
+    access = exchange.authorization
+
+    def check_pin_rights(principal: Principal, rules: BucketRules) -> None:
+        for action in _PIN_ACTIONS:
+            check_bucket_action(action, principal, rules, access.context_for(rules))
+
+    if not command.keeps_pin:
+        access.require(check_pin_rights)
+    result = await exchange.session.propose(command)
+    if result is Rejection.SNAPSHOT_IN_USE:
+        raise SnapshotInUse(message=_TEMPORARY)
+    if not isinstance(result, Done):
+        raise rejected(result, exchange, command.bucket)
