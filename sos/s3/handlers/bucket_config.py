@@ -89,6 +89,7 @@ from sos.s3.errors import (
 from sos.s3.exchange import Response
 from sos.s3.handlers.common import handles, rejected
 from sos.s3.handlers.website_setting import delete_website, put_website
+from sos.s3.handlers.website_status import website_status
 from sos.s3.protection.description import for_policy_reader
 from sos.s3.protection.mirrors import describe_original
 from sos.s3.protocol.body import read_document
@@ -342,6 +343,8 @@ class SettingHandlers:
         )
         if isinstance(found, Rejection):
             raise rejected(found, exchange, operation.bucket)
+        if operation.wants_status:
+            return await website_status(exchange, operation.bucket, self._settings)
         if operation.wants_protection:
             return await _protection(exchange, operation.bucket)
         kind = _DOCUMENT_TYPES[operation.setting]

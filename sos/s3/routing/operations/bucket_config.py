@@ -44,6 +44,7 @@ class SettingOperation(BucketOperation):
 @value()
 class GetBucketSetting(SettingOperation):
     wants_protection: bool = False  # `sos import` asks for the policy with what else protects.
+    wants_status: bool = False  # `sos bucket website` asks why a site is not public.
 
 
 @value()
@@ -62,6 +63,7 @@ def _parse_get_setting(request: Request) -> GetBucketSetting:
         expected_owner=request.expected_owner,
         setting=_SETTINGS[request.selector][0],
         wants_protection=request.selector == "policy" and "x-protection" in request.params,
+        wants_status=request.selector == "website" and "x-status" in request.params,
     )
 
 

@@ -1,0 +1,125 @@
+"""``GET /bucket?website&x-status``: a site's address on this node, and why it is not public."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator, Mapping
+from typing import Final, NamedTuple
+
+from sos.catalog.rules.history.website_pin import pinned_snapshot, website_of
+from sos.catalog.schema.model import BucketRecord, EncryptionMode, ObjectRecord
+from sos.catalog.schema.website import Website
+from sos.catalog.store.views import View
+from sos.s3.access.actions import GET, LIST, Permission
+from sos.s3.access.permissions import BucketRules, decide_s3
+from sos.s3.access.policy.context import CONNECTION_KEYS, context_of_object
+from sos.s3.access.policy.keys import context_of_client
+from sos.s3.access.rules_cache import read_rules
+from sos.s3.auth.caller import ANONYMOUS_CALLER
+from sos.s3.errors import NoSuchWebsiteConfiguration
+from sos.s3.exchange import Exchange, Response
+from sos.s3.settings import S3Settings
+
+
+class _Problem(NamedTuple):
+    code: str
+    message: str
+    command: tuple[str, ...] = ()  # The arguments of the `sos` command that solves it.
+    blocks_front_page: bool = True
+
+
+_NO_LISTENER: Final = _Problem(
+    "no_listener", "this node serves no websites: start the nodes with --website HOST:PORT"
+)
+_UNDISCLOSED: Final = _Problem(
+    "undisclosed", "seeing the reason needs s3:GetBucketPolicy, and s3:ListBucket for all keys"
+)
+
+
+async def website_status(exchange: Exchange, name: str, settings: S3Settings) -> Response:
+    """Evaluate the site for an anonymous visitor who has the caller's IP address."""
+
+    def query(view: View) -> list[_Problem]:
+        bucket = view.bucket(name)
+        if bucket is None or (site := website_of(view, bucket)) is None:
+            raise NoSuchWebsiteConfiguration(name)
+        access, rules = exchange.authorization, read_rules(view, bucket)
+        context = {
+            key: text for key, text in access.context_for(rules).items() if key in CONNECTION_KEYS
+        }
+        context |= context_of_client(exchange.client.address, settings.scheme)
+        found = list(dict.fromkeys(_problems(view, bucket, site, rules, context)))
+        may_list = access.allows(LIST) and not exchange.caller.key.prefixes
+        if may_list and access.allows("s3:getbucketpolicy"):
+            return found
+        return [_UNDISCLOSED] if any(each.blocks_front_page for each in found) else []
+
+    problems = await exchange.session.read(query)
+    url = None
+    if settings.website_port:
+        host = ".".join((name, *settings.website_domains[:1]))
+        url = f"{settings.scheme}://{host}:{settings.website_port}/"
+    else:
+        problems.insert(0, _NO_LISTENER)
+    status = {
+        "is_public": not any(each.blocks_front_page for each in problems),
+        "url": url,
+        "problems": [each._asdict() for each in problems],
+    }
+    return Response(
+        headers=[("Content-Type", "application/json")], body=json.dumps(status).encode()
+    )
+
+
+def _problems(
+    view: View, bucket: BucketRecord, site: Website, rules: BucketRules, context: Mapping[str, str]
+) -> Iterator[_Problem]:
+    snapshot = pinned_snapshot(view, bucket, site.pin) if site.pin else None
+    if site.pin and not snapshot:
+        message = f"the snapshot {site.pin.name} is missing: pin another, or serve the live objects"
+        yield _Problem("missing_snapshot", message, ("bucket", "website", bucket.name, "--live"))
+        return
+    if site.redirect_all or any(not (rule.prefix or rule.error_status) for rule in site.rules):
+        return
+
+    def find(key: str) -> ObjectRecord | None:
+        if snapshot:
+            return view.object_at(bucket.bucket_id, key, snapshot.number)
+        record = view.visible_object(bucket, key)
+        return None if record is None or record.is_marker else record
+
+    index = site.index_suffix
+    front = index if find(index) else site.fallback_key or index
+    place = f"the snapshot {snapshot.name}" if snapshot else "the bucket"
+    remedy = "upload it, then create and pin a new snapshot" if snapshot else "upload it"
+    denied = set()
+    for key in filter(None, (front, index, site.fallback_key, site.error_key)):
+        if (record := find(key)) is None:
+            message = f"{place} has no {key!r}: {remedy}"
+            yield _Problem("missing_page", message, blocks_front_page=key == front)
+        if (problem := _denial(rules, key, record, context)) and problem.code not in denied:
+            denied.add(problem.code)
+            yield problem._replace(blocks_front_page=key == front)
+
+
+def _denial(
+    rules: BucketRules, key: str, record: ObjectRecord | None, context: Mapping[str, str]
+) -> _Problem | None:
+    context = {**context, **context_of_object(record.tags if record else ())}
+    permission = Permission(GET, rules.name, key)
+    decision = decide_s3(ANONYMOUS_CALLER.principal, rules, permission, context, record)
+    if record and record.encryption and record.encryption.mode is EncryptionMode.SSE_C:
+        return _Problem("customer_key", f"{key!r} is encrypted with SSE-C: upload it without")
+    if decision.is_allowed:
+        return None
+    start = f"visitors may not read {key!r}"
+    if decision.is_explicit_deny:
+        return _Problem("denied", f"{start}: {decision.reason}; change it with PutBucketPolicy")
+    if rules.has_acls and record and record.owner:
+        return _Problem("foreign_object", f"{start}: upload it as the bucket's owner")
+    if rules.block.restrict and rules.policy and rules.policy.is_public:
+        remedy = "turn off RestrictPublicBuckets with PutPublicAccessBlock"
+        return _Problem("blocked", f"the public access block suspends the policy: {remedy}")
+    lifts = "lift the block on public policies and " if rules.block.block_policy else ""
+    message = f"{start}; to {lifts}publish all objects, also on the S3 port"
+    return _Problem("no_permission", message, ("bucket", "public", rules.name))
