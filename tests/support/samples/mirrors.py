@@ -138,6 +138,9 @@ MIRROR_COMMANDS = {
     "add_guarded_mirror": replace(ADOPT, access=MirrorAccess.SOURCE),
     "change_mirror_access": ChangeMirror(bucket="bucket", access=MirrorAccess.OWN),
     "hand_over_mirror": replace(PROMOTE, handover=_HANDOVER, now_ms=5),
+    "hand_over_website": replace(
+        PROMOTE, handover=replace(_HANDOVER, settings=((BucketSetting.WEBSITE, b"site"),))
+    ),
     "report_mirror": ReportMirror(bucket="bucket", mirror_id=2, base=_STATE, finding="code"),
     "begin_round": BeginRound(bucket="bucket", mirror_id=2, follows=1, state=_STATE),
     "stage_changes": StageChanges(

@@ -7,7 +7,7 @@ import pytest
 
 from sos.catalog.rules.history import schedules, task_steps, tasks
 from sos.catalog.rules.history.reads import find_snapshot, histories, snapshots_of
-from sos.catalog.rules.task_state import find_task
+from sos.catalog.rules.task_state import find_task, running_tasks
 from sos.catalog.schema.backups import LifecyclePause, PauseReason
 from sos.catalog.schema.bucket_tasks import (
     TASK_KEPT_MS,
@@ -52,6 +52,7 @@ from sos.catalog.schema.model import (
 from sos.catalog.schema.object_lock import DefaultRetention, pack_retention
 from sos.catalog.schema.results import Done, Rejection
 from sos.catalog.schema.transaction import CopyKey, KeyCondition
+from sos.catalog.schema.website import Pin, SetWebsite, Website
 from sos.catalog.store import list_versions
 from sos.catalog.store.changes import read_changes
 from tests.support.samples.catalog import ROOT, create_bucket, delete, put, put_key, transact
@@ -601,6 +602,26 @@ def test_schedule_keeps_what_a_fork_or_a_restored_cluster_needs(catalog):
     assert run_schedule(catalog, 180) == ["0000", "0200", "0300"]
     catalog.do(ResumeLifecycle(bucket=None))
     assert run_schedule(catalog, 181) == ["0300"]
+
+
+def pin(catalog, name):
+    return catalog.do(SetWebsite(**OWN, website=Website("index.html", pin=Pin(name))))
+
+
+def test_schedule_keeps_the_snapshot_of_a_website(catalog):
+    set_schedule(catalog, keep=1)
+    run_schedule(catalog, 0)
+    pin(catalog, "auto-19700101-000000")
+    assert run_schedule(catalog, 60, 120) == ["0000", "0200"]
+    pin(catalog, "auto-19700101-000200")
+    assert run_schedule(catalog, 180) == ["0200", "0300"]
+
+
+def test_website_cannot_pin_the_temporary_snapshot_of_a_fork(catalog):
+    catalog.do(replace(FORK, snapshot=None))
+    with catalog.store.view() as view:
+        (task,) = running_tasks(view)
+    assert pin(catalog, task.temporary_snapshot) is Rejection.SNAPSHOT_IN_USE
 
 
 def test_schedule_is_deleted_with_its_bucket(catalog):

@@ -38,6 +38,7 @@ from sos.catalog.schema.commands import (
 from sos.catalog.schema.feed.notifications import NotificationRule, pack_notifications
 from sos.catalog.schema.model import BucketSetting, Member, NodeId, RequestId
 from sos.catalog.schema.results import Rejection
+from sos.catalog.schema.website import Pin, Redirect, RoutingRule, SetWebsite, Website, pack_website
 from tests.support.samples.catalog import (
     COMMANDS,
     EIGHTH_COMMANDS,
@@ -77,6 +78,8 @@ def _notify(**fields: str) -> Command:
     )
 
 
+_RULE = RoutingRule(Redirect("host", "https", 302, key_prefix=""), "old/", 404)
+_WEBSITE = Website("index", "error", "app", rules=(_RULE,), pin=Pin("v1", 7))
 _PUT_WEBHOOK = NINTH_COMMANDS["put_webhook"]
 ALL_COMMANDS = COMMANDS | SECOND_COMMANDS | THIRD_COMMANDS | SEVENTH_COMMANDS | EIGHTH_COMMANDS
 ALL_COMMANDS |= NINTH_COMMANDS | TENTH_COMMANDS | ELEVENTH_COMMANDS | TWELFTH_COMMANDS
@@ -85,6 +88,10 @@ ALL_COMMANDS |= ORPHAN_COMMANDS | SIXTEENTH_COMMANDS
 ALL_COMMANDS |= {
     "copy_from_window": replace(COMMANDS["copy"], reads_window=True),
     "purge": replace(ALL_COMMANDS["bypassing_delete_objects"], if_deleted=True),
+    "set_website": SetWebsite(access_key="KEY", bucket="bucket", website=_WEBSITE, keeps_pin=True),
+    "website_setting": replace(
+        _notify(), setting=BucketSetting.WEBSITE, document=pack_website(_WEBSITE)
+    ),
     "raise_level_5": RaiseLevel(level=5),
     "report_holders_2": replace(COMMANDS["report_holders"], lists_lost_as_missing=True),
     "notification_rule": _notify(),

@@ -10,6 +10,7 @@ from sos.catalog.schema.mirrors import MirrorAccess
 from sos.catalog.schema.model import BucketSetting, Quota, Versioning
 from sos.catalog.schema.protection import BucketProtection
 from sos.catalog.schema.results import Done
+from sos.catalog.schema.website import Pin, Website, pack_website, unpack_website
 from sos.mirror.client import MirrorError
 from sos.mirror.protection import current_differences, plan_promotion
 from sos.mirror.source_state import state_of
@@ -77,6 +78,17 @@ def test_an_odd_description_can_be_promoted(target, fields):
         plan = plan_promotion(view, mirror, allows_namesakes=True)
     assert target.do(replace(PROMOTE, handover=plan.handover)) == Done()
     assert b"Deny" in plan.protection.documents[BucketSetting.POLICY]
+
+
+def test_a_state_names_only_settings_that_released_members_decode(target):
+    site = pack_website(Website("index.html", pin=Pin("v1", 7)))
+    state = receive(target, packed(settings=((BucketSetting.WEBSITE.value, site),)))
+    assert BucketSetting.WEBSITE not in dict(state.settings)
+    target.copy({"a": 1}, settings=state.settings)
+    mirror = target.record
+    with target.catalog.store.view() as view:
+        promoted = dict(plan_promotion(view, mirror).handover.settings)
+    assert unpack_website(promoted[BucketSetting.WEBSITE]).pin == Pin("v1", 0)
 
 
 def test_the_advice_to_confirm_grants_fits_a_mirror(target):

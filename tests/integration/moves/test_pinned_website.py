@@ -1,0 +1,63 @@
+"""A pinned website stays off where a move does not carry its snapshot, and the command says so."""
+
+from tests.support.cluster.releases import RELEASE_0_6_0, checkout
+from tests.support.moves.callers import Connection, boto_client, key_of
+from tests.support.moves.store import run_as
+
+PINNED = (
+    b"<WebsiteConfiguration><IndexDocument><Suffix>index.html</Suffix></IndexDocument>"
+    b"<Snapshot>v1</Snapshot></WebsiteConfiguration>"
+)
+
+
+def source_with(sites, *buckets):
+    site = sites.new_site()
+    site.start()
+    with Connection(site, "root") as root:
+        for bucket in buckets:
+            root.succeed("PUT", bucket)
+            root.succeed("PUT", bucket, "index.html")
+            run_as(site, "root", "snapshot", "create", bucket, "v1")
+            root.succeed("PUT", bucket, query="website", body=PINNED)
+    return site
+
+
+def is_off(site, bucket):
+    with Connection(site, "root") as root:
+        document = root.succeed("GET", bucket, query="website").xml()
+    assert document.findtext("Snapshot") == "v1"
+    return document.findtext("SnapshotMissing") == "true"
+
+
+def mirror_and_promote(source, target, bucket):
+    target.run("mirror", "add", bucket, "--from", source.node.endpoint, key=key_of("root"))
+    target.run("mirror", "wait", bucket)
+    return target.run("mirror", "promote", bucket, "--yes")[0]
+
+
+def test_site_is_off_after_each_move_without_snapshots(sites):
+    source, target = source_with(sites, "restored", "imported", "mirrored"), sites.new_site()
+    target.start()
+    backup = sites.new_path("backup")
+    source.run("backup", "create", backup, "--no-encryption")
+    words = ("import", "--from", source.node.endpoint, "--bucket=imported")
+    outputs = {
+        "restored": target.run("restore", backup, "--bucket", "restored", "--into", "restored"),
+        "imported": target.run(*words, key=key_of("root")),
+        "mirrored": mirror_and_promote(source, target, "mirrored"),
+    }
+    for bucket, output in outputs.items():
+        (found,) = (one for one in output["protection_differences"] if one["aspect"] == "website")
+        assert "The website is off" in found["message"]
+        run_as(target, "root", "snapshot", "create", bucket, "v1")
+        assert is_off(target, bucket)
+        assert not is_off(source, bucket)
+    source.run("bucket", "delete", "restored", "--force", "--yes")
+
+
+def test_released_mirror_follows_a_bucket_with_a_website(sites, tmp_path_factory):
+    source, target = source_with(sites, "site"), sites.new_site()
+    target.program = checkout(RELEASE_0_6_0, tmp_path_factory.mktemp("release"))
+    target.start()
+    mirror_and_promote(source, target, "site")
+    assert boto_client(target).list_objects_v2(Bucket="site")["KeyCount"] == 1
