@@ -41,6 +41,7 @@ nav:
       - Coming from MinIO: guides/minio.md
       - Conditional writes and retries: guides/conditional-writes.md
       - Snapshots, undo and forks: guides/snapshots.md
+      - Static websites: guides/websites.md
       - Transactions and rename: guides/transactions.md
       - Change feed: guides/change-feed.md
       - Buckets and quotas: guides/buckets.md

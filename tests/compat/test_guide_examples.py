@@ -6,6 +6,7 @@ blocks run from top to bottom and share their variables. An HTML comment before 
 - ``not run: REASON``
 - ``until Ctrl-C``: each command must produce output, and then end cleanly when it is interrupted.
 - ``with a master key``: the page tells the reader to configure one first.
+- ``replaces the node``: the node restarts with the flags of this `sos serve ~/sos-data`.
 - ``file: NAME``: the reader saves this block, which may be in any language.
 """
 
@@ -36,7 +37,9 @@ with pytest.MonkeyPatch.context() as patch:
 pytestmark = pytest.mark.timeout(600)
 
 WAIT_S = 120
-NOTE = re.compile(r"|not run: \S+ .+|until Ctrl-C|with a master key|file: [\w.-]+")
+NOTE = re.compile(
+    r"|not run: \S+ .+|until Ctrl-C|with a master key|replaces the node|file: [\w.-]+"
+)
 SAMPLE_ACCOUNT = "123456789012"  # The pages tell the reader to replace this number.
 CLIENT_GROUPS = {"aws": "small", "mc": "conda"}
 GUIDES = {page: read_blocks(page) for page in find_pages("docs/guides") if page not in FIRST_PAGES}
@@ -91,6 +94,9 @@ class Reader:
                 self.start_node()
             if block.note.startswith("file: "):
                 (self._home / block.note.removeprefix("file: ")).write_text(self._filled(block))
+            elif block.note == "replaces the node":
+                self.stop_node()
+                self.start_node(*block.commands.removeprefix("sos serve ~/sos-data").split())
             elif block.note == "until Ctrl-C":
                 for command in block.commands.replace("\\\n", "").splitlines():
                     self._interrupt(command)

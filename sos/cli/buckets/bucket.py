@@ -19,6 +19,7 @@ from sos.base.units import format_bytes
 from sos.cli.buckets import losses
 from sos.cli.buckets.retention import expiry, versioning
 from sos.cli.buckets.snapshot import fork, history
+from sos.cli.buckets.website import website
 from sos.cli.confirmation import confirm, yes_option
 from sos.cli.credentials import data_option, list_as_root, request_as_root
 from sos.cli.options import TRIMMED, Function, fail
@@ -69,6 +70,7 @@ bucket.add_command(fork)
 bucket.add_command(history)
 bucket.add_command(versioning)
 bucket.add_command(expiry)
+bucket.add_command(website)
 
 
 @bucket.command("list")

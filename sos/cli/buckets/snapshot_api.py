@@ -28,6 +28,7 @@ from sos.tools.transfer.s3_settings import S3Settings
 
 _FIRST_POLL_S: Final = 0.05
 _POLL_S_MAX: Final = 0.5
+_ADMIN_FLAGS: Final = ("admin", "admin_ca", "admin_token_file", "data")
 _USE_S3_PORT: Final = "use the S3 port of SOS 0.6.0 or later"
 _NEXT_STEPS: Final = {
     "": _USE_S3_PORT,  # The reply is not an S3 error, as from the admin port.
@@ -69,7 +70,8 @@ class SnapshotApi:
         """Read, write or delete one of S3's bucket settings, such as ``lifecycle``."""
         if method != "GET":
             current_target().refuse_conflict()
-        request = self._client.request(method, self.bucket, query=[(resource, "")], body=body)
+        query = [(name, "") for name in resource.split("&")]
+        request = self._client.request(method, self.bucket, query=query, body=body)
         return self._runner.run(request)
 
     def run_task(self, kind: str, arguments: JsonObject) -> JsonObject:
@@ -134,13 +136,27 @@ def connect(settings: S3Settings, bucket: str) -> Iterator[SnapshotApi]:
             runner.run(client.__aexit__())
 
 
-def command_line(*words: str) -> str:
+def command_line(*words: str, flags: tuple[str, ...] = ("endpoint", *_ADMIN_FLAGS)) -> str:
     """Return a command with the flags by which the running one has selected its cluster."""
     line = ["sos", *words]
-    for flag in ("endpoint", "admin", "admin_ca", "data"):
+    for flag in flags:
         if value := click.get_current_context().params[flag]:
             line += [f"--{flag.replace('_', '-')}", value]
     return join_words(line)
+
+
+def admin_command_line(*words: str) -> str:
+    """Like ``command_line``, for a command that calls the admin port.
+
+    If only the S3 port is known, a placeholder keeps the command away from another cluster.
+    """
+    target = current_target()
+    is_known = bool(target.admin_flags or target.data_flag)
+    if not is_known and not click.get_current_context().params["endpoint"]:
+        is_known = target.is_admin_given or bool(target.directory)
+    if is_known and not target.conflict:
+        return command_line(*words, flags=_ADMIN_FLAGS)
+    return command_line(*words, "--admin", "HOST:PORT", flags=())
 
 
 def describe_task(task: JsonObject) -> str:

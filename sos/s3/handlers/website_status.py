@@ -99,7 +99,7 @@ def _problems(
             yield _Problem("missing_page", message, blocks_front_page=key == front)
         if (problem := _denial(rules, key, record, context)) and problem.code not in denied:
             denied.add(problem.code)
-            yield problem._replace(blocks_front_page=key == front)
+            yield problem._replace(blocks_front_page=key in (front, index))
 
 
 def _denial(

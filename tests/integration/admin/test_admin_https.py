@@ -104,6 +104,7 @@ def test_every_admin_command_works_over_https(plain, tmp_path):
         ("bucket expiry set", "site --objects 1d", ""),
         ("bucket expiry show", "site", ""),
         ("bucket expiry delete", "site sos-expiry", ""),
+        ("bucket website", "site --index index.html", ""),
         ("bucket delete", "site", ""),
         ("snapshot create", "restored one", ""),
         ("snapshot list", "restored", ""),

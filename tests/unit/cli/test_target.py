@@ -42,6 +42,7 @@ VALUES = {
 }
 MORE_WORDS = {
     "bucket expiry set": "--objects 1d",
+    "bucket website": "--index index.html",
     "backup create": "--no-encryption",
     "cluster rotate-key": "--new-key-file cluster.key",
     "issuer check": "https://id.invalid",

@@ -1,0 +1,158 @@
+"""What `sos bucket website` reports is what a visitor sees, and its advice works as printed."""
+
+import json
+import uuid
+from contextlib import closing
+from http.client import HTTPConnection
+
+import pytest
+
+from tests.support.cluster import shell
+from tests.support.cluster.nodes import ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster, free_ports
+from tests.support.cluster.operator import s3_client
+
+RULES = [{"Condition": {"KeyPrefixEquals": "a&b/"}, "Redirect": {"ReplaceKeyPrefixWith": ""}}]
+
+
+def run(line):
+    return shell.run(
+        line.removeprefix("sos "),
+        default_port=0,
+        SOS_ROOT_SECRET_KEY=ROOT_SECRET_KEY,
+        AWS_ACCESS_KEY_ID=ROOT_ACCESS_KEY,
+        AWS_SECRET_ACCESS_KEY=ROOT_SECRET_KEY,
+    )
+
+
+def succeed(line):
+    done = run(line)
+    assert done.code == 0, done
+    return done.out
+
+
+class Site:
+    def __init__(self, node, port):
+        self.node, self.port, self.s3 = node, port, s3_client(node)
+        self.name = f"site-{uuid.uuid4().hex[:8]}"
+        self.target = f"{self.name} --admin 127.0.0.1:{node.admin_port}"
+        self.s3.create_bucket(Bucket=self.name)
+
+    def set(self, flags=""):
+        return json.loads(succeed(f"bucket website {self.target} {flags} --json"))
+
+    def upload(self, body, key="index.html"):
+        self.s3.put_object(Bucket=self.name, Key=key, Body=body)
+
+    def visit(self):
+        with closing(HTTPConnection("127.0.0.1", self.port, timeout=30)) as connection:
+            connection.request("GET", "/", headers={"Host": f"{self.name}.localhost"})
+            reply = connection.getresponse()
+            return reply.status, reply.read()
+
+    def problems(self, flags=""):
+        report = self.set(flags)
+        assert report["is_public"] == (self.visit()[0] < 400), report
+        return {each["code"]: each["command"] for each in report["problems"]}
+
+
+@pytest.fixture(scope="module")
+def server(tmp_path_factory):
+    with Cluster(tmp_path_factory.mktemp("website"), count=1) as cluster:
+        (node,) = cluster.nodes
+        (port,) = free_ports(1, beside=[node.node_port, node.s3_port, node.admin_port])
+        node.flags += ["--website", f"127.0.0.1:{port}", "--website-domain", "localhost"]
+        cluster.start()
+        yield node, port
+
+
+@pytest.fixture
+def site(server):
+    return Site(*server)
+
+
+def test_advice_publishes_a_site_and_undoes_a_switch(site):
+    succeed(succeed(f"bucket website {site.target}").split("`")[1])
+    assert site.set()["url"] == f"http://{site.name}.localhost:{site.port}/"
+    succeed(site.problems()["no_permission"])
+    succeed(f"snapshot create {site.target} empty")
+    site.upload(b"one")
+    succeed(f"snapshot create {site.target} v1")
+    site.upload(b"two")
+    unpin = site.set("--snapshot v1")["undo"]
+    undo = site.set("--snapshot empty")["undo"]
+    assert site.problems() == {"missing_page": None}
+    succeed(undo)
+    assert site.problems("--error 404.html") == {"missing_page": None}
+    assert site.visit() == (200, b"one")
+    succeed(unpin)
+    assert site.visit() == (200, b"two")
+    assert "v1" in succeed(run(f"bucket website {site.target} --snapshot v9").err.split("`")[1])
+
+
+def test_a_block_and_a_deny_are_named(site):
+    site.upload(b"app", "app.html")
+    succeed(f"bucket public {site.target} --prefix app")
+    assert "no_permission" in site.problems("--fallback app.html")
+    succeed(f"bucket public {site.target}")
+    assert site.problems() == {"missing_page": None}
+    site.upload(b"one")
+    for restricts, expected in ((True, {"blocked": None}), (False, {})):
+        block = {"RestrictPublicBuckets": restricts}
+        site.s3.put_public_access_block(Bucket=site.name, PublicAccessBlockConfiguration=block)
+        assert site.problems() == expected
+    policy = json.loads(site.s3.get_bucket_policy(Bucket=site.name)["Policy"])
+    policy["Statement"][0] |= {
+        "Effect": "Deny",
+        "Condition": {"Bool": {"aws:SecureTransport": "false"}},
+    }
+    site.s3.put_bucket_policy(Bucket=site.name, Policy=json.dumps(policy))
+    assert site.problems() == {"denied": None}
+
+
+def test_settings_stay_until_they_are_named(site, tmp_path):
+    (tmp_path / "rules").write_text(json.dumps(RULES))
+    site.set(f"--rules {tmp_path}/rules --error e --fallback f")
+    kept = {"IndexDocument": {"Suffix": "i"}, "ErrorDocument": {"Key": "e"}, "RoutingRules": RULES}
+    assert site.set("--index i --unset fallback")["configuration"] == kept
+    assert site.s3.get_bucket_website(Bucket=site.name).items() >= kept.items()
+    assert site.problems("--redirect-all https://example.com/") == {}
+    assert "add --unset redirect-all" in run(f"bucket website {site.target} --index i").err
+    assert [*site.set("--index i --unset redirect-all")["configuration"]] == ["IndexDocument"]
+    assert site.set("--disable")["configuration"] is None
+
+
+def test_bad_input_changes_nothing(site, tmp_path):
+    before = site.set("--error e")
+    flags = ["--snapshot ''", "--snapshot a --live", "--disable --live", "--error x --unset error"]
+    flags += ["--index a/b", "--redirect-all ftp://a", "--redirect-all https://", "--rules absent"]
+    for number, text in enumerate(["", "{}", "[null]", "[1]", '[{"<": 1}]', '[{"Redirekt": {}}]']):
+        (tmp_path / str(number)).write_text(text)
+        flags.append(f"--rules {tmp_path}/{number}")
+    for each in flags:
+        assert run(f"bucket website {site.target} {each}").code in (1, 2), each
+    assert site.set() == before
+
+
+def test_advice_never_selects_another_cluster(site):
+    text = succeed(f"bucket website {site.name} --index i --endpoint {site.node.endpoint}")
+    assert f"`sos bucket public {site.name} --admin HOST:PORT`" in text
+
+
+def test_reasons_need_the_right_to_list(site):
+    site.set("--index i")
+    deny = {"Effect": "Deny", "Principal": "*", "Action": "s3:ListBucket"}
+    policy = {"Statement": [deny | {"Resource": f"arn:aws:s3:::{site.name}"}]}
+    site.s3.put_bucket_policy(Bucket=site.name, Policy=json.dumps(policy))
+    assert site.problems() == {"undisclosed": None}
+
+
+def test_a_restored_bucket_lacks_the_pinned_snapshot(site, tmp_path):
+    site.upload(b"one")
+    succeed(f"snapshot create {site.target} v1")
+    site.set("--snapshot v1")
+    succeed(f"backup create {tmp_path}/b --no-encryption --admin 127.0.0.1:{site.node.admin_port}")
+    succeed(f"restore {tmp_path}/b --bucket {site.target} --into copy-{site.name}")
+    site.name, site.target = f"copy-{site.name}", f"copy-{site.target}"
+    succeed(f"bucket public {site.target}")
+    succeed(site.problems()["missing_snapshot"])
+    assert site.visit() == (200, b"one")
