@@ -22,6 +22,7 @@ import { quotaCard } from "./settings/quota.js";
 import { rulesCard } from "./settings/rules.js";
 import { TAGS } from "./settings/tags.js";
 import { versioningCard } from "./settings/versioning.js";
+import { WEBSITE, websiteCard } from "./settings/website.js";
 
 /**
  * What the cards share.
@@ -37,6 +38,7 @@ const MIRROR_NOTICE =
 
 const OPERATIONS = [
   ...[POLICY, LIFECYCLE, CORS, EVENTS, TAGS].flatMap((kind) => Object.values(kind.operations)),
+  ...Object.values(WEBSITE.operations),
   "PutBucketVersioning",
   "PutObjectLockConfiguration",
   "PutBucketEncryption",
@@ -67,9 +69,11 @@ export async function render(container, { bucket: name }, signal) {
 /** @param {SettingsPage} page */
 function cards(page, bucket) {
   const pair = (...elements) => h("div", { class: "grid wide-columns" }, elements);
+  const website = websiteCard(page);
+  const refreshWith = (other) => Promise.all([other.refresh(), website.refresh()]);
   // Public access is a statement of the policy, so each card follows changes in the other.
-  const access = publicAccessCard(page, bucket, () => policy.refresh());
-  const policy = policyCard(page, () => access.refresh());
+  const access = publicAccessCard(page, bucket, () => refreshWith(policy));
+  const policy = policyCard(page, () => refreshWith(access));
   const versioning = versioningCard(page, bucket);
   const feed = changeFeedCard(page, bucket.changes);
   return [
@@ -81,6 +85,7 @@ function cards(page, bucket) {
     rulesCard(page, LIFECYCLE),
     pair(access.element, encryptionCard(page)),
     policy.element,
+    website.element,
     rulesCard(page, CORS),
     rulesCard(page, EVENTS, feed.refresh),
     pair(rulesCard(page, TAGS), feed.element),
