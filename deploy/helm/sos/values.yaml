@@ -109,6 +109,21 @@ consoleIngress:
   hosts: []
   tls: []
 
+# Serves the buckets that have a website configuration. The host names the bucket.
+website:
+  enabled: false
+  domain: ""  # With sites.example.com, the bucket docs is at docs.sites.example.com.
+  service:
+    type: ClusterIP
+    port: 8080
+    annotations: {}
+  ingress:
+    enabled: false
+    ingressClassName: ""
+    annotations: {}
+    hosts: []
+    tls: []
+
 metrics:
   serviceMonitor:
     enabled: false

@@ -33,6 +33,7 @@ EVERYTHING = {
     "trustedProxies": ["10.0.0.0/8"],
     "ingress": INGRESS,
     "consoleIngress": INGRESS,
+    "website": {"enabled": True, "domain": "example.com", "ingress": INGRESS},
     "metrics": {"serviceMonitor": {"enabled": True, "additionalLabels": {"release": "watch"}}},
     "backup": {
         "enabled": True,
@@ -73,6 +74,28 @@ def test_documented_values_render():
     page = (REPOSITORY / "docs/operating/helm.md").read_text().split("## As a subchart")[0]
     values = yaml.safe_load("".join(re.findall(r"```yaml\n(.*?)```", page, re.DOTALL)))
     assert {"Job", "CronJob", "Ingress"} <= {one["kind"] for one in render(values)}
+
+
+def test_website_ingress_leads_to_the_listener(resources):
+    (rule,) = find(resources, "Ingress", "sos-website")["spec"]["rules"]
+    backend = rule["http"]["paths"][0]["backend"]["service"]
+    (port,) = find(resources, "Service", backend["name"])["spec"]["ports"]
+    assert port["name"] == backend["port"]["name"]
+    for name in ("sos", "sos-storage"):
+        (node,) = find(resources, "StatefulSet", name)["spec"]["template"]["spec"]["containers"]
+        ports = {one["name"]: one["containerPort"] for one in node["ports"]}
+        variables = {one["name"]: one.get("value") for one in node["env"]}
+        assert variables["SOS_WEBSITE"] == f"0.0.0.0:{ports[port['targetPort']]}"
+        assert variables["SOS_WEBSITE_DOMAIN"] == "example.com"
+
+
+def test_website_is_off_by_default_and_works_with_the_values_of_an_older_chart():
+    for values in ({}, {"website": None}):
+        assert "website" not in str(render(values)).lower()
+    enabled = render({"website": {"enabled": True, "service": None, "ingress": None}})
+    assert find(enabled, "Service", "sos-website")["spec"]["ports"][0]["port"] == 8080
+    refused = helm("template", CHART, values={"website": {"ingress": INGRESS}})
+    assert "need website.enabled" in refused.stderr
 
 
 def test_values_stay_text(resources):

@@ -26,11 +26,14 @@
 {{- if and .consoleIngress.enabled (not .trustedProxies) }}
 {{- fail "consoleIngress needs trustedProxies, the addresses of the ingress controller" }}
 {{- end }}
+{{- if and (or (.website).domain ((.website).ingress).enabled) (not .website.enabled) }}
+{{- fail "website.domain and website.ingress need website.enabled" }}
+{{- end }}
 {{- range $name, $_ := .environment }}
 {{- if hasPrefix "MINIO_" $name }}
 {{- fail (printf "environment.%s would be ignored: use the SOS_* setting" $name) }}
 {{- end }}
-{{- if regexMatch "^SOS_(DATA|NAME|SEEDS|JOIN|ROLE|(BLOB_)?LISTEN|S3|S3_COMPAT|REGION|TRUSTED_PROXIES|ADMIN|ADMIN_(AUTH|TOKEN)|(S3|ADMIN)_TLS_.*|ROOT_.*|CLUSTER_KEY)$" $name }}
+{{- if regexMatch "^SOS_(DATA|NAME|SEEDS|JOIN|ROLE|(BLOB_)?LISTEN|S3|S3_COMPAT|WEBSITE(_DOMAIN)?|REGION|TRUSTED_PROXIES|ADMIN|ADMIN_(AUTH|TOKEN)|(S3|ADMIN)_TLS_.*|ROOT_.*|CLUSTER_KEY)$" $name }}
 {{- fail (printf "environment.%s is set by the chart: use the chart's values" $name) }}
 {{- end }}
 {{- end }}

@@ -16,7 +16,13 @@ spec:
     - {name: admin, port: 9400, targetPort: admin}
 {{- $s3 := dict "suffix" "" "port" "s3" "service" .Values.service "ingress" .Values.ingress }}
 {{- $console := dict "suffix" "-console" "port" "admin" "service" .Values.consoleService "ingress" .Values.consoleIngress }}
-{{- range $entry := list $s3 $console }}
+{{- $entries := list $s3 $console }}
+{{- if (.Values.website).enabled }}
+{{- /* With --reuse-values, a release of an older chart lacks the defaults of values.yaml. */}}
+{{- $defaults := dict "service" (dict "type" "ClusterIP" "port" 8080) "ingress" dict }}
+{{- $entries = append $entries (merge (dict "suffix" "-website" "port" "website") (deepCopy .Values.website) $defaults) }}
+{{- end }}
+{{- range $entry := $entries }}
 ---
 apiVersion: v1
 kind: Service

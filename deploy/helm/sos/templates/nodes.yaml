@@ -104,6 +104,12 @@ spec:
             - {name: SOS_ADMIN_TLS_CERT, value: /etc/sos/tls/tls.crt}
             - {name: SOS_ADMIN_TLS_KEY, value: /etc/sos/tls/tls.key}
             {{- end }}
+            {{- if (.Values.website).enabled }}
+            - {name: SOS_WEBSITE, value: "0.0.0.0:8080"}
+            {{- end }}
+            {{- with (.Values.website).domain }}
+            - {name: SOS_WEBSITE_DOMAIN, value: {{ quote . }}}
+            {{- end }}
             {{- with .Values.region }}
             - {name: SOS_REGION, value: {{ quote . }}}
             {{- end }}
@@ -118,6 +124,9 @@ spec:
             - {name: node, containerPort: 7000}
             - {name: blob, containerPort: 7001}
             - {name: admin, containerPort: 9400}
+            {{- if (.Values.website).enabled }}
+            - {name: website, containerPort: 8080}
+            {{- end }}
           # After a crash, a node may check its whole catalog first. Allow 30 minutes.
           startupProbe:
             httpGet: {path: /healthz, port: admin, scheme: {{ $scheme }}}
