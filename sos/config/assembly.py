@@ -89,7 +89,7 @@ def build_config(draft: Draft, *, cores: int) -> Config | None:
     _check_data(draft)
     test = _assemble_test(draft)
     if node is not None:
-        _check_ports(node, s3.listen, admin.listen, draft.problems)
+        _check_ports(node, s3, admin.listen, draft.problems)
         _check_node_tls(node, draft.problems)
     if draft.problems or node is None or secrets is None:
         return None
@@ -224,7 +224,7 @@ def _check_seeds(name: str, seeds: tuple[Seed, ...], problems: list[str]) -> Non
         )
 
 
-def _check_ports(node: NodeConfig, s3: Address, admin: Address, problems: list[str]) -> None:
+def _check_ports(node: NodeConfig, s3: S3Config, admin: Address, problems: list[str]) -> None:
     problems.extend(
         f"node address {seed.address} of {seed.name}: {_EPHEMERAL_PORT_PROBLEM}"
         for seed in node.seeds
@@ -252,7 +252,8 @@ def _check_ports(node: NodeConfig, s3: Address, admin: Address, problems: list[s
         and seed.address.port == node.blob_listen.port
     )
     used: dict[Address, str] = {}
-    for flag, address in {**own, "--s3": s3, "--admin": admin}.items():
+    website = {"--website": s3.website} if s3.website else {}
+    for flag, address in {**own, "--s3": s3.listen, "--admin": admin, **website}.items():
         if address in used:
             problems.append(f"{used[address]} and {flag} are both {address}: choose another port")
         used[address] = flag
@@ -265,6 +266,8 @@ def _assemble_s3(draft: Draft) -> S3Config:
         given.setdefault("region", region)
     implied = _COMPAT_DEFAULTS[given.get("compat", "aws")]
     s3 = S3Config(**(implied | {"any_region": "region" not in given} | given))
+    if s3.website_domain and draft.is_missing("s3", "website"):
+        draft.problems.append("--website-domain needs --website HOST:PORT")
     if s3.compat == "minio":
         # A file written by `sos config check` sets these explicitly, which is easy to overlook.
         draft.warnings.extend(

@@ -344,6 +344,24 @@ class S3Config:
     tls_key: Annotated[
         str, Option("--s3-tls-key", parsers.FILE, "The certificate's PEM private key.")
     ] = ""
+    website: Annotated[
+        Address | None,
+        Option(
+            "--website",
+            parsers.HTTP_LISTENER,
+            "The address of a port that serves buckets as websites, with the S3 port's TLS.",
+            default_text="off",
+        ),
+    ] = None
+    website_domain: Annotated[
+        str,
+        Option(
+            "--website-domain",
+            parsers.DOMAIN,
+            "Serve each website as BUCKET.DOMAIN, besides the host that equals the bucket's name. "
+            "Commas separate several domains.",
+        ),
+    ] = ""
     # Only `sos minio server` sets the remaining fields.
     console_url: str = ""  # Where a browser at the root is sent.
     cors_origins: tuple[str, ...] = ("*",)  # Patterns, for buckets without CORS rules.
@@ -352,6 +370,10 @@ class S3Config:
     @property
     def domains(self) -> tuple[str, ...]:
         return tuple(filter(None, self.domain.split(",")))
+
+    @property
+    def website_domains(self) -> tuple[str, ...]:
+        return tuple(filter(None, self.website_domain.split(",")))
 
 
 @value()

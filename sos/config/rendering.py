@@ -20,7 +20,7 @@ def describe(config: Config) -> str:
         if setting.option.is_secret:
             lines.append(f"# {setting.name}: {'set' if value else 'not set'}")
         # The key file is reported through the key. The loader would reject an empty list of nodes.
-        elif setting.section != "secrets" and value != ():
+        elif setting.section != "secrets" and value not in ((), None):
             lines.append(f"{setting.name} = {toml_value(value)}")
     sections["secrets"] = sections.pop("secrets")  # This section comes last.
     tables = (f"[{section}]\n" + "\n".join(lines) for section, lines in sections.items())

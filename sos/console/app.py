@@ -102,6 +102,7 @@ class Console:
             config.s3.trusted_proxies,
             listen_host=config.admin.listen.host,
             allows_http=config.admin.console_http,
+            website_domains=config.s3.website_domains,
         )
         self._s3 = s3 = S3Client(backend.s3_socket, signer, clock)
         self._sessions = Sessions(clock)

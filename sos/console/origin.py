@@ -11,6 +11,7 @@ from typing import Final
 from sos.console.responses import ConsoleError
 from sos.s3.errors import AccessDenied
 from sos.s3.http.proxies import Origin, TrustedProxies
+from sos.s3.routing.addressing import host_bucket
 
 DEFAULT_PORTS: Final = {"http": 80, "https": 443}
 _HOST: Final = re.compile(r"([a-z0-9._-]{1,253}|\[[0-9a-f:.]{2,45}\])(?::([0-9]{1,5}))?")
@@ -59,8 +60,14 @@ class OriginPolicy:
     """Identifies the browser behind a request, and rejects unknown host names."""
 
     def __init__(
-        self, trusted_proxies: Iterable[str], *, listen_host: str, allows_http: bool = False
+        self,
+        trusted_proxies: Iterable[str],
+        *,
+        listen_host: str,
+        allows_http: bool = False,
+        website_domains: tuple[str, ...] = (),
     ) -> None:
+        self._website_domains = website_domains
         self._allows_http = allows_http
         self._proxies = TrustedProxies(trusted_proxies)
         self._listen_host = listen_host.lower()
@@ -71,6 +78,12 @@ class OriginPolicy:
         if found is None:
             raise ConsoleError(400, "The Host header is missing or malformed.")
         host = found[1]
+        if host != self._listen_host and host_bucket(host.rstrip("."), self._website_domains):
+            raise ConsoleError(
+                403,
+                f"A website at {host} would share the console's cookies. Open the console under a "
+                "host name that is not below --website-domain.",
+            )
         try:
             forwarded = self._proxies.client_behind(peer.address, peer.scheme, headers)
         except AccessDenied as error:

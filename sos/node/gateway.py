@@ -55,6 +55,7 @@ from sos.s3.app import S3App
 from sos.s3.http.server import HttpServer
 from sos.s3.settings import S3Settings
 from sos.s3.tracer import Tracer
+from sos.s3.website.port import WebsitePort
 from sos.workers.snapshot_transfer import verify_in_child
 
 T = TypeVar("T")
@@ -135,6 +136,8 @@ async def serve(
         settings = S3Settings(
             region=config.s3.region,
             domains=config.s3.domains,
+            website_port=config.s3.website.port if config.s3.website else 0,
+            website_domains=config.s3.website_domains,
             scheme="https" if config.s3.tls_cert else "http",
             opens_new_buckets=config.s3.new_bucket_acl == "open",
             superset=config.s3.superset,
@@ -193,10 +196,17 @@ async def serve(
         )
         if health:
             run_in_background(partial(health.shed_clients_forever, server), stack)
+        website = WebsitePort(
+            app,
+            domains=config.s3.website_domains,
+            console_hosts=("localhost", config.admin.listen.host),
+            trusted_proxies=config.s3.trusted_proxies,
+        )
         if not config.is_converting:
-            await server.listen(
-                inheritance.sockets["s3"], tls, health.may_accept if health else None
-            )
+            may_accept = health.may_accept if health else None
+            await server.listen(inheritance.sockets["s3"], tls, may_accept)
+            if config.s3.website:
+                await server.listen(inheritance.sockets["website"], tls, may_accept, website)
         server.listen_privately(inheritance.sockets["private-s3"])
         stack.push_async_callback(server.close, _DRAIN_S)
         stack.callback(app.start_ended.set)
@@ -234,7 +244,7 @@ async def serve(
             await folders.scan()
             if gateway.number == 0:
                 run_in_background(folders.watch, stack)
-        services = open_app(app, gateway, settings, stack, folders)
+        services = open_app(app, gateway, settings, stack, folders, website)
         serving.set_result(services)
         open_bulk(gateway, services, inheritance.sockets["private-bulk"], stack)
         link.set_serving()

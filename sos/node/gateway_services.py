@@ -59,6 +59,8 @@ from sos.s3.dispatch import Handlers
 from sos.s3.http.upload_admission import UploadAdmission
 from sos.s3.protocol.checksums import new_hasher
 from sos.s3.settings import S3Settings
+from sos.s3.website.handlers import WebsiteHandlers
+from sos.s3.website.port import WebsitePort
 from sos.service.catalog_client import CatalogClient
 from sos.service.cluster_names import host_id_prefix
 from sos.service.peers import MemberAddresses
@@ -388,6 +390,7 @@ def open_app(
     settings: S3Settings,
     stack: AsyncExitStack,
     folders: Folders | None = None,
+    website: WebsitePort | None = None,
 ) -> Services:
     """Connect the S3 handlers to ``app``, which then starts serving requests."""
     executor = ThreadPool(_HASH_THREADS, thread_name_prefix="hash")
@@ -417,6 +420,8 @@ def open_app(
         folders=folders,
         host_id_prefix=host_id_prefix(gateway.link.state.cluster_id),
     )
+    if website is not None:
+        website.open(WebsiteHandlers(services, handlers))
     scrape = None
     if gateway.config.s3.serves_metrics:
         from sos.node.minio_metrics import PublicMetrics  # Imported late, to save idle memory.

@@ -109,7 +109,7 @@ def _hosts(config: Config) -> Iterator[str]:
     hosts = ["localhost", "127.0.0.1", "::1", *listening, *config.node.https_names]
     hosts += [socket.gethostname(), config.node.address.host]
     hosts.append(urlsplit(s3.public_url).hostname or "")
-    for domain in s3.domains:
+    for domain in (*s3.domains, *s3.website_domains):
         hosts += [domain, f"*.{domain}"]
     if any(host in ANY_HOSTS for host in listening):
         hosts += list(dict.fromkeys(machine_addresses()))[:_ADDRESSES_MAX]

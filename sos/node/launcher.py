@@ -38,7 +38,7 @@ from sos.node.inheritance import prepare
 _PORT_RELEASE_S: Final = 5.0
 _OWN_NAME_IP: Final = "127.0.1.1"  # Debian maps the machine's own name to this address.
 PORT_FLAGS: Final = {"s3": "--s3", "admin": "--admin", "node": "--listen", "blob": "--blob-listen"}
-_GATEWAY_PORTS: Final = ("s3", "private-s3", "private-bulk", "blob", "local-blob")
+_GATEWAY_PORTS: Final = ("s3", "website", "private-s3", "private-bulk", "blob", "local-blob")
 PRIVATE_SOCKETS: Final = ("private-s3", "private-bulk", "private-admin")
 _CORE_MODULE: Final = "sos.node.core_main"
 _GATEWAY_MODULE: Final = "sos.node.gateway"
@@ -59,6 +59,13 @@ class SharedPorts(NamedTuple):
     admin: socket.socket
     health_file: int
     local: LocalPorts
+    website: socket.socket | None = None
+
+    @property
+    def listeners(self) -> dict[str, socket.socket]:
+        """The sockets by their role in a node."""
+        website = {"website": self.website} if self.website else {}
+        return {"s3": self.s3, "shared-admin": self.admin, **website}
 
 
 class Launcher(Protocol):
@@ -129,7 +136,7 @@ class SystemLauncher:
             alone = "is one of several drives: give all their paths, also that of a lost drive"
             raise StartRefused(f"{node.data} {'is gone' if config.drive else alone}")
         if self._shared is not None:
-            self._sockets = {"s3": self._shared.s3.dup(), "shared-admin": self._shared.admin.dup()}
+            self._sockets = {role: each.dup() for role, each in self._shared.listeners.items()}
             self._open_local_ports(self._shared.local)
         for warning in config.warnings:
             log.warning("config.warning", text=warning)
@@ -144,7 +151,7 @@ class SystemLauncher:
                 self._sockets[role] = self._sockets.get(role) or open_listener(
                     address,
                     purpose=purpose,
-                    flag=self._flags[role],
+                    flag=self._flags.get(role, f"--{role}"),
                     patience_s=patience_s,
                     dual_stack_ports=config.dual_stack_ports,
                 )
@@ -244,6 +251,8 @@ def _public_ports(config: Config) -> Iterator[tuple[str, Address, str]]:
     """Yield the role, address and purpose of each TCP port."""
     node = config.node
     yield "s3", config.s3.listen, "S3"
+    if config.s3.website:
+        yield "website", config.s3.website, "websites"
     yield "admin", config.drive.admin if config.drive else config.admin.listen, "administration"
     if not node.single_process:
         yield "node", reachable_wildcard(node.listen, node.address), "other nodes"

@@ -162,8 +162,14 @@ class S3App:
         self.start_ended.set()
 
     # --- called by a connection -------------------------------------------------------------------
-    async def handle(self, wire: WireHead, body: RequestBody, connection: Connection) -> None:
-        """Answer one request. Never raises."""
+    async def handle(
+        self,
+        wire: WireHead,
+        body: RequestBody,
+        connection: Connection,
+        serve: Callable[[WireHead, RequestBody, RequestRecord], Awaitable[Response]] | None = None,
+    ) -> None:
+        """Answer one request, with ``serve`` if it is not for the S3 port. Never raises."""
         request_id = self._ids.next()
         context = REQUEST_ID.set(request_id)
         started = time.perf_counter()
@@ -171,7 +177,7 @@ class S3App:
         body_start: int | None = None  # offset in the bytes written to the connection
         try:
             try:
-                response = await self._serve(wire, body, record)
+                response = await (serve or self._serve)(wire, body, record)
             except ClientGone:
                 raise
             except Exception as error:  # noqa: BLE001 - even a bug gets an error document

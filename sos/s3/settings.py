@@ -11,6 +11,8 @@ class S3Settings:
 
     region: str = "us-east-1"
     domains: tuple[str, ...] = ()
+    website_port: int = 0  # 0 if the node serves no websites
+    website_domains: tuple[str, ...] = ()
     scheme: str = "http"  # of the S3 port
     opens_new_buckets: bool = False  # new buckets get ACLs and no public access block
     superset: bool = False  # also accept what RFC 9110 and 9112 allow and AWS refuses

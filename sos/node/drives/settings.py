@@ -90,6 +90,8 @@ def check_settings(config: Config, findings: Mapping[str, Finding], layout: Layo
             f"the drives need the ports {ports[0]} to {ports[-1]}, which must exclude the S3 port, "
             "the admin port and 32768-60999: change those ports or --listen"
         )
+    if config.s3.website and config.s3.website.port in ports:
+        problems.append(f"the drives need the ports {ports[0]} to {ports[-1]}: change --website")
     if layout is None:
         problems += (problem for path in findings for problem in check_data_path(path, ())[0])
     elif layout.listen != str(node.listen):

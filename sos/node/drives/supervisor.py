@@ -74,6 +74,8 @@ def serve_drives(
         health_file=new_memory_file("sos-drives"),
         local=LocalPorts(new_memory_file("sos-ports")),
     )
+    if website := config.s3.website:
+        ports = ports._replace(website=listen(website, purpose="websites", flag="--website"))
     os.ftruncate(ports.health_file, mmap.PAGESIZE)
     first = None if layout else rules.single_node(findings)
     if layout is None:
@@ -379,8 +381,7 @@ class _Supervisor:
             partial(_run_node, config, record, ports, self._authority, superseded),
             name=f"sos.{layout.name_of(index)}",
             descriptors=(
-                ports.s3.fileno(),
-                ports.admin.fileno(),
+                *(listener.fileno() for listener in ports.listeners.values()),
                 ports.local.descriptor,
                 ports.health_file,
             ),
@@ -395,7 +396,7 @@ class _Supervisor:
         while any(one.poll() is None for one in processes) and time.monotonic() < deadline:
             time.sleep(TICK_S)
         # This frees the ports even if a process on a hung drive cannot exit.
-        for listener in (self._ports.s3, self._ports.admin):
+        for listener in self._ports.listeners.values():
             listener.shutdown(socket.SHUT_RDWR)
 
 

@@ -50,7 +50,7 @@ if TYPE_CHECKING:
     from sos.service.requests import FoundObject
 
 # A key can be overwritten, and its blob deleted, between the read barrier and the first byte.
-_READ_ATTEMPTS_MAX: Final = 3
+READ_ATTEMPTS_MAX: Final = 3
 
 
 class ObjectReadHandlers:
@@ -68,9 +68,10 @@ class ObjectReadHandlers:
     async def get_object(self, exchange: Exchange, operation: GetObject) -> Response:
         """GetObject (S3 API). Every byte is verified before it is sent."""
         lost_index = -1
-        for _ in range(_READ_ATTEMPTS_MAX):
+        for _ in range(READ_ATTEMPTS_MAX):
             found = await self._find(exchange, operation, with_body=True)
-            plan = self._plan(exchange, operation, found)
+            etag, access = found.record.etag, exchange.authorization
+            plan = plan_read(operation, found, etag, access, self._cluster, self._clock)
             if plan.status == 304 or found.data is not None:
                 data = found.data or b""
                 whole = plan.stop - plan.start == len(data)
@@ -96,7 +97,8 @@ class ObjectReadHandlers:
     async def head_object(self, exchange: Exchange, operation: HeadObject) -> Response:
         """HeadObject (S3 API). The response is that of GetObject without the body."""
         found = await self._find(exchange, operation, with_body=False)
-        plan = self._plan(exchange, operation, found)
+        etag, access = found.record.etag, exchange.authorization
+        plan = plan_read(operation, found, etag, access, self._cluster, self._clock)
         return Response(plan.status, plan.headers, b"", None, plan.stop - plan.start)
 
     async def _find(
@@ -183,55 +185,63 @@ class ObjectReadHandlers:
             headers=(*headers, modified, ("Allow", "DELETE")),
         )
 
-    def _plan(self, exchange: Exchange, operation: ReadOperation, found: FoundObject) -> _ReadPlan:
-        """Compute the status, headers and byte range. Raises: PreconditionFailed, InvalidRange."""
-        record, span = found.record, found.span
-        outcome = evaluate_read(
-            operation.conditions,
-            etag=record.etag,
-            modified_ms=record.modified_ms,
-            size_bytes=record.size_bytes,
-            now_ms=self._clock.wall_ms(),
-            part_count=record.part_count,
-            span=None if span is None else (span.start, span.stop),
-        )
-        headers = [
-            ("Last-Modified", format_http_date(record.modified_ms // 1000)),
-            ("ETag", f'"{record.etag}"'),
-        ]
-        if found.is_versioned:
-            headers.append(self._cluster.version_header(record.version))
-        stored = record.headers
-        if isinstance(outcome, NotModified):
-            if stored.cache_control is not None:
-                headers.append(("Cache-Control", stored.cache_control))
-            if stored.expires is not None:
-                headers.append(("Expires", stored.expires))
-            return _ReadPlan(304, headers, 0, 0)
-        headers.append(("Accept-Ranges", "bytes"))
-        if record.encryption is not None:
-            headers += encryption_headers(record.encryption.mode, operation.customer_key)
-        if found.expiry is not None:
-            headers += expiration_headers(found.expiry)
-        if record.lock is not None or record.tags:
-            headers += _restricted_headers(exchange.authorization, found, operation.version_id)
-        headers += _stored_headers(stored, operation.overrides)
-        if isinstance(outcome, Full):
-            status, start, stop = 200, 0, record.size_bytes
-            shows_checksum = operation.shows_checksum
-        else:
-            status, start, stop = 206, outcome.start, outcome.stop
-            shows_checksum = operation.shows_checksum and outcome.shows_checksum
-            headers.append(("Content-Range", f"bytes {start}-{stop - 1}/{record.size_bytes}"))
-        if operation.conditions.part_number is not None and record.part_count:
-            headers.append(("x-amz-mp-parts-count", str(record.part_count)))
-            if operation.shows_checksum and span is not None and span.checksum is not None:
-                headers.append(checksum_header(span.checksum))
-                headers.append((TYPE_HEADER, COMPOSITE if record.composite else FULL_OBJECT))
-        elif shows_checksum:
-            parts = record.part_count if record.composite else 0
-            headers += checksum_headers(record.checksum, parts)
-        return _ReadPlan(status, headers, start, stop)
+
+def plan_read(
+    operation: ReadOperation,
+    found: FoundObject,
+    etag: str,
+    authorization: RequestAuthorization | None,
+    cluster: ClusterInfo,
+    clock: Clock,
+) -> ReadPlan:
+    """Compute the status, headers and byte range. Raises: PreconditionFailed, InvalidRange."""
+    record, span = found.record, found.span
+    outcome = evaluate_read(
+        operation.conditions,
+        etag=etag,
+        modified_ms=record.modified_ms,
+        size_bytes=record.size_bytes,
+        now_ms=clock.wall_ms(),
+        part_count=record.part_count,
+        span=None if span is None else (span.start, span.stop),
+    )
+    headers = [
+        ("Last-Modified", format_http_date(record.modified_ms // 1000)),
+        ("ETag", f'"{etag}"'),
+    ]
+    if found.is_versioned:
+        headers.append(cluster.version_header(record.version))
+    stored = record.headers
+    if isinstance(outcome, NotModified):
+        if stored.cache_control is not None:
+            headers.append(("Cache-Control", stored.cache_control))
+        if stored.expires is not None:
+            headers.append(("Expires", stored.expires))
+        return ReadPlan(304, headers, 0, 0)
+    headers.append(("Accept-Ranges", "bytes"))
+    if record.encryption is not None:
+        headers += encryption_headers(record.encryption.mode, operation.customer_key)
+    if found.expiry is not None:
+        headers += expiration_headers(found.expiry)
+    if (record.lock is not None or record.tags) and authorization is not None:
+        headers += _restricted_headers(authorization, found, operation.version_id)
+    headers += _stored_headers(stored, operation.overrides)
+    if isinstance(outcome, Full):
+        status, start, stop = 200, 0, record.size_bytes
+        shows_checksum = operation.shows_checksum
+    else:
+        status, start, stop = 206, outcome.start, outcome.stop
+        shows_checksum = operation.shows_checksum and outcome.shows_checksum
+        headers.append(("Content-Range", f"bytes {start}-{stop - 1}/{record.size_bytes}"))
+    if operation.conditions.part_number is not None and record.part_count:
+        headers.append(("x-amz-mp-parts-count", str(record.part_count)))
+        if operation.shows_checksum and span is not None and span.checksum is not None:
+            headers.append(checksum_header(span.checksum))
+            headers.append((TYPE_HEADER, COMPOSITE if record.composite else FULL_OBJECT))
+    elif shows_checksum:
+        parts = record.part_count if record.composite else 0
+        headers += checksum_headers(record.checksum, parts)
+    return ReadPlan(status, headers, start, stop)
 
 
 def _restricted_headers(
@@ -255,7 +265,7 @@ def _restricted_headers(
 
 
 @value(kw_only=False)
-class _ReadPlan:
+class ReadPlan:
     """The status and headers of a read, and the bytes ``[start, stop)`` to send."""
 
     status: int

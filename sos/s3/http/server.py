@@ -181,25 +181,32 @@ class HttpServer:
         listener: socket.socket,
         tls: ssl.SSLContext | None = None,
         may_accept: Callable[[], bool] | None = None,
+        handler: RequestHandler | None = None,
     ) -> None:
-        """Serve a listening socket that the caller has already bound, while ``may_accept``."""
+        """Serve a listening socket that the caller has already bound, while ``may_accept``.
+
+        A socket with its own ``handler`` still shares the server's limits.
+        """
+        handler = handler or self._handler
         loop = asyncio.get_running_loop()
         if tls is None and may_accept is not None:
-            self._accept_from(listener, partial(self._accept_plain, is_private=False), may_accept)
+            self._accept_from(
+                listener, partial(self._accept_plain, handler, is_private=False), may_accept
+            )
         elif tls is None:
             server = await loop.create_server(
-                self._make_connection, sock=listener, backlog=LISTEN_BACKLOG
+                partial(self._make_connection, handler), sock=listener, backlog=LISTEN_BACKLOG
             )
             self._servers.append(server)
         else:  # the loop's own server hides a connection until its handshake is complete
             self._has_tls = True
-            self._accept_from(listener, partial(self._accept_tls, tls), may_accept)
+            self._accept_from(listener, partial(self._accept_tls, handler, tls), may_accept)
         if self._sweep_handle is None:
             self._sweep_handle = loop.call_later(_SWEEP_S, self._sweep)
 
     def listen_privately(self, listener: socket.socket) -> None:
         """Also serve the node's private Unix socket, without TLS. Call ``listen`` first."""
-        self._accept_from(listener, partial(self._accept_plain, is_private=True))
+        self._accept_from(listener, partial(self._accept_plain, self._handler, is_private=True))
 
     def _accept_from(
         self,
@@ -239,8 +246,10 @@ class HttpServer:
         """The connections that are open now."""
         return list(self._connections)
 
-    async def _accept_plain(self, sock: socket.socket, *, is_private: bool) -> None:
-        protocol = self._make_connection()
+    async def _accept_plain(
+        self, handler: RequestHandler, sock: socket.socket, *, is_private: bool
+    ) -> None:
+        protocol = self._make_connection(handler)
         if isinstance(protocol, _Client):
             protocol.is_private = is_private
         try:
@@ -248,8 +257,10 @@ class HttpServer:
         except OSError:
             sock.close()
 
-    async def _accept_tls(self, tls: ssl.SSLContext, sock: socket.socket) -> None:
-        protocol = self._make_connection()
+    async def _accept_tls(
+        self, handler: RequestHandler, tls: ssl.SSLContext, sock: socket.socket
+    ) -> None:
+        protocol = self._make_connection(handler)
         try:
             if isinstance(protocol, _Client):
                 await self._run_handshake(tls, sock, protocol)
@@ -287,21 +298,21 @@ class HttpServer:
         finally:
             self._refused_handshakes -= 1
 
-    def _make_connection(self) -> _Client | _Refusal:
+    def _make_connection(self, handler: RequestHandler) -> _Client | _Refusal:
         """Create the protocol for a new connection. After an exception here uvloop stops
         accepting.
         """
         try:
-            return self._admit()
+            return self._admit(handler)
         except (MemoryError, OSError):
             return _Refusal(self._refused)
 
-    def _admit(self) -> _Client | _Refusal:
+    def _admit(self, handler: RequestHandler) -> _Client | _Refusal:
         count = len(self._connections) + self._unauthenticated.handshakes
         if self._find_descriptor(count) and self._has_tls_slot() and self._find_memory(count):
             loop = asyncio.get_running_loop()
             return _Client(
-                self._handler,
+                handler,
                 loop,
                 self._unauthenticated,
                 self.waiting,

@@ -1,0 +1,1 @@
+"""Serves buckets as static websites to anonymous visitors, on a port of their own."""

@@ -1,0 +1,52 @@
+"""Routing rules and the responses that redirect a visitor. Pure."""
+
+from __future__ import annotations
+
+from string import punctuation
+from typing import Final
+from urllib.parse import quote
+
+from sos.catalog.schema.website import RoutingRule, Website
+from sos.s3.exchange import Response
+from sos.s3.http.head import RequestHead
+
+# Without it, browsers guess how long a page stays fresh, and keep a 301 forever.
+REVALIDATE: Final = ("Cache-Control", "no-cache")
+_PATH_SAFE: Final = "/!$&'()*+,;=:@"  # RFC 3986, 3.3
+
+
+def find_rule(site: Website, key: str, error_status: int = 0) -> RoutingRule | None:
+    """Return the first rule that applies before the lookup of ``key``, or after its error."""
+    if site.redirect_all is not None:
+        return RoutingRule(site.redirect_all)
+    for rule in site.rules:
+        if rule.error_status == error_status and key.startswith(rule.prefix or ""):
+            return rule
+    return None
+
+
+def follow_rule(rule: RoutingRule, key: str, head: RequestHead, scheme: str) -> Response:
+    """Redirect to the rule's host, or within the site. ``head`` has a validated ``Host``."""
+    redirect, replacement, kept = rule.redirect, "", key
+    if redirect.key is not None:
+        replacement, kept = redirect.key, ""
+    elif redirect.key_prefix is not None:
+        replacement, kept = redirect.key_prefix, key.removeprefix(rule.prefix or "")
+    # Only the site's owner can start a query or a fragment, as with the prefix "#!/".
+    path = quote(replacement, safe=_PATH_SAFE + "?#%") + quote(kept, safe=_PATH_SAFE)
+    if head.raw_query and "?" not in path:
+        path += "?" + quote(head.raw_query, safe=punctuation, encoding="latin-1")
+    protocol, host = redirect.protocol or scheme, redirect.host.rstrip("/")
+    if not host and protocol != scheme:  # The request's port does not speak that protocol.
+        host = head.headers["host"].partition(":")[0]
+    return _redirect(redirect.status or 301, f"{protocol}://{host}" if host else "", path)
+
+
+def add_slash(key: str) -> Response:
+    return _redirect(302, "", quote(key, safe=_PATH_SAFE) + "/")
+
+
+def _redirect(status: int, origin: str, path: str) -> Response:
+    if not origin and path.startswith("/"):  # Browsers read "//name" as another host.
+        path = "%2F" + path[1:]
+    return Response(status, [("Location", f"{origin}/{path}"), REVALIDATE])

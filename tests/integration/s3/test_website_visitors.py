@@ -1,0 +1,168 @@
+"""What a visitor gets from the website port."""
+
+import json
+import time
+import uuid
+from contextlib import closing
+from email.utils import formatdate
+from http.client import HTTPConnection
+
+import pytest
+
+from tests.support.cluster import shell
+from tests.support.cluster.nodes import ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster, free_ports
+from tests.support.cluster.operator import s3_client
+
+
+class Site:
+    def __init__(self, node, port, name=""):
+        self.node, self.port, self.s3 = node, port, s3_client(node)
+        self.name = name or f"site-{uuid.uuid4().hex[:8]}"
+        self.s3.create_bucket(Bucket=self.name)
+        self.s3.delete_public_access_block(Bucket=self.name)
+        for key in ("index.html", "docs/index.html", "404.html"):
+            self.put(key, key)
+        self.configure(ErrorDocument={"Key": "404.html"})
+        self.allow("*")
+
+    def put(self, key, body, **more):
+        self.s3.put_object(Bucket=self.name, Key=key, Body=body, **more)
+
+    def configure(self, **more):
+        site = {"IndexDocument": {"Suffix": "index.html"}, **more}
+        self.s3.put_bucket_website(Bucket=self.name, WebsiteConfiguration=site)
+
+    def allow(self, keys):
+        allow = {"Effect": "Allow", "Principal": "*", "Action": "s3:GetObject"}
+        allow["Resource"] = f"arn:aws:s3:::{self.name}/{keys}"
+        policy = {"Version": "2012-10-17", "Statement": [allow]}
+        self.s3.put_bucket_policy(Bucket=self.name, Policy=json.dumps(policy))
+
+    def sos(self, command, arguments):
+        done = shell.run(
+            f"{command} {self.name} {arguments} --admin 127.0.0.1:{self.node.admin_port}",
+            default_port=0,
+            SOS_ROOT_SECRET_KEY=ROOT_SECRET_KEY,
+            AWS_ACCESS_KEY_ID=ROOT_ACCESS_KEY,
+            AWS_SECRET_ACCESS_KEY=ROOT_SECRET_KEY,
+        )
+        assert done.code == 0, done
+
+    def get(self, path="/", method="GET", **given):
+        """Return the status and the body, and keep the response's headers."""
+        headers = {name.replace("_", "-"): text for name, text in given.items()}
+        with closing(HTTPConnection("127.0.0.1", self.port, timeout=30)) as connection:
+            connection.request(method, path, headers={"host": f"{self.name}.localhost"} | headers)
+            reply = connection.getresponse()
+            self.headers = reply.headers
+            return reply.status, reply.read().decode()
+
+    def redirect(self, path):
+        status, _ = self.get(path)
+        assert self.headers["Cache-Control"] == "no-cache"
+        return status, self.headers["Location"]
+
+
+@pytest.fixture(scope="module")
+def server(tmp_path_factory):
+    with Cluster(tmp_path_factory.mktemp("visitors"), count=1) as cluster:
+        (node,) = cluster.nodes
+        (port,) = free_ports(1, beside=[node.node_port, node.s3_port, node.admin_port])
+        node.flags += ["--website", f"127.0.0.1:{port}", "--website-domain", "localhost"]
+        cluster.start()
+        yield node, port
+
+
+@pytest.fixture
+def site(server):
+    return Site(*server)
+
+
+def test_each_document_needs_permission(site):
+    assert site.get() == (200, "index.html")
+    assert site.redirect("/docs") == (302, "/docs/")
+    assert site.get("/no", range="bytes=0-1", if_none_match="*") == (404, "404.html")
+    assert site.get("/" + "x" * 1020) == (404, "404.html")
+    site.sos("bucket website", "--fallback index.html")
+    assert site.get("/a/route") == (200, "index.html")
+    site.allow("docs/*")
+    status, page = site.get("/docs/<b>")
+    assert status == 404
+    assert "docs/&lt;b&gt;" in page
+    site.s3.delete_bucket_policy(Bucket=site.name)
+    for path in ("/", "/docs", "/no"):
+        assert "AccessDenied" in site.get(path)[1]
+
+
+def test_ranges_conditions_and_cors(site):
+    site.put("big", "abc" * 500_000, CacheControl="max-age=60")
+    assert site.get("/big", range="bytes=1-3") == (206, "bca")
+    assert site.get("/big", "HEAD") == (200, "")
+    assert site.headers["Content-Length"] == "1500000"
+    assert site.get("/big", if_none_match=site.headers["ETag"])[0] == 304
+    assert site.get("/big", if_modified_since=site.headers["Last-Modified"])[0] == 304
+    assert site.headers.get_all("Cache-Control") == ["max-age=60"]
+    rules = [{"AllowedOrigins": ["*"], "AllowedMethods": ["GET"]}]
+    site.s3.put_bucket_cors(Bucket=site.name, CORSConfiguration={"CORSRules": rules})
+    for method in ("GET", "OPTIONS"):
+        site.get("/", method, origin="http://a.test", access_control_request_method="GET")
+        assert site.headers["Access-Control-Allow-Origin"] == "*"
+
+
+def test_s3_requests_have_no_effect(site):
+    for query in ("list-type=2", "versionId=1", "policy", "X-Amz-Signature=1", "a=%"):
+        reply = site.get(f"/?{query}", authorization="AWS a:b", x_amz_expected_bucket_owner="1")
+        assert reply == (200, "index.html")
+    assert site.get("/index.html", "DELETE")[0] == 405
+    assert site.get("/_sos/ready") == (404, "404.html")
+
+
+def test_host_names_the_bucket(server):
+    site = Site(*server, "www.a.test")
+    assert site.get(host="WWW.a.test.:80")[0] == 200
+    for host in ("www.a.test:1@b.test", "", "x" * 250, "[::1]"):
+        assert site.get(host=host)[0] == 404
+    assert Site(*server, "localhost").get(host="localhost")[0] == 404
+
+
+def test_console_refuses_the_host_of_a_site(site):
+    site.port = site.node.admin_port
+    assert site.get("/console/", host="localhost")[0] == 200
+    status, text = site.get("/console/api/session")
+    assert status == 403
+    assert "--website-domain" in text
+
+
+def test_only_the_owner_chooses_a_redirects_host(site):
+    strip = {"Condition": {"KeyPrefixEquals": "old/"}, "Redirect": {"ReplaceKeyPrefixWith": ""}}
+    away = {"HostName": "a.test", "ReplaceKeyPrefixWith": "#!/", "HttpRedirectCode": "307"}
+    missing = {"Condition": {"HttpErrorCodeReturnedEquals": "404"}, "Redirect": away}
+    site.configure(RoutingRules=[strip, missing])
+    site.put("/b.test/index.html", "")
+    assert site.redirect("//b.test") == (302, "/%2Fb.test/")
+    assert site.redirect("/old//b.test") == (301, "/%2Fb.test")
+    assert site.redirect("/old/\\b.test%0d%0a") == (301, "/%5Cb.test%0D%0A")
+    assert site.redirect("/no") == (307, "http://a.test/#!/no")
+    site.sos("bucket website", "--redirect-all https://a.test")
+    assert site.redirect("/@b.test?q=1") == (301, "https://a.test/@b.test?q=1")
+
+
+def test_no_cached_copy_survives_an_undo(site):
+    site.sos("snapshot create", "v1")
+    site.put("index.html", "index.html", ContentType="text/html", CacheControl="max-age=600")
+    site.put("new", "new")
+    site.sos("snapshot create", "v2")
+    site.get()
+    date = site.headers["Last-Modified"]
+    site.sos("bucket website", "--snapshot v2")
+    site.get()
+    assert site.get(if_none_match=site.headers["ETag"])[0] == 304
+    assert site.headers["Cache-Control"] == "no-cache"
+    site.sos("bucket website", "--snapshot v1")
+    assert site.get(if_none_match=site.headers["ETag"])[0] == 200
+    assert site.get(if_modified_since=formatdate(time.time(), usegmt=True))[0] == 200
+    assert site.get(if_range=date, range="bytes=1-")[0] == 200
+    assert site.get("/new")[0] == 404
+    assert site.get(host=f"{site.name}--v2-s3alias")[0] == 404
+    site.allow("docs/*")
+    assert site.get()[0] == 403
