@@ -46,14 +46,19 @@ class NodeCommand(click.Command):
     """A command with ``node_options``, whose true|false flags may omit the value true."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        switches = {each.option.flag for each in SETTINGS if each.option.format is BOOLEAN}
-        words = list(args)
-        for at, word in enumerate(args):
-            if word == "--" or ctx.resilient_parsing:
-                break
-            if word in switches and (at + 1 == len(args) or not _is_value(word, args[at + 1])):
-                words[at] = f"{word}=true"
-        return super().parse_args(ctx, words)
+        return super().parse_args(ctx, args if ctx.resilient_parsing else with_switch_values(args))
+
+
+def with_switch_values(args: list[str]) -> list[str]:
+    """Give the value true to each true|false flag that has none."""
+    switches = {each.option.flag for each in SETTINGS if each.option.format is BOOLEAN}
+    words = list(args)
+    for at, word in enumerate(args):
+        if word == "--":
+            break
+        if word in switches and (at + 1 == len(args) or not _is_value(word, args[at + 1])):
+            words[at] = f"{word}=true"
+    return words
 
 
 def _is_value(switch: str, word: str) -> bool:

@@ -8,6 +8,7 @@ import pytest
 from click.testing import CliRunner
 
 from sos.cli.commands import run, sos
+from sos.cli.options import NodeCommand, with_switch_values
 from tests.support.manual import find_pages, read_blocks
 
 
@@ -65,6 +66,8 @@ def test_every_example_of_the_manual_has_valid_commands_and_flags():
         try:
             while isinstance(command, click.Group):
                 _, command, words = command.resolve_command(click.Context(command), words)
+            if isinstance(command, NodeCommand):
+                words = with_switch_values(words)
             _, extra, _ = command.make_parser(click.Context(command)).parse_args(words)
         except click.UsageError as error:
             pytest.fail(f"sos {line}: {error}")
