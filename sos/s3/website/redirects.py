@@ -1,4 +1,4 @@
-"""Routing rules and the responses that redirect a visitor. Pure."""
+"""Routing rules and the responses that redirect a visitor."""
 
 from __future__ import annotations
 
