@@ -6,11 +6,13 @@ import json
 from collections.abc import Iterator, Mapping
 from typing import Final, NamedTuple
 
+from sos.catalog.rules.history.reads import bucket_at
 from sos.catalog.rules.history.website_pin import pinned_snapshot, website_of
 from sos.catalog.schema.model import BucketRecord, EncryptionMode, ObjectRecord
 from sos.catalog.schema.website import Website
 from sos.catalog.store.views import View
 from sos.s3.access.actions import GET, LIST, Permission
+from sos.s3.access.past_objects import later_states, without_old_acl
 from sos.s3.access.permissions import BucketRules, decide_s3
 from sos.s3.access.policy.context import CONNECTION_KEYS, context_of_object
 from sos.s3.access.policy.keys import context_of_client
@@ -82,10 +84,11 @@ def _problems(
     if site.redirect_all or any(not (rule.prefix or rule.error_status) for rule in site.rules):
         return
 
+    shown = bucket_at(bucket, snapshot.number) if snapshot else bucket
+    visitor = ANONYMOUS_CALLER.principal
+
     def find(key: str) -> ObjectRecord | None:
-        if snapshot:
-            return view.object_at(bucket.bucket_id, key, snapshot.number)
-        record = view.visible_object(bucket, key)
+        record = view.visible_object(shown, key)
         return None if record is None or record.is_marker else record
 
     index = site.index_suffix
@@ -97,9 +100,16 @@ def _problems(
         if (record := find(key)) is None:
             message = f"{place} has no {key!r}: {remedy}"
             yield _Problem("missing_page", message, blocks_front_page=key == front)
-        if (problem := _denial(rules, key, record, context)) and problem.code not in denied:
-            denied.add(problem.code)
-            yield problem._replace(blocks_front_page=key in (front, index))
+        elif record.encryption and record.encryption.mode is EncryptionMode.SSE_C:
+            message = f"visitors lack the SSE-C key of {key!r}: {remedy}, without SSE-C"
+            yield _Problem("customer_key", message, blocks_front_page=key == front)
+        states = [without_old_acl(visitor, rules, record) if snapshot and record else record]
+        if snapshot:
+            states += later_states(view, visitor, rules, shown, key)
+        for state in states:
+            if (problem := _denial(rules, key, state, context)) and problem.code not in denied:
+                denied.add(problem.code)
+                yield problem._replace(blocks_front_page=key in (front, index))
 
 
 def _denial(
@@ -108,8 +118,6 @@ def _denial(
     context = {**context, **context_of_object(record.tags if record else ())}
     permission = Permission(GET, rules.name, key)
     decision = decide_s3(ANONYMOUS_CALLER.principal, rules, permission, context, record)
-    if record and record.encryption and record.encryption.mode is EncryptionMode.SSE_C:
-        return _Problem("customer_key", f"{key!r} is encrypted with SSE-C: upload it without")
     if decision.is_allowed:
         return None
     start = f"visitors may not read {key!r}"

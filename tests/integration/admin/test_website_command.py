@@ -109,6 +109,16 @@ def test_a_block_and_a_deny_are_named(site):
     assert site.problems() == {"denied": None}
 
 
+def test_an_object_acl_does_not_publish_a_pinned_page(site):
+    site.s3.delete_public_access_block(Bucket=site.name)
+    site.s3.delete_bucket_ownership_controls(Bucket=site.name)
+    site.s3.put_object(Bucket=site.name, Key="i", ACL="public-read")
+    succeed(f"snapshot create {site.target} v1")
+    assert site.problems("--index i") == {}
+    succeed(site.problems("--snapshot v1")["no_permission"])
+    assert site.problems() == {}
+
+
 def test_settings_stay_until_they_are_named(site, tmp_path):
     (tmp_path / "rules").write_text(json.dumps(RULES))
     site.set(f"--rules {tmp_path}/rules --error e --fallback f")

@@ -33,7 +33,7 @@ EVERYTHING = {
     "trustedProxies": ["10.0.0.0/8"],
     "ingress": INGRESS,
     "consoleIngress": INGRESS,
-    "website": {"enabled": True, "domain": "example.com", "ingress": INGRESS},
+    "website": {"enabled": True, "domain": "example.org", "ingress": INGRESS},
     "metrics": {"serviceMonitor": {"enabled": True, "additionalLabels": {"release": "watch"}}},
     "backup": {
         "enabled": True,
@@ -86,7 +86,7 @@ def test_website_ingress_leads_to_the_listener(resources):
         ports = {one["name"]: one["containerPort"] for one in node["ports"]}
         variables = {one["name"]: one.get("value") for one in node["env"]}
         assert variables["SOS_WEBSITE"] == f"0.0.0.0:{ports[port['targetPort']]}"
-        assert variables["SOS_WEBSITE_DOMAIN"] == "example.com"
+        assert variables["SOS_WEBSITE_DOMAIN"] == "example.org"
 
 
 def test_website_is_off_by_default_and_works_with_the_values_of_an_older_chart():
@@ -96,6 +96,11 @@ def test_website_is_off_by_default_and_works_with_the_values_of_an_older_chart()
     assert find(enabled, "Service", "sos-website")["spec"]["ports"][0]["port"] == 8080
     refused = helm("template", CHART, values={"website": {"ingress": INGRESS}})
     assert "need website.enabled" in refused.stderr
+
+
+def test_console_below_the_website_domain_is_refused():
+    values = EVERYTHING | {"website": {"enabled": True, "domain": "example.com"}}
+    assert "below website.domain" in helm("template", CHART, values=values).stderr
 
 
 def test_values_stay_text(resources):

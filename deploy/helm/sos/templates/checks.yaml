@@ -29,6 +29,11 @@
 {{- if and (or (.website).domain ((.website).ingress).enabled) (not .website.enabled) }}
 {{- fail "website.domain and website.ingress need website.enabled" }}
 {{- end }}
+{{- range .consoleIngress.hosts }}
+{{- if and ($.Values.website).domain (hasSuffix (print "." $.Values.website.domain) .) }}
+{{- fail "the console refuses hosts below website.domain: change consoleIngress.hosts" }}
+{{- end }}
+{{- end }}
 {{- range $name, $_ := .environment }}
 {{- if hasPrefix "MINIO_" $name }}
 {{- fail (printf "environment.%s would be ignored: use the SOS_* setting" $name) }}
