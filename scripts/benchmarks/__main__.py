@@ -54,6 +54,7 @@ SCENARIOS = {
     "failover": "the pause in writes after the leader is frozen or killed",
     "fixtures": "the start of a process's first and second sos.testing.Cluster",
     "listing": "pages of 1,000 keys",
+    "website": "the CPU time of a website GET and of an anonymous S3 GET, beside Garage",
     "erasure": "uploads until encoded, and GETs, on several drives and on several nodes",
 }
 # The kinds of store that each scenario can compare.
@@ -63,6 +64,7 @@ _STORE_KINDS = {
     "failover": ("sos", "sos-no-tls", "commit"),
     "fixtures": ("sos", "commit"),
     "listing": ("sos", "sos-no-tls", "commit", "minio", "garage", "seaweedfs"),
+    "website": ("sos", "sos-single-process", "commit", "garage"),
     "erasure": ("sos", "sos-no-tls", "commit", "minio"),
 }
 _STORES_HELP = "the loads of `sos bench` on each store (the default)"

@@ -16,7 +16,7 @@ from typing import Final
 from _environment import ROOT, fail, say
 
 from benchmarks.figures import CACHE
-from benchmarks.local_store import POLL_S, LocalStore, StartFailed
+from benchmarks.local_store import POLL_S, WEBSITE_BUCKET, LocalStore, StartFailed
 
 _PACKAGES: Final = ("minio-server", "garage", "seaweedfs")
 
@@ -96,6 +96,9 @@ async def start_sos(store: LocalStore, kind: str) -> None:
             node = (*_drive_paths(store), "--listen", addresses[n])
         else:
             node = ("--data", store.directory / f"n{n}", "--name", f"n{n}", "--seeds", seeds)
+        if store.website_ports:
+            variables["SOS_WEBSITE"] = f"127.0.0.1:{store.website_ports[n]}"
+            variables["SOS_WEBSITE_DOMAIN"] = "localhost"
         store.start_node(
             *(sys.executable, "-m", "sos", "serve", *node),
             *("--s3", f"127.0.0.1:{s3}", "--admin", f"127.0.0.1:{admin}"),
@@ -144,6 +147,10 @@ async def start_garage(store: LocalStore, prefix: Path) -> None:
     secret, nodes = secrets.token_hex(32), []
     for n, (s3, rpc) in enumerate(zip(store.s3_ports, store.take_ports(), strict=True)):
         config = store.directory / f"n{n}.toml"
+        website = ""
+        if store.website_ports:
+            address = f"127.0.0.1:{store.website_ports[n]}"
+            website = f'[s3_web]\nbind_addr = "{address}"\nroot_domain = ".localhost"'
         config.write_text(f"""\
 metadata_dir = "n{n}/meta"
 data_dir = "n{n}/data"
@@ -158,6 +165,8 @@ rpc_secret = "{secret}"
 [s3_api]
 s3_region = "us-east-1"
 api_bind_addr = "127.0.0.1:{s3}"
+
+{website}
 """)
         nodes.append((program, "-c", config))
         store.start_node(*nodes[-1], "server", variables={"RUST_LOG": "warn"})
@@ -180,6 +189,10 @@ api_bind_addr = "127.0.0.1:{s3}"
     await until_done(*first, "layout", "apply", "--version", "1")
     await until_done(*first, "key", "import", "--yes", store.keys.access_key, store.keys.secret_key)
     await until_done(*first, "key", "allow", "--create-bucket", store.keys.access_key)
+    if store.website_ports:  # Garage does not serve a bucket that was created through S3.
+        rights = ("--read", "--write", "--owner", "--key", store.keys.access_key)
+        await until_done(*first, "bucket", "create", WEBSITE_BUCKET)
+        await until_done(*first, "bucket", "allow", *rights, WEBSITE_BUCKET)
 
 
 async def start_seaweedfs(store: LocalStore, prefix: Path) -> None:

@@ -27,6 +27,7 @@ from sos.tools.prove.s3 import Endpoint
 POLL_S: Final = 0.25
 WAIT_S: Final = 120.0
 BUCKET: Final = "ready"  # ``LocalStore.wait_ready`` creates it.
+WEBSITE_BUCKET: Final = "live"
 _RESTARTS_MAX: Final = 6
 
 
@@ -41,6 +42,7 @@ class Layout(NamedTuple):
     drives: int = 1
     scheme: Scheme | None = None  # The erasure code of SOS. MinIO gets the same parity.
     has_master_key: bool = False
+    has_website: bool = False  # SOS and Garage then serve each bucket as BUCKET.localhost.
 
     def __str__(self) -> str:
         if self.drives > 1:
@@ -79,6 +81,7 @@ class LocalStore:
         )
         self._ports = ports
         self.s3_ports = self.take_ports()
+        self.website_ports = self.take_ports() if layout.has_website else []
         self.admin_ports: list[int] = []
         self._processes: list[subprocess.Popen[bytes]] = []
         self._commands: list[tuple[list[str], dict[str, str]]] = []
