@@ -2,22 +2,17 @@
 
 import json
 import shutil
-import signal
-import subprocess
 from concurrent.futures import ThreadPoolExecutor
-from functools import partial
 from pathlib import Path
 
 import pytest
 from botocore.exceptions import ClientError
 
 from tests.support.cluster.identity import allow, aws_client, policy
-from tests.support.cluster.nodes import MASTER_KEY, ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster
+from tests.support.cluster.nodes import MASTER_KEY, Cluster
+from tests.support.s3.aws_tools import aws_cli, opentofu
 
 HERE = Path(__file__).parent
-with pytest.MonkeyPatch.context() as patch:
-    patch.syspath_prepend(HERE.parents[2] / "scripts")
-    import clients
 
 
 def error_of(call, **arguments):
@@ -86,43 +81,13 @@ def test_ten_callers_on_three_nodes_all_succeed(tmp_path):
 
 
 @pytest.fixture
-def environment(node, tmp_path):
-    found = clients.client_environment(str(tmp_path), (ROOT_ACCESS_KEY, ROOT_SECRET_KEY))
-    kept = {name: value for name, value in found.items() if not name.startswith("TF_")}
-    return kept | {"AWS_ENDPOINT_URL": node.endpoint}
+def tofu(node, tmp_path):
+    with opentofu(node, tmp_path) as run:
+        yield run
 
 
-def run(environment, *command):
-    done = subprocess.run(
-        command, env=environment, cwd=environment["HOME"], capture_output=True, text=True
-    )
-    assert done.returncode == 0, done.stdout + done.stderr
-    return done.stdout
-
-
-@pytest.fixture
-def tofu(environment):
-    """Runs OpenTofu. All commands share one provider process, which takes seconds to start."""
-    if not shutil.which("micromamba"):
-        pytest.skip("needs micromamba, to install OpenTofu")
-    home = clients.install("opentofu")
-    (binary,) = home.glob("plugins/**/terraform-provider-aws_*")
-    environment |= {"TF_INPUT": "0", "TF_CLI_ARGS": "-no-color", "GOGC": "300"}
-    environment |= dict.fromkeys(("TF_LOG_SDK", "TF_LOG_PROVIDER_AWS"), "off")
-    output = {"stdout": subprocess.PIPE, "stderr": subprocess.DEVNULL, "text": True}
-    with subprocess.Popen([binary, "-debug"], env=environment, **output) as provider:
-        try:
-            line = next(line for line in provider.stdout if "TF_REATTACH_PROVIDERS=" in line)
-            environment["TF_REATTACH_PROVIDERS"] = line.split("'")[1]
-            yield partial(run, environment, home / "bin" / "tofu")
-        finally:
-            provider.send_signal(signal.SIGINT)
-
-
-def test_aws_cli_creates_and_lists_users(environment, iam, name):
-    if not clients.is_installed("small"):
-        pytest.skip("the AWS CLI is not installed: run python3 scripts/clients.py --install")
-    aws = partial(run, environment, clients.HOME / "small" / "bin" / "aws")
+def test_aws_cli_creates_and_lists_users(node, iam, name, tmp_path):
+    aws = aws_cli(node, tmp_path)
     aws("iam", "create-user", "--user-name", f"{name}-a", "--path", f"/{name}/")
     iam.create_user(UserName=f"{name}-b", Path=f"/{name}/")
     listed = json.loads(aws("iam", "list-users", "--path-prefix", f"/{name}/", "--page-size", "1"))
