@@ -153,6 +153,10 @@ FEATURES: Final = {
         quick="integration/tools/test_testing_cluster.py::test_paused_node_*",
         fault="integration/tools/test_testing_cluster.py::test_killed_leader_is_replaced_*",
     ),
+    "websites": Feature(
+        quick="integration/s3/test_website_visitors.py",
+        fault="integration/s3/test_website_switch.py",
+    ),
     "one process": Feature(
         quick="unit/project/test_platform_code.py unit/host/test_file_calls.py",
         fault="crash/test_single_process_kill.py",
