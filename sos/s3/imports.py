@@ -34,6 +34,7 @@ from sos.catalog.schema.object_lock import pack_retention
 from sos.catalog.schema.results import Done, Rejection
 from sos.catalog.schema.signers import operator_id
 from sos.catalog.schema.tables import MASTER_KEYS
+from sos.catalog.schema.website import with_own_pin
 from sos.s3.access.acl import OWNER_ONLY_ACLS, accounts_in, is_public
 from sos.s3.access.bucket_settings import Ownership, block_of, ownership_of
 from sos.s3.access.policy.binding import bind_principals, find_account
@@ -239,6 +240,8 @@ class BucketImports:
         if new.setting is BucketSetting.POLICY and not is_carried:
             policy = parse_bucket_policy(document, name)
             document = await session.read(lambda view: bind_principals(view, document, policy))
+        if new.setting is BucketSetting.WEBSITE and new.setting in present:
+            document = with_own_pin(document, present[new.setting])
         if present.get(new.setting) == document:
             return UNCHANGED
         # Object lock without a default retention is what ``create`` stores.

@@ -75,3 +75,15 @@ def unpack_website(stored: bytes) -> Website:
         return Website(**_LAYOUT.decode(items(unpack(stored))))
     except (ValueError, TypeError, LookupError) as error:
         raise PackingError("not a valid website configuration") from error
+
+
+def with_own_pin(copied: bytes, own: bytes, *, since: int = 0) -> bytes:
+    """Give a copied, pinned configuration the pin that the receiving bucket has in ``own``.
+
+    The copied pin matches no snapshot, so it would turn a working site off. The own pin counts
+    only if its snapshot's number is above ``since``.
+    """
+    site, pin = unpack_website(copied), unpack_website(own).pin
+    if site.pin and pin and pin.number > since:
+        return pack_website(site._replace(pin=pin))
+    return copied

@@ -406,6 +406,11 @@ def _website(old: _Side, new: _Side) -> Iterator[_Finding]:
         yield _STRICTER, f"The website is off, because {cause}. {remedy}"
         if before and before._replace(pin=after.pin) == after:
             return
+    elif before and before.pin and after and after.pin and after.pin != before.pin:
+        own = f"its own snapshot {after.pin.name}"
+        yield Consequence.OTHER, f"The website serves {own}, not the original's {before.pin.name}."
+        if before._replace(pin=after.pin) == after:
+            return
     elif before and before.pin and after and not after.pin:
         yield _OPEN, f"The website serves live objects, but the original's is pinned. {remedy}"
     yield from _as_whole("website", old, new)

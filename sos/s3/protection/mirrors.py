@@ -20,6 +20,7 @@ from sos.catalog.schema.mirrors import DESCRIPTION_SLOT, MirrorAccess, MirrorRec
 from sos.catalog.schema.model import BucketRecord, BucketSetting, Versioning
 from sos.catalog.schema.protection import BucketProtection
 from sos.catalog.schema.tables import LIFECYCLE_PAUSES
+from sos.catalog.schema.website import with_own_pin
 from sos.s3.protection.carrying import carry
 from sos.s3.protection.comparison import compare
 from sos.s3.protection.description import describe, in_cluster
@@ -122,6 +123,10 @@ class MirrorProtection:
         documents = {key: data for key, data in own.documents.items() if not self._is_stale(key)}
         for source in self.sources:
             documents |= {k: data for k, data in source.documents.items() if k in MIRRORED_SETTINGS}
+        site, own_site = (each.get(BucketSetting.WEBSITE) for each in (documents, own.documents))
+        if site and own_site:  # A snapshot from before an adoption holds an outdated release.
+            since = self.mirror.mirror_id
+            documents[BucketSetting.WEBSITE] = with_own_pin(site, own_site, since=since)
         keeps_own = keeps_own_grants(self.bucket, self.mirror) and not (
             allows_namesakes and self.mirror.has_source_policy
         )

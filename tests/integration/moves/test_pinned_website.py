@@ -61,3 +61,28 @@ def test_released_mirror_follows_a_bucket_with_a_website(sites, tmp_path_factory
     target.start()
     mirror_and_promote(source, target, "site")
     assert boto_client(target).list_objects_v2(Bucket="site")["KeyCount"] == 1
+
+
+def test_copy_keeps_the_pin_that_the_move_advised(sites):
+    source, target = source_with(sites, "imported", "mirrored"), sites.new_site()
+    target.start()
+    words = ("import", "--from", source.node.endpoint, "--bucket=imported")
+    target.run(*words, key=key_of("root"))
+    target.run("mirror", "add", "mirrored", "--from", source.node.endpoint, key=key_of("root"))
+    target.run("mirror", "wait", "mirrored")
+    for bucket in ("imported", "mirrored"):
+        run_as(target, "root", "snapshot", "create", bucket, "v1")
+        run_as(target, "root", "bucket", "website", bucket, "--snapshot", "v1")
+    (promotion,) = target.run("mirror", "promote", "mirrored", "--yes")
+    assert not is_off(target, "mirrored")
+    for output in (promotion, target.run(*words, key=key_of("root"))):
+        (found,) = (one for one in output["protection_differences"] if one["aspect"] == "website")
+        assert "its own snapshot v1" in found["message"]
+    assert not is_off(target, "imported")
+
+    # After a failback, the former source's pin is of an outdated release.
+    back = ("mirror", "add", "mirrored", "--from", target.node.endpoint, "--adopt")
+    source.run(*back, key=key_of("root"))
+    source.run("mirror", "wait", "mirrored")
+    source.run("mirror", "promote", "mirrored", "--yes")
+    assert is_off(source, "mirrored")
