@@ -8,6 +8,7 @@ from sos.base.errors import NotAllowed
 from sos.base.limits import KEY_BYTES_MAX
 from sos.catalog.rules.history.reads import bucket_at
 from sos.catalog.rules.history.website_pin import pinned_snapshot, website_of
+from sos.catalog.schema.model import EncryptionMode
 from sos.s3.access.evaluation import Evaluator, SharedState
 from sos.s3.auth.caller import ANONYMOUS_CALLER
 from sos.s3.errors import AccessDenied, NoSuchKey, NoSuchWebsiteConfiguration, S3Error
@@ -76,7 +77,7 @@ class PageFinder:
         if isinstance(outcome, Page):
             return outcome
         if not is_folder and isinstance(find(f"{key}/{site.index_suffix}"), Page):
-            return add_slash(key)
+            return add_slash(key, head)
         if rule := find_rule(site, key, outcome.status):
             return follow_rule(rule, key, head, request.scheme)
         falls_back = site.fallback_key and isinstance(outcome, NoSuchKey)
@@ -126,4 +127,6 @@ class PageFinder:
             return AccessDenied()
         if (record := self._lookups.take_object(view, bucket, key)) is None:
             return NoSuchKey(key)
+        if record.encryption and record.encryption.mode is EncryptionMode.SSE_C:
+            return AccessDenied()  # A visitor cannot send the key.
         return Page(operation, self._reader.locate(view, record), release.site.pin is not None)

@@ -34,16 +34,21 @@ def follow_rule(rule: RoutingRule, key: str, head: RequestHead, scheme: str) -> 
         replacement, kept = redirect.key_prefix, key.removeprefix(rule.prefix or "")
     # Only the site's owner can start a query or a fragment, as with the prefix "#!/".
     path = quote(replacement, safe=_PATH_SAFE + "?#%") + quote(kept, safe=_PATH_SAFE)
-    if head.raw_query and "?" not in path:
-        path += "?" + quote(head.raw_query, safe=punctuation, encoding="latin-1")
+    if "?" not in path:
+        path += _query(head)
     protocol, host = redirect.protocol or scheme, redirect.host.rstrip("/")
     if not host and protocol != scheme:  # The request's port does not speak that protocol.
         host = head.headers["host"].partition(":")[0]
     return _redirect(redirect.status or 301, f"{protocol}://{host}" if host else "", path)
 
 
-def add_slash(key: str) -> Response:
-    return _redirect(302, "", quote(key, safe=_PATH_SAFE) + "/")
+def add_slash(key: str, head: RequestHead) -> Response:
+    return _redirect(302, "", quote(key, safe=_PATH_SAFE) + "/" + _query(head))
+
+
+def _query(head: RequestHead) -> str:
+    query = quote(head.raw_query, safe=punctuation, encoding="latin-1")
+    return f"?{query}" if query else ""
 
 
 def _redirect(status: int, origin: str, path: str) -> Response:

@@ -1,6 +1,7 @@
 """What a visitor gets from the website port."""
 
 import json
+import secrets
 import time
 import uuid
 from contextlib import closing
@@ -69,6 +70,8 @@ def server(tmp_path_factory):
         (node,) = cluster.nodes
         (port,) = free_ports(1, beside=[node.node_port, node.s3_port, node.admin_port])
         node.flags += ["--website", f"127.0.0.1:{port}", "--website-domain", "localhost"]
+        node.flags += ["--trusted-proxies", "127.0.0.1"]  # For SSE-C without certificates.
+        node.environment = {"SOS_MASTER_KEY": secrets.token_hex(32)}
         cluster.start()
         yield node, port
 
@@ -81,6 +84,7 @@ def site(server):
 def test_each_document_needs_permission(site):
     assert site.get() == (200, "index.html")
     assert site.redirect("/docs") == (302, "/docs/")
+    assert site.redirect("/docs?q=a%20b") == (302, "/docs/?q=a%20b")
     assert site.get("/no", range="bytes=0-1", if_none_match="*") == (404, "404.html")
     assert site.get("/" + "x" * 1020) == (404, "404.html")
     site.sos("bucket website", "--fallback index.html")
@@ -92,6 +96,21 @@ def test_each_document_needs_permission(site):
     site.s3.delete_bucket_policy(Bucket=site.name)
     for path in ("/", "/docs", "/no"):
         assert "AccessDenied" in site.get(path)[1]
+
+
+def test_encrypted_pages(site):
+    def as_https(request, **_):
+        request.headers.update({"X-Forwarded-Proto": "https", "X-Forwarded-For": "127.0.0.1"})
+
+    for body in ("small", "abc" * 500_000):
+        site.put("page", body, ServerSideEncryption="AES256")
+        assert site.get("/page") == (200, body)
+    site.s3.meta.events.register("before-send.s3.PutObject", as_https)
+    customer_key = {"SSECustomerAlgorithm": "AES256", "SSECustomerKey": "k" * 32}
+    site.put("page", "secret", **customer_key)
+    assert site.get("/page") == (403, "404.html")
+    site.put("404.html", "secret", **customer_key)
+    assert site.get("/no")[0] == 404
 
 
 def test_ranges_conditions_and_cors(site):
