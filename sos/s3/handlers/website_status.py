@@ -13,7 +13,7 @@ from sos.catalog.schema.website import Website
 from sos.catalog.store.views import View
 from sos.s3.access.actions import GET, LIST, Permission
 from sos.s3.access.past_objects import later_states, without_old_acl
-from sos.s3.access.permissions import BucketRules, decide_s3
+from sos.s3.access.permissions import BucketRules, decide_s3, may_list_key
 from sos.s3.access.policy.context import CONNECTION_KEYS, context_of_object
 from sos.s3.access.policy.keys import context_of_client
 from sos.s3.access.rules_cache import read_rules
@@ -28,6 +28,9 @@ class _Problem(NamedTuple):
     message: str
     command: tuple[str, ...] = ()  # The arguments of the `sos` command that solves it.
     blocks_front_page: bool = True
+
+    def because(self, cause: str) -> _Problem:
+        return self._replace(message=f"{cause}, and {self.message}")
 
 
 _NO_LISTENER: Final = _Problem(
@@ -109,7 +112,22 @@ def _problems(
         for state in states:
             if (problem := _denial(rules, key, state, context)) and problem.code not in denied:
                 denied.add(problem.code)
+                if record and state is states[0] and not _denial(rules, key, record, context):
+                    problem = problem.because("object ACLs grant nothing on a pinned site")
                 yield problem._replace(blocks_front_page=key in (front, index))
+    if site.fallback_key and not denied:
+        yield from _fallback_problems(rules, site.fallback_key, context)
+
+
+def _fallback_problems(
+    rules: BucketRules, fallback_key: str, context: Mapping[str, str]
+) -> Iterator[_Problem]:
+    """The fallback replaces only a 404, and a missing key has no ACL or tag that grants access."""
+    route = fallback_key[: fallback_key.rfind("/") + 1] + "any-route"
+    problem = _denial(rules, route, None, context)
+    if problem and not may_list_key(ANONYMOUS_CALLER.principal, rules, route, context):
+        cause = "the fallback replaces only keys that the policy makes public"
+        yield problem.because(cause)._replace(blocks_front_page=False)
 
 
 def _denial(

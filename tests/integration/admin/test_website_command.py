@@ -43,9 +43,9 @@ class Site:
     def upload(self, body, key="index.html"):
         self.s3.put_object(Bucket=self.name, Key=key, Body=body)
 
-    def visit(self):
+    def visit(self, path="/"):
         with closing(HTTPConnection("127.0.0.1", self.port, timeout=30)) as connection:
-            connection.request("GET", "/", headers={"Host": f"{self.name}.localhost"})
+            connection.request("GET", path, headers={"Host": f"{self.name}.localhost"})
             reply = connection.getresponse()
             return reply.status, reply.read()
 
@@ -115,8 +115,20 @@ def test_an_object_acl_does_not_publish_a_pinned_page(site):
     site.s3.put_object(Bucket=site.name, Key="i", ACL="public-read")
     succeed(f"snapshot create {site.target} v1")
     assert site.problems("--index i") == {}
-    succeed(site.problems("--snapshot v1")["no_permission"])
+    assert "object ACLs" in site.set("--snapshot v1")["problems"][0]["message"]
+    succeed(site.problems()["no_permission"])
     assert site.problems() == {}
+
+
+def test_an_object_acl_does_not_enable_the_fallback(site):
+    site.s3.delete_public_access_block(Bucket=site.name)
+    site.s3.delete_bucket_ownership_controls(Bucket=site.name)
+    site.s3.put_object(Bucket=site.name, Key="index.html", ACL="public-read")
+    problems = site.problems("--fallback index.html")
+    assert site.visit("/route")[0] == 403
+    succeed(problems["no_permission"])
+    assert site.problems() == {}
+    assert site.visit("/route")[0] == 200
 
 
 def test_settings_stay_until_they_are_named(site, tmp_path):
