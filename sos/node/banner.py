@@ -48,6 +48,7 @@ def render_banner(config: Config, root: RootPair, drives: Sequence[DriveStatus] 
         f"SOS {__version__}: {what} is ready. Ctrl-C stops it.",
         "",
         f"  S3         {endpoint}{_wildcard_note(s3.listen)}",
+        *_website_lines(config),
         f"  Console    {console_url(config)}{_wildcard_note(admin)}",
     ]
     can_sign_in = config.admin.tls_cert or config.admin.console_http
@@ -73,6 +74,14 @@ def render_banner(config: Config, root: RootPair, drives: Sequence[DriveStatus] 
     if config.node.https:
         lines += _trust_lines(config)
     return "\n".join(map(printable, [*lines, ""]))
+
+
+def _website_lines(config: Config) -> list[str]:
+    s3 = config.s3
+    if s3.website is None:
+        return []
+    scheme, host = "https" if s3.tls_cert else "http", ".".join(("BUCKET", *s3.website_domains[:1]))
+    return [f"  Websites   {scheme}://{host}:{s3.website.port}/{_wildcard_note(s3.website)}"]
 
 
 def drive_range(drives: Sequence[DriveStatus]) -> str:

@@ -69,6 +69,12 @@ def test_banner_shows_a_dialable_address_for_a_wildcard(tmp_path):
     assert "http://[::1]:9400/console/" in banner
 
 
+def test_banner_shows_the_website_port(tmp_path):
+    assert "Websites" not in render_banner(config(tmp_path), RootPair("a", "s"))
+    served = config(tmp_path, website=":8080", **{"website-domain": "a.test"})
+    assert "Websites   http://BUCKET.a.test:8080/ (" in render_banner(served, RootPair("a", "s"))
+
+
 def test_text_line_escapes_what_a_terminal_would_interpret():
     fields = {"key": "a\n\x1b[2J\x9b\u202e é", "keys": ["\x7f"], "status": 200, "id": b"\x01"}
     assert text_line("12:00:00", "info", "event", fields, has_color=False) == (
