@@ -24,7 +24,7 @@ def node(tmp_path_factory):
 @pytest.fixture
 def site(node):
     site = Site(node)
-    for key, body in {"index.html": "home", "docs/index.html": "docs", "404.html": "lost"}.items():
+    for key, body in {"index.html": "home", "news/index.html": "news", "404.html": "lost"}.items():
         site.upload(key, body)
     return site
 
@@ -43,8 +43,8 @@ def one_rule(condition, **redirect):
 @pytest.mark.parametrize(
     ("configuration", "path", "response"),
     [
-        pytest.param(INDEX, "/docs/", (200, "docs"), id="index"),
-        pytest.param(INDEX, "/docs", (302, "/docs/"), id="folder"),
+        pytest.param(INDEX, "/news/", (200, "news"), id="index"),
+        pytest.param(INDEX, "/news", (302, "/news/"), id="folder"),
         pytest.param(DOCUMENTS, "/absent", (404, "lost"), id="error"),
         pytest.param(
             {"RedirectAllRequestsTo": {"HostName": "www.localhost", "Protocol": "https"}},
@@ -66,7 +66,7 @@ def one_rule(condition, **redirect):
         ),
         pytest.param(
             one_rule(None, ReplaceKeyWith="closed", HttpRedirectCode="301"),
-            "/docs/",
+            "/news/",
             (301, "http://www.localhost/closed"),
             id="no-condition",
         ),
@@ -107,15 +107,15 @@ def test_opentofu_sees_no_drift_and_keeps_the_pin(site, tmp_path):
     with opentofu(site.node, tmp_path) as tofu:
         tofu("apply", "-auto-approve")
         assert site.get("/absent") == (404, "lost")
-        assert site.get("/docs/absent") == (302, "https://archive.localhost/search")
+        assert site.get("/news/absent") == (302, "https://archive.localhost/search")
         assert alias.get("/page") == (301, "http://www.localhost/page")
         tofu("plan", "-detailed-exitcode")
 
         pin_and_upload_a_draft(site)
         tofu("plan", "-detailed-exitcode")
-        changed = tofu("apply", "-auto-approve", "-var=error_key=docs/index.html")
+        changed = tofu("apply", "-auto-approve", "-var=error_key=news/index.html")
         assert "0 added, 1 changed, 0 destroyed" in changed
-        assert site.get("/absent") == (404, "docs")
+        assert site.get("/absent") == (404, "news")
         assert site.get("/") == (200, "home")
 
         tofu("destroy", "-auto-approve")

@@ -21,7 +21,7 @@ class Site:
         self.name = name or f"site-{uuid.uuid4().hex[:8]}"
         self.s3.create_bucket(Bucket=self.name)
         self.s3.delete_public_access_block(Bucket=self.name)
-        for key in ("index.html", "docs/index.html", "404.html"):
+        for key in ("index.html", "news/index.html", "404.html"):
             self.put(key, key)
         self.configure(ErrorDocument={"Key": "404.html"})
         self.allow("*")
@@ -83,18 +83,18 @@ def site(server):
 
 def test_each_document_needs_permission(site):
     assert site.get() == (200, "index.html")
-    assert site.redirect("/docs") == (302, "/docs/")
-    assert site.redirect("/docs?q=a%20b") == (302, "/docs/?q=a%20b")
+    assert site.redirect("/news") == (302, "/news/")
+    assert site.redirect("/news?q=a%20b") == (302, "/news/?q=a%20b")
     assert site.get("/no", range="bytes=0-1", if_none_match="*") == (404, "404.html")
     assert site.get("/" + "x" * 1020) == (404, "404.html")
     site.sos("bucket website", "--fallback index.html")
     assert site.get("/a/route") == (200, "index.html")
-    site.allow("docs/*")
-    status, page = site.get("/docs/<b>")
+    site.allow("news/*")
+    status, page = site.get("/news/<b>")
     assert status == 404
-    assert "docs/&lt;b&gt;" in page
+    assert "news/&lt;b&gt;" in page
     site.s3.delete_bucket_policy(Bucket=site.name)
-    for path in ("/", "/docs", "/no"):
+    for path in ("/", "/news", "/no"):
         assert "AccessDenied" in site.get(path)[1]
 
 
@@ -183,5 +183,5 @@ def test_no_cached_copy_survives_an_undo(site):
     assert site.get(if_range=date, range="bytes=1-")[0] == 200
     assert site.get("/new")[0] == 404
     assert site.get(host=f"{site.name}--v2-s3alias")[0] == 404
-    site.allow("docs/*")
+    site.allow("news/*")
     assert site.get()[0] == 403

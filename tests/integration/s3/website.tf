@@ -27,11 +27,11 @@ resource "aws_s3_bucket_website_configuration" "site" {
   error_document { key = var.error_key }
   routing_rule {
     condition { key_prefix_equals = "old/" }
-    redirect { replace_key_prefix_with = "docs/" }
+    redirect { replace_key_prefix_with = "news/" }
   }
   routing_rule {
     condition {
-      key_prefix_equals               = "docs/"
+      key_prefix_equals               = "news/"
       http_error_code_returned_equals = "404"
     }
     redirect {
