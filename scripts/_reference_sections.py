@@ -238,9 +238,9 @@ SECTIONS = {
     "reference/configuration.md": _settings,
     "reference/command-line.md": _commands,
     "reference/admin-api.md": _routes,
-    "reference/iam-api.md": _iam_actions,
+    "reference/policies.md": _iam_actions,
     "reference/metrics.md": _metrics,
-    "reference/exit-codes.md": _exit_codes,
+    "operating/recovery.md": _exit_codes,
     "reference/moves.md": _moves,
     "operating/upgrades.md": _feature_levels,
 }

@@ -1,7 +1,7 @@
 """SOS: a self-hosted S3 for one to a handful of machines whose compare-and-swap you can trust.
 
 A node is one core process, which runs Raft and writes the catalog, and several gateway processes,
-which serve S3. To follow a PUT or a GET, start with docs/internals/request-paths.md.
+which serve S3. To follow a PUT or a GET, start with docs/internals/architecture.md.
 
 The packages are listed by layer, highest first. A package imports only from lower layers, and
 packages that share a number do not import each other. ``lint-imports`` enforces both rules.

@@ -1,4 +1,4 @@
-# A tag such as v1.2.3 builds, tests and publishes a release. See docs/contributing/releasing.md.
+# A tag such as v1.2.3 builds, tests and publishes a release. See docs/contributing/changing.md.
 # The jobs that may publish run no code of the repository. They upload the files that were tested.
 name: Release
 

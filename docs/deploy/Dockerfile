@@ -1,4 +1,4 @@
-# The container image for an SOS node. See docs/operating/containers.md. In the repository's root:
+# The container image for an SOS node. See docs/operating/deploying.md. In the repository's root:
 #   docker build -t sos .
 #   docker run --detach --name sos -p 127.0.0.1:9000:9000 -v sos:/var/lib/sos sos
 #   docker exec sos cat /var/lib/sos/root-keys

@@ -8,7 +8,7 @@ from typing import ClassVar, Final
 
 from sos.base import advice
 
-# scripts/reference.py copies the docstring of each exit code to docs/reference/exit-codes.md.
+# scripts/reference.py copies the docstring of each exit code to docs/operating/recovery.md.
 EXIT_USAGE: Final = 2
 """A flag, a setting, the seed list or a key is invalid, or a newer release wrote the data. The
 command changed nothing."""

@@ -1,4 +1,4 @@
-"""The roles that a member can have. See docs/internals/membership.md, "Roles". Pure."""
+"""The roles that a member can have. See docs/internals/raft.md, "Roles". Pure."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
 """The transactions, change feed and snapshots of SOS, through a boto3 client.
 
-The public API is the names in ``__all__``; see docs/guides/python-client.md. Modules whose names
+The public API is the names in ``__all__``; see docs/guides/transactions.md. Modules whose names
 start with an underscore may change. This package imports nothing of the server.
 """
 

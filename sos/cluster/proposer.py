@@ -3,7 +3,7 @@
 The leader batches queued operations into one entry, and keeps several entries in flight. A follower
 forwards operations to the leader, whose answers are matched by request id. An operation that may
 have reached the log has an *unknown* outcome until its result arrives. See
-docs/internals/request-paths.md.
+docs/internals/architecture.md.
 """
 
 from __future__ import annotations

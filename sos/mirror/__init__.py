@@ -1,1 +1,1 @@
-"""Pulls mirrored buckets from their sources. See docs/internals/mirror.md."""
+"""Pulls mirrored buckets from their sources. See docs/internals/catalog.md."""

@@ -93,7 +93,7 @@ class DiskSpaceWaiter:
 class RestartPolicy:
     """Restarts a node after the failures that a new process can fix.
 
-    - A node that left a damage marker is rebuilt as an empty member (docs/internals/recovery.md).
+    - A node that left a damage marker is rebuilt as an empty member (docs/internals/raft.md).
     - A node that ran out of descriptors or memory gets them back by restarting.
     - A node whose disk was full is restarted whenever space is free.
     """

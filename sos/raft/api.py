@@ -22,7 +22,7 @@ from sos.base.limits import (
 )
 from sos.base.values import value
 
-NodeId: TypeAlias = str  # "name@incarnation" (docs/internals/formation.md, Node identity)
+NodeId: TypeAlias = str  # "name@incarnation" (docs/internals/raft.md, Node identity)
 
 
 class EntryKind(Enum):

@@ -12,5 +12,5 @@ Read ``app`` first. It takes each request through these packages in order:
 ``protocol`` and ``documents`` hold the parsers and renderers that the handlers use. Each step
 raises ``errors.S3Error``, and the first failure is the response. Nothing that a client sends is
 dropped silently, and every node gives the same response to the same request. The package knows
-nothing of Raft, LMDB or disks. See docs/internals/request-paths.md.
+nothing of Raft, LMDB or disks. See docs/internals/architecture.md.
 """

@@ -2,7 +2,7 @@
 
 Every error becomes an S3 error document here, and nowhere else. The checks run in this order: HTTP
 framing, the target, authentication, syntax and unsupported features, and finally whatever depends
-on the catalog. See docs/internals/s3-rules.md.
+on the catalog. See docs/internals/architecture.md.
 """
 
 from __future__ import annotations

@@ -10,5 +10,5 @@ and proposal. ``objects``, ``object_reader``, ``object_copy``, ``multipart``, ``
 ``transactions`` and ``changes`` hold the services, and ``services`` wires them together.
 
 Any method may raise ``Unavailable`` (certainly not applied), ``OutcomeUnknown`` (possibly applied)
-or ``NotAllowed``. See docs/internals/request-paths.md.
+or ``NotAllowed``. See docs/internals/architecture.md.
 """

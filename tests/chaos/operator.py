@@ -1,7 +1,7 @@
 """Changes, wipes and kills members at random times, while clients verify their writes.
 
 At most one member at a time is without its data, which is what SOS promises to survive
-(docs/internals/membership.md). Every step waits until all members are in sync, as
+(docs/internals/raft.md). Every step waits until all members are in sync, as
 docs/operating/membership.md instructs operators to do.
 """
 

@@ -173,7 +173,7 @@ def test_run_detects_disks_that_ignore_syncs(tmp_path: Path) -> None:
 @pytest.mark.timeout(240)
 def test_cluster_forms_despite_power_loss(tmp_path: Path) -> None:
     """P16: the cluster forms intact once power returns, and no node mistakes the crash for a wiped
-    disk (docs/internals/formation.md).
+    disk (docs/internals/raft.md).
     """
     flags = ("--births", str(BIRTHS), "--seed", str(SEED), "--keep", str(tmp_path))
     done = subprocess.run(

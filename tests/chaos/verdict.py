@@ -1,4 +1,4 @@
-"""Checks the history of a run against the guarantees in ``docs/reference/consistency.md``."""
+"""Checks the history of a run against the guarantees in ``docs/reference/limits.md``."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Tests `sos recover` on damaged directories with real files (docs/internals/recovery.md)."""
+"""Tests `sos recover` on damaged directories with real files (docs/internals/raft.md)."""
 
 from __future__ import annotations
 

@@ -261,7 +261,7 @@ async def _list_once(handler: Handler) -> Outcome:
 
 @pytest.mark.parametrize("refuses", [False, True])
 def test_503_is_definite_only_if_the_endpoint_promises_it(refuses: bool) -> None:
-    """SOS promises that a 503 has no effect (docs/reference/consistency.md). For such an endpoint,
+    """SOS promises that a 503 has no effect (docs/reference/limits.md). For such an endpoint,
     a write that takes effect after a 503 is a violation.
     """
 

@@ -1,6 +1,6 @@
 """Reads ranges of encoded blobs, and recomputes fragments from their siblings.
 
-A healthy read joins the data fragments, and decodes nothing. See docs/internals/erasure-reads.md.
+A healthy read joins the data fragments, and decodes nothing. See docs/internals/blob-lifecycle.md.
 """
 
 from __future__ import annotations

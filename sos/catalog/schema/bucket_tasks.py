@@ -1,6 +1,6 @@
 """Rollbacks, forks and snapshot schedules: their records and commands. Pure.
 
-A *task* is a rollback, a fork or a mirror's round. See docs/internals/rollback.md.
+A *task* is a rollback, a fork or a mirror's round. See docs/internals/catalog.md.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The tables of bucket snapshots and history windows (docs/internals/history.md). Pure."""
+"""The tables of bucket snapshots and history windows (docs/internals/catalog.md). Pure."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The records and commands of the cluster that holds a mirror (docs/internals/mirror.md). Pure."""
+"""The records and commands of the cluster that holds a mirror (docs/internals/catalog.md). Pure."""
 
 from __future__ import annotations
 

@@ -253,7 +253,7 @@ class Window(NamedTuple):
 
 
 class History(NamedTuple):
-    """What a bucket keeps of its past (docs/internals/history.md)."""
+    """What a bucket keeps of its past (docs/internals/catalog.md)."""
 
     snapshot_count: int = 0
     newest: int = 0  # The greatest number of a snapshot.
@@ -552,7 +552,7 @@ class Removal:
 
     ``leaving`` is True if an operator decommissioned the member. Otherwise the member lost its disk
     or the cluster was recovered without it, and its name may rejoin automatically with a new
-    incarnation (docs/internals/membership.md).
+    incarnation (docs/internals/raft.md).
     """
 
     node: NodeId

@@ -7,7 +7,7 @@ A node is in one of three phases, and makes each phase durable before it reports
               promise, and only if an incarnation that the promise names is gone.
     FORMED    It knows that every member has promised. This phase is final.
 
-docs/internals/formation.md explains the protocol, and test_formation_model.py checks these
+docs/internals/raft.md explains the protocol, and test_formation_model.py checks these
 functions by exhaustive state search.
 """
 

@@ -3,7 +3,7 @@
 Raft counts votes by ``name@incarnation``. An incarnation that restarted without its votes and log
 could help elect two leaders. ``create`` and ``renew`` therefore make a new incarnation durable
 before they move any old data. The three parts of the directory, ``journal/``, ``catalog/`` and
-``blobs/``, each have a mark file that names their incarnation. See docs/internals/formation.md.
+``blobs/``, each have a mark file that names their incarnation. See docs/internals/raft.md.
 """
 
 from __future__ import annotations

@@ -11,7 +11,7 @@
 directories even if the clock is set back.
 
 A node never uses quarantined data again. The newest two directories are kept for an operator to
-inspect. See docs/internals/recovery.md, "Quarantine".
+inspect. See docs/internals/raft.md, "Quarantine".
 """
 
 from __future__ import annotations

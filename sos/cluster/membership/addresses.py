@@ -1,6 +1,6 @@
 """Keeps the addresses in the member list up to date when a member moves. Pure.
 
-See docs/internals/membership.md, "Moving a member".
+See docs/internals/raft.md, "Moving a member".
 """
 
 from __future__ import annotations

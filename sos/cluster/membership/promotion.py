@@ -7,7 +7,7 @@ allow two leaders.
 
 The decision is stateless. Any leader continues from the effective member list and from the removals
 that the catalog records. A new member votes before it holds every blob, because voting needs only
-the log. See docs/internals/membership.md, "Learners and promotion".
+the log. See docs/internals/raft.md, "Learners and promotion".
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Verifies the replicas of the remaining members before a member is removed.
 
 The catalog counts a replica until a node notices that it is gone, so the leaving member may hold
-the last good replica of a blob. See docs/internals/membership.md, "The removal check".
+the last good replica of a blob. See docs/internals/raft.md, "The removal check".
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Decides the next step in promoting a storage node or demoting a voter. Pure.
 
 One entry changes one role, so Raft sees one voter added or removed. Blobs are not affected, because
-every member stores them. See docs/internals/membership.md, "Roles".
+every member stores them. See docs/internals/raft.md, "Roles".
 """
 
 from __future__ import annotations

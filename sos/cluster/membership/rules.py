@@ -2,7 +2,7 @@
 
 A change describes a desired state. The current leader derives the next step from the effective
 member list each time, so a change survives the loss of the client, of the node that it contacted,
-or of the leader. Repeating a completed change is harmless. See docs/internals/membership.md.
+or of the leader. Repeating a completed change is harmless. See docs/internals/raft.md.
 """
 
 from __future__ import annotations

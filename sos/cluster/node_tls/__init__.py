@@ -2,5 +2,5 @@
 
 ``key_state`` is what one node knows, and ``key_file`` stores it. ``local`` turns it into the node's
 credentials. ``coordinator`` keeps it in step with the catalog and the other members. See
-docs/internals/formation.md, "Node TLS and key rotation".
+docs/internals/raft.md, "Node TLS and key rotation".
 """

@@ -2,7 +2,7 @@
 
 A host without a key listens on its node port + 2. A host with the key dials the listed addresses,
 so no other host can ask for it. Both prove the root password through mutual TLS. See
-docs/internals/formation.md, "Hosts without a configured key".
+docs/internals/raft.md, "Hosts without a configured key".
 """
 
 from __future__ import annotations

@@ -2,5 +2,5 @@
 
 Read ``rebuild`` first: a damaged node moves its files to quarantine and rejoins as an empty
 member. If no majority is left, ``force_recover`` starts a new epoch from the survivors, using what
-``salvage`` can save. See docs/internals/recovery.md.
+``salvage`` can save. See docs/internals/raft.md.
 """

@@ -1,6 +1,6 @@
 """Implements `sos recover`, which starts a new epoch from the survivors of a lost majority.
 
-The command runs on a stopped node, and follows these rules (see docs/internals/recovery.md):
+The command runs on a stopped node, and follows these rules (see docs/internals/raft.md):
 
 - An epoch number consists of a counter and a checksum of the survivors, so nodes that were given
   different lists never connect.

@@ -9,7 +9,7 @@ The node then stays out of Raft and leaves its directory untouched until a major
 makes a new incarnation durable, moves the old files into quarantine, and starts empty.
 
 The only member of a cluster cannot be rebuilt. It exits with advice, and moves nothing. See
-docs/internals/recovery.md.
+docs/internals/raft.md.
 """
 
 from __future__ import annotations

@@ -4,7 +4,7 @@ That member, the accuser, has seen a newer state of this node and refuses to con
 serves with a majority does not stop because of one accuser. The two cannot form a majority
 together, however, so the node is rebuilt as soon as the others can spare it. A node that lacks
 acknowledged entries and follows no majority stops at once: it holds nothing unique, and could help
-to elect a stale leader. See docs/internals/recovery.md, "Rolled-back disks".
+to elect a stale leader. See docs/internals/raft.md, "Rolled-back disks".
 """
 
 from __future__ import annotations

@@ -4,7 +4,7 @@ If the journal is intact and starts at the first entry, the catalog is rebuilt f
 is lost. An intact catalog alone is also usable, but lacks what was acknowledged after its last
 entry. A compacted journal without a catalog is useless, unless only inline bodies are corrupt and
 this node is the sole survivor. Those bodies are then taken from other members' catalogs, or given
-up. See docs/internals/recovery.md, "Salvage".
+up. See docs/internals/raft.md, "Salvage".
 """
 
 from __future__ import annotations

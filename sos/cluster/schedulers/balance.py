@@ -1,6 +1,6 @@
 """Marks members as out or back, and keeps the survey of ``workers/repair`` running.
 
-The scheduler keeps no state that the next leader would need. See docs/internals/rebalancing.md.
+The scheduler keeps no state that the next leader would need. See docs/internals/blob-lifecycle.md.
 """
 
 from __future__ import annotations

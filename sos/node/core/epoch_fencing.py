@@ -1,6 +1,6 @@
 """Fences a node that a forced recovery has left behind in an earlier epoch.
 
-See docs/internals/recovery.md.
+See docs/internals/raft.md.
 """
 
 from __future__ import annotations

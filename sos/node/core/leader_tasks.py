@@ -261,7 +261,7 @@ class LeaderTasks:
         """After `sos recover`, commit the list of survivors before any other member list.
 
         If every survivor supports it, the feature level that makes version ids unique across
-        epochs is returned, to be committed first. See docs/internals/recovery.md.
+        epochs is returned, to be committed first. See docs/internals/raft.md.
         """
         raft, gate = self._member.raft, self._member.consensus.feature_gate
         survivors = raft.list_to_record

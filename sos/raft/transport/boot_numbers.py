@@ -1,4 +1,4 @@
-"""Persists the highest boot number seen from each peer (docs/internals/formation.md).
+"""Persists the highest boot number seen from each peer (docs/internals/raft.md).
 
 A peer whose boot number decreases runs on a rolled-back disk and has lost votes and
 acknowledgements. If this file is lost or cannot be written, the only effect is that such a peer may

@@ -1,6 +1,6 @@
 """The rules for accepting an authenticated peer. Pure.
 
-docs/internals/formation.md (Handshake rules) explains them.
+docs/internals/raft.md (Handshake rules) explains them.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The cursors and answers of the snapshot API (docs/reference/snapshot-api.md). Pure."""
+"""The cursors and answers of the snapshot API (docs/reference/admin-api.md). Pure."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
 """The parameters, positions and continuation tokens of listings. Pure.
 
 A page is the first ``max_keys`` entries that are greater than a position, in byte order. The
-catalog does the scan. See "Listings" in docs/internals/s3-rules.md.
+catalog does the scan. See "Listings" in docs/internals/architecture.md.
 """
 
 from __future__ import annotations

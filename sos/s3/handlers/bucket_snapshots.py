@@ -31,7 +31,7 @@ _HEADERS: Final = (("Content-Type", "application/json"), ("Cache-Control", "no-s
 
 
 class SnapshotHandlers:
-    """The operations of docs/reference/snapshot-api.md."""
+    """The operations of docs/reference/admin-api.md."""
 
     def __init__(
         self, service: SnapshotService, checker: BucketChecker, settings: S3Settings

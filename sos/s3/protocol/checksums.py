@@ -1,6 +1,6 @@
 """Parses the digests that a client declares for a body, computes them, and compares them. Pure.
 
-Digests are raw bytes everywhere except in headers. See docs/internals/s3-rules.md, Checksums, and
+Digests are raw bytes everywhere except in headers. See docs/internals/architecture.md, Checksums, and
 S3 User Guide, Checking object integrity.
 """
 

@@ -2,7 +2,7 @@
 
 A read's conditions are evaluated here (RFC 9110, 13.2.2), against a record that was fetched after a
 read barrier. Conditions on writes and copy sources are only parsed here. The catalog evaluates them
-when it applies the log entry. See docs/internals/s3-rules.md, Conditional requests.
+when it applies the log entry. See docs/internals/architecture.md, Conditional requests.
 """
 
 from __future__ import annotations

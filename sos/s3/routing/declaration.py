@@ -1,7 +1,7 @@
 """What an S3 operation declares about itself. Pure.
 
 Routing, the rule for unknown parameters, permissions and the limits of access keys are all
-derived from these declarations. See "Adding an operation" in docs/internals/s3-rules.md.
+derived from these declarations. See "Adding an operation" in docs/internals/architecture.md.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Turns a routed and authenticated request into an operation. Pure.
 
 This module makes the checks that all operations share, and calls the declared parser. See "Order
-of checks" and "Unsupported features" in docs/internals/s3-rules.md.
+of checks" and "Unsupported features" in docs/internals/architecture.md.
 """
 
 from __future__ import annotations

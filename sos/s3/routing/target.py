@@ -1,6 +1,6 @@
 """Routes a request by its host, path, method and query, before it is authenticated. Pure.
 
-See "Routing" in docs/internals/s3-rules.md.
+See "Routing" in docs/internals/architecture.md.
 """
 
 from __future__ import annotations

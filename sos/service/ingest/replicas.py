@@ -2,7 +2,7 @@
 
 A blob is encoded on arrival if possible, whatever `erasure-after` is, because it is not new.
 Otherwise each member reports its new replica as it does a late one. No object's row changes. See
-docs/internals/recovery.md, "Restoring missing blobs".
+docs/internals/raft.md, "Restoring missing blobs".
 """
 
 from __future__ import annotations

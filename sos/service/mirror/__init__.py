@@ -1,1 +1,1 @@
-"""Mirrors: read-only copies of buckets in another cluster. See docs/internals/mirror.md."""
+"""Mirrors: read-only copies of buckets in another cluster. See docs/internals/catalog.md."""

@@ -1,4 +1,4 @@
-"""Serves one request of a mirror on its source. See docs/reference/mirror-api.md."""
+"""Serves one request of a mirror on its source. See docs/reference/admin-api.md."""
 
 from __future__ import annotations
 

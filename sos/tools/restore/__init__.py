@@ -10,5 +10,5 @@
   objects.
 - ``staging``: a local copy of a backup's rows, in which ``node`` and ``bucket`` look up objects.
 
-See docs/internals/recovery.md, "Restoring a backup".
+See docs/internals/raft.md, "Restoring a backup".
 """

@@ -1,1 +1,1 @@
-"""A member's work on erasure-coded blobs. See docs/internals/erasure-coding.md."""
+"""A member's work on erasure-coded blobs. See docs/internals/blob-lifecycle.md."""

@@ -35,7 +35,7 @@ from tests.support.cluster.nodes import REPOSITORY, ROOT_ACCESS_KEY, ROOT_SECRET
 from tests.support.cluster.operator import error_code, run_json, s3_client
 from tests.support.s3.tls import make_signed_certificate
 
-GUIDE = (REPOSITORY / "docs/guides/python-client.md").read_text()
+GUIDE = (REPOSITORY / "docs/guides/transactions.md").read_text()
 TABLE_EXAMPLE, INDEX_EXAMPLE = re.findall(r"(?ms)^```python\n(.*?)^```$", GUIDE)
 VERSIONED = {"VersioningConfiguration": {"Status": "Enabled"}}
 

@@ -1,6 +1,6 @@
 """The Raft side of `sos recover`: the survivors of a lost majority may have any logs.
 
-See docs/internals/recovery.md.
+See docs/internals/raft.md.
 """
 
 from __future__ import annotations

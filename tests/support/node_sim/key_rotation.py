@@ -1,4 +1,4 @@
-"""An operator who rotates the master key, as docs/operating/encryption.md describes it (P37).
+"""An operator who rotates the master key, as docs/operating/security.md describes it (P37).
 
 The operator destroys the old key as soon as any node reports it as removable. Every process that
 starts later lacks that key, and so do all processes after the final power cut.

@@ -1,4 +1,4 @@
-"""A reader that follows docs/internals/backup-format.md, and uses none of SOS's code."""
+"""A reader that follows docs/internals/formats.md, and uses none of SOS's code."""
 
 import base64
 import hashlib

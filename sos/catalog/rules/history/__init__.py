@@ -1,1 +1,1 @@
-"""The rules for bucket snapshots and history windows (docs/internals/history.md)."""
+"""The rules for bucket snapshots and history windows (docs/internals/catalog.md)."""

@@ -1,7 +1,7 @@
 """The rules that start and cancel rollbacks and forks, and advance and end all tasks. Pure.
 
 A task makes the keys of a target equal to a snapshot, while readers cannot see the new rows.
-See docs/internals/rollback.md.
+See docs/internals/catalog.md.
 """
 
 from __future__ import annotations

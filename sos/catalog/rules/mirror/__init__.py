@@ -1,1 +1,1 @@
-"""The rules of the cluster that holds a mirror (docs/internals/mirror.md)."""
+"""The rules of the cluster that holds a mirror (docs/internals/catalog.md)."""

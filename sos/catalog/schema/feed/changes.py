@@ -1,6 +1,6 @@
 """The change feed: its events, each bucket's state, and the commands that control it. Pure.
 
-See docs/internals/change-feed.md.
+See docs/internals/catalog.md.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Gives the statements of a policy with ``"Dialect": "MinIO"`` their meaning in MinIO. Pure.
 
-The differences from AWS are listed in docs/reference/minio-admin.md, "Policies".
+The differences from AWS are listed in docs/reference/minio-server.md, "Policies".
 """
 
 from __future__ import annotations

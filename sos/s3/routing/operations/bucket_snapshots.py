@@ -1,4 +1,4 @@
-"""Operations on the snapshots of a bucket. See docs/reference/snapshot-api.md. Pure."""
+"""Operations on the snapshots of a bucket. See docs/reference/admin-api.md. Pure."""
 
 from __future__ import annotations
 

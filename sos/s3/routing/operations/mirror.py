@@ -1,4 +1,4 @@
-"""The operations by which a mirror reads its source. See docs/reference/mirror-api.md. Pure."""
+"""The operations by which a mirror reads its source. See docs/reference/admin-api.md. Pure."""
 
 from __future__ import annotations
 

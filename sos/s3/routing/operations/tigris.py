@@ -1,6 +1,6 @@
 """Tigris's headers, which turn operations of the S3 API into operations on snapshots. Pure.
 
-A snapshot's name serves as its version. See docs/reference/snapshot-api.md.
+A snapshot's name serves as its version. See docs/reference/admin-api.md.
 """
 
 from __future__ import annotations

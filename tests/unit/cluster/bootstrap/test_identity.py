@@ -1,4 +1,4 @@
-"""The identity of a data directory (docs/internals/formation.md)."""
+"""The identity of a data directory (docs/internals/raft.md)."""
 
 from __future__ import annotations
 

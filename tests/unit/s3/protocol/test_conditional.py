@@ -1,4 +1,4 @@
-"""Tests conditions and ranges (RFC 9110, 13 and 14; docs/internals/s3-rules.md)."""
+"""Tests conditions and ranges (RFC 9110, 13 and 14; docs/internals/architecture.md)."""
 
 from __future__ import annotations
 
