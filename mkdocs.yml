@@ -29,58 +29,62 @@ validation:
   unrecognized_links: warn
   anchors: warn
 
+hooks:
+  - scripts/_site_redirects.py
+
+# The menu shows each page's own title.
 nav:
-  - Home: index.md
-  - Guides:
-      - Quick start: guides/quick-start.md
-      - Clients: guides/clients.md
-      - Coming from MinIO: guides/minio.md
-      - Snapshots, undo and forks: guides/snapshots.md
-      - Static websites: guides/websites.md
-      - Transactions and rename: guides/transactions.md
-      - Buckets and quotas: guides/buckets.md
-      - Users, groups and roles: guides/users.md
-      - Event notifications: guides/notifications.md
-      - Single sign-on: guides/single-sign-on.md
-      - The web console: guides/console.md
-      - Testing your application: guides/testing.md
-      - Checking a store with sos prove: guides/prove.md
-  - Operating:
-      - macOS, Windows and ARM: operating/platforms.md
-      - Deploying: operating/deploying.md
-      - Helm chart: operating/helm.md
-      - Sizing: operating/sizing.md
-      - One machine with several drives: operating/drives.md
-      - TLS and reverse proxies: operating/tls-and-proxies.md
-      - Security: operating/security.md
-      - Monitoring: operating/monitoring.md
-      - Membership: operating/membership.md
-      - Upgrades: operating/upgrades.md
-      - Backup: operating/backup.md
-      - Mirrors: operating/mirror.md
-      - Moving in: operating/migration.md
-      - Recovery: operating/recovery.md
-      - Runbooks: operating/runbooks.md
-  - Reference:
-      - Configuration: reference/configuration.md
-      - Command line: reference/command-line.md
-      - MinIO's command line: reference/minio-server.md
-      - Admin API: reference/admin-api.md
-      - Python API: reference/python-api.md
-      - Metrics: reference/metrics.md
-      - S3 compatibility: reference/s3-compatibility.md
-      - Policies: reference/policies.md
-      - What each move carries: reference/moves.md
-      - Limits: reference/limits.md
-      - Benchmarks: reference/benchmarks.md
-  - Internals:
+  - Start:
+      - index.md
+      - guides/quick-start.md
+      - operating/platforms.md
+      - operating/sizing.md
+      - guides/minio.md
+      - operating/migration.md
+  - Use:
+      - guides/clients.md
+      - guides/buckets.md
+      - guides/snapshots.md
+      - guides/users.md
+      - guides/single-sign-on.md
+      - guides/transactions.md
+      - guides/notifications.md
+      - guides/websites.md
+      - guides/console.md
+      - guides/testing.md
+      - guides/prove.md
+  - Operate:
+      - operating/deploying.md
+      - operating/helm.md
+      - operating/drives.md
+      - operating/membership.md
+      - operating/security.md
+      - operating/tls-and-proxies.md
+      - operating/backup.md
+      - operating/mirror.md
+      - operating/monitoring.md
+      - operating/upgrades.md
+      - operating/runbooks.md
+      - operating/recovery.md
+  - Look up:
+      - reference/command-line.md
+      - reference/configuration.md
+      - reference/metrics.md
+      - reference/s3-compatibility.md
+      - reference/policies.md
+      - reference/minio-server.md
+      - reference/admin-api.md
+      - reference/python-api.md
+      - reference/moves.md
+      - reference/limits.md
+      - reference/benchmarks.md
+  - Develop:
       - internals/architecture.md
       - internals/catalog.md
       - internals/raft.md
       - internals/blob-lifecycle.md
       - internals/formats.md
-      - Decisions: decisions/index.md
-  - Contributing:
-      - contributing/testing.md
+      - decisions/index.md
       - contributing/changing.md
+      - contributing/testing.md
       - contributing/promises.md
