@@ -8,6 +8,7 @@ from __future__ import annotations
 import inspect
 import json
 import re
+from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any
 
@@ -21,7 +22,7 @@ from _reference_source import declared_exit_codes, declared_metrics
 from sos.admin.authentication import AuthPolicy, DirectoryAccess
 from sos.admin.routes import ROUTES
 from sos.admin.routing import Route
-from sos.cli.commands import sos
+from sos.cli.commands import _TASKS, sos
 from sos.config.model import SETTINGS
 from sos.config.rendering import literal_default
 from sos.config.settings import Setting
@@ -50,17 +51,24 @@ def _required(text: str | None, owner: str) -> str:
     return inspect.cleandoc(text)
 
 
+def _summary(text: str | None, owner: str) -> str:
+    """The first paragraph of a description, on one line."""
+    return " ".join(_required(text, owner).partition("\n\n")[0].split())
+
+
 # --- Configuration --------------------------------------------------------------------------------
 def _settings() -> str:
-    header = ("Flag", "Variable", "TOML key", "Default", "Meaning")
+    header = ("Flag or variable", "TOML key", "Default", "Meaning")
     return _table(header, (_setting(setting) for setting in SETTINGS if setting.is_documented))
 
 
 def _setting(setting: Setting) -> tuple[str, ...]:
     option, literal = setting.option, literal_default(setting)
+    derived = "SOS_" + option.flag.removeprefix("--").replace("-", "_").upper()
+    if setting.is_on_command_line and setting.variable != derived:
+        fail(f"the manual says that the variable of {option.flag} is {derived}")
     return (
-        f"`{option.flag}`" if setting.is_on_command_line else "none",
-        f"`{setting.variable}`",
+        f"`{option.flag if setting.is_on_command_line else setting.variable}`",
         f"`{setting.key}`",
         _prose(option.default_text) or (f"`{literal}`" if literal else "none"),
         _prose(option.help),
@@ -68,17 +76,27 @@ def _setting(setting: Setting) -> tuple[str, ...]:
 
 
 # --- Command line ---------------------------------------------------------------------------------
+_SHARED_OPTION_USES_MIN = 30
+
+
 def _commands() -> str:
     contexts = list(_leaf_commands(click.Context(sos, info_name="sos")))
-    summaries = (
-        (
-            f"[`{context.command_path}`](#{context.command_path.replace(' ', '-')})",
-            _command_help(context).partition("\n\n")[0],
-        )
+    uses = Counter(
+        _option(option, context)
         for context in contexts
+        for option in context.command.params
+        if isinstance(option, click.Option) and not option.hidden
     )
-    blocks = (block for context in contexts for block in _command(context))
-    return "\n\n".join([_table(("Command", "Purpose"), summaries), *blocks])
+    shared = sorted(row for row, count in uses.items() if count >= _SHARED_OPTION_USES_MIN)
+    lines = defaultdict(list)
+    for context in contexts:
+        lines[context.command_path.split()[1]].append(_command(context))
+    blocks = ["## Shared options", _table(("Option", "Meaning"), shared)]
+    for task, names in _TASKS.items():
+        blocks += [f"## {task}", "\n".join(line for name in names for line in lines.pop(name))]
+    if lines:
+        fail(f"sos/cli/commands.py needs a task for {sorted(lines)}")
+    return "\n\n".join(blocks)
 
 
 def _leaf_commands(context: click.Context) -> Iterator[click.Context]:
@@ -91,22 +109,10 @@ def _leaf_commands(context: click.Context) -> Iterator[click.Context]:
         yield from _leaf_commands(child)
 
 
-def _command_help(context: click.Context) -> str:
-    return _prose(_required(context.command.help, context.command_path))
-
-
-def _command(context: click.Context) -> Iterator[str]:
+def _command(context: click.Context) -> str:
     command, path = context.command, context.command_path
-    yield f"## {path}"
-    yield f"```text\n{path} {' '.join(command.collect_usage_pieces(context))}\n```"
-    yield _command_help(context)
-    options = [one for one in command.params if isinstance(one, click.Option) and not one.hidden]
-    setting_flags = {setting.option.flag for setting in SETTINGS if setting.is_on_command_line}
-    if setting_flags <= {option.opts[0] for option in options}:
-        yield "The command takes the flag of every [setting](configuration.md#settings)."
-        options = [option for option in options if option.opts[0] not in setting_flags]
-    if options:
-        yield _table(("Option", "Meaning"), (_option(option, context) for option in options))
+    arguments = [piece for piece in command.collect_usage_pieces(context) if piece != "[OPTIONS]"]
+    return f"- `{' '.join([path, *arguments])}`: {_prose(_summary(command.help, path))}"
 
 
 def _option(option: click.Option, context: click.Context) -> tuple[str, str]:
@@ -138,21 +144,42 @@ _JSON_TYPES = {
 
 
 def _routes() -> str:
-    public, blocks = [], []
+    public, by_signer = [], defaultdict(list)
     for method, path, route in ROUTES.declared():
-        purpose = _required(route.handler.__doc__, f"{method} {path}")
+        name = f"`{method} {path}`"
         if not isinstance(route, Route):
-            public.append((f"`{method} {path}`", purpose))
+            public.append(f"- {name}: {' '.join(_required(route.handler.__doc__, name).split())}")
+            continue
+        fields = ", ".join(f"`{field.encode_name}`" for field in _body_fields(route))
+        usage = f"{name} ({fields})" if fields else name
+        line = f"- {usage}: {_summary(route.handler.__doc__, name)}"
+        by_signer[_credentials(route.auth, route.needs)].append(line)
+    blocks = ["## Public routes", "\n".join(public), "## Signed routes"]
+    for signer, lines in by_signer.items():
+        blocks += [f"**Signed with {signer}:**", "\n".join(lines)]
+    return "\n\n".join(blocks)
+
+
+def api_details() -> str:
+    """Describe every signed route with its fields, and every IAM action with its parameters."""
+    blocks = []
+    for method, path, route in ROUTES.declared():
+        if not isinstance(route, Route):
             continue
         blocks += [
-            f"### {method} {path}",
-            purpose,
+            f"## {method} {path}",
+            _required(route.handler.__doc__, f"{method} {path}"),
             f"Signed with {_credentials(route.auth, route.needs)}.",
         ]
-        if fields := getattr(msgspec.inspect.type_info(route.body), "fields", ()):
+        if fields := _body_fields(route):
             blocks.append(_table(("Field", "Type", "Default", "Meaning"), map(_field, fields)))
-    table = _table(("Route", "Purpose"), public)
-    return "\n\n".join(["## Public routes", table, "## Signed routes", *blocks])
+    rows = (_iam_action(ACTIONS[name]) for name in sorted(ACTIONS))
+    header = ("Action", "Parameters (required ones are bold)", "Permission on", "Effect")
+    return "\n\n".join([*blocks, "## IAM actions", _table(header, rows)])
+
+
+def _body_fields(route: Route) -> Sequence[msgspec.inspect.Field]:
+    return getattr(msgspec.inspect.type_info(route.body), "fields", ())
 
 
 def _credentials(policy: AuthPolicy, needs: str | None) -> str:
@@ -196,8 +223,19 @@ def _json_type(info: Any) -> str:  # noqa: ANN401 - any class of msgspec.inspect
 
 # --- IAM API --------------------------------------------------------------------------------------
 def _iam_actions() -> str:
-    actions = sorted(ACTIONS.values(), key=lambda action: (action.is_operator_only, action.name))
-    return _table(("Action", "Parameters", "Permission on", "Effect"), map(_iam_action, actions))
+    names = defaultdict(list)
+    for action in sorted(ACTIONS.values(), key=lambda one: (one.is_operator_only, one.name)):
+        names[_iam_resource(action)].append(f"`{action.name}`")
+    rows = ((resource, ", ".join(actions)) for resource, actions in names.items())
+    return (
+        f"{_table(('Permission on', 'Actions'), rows)}\n\n"
+        "In a checkout, `python3 scripts/reference.py --api` prints each action's parameters and "
+        "effect."
+    )
+
+
+def _iam_resource(action: Action) -> str:
+    return action.on.value.format("policy" if action.kind is None else action.kind.name.lower())
 
 
 def _iam_action(action: Action) -> tuple[str, ...]:
@@ -205,18 +243,17 @@ def _iam_action(action: Action) -> tuple[str, ...]:
         f"**{field.encode_name}**" if field.required else field.encode_name
         for field in sorted(msgspec.structs.fields(action.arguments), key=lambda f: not f.required)
     )
-    resource = action.on.value.format("policy" if action.kind is None else action.kind.name.lower())
     summary = _required(action.summary, f"the IAM action {action.name}")
-    return f"`{action.name}`", parameters, resource, summary
+    return f"`{action.name}`", parameters, _iam_resource(action), summary
 
 
 # --- Metrics and exit codes -----------------------------------------------------------------------
 def _metrics() -> str:
-    rows = (
-        (f"`{one.name}`", one.kind, ", ".join(f"`{label}`" for label in one.labels), one.help)
-        for one in declared_metrics()
-    )
-    return _table(("Metric", "Type", "Labels", "Meaning"), rows)
+    lines = defaultdict(list)
+    for metric in declared_metrics():
+        labels = "{" + ",".join(metric.labels) + "}" if metric.labels else ""
+        lines[metric.kind].append(f"- `{metric.name}{labels}`: {metric.help.removesuffix('.')}.")
+    return "\n\n".join(f"## {kind.title()}s\n\n" + "\n".join(lines[kind]) for kind in sorted(lines))
 
 
 def _exit_codes() -> str:

@@ -48,13 +48,19 @@ def _metric(node: ast.AST) -> Metric | None:
             kind = function if function in ("counter", "histogram") else "gauge"
             labels = tuple(_strings(rest))
         case ast.Tuple(elts=[ast.Constant(str(name)), ast.Constant(str(text)), _]):
-            # A row in a table of gauges for each member, or for each bucket or mirror.
-            kind, labels = "gauge", ("member" if name.startswith("sos_member_") else "bucket",)
+            kind, labels = "gauge", _row_labels(name)
         case _:
             return None
     if not _METRIC_NAME.fullmatch(name):
         return None
     return Metric(f"{name}_total" if kind == "counter" else name, kind, labels, text)
+
+
+def _row_labels(name: str) -> tuple[str, ...]:
+    """The labels of a row in a table of gauges for each drive, member, bucket or mirror."""
+    if name.startswith("sos_drive_"):
+        return ("drive", "device", "member", "state")
+    return ("member" if name.startswith("sos_member_") else "bucket",)
 
 
 def _strings(nodes: list[ast.expr]) -> Iterator[str]:

@@ -5,6 +5,11 @@ scripts/simulate.py --seeds 0:1000 --minutes 90
 scripts/simulate.py --replicas 2 --zones 2      pin two choices; each seed draws the others
 scripts/simulate.py --seeds 17:18 --shrink      minimize the faults and save them as a test
 scripts/simulate.py --seeds 0:1000 --engines --members
+
+Most seeds save CPU with a light load, no TLS and a slower Raft tick. To look for races between
+requests, use ``--load heavy --timers long --seconds 15``. The script continues after a bad seed,
+and ends with the counts of operations, choices, faults and events. With 500 or more seeds and no
+pinned choice, it also fails if an expected event never occurred.
 """
 
 from __future__ import annotations

@@ -35,7 +35,7 @@ class NodeConfig:
         Option(
             "--data",
             parsers.DIRECTORY,
-            "The node's data directory. The argument DIR is the same setting.",
+            "The node's data directory. The argument DIR also accepts several drives.",
             default_text="required",
         ),
     ]
@@ -151,7 +151,7 @@ class NodeConfig:
         Option(
             "--zone",
             parsers.ZONE,
-            "The node's failure domain, such as a rack or a site. With a number of replicas, a "
+            "The node's failure domain, such as a rack or a room. With a number of replicas, a "
             "blob's replicas go to different zones where possible.",
             default_text="a zone of its own",
         ),

@@ -1,4 +1,4 @@
-"""The client of a mirror's source. See docs/reference/admin-api.md.
+"""The client of a mirror's source. See ``sos.s3.routing.operations.mirror``.
 
 This module imports aiohttp, so load it on first use.
 """

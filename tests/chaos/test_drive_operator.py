@@ -1,4 +1,12 @@
-"""An operator fills, breaks, replaces and restores small drives. See ``tests.chaos.drives``."""
+"""An operator fills, breaks, replaces and restores small drives. See ``tests.chaos.drives``.
+
+A seed orders the steps: fill, pull, swap, put back, add, retire, kill, back up and restore. Drives
+also return I/O errors, hang, and are replaced by mistake. The operator follows ``sos doctor``,
+except when a busy machine makes a working drive slow. After each step it reads every object, and
+compares status with the real paths, devices, states, space and intact files. Status may be too
+favourable for 30 s, and must be exact within two minutes. The test needs root, loop devices and
+FUSE, and leaves no mount or device behind when it is killed.
+"""
 
 import subprocess
 import sys

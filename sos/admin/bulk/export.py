@@ -1,7 +1,22 @@
 """The bulk calls that export a snapshot of the catalog and the bodies that it names.
 
 The server keeps no position: a client resumes a call by passing the last position that it received.
-docs/reference/admin-api.md lists the arguments and the responses.
+
+These calls export the cluster as it was at one log index. The client chooses ``token``, which has
+32 hex digits.
+
+- ``export.open`` (``token``): Takes a snapshot after a read barrier, and returns its ``index`` and
+  totals. Gives 507 if the node has no room for a copy of its catalog.
+- ``export.rows`` (``token``, last key, 16-byte record sum): Messages of ``[rows, last key, record
+  sum]``. A row is ``[key, value, body size or nil]``, without the bytes of an inline body. An
+  erasure-coded blob appears as a whole one, without the rows of its fragments. Start with an empty
+  key and zeros.
+- ``export.bodies`` (``token``, blob ids, offset in the first blob): Messages with one item per
+  blob: its bytes, the number of bytes that follow in raw frames, or a text that says why it is
+  missing. A text can also cut the raw frames short.
+- ``export.renew`` (``token``): Keeps the snapshot for 30 more seconds. A call for a snapshot that
+  has expired gives 410.
+- ``export.close`` (``token``): Deletes the snapshot.
 """
 
 from __future__ import annotations

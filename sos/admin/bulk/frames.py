@@ -4,6 +4,19 @@ A frame is a u32 length, a kind byte and an AES-256-GCM ciphertext that also aut
 kind. Each direction of a session has its own key, and the nonce counts the frames. So a frame that
 is altered, repeated, left out or taken from another session fails to decrypt. A stream ends with an
 END or an ERROR frame, so a cut is detected too.
+
+The length is big-endian, and a payload has at most 8 MiB. The five header bytes are the associated
+data, and the nonce counts the frames of one direction from 0. The key is the HMAC-SHA256 of
+``sos-bulk/1 client`` or ``sos-bulk/1 gateway``, after the sender, with the key that seals the
+answer to the signed request.
+
+- Kind 1, call: msgpack ``[name, arguments]``. A session carries one call at a time.
+- Kind 2, message: A msgpack array.
+- Kind 3, bytes: Raw data.
+- Kind 4, end: Empty. Ends a request or a response; without it, the stream is incomplete.
+- Kind 5, error: ``[status, text]``. Ends a response. After a 503, the call may have been applied in
+  part.
+- Kind 6, heartbeat: Empty. The node sends one first, and then every 5 seconds during a call.
 """
 
 from __future__ import annotations

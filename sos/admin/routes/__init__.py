@@ -4,8 +4,8 @@ A declaration gives the method, the path, the type of the JSON body, the audit l
 handler. A route requires the root secret key or the policy action that it ``needs``, unless it is
 declared with ``public_get``. Public routes must not reveal the name of a key or an object.
 
-scripts/reference.py copies the docstrings of handlers and the descriptions of fields to
-docs/reference/admin-api.md.
+scripts/reference.py copies the first paragraph of each handler's docstring to
+docs/reference/admin-api.md. With ``--api``, it also prints the rest and describes the fields.
 """
 
 # Importing a module declares its routes.

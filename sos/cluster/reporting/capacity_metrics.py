@@ -33,7 +33,10 @@ _CLUSTER: Final[tuple[_Gauge[CapacitySummary], ...]] = (
         "sos_capacity_raw_bytes", "Size of the reachable members' disks", (), lambda s: s.raw_bytes
     ),
     _Gauge(
-        "sos_capacity_raw_used_bytes", "Used bytes of those disks", (), lambda s: s.raw_used_bytes
+        "sos_capacity_raw_used_bytes",
+        "Used bytes of the reachable members' disks",
+        (),
+        lambda s: s.raw_used_bytes,
     ),
     _Gauge(
         "sos_capacity_usable_bytes", "Bytes of objects that still fit", (), lambda s: s.usable_bytes
@@ -63,9 +66,14 @@ _CLUSTER: Final[tuple[_Gauge[CapacitySummary], ...]] = (
         lambda s: s.replication.surplus_blobs,
     ),
     _Gauge("sos_encoded_blobs", "Erasure-coded blobs", (), lambda s: s.replication.encoded_blobs),
-    _Gauge("sos_encoded_bytes", "Size of those blobs", (), lambda s: s.replication.encoded_bytes),
     _Gauge(
-        "sos_fragment_bytes", "Size of their fragments", (), lambda s: s.replication.fragment_bytes
+        "sos_encoded_bytes",
+        "Size of erasure-coded blobs",
+        (),
+        lambda s: s.replication.encoded_bytes,
+    ),
+    _Gauge(
+        "sos_fragment_bytes", "Size of all fragments", (), lambda s: s.replication.fragment_bytes
     ),
     _Gauge(
         "sos_blobs_to_encode",

@@ -37,7 +37,7 @@ _HEADERS: Final = (("Content-Type", CONTENT_TYPE), ("Cache-Control", "no-store")
 
 
 class MirrorHandlers:
-    """The operations of docs/reference/admin-api.md."""
+    """The operations of ``sos.s3.routing.operations.mirror``."""
 
     def __init__(self, services: Services, checker: BucketChecker, clock: Clock) -> None:
         self._services = services

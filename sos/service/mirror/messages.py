@@ -1,4 +1,4 @@
-"""What a mirror's source sends to its target. See docs/reference/admin-api.md. Pure.
+"""What a mirror's source sends to its target. See ``sos.s3.routing.operations.mirror``. Pure.
 
 ``encode`` and ``decode`` of ``sos.service.ingest.messages`` convert these messages.
 """

@@ -1,4 +1,36 @@
-"""Serves one request of a mirror on its source. See docs/reference/admin-api.md."""
+"""Serves one request of a mirror on its source. See docs/reference/admin-api.md.
+
+Each pair of a mirror and an access key has a lease on up to three snapshots, named
+``mirror-NUMBER``. A bucket has at most 16 leases. With a new key, a mirror can read its earlier
+snapshots but not delete them.
+
+Requests renew the lease, which costs an idle mirror one log entry in 5 minutes. The snapshots
+expire ``lease-s`` seconds after the last renewal: one day, by default and at most. You can delete
+them sooner, like any snapshot. Reads then get ``NoSuchSnapshot``, and the mirror compares in full.
+They do not prevent DeleteBucket.
+
+A mirror that keeps asking for snapshots without applying one also loses its base after ``lease-s``
+seconds. Each snapshot retains at most what the bucket held at its time. ``sos snapshot list`` shows
+the retained bytes.
+
+The source answers 409 ``MirrorSourceChanged``, and the mirror stops, in these cases:
+
+- The cluster was reinstalled, recovered or restored, or the bucket was created again.
+- ``base`` is later than the last snapshot that the source took for this mirror, as after its disks
+  were reverted. If the source does not know the mirror, the snapshots of all mirrors count.
+- ``sos bucket delete --force`` has begun. It stops the mirrors before it deletes an object.
+
+A key learns of a skipped bucket of its own account if its policies allow ``s3:ListAllMyBuckets``,
+or ``sos:MirrorBucket`` on that bucket or on ``*``. The root key learns of every bucket.
+
+A key of the bucket's account also learns the names of that account's users and roles, and the ids
+of its keys, that may use the bucket: at most 1,000, and no secret. A key that is limited to certain
+buckets does not, nor one with a Deny of ``iam:ListUsers``, ``iam:ListRoles`` or
+``iam:ListAccessKeys``.
+
+Encrypted objects travel as ciphertext. An SSE-S3 data key is wrapped with AES-SIV under a key
+derived from the caller's secret, and an SSE-C data key stays wrapped under the customer's key.
+"""
 
 from __future__ import annotations
 

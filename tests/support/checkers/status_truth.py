@@ -2,6 +2,14 @@
 
 The tolerance is found by trying every combination of failures. This module imports nothing from
 ``sos``, so that it cannot share a mistake with the product.
+
+The status of each node must meet these conditions:
+
+- It says ``healthy`` only if each blob has its replicas or fragments, in as many zones as possible.
+- ``tolerance`` and ``survives_disk_loss`` promise no more than the files allow.
+- Within two minutes, it says ``healthy`` and gives the exact tolerance.
+
+A status may lag behind the files for 8 s in the simulation, and for 20 s in a chaos run.
 """
 
 from __future__ import annotations

@@ -2,6 +2,24 @@
 
 A new feature adds one field to ``Configuration``. Its flag in ``scripts/simulate.py``, its part of
 the replay command and its line in the summary follow from that field.
+
+- ``--crashes on``: Crashes, power cuts, pauses, partitions, wrong clocks, and slow, full or failing
+  disks.
+- ``--changes on``: Joins, removals, promotions, demotions and changes of the number of replicas.
+- ``--destroys disks``: Lost machines, data directories and blob disks, damaged journals and forced
+  recoveries.
+- ``--destroys replicas``: Corrupt and deleted replicas and fragments.
+- ``--erasure 2+1``: Changes of the scheme, also to ``off``. Blobs are encoded from 17 kB and an age
+  of 1 s.
+- ``--arrival on``: Uploads are encoded on arrival, and some pause before their commit. The summary
+  counts ``encoded_on_arrival`` and ``arrival_fallback``.
+- ``--lifecycle on``: Rules expire objects, versions and uploads, and must remove nothing else. A
+  day lasts one second.
+- ``--rotation on``: Up to two rotations. The old key is destroyed once a node reports it as
+  removable, and all nodes must then restart and read.
+
+Any seed can compact catalogs. A fault is skipped if it would destroy more than SOS promises to
+survive.
 """
 
 from __future__ import annotations

@@ -2,6 +2,15 @@
 
 The checks compare the committed catalog with the simulated disks. They do not depend on which
 command changed a blob's holders.
+
+- A new blob, a drop and a removal each leave a write quorum of durable replicas. A replica counts
+  as well if a fault may have destroyed it after its verification.
+- A node is listed only for a durable file, and never unlinks a file for which it is listed.
+- An encoding, also on arrival, lists all K+M fragments on distinct members. A repair or move keeps
+  each fragment's checksum and never lowers their number, and a removal leaves at least K+1.
+- A slow read of a live object never reports it as lost. Without faults, it always succeeds.
+- At the end, each blob has exactly its replicas or the fragments of the last scheme, and no node
+  has any other file.
 """
 
 from __future__ import annotations

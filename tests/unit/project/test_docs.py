@@ -15,6 +15,15 @@ PAGES = [ROOT / "README.md", *sorted(ROOT.glob("docs/**/*.md"))]
 SOURCES = [file for top in ("sos", "tests", "scripts") for file in (ROOT / top).rglob("*.py")]
 
 
+def test_manual_stays_within_its_budget() -> None:
+    """Words are counted as by `wc -w`. To make room, merge or remove what users need least."""
+    readme, *pages = (len(page.read_text(encoding="utf-8").split()) for page in PAGES)
+
+    assert readme <= 800
+    assert len(pages) <= 50
+    assert sum(pages) <= 65_000
+
+
 def test_every_file_that_a_page_names_exists() -> None:
     """A module may be named by the end of its path. Other paths start at the repository's root."""
     paths = [file.as_posix() for file in SOURCES]
@@ -61,7 +70,7 @@ def test_every_promise_has_tests() -> None:
         for file, name in named:
             assert number == "-" or int(number[1:]) in _promises_of(file, name), (number, name)
         breaking = [mutant.name for mutant in MUTANTS if number in mutant.promises]
-        assert bugs == (" ".join(breaking) or "-"), number
+        assert [f"M{one}" for one in _numbers("M", bugs)] == breaking, number
     for file, name in re.findall(r"`([\w/.]+)::(\w+)`", text):
         _promises_of(file, name)
 
@@ -87,8 +96,13 @@ def _matches(pattern: str) -> list[tuple[str, str]]:
 
 
 def _promises_of(file: str, name: str) -> set[int]:
-    """The promise numbers in a test's docstring, with ranges such as "P1-P3" expanded."""
+    """The promise numbers in a test's docstring."""
     tree = ast.parse((ROOT / "tests" / file).read_text())
     (test,) = (n for n in tree.body if isinstance(n, ast.FunctionDef) and n.name == name)
-    ranges = re.findall(r"\bP(\d+)(?:-P(\d+))?\b", ast.get_docstring(test) or "")
-    return {n for first, last in ranges for n in range(int(first), int(last or first) + 1)}
+    return set(_numbers("P", ast.get_docstring(test) or ""))
+
+
+def _numbers(letter: str, text: str) -> list[int]:
+    """The numbers that follow ``letter``, with ranges such as "P1-P3" expanded."""
+    ranges = re.findall(rf"\b{letter}(\d+)(?:-{letter}(\d+))?\b", text)
+    return [n for first, last in ranges for n in range(int(first), int(last or first) + 1)]

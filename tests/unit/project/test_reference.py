@@ -50,6 +50,15 @@ def test_stale_page_is_named_and_then_rewritten(reference, tmp_path, capsys):
     assert page.read_text() == current
 
 
+def test_every_field_and_action_has_a_description(reference, capsys):
+    """The generator exits if a declaration has no description."""
+    assert reference("--api") == 0
+
+    output = capsys.readouterr().out
+    assert "| `lease_s` | integer | `300` |" in output
+    assert "| `CreateUser` | **UserName**" in output
+
+
 def test_new_command_must_say_what_raises_the_feature_level(reference, monkeypatch, capsys):
     monkeypatch.setitem(COMMAND_REGISTRY.levels, (127, 99), LEVEL)
 
@@ -63,10 +72,12 @@ def test_metrics_page_has_the_type_and_labels_of_every_released_metric():
     """The generator finds metrics in the source text, so it could miss or misread a declaration."""
     page = (REPOSITORY / "docs/reference/metrics.md").read_text()
     facts = set()
-    for name, kind, cell in re.findall(r"^\| `(sos_\w+)` \| (\w+) \|(.*?)\|", page, re.MULTILINE):
-        labels = ",".join(sorted(["process", *re.findall(r"\w+", cell)]))
-        series = f"{name}_count" if kind == "histogram" else name
-        facts |= {f"metric {name} is a {kind}", f"metric {series} has labels {labels}"}
+    for heading, section in re.findall(r"(?m)^## (\w+)s\n\n((?:- .*\n)+)", page):
+        kind = heading.lower()
+        for name, listed in re.findall(r"(?m)^- `(sos_\w+)(.*?)`", section):
+            labels = ",".join(sorted(["process", *re.findall(r"\w+", listed)]))
+            series = f"{name}_count" if kind == "histogram" else name
+            facts |= {f"metric {name} is a {kind}", f"metric {series} has labels {labels}"}
     released = {fact for fact in pinned() if re.match(r"metric (?!\w+_(bucket|sum) )", fact)}
     assert released
     assert released - facts == set()

@@ -1,4 +1,43 @@
-"""The operations by which a mirror reads its source. See docs/reference/admin-api.md. Pure."""
+"""The operations by which a mirror reads its source. See docs/reference/admin-api.md. Pure.
+
+Arguments go in the query, and the optional ones are in brackets below. The source needs feature
+level 14. Answers have the type ``application/vnd.sos.mirror.v1``. Except for bodies, they are the
+MessagePack arrays of ``sos/service/mirror/messages.py``.
+
+- ``GET /?sos-mirror`` ([``x-skipped``]): The buckets that the key may mirror, in any account, and
+  which are empty or mirrors. On request, also the others that it may know, with the reason, and
+  whether it is the root key.
+- ``POST /BUCKET?sos-mirror`` (``mirror``, [``lineage``], [``base``], [``wait-s``], [``lease-s``],
+  [``x-revision``]): A snapshot's number and time, the first differences from ``base``, and the
+  bucket's settings.
+- ``GET /BUCKET?sos-mirror`` (``mirror``, ``lineage``, ``snapshot``, [``base``], [``cursor``],
+  [``limit``], [``bodies``]): A page of differences, or without ``base`` of all objects in key
+  order.
+- ``GET /BUCKET?sos-mirror-body`` (``mirror``, ``lineage``, ``snapshot``, ``key``, [``start``]): The
+  stored bytes of all parts, from the offset ``start``.
+- ``GET /BUCKET?sos-mirror-digest`` (``mirror``, ``lineage``, ``snapshot``, ``key``, [``start``]):
+  The SHA-256 of up to 32 MiB of those bytes, from ``start``.
+- ``GET /BUCKET?sos-mirror-inventory`` ([``cursor``] or [``key``]): For ``sos mirror verify``:
+  checksums of up to 500 current objects, or of one. It uses no snapshot.
+- ``POST /BUCKET?sos-mirror-release`` (``mirror``): 204, after deleting the caller's snapshots for
+  this mirror.
+
+- ``mirror`` is an id that the target chooses. ``base`` is the last snapshot that it has applied,
+  and ``lineage`` came with that snapshot.
+- If no object has changed, ``POST ?sos-mirror`` waits up to ``wait-s`` seconds (at most 20), and
+  then returns ``base``.
+- With ``x-revision``, the answer has a digest of the bucket's protection in place of the settings.
+  If that differs from the argument, the wait ends, and the answer describes the protection and the
+  bucket's users. Users do not change the digest, so a target sends ``none`` once a minute, and for
+  ``sos mirror wait``.
+- 0.6.0 ignores arguments that start with ``x-``, and an answer has newer fields only on request.
+- A page ends after 1,000 keys or about 4 MiB, and can be empty. It includes bodies of up to 16 KiB,
+  unless ``bodies`` is 0 or the key had the same body at ``base``. It also omits a shared body above
+  1 KiB that is older than ``base``.
+- Objects that share their stored bytes have the same *origin*, so a target fetches them once.
+  Separate bodies with equal bytes agree in the first 6 bytes of their origins, which is only a
+  hint.
+"""
 
 from __future__ import annotations
 

@@ -1,6 +1,19 @@
 """Tigris's headers, which turn operations of the S3 API into operations on snapshots. Pure.
 
 A snapshot's name serves as its version. See docs/reference/admin-api.md.
+
+- ``X-Tigris-Enable-Snapshot`` (CreateBucket): Ignored, because every bucket can have snapshots.
+  HeadBucket reports ``true``.
+- ``X-Tigris-Snapshot: true[; name=NAME]`` (CreateBucket): Creates a snapshot.
+- ``X-Tigris-Snapshot: BUCKET`` (ListBuckets): Lists snapshots.
+- ``X-Tigris-Snapshot-Version`` (The reads of an alias, DeleteBucket): Reads or deletes the
+  snapshot.
+- ``X-Tigris-Fork-Source-Bucket``, ``X-Tigris-Fork-Source-Bucket-Snapshot`` (CreateBucket): Forks,
+  and answers when the fork is complete.
+
+Unlike at Tigris, a version is the snapshot's name and not a timestamp, so names must be unique and
+follow SOS's rules. A fork does not record its source, so ``list_forks`` fails and
+``get_bucket_info`` names none. To presign a read of the past, use the alias.
 """
 
 from __future__ import annotations

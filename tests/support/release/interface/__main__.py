@@ -3,6 +3,11 @@
 The command runs today's scenarios on the package of COMMIT. It never drops a fact, so earlier
 releases stay pinned. It writes nothing if the release has a route, a command or a setting that no
 scenario uses, or if two runs of a scenario differ.
+
+- For ``not observed``: Use the route, IAM action or command in a scenario, with its lists and
+  optional fields filled. Add a setting to ``settings.py``.
+- For ``depends on timing``: Wait for the state in the scenario. If the state does not last, list
+  the field in ``facts.py``.
 """
 
 import subprocess
