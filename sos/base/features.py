@@ -27,6 +27,8 @@ LEVEL_DEFERRED_CLEANUP: Final = 6  # The uploads of a deleted bucket are removed
 # Exactly-once conditional writes, storage classes, keys for objects only, root key rotation.
 LEVEL_IDEMPOTENT_WRITES: Final = 7
 # Bucket usage counters, quotas, access keys that expire, backups and lifecycle pauses.
+# Also changes of key limits, bucket commands on behalf of an account, escapes in policy resources,
+# imported versions, master keys and encrypted objects.
 LEVEL_QUOTAS: Final = 8
 # Transactions, renames, the change feed and event notifications.
 LEVEL_TRANSACTIONS: Final = 9
@@ -40,7 +42,9 @@ LEVEL_ERASURE: Final = 13  # Erasure coding.
 LEVEL_MIRRORS: Final = 14  # Mirrors, on their source and on their target.
 # Mirrors and rollbacks that carry a bucket's protection, and the cancellation of tasks.
 LEVEL_PROTECTION: Final = 15
-LEVEL_ENCODED_BODIES: Final = 16  # A write commits a body that is already erasure-coded.
+# A write commits a body that is already erasure-coded: tag 124 wraps it, and adds the fragments.
+# Also an explicit `erasure-after 10m`, an issuer's options and mapped groups, and websites.
+LEVEL_ENCODED_BODIES: Final = 16
 LEVEL: Final = LEVEL_ENCODED_BODIES  # The highest level that this build can apply.
 LEVEL_UNKNOWN: Final = 1 << 16  # The level of anything that this build does not recognize.
 

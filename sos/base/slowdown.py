@@ -2,10 +2,22 @@
 
 A process that mostly waits for a CPU reads its peers' messages late, and peers on the same machine
 send them late. With fixed timeouts it would report them as failed, and the elections, reconnects
-and repairs that follow would use up the remaining CPU. docs/internals/architecture.md lists the
-timeouts that are stretched.
+and repairs that follow would use up the remaining CPU.
 
 Never stretch a time on which safety depends, such as a lease.
+
+Twice a second, each core and gateway reads from ``/proc/thread-self/schedstat`` how long its event
+loop has waited for a CPU. The ratio of that wait to all its other time is the slowdown, limited to
+the range from 1 to 10. It exceeds 1 only if the loop waits for more than half of the time. It rises
+at once, and returns to 1 within 5 s after the waiting ends. A slow disk or peer does not raise it.
+
+These timeouts are multiplied by the slowdown, up to 30 s: elections and a leader's loss of its
+quorum; connects, handshakes and silence between nodes; the wait for a lagging replica; read
+barriers and commits; the age of a member's report; and the lag of a drive behind the others.
+
+Heartbeats keep their period, and a node uses only its own slowdown. Members with enough CPU
+therefore replace a starved leader as quickly as any other. The age up to which a member counts as
+in sync is not stretched, because it permits stopping or rebuilding another member.
 """
 
 from __future__ import annotations

@@ -2,6 +2,10 @@
 
 A small blob of known size is received whole, sent as one message, and committed in a group. Any
 other blob is streamed. ``fanout`` decides which members a write waits for.
+
+A streamed body moves in page-aligned blocks of 1 MiB. The same buffer is hashed in a thread,
+encrypted for each peer, and written with direct I/O. Bodies are also streamed while incomplete
+small ones fill a quarter of the upload buffer, so stalled clients block nobody.
 """
 
 from __future__ import annotations

@@ -1,6 +1,12 @@
 """Rate limits for background I/O: a token bucket, and the throttles that are built on it.
 
-See docs/internals/blob-lifecycle.md, "Resync rate limit".
+Each gateway has one token bucket for the replicas that it pulls or serves for resync and the
+catalog snapshots that it serves. Each pulled blob costs 44 KiB in addition to its size, for its
+fsyncs and catalog row. While a blob read or write has been pending on the node's disk for 0.25 s,
+the rate drops to a quarter.
+
+The limit applies per gateway, so a node with several gateways can exceed it in total. It does not
+react to client latency.
 """
 
 from __future__ import annotations

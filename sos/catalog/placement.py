@@ -6,6 +6,9 @@ removal moves only the replicas that the changed member gains or loses.
 
 Placement is a preference, and the holders in the catalog are the truth. Apply never calls this
 module, because it uses floating point and may differ between releases.
+
+The usual score, ``-log(hash) / weight``, is exact for one replica. With three replicas on a few
+nodes, it overfills the small ones. Zones win over weights, so a small zone fills first.
 """
 
 from __future__ import annotations

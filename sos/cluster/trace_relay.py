@@ -1,4 +1,8 @@
-"""Passes the polls of `sos trace` to all gateways, and their batches back to the polled core."""
+"""Passes the polls of `sos trace` to all gateways, and their batches back to the polled core.
+
+A gateway filters and buffers the request log's fields only while polls renew its 20-second lease.
+Each batch counts all matches so far, so the command detects a loss at any step.
+"""
 
 from __future__ import annotations
 

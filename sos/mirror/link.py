@@ -1,4 +1,8 @@
-"""What the mirrors of one source share: its connections, its bandwidth limit and memory."""
+"""What the mirrors of one source share: its connections, its bandwidth limit and memory.
+
+Mirrors with the same URL, key, CA and limit share their connections and that limit. The limit is an
+average: a page arrives at full speed, and delays the next request.
+"""
 
 from __future__ import annotations
 

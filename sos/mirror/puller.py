@@ -1,4 +1,9 @@
-"""Advances one mirror, round by round. Each step starts from the mirror's record in the catalog."""
+"""Advances one mirror, round by round. Each step starts from the mirror's record in the catalog.
+
+A round keeps its staged objects over an outage, a pause or a change of leader. If its snapshot has
+expired, a new round compares in full. A round that cannot store an object is retried. At five times
+its age at the failure, a new round replaces it, because the source may have deleted the object.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,9 @@
-"""Stages one round: reads its pages, and stores or shares the body of each changed object."""
+"""Stages one round: reads its pages, and stores or shares the body of each changed object.
+
+The target validates every record and setting. It checks plaintext against its ETag and checksum,
+and ciphertext against a CRC. A full comparison goes by identities. Only the first round of an
+adopted bucket accepts an equal size, ETag and checksum instead.
+"""
 
 from __future__ import annotations
 

@@ -3,6 +3,10 @@
 A drive's supervisor opens each socket as ``private_socket`` describes, and publishes its process id
 and the descriptor of the address in a memory file that all drives inherit. The others connect
 through ``/proc/PID/fd``, which Linux closes to other users.
+
+Both ends check the other's user id and run the same TLS handshake. After one record from the
+acceptor, the frames follow unencrypted. If a socket cannot be made or reached, the drives use TLS
+over loopback.
 """
 
 from __future__ import annotations

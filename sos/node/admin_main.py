@@ -3,6 +3,9 @@
 The process keeps no state that a restart could lose, except the console's logins. It forwards API
 requests to the core. The supervisor stops it after the core, so that the core's last responses
 reach their clients.
+
+Even ``/healthz`` goes to the core, so a stopped core fails its probes. The admin process ends TLS,
+but the core checks every credential.
 """
 
 from __future__ import annotations

@@ -3,6 +3,11 @@
 The core and gateway modules are imported only after the ports and directory have passed their
 checks. Children must be started from the main thread, because the parent-death signal fires when
 the starting thread exits.
+
+The processes share the supervisor's memory until they write to it. Before its first fork, the
+supervisor therefore imports their code, initialises the TLS libraries, freezes the garbage
+collector and fills the gaps in the heap. Reference counts still make the core and each gateway copy
+about a third of those pages.
 """
 
 from __future__ import annotations

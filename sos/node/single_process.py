@@ -2,6 +2,9 @@
 
 Socket pairs join the components, so only the S3 and admin ports are open. After a full disk or a
 shortage, the process replaces itself, because the state of the failed core must not be reused.
+
+On Windows the process exits instead of replacing itself. A crash ends the node, and leaves a
+traceback in ``catalog/crash``, which makes the next start check the whole catalog.
 """
 
 from __future__ import annotations

@@ -11,6 +11,10 @@ an acceptance or a refusal.
 
 Each message is a frame with a msgpack array. A claim begins with the port and the range of protocol
 versions that its sender supports. New fields are appended, and an older reader ignores them.
+
+A claim (type 1) holds the port, the lowest and highest version, node id, cluster id, dialed node,
+session, boot number, epoch, wall clock and connection number. An acceptance (type 4) has no fields.
+A refusal (type 5) holds a code, a detail, the refusing node and a text.
 """
 
 from __future__ import annotations

@@ -4,6 +4,8 @@ A company's authority issues certificates for many purposes, so a certificate al
 The dialer sends an HMAC-SHA-256 under the cluster key, and the acceptor answers with its own. Both
 cover the sender's role and the two certificates, so a proof is useless to a peer that lacks the
 sender's private key.
+
+The acceptor answers a wrong proof with 32 zero bytes, and closes.
 """
 
 from __future__ import annotations

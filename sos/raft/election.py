@@ -2,6 +2,11 @@
 
 Without pre-vote and stickiness, any higher term deposes a healthy leader, and a node with one
 broken connection disrupts the cluster indefinitely (Raft dissertation 9.6 and 4.2.3).
+
+When its election timeout expires, a voter first asks whether the others would vote for it, without
+raising its term. A peer agrees only if the candidate's log is up to date and the peer has not heard
+from a leader within the minimum election timeout. A closed connection to the leader shortens both
+waits. A leadership transfer skips the pre-vote.
 """
 
 from __future__ import annotations

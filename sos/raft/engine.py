@@ -2,11 +2,49 @@
 
 This is the only module that imports the library. SOS keeps its elections, vote rules, log matching,
 commit rule, new-term no-op and stepping down. SOS replaces its journal, transport, apply loop,
-snapshots, compaction, membership, command queue and replication. docs/internals/raft.md lists the
-fault that each hook prevents.
+snapshots, compaction, membership, command queue and replication.
 
 Python mangles ``self.__x`` in the library to ``self._SyncObj__x``, so a method with that name
 overrides the library's private method.
+
+A node refuses to start unless the SHA-256 of the library's ``syncobj.py`` matches.
+
+These are the hooks of the whole package. tests/support/raft_sim/switches.py can disable each one,
+and tests/sim/test_switches.py shows the fault.
+
+- The term and vote are durable before they are sent (``log.vote``). Otherwise a restarted node
+  votes twice in one term.
+- The log is synced before an acknowledgement or apply (``follower``, ``log.journal``). Otherwise a
+  power loss drops acknowledged entries.
+- Nodes are counted by ``name@incarnation`` (``member_list``). Otherwise a wiped node votes twice in
+  one term.
+- Only a conflicting entry truncates the log (``follower``). Otherwise a delayed append removes
+  acknowledged entries.
+- A follower commits only entries that match the leader's (``follower``). Otherwise replicas apply
+  different entries.
+- Append replies carry their term (``node``). Otherwise a stale reply commits an entry that no
+  quorum has.
+- Each voter is counted once (``election``). Otherwise duplicate votes elect two leaders.
+- A stale leader learns the newer term (``follower``, ``node``). Otherwise a node with a higher term
+  never rejoins.
+- Elections start with a pre-vote (``election``). Otherwise one broken connection deposes leaders
+  repeatedly.
+- Apply resumes at the stored index (``apply``, ``node``). Otherwise a restart applies entries
+  twice.
+- A log that contains the snapshot's entry is kept (``snapshot``). Otherwise an install drops
+  acknowledged entries.
+- A snapshot's term is saved first (``node``). Otherwise the log is newer than the vote, and the
+  node cannot start.
+- Lost leadership is not a refusal (``proposals``). Otherwise a write that was reported as failed
+  takes effect.
+- New entries are sent at once (``node``). Otherwise every write waits for a heartbeat.
+- A read needs a quorum's confirmation (``read_index``). Otherwise a partitioned leader serves stale
+  reads.
+- A leader first commits in its own term (``read_index``). Otherwise a new leader serves stale
+  reads.
+- Member changes happen one at a time (``member_list``). Otherwise two disjoint quorums commit.
+- Unacknowledged bytes are limited per peer (``replication``). Otherwise a slow peer exhausts the
+  leader's memory.
 """
 
 from __future__ import annotations

@@ -1,4 +1,13 @@
-"""The leader's side of replication: pipelined appends within a window of unacknowledged bytes."""
+"""The leader's side of replication: pipelined appends within a window of unacknowledged bytes.
+
+A write costs one append and one reply for each other voter. Followers learn the commit index from
+the next append, from a read index, or from an early heartbeat after 20 to 40 ms. Only the commit of
+a member list or a no-op is announced at once.
+
+A storage node gets only committed entries, at most every 50 ms unless it has a backlog. A storage
+node's own requests do not wait for a batch: the leader returns the result of a write directly, and
+sends the missing entries right after a read index.
+"""
 
 from __future__ import annotations
 

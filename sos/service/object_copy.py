@@ -1,4 +1,15 @@
-"""CopyObject. A copy shares the bytes of its source whenever it can."""
+"""CopyObject. A copy shares the bytes of its source whenever it can.
+
+- Source conditions are evaluated before the destination's. Every failure is a 412, never a 304.
+- Source and destination are resolved at one log index, and the copy shares the source's blob.
+- A multipart source, or a copy that needs a new checksum, is read beforehand. If the source changes
+  before the commit, the copy starts again. The copy of a multipart object has a plain MD5 as its
+  ETag.
+- The ACL, the lock and the storage class are never copied.
+
+SSE-S3 to SSE-S3 shares the body and the data key, unless the source has parts. Any other copy with
+encryption on either side writes a new body.
+"""
 
 from __future__ import annotations
 

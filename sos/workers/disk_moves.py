@@ -3,6 +3,10 @@
 A file is unlinked only after another disk has a verified, durable file of the same blob. The node
 holds the blob throughout, so the catalog is not involved. The disk's files are the only state, so a
 crash loses at most one copy in progress.
+
+A lookup that finds nothing asks all disks again, so it cannot miss a moving blob. The last pass
+first removes the gateways' temporary directories on the disk, so that no late upload can land
+there.
 """
 
 from __future__ import annotations

@@ -2,6 +2,10 @@
 
 The rows are the only state, so the work survives a restart and a catalog snapshot. See
 docs/internals/blob-lifecycle.md, "Dropping a replica".
+
+Unlinking is delayed to protect running reads, but keeping a file needs no delay. If a repair or a
+move chooses a node that still has the row, the node verifies its file, clears the row and reports
+the replica as gained.
 """
 
 from __future__ import annotations

@@ -4,6 +4,14 @@ Unlinking depends only on the local applied catalog. A blob whose last reference
 ("forgotten") is never referenced again, and an unreferenced blob below the GC watermark
 never will be. A backup's hold delays both. See docs/internals/blob-lifecycle.md,
 "Garbage collection".
+
+A fragment's id is marked, so a node with less than 7.5 GiB free need not wait for the watermark. It
+proposes ``AbandonFragments`` for its fragments that stay unlisted for 40 s, and unlinks those that
+got a tombstone. A late commit is then refused. This needs feature level 15, and never raises the
+level.
+
+An orphan stays until the holds that began before the sweep found it have ended, because it may be a
+deleted blob.
 """
 
 from __future__ import annotations

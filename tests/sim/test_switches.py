@@ -1,7 +1,7 @@
 """Each PySyncObj hook is necessary: a schedule breaks a promise without it, and none with it.
 
 A switch turns off one hook. Where the hook fixes a known defect of unmodified PySyncObj, the
-schedule reproduces that defect. See docs/internals/raft.md.
+schedule reproduces that defect. See ``sos.raft.engine``.
 """
 
 from __future__ import annotations

@@ -3,6 +3,8 @@
 A client's next call may reach another gateway, or the same node after a restart, so the file holds
 all state. The client renews a lease by changing the file's modification time. Gateway 0 deletes a
 file whose time stops changing.
+
+An export copies the catalog to a file, so its LMDB read transaction lasts only as long as the copy.
 """
 
 from __future__ import annotations

@@ -1,6 +1,14 @@
 """Reads ranges of encoded blobs, and recomputes fragments from their siblings.
 
 A healthy read joins the data fragments, and decodes nothing. See docs/internals/blob-lifecycle.md.
+
+Decoding a slice reads K fragments, most of which the client needs again as slices. To transfer them
+only once, the gateway reads a whole blob or part of up to 17 MiB in one pass, and keeps the later
+slices in memory. It also does so for a healthy blob whose slices are single blocks, to save round
+trips. These reads share at most 64 MiB in each gateway, and less on a node with little memory.
+
+All other reads proceed slice by slice, with a few blocks in memory for each open fragment. With L
+data fragments lost, they read ``1 + L * (K - 1) / K`` times the blob's size.
 """
 
 from __future__ import annotations

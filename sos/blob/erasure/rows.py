@@ -2,6 +2,10 @@
 
 A row is the same range, within one block, of each fragment. Any K verified pieces of a row give
 all the others, so different rows may use different fragments.
+
+Before it sends decoded pieces, the gateway computes a parity piece back from them and compares it.
+Parity itself is verified before it is stored. A fragment that is decoded from start to end must
+also match its checksum in the catalog before its last piece is sent.
 """
 
 from __future__ import annotations

@@ -1,4 +1,9 @@
-"""The client of other members' blob ports, with connection pooling and health probes."""
+"""The client of other members' blob ports, with connection pooling and health probes.
+
+A connection carries one request at a time. Parallel dials to one peer are limited, so that TLS
+handshakes meet their deadline. A request whose pooled connection turns out to be closed is
+repeated.
+"""
 
 from __future__ import annotations
 

@@ -3,6 +3,10 @@
 After ``GET /puts``, the sender writes a PUT and a BLOB frame for each blob, without waiting. The
 receiver reports each blob's outcome in a STORED frame, in any order. While it owes outcomes it also
 sends empty STORED frames, so that the sender can tell a slow disk or link from a dead peer.
+
+A PUT frame is ``[number, id, CRC64NVME]``, and a BLOB frame has that checksum and the data. A
+STORED frame lists ``[number, status, text]``. If the channel closes, or an older release rejects
+the route, the blobs are streamed instead.
 """
 
 from __future__ import annotations

@@ -3,6 +3,9 @@
 A file has one checksum for each block, so the first range in a block costs the whole block. The
 reader then remembers the running checksum at the end of each section of that block. Later ranges
 read and verify only their sections.
+
+The reader uses ``RESOLVE_CACHED``, ``O_NOATIME``, ``cachestat`` and ``RWF_NOWAIT``, which need
+Linux 5.12 and ext4, XFS or Btrfs.
 """
 
 from __future__ import annotations

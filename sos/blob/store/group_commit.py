@@ -5,6 +5,9 @@ next group, which shares one thread job, its writeback and its directory syncs.
 
 A group syncs its files one after another. On a disk with slow syncs the groups are therefore small,
 and several run in parallel.
+
+If a sync fails, no blob of the group is acknowledged. If a group runs out of space or descriptors,
+each of its blobs is tried alone.
 """
 
 from __future__ import annotations

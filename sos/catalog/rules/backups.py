@@ -1,6 +1,13 @@
 """The rules for the GC holds of backups. Pure.
 
 Apply has no clock, so the leader times each lease and proposes the end of a hold that has expired.
+
+The leader's command to end a hold names the number of renewals that it saw, so a renewal that
+commits first wins.
+
+A hold keeps files, not rows: deleted inline bodies must come from the snapshot, and resync does not
+repair or move the replicas of a deleted blob. Ending a hold is a write, so it waits while a
+majority of the disks has no space for log entries.
 """
 
 from __future__ import annotations

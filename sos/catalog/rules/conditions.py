@@ -1,4 +1,12 @@
-"""Evaluates S3's preconditions on writes, deletes and copy sources. Pure."""
+"""Evaluates S3's preconditions on writes, deletes and copy sources. Pure.
+
+A write is compared with the current version. A current delete marker counts as absent. If-Match on
+an absent key is a 404, not a 412.
+
+The Raft log orders racing writers, so only CompleteMultipartUpload needs a 409
+ConditionalRequestConflict. It gets one if its condition holds, but the key's current version has
+changed since the upload was created.
+"""
 
 from __future__ import annotations
 

@@ -3,6 +3,13 @@
 An imported version has an origin, and no other write creates one. These rules never replace, bury
 or delete a version without an origin, never undo a client's change of an imported version, and
 never delete or weaken a locked version.
+
+An origin is a 16-byte digest of the version's identity at the source, and flags that say whether a
+client has changed its tags, lock or ACL. Its first byte tells a bucket restore from an import.
+
+Because each version names its predecessor, a resend changes nothing, and a failed version holds
+back the newer ones of its key. An import gets no default retention. A client's permanent delete
+leaves no trace, so a later import copies that version again.
 """
 
 from __future__ import annotations

@@ -1,8 +1,27 @@
 """The rules for creating, filling, completing and aborting multipart uploads. Pure.
 
 A part references a blob as an object does, and belongs to its upload. Completing an upload moves no
-bytes: the object's record names the upload, and a manifest gives the offset of each part. Objects
-therefore never share parts.
+bytes: the object's record names the upload, and a manifest gives the offset of each part. Versions
+share parts only by sharing a whole manifest.
+
+An upload id starts with its log position, so ids sort by creation. It is valid only for its own
+bucket and key. If a part is uploaded twice, the later log entry wins.
+
+A failed completion leaves the upload unchanged. It checks, in this order:
+
+1. The upload exists.
+2. The part numbers ascend. With a composite checksum, they are 1, 2, 3 and so on without gaps.
+3. Each listed part exists, with the listed ETag and checksum.
+4. Each listed part except the last has at least 5 MiB.
+5. The object's checksum type, checksum and size match the request's headers.
+6. The write condition holds.
+
+Unlisted parts are released. The ETag is the MD5 of the parts' binary MD5s, followed by
+``-<count>``.
+
+The catalog remembers a finished upload for 24 hours, so that clients can retry. In that time a
+second Complete with the same parts returns the first result, even if the key has been overwritten.
+An Abort succeeds and deletes nothing.
 """
 
 from __future__ import annotations

@@ -2,6 +2,14 @@
 
 Checks run in this order: the bucket, keys that are written twice, the conditions, each operation,
 and the quota. Every check sees the state before the transaction.
+
+- A copy or move shares the bytes and the data key of its source, and keeps its ETag, checksum,
+  headers and tags. The time, ACL and default retention are those of a new object.
+- Sharing cannot change the encryption. The rule therefore refuses an SSE-C source, and an
+  unencrypted source where a default requires encryption.
+- The quota applies to the net change. It never refuses a delete marker.
+- Copies take no space, so the rule limits the size of all versions to 256 PiB. A counter that
+  overflowed would stop every node.
 """
 
 from __future__ import annotations

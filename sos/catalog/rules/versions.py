@@ -4,6 +4,11 @@ Every rule that writes or removes a version uses this module, so counters, refer
 order and events are maintained in one place. A key's row is its current version, which can be a
 delete marker. Noncurrent versions have their own rows. The current row records their number and
 which of them is the null version.
+
+- A key has at most one ``null`` version. A write while versioning is suspended replaces it.
+- In a bucket that has ever been versioned, a delete without a version id adds a marker, even for a
+  missing key or a locked object.
+- A delete with a version id is permanent, and succeeds if the version is already gone.
 """
 
 from __future__ import annotations

@@ -9,6 +9,9 @@
   parts. Either needs a row that ``ChangeIdentities`` wrote, so that feature level is active.
 
 No access key can have an id of these forms.
+
+A single counter for all identities would be simpler, but creating users would then make every other
+user's writes retry.
 """
 
 from __future__ import annotations

@@ -3,6 +3,16 @@
 A rule reads such a table with ``view.get(table, key)`` and changes it with ``PutRow`` and
 ``DeleteRow``. The store and the audit need no code for it. Tables whose rows maintain counters,
 caches or indexes have their own write classes in ``sos.catalog.rules.view``.
+
+When you add a table:
+
+- List it in the docstring of ``all_tables``, which must also import the module that declares it.
+- To carry a row with its bucket, also add it to ``BucketProtection``.
+- Name a secret field as in ``Secret("source.secret")``. The rule that stores a new secret must
+  check it with ``secret_refusal``.
+- Add a sample row to ``tests/support/samples/tables.py``, and its bytes to
+  ``tests/unit/golden/catalog_records.json``. If a bucket owns the table or it has a secret, also
+  fill it in ``tests/unit/catalog/test_table_lives.py``.
 """
 
 from __future__ import annotations

@@ -4,6 +4,12 @@ Nothing is written until feature level 10, or until the number of replicas is fi
 A backfill then visits the existing blobs in order of id, a bounded number in each log entry. The
 index always covers exactly the blobs up to the backfill's position, which is a catalog row and so
 survives restarts, snapshots and leader changes.
+
+Every write to a blob's holders updates the index in the same transaction. When a blob gains a
+holder, removed members are deleted from its row, so old sets disappear with the repair. With N
+nodes and R replicas there are about "N choose R" counters, such as 7,140 for 36 nodes and three
+replicas. An encoded blob is listed once, under its scheme and its fragments' holders. Fragments
+follow one of 1,024 rankings, which bounds the number of sets.
 """
 
 from __future__ import annotations

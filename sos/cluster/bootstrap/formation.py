@@ -3,6 +3,11 @@
 This module exchanges the messages and writes the state; ``formation_rules`` makes the decisions. An
 empty node that meets a formed node adopts that node's cluster: it is new or has lost its disk, and
 it is not a member until a member list names it.
+
+Empty seeds may be the wiped founders of a cluster that has grown. With a cluster key, the first
+seed therefore listens for 3 seconds, and forms no cluster if a formed node dials it. Members dial
+each other, and after a forced recovery also the excluded seeds. Starting with `--join` removes the
+remaining risk that no member is running.
 """
 
 from __future__ import annotations

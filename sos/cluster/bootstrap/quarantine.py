@@ -12,6 +12,9 @@ directories even if the clock is set back.
 
 A node never uses quarantined data again. The newest two directories are kept for an operator to
 inspect. See docs/internals/raft.md, "Quarantine".
+
+A directory is never deleted if it contains blobs, is marked ``only-copy``, or was renamed by an
+operator.
 """
 
 from __future__ import annotations

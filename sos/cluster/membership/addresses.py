@@ -1,6 +1,8 @@
 """Keeps the addresses in the member list up to date when a member moves. Pure.
 
-See docs/internals/raft.md, "Moving a member".
+`sos member move` changes a member's node address and derives its other addresses from it. Once the
+member announces its actual blob and S3 addresses, the leader corrects the list. Only a cluster of
+one adopts a new node address without the command.
 """
 
 from __future__ import annotations

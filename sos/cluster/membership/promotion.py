@@ -8,6 +8,11 @@ allow two leaders.
 The decision is stateless. Any leader continues from the effective member list and from the removals
 that the catalog records. A new member votes before it holds every blob, because voting needs only
 the log. See docs/internals/raft.md, "Learners and promotion".
+
+To replace an incarnation, the candidate must have the listed address, and the old incarnation must
+have been unreachable for 10 seconds, so a second machine with the same name cannot evict a live
+member. A readmission only restores the previous cluster, so it skips the blob port and write quorum
+checks unless it adds the second member.
 """
 
 from __future__ import annotations

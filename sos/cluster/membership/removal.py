@@ -1,4 +1,23 @@
-"""The rules for removing a member, which keep both the log and the blobs safe. Pure."""
+"""The rules for removing a member, which keep both the log and the blobs safe. Pure.
+
+`sos member remove` is refused for the last voter, and if the rest could not commit or would lose
+the write quorum. It is also refused if it would let clocks that are over 15 minutes ahead decide
+lifecycle expiration and lock retention. It waits while a wiped member is being readmitted. With a
+replica count R, it is refused if fewer than R members would remain, or if the missing replicas do
+not fit.
+
+Under `replicas all`, every blob needs a majority of the remaining members as holders. Otherwise
+each blob of the leaving member needs R of those that are not out, or all if they are fewer. A write
+quorum of these holders must be connected and have had their inventories compared.
+
+If the member is unreachable and holds blobs that no reachable member has, the removal waits and
+then reports their number. `--lost N` accepts the loss of up to N such blobs.
+
+The catalog lists no replicas on a missing or failed disk. So if the member has such a disk, every
+blob without a holder counts toward N, until the disk is back and the member has been compared. A
+new leader does not know the disks of an unreachable member, so under a replica count those blobs
+count for every unreachable member.
+"""
 
 from __future__ import annotations
 

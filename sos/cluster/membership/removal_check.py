@@ -1,7 +1,10 @@
 """Verifies the replicas of the remaining members before a member is removed.
 
 The catalog counts a replica until a node notices that it is gone, so the leaving member may hold
-the last good replica of a blob. See docs/internals/raft.md, "The removal check".
+the last good replica of a blob. See docs/internals/raft.md, "Removing a member".
+
+If only one member remains, that member also scrubs all its replicas, and the removal is refused if
+it cannot read them.
 """
 
 from __future__ import annotations

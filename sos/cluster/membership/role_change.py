@@ -2,6 +2,10 @@
 
 One entry changes one role, so Raft sees one voter added or removed. Blobs are not affected, because
 every member stores them. See docs/internals/raft.md, "Roles".
+
+The first list with a storage node raises the catalog to feature level 9. A node with `--role
+storage` requests admission in a field that older leaders ignore, so they do not add it as a voter
+by themselves.
 """
 
 from __future__ import annotations

@@ -3,6 +3,12 @@
 A change describes a desired state. The current leader derives the next step from the effective
 member list each time, so a change survives the loss of the client, of the node that it contacted,
 or of the leader. Repeating a completed change is harmless. See docs/internals/raft.md.
+
+`sos member replace` adds the new member, waits until it is in sync, and then removes the old one.
+If the old member has been unreachable for 60 seconds, or is unreachable and `--lost` is given, its
+removal starts as soon as the new one votes. Otherwise it would enlarge every quorum for the whole
+resync. The new member must have joined after the old one, so that a mistyped name cannot shrink the
+cluster.
 """
 
 from __future__ import annotations

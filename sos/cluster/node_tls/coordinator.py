@@ -3,6 +3,9 @@
 The catalog holds the phase, and every member follows it. The leader commits the next phase once all
 members report that they have stored the current one, so any leader can continue a rotation. The key
 itself goes from member to member over TLS, outside the log.
+
+If the node that began a rotation stops before it has stored the key, the next request replaces that
+rotation.
 """
 
 from __future__ import annotations

@@ -1,8 +1,15 @@
 """Delivers a random cluster key to the listed hosts, if the operator has given them none.
 
 A host without a key listens on its node port + 2. A host with the key dials the listed addresses,
-so no other host can ask for it. Both prove the root password through mutual TLS. See
-docs/internals/raft.md, "Hosts without a configured key".
+so no other host can ask for it. Both prove the root password through mutual TLS.
+
+The certificates of that port are derived from the root pair by scrypt. The first host generates a
+random key once all others listen there. Each host stores that key like a rotated one, and closes
+the port.
+
+A seed dials with its configured password until it makes its promise. Afterwards only the leader
+does, with the password that it reads behind a barrier. The node and blob ports never trust the
+derived key.
 """
 
 from __future__ import annotations

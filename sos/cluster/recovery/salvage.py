@@ -4,7 +4,11 @@ If the journal is intact and starts at the first entry, the catalog is rebuilt f
 is lost. An intact catalog alone is also usable, but lacks what was acknowledged after its last
 entry. A compacted journal without a catalog is useless, unless only inline bodies are corrupt and
 this node is the sole survivor. Those bodies are then taken from other members' catalogs, or given
-up. See docs/internals/raft.md, "Salvage".
+up.
+
+A sole survivor's lost vote is recreated. A lost identity file is reconstructed from the catalog and
+the incarnation markers. The damage note stays until the new epoch is durable, so a node never
+starts on a half-repaired directory, and an interrupted command can be repeated.
 """
 
 from __future__ import annotations

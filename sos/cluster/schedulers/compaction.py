@@ -2,6 +2,12 @@
 
 LMDB reuses the pages of deleted rows, but never returns them to the file system, where blobs need
 the space. ``compaction_turns`` starts the compactions that can wait.
+
+A compaction installs a copy without free pages as a new generation. It changes no row and writes no
+log entry. Apply pauses meanwhile, but the node still stores entries and votes. An automatic
+compaction resumes apply after 2 s, and discards the copy if any transaction has committed by its
+end. Open views, exports and snapshot copies keep reading the old file, whose space returns when
+they close. Punching holes instead would be unsafe, because LMDB's free list has no checksum.
 """
 
 from __future__ import annotations

@@ -8,6 +8,11 @@ the catalog's holder lists, and an inventory comparison corrects them. A member 
   (``inventory_generation``) or a missing gateway;
 - before another member is removed;
 - once an hour.
+
+A change of the policy, or of the reachable or full members, restarts the jobs, so a second loss
+takes priority at once. A member's share waits for its inventory comparison, if one is due. A
+comparison that has run for 30 seconds yields to the repair that a new policy needs, as when a
+member is marked out, and then starts over.
 """
 
 from __future__ import annotations

@@ -1,4 +1,12 @@
-"""Publishes the core's log position for the quorum reads of the gateways."""
+"""Publishes the core's log position for the quorum reads of the gateways.
+
+A core publishes no position until it has passed one read index since it started, because its disk
+may have been rolled back. It also publishes none while it knows no leader, its log does not end in
+the current term, a member list is not applied, or it may have missed a `sos recover`.
+
+The last position of a dead core stays true. The supervisor gives every later core the same memory,
+and no gateway outlives its supervisor.
+"""
 
 from __future__ import annotations
 

@@ -3,6 +3,11 @@
 Records are never overwritten. Truncation writes a new segment that supersedes the earlier ones from
 some index on, so a crash cannot bring a replaced entry back. ``add`` only buffers, and ``sync``
 writes the buffer with one ``pwrite`` and one ``fdatasync``. One thread makes all calls.
+
+Compaction unlinks whole segments, oldest first, and only below what the catalog holds durably.
+
+A node that is short of space keeps answering heartbeats, and accepts entries only up to the first
+one of a new term. That lets a new leader serve reads while a majority of disks is full.
 """
 
 from __future__ import annotations

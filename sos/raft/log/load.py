@@ -3,6 +3,8 @@
 A crash may leave temporary files, an unsynced tail in the last segment, and superseded segments.
 This module cleans those up. Anything else that does not parse is corruption. A node with a corrupt
 journal may have lost entries that it acknowledged, so it must not vote.
+
+Corruption in the very last batch can look like a torn tail, because nothing shows a sync past it.
 """
 
 from __future__ import annotations

@@ -1,4 +1,7 @@
-"""How the node port turns handshake messages and frames into bytes, with and without TLS."""
+"""How the node port turns handshake messages and frames into bytes, with and without TLS.
+
+After the handshake, a frame has the type 0 (ping), 1 (Raft) or 2 (formation).
+"""
 
 from __future__ import annotations
 

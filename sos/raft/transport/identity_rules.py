@@ -1,6 +1,10 @@
 """The rules for accepting an authenticated peer. Pure.
 
-docs/internals/raft.md (Handshake rules) explains them.
+See docs/internals/raft.md, "Node identity".
+
+A restarted peer is accepted once its old connection is closed or silent. A member may take its name
+over from a connected non-member. An unknown incarnation is accepted, because a wiped node could
+otherwise never rejoin. If both sides dial at once, the connection from the higher name is kept.
 """
 
 from __future__ import annotations

@@ -2,6 +2,10 @@
 
 The action names follow AWS's "Actions, resources, and condition keys for Amazon S3". They are in
 lower case, because policies compare them without regard to case.
+
+A request with a version id needs the version's action, such as ``s3:GetObjectVersion``. A delete
+that is conditional on an ETag also needs ``s3:GetObject``. A missing key is a 404 only if the
+caller may list it, and otherwise a 403.
 """
 
 from __future__ import annotations

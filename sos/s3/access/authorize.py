@@ -9,6 +9,10 @@ identity or session policies must allow each request.
 
 The ``Authorizer`` checks the limits of the access key beforehand. They are checked again here if
 the caller has changed in a view.
+
+A bucket whose access settings have never changed has epoch 0 and admits only its owner, which apply
+checks by itself. A caller with identity or session policies is always authorized first, even for a
+missing bucket.
 """
 
 from __future__ import annotations

@@ -3,6 +3,9 @@
 A put is a PutObject, a copy a CopyObject, a delete a DeleteObject, and a move both of the last two.
 An If-Match or If-None-Match that such a write could carry counts as its header. Every other
 condition needs the permissions of a HeadObject.
+
+The command carries the access epoch and the versions that were read. If apply finds either changed,
+the handler authorizes all parts again.
 """
 
 from __future__ import annotations

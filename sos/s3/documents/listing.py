@@ -1,7 +1,17 @@
 """The parameters, positions and continuation tokens of listings. Pure.
 
 A page is the first ``max_keys`` entries that are greater than a position, in byte order. The
-catalog does the scan. See "Listings" in docs/internals/architecture.md.
+catalog does the scan.
+
+Common prefixes count as entries, so they never repeat on the next page. The position comes from the
+continuation token if there is one, and otherwise from ``start-after`` or ``marker``.
+
+A token holds the last entry and a MAC under a cluster-wide secret. It works on every node and never
+expires. Each page is one snapshot of the catalog, but a listing as a whole is not.
+
+A page may end early after skipping many delete markers. It is then truncated although it is short
+or empty. ListObjects sends ``NextMarker`` only in that case, or for a truncated page with a
+delimiter.
 """
 
 from __future__ import annotations

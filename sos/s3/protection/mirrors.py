@@ -1,4 +1,18 @@
-"""The protection that a mirror's bucket has now, after a promotion, and after a removal."""
+"""The protection that a mirror's bucket has now, after a promotion, and after a removal.
+
+Each state of the source holds its description of the bucket. It takes the place of a setting that
+level 14 stores but never applies, so an upgraded cluster learns it and can still be downgraded.
+
+With `--access source`, the bucket's earlier access settings move into the mirror's record. Gateways
+add their Denies, and those of both states, to the stored policy once for each access epoch. A new
+Deny thus applies before the objects of its round, and a deleted one until the round has ended.
+Statements that fit into no single policy are replaced by one that denies everything, which the
+owner can replace.
+
+At a promotion, all grants come from one side. If the base and the open round disagree, the narrower
+state provides the grants, and differing lifecycle rules are paused. Records always hold their
+locks, which take effect and are shown once the bucket has object lock.
+"""
 
 from __future__ import annotations
 

@@ -1,7 +1,16 @@
 """Parses the digests that a client declares for a body, computes them, and compares them. Pure.
 
-Digests are raw bytes everywhere except in headers. See docs/internals/architecture.md, Checksums, and
-S3 User Guide, Checking object integrity.
+Digests are raw bytes everywhere except in headers. See S3 User Guide, Checking object integrity.
+
+Every object has a checksum. SOS computes CRC64NVME if the client sends none. A request may carry
+one checksum, in a header or a trailer, and also Content-MD5. All are verified before the commit.
+
+A composite checksum is the hash of the parts' checksums, so every part must send one. A full-object
+checksum is combined from the parts' CRCs without reading the data. On CompleteMultipartUpload, a
+checksum header describes the object, not the request body.
+
+A read returns checksums only with ``x-amz-checksum-mode: ENABLED``. SDKs verify them against the
+bytes received, so a response for part of an object must not carry the whole object's checksum.
 """
 
 from __future__ import annotations

@@ -2,7 +2,11 @@
 
 A read's conditions are evaluated here (RFC 9110, 13.2.2), against a record that was fetched after a
 read barrier. Conditions on writes and copy sources are only parsed here. The catalog evaluates them
-when it applies the log entry. See docs/internals/architecture.md, Conditional requests.
+when it applies the log entry.
+
+A read of a missing key is a 404, whatever its conditions. Otherwise RFC 9110, 13.2.2 applies, with
+times compared in whole seconds. An invalid date, a future ``If-Modified-Since``, a malformed range
+and a list of ranges are all ignored.
 """
 
 from __future__ import annotations

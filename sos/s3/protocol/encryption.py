@@ -1,6 +1,14 @@
 """Parses and renders the headers of SSE-S3 and SSE-C. Pure.
 
 No error quotes a customer key. Source: S3 User Guide, Protecting data with server-side encryption.
+
+A customer key is compared with the object only after authorization, and before the read's
+conditions. Parts, ListParts and CompleteMultipartUpload may repeat the upload's encryption headers,
+which must then match. Only parts need the customer key.
+
+With SSE-C, a read without the key gets 400 InvalidRequest, and one with a wrong key 403. ListParts
+and CompleteMultipartUpload need the key only if the upload has a checksum algorithm. Without the
+key they return no checksums, which would confirm a guess of the content.
 """
 
 from __future__ import annotations

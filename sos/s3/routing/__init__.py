@@ -2,5 +2,5 @@
 
 Each operation is declared once, in a module of ``operations``. Read ``declaration`` first.
 ``target`` routes a request before authentication, and ``parsing`` turns it into an operation
-afterwards. The rules are in docs/internals/architecture.md.
+afterwards. The order of the checks is in docs/internals/architecture.md.
 """

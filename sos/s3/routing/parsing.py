@@ -1,7 +1,11 @@
 """Turns a routed and authenticated request into an operation. Pure.
 
-This module makes the checks that all operations share, and calls the declared parser. See "Order
-of checks" and "Unsupported features" in docs/internals/architecture.md.
+This module makes the checks that all operations share, and calls the declared parser. See "From the
+socket to the handler" in docs/internals/architecture.md.
+
+SOS refuses an unsupported condition, lock, ACL or SSE-KMS header with a 501 that names it. Other
+unknown headers are ignored. For a configuration that SOS lacks, GET reports that it is unset and
+DELETE succeeds. PUT succeeds only if it states the default.
 """
 
 from __future__ import annotations

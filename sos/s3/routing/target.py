@@ -1,6 +1,15 @@
 """Routes a request by its host, path, method and query, before it is authenticated. Pure.
 
-See "Routing" in docs/internals/architecture.md.
+- The path is percent-decoded once and never normalized. ``/b//x`` is the key ``/x``, and ``+`` is a
+  plus.
+- The host names a bucket only below a configured domain.
+- A *selector* is a query parameter that picks the operation, such as ``?acl``. Two selectors are a
+  400.
+- A bucket's selector on an object's path addresses the bucket: ``/b/k?location`` is
+  GetBucketLocation.
+- A URL-encoded form posted to ``/``, or ``/?Action=...&Version=...``, goes to STS or IAM
+  (``other_apis.py``).
+- In a presigned URL, ``x-amz-*`` parameters act as headers.
 """
 
 from __future__ import annotations

@@ -2,6 +2,8 @@
 
 Apply rejects a write in clear that missed a default, but by then its bytes are on disk. A gateway
 therefore writes in clear only by a view that is at most ``DEFAULT_LEASE_S`` old.
+
+A call that changes a default waits for longer than that, so every later write sees the change.
 """
 
 from __future__ import annotations

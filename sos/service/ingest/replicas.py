@@ -1,8 +1,14 @@
 """Stores missing blobs from a backup, under the ids that the catalog has for them.
 
 A blob is encoded on arrival if possible, whatever `erasure-after` is, because it is not new.
-Otherwise each member reports its new replica as it does a late one. No object's row changes. See
-docs/internals/raft.md, "Restoring missing blobs".
+Otherwise each member reports its new replica as it does a late one. No object's row changes.
+
+If the size or checksum differs from the catalog, the write ends before any member commits its file.
+
+For an encoded blob, the gateway first waits for the blob's dropped rows to be cleared, because they
+would unlink the new files. Garbage collection spares the new files, because the catalog references
+them throughout. If the blob is deleted during its write, the gateway deletes the files, or leaves
+them to the sweep during a hold.
 """
 
 from __future__ import annotations

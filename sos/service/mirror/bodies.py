@@ -1,4 +1,9 @@
-"""Names and hashes stored bodies, so that a mirror can recognize bytes that it already has."""
+"""Names and hashes stored bodies, so that a mirror can recognize bytes that it already has.
+
+A body's identity starts with a *hint*: 40 bits derived from the size and the CRC of the stored
+bytes. Its other 80 bits derive from the body's random id. If only the hint matches, both sides
+compare SHA-256 digests of each 32 MiB.
+"""
 
 from __future__ import annotations
 

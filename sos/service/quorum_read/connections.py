@@ -2,6 +2,11 @@
 
 A connection starts as ``GET /positions`` on the blob port. After the response it carries only
 fixed-size frames, which callbacks handle. The frames have no MAC, so they require TLS.
+
+A request is a round number (8 bytes). A reply is that number, epoch and term (8 each), a role (1),
+a digest of the member ids (16) and an index (8), all big-endian. Roles 0 (follower) and 1 (leader)
+come with the last index, and role 2 (leader) with the commit index. 0.5.0 reads 2 as 1. Term 0
+means no position. An older release rejects the route.
 """
 
 from __future__ import annotations

@@ -6,6 +6,12 @@ next prune finishes the work of a killed one.
 
 A prune may be suspended just before a deletion, and lose its lock. So it first marks a pack as
 condemned, and then checks its lock. Later commands see the marker, and do not rely on that pack.
+
+A backup counts toward the retention only if its rows are readable and all its bodies are in packs
+that exist and are not marked. Otherwise it stays until newer backups satisfy both retention rules.
+If the bodies of a kept backup cannot be determined, the prune stops without changes. After a prune,
+packs take at most about twice the space of the bodies in use. Files whose names SOS cannot have
+chosen are left alone.
 """
 
 from __future__ import annotations

@@ -1,4 +1,9 @@
-"""Restores one bucket, or a prefix of it, into a running cluster."""
+"""Restores one bucket, or a prefix of it, into a running cluster.
+
+`sos restore --bucket` copies the bucket's rows to a temporary catalog, and merges them with the
+target bucket's listing. It continues a key only from a version whose origin is in that key's
+history, so it resumes without any state of its own.
+"""
 
 from __future__ import annotations
 

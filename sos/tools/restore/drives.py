@@ -2,6 +2,9 @@
 
 The first drive gets the catalog, as with `--metadata-only`. A private store then grows onto the
 other drives, and receives the blobs as with `--missing`.
+
+Every drive has the file ``restoring`` until all replicas are counted. Only the private store, which
+accepts no S3 client, ignores that file.
 """
 
 from __future__ import annotations

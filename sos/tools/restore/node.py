@@ -1,4 +1,12 @@
-"""Builds the data directory of a single node from a backup."""
+"""Builds the data directory of a single node from a backup.
+
+The file ``DIR/restoring`` is written first, and every command refuses a directory that has it. It
+is removed after the catalog has passed the audit of `sos verify` and the file system is synced. A
+repeated restore of the same backup keeps the blob files that pass verification. The file also holds
+the new cluster id, by which a repeated restore recognizes the blob disks that it has marked.
+
+The journal holds two placeholder entries, so a node that joins fetches a snapshot.
+"""
 
 from __future__ import annotations
 

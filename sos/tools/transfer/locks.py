@@ -11,6 +11,10 @@ every later holder will see what it stored.
 A command that may not delete its claim stores a *release* file beside it instead.
 
 All these files are empty, so that a full destination can still be locked and pruned.
+
+A command that may not delete ignores the expired claim of another ``create``, because both only add
+files. A ``create`` fails at the expired claim of a ``prune`` that it cannot delete, because that
+prune could resume.
 """
 
 from __future__ import annotations

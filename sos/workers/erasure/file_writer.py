@@ -1,4 +1,8 @@
-"""Writes several files to their members in step, under the resync rate limit."""
+"""Writes several files to their members in step, under the resync rate limit.
+
+A target closes a stream after 30 idle seconds, so that limit must allow about 100 KiB/s for each
+fragment of the scheme.
+"""
 
 from __future__ import annotations
 

@@ -2,6 +2,11 @@
 
 Parity needs bytes from the whole length of the body, and a client sends them only once. The body
 therefore stays in memory until all K+M fragments are durable.
+
+The M slowest targets may lag by a second, plus 0.25 s for each block and the time that the others
+took. After that or any error, the gateway deletes the fragments in the background, and writes
+replicas from the same memory. If apply refuses the fragments, the gateway reads them back and
+writes replicas.
 """
 
 from __future__ import annotations
@@ -51,14 +56,14 @@ _PARALLEL_PARTS: Final = 8  # An import sends this many large objects at once.
 class Fallback(StrEnum):
     """Why a body was written as replicas. The values are metric labels."""
 
-    NO_TARGETS = auto()
+    NO_TARGETS = auto()  # Fewer than K+M nodes are healthy and have room.
     TOO_LARGE = auto()
     NO_MEMORY = auto()
-    SLOW_CLIENT = auto()
+    SLOW_CLIENT = auto()  # The body arrives slowly while half of the memory budget is in use.
     TARGET_SLOW = auto()
     TARGET_FULL = auto()
     FAILED = auto()
-    REFUSED = auto()
+    REFUSED = auto()  # The scheme, the members or the bucket's setting changed meanwhile.
 
 
 class ArrivalEncoder:

@@ -1,6 +1,10 @@
 """Changes the stored form of one blob: writes new files, then commits one command that lists them.
 
 Apply checks each command against the current catalog, so a stale or competing attempt is harmless.
+
+A failed attempt deletes its fragments. After a crash, a cancellation or an unknown outcome, they
+wait for the sweep. Whole replicas have the blob's own id, so a failed or cancelled attempt asks
+their members to report them. Apply drops those that an encoded blob does not need.
 """
 
 from __future__ import annotations

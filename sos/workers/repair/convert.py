@@ -1,6 +1,9 @@
 """The leader's passes that encode settled blobs, and convert those of an earlier scheme.
 
 Both read an index that lists only the remaining blobs, so a new leader needs no position.
+
+Blobs stay as they are while fewer than K+M members are reachable and have room, or while the
+available members would survive fewer zone failures than the usual targets.
 """
 
 from __future__ import annotations

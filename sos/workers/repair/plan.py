@@ -2,6 +2,9 @@
 
 Members with the same catalog and conditions reach the same decisions, so each can find its own
 share of a range. A disagreement costs at most a surplus replica, because apply checks every drop.
+
+Of more than R reachable holders, the R best-ranked ones keep their replicas. The others have those
+verified, and then drop their own. A replica on an unreachable member never justifies a drop.
 """
 
 from __future__ import annotations

@@ -1,6 +1,17 @@
 """The leader's pass that moves blobs to their targets. Repair then drops the surplus.
 
 The pass hands out one range of blobs at a time to all members, and commits its position after each.
+
+A loss starts no pass, because repair already picks the new targets. The pass waits while a member
+is unreachable but not out yet, and repeats a range with back-off if a member cannot serve it. If
+single blobs could not be moved, the pass is repeated after a pause that grows from 15 seconds to 6
+hours.
+
+A write goes to a substitute while its target is away. When a member returns, and once a minute, the
+leader also searches the blobs that were written since it last saw all members. Blob ids begin with
+a log index, so these form one range. The leader sets the pass back to the first misplaced blob. It
+never searches below the GC watermark, which is about seven hours old, and a new leader starts
+there. A substitute for a member that stays full keeps its replica until the next full pass.
 """
 
 from __future__ import annotations

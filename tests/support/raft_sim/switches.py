@@ -1,4 +1,4 @@
-"""Switches that each disable one hook from the table in docs/internals/raft.md.
+"""Switches that each disable one hook from the list in ``sos.raft.engine``.
 
 A switch shows that its hook is needed and that the checks detect its absence: ``test_switches.py``
 runs the same schedule with and without it. The switches patch the code from outside, so ``sos/``

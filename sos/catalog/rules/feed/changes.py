@@ -1,6 +1,9 @@
 """The rules that enable, lease and trim a bucket's change feed. Pure.
 
 Apply has no clock, so the leader decides when a lease or an event has expired.
+
+Events expire by a time that a majority's clocks have reached. A new leader times each lease again,
+and a renewal that commits first wins. Neither a page nor the floor ends inside a transaction.
 """
 
 from __future__ import annotations

@@ -1,4 +1,14 @@
-"""Turns the changes that ``BucketChange`` makes into event rows. Pure."""
+"""Turns the changes that ``BucketChange`` makes into event rows. Pure.
+
+An event's *position* is the number of its command and an ordinal. Its time comes from the command.
+Deletes and tag changes normally carry no time, so a recording bucket rejects them with
+``DELETE_NEEDS_TIME``, and the gateway proposes them again with one.
+
+An event names one version, and the key's current version afterwards. It adds that version, removes
+it permanently, or changes its tags. Changes of ACLs and locks, deletes of absent keys, and tags
+that stay the same have no event. While the bucket has an ``arn:minio:`` rule, an event also holds a
+copy of its version's headers, which only webhooks receive.
+"""
 
 from __future__ import annotations
 

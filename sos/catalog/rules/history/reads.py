@@ -1,4 +1,9 @@
-"""Reads a bucket's snapshots, and the differences between its states. Pure."""
+"""Reads a bucket's snapshots, and the differences between its states. Pure.
+
+Each row of ``history_log`` holds the *span* of numbers at which its before-image was current. A
+diff reads the rows between its two numbers, and compares the keys whose span includes the earlier
+one. It thus finds each key once, in the order of the changes.
+"""
 
 from __future__ import annotations
 

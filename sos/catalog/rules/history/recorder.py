@@ -1,4 +1,22 @@
-"""Keeps the before-images of the changes that ``BucketChange`` makes. Pure."""
+"""Keeps the before-images of the changes that ``BucketChange`` makes. Pure.
+
+A before-image takes its reference before the replaced version releases its own. A delete marker
+stands for an absent key.
+
+With a window, every change keeps a before-image. The first change in each second also writes a
+*time mark* with the number before it. The state at the start of a second is that of the first mark
+at or after it, or the current state if there is none. An idle bucket writes no marks.
+
+- The time of a change comes from the node that proposes it, so `--at` is as exact as the nodes'
+  clocks.
+- Marks never go back. A change with an earlier time belongs to the newest mark, as does a change of
+  an ACL or a lock. After a clock has run ahead, no mark is written until the others reach its time.
+  Opening a new window ends that. A node that knows that its clock is far off answers writes with
+  503.
+- During a switch, marks name the switch's number, so no time leads to half of a rollback. Writes
+  outside its prefix count as made at its end, so such a mark also holds the time at which the
+  rollback began. A snapshot from that mark reports this time.
+"""
 
 from __future__ import annotations
 

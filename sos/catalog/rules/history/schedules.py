@@ -1,4 +1,10 @@
-"""The rules for regular snapshots. Pure."""
+"""The rules for regular snapshots. Pure.
+
+``RunSchedule`` takes a snapshot named ``auto-YYYYMMDD-HHMMSS`` (UTC) when the schedule is set, and
+then at each multiple of the interval, by the clocks of a majority. Missed times are skipped. It
+deletes only its own oldest snapshots, and none while lifecycle rules are paused for the whole
+cluster.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,13 @@
-"""Finds, checks, applies and reverts one batch of the keys of a task. Pure."""
+"""Finds, checks, applies and reverts one batch of the keys of a task. Pure.
+
+A rollback walks the log of before-images from its snapshot to its own start. Its cost therefore
+follows the bucket's changes, including those outside its prefix. It skips a key whose content,
+metadata and tags are already right.
+
+A restored object has a new Last-Modified, no ACL and the bucket's default retention. If versioning
+is enabled or suspended, a rollback adds only numbered versions and delete markers, so it never
+meets a lock.
+"""
 
 from __future__ import annotations
 

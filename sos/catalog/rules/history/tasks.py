@@ -2,6 +2,18 @@
 
 A task makes the keys of a target equal to a snapshot, while readers cannot see the new rows.
 See docs/internals/catalog.md.
+
+A task is authorized once, at its start. Its snapshots cannot be deleted while it runs. At most 64
+tasks run at once. A node whose disk is nearly full starts none, but a running task continues.
+
+While a switch is set, the bucket refuses snapshots, other rollbacks, and changes of versioning,
+encryption, object lock, notifications or the window. Lifecycle rules and the schedule wait. All
+later events of the bucket are held back, which keeps their order.
+
+``StartFork`` reserves the target's name, and creates an ordinary bucket under a name that is too
+long for any request. Reference counts, the audit, backups and key rotation therefore cover an
+unfinished fork. The last step renames the row. A fork of the current state holds a snapshot named
+``fork-...`` until then.
 """
 
 from __future__ import annotations

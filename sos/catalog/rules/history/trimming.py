@@ -1,4 +1,12 @@
-"""The rule that deletes the history which no snapshot or window needs any more. Pure."""
+"""The rule that deletes the history which no snapshot or window needs any more. Pure.
+
+A before-image is needed while its span includes a snapshot or reaches into the window. Deleting a
+snapshot queues the range of ``history_log`` up to the next snapshot.
+
+Marks do not expire during a switch, or while lifecycle is paused for the whole cluster.
+DeleteBucket is refused while a bucket has a window, or a snapshot that is not a mirror's. It does
+not wait for trimming, which finds the remaining rows through ``histories``.
+"""
 
 from __future__ import annotations
 

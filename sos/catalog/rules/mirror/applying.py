@@ -1,4 +1,9 @@
-"""Writes a staged round into the mirror's bucket, for the steps of a task. Pure."""
+"""Writes a staged round into the mirror's bucket, for the steps of a task. Pure.
+
+If an adopted bucket is versioned, a round adds versions and delete markers, which stay until the
+mirror ends. New tags or a new lock change the version in place, unless that would weaken COMPLIANCE
+retention or a lock from before the adoption.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,12 @@
-"""The rules that add, change, promote and remove mirrors. Pure."""
+"""The rules that add, change, promote and remove mirrors. Pure.
+
+``EndMirror`` is refused during a switch, and discards a staged round. The bucket stays at its base.
+
+Apply cannot parse policies, so the admin route plans a *handover*: the finished settings,
+versioning, quota and pause. Apply rejects it if the source's settings or the bucket's access have
+changed since, and the command plans again. Without a handover, a promotion stores the base's
+documents unmapped, as in level 14.
+"""
 
 from __future__ import annotations
 

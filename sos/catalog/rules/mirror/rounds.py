@@ -1,4 +1,11 @@
-"""The rules that open and commit a mirror's rounds, and record what the source reported. Pure."""
+"""The rules that open and commit a mirror's rounds, and record what the source reported. Pure.
+
+A round of fewer than 256 keys is applied at once, and a larger one by a task under a switch. A
+switch starts only when every byte is on the target, so it never waits for the source. A round that
+exceeds the bucket's quota stays staged, and can be committed again. No time mark names the middle
+of a switch, so every snapshot and every time in the window is a state of the source. These times
+are when the target showed the state.
+"""
 
 from __future__ import annotations
 

@@ -3,6 +3,9 @@
 A cursor is the hex form of a format byte, a digest of its scope, a position, the time of the event
 at that position, and a CRC32. The CRC also covers the bucket's name, so a mistyped cursor or one of
 another bucket is malformed.
+
+The scope is the cluster id, the recovery epoch and the bucket id. The time reveals a node that has
+returned to an older copy of its directory and reuses positions.
 """
 
 from __future__ import annotations

@@ -5,6 +5,11 @@ then shows the old id in place of the ARN, and cannot be stored again until that
 
 A policy from another cluster can name principals that this cluster lacks. It shows their ARNs, and
 keeps its meaning when it is stored again.
+
+A stored policy can start with the field ``Bindings``, which maps ARNs to unique ids. Clients can
+neither send nor see it. A bucket policy has the field only if it needs feature level 11, and is
+otherwise parsed without variables, users or roles. Keys that start with ``!`` are the notes of
+``namesakes``, and need level 15.
 """
 
 from __future__ import annotations

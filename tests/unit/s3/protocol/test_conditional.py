@@ -1,4 +1,4 @@
-"""Tests conditions and ranges (RFC 9110, 13 and 14; docs/internals/architecture.md)."""
+"""Tests conditions and ranges (RFC 9110, 13 and 14)."""
 
 from __future__ import annotations
 
