@@ -12,7 +12,7 @@ from sos.net.address import Address
 from tests.support.cluster.identity import allow, policy
 from tests.support.cluster.nodes import ROOT_SECRET_KEY
 
-GUIDE = Path(__file__).parents[3] / "docs/guides/users.md"
+GUIDES = Path(__file__).parents[3] / "docs/guides"
 READ = policy(allow("s3:GetObject"))
 
 
@@ -38,7 +38,9 @@ def can_list(client):
 
 def test_commands_of_the_guide_work_in_their_order(sos, name):
     number = sos(f"account create {name} --json")["number"]
-    text = GUIDE.read_text().replace("123456789012", number)
+    users = (GUIDES / "users.md").read_text().partition("## Key limits")[0]
+    roles = (GUIDES / "single-sign-on.md").read_text().partition("### Assume a role")[2]
+    text = (users + roles.partition("\n#")[0]).replace("123456789012", number)
     etl, trust = re.findall(r"```json\n(.*?)```", text, re.DOTALL)
     Path("etl.json").write_text(etl)
     Path("trust.json").write_text(trust)
@@ -46,12 +48,15 @@ def test_commands_of_the_guide_work_in_their_order(sos, name):
     printed = "".join(
         sos(line if "SOSAdministrator" in line else f"{line} --account {name}") for line in lines
     )
-    assert re.search(r"```text\n(.*?)```", text, re.DOTALL)[1] in printed
-    assert [user["UserName"] for user in sos(f"user list --account {name} --json")] == ["alice"]
-    role = sos(f"role show deploy --account {name}")
+    _random_key, *outputs = re.findall(r"```text\n(.*?)```", text, re.DOTALL)
+    assert outputs
+    assert [output for output in outputs if output not in printed] == []
+    remaining = sos(f"user list --account {name} --json")
+    assert [user["UserName"] for user in remaining] == ["alice", "bob"]
+    role = sos(f"role show reader --account {name}")
     assert re.search(r"max session +4h", role)
-    assert f"{number}:user/alice" in role
-    assert "NoSuchEntity" in sos("role show deploy", code=1)
+    assert f"{number}:user/bob" in role
+    assert "NoSuchEntity" in sos("role show reader", code=1)
 
 
 def test_each_change_takes_effect_for_the_key_of_a_user(sos, connect, name):
