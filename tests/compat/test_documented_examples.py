@@ -21,7 +21,7 @@ import pytest
 
 from sos.config import root_keys_file
 from tests.support.cluster.nodes import READY_S, TestNode, free_ports, poll_intervals_s
-from tests.support.manual import FIRST_PAGES, read_blocks
+from tests.support.manual import FIRST_PAGES, read_blocks, read_recipes
 
 ROOT = Path(__file__).parents[2]
 with pytest.MonkeyPatch.context() as patch:
@@ -30,6 +30,7 @@ with pytest.MonkeyPatch.context() as patch:
     import clients
 
 README, QUICK_START, CLIENTS = FIRST_PAGES
+DEPLOYING = "docs/operating/deploying.md"
 ADDRESS = re.compile(r"\b\d+\.\d+\.\d+\.\d+:\d+")
 
 
@@ -38,17 +39,19 @@ BLOCKS = [each for page in FIRST_PAGES for each in read_blocks(page)]
 
 def block(page, start):
     """Return the page's only block that begins with ``start``."""
-    found = [each for each in BLOCKS if each.page == page and each.code.startswith(start)]
+    found = [each for each in read_blocks(page) if each.code.startswith(start)]
     assert len(found) == 1, f"{page} has {len(found)} code blocks that begin with {start!r}"
     return found[0]
 
 
-RUN = set()
+# The quick start's commands and their output, after the installation and the start of the node.
+SECOND_TERMINAL = read_blocks(QUICK_START)[2:]
+RUN = set(SECOND_TERMINAL)
 NOT_RUN = {
     block(README, "python3 scripts/check.py"): "the command runs this test",
     block(README, "python3 -m venv"): "the installation needs a package index",
     block(QUICK_START, "python3 -m venv"): "the installation needs a package index",
-    block(CLIENTS, "terraform {"): "the checks do not install Terraform or OpenTofu",
+    **dict.fromkeys(read_recipes(), "test_recipes.py runs the recipes"),
 }
 
 
@@ -64,7 +67,7 @@ class Machine:
 
     def __init__(self, home, first_port):
         home.mkdir()
-        (home / ".venv").symlink_to(sys.prefix)
+        (home / "sos-venv").symlink_to(sys.prefix)
         self.home = home
         # The demo takes three consecutive S3 ports and three admin ports.
         self.node = TestNode(
@@ -180,7 +183,7 @@ def test_demo_script_completes_its_walkthrough(machine, demo):
 
 
 @runs(
-    serve=block(README, ".venv/bin/sos serve"),
+    serve=block(README, "~/sos-venv/bin/sos serve"),
     load_keys=block(CLIENTS, ". ~/sos-data/root-keys"),
     lock=block(CLIENTS, "import boto3"),
 )
@@ -192,15 +195,16 @@ def test_single_node_keeps_a_lock_across_a_restart(machine, serve, load_keys, lo
         assert machine.run(take_lock) == "PreconditionFailed\n"
 
 
-@runs(
-    serve=block(QUICK_START, "sos serve ~/sos-data"),
-    store=block(QUICK_START, ". ~/sos-data/root-keys"),
-)
-def test_aws_cli_stores_an_object_on_a_single_node(machine, serve, store):
+@runs(serve=block(QUICK_START, "sos serve ~/sos-data"))
+def test_quick_start_prints_what_the_page_shows(machine, serve):
     if not clients.is_installed("small"):
         pytest.skip("the AWS CLI is not installed: run python3 scripts/clients.py --install")
     with machine.single_node(serve):
-        assert machine.run(store) == "make_bucket: my-bucket\nhello\n"
+        commands = "".join(each.code for each in SECOND_TERMINAL if each.is_shell)
+        output = machine.run(f"{commands}aws s3 cp s3://my-bucket/hello.txt -")
+    shown = "".join(each.code for each in SECOND_TERMINAL if not each.is_shell)
+    varying = re.compile(r"as of .+|undo-\S+|-\w+ at log index \d+|written: [^,]+")
+    assert varying.sub("", output).split() == [*varying.sub("", shown).split(), "hello"]
 
 
 @runs(
@@ -209,7 +213,7 @@ def test_aws_cli_stores_an_object_on_a_single_node(machine, serve, store):
 )
 def test_bucket_commands_manage_a_single_node(machine, serve, manage):
     with machine.single_node(serve):
-        output = machine.run(manage)
+        output = machine.run(f"{manage}sos status")
     assert "photos" in output
     assert "0 objects, 0 B used" in output
 
@@ -220,7 +224,7 @@ def test_pytest_fixture_needs_no_setup(machine, example):
     assert "1 passed" in machine.run("python3 -m pytest test_example.py")
 
 
-@runs(demo=block(QUICK_START, "sos demo"))
+@runs(demo=block(DEPLOYING, "sos demo"))
 def test_three_nodes_on_one_machine_keep_their_data(machine, demo):
     keys = []
     for _ in range(2):
@@ -232,9 +236,9 @@ def test_three_nodes_on_one_machine_keep_their_data(machine, demo):
 
 
 @runs(
-    create_key=block(QUICK_START, "(umask 077"),
-    serve=block(QUICK_START, "sos serve ~/sos-node"),
-    check=block(QUICK_START, "export SOS_DATA=~/sos-node"),
+    create_key=block(DEPLOYING, "(umask 077"),
+    serve=block(DEPLOYING, "sos serve ~/sos-node"),
+    check=block(DEPLOYING, "export SOS_DATA=~/sos-node"),
 )
 def test_three_machines_form_a_healthy_cluster(tmp_path, create_key, serve, check):
     ports = free_ports(3, in_a_row=8)
