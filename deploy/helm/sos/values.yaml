@@ -32,15 +32,21 @@ existingSecret: ""  # A Secret with rootUser and rootPassword.
 existingClusterSecret: ""  # A Secret with clusterKey and adminToken, which are otherwise generated.
 existingMasterKeySecret: ""  # A Secret with masterKey, for encryption at rest.
 
+# A bucket's policy says what everyone may do: none, download (read and list), upload, or public
+# (both, and delete). All but none remove the bucket's public access block. Other statements stay.
+# objectlocking turns on object lock and versioning permanently. A quota is a size, or none.
 # - {name: photos, policy: download, versioning: true, objectlocking: false, quota: 10GiB}
 buckets: []
+# A statement's conditions are an AWS Condition, or a list as in MinIO's chart.
 # - name: photos-only
 #   statements:
 #     - {effect: Allow, actions: ["s3:*"], resources: ["arn:aws:s3:::photos/*"]}
 policies: []
+# A user's policy is a list of names with commas, which replace the attached policies.
 # - {accessKey: app, existingSecret: app, existingSecretKey: password, policy: photos-only}
 # - {accessKey: reader, secretKey: a-long-secret, policy: read-only}
 users: []
+# Users from chart 0.6.0, an import or a command lack the job's tag, and are never disabled.
 disableUnlistedUsers: false  # Disables the users that this chart created and no longer lists.
 # Keeps the revisions of chart 0.6.0 in Helm's history, even if they have fewer storage nodes.
 keepUnguardedRevisions: false
@@ -102,6 +108,7 @@ ingress:
   annotations: {}
   hosts: []
   tls: []
+# Needs HTTPS and trustedProxies. The first pod serves the console.
 consoleIngress:
   enabled: false
   ingressClassName: ""
