@@ -12,7 +12,7 @@ ROOT = Path(__file__).parents[2]
 FIRST_PAGES = ("README.md", "docs/guides/quick-start.md", "docs/guides/clients.md")
 # A block in any other language, or in none, counts as shell code, so that none is overlooked.
 _OTHER_LANGUAGES = {
-    *("diff", "haproxy", "hcl", "ini", "java", "json", "mermaid", "nginx"),
+    *("diff", "haproxy", "hcl", "ini", "java", "js", "json", "mermaid", "nginx"),
     *("python", "sql", "text", "toml", "xml", "yaml"),
 }
 _FENCED = re.compile(
@@ -49,6 +49,12 @@ def parse_blocks(page, text):
 
 def read_blocks(page):
     return parse_blocks(page, (ROOT / page).read_text())
+
+
+def read_recipes():
+    """Return the blocks of the client page that `test_recipes.py` runs."""
+    page = "docs/guides/clients.md"
+    return parse_blocks(page, (ROOT / page).read_text().split("\n## Recipes\n")[1])
 
 
 def find_pages(directory):
