@@ -35,8 +35,10 @@ from tests.support.cluster.nodes import REPOSITORY, ROOT_ACCESS_KEY, ROOT_SECRET
 from tests.support.cluster.operator import error_code, run_json, s3_client
 from tests.support.s3.tls import make_signed_certificate
 
-GUIDE = (REPOSITORY / "docs/guides/transactions.md").read_text()
-TABLE_EXAMPLE, INDEX_EXAMPLE = re.findall(r"(?ms)^```python\n(.*?)^```$", GUIDE)
+PAGES = ("docs/guides/transactions.md", "docs/guides/notifications.md")
+GUIDE = "".join((REPOSITORY / page).read_text() for page in PAGES)
+EXAMPLES = re.findall(r"(?ms)^```python\n(.*?)^```$", GUIDE)
+CONDITION_EXAMPLE, TABLE_EXAMPLE, RENAME_EXAMPLE, _, INDEX_EXAMPLE = EXAMPLES
 VERSIONED = {"VersioningConfiguration": {"Status": "Enabled"}}
 
 
@@ -277,6 +279,15 @@ def test_import_without_boto3_names_the_extra():
     done = subprocess.run(command, cwd=REPOSITORY, capture_output=True, text=True)
 
     assert done.stderr.endswith("pip install 'sos-s3[client]'\n")
+
+
+def test_condition_and_rename_examples(node, s3):
+    s3.create_bucket(Bucket="my-bucket")
+    code = CONDITION_EXAMPLE.replace("http://127.0.0.1:9000", node.endpoint) + RENAME_EXAMPLE
+    with program(node, sys.executable, "-c", code) as writer:
+        assert writer.communicate(timeout=90) == ("", "")
+
+    assert contents(s3, "my-bucket", "") == {"final": b"2"}
 
 
 def test_table_example_keeps_the_files_of_concurrent_writers(node, s3):
