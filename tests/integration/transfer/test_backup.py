@@ -22,6 +22,7 @@ from tests.support.cluster.objects import (
     request,
 )
 from tests.support.cluster.recorded_load import read_state
+from tests.support.manual import parse_blocks
 
 PAGE = REPOSITORY / "docs" / "operating" / "backup.md"
 
@@ -84,7 +85,7 @@ def test_copy_of_a_stopped_node_restores_the_cluster(tmp_path, count):
 
 def test_documented_backup_and_restore(tmp_path):
     page = PAGE.read_text().partition("## Copy a stopped node")[0]
-    lines = "".join(re.findall(r"```sh\n(.*?)```", page, re.DOTALL)).splitlines()
+    lines = "".join(block.commands for block in parse_blocks(PAGE.name, page)).splitlines()
     serve = lines.index("sos serve /var/lib/sos")
     drives = {"SOS_LISTEN": f"127.0.0.1:{free_ports(1, in_a_row=12)[0]}"}
     with (
