@@ -84,6 +84,10 @@ def recover(
     Run this on the data directory of each survivor while it is stopped. The command shows what may
     be lost and asks before it changes anything.
 
+    If the survivors' member lists differ, start on the one with the newest list. If only a joining
+    node survives, back up its directory, use --only NAME=HOST:PORT, and never start the old members
+    again. That node may hold little data.
+
     For a store on several drives, give the paths of `sos serve`. The command then finds the
     surviving drives, and recovers all of them.
     """
