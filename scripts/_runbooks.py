@@ -11,9 +11,8 @@ PAGE = "docs/operating/runbooks.md"
 TARGET = "sos/console/static/runbooks.json"
 # The sections of neighbouring pages that messages cite as `sos help ANCHOR`.
 _CITED = {
-    "disks.md": ("when-the-data-directory-is-lost",),
-    "drives.md": ("shared-disks", "two-drives"),
-    "other-stores.md": ("profiles",),
+    "drives.md": ("when-the-data-directory-is-lost", "shared-disks", "two-drives"),
+    "migration.md": ("profiles",),
     "recovery.md": (
         "what-is-safe",
         "damaged-data-directory",
