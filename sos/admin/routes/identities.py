@@ -53,7 +53,7 @@ class Actions(Struct, frozen=True, forbid_unknown_fields=True):
     audit=Audit("iam.run", arguments=("account",)),
 )
 async def run_actions(call: Call, body: Actions) -> Response:
-    """Run [IAM actions](iam-api.md) as one atomic change, and return their `results` in order.
+    """Run [IAM actions](policies.md) as one atomic change, and return their `results` in order.
 
     Arguments and results are JSON objects with IAM's field names. Only one action may be a read,
     and a listing returns at most 100 rows. A refused action's `error` starts with IAM's error code.
