@@ -44,10 +44,11 @@ def stop_detached(process: subprocess.Popen[bytes], timeout_s: float) -> None:
     """Ask the process to stop, and kill it if that fails or is interrupted."""
     try:
         if sys.platform == "win32":
-            process.send_signal(signal.CTRL_BREAK_EVENT)  # This fails without a console.
+            # This fails without a console, in Python 3.11 with a SystemError.
+            process.send_signal(signal.CTRL_BREAK_EVENT)
         else:
             process.terminate()
         process.wait(timeout_s)
-    except (OSError, subprocess.TimeoutExpired, KeyboardInterrupt):
+    except (OSError, SystemError, subprocess.TimeoutExpired, KeyboardInterrupt):
         process.kill()
         process.wait()
