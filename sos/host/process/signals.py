@@ -34,6 +34,8 @@ def on_stop_signal(callback: Callable[[int], object], *, hangup: bool = False) -
 
         for number in STOP_SIGNALS:
             signal.signal(number, forward)
+        # A send to the loop's socket can fail while a thread wakes the loop, which is harmless.
+        signal.set_wakeup_fd(signal.set_wakeup_fd(-1), warn_on_full_buffer=False)
     else:
         for number in STOP_SIGNALS:
             loop.add_signal_handler(number, callback, number)
