@@ -67,9 +67,17 @@ def observe(store, account_names):
     return facts
 
 
+def _stored_fields(value):
+    """Leave out what 0.6.0 cannot report: the summary of rights, and options that are not set."""
+    if not isinstance(value, dict):
+        return value
+    fields = {key: _stored_fields(item) for key, item in value.items() if key.lower() != "rights"}
+    return {key: item for key, item in fields.items() if item}
+
+
 def _cluster_facts(site, session):
     identities = {
-        f"{kind} {json.dumps(row)}"
+        f"{kind} {json.dumps(_stored_fields(row))}"
         for kind in ("account", "key", "user", "group", "role", "policy", "issuer")
         for row in site.run(kind, "list")
     }
