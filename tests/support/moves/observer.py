@@ -80,6 +80,8 @@ def _cluster_facts(site, session):
         f"{kind} {json.dumps(_stored_fields(row))}"
         for kind in ("account", "key", "user", "group", "role", "policy", "issuer")
         for row in site.run(kind, "list")
+        # A release may add built-in policies.
+        if row.get("AttachmentCount") or not row.get("Arn", "").startswith("arn:aws:iam::aws:")
     }
     webhooks = {  # A test event shows that the node can decrypt the webhook's secret.
         f"{row['name']}: {post(site.node, '/webhooks/test', name=row['name']).body}"
