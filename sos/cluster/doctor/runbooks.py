@@ -57,7 +57,7 @@ class Runbook(Enum):
     MIRROR_PROMOTION = "promotion-would-change-protection"
     MIRROR_SECRET = "source-secret-is-stored-in-clear"  # noqa: S105 - not a password
     MISTYPED_DENY = "deny-can-never-match"
-    WIDE_TRUST = "role-trusts-strangers"
+    WIDE_TRUST = "trust-policy-is-too-wide"
     PROTECTION_UNCHECKED = "protection-was-not-checked"
     WEBHOOK_BEHIND = "webhook-is-behind"
     WEBHOOK_GAP = "webhook-missed-events"

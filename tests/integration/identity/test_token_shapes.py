@@ -134,7 +134,7 @@ def test_malformed_tags_are_refused_instead_of_dropped(connect, new_role):
 
 
 @pytest.mark.parametrize(
-    ("condition", "claims", "stranger"),
+    ("condition", "claims", "outsider"),
     [
         ({"StringLike": {"ISSUER:repository_id": "74"}}, GITHUB, {"repository_id": "75"}),
         ({"StringLike": {"ISSUER:sub": "repo:acme@*"}}, GITHUB, {"sub": "repo:acmes@9/app@8:x"}),
@@ -161,10 +161,10 @@ def test_malformed_tags_are_refused_instead_of_dropped(connect, new_role):
     ],
     ids=["github-id", "github-subject", "terraform", "entra", "google-bool", "google-oaud"],
 )
-def test_usual_trust_policy_admits_only_its_tokens(new_role, condition, claims, stranger):
+def test_usual_trust_policy_admits_only_its_tokens(new_role, condition, claims, outsider):
     exchange = new_role({"StringEquals": {"ISSUER:aud": AUDIENCE}} | condition)
     assert is_allowed(exchange, **claims)
-    assert not is_allowed(exchange, **claims | stranger)
+    assert not is_allowed(exchange, **claims | outsider)
 
 
 @pytest.mark.parametrize(
