@@ -75,7 +75,8 @@ def test_delete_frees_space_despite_enospc(call: str) -> None:
         fault = disk.fail(call, 1, "enospc", part="/blobs/")
 
         run.delete("blob")
-        run.cluster.world.run_for(8.0)  # This is much shorter than the interval between GC sweeps.
+        # GC polls every second: once to see the deletion, and after each of two delays of 3 s.
+        run.cluster.world.run_for(9.1)
 
         assert fault.hits
         files = [path for path in disk.names if not disk.is_directory(path)]
