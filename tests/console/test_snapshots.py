@@ -109,6 +109,7 @@ def test_snapshots_are_created_compared_forked_and_deleted(page, s3, spoiled):
     shows(page, "2 added, 1 changed, 1 deleted")
     page.keyboard.press("Escape")
 
+    s3.put_bucket_versioning(Bucket=spoiled, VersioningConfiguration={"Status": "Enabled"})
     click(page, "Fork good")
     page.get_by_label("New bucket").fill(f"{spoiled}-fork")
     confirm(page, "Fork")
