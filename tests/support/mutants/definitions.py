@@ -1415,7 +1415,7 @@ MUTANTS: Final = (
     Mutant(
         name="M113",
         bug="The encoder stores wrong parity, and does not verify it.",
-        promises=("P7", "P32"),
+        promises=("P1", "P32"),
         edits=[Edit("encode", "await _verify(row, scheme)", "row[-1] = row[0]", uses="Coder")],
         tests={"sim": [f"{_ERASURE_FAULTS}[down]"]},
     ),
