@@ -318,10 +318,9 @@ def client_with_master_key(tmp_path, mode_flags):
 
 
 @pytest.mark.parametrize("name", sorted(IMPLEMENTED))
-def test_no_member_of_an_implemented_operation_is_ignored(request, name):
+def test_no_member_of_an_implemented_operation_is_ignored(client, client_with_master_key, name):
     needs_key = name == "PutBucketEncryption"
-    client = request.getfixturevalue("client_with_master_key" if needs_key else "client")
-    assert Walker(client).ignored_members(name) == set()
+    assert Walker(client_with_master_key if needs_key else client).ignored_members(name) == set()
 
 
 @pytest.mark.parametrize("name", sorted(set(MODEL.operation_names) - set(IMPLEMENTED)))
