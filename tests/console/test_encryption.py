@@ -35,7 +35,7 @@ def test_restored_version_stays_encrypted(page, s3, bucket):
     browse(page, bucket)
     click(open_object(page, "k", "Versions"), "Restore")
     confirm(page, "Restore")
-    expect(page.get_by_text("Restored the version.")).to_be_visible()
+    expect(page.get_by_text("Restored 1 object.")).to_be_visible()
     restored = s3.get_object(Bucket=bucket, Key="k")
     assert (restored["ServerSideEncryption"], restored["Body"].read()) == ("AES256", b"first")
     page.get_by_role("tab", name="Metadata").click()

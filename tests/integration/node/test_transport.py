@@ -694,8 +694,8 @@ def test_running_out_of_descriptors_does_not_end_the_listening(run: Run, capfd) 
         client = socket.socket()
         _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
         "".encode("idna")  # uvloop imports this codec when it first connects.
-        # Afterwards, three sockets need a descriptor, and so does loading the TLS key.
-        highest = max(int(fd) for fd in os.listdir("/proc/self/fd")) + 5
+        # Afterwards, three sockets need a descriptor, and loading the TLS key needs three.
+        highest = max(int(fd) for fd in os.listdir("/proc/self/fd")) + 8
         resource.setrlimit(resource.RLIMIT_NOFILE, (highest, hard))
         try:
             while True:

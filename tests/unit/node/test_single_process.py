@@ -32,13 +32,13 @@ def test_listener_accepts_each_dialled_connection_and_refuses_once_closed():
 def test_loopback_pair_that_another_client_reached_first_is_refused(monkeypatch):
     with (
         socket.create_server(("127.0.0.1", 0)) as port,
-        socket.create_connection(port.getsockname()) as stranger,
+        socket.create_connection(port.getsockname()) as other_client,
     ):
         pair = port.accept()[0], socket.create_connection(port.getsockname())
         monkeypatch.setattr(socket, "socketpair", lambda: pair)
         with pytest.raises(OSError, match="another program"):
             private_pair()
-        assert stranger.recv(1) == b""
+        assert other_client.recv(1) == b""
 
 
 @pytest.mark.parametrize(
