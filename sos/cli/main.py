@@ -2,9 +2,23 @@
 
 from __future__ import annotations
 
+import atexit
+import os
+import sys
+
 
 def main() -> None:
     """Run the command line. Ctrl-C exits with code 130."""
+    code: object = None
+    atexit.register(lambda: _exit_if_threads_remain(code))  # The first handler runs last.
+    try:
+        _run()
+    except SystemExit as end:
+        code = end.code
+        raise
+
+
+def _run() -> None:
     try:
         _open_standard_streams()
         from sos.host.imports import preload
@@ -17,15 +31,27 @@ def main() -> None:
         raise SystemExit(130) from None
 
 
+def _exit_if_threads_remain(code: object) -> None:
+    """Skip the exit handlers of C libraries while a daemon thread runs.
+
+    OpenSSL's handler frees locks that the thread may still use. The crash would replace ``code``.
+    """
+    import threading
+    from contextlib import suppress
+
+    if isinstance(code, int) and threading.active_count() > 1:
+        with suppress(OSError, ValueError):  # The interpreter's own exit reports lost output.
+            sys.stdout.flush()
+            sys.stderr.flush()
+            os._exit(code)
+
+
 def _open_standard_streams() -> None:
     """Open /dev/null for each standard stream that is closed, as after `>&-`.
 
     Otherwise the next file or socket would get that descriptor, and log lines would be written to
     it.
     """
-    import os
-    import sys
-
     for name, mode in (("stdin", "r"), ("stdout", "w"), ("stderr", "w")):
         if getattr(sys, name) is None:
             # open() returns the lowest free descriptor, which is the stream's.

@@ -79,6 +79,30 @@ def test_ctrl_c_during_imports_prints_no_traceback(module: str) -> None:
     assert (done.returncode, done.stdout, done.stderr) == (130, "", "")
 
 
+_EXIT_BESIDE_A_THREAD = """
+import ctypes, threading, time
+import sos.cli.commands
+from sos.cli.main import main
+def run():
+    libc = ctypes.CDLL(None)
+    libc.__cxa_atexit(libc.abort, None, None)
+    threading.Thread(target=time.sleep, args=(600,), daemon=True).start()
+    print("done")
+    raise SystemExit(3)
+sos.cli.commands.run = run
+main()
+"""
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="needs the C library of Linux")
+def test_running_thread_does_not_crash_the_exit() -> None:
+    """OpenSSL's exit handler crashes only sometimes beside a thread, so abort() stands for it."""
+    command = [sys.executable, "-c", _EXIT_BESIDE_A_THREAD]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
+
+    assert (done.returncode, done.stdout, done.stderr) == (3, "done\n", "")
+
+
 @pytest.mark.parametrize(
     ("arguments", "expected"),
     [
