@@ -2,6 +2,8 @@
 
 A marker in the store records that a folder has had its bucket. A marked folder without a bucket
 therefore belongs to a deleted bucket, and is removed if it is empty.
+
+The bucket is private and starts empty: files in the folder are not served.
 """
 
 from __future__ import annotations

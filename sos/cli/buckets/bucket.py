@@ -155,7 +155,9 @@ def create(admin: Address, data: str | None, as_json: bool, account: str | None,
 def delete(admin: Address, data: str | None, as_json: bool, force: bool, name: str) -> None:
     """Delete the bucket NAME and its unfinished uploads.
 
-    A bucket with a locked version is never deleted, also not with --force.
+    A bucket with a locked version is never deleted, also not with --force. If a version is locked
+    during the deletion, the command stops there. With --force, the command asks no question and
+    continues until the bucket is empty, so stop its writers first.
     """
     confirm(lambda: losses.deleted_bucket(_read(admin, data, name)[0]))
     body: JsonObject = {"name": name, "force": force}
@@ -264,7 +266,12 @@ def quota(
     clear: bool,
     name: str,
 ) -> None:
-    """Set or show the quota of NAME. A limit that is not given stays as it is."""
+    """Set or show the quota of NAME. A limit that is not given stays as it is.
+
+    Writes that do not grow the bucket always work, so an overwrite without versioning needs room
+    only for the difference in size. A multipart upload whose completion exceeds the object limit
+    stays open, and can be completed later.
+    """
     limits = {"bytes": size_bytes, "objects": objects}
     given = {field: limit for field, limit in limits.items() if limit is not None}
     if clear and given:

@@ -60,7 +60,10 @@ def show(admin: Address, data: str | None, as_json: bool, bucket: str | None) ->
 @_json_option
 @_bucket_argument
 def pause(admin: Address, data: str | None, as_json: bool, bucket: str | None) -> None:
-    """Stop lifecycle rules from deleting anything, in BUCKET or in the whole cluster."""
+    """Stop lifecycle rules from deleting anything, in BUCKET or in the whole cluster.
+
+    The rules stay editable, and the header x-amz-expiration still gives their dates.
+    """
     request_as_root(admin, data, "POST", "/lifecycle/pause", {"bucket": bucket})
     _show_pauses(admin, data, bucket, as_json=as_json)
 

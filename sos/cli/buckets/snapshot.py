@@ -212,7 +212,10 @@ def rollback(
 @click.option("--disable", "off", is_flag=True, help="End the schedule. Its snapshots stay.")
 @yes_option
 def schedule(api: SnapshotApi, every_s: int | None, keep: int | None, off: bool) -> Output:
-    """Set or show the schedule of regular snapshots of BUCKET."""
+    """Set or show the schedule of regular snapshots of BUCKET.
+
+    The snapshots are named auto-YYYYMMDD-HHMMSS, in UTC.
+    """
     if (every_s is None) != (keep is None) or (off and every_s):
         raise click.UsageError("give both --every and --keep, or only --disable")
     if every_s and keep:

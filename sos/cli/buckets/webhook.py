@@ -65,6 +65,9 @@ def create(
 
     The secret is shown only once. Every bucket owner can then send events to the ARN. A URL of "-"
     is read from standard input, which keeps a token in it out of the process list.
+
+    After --replace, delivery continues where it was. The webhook loses its token unless you give
+    --auth-token-file again. A token of two words, such as `Basic abc`, is sent as it is.
     """
     if keep_secret and (secret_file is not None or not replace):
         fail("--keep-secret needs --replace, and excludes --secret-file", 2)

@@ -133,6 +133,8 @@ def explain(
     """Say whether USER may perform ACTION, and name the statement that decides.
 
     The exit code is 0 if the action is allowed, and 1 if it is denied or the node cannot answer.
+    A session policy can still narrow what is allowed. There is no real request, so give --context
+    for each key that your conditions test.
 
     Example: `sos policy explain alice s3:GetObject reports/2026/q1.csv`
     """

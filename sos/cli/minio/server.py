@@ -87,6 +87,10 @@ def server(**given: Any) -> None:  # noqa: ANN401
     A volume of MinIO is converted at the first start, into DIR/.sos. Its files stay unchanged.
 
     URLs such as http://minio{1...4}/data{1...2} form a cluster with a node on each host.
+    The first five hosts vote.
+
+    The flags of `sos serve` are refused, so use their variables. For example, a second node on
+    one machine needs SOS_LISTEN, because the first uses 127.0.0.1:9300.
 
     MINIO_ROOT_USER and MINIO_ROOT_PASSWORD are required. The manual's reference lists
     the other variables.

@@ -163,7 +163,10 @@ def create(
     secret_key_file: str | None,
     as_json: bool,
 ) -> None:
-    """Create an access key and print it. The secret is shown only once."""
+    """Create an access key and print it. The secret is shown only once.
+
+    The expiry time cannot be changed later, and `sos key rotate` passes it on to the new key.
+    """
     _check_buckets(buckets)
     if read_only and access not in (None, "read"):
         raise click.UsageError(f"--read-only contradicts --access {access}: give one of them")

@@ -1,7 +1,8 @@
 """Delivers a random cluster key to the listed hosts, if the operator has given them none.
 
 A host without a key listens on its node port + 2. A host with the key dials the listed addresses,
-so no other host can ask for it. Both prove the root password through mutual TLS.
+so no other host can ask for it. Both prove the root password through mutual TLS. A host that is
+waiting for the key therefore accepts it from anyone who has that password.
 
 The certificates of that port are derived from the root pair by scrypt. The first host generates a
 random key once all others listen there. Each host stores that key like a rotated one, and closes

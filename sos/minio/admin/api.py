@@ -89,7 +89,12 @@ class MinioAdminApi:
         self._clock = clock
 
     def claims(self, head: RequestHead) -> bool:
-        """Tell an admin call from a request for an object in a bucket named ``minio``."""
+        """Tell an admin call from a request for an object in a bucket named ``minio``.
+
+        Such objects stay reachable, also below ``admin/v3/``. If a MinIO SDK signs with a region,
+        however, its PUT to the path of a call counts as that call, and its GET without parameters
+        reads the bucket.
+        """
         if not head.path.startswith("/minio/") or not (prefix := _PATH.match(head.path)):
             return False
         if host_bucket(head.headers.get("host", ""), self._settings.domains):

@@ -1,4 +1,7 @@
-"""The calls of ``mc admin accesskey`` and ``mc admin user svcacct``. Pure."""
+"""The calls of ``mc admin accesskey`` and ``mc admin user svcacct``. Pure.
+
+Unlike in MinIO, listings have no temporary credentials, because SOS does not store them.
+"""
 
 from __future__ import annotations
 
