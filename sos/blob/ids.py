@@ -3,6 +3,9 @@
 An id has 16 bytes: the applied index at the start of the upload (8), a counter (1), random bytes
 (6), and the number of the file's directory (1). Consecutive blobs share a directory, so that one
 directory fsync covers a whole batch during resync. The first random byte marks fragments.
+
+Garbage collection judges a file by its index. The counter keeps consecutive blobs in order, and the
+random bytes keep ids unique after a virtual machine's snapshot is restored.
 """
 
 from __future__ import annotations

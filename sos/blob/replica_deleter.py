@@ -2,6 +2,9 @@
 
 One request is not enough for a member that has stalled. The member may miss the request, or handle
 it before the write, which travels on another connection and can reach another gateway.
+
+The sweep removes the replicas whose deletion is given up. A write with an unknown outcome must
+delete nothing, because its command may still commit.
 """
 
 from __future__ import annotations

@@ -97,6 +97,8 @@ def drain(admin: Address, data: str | None, as_json: bool, no_wait: bool, path: 
 
     The drain continues after Ctrl-C and after a restart of the node. `sos disk add PATH` cancels
     it.
+
+    A corrupt replica that cannot be repaired blocks the drain until you run `sos disk remove PATH`.
     """
     row, document = ask(DiskRow, admin, data, "POST /disks/drain", {"path": path})
     path = row.path

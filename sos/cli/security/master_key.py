@@ -53,6 +53,8 @@ def rotate(admin: AdminEndpoint, data: str | None, as_json: bool) -> None:
 
     First append the new key to the key file of every node, and keep the old one. No object is
     rewritten. The rotation continues if this command ends: run it again to see the progress.
+
+    A retired key cannot be adopted again.
     """
     is_changed, _ = ask(bool, admin, data, "POST /master-key/rotate", {}, "changed")
     keys = _status_of(admin)

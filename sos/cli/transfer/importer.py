@@ -138,6 +138,9 @@ def import_buckets(
     drives, MINIO_ROOT_USER names the root user, whose service accounts need it. A second run copies
     only the difference, and never overwrites what clients wrote to SOS. The command ends with a
     comparison of both sides and a report, and exits with 1 if anything was not carried over.
+
+    The listings of one bucket at a time are kept in TMPDIR. Files in a folder tree are compared by
+    size and time, unless --deep is given.
     """
     if "://" in sources[-1] and not any(map(os.path.isdir, sources)):
         sources = sources[-1:]  # As with other options, the last endpoint wins.

@@ -187,6 +187,9 @@ def restore(
     Except with --missing, lifecycle rules are paused until `sos lifecycle resume`. An interrupted
     restore continues when it is run again. The exit code is 1 if something was not restored, except
     for the damaged objects that --skip-damaged leaves out.
+
+    With --snapshot, each object gets one version and a private ACL, and the bucket's settings are
+    those at the time of the backup.
     """
     work: _Restore
     minio_user = None

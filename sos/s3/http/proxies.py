@@ -6,6 +6,9 @@ address that is not a trusted proxy: the client may have written everything to t
 
 A value that cannot be read refuses the request. Falling back to the proxy's address would grant
 the proxy's rights, and falling back to no address would bypass a policy that denies an address.
+
+If all addresses are trusted, the leftmost is the client. A missing address or scheme is taken from
+the proxy's connection. A client given as ``unknown`` or ``_name`` has no ``aws:SourceIp``.
 """
 
 from __future__ import annotations

@@ -2,6 +2,8 @@
 
 Locations belong to no particular backup: any intact piece serves every backup that names its blob.
 The index is a temporary SQLite database, so memory does not grow with the number of bodies.
+
+The database is in ``TMPDIR``. It holds no secret, object key or data, so it needs no encryption.
 """
 
 from __future__ import annotations

@@ -1,6 +1,10 @@
 """Reads a directory whose folders are buckets and whose files are objects.
 
 MinIO's former FS mode has this layout, and may keep an object's attributes in an ``fs.json``.
+
+An empty folder becomes an empty object whose key ends in a slash. Owners and modes are not kept,
+and no link is followed. A file that changes while it is read is not stored. Later runs compare
+sizes and times, so only `--deep` notices a change that keeps both.
 """
 
 from __future__ import annotations

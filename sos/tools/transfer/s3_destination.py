@@ -1,4 +1,8 @@
-"""A destination under a prefix of a bucket. It needs only PUT, GET, DELETE and ListObjectsV2."""
+"""A destination under a prefix of a bucket. It needs only PUT, GET, DELETE and ListObjectsV2.
+
+Listings do not show the archive tiers of Intelligent-Tiering, so a backup cannot warn about packs
+in those tiers. Only a read of such a pack fails.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Chooses the HTTP proxy for an S3 store from the usual variables. Pure."""
+"""Chooses the HTTP proxy for an S3 store from the usual variables. Pure.
+
+``all_proxy`` is not read. Connections to the admin port never use a proxy.
+"""
 
 from __future__ import annotations
 

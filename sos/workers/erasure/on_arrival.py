@@ -57,8 +57,8 @@ class Fallback(StrEnum):
     """Why a body was written as replicas. The values are metric labels."""
 
     NO_TARGETS = auto()  # Fewer than K+M nodes are healthy and have room.
-    TOO_LARGE = auto()
-    NO_MEMORY = auto()
+    TOO_LARGE = auto()  # The body and its parity exceed the whole memory budget.
+    NO_MEMORY = auto()  # Other uploads hold too much of that budget.
     SLOW_CLIENT = auto()  # The body arrives slowly while half of the memory budget is in use.
     TARGET_SLOW = auto()
     TARGET_FULL = auto()
