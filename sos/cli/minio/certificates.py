@@ -3,47 +3,57 @@
 from __future__ import annotations
 
 import os
+import re
 from pathlib import Path
 from typing import Final
 
+from sos.base.limits import KIB
 from sos.cli.minio.variables import Variables
 
 # Compose files mount certificates in root's home, because MinIO's image runs as root.
 _DEFAULTS: Final = ("~/.minio/certs", "/root/.minio/certs")
 _NAMES: Final = ("public.crt", "private.key")
 _SUFFIXES: Final = (".crt", ".cer", ".cert", ".der", ".pem", ".key", ".p12", ".pfx")
+_AUTHORITY: Final = re.compile(r"(?i)(root[-_]?)?ca([-_]?(bundle|cert|certificates))?\.(crt|pem)")
+_HEAD_BYTES: Final = 16 * KIB  # OpenSSL can write a description in front of the PEM block.
 
 
-def find_pairs(given: str | None, variables: Variables) -> list[tuple[str, str]]:
-    """Return the default certificate and key, and then those of the subfolders."""
+def find_pairs(given: str | None, variables: Variables) -> tuple[list[tuple[str, str]], str]:
+    """Return the default certificate and key, and then those of the subfolders.
+
+    If there are only certificates under other names, the second result is the reason not to serve
+    HTTP. It also holds for an existing store, whose mounted files may just have been renamed.
+    """
+    misnamed = []
     for directory in map(os.path.expanduser, [given] if given else _DEFAULTS):
+        path = Path(os.path.abspath(directory))
         try:
-            if pairs := _pairs_in(Path(os.path.abspath(directory)), variables):
-                return pairs
+            if pairs := _pairs_in(path, variables):
+                return pairs, ""
+            folders = (path, *_subfolders(path), *path.glob("live/*"))  # The last are Certbot's.
+            misnamed += [(path, file) for each in folders for file in _tls_files(each)]
         except OSError as error:
             if os.path.lexists(directory) or (given and type(error) is PermissionError):
                 variables.problems.append(f"--certs-dir {error.filename}: {error.strerror}")
+    if misnamed:
+        path, file = misnamed[0]
+        return [], (
+            f"--certs-dir has {file}, but HTTPS needs public.crt and private.key in {path}: rename "
+            "or link the files. For HTTP, move them away, or give an empty directory as --certs-dir"
+        )
     if given:
         variables.warnings.append(f"--certs-dir {given} has no public.crt, and is unused")
-    return []
+    return [], ""
 
 
 def _pairs_in(directory: Path, variables: Variables) -> list[tuple[str, str]]:
     """Raises: OSError."""
-    # Kubernetes keeps the files of a mounted secret in folders that start with two dots.
-    names = sorted(name for name in os.listdir(directory) if not name.startswith(".."))
     if any(directory.glob("CAs/*")):
         variables.warnings.append(f"{directory}/CAs is ignored: set SSL_CERT_FILE instead")
-    subfolders = [directory / name for name in names if name != "CAs"]
-    if set(_NAMES).isdisjoint(names):
-        if found := [file for each in (directory, *subfolders) for file in _tls_files(each)]:
-            variables.doubts.append(
-                f"--certs-dir has {found[0]}, but HTTPS needs public.crt and private.key in "
-                f"{directory}: rename or link the files. For HTTP, give an empty --certs-dir"
-            )
+    if set(_NAMES).isdisjoint(os.listdir(directory)):
         return []
     folders = [directory]
-    for folder in filter(_tls_files, subfolders):
+    for folder in filter(_tls_files, _subfolders(directory)):
         if all(os.path.exists(folder / name) for name in _NAMES):
             folders.append(folder)
         else:
@@ -51,5 +61,23 @@ def _pairs_in(directory: Path, variables: Variables) -> list[tuple[str, str]]:
     return [(str(folder / _NAMES[0]), str(folder / _NAMES[1])) for folder in folders]
 
 
+def _subfolders(directory: Path) -> list[Path]:
+    # Kubernetes keeps the files of a mounted secret in folders that start with two dots.
+    names = sorted(name for name in os.listdir(directory) if not name.startswith(".."))
+    return [directory / name for name in names if name != "CAs"]
+
+
 def _tls_files(folder: Path) -> list[Path]:
-    return sorted(path for path in folder.glob("*") if path.suffix.lower() in _SUFFIXES)
+    """Return the files that may be a server's certificate or key."""
+    paths = (path for path in folder.glob("*") if not _AUTHORITY.fullmatch(path.name))
+    return sorted(path for path in paths if path.suffix.lower() in _SUFFIXES or _is_pem(path))
+
+
+def _is_pem(path: Path) -> bool:
+    if not os.path.isfile(path):  # Opening a pipe would block.
+        return False
+    try:
+        with path.open("rb") as file:
+            return b"-----BEGIN CERTIFICATE-----" in file.read(_HEAD_BYTES)
+    except OSError:
+        return False

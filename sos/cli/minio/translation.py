@@ -56,7 +56,7 @@ def translate(flags: ServerFlags, variables: Variables) -> Config:
     address = variables.take("ADDRESS")
     serves_metrics = _has_public_metrics(variables)
     console = _console_settings(flags, variables, has_public_metrics=serves_metrics)
-    pairs = certificates.find_pairs(_certs_dir(flags, variables), variables)
+    pairs, misnamed = certificates.find_pairs(_certs_dir(flags, variables), variables)
     settings = {
         "SOS_DATA": data_directories(flags, variables)[0],
         "SOS_S3": (flags.address or address).strip("\"'"),
@@ -86,6 +86,8 @@ def translate(flags: ServerFlags, variables: Variables) -> Config:
     variables.report_unused()
     settings["SOS_LISTEN"] = _moved_node_address(settings, variables)
     config = _load({name: text for name, text in settings.items() if text}, variables)
+    if misnamed and (not config.s3.tls_cert or (console and not config.admin.tls_cert)):
+        raise ConfigProblems([misnamed])
     if flags.url_scheme == "https" and not config.s3.tls_cert:
         raise ConfigProblems(["https:// URLs need public.crt and private.key in --certs-dir"])
     if flags.url_scheme == "http" and config.s3.tls_cert:

@@ -214,22 +214,45 @@ def test_unnamed_secrets_change_no_keys(tmp_path, monkeypatch, text):
         assert not variables.problems
 
 
-def test_existing_store_starts_beside_certificates_under_other_names(
+def write_pem(path):
+    path.parent.mkdir(parents=True, exist_ok=True)
+    path.write_text("-----BEGIN CERTIFICATE-----\n")
+
+
+@pytest.mark.parametrize("has_store", [False, True])
+@pytest.mark.parametrize(
+    "name", ["tls.crt", "ca.key", "cert", "example.com/public.crt", "live/a.example/fullchain.pem"]
+)
+def test_certificates_under_other_names_do_not_lead_to_http(
+    configure, tmp_path, monkeypatch, name, has_store
+):
+    monkeypatch.setattr("sos.cli.minio.translation.has_store", lambda _: has_store)
+    monkeypatch.setenv("HOME", str(tmp_path))
+    write_pem(tmp_path / ".minio/certs" / name)
+    for flag in ("", "-S .minio/certs", "--config-dir .minio"):
+        with pytest.raises(ConfigProblems, match=f"{name}, but HTTPS needs.*rename.*For HTTP,"):
+            configure(f"server data {flag}")
+
+
+@pytest.mark.parametrize("names", [[], ["CAs/company.crt"], ["ca.crt", "rootCA.pem"]])
+def test_a_directory_without_server_certificates_leads_to_http(configure, tmp_path, names):
+    (tmp_path / "certs").mkdir()
+    (tmp_path / "certs/.gitkeep").touch()
+    for name in names:
+        write_pem(tmp_path / "certs" / name)
+    assert not configure("server data -S certs").s3.tls_cert
+
+
+def test_certificates_may_have_any_name_if_every_public_port_has_https(
     configure, tmp_path, monkeypatch
 ):
-    monkeypatch.setattr("sos.cli.minio.translation.has_store", lambda _: True)
-    (tmp_path / "certs").mkdir()
-    (tmp_path / "certs/tls.crt").touch()
-    assert any("HTTPS needs" in each for each in configure("server data -S certs").warnings)
-
-
-@pytest.mark.parametrize("name", ["tls.crt", "fullchain.pem", "example.com/public.crt"])
-def test_certificates_under_other_names_do_not_lead_to_http(configure, tmp_path, name):
-    (tmp_path / "certs/example.com").mkdir(parents=True)
-    (tmp_path / "certs" / name).touch()
-    for flag in ("-S certs", "--config-dir ."):
-        with pytest.raises(ConfigProblems, match=f"{name}, but HTTPS needs"):
-            configure(f"server data {flag}")
+    certificate, key = map(str, make_certificate(tmp_path))
+    for port, flag in (("S3", ""), ("ADMIN", "--console-address :9001")):
+        with pytest.raises(ConfigProblems, match="HTTPS needs"):
+            configure(f"server data -S . {flag}")
+        monkeypatch.setenv(f"SOS_{port}_TLS_CERT", certificate)
+        monkeypatch.setenv(f"SOS_{port}_TLS_KEY", key)
+        assert configure(f"server data -S . {flag}").s3.tls_cert == certificate
 
 
 def test_only_an_address_without_a_host_includes_ipv6(configure):
