@@ -45,9 +45,18 @@ class Release:
         assert error in done.stderr
         return done
 
-    def upgrade(self, count, chart=CHART, *, shrinks=False, error="", **values):
+    def upgrade(self, count, chart=CHART, *, flags=(), shrinks=False, error="", **values):
         nodes = {"replicas": 3, "storageNodes": {"replicas": count, "allowScaleDown": shrinks}}
-        return self.helm("upgrade", chart, "--install", values=nodes | values, error=error)
+        return self.helm("upgrade", chart, "--install", *flags, values=nodes | values, error=error)
+
+    def fail_to_grow(self, count, flag):
+        """Kubernetes refuses the jobs, which Helm applies after the StatefulSets."""
+        jobs = {"resources": {"requests": {"cpu": "-1"}}}
+        self.upgrade(count, flags=[flag], jobs=jobs, error="is invalid")
+
+    def clear_refused_rollbacks(self):
+        labels = f"owner=helm,name={self.name},status=pending-rollback"
+        self.plane.request("DELETE", f"secrets?labelSelector={labels}")
 
     def resources(self, kind, group="api/v1"):
         path = f"{kind.lower()}s?labelSelector=app.kubernetes.io/instance={self.name}"
@@ -73,7 +82,7 @@ def test_rollback_is_refused_until_the_nodes_are_removed(plane):
         assert release.sizes() == [3, 3]
     assert release.resources("Job", "apis/batch/v1") == jobs
 
-    plane.request("DELETE", "secrets?labelSelector=owner=helm,name=grown,status=pending-rollback")
+    release.clear_refused_rollbacks()
     release.upgrade(1, shrinks=True)
     release.helm("rollback", "2")
     assert release.sizes() == [3, 1]
@@ -119,6 +128,46 @@ def test_growth_prunes_the_revisions_that_would_undo_it(plane, released_chart, n
     assert release.sizes() == [3, 3]
     release.helm("uninstall")
     assert release.sizes() == []
+
+
+@pytest.mark.parametrize("flag", ["--wait", "--rollback-on-failure"])
+def test_failed_growth_from_the_released_chart_keeps_its_nodes(plane, released_chart, flag):
+    release = Release(plane, f"old{flag}")
+    release.upgrade(1, released_chart)
+    secrets = [one["data"] for one in release.resources("Secret")]
+    release.fail_to_grow(3, flag)
+    assert release.sizes() == [3, 3]
+
+    release.helm("rollback", error="no 1 version")
+    release.upgrade(3)
+    assert release.sizes() == [3, 3]
+    assert [one["data"] for one in release.resources("Secret")] == secrets
+    release.helm("uninstall")
+    assert release.sizes() == []
+
+
+@pytest.mark.parametrize("flag", ["--cleanup-on-fail", "--rollback-on-failure"])
+def test_failed_growth_keeps_its_nodes_until_they_are_removed(plane, flag):
+    release = Release(plane, f"new{flag}")
+    release.upgrade(1)
+    release.fail_to_grow(3, flag)
+
+    release.helm("rollback", "1", error="holds-data")
+    assert release.sizes() == [3, 3]
+
+    release.clear_refused_rollbacks()
+    release.upgrade(1, shrinks=True)
+    release.helm("rollback", "1")
+
+
+def test_nodes_that_a_rollback_adds_are_guarded(plane):
+    release = Release(plane, "regrown")
+    release.upgrade(2)
+    release.upgrade(1, shrinks=True)
+    release.helm("rollback", "1")
+
+    release.helm("rollback", "2", error="holds-data")
+    assert release.sizes() == [3, 2]
 
 
 def test_restored_job_keeps_passwords_and_replicas(plane, tmp_path):

@@ -4,6 +4,9 @@
 {{- /*
 Each storage node has an immutable ConfigMap. A rollback to this revision first creates the one of
 the next node. If that node exists, Kubernetes refuses, and Helm stops before any other change.
+
+All of them are hooks: after a failed upgrade, --cleanup-on-fail deletes new ordinary resources,
+although the StatefulSet has grown. Like the volumes, they outlive an uninstallation.
 */}}
 {{- range $index := until (add1 $count | int) }}
 ---
@@ -11,12 +14,36 @@ apiVersion: v1
 kind: ConfigMap
 metadata:
   {{- include "sos.metadata" (list $ (printf "-node-%d-holds-data" $index)) | nindent 2 }}
-  {{- if eq $index $count }}
-  annotations: {helm.sh/hook: pre-rollback, helm.sh/hook-delete-policy: hook-succeeded}
-  {{- end }}
+  annotations:
+    {{- if eq $index $count }}
+    helm.sh/hook: pre-rollback
+    helm.sh/hook-weight: "-1"
+    helm.sh/hook-delete-policy: hook-succeeded
+    {{- else }}
+    helm.sh/hook: pre-install,pre-upgrade,pre-rollback
+    {{- end }}
 immutable: true
 data:
   storage-{{ $index }}: {{ ternary "absent" "member" (eq $index $count) }}
+{{- end }}
+
+{{- $existing := list }}
+{{- range (lookup "v1" "ConfigMap" .Release.Namespace "").items }}
+{{- $existing = append $existing .metadata.name }}
+{{- end }}
+{{- range untilStep $count 64 1 }}
+{{- $suffix := printf "-node-%d-holds-data" . }}
+{{- if has (print (include "sos.fullname" $) $suffix) $existing }}
+---
+# This replaces the ConfigMap of a removed node, and is then deleted.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  {{- include "sos.metadata" (list $ $suffix) | nindent 2 }}
+  annotations:
+    helm.sh/hook: post-install,post-upgrade
+    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+{{- end }}
 {{- end }}
 ---
 # A rollback does not restore a hook, so a provisioning job learns here that it is outdated.
@@ -31,13 +58,15 @@ data:
 {{- range include "sos.prunedRevisions" . | splitList " " | compact }}
 ---
 # A stored revision cannot get a hook. This Secret replaces Helm's record of it, and is then deleted.
+# That is the last step before the growth, because Helm runs no hook after a failed upgrade.
 apiVersion: v1
 kind: Secret
 metadata:
   name: {{ . }}
   namespace: {{ quote $.Release.Namespace }}
   annotations:
-    helm.sh/hook: post-upgrade
+    helm.sh/hook: pre-upgrade
+    helm.sh/hook-weight: "1"
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
 {{- end }}
 
