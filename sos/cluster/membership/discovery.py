@@ -92,6 +92,7 @@ class PeerDiscovery:
         self.removed: frozenset[NodeId] = frozenset()
         # When each peer connected, for peers that have sent nothing since.
         self.silent_since: dict[NodeId, float] = {}
+        self.s3_address = str(config.s3.listen)
         self._node = node
         self._own = OwnAddress(config.node)
         self._config = config
@@ -422,7 +423,7 @@ class PeerDiscovery:
             node=self._node,
             address=self._own.node,
             blob_address=self._own.blob,
-            s3_address=str(config.s3.listen),
+            s3_address=self.s3_address,
             asks=bool(config.node.join or config.hosts) and config.membership.admit == "auto",
             version=__version__,
             level=features.LEVEL,

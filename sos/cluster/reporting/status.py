@@ -81,7 +81,7 @@ def formed_status(
     those of the process, to which this function adds those of the member.
     """
     raft = member.raft
-    rows = _shown_rows(member)
+    rows = _with_own_s3_address(member, _shown_rows(member))
     voters = [row for row in rows if row.voter]
     unreachable = [row.name for row in voters if not row.reachable]
     is_member = member.membership.discovery.is_listed
@@ -270,6 +270,12 @@ def _table(member: LocalMember) -> LeaderTable:
     leader = member.leader
     table = member.peers.table(None if leader is None else NodeId(leader))
     return LeaderTable() if table is None else table
+
+
+def _with_own_s3_address(member: LocalMember, rows: list[MemberStatus]) -> list[MemberStatus]:
+    """Commands dial this address, and the member list lags after a restore or a change of port."""
+    own = member.membership.discovery.s3_address
+    return [replace(row, s3=own) if row.node == member.node else row for row in rows]
 
 
 def _shown_rows(member: LocalMember) -> list[MemberStatus]:

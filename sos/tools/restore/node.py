@@ -246,7 +246,7 @@ def _member(node: NodeId, address: Address) -> Member:
         node=node,
         address=str(address),
         blob_address=str(Address(host=address.host, port=address.port + 1)),
-        s3_address=str(_DEFAULTS.listen),
+        s3_address="",  # A guess would send commands to another server.
     )
 
 

@@ -13,7 +13,7 @@ from sos.tools.restore.staging import TooLittleSpace
 from sos.tools.restore.target import Target
 from tests.support.cluster.membership import address_of, join
 from tests.support.cluster.nodes import Cluster
-from tests.support.cluster.objects import check_disk, content
+from tests.support.cluster.objects import catalog_view, check_disk, content
 from tests.support.cluster.operator import run_json, s3_client
 from tests.support.cluster.restores import (
     LARGE,
@@ -75,6 +75,29 @@ def start(cluster):
 
 def files(path):
     return {file: file.is_file() and file.read_bytes() for file in path.rglob("*")}
+
+
+def test_restored_node_never_advertises_a_guessed_s3_port(old, tmp_path):
+    with Cluster(tmp_path, count=1) as cluster:
+        (node,) = cluster.nodes
+        sos_json("restore", old.backup, "--data", node.data)
+        with catalog_view(node) as view:
+            assert [member.s3_address for member in view.members()] == [""]
+        (row,) = start(cluster).status()["members"]
+        assert row["s3"] == f"{node.host}:{node.s3_port}"
+
+
+def test_node_reports_its_s3_port_before_a_leader_records_it(tmp_path):
+    with Cluster(tmp_path, count=2) as cluster:
+        cluster.start()
+        node, other = cluster.nodes
+        for each in cluster.nodes:
+            cluster.stop_node(each)
+        node.s3_port = other.s3_port
+        cluster.start_node(node)
+        rows = cluster.wait(lambda: (node.status() or {}).get("members"), "members are shown")
+        (row,) = (row for row in rows if row["name"] == node.name)
+        assert row["s3"] == f"{node.host}:{node.s3_port}"
 
 
 def test_restored_node_has_everything_and_grows_to_three(old, tmp_path):
