@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
-from typing import Final, Literal, NamedTuple, TypedDict
+from typing import Final, NamedTuple, TypedDict
 
 from msgspec import structs
 
@@ -18,6 +18,7 @@ from sos.base.errors import Conflict, FeatureNotEnabled, Unavailable
 from sos.base.key_wrapping import MASTER_KEY_SETTING
 from sos.catalog.rules.encryption_default import default_scope, has_cluster_default
 from sos.catalog.rules.feed.feed_state import feed_setting, has_notifications, retention_s
+from sos.catalog.rules.lifecycle import pause_scope
 from sos.catalog.rules.versions import has_lock
 from sos.catalog.schema.commands import (
     AbortUpload,
@@ -31,7 +32,7 @@ from sos.catalog.schema.feed.changes import KEEP_DEFAULT_S, SetFeed, is_recordin
 from sos.catalog.schema.model import BucketRecord, BucketSetting, Quota, UploadId, account_number
 from sos.catalog.schema.replicas.erasure_tables import EXEMPT_BUCKETS
 from sos.catalog.schema.results import Done, Rejection
-from sos.catalog.schema.tables import LIFECYCLE_PAUSES, MASTER_KEYS, WHOLE_CLUSTER
+from sos.catalog.schema.tables import MASTER_KEYS
 from sos.catalog.store.changes import event_times_ms
 from sos.catalog.store.views import View
 from sos.cluster.local_member import LocalMember
@@ -300,7 +301,7 @@ def _row(view: View, bucket: BucketRecord, clock: Clock) -> BucketRow:
         public_grants=tuple(grants),
         public_prefixes=tuple(public_read.public_prefixes(policy, bucket.name) if grants else ()),
         allows_public_acls=allows_public_acls,
-        lifecycle_paused=_pause_scope(view, bucket.name),
+        lifecycle_paused=pause_scope(view, bucket.name),
         default_encryption=default_scope(view, bucket),
         changes=_feed_row(view, bucket),
         snapshots=usage.snapshot_count,
@@ -310,12 +311,6 @@ def _row(view: View, bucket: BucketRecord, clock: Clock) -> BucketRow:
         is_mirror=bucket.is_mirror,
         mirrored_by=tuple(map(structs.asdict, remote_mirrors(view, [bucket], clock.wall_ms()))),
     )
-
-
-def _pause_scope(view: View, name: str) -> Literal["bucket", "cluster"] | None:
-    if view.get(LIFECYCLE_PAUSES, name) is not None:
-        return "bucket"
-    return None if view.get(LIFECYCLE_PAUSES, WHOLE_CLUSTER) is None else "cluster"
 
 
 def _feed_row(view: View, bucket: BucketRecord) -> FeedRow:

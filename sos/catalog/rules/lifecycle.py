@@ -7,7 +7,7 @@ the scan are therefore respected.
 
 from __future__ import annotations
 
-from typing import Final
+from typing import Final, Literal
 
 from sos.catalog.rules.bucket import recounted
 from sos.catalog.rules.registry import rule_for
@@ -44,6 +44,13 @@ EXPIRED_MAX: Final = 250  # The limit per command, which takes a few millisecond
 def is_paused(view: Rows, bucket: str) -> bool:
     """Return whether lifecycle rules are paused for this bucket or for the whole cluster."""
     return any(view.get(LIFECYCLE_PAUSES, scope) is not None for scope in (WHOLE_CLUSTER, bucket))
+
+
+def pause_scope(view: Rows, bucket: str) -> Literal["bucket", "cluster"] | None:
+    """Return the narrowest pause that applies to this bucket."""
+    if view.get(LIFECYCLE_PAUSES, bucket) is not None:
+        return "bucket"
+    return "cluster" if is_paused(view, bucket) else None
 
 
 @rule_for(PauseLifecycle)

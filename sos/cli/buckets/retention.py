@@ -12,13 +12,13 @@ from sos.base.times import format_time
 from sos.base.units import format_bytes
 from sos.catalog.schema.lifecycle import LifecycleRule, Rules
 from sos.cli.buckets.snapshot import Output, on_bucket, prefix_option
-from sos.cli.buckets.snapshot_api import SnapshotApi
+from sos.cli.buckets.snapshot_api import SnapshotApi, admin_command_line
 from sos.cli.confirmation import confirm, yes_option
 from sos.cli.options import fail
 from sos.cli.quantities import DAYS
 from sos.cli.text import columns
 from sos.cli.verbs import Verbs
-from sos.s3.documents.lifecycle import parse_lifecycle, render_lifecycle
+from sos.s3.documents.lifecycle import PAUSED_HEADER, parse_lifecycle, render_lifecycle
 from sos.s3.protocol.xml import document, element
 from sos.tools.transfer.s3_replies import S3Refused
 
@@ -78,7 +78,7 @@ def expiry() -> None:
 @on_bucket
 def show_expiry(api: SnapshotApi) -> Output:
     """Show every lifecycle rule of BUCKET, also those that other clients have set."""
-    return _rules_output(api, _read_rules(api))
+    return _rules_output(api)
 
 
 @expiry.command("set")
@@ -128,7 +128,7 @@ def set_expiry(
         )
         rules = _read_rules(api) | {name: new}  # Rules may have changed during the question.
         _write_rules(api, rules)
-    return _rules_output(api, rules)
+    return _rules_output(api)
 
 
 @expiry.command()
@@ -142,17 +142,23 @@ def delete(api: SnapshotApi, rule: str) -> Output:
     confirm(f"Delete the lifecycle rule {rule!r} of {api.bucket}?")
     rules = {name: each for name, each in _read_rules(api).items() if name != rule}
     _write_rules(api, rules)
-    return _rules_output(api, rules)
+    return _rules_output(api)
 
 
 def _read_rules(api: SnapshotApi) -> dict[str, LifecycleRule]:
+    return _read_lifecycle(api)[0]
+
+
+def _read_lifecycle(api: SnapshotApi) -> tuple[dict[str, LifecycleRule], str | None]:
+    """Return the rules by name, and the scope of their pause."""
     try:
         reply = api.setting("GET", "lifecycle")
     except S3Refused as error:
         if error.code != "NoSuchLifecycleConfiguration":
             raise
-        return {}
-    return {rule.name: rule for rule in parse_lifecycle(reply.body, minio_compat=True)}
+        return {}, None
+    rules = parse_lifecycle(reply.body, minio_compat=True)
+    return {rule.name: rule for rule in rules}, reply.headers.get(PAUSED_HEADER)
 
 
 def _write_rules(api: SnapshotApi, rules: dict[str, LifecycleRule]) -> None:
@@ -162,13 +168,18 @@ def _write_rules(api: SnapshotApi, rules: dict[str, LifecycleRule]) -> None:
         api.setting("DELETE", "lifecycle")
 
 
-def _rules_output(api: SnapshotApi, rules: dict[str, LifecycleRule]) -> Output:
+def _rules_output(api: SnapshotApi) -> Output:
+    rules, pause = _read_lifecycle(api)
     documents = [asdict(rule) for rule in rules.values()]
     for each in documents:
         del each["form"]
     rows = [(name, _scope(rule), _actions(rule)) for name, rule in rules.items()]
     table = columns([("rule", "applies to", "deletes"), *rows])
-    return Output({"rules": documents}, table if rules else [f"nothing expires in {api.bucket}"])
+    lines = table if rules else [f"nothing expires in {api.bucket}"]
+    if pause:
+        command = admin_command_line("lifecycle", "show", api.bucket)
+        lines.append(f"nothing expires while rules are paused for the {pause}: see `{command}`")
+    return Output({"rules": documents, "lifecycle_paused": pause}, lines)
 
 
 def _scope(rule: LifecycleRule) -> str:

@@ -41,6 +41,7 @@ if TYPE_CHECKING:
     from sos.s3.protocol.xml import XmlNode
 
 RULES_MAX: Final = 1000
+PAUSED_HEADER: Final = "x-sos-lifecycle-paused"  # "bucket" or "cluster", only during a pause.
 MINIMUM_HEADER: Final = "x-amz-transition-default-minimum-object-size"
 MINIMUM: Final = "all_storage_classes_128K"  # AWS's default; it affects only transitions
 _ID_CHARS_MAX: Final = 255

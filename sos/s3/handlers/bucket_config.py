@@ -14,6 +14,7 @@ from sos.base.features import LEVEL_ACCESS_CONTROL
 from sos.base.telemetry import log
 from sos.base.values import value
 from sos.catalog.rules.feed.webhooks import webhook_names
+from sos.catalog.rules.lifecycle import pause_scope
 from sos.catalog.schema.bucket_aspects import SETTINGS
 from sos.catalog.schema.encryption_default import BucketEncryption
 from sos.catalog.schema.feed.notifications import (
@@ -54,6 +55,7 @@ from sos.s3.documents.encryption import parse_bucket_encryption, render_bucket_e
 from sos.s3.documents.lifecycle import (
     MINIMUM,
     MINIMUM_HEADER,
+    PAUSED_HEADER,
     check_lifecycle_headers,
     parse_lifecycle,
     render_lifecycle,
@@ -365,10 +367,12 @@ class SettingHandlers:
         is_minio_client = exchange.head.headers.get("user-agent", "").startswith("MinIO ")
         if operation.setting is BucketSetting.POLICY and is_minio_client:
             stored = without_limit(stored)
-        return Response(
-            headers=[("Content-Type", kind.content_type), *kind.headers],
-            body=kind.to_document(stored),
-        )
+        headers = [("Content-Type", kind.content_type), *kind.headers]
+        if operation.setting is BucketSetting.LIFECYCLE:
+            scope = await exchange.session.read(lambda view: pause_scope(view, operation.bucket))
+            if scope:
+                headers.append((PAUSED_HEADER, scope))
+        return Response(headers=headers, body=kind.to_document(stored))
 
     @handles(PutBucketSetting)
     async def put(self, exchange: Exchange, operation: PutBucketSetting) -> Response:

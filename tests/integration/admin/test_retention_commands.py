@@ -114,3 +114,14 @@ def test_bucket_shows_that_its_expiry_is_paused(node, run, bucket):
     assert "paused" not in run("show {}")
     run_json(node, "lifecycle", "pause", bucket)
     assert "paused for the bucket" in run("show {}")
+
+
+@pytest.mark.parametrize("scope", ["bucket", "cluster"])
+def test_expiry_says_that_its_rules_are_paused(node, run, bucket, scope):
+    words = [bucket] if scope == "bucket" else []
+    run_json(node, "lifecycle", "pause", *words)
+    for line in ("expiry set {} --objects 1d", "expiry show {}"):
+        assert f"paused for the {scope}" in run(line)
+    assert json.loads(run("expiry show {} --json"))["lifecycle_paused"] == scope
+    run_json(node, "lifecycle", "resume", *words)
+    assert "paused" not in run("expiry show {}")
