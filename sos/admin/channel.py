@@ -117,7 +117,7 @@ async def open_stream(
     reader = asyncio.StreamReader(buffer_bytes)
     writers: list[asyncio.StreamWriter] = []
     await adopt(sock, asyncio.StreamReaderProtocol(reader, lambda _, new: writers.append(new)))
-    return reader, writers[0]
+    return reader, writers.pop()  # In the list, it would form a cycle with its protocol.
 
 
 async def _wait_for_close(reader: asyncio.StreamReader) -> None:

@@ -11,6 +11,7 @@ from sos.base.errors import first_error
 
 _Item = TypeVar("_Item")
 _Result = TypeVar("_Result")
+_Handler = Callable[[list[_Item]], Awaitable[Sequence[_Result]]]
 
 
 @asynccontextmanager
@@ -55,17 +56,21 @@ def batches(
 
 
 class Batcher(Generic[_Item, _Result]):
-    """Combines the items that tasks submit during one call of ``handle`` into the next call."""
+    """Combines the items that tasks submit during one call of a handler into the next call.
 
-    def __init__(self, handle: Callable[[list[_Item]], Awaitable[Sequence[_Result]]]) -> None:
-        self._handle = handle
+    The handler is not stored, because it is usually a method of the owner, which would be a cycle.
+    """
+
+    def __init__(self) -> None:
         self._queue: asyncio.Queue[tuple[_Item, asyncio.Future[_Result]]] = asyncio.Queue()
 
     @asynccontextmanager
-    async def serving(self, *, parallel: int, count_max: int) -> AsyncIterator[None]:
+    async def serving(
+        self, handle: _Handler[_Item, _Result], *, parallel: int, count_max: int
+    ) -> AsyncIterator[None]:
         """Handle batches during the block. An error in a batch cancels the block, and is raised."""
         async with task_group() as tasks:
-            workers = [tasks.create_task(self._serve(count_max)) for _ in range(parallel)]
+            workers = [tasks.create_task(self._serve(handle, count_max)) for _ in range(parallel)]
             yield
             for worker in workers:
                 worker.cancel()
@@ -75,12 +80,12 @@ class Batcher(Generic[_Item, _Result]):
         self._queue.put_nowait((item, result))
         return result
 
-    async def _serve(self, count_max: int) -> None:
+    async def _serve(self, handle: _Handler[_Item, _Result], count_max: int) -> None:
         while True:
             batch = [await self._queue.get()]
             while len(batch) < count_max and not self._queue.empty():
                 batch.append(self._queue.get_nowait())
-            results = await self._handle([item for item, _ in batch])
+            results = await handle([item for item, _ in batch])
             for (_, waiter), result in zip(batch, results, strict=True):
                 if not waiter.cancelled():
                     waiter.set_result(result)

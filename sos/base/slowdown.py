@@ -60,20 +60,32 @@ def stretched(timeout_s: float) -> float:
 @asynccontextmanager
 async def stretched_timeout(timeout_s: float) -> AsyncIterator[None]:
     """Like ``asyncio.timeout``, but stretched, also by a shortage that begins meanwhile."""
-    loop = asyncio.get_running_loop()
-    began_s = loop.time()
-    timer: asyncio.TimerHandle
-
-    def expire_or_extend(granted_s: float) -> None:
-        nonlocal timer
-        if (length_s := stretched(timeout_s)) > granted_s:
-            timer = loop.call_at(began_s + length_s, expire_or_extend, length_s)
-        else:
-            timeout.reschedule(began_s)
-
     async with asyncio.timeout(None) as timeout:
-        timer = loop.call_at(began_s + timeout_s, expire_or_extend, timeout_s)
+        deadline = _StretchedDeadline(timeout, timeout_s)
         try:
             yield
         finally:
-            timer.cancel()
+            deadline.cancel()
+
+
+class _StretchedDeadline:
+    """Expires ``timeout``. A recursive closure would be a cycle that keeps the task's result."""
+
+    def __init__(self, timeout: asyncio.Timeout, timeout_s: float) -> None:
+        self._timeout = timeout
+        self._timeout_s = timeout_s
+        self._loop = asyncio.get_running_loop()
+        self._began_s = self._loop.time()
+        self._grant(timeout_s)
+
+    def cancel(self) -> None:
+        self._timer.cancel()
+
+    def _grant(self, length_s: float) -> None:
+        self._timer = self._loop.call_at(self._began_s + length_s, self._expire_or_extend, length_s)
+
+    def _expire_or_extend(self, granted_s: float) -> None:
+        if (length_s := stretched(self._timeout_s)) > granted_s:
+            self._grant(length_s)
+        else:
+            self._timeout.reschedule(self._began_s)

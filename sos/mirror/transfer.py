@@ -76,7 +76,7 @@ class Transfer:
             "lineage": mirror.round.state.lineage.decode(),
             "snapshot": mirror.round.state.position,
         }
-        self._shares = Batcher(self._share)
+        self._shares: Batcher[SharedObject, bool] = Batcher()
         self._body_locks: WeakValueDictionary[bytes, asyncio.Lock] = WeakValueDictionary()
 
     async def run(self, first_page: Page | None) -> None:
@@ -91,7 +91,10 @@ class Transfer:
                     return
                 require_accepted(await self._catalog.propose(self._stage(cursor=cursor.encode())))
 
-        async with self._shares.serving(parallel=4, count_max=_SHARED_MAX), task_group() as tasks:
+        async with (
+            self._shares.serving(self._share, parallel=4, count_max=_SHARED_MAX),
+            task_group() as tasks,
+        ):
             tasks.create_task(record_cursors())
             cursor: str | None = self._round.cursor.decode()
             with_bodies = not self._bucket.object_count

@@ -95,7 +95,7 @@ class VersionRestore:
         on_omission: OnOmission,
     ) -> None:
         self._read_bodies = partial(read_bodies, repository, index)
-        self._reader = Batcher(self._bodies)
+        self._reader: Batcher[ObjectRecord, Body | None] = Batcher()
         self._streams = asyncio.Semaphore(_STREAMS_MAX)
         self._copier = VersionCopier(ingest, into, lambda: hit("restore.bucket.stored"))
         self._ingest = ingest
@@ -118,7 +118,9 @@ class VersionRestore:
         """Copy the ``selected`` keys, which start with ``prefix``. Raises: SosError, OSError."""
         copy = await self._ingest.protection(self._into)
         self._lacking_restriction = lacking_restriction(self._protection, copy)
-        async with self._reader.serving(parallel=_READS_MAX, count_max=_READ_BODIES_MAX):
+        async with self._reader.serving(
+            self._bodies, parallel=_READS_MAX, count_max=_READ_BODIES_MAX
+        ):
             await self._copier.run(
                 self._pending_keys(prefix, selected), self._copy_key, batches_max=_BATCHES_MAX
             )

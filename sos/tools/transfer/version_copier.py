@@ -57,7 +57,7 @@ class VersionCopier:
         self._ingest = ingest
         self._bucket = bucket
         self._on_stored = on_stored
-        self._batcher = Batcher(self._send)
+        self._batcher: Batcher[tuple[NewVersion, Body], Outcome] = Batcher()
 
     async def run(
         self,
@@ -77,7 +77,9 @@ class VersionCopier:
             slots.release()
 
         async with (
-            self._batcher.serving(parallel=batches_max, count_max=_KEYS_MAX // batches_max),
+            self._batcher.serving(
+                self._send, parallel=batches_max, count_max=_KEYS_MAX // batches_max
+            ),
             task_group() as tasks,
         ):
             async for key in keys:

@@ -1,6 +1,8 @@
 """Timeouts stretch while CPU is short, and only then."""
 
 import asyncio
+import gc
+import weakref
 
 import pytest
 
@@ -42,3 +44,22 @@ def test_running_timeout_is_stretched_and_still_expires(monkeypatch):
     with pytest.raises(TimeoutError):
         asyncio.run(wait())
     assert steps == ["outlasted"]
+
+
+def test_finished_timeout_does_not_keep_the_result_of_its_task():
+    """A result can be a body of several MiB, and nodes seldom collect reference cycles."""
+
+    async def read():
+        async with stretched_timeout(60):
+            return memoryview(b"body")
+
+    async def is_released():
+        body = weakref.ref(await asyncio.create_task(read()))
+        await asyncio.sleep(0)
+        return body() is None
+
+    gc.disable()
+    try:
+        assert asyncio.run(is_released())
+    finally:
+        gc.enable()
