@@ -24,11 +24,12 @@ from tests.support.cluster.drives import WAIT_S, Machine, children
 from tests.support.cluster.nodes import ROOT_ACCESS_KEY, ROOT_SECRET_KEY
 
 # With the defaults, this load would take many hours to fill the journal and the table of request
-# results, and lifecycle rules would run once an hour.
+# results, records of deleted blobs would stay for seven hours, and lifecycle rules run hourly.
 _SHORT_LIMITS: Final = {
     "SOS_TEST_JOURNAL_SEGMENT_BYTES": str(2 * MIB),
     "SOS_TEST_JOURNAL_KEPT_BYTES": str(8 * MIB),
     "SOS_TEST_DEDUPE_ENTRIES": "3000",
+    "SOS_TEST_ORPHAN_AGE_S": "300",
     "SOS_TEST_SWEEP_PERIOD_S": "1",
 }
 
