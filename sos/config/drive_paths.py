@@ -75,6 +75,15 @@ def store_of(path: str) -> str:
     return inner if os.path.isdir(inner) and not has_store(path) else path
 
 
+def given_path(path: str, among: Iterable[str]) -> str:
+    """Return the path by which the operator knows one data directory ``among`` a store's. Pure.
+
+    For a converted store, that is the volume: the operator mounts it, and commands accept it.
+    """
+    is_converted = all(os.path.basename(one) == STORE_NAME for one in (path, *among))
+    return os.path.dirname(path) if is_converted else path
+
+
 def create_inner_store(path: str) -> None:
     """Create the data directory on an empty drive of a converted store. Raises: OSError."""
     if os.path.basename(path) == STORE_NAME and not os.path.lexists(path):

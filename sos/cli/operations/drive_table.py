@@ -38,7 +38,7 @@ def disk_row(drive: DriveStatus) -> JsonObject:
     states: dict[str, str] = {DriveState.RETIRING: "draining", DriveState.RETIRED: "removed"}
     total_bytes, free_bytes = drive.total_bytes or 0, drive.free_bytes or 0
     return msgspec.structs.asdict(drive) | {
-        "path": f"{drive.path}/blobs",
+        "path": f"{drive.inner_store or drive.path}/blobs",
         "drive_path": drive.path,
         "state": states.get(drive.state, "failed" if drive.has_failed else "active"),
         "drive_state": drive.state,

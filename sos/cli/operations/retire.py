@@ -89,7 +89,9 @@ def _find(drives: list[DriveStatus], which: str) -> DriveStatus:
     if not drives:
         fail("this node reports no drives: see `sos disk drain` and `sos member remove`")
     path, named = os.path.abspath(os.path.expanduser(which)), [one for one in drives if one.name]
-    found = [one for one in named if which and (one.name == which or one.path == path)]
+    found = [
+        one for one in named if which and (one.name == which or path in (one.path, one.inner_store))
+    ]
     if len(found) != 1:
         listed = ", ".join(f"{one.path} ({one.name})" for one in named)
         fail(f"{which!r} names {'two drives' if found else 'no drive'}: give one of {listed}", 2)

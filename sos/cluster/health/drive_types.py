@@ -34,7 +34,8 @@ class DriveStatus(Struct, frozen=True, kw_only=True):
     """One drive. The supervisor knows the fields up to ``reason``, and a node adds the others."""
 
     name: str = ""  # Empty if the path has never been a drive of this store.
-    path: str
+    path: str  # As the operator gave it.
+    inner_store: str = ""  # The data directory, if ``path`` is a converted volume.
     device: str = ""  # Such as /dev/sdb1. A missing drive keeps the last one that was seen.
     state: str = DriveState.OK  # A later release may add states.
     reason: str = ""  # Continues a sentence about the path.

@@ -10,6 +10,7 @@ from collections.abc import Iterable, Mapping, Sequence
 
 from sos.base.status_warnings import StatusWarning, WarningCode, coded
 from sos.cluster.health.capacity_types import BlobDisk
+from sos.cluster.health.drive_types import DriveStatus
 from sos.cluster.health.status_types import MemberStatus
 
 
@@ -45,9 +46,13 @@ def describe_sharing(disks_by_path: Mapping[str, Iterable[str]]) -> list[str]:
     ]
 
 
-def shared_disk_warnings(members: Sequence[MemberStatus]) -> list[StatusWarning]:
+def shared_disk_warnings(
+    members: Sequence[MemberStatus], seen: Iterable[DriveStatus] = ()
+) -> list[StatusWarning]:
     drives = _drives(row for row in members if row.storage and not row.storage.allows_shared_disks)
     disks = {one.path.removesuffix("/blobs"): one.physical_disks for one in drives.values()}
+    given = {drive.inner_store: drive.path for drive in seen}
+    disks = {given.get(path, path): names for path, names in disks.items()}
     return coded(WarningCode.DRIVES_SHARE_DISK, describe_sharing(disks))
 
 

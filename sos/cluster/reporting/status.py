@@ -249,7 +249,7 @@ def all_warnings(member: LocalMember, process_warnings: list[StatusWarning]) -> 
     own = member.peers.storage(member.node)
     return [
         *process_warnings,
-        *shared_disk_warnings(_shown_rows(member) if own and own.is_drive else ()),
+        *shared_disk_warnings(_shown_rows(member) if own and own.is_drive else (), member.drives()),
         *_cluster_warnings(member),
         *coded(WarningCode.BLOBS_DAMAGED, _damaged_blob_warnings(member)),
         *coded(WarningCode.OTHER, others),

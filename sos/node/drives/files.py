@@ -27,7 +27,7 @@ from sos.cluster.bootstrap.identity_file import parse_identity
 from sos.cluster.health.drive_types import DriveState
 from sos.cluster.node_tls import key_file
 from sos.config import addresses_file
-from sos.config.drive_paths import CONVERSION_NAME, RECORD_NAME
+from sos.config.drive_paths import CONVERSION_NAME, RECORD_NAME, STORE_NAME, given_path
 from sos.config.https_files import HttpsFiles
 from sos.host.atomic_file import decode_document, encode_document, read_file, write_file
 from sos.host.disk import SystemDisk
@@ -123,7 +123,9 @@ def _inspect(path: str) -> Finding:
     if is_unfinished_restore(SystemDisk(), path):
         problem = "holds an unfinished restore: wait for `sos restore`, or run it again"
         return Finding(problem=problem, state=DriveState.FOREIGN)
-    content = next((entry.name for entry in sorted(Path(path).iterdir()) if _is_data(entry)), "")
+    # A converted store comes first, because it is newer than MinIO's files beside it.
+    entries = sorted(Path(path).iterdir(), key=lambda entry: (entry.name != STORE_NAME, entry))
+    content = next((entry.name for entry in entries if _is_data(entry)), "")
     volume = volume_of(path)
     is_read_only = volume.is_halted or space(path).is_read_only
     node, phase = _read_identity(path)
@@ -137,9 +139,15 @@ def _inspect(path: str) -> Finding:
         node=node,
         node_name=name_of(node),
         phase=phase,
-        is_confirmed=Path(path, CONFIRMATION_NAME).exists(),
+        is_confirmed=bool(_confirmations(path)),
         authority=read_file(SystemDisk(), HttpsFiles.of(path).ca_key) or b"",
     )
+
+
+def _confirmations(path: str) -> list[Path]:
+    """Return the confirmations in a data directory, and in the converted volume around it."""
+    files = {Path(directory, CONFIRMATION_NAME) for directory in (path, given_path(path, ()))}
+    return [file for file in files if file.exists()]
 
 
 def _is_data(entry: Path) -> bool:
@@ -184,7 +192,8 @@ def write_record(record: Record, path: str) -> None:
             entry.unlink()
     if read_record(path) != record:
         write_file(SystemDisk(), path, RECORD_NAME, encode_document(msgspec.to_builtins(record)))
-    Path(path, CONFIRMATION_NAME).unlink(missing_ok=True)
+    for file in _confirmations(path):
+        file.unlink(missing_ok=True)
 
 
 def update_record(layout: Layout, path: str) -> None:

@@ -13,7 +13,7 @@ from sos.base.values import value
 from sos.cluster.bootstrap.formation_rules import Phase
 from sos.cluster.health.drive_types import DriveState
 from sos.cluster.health.shared_disks import describe_sharing
-from sos.config.drive_paths import DRIVES_MAX, STORE_NAME
+from sos.config.drive_paths import DRIVES_MAX, STORE_NAME, given_path
 from sos.host.volumes import Volume
 
 CONFIRMATION_NAME: Final = "use-this-drive"
@@ -64,6 +64,10 @@ class Layout:
     def index_of(self, path: str) -> int | None:
         return next((i for i, drive in enumerate(self.drives) if drive.path == path), None)
 
+    def given(self, path: str) -> str:
+        """Return the name of a data directory in messages and in the status."""
+        return given_path(path, (drive.path for drive in self.drives))
+
     def with_drive(self, index: int, drive: Drive) -> Layout:
         """Add or move a drive. If another drive had its path, the two exchange places."""
         drives = list(self.drives)
@@ -109,7 +113,7 @@ def recorded_layout(findings: Mapping[str, Finding]) -> Layout | None:
     votes = {(one.store_id, findings[path].volume.pool or path) for path, one in layouts.items()}
     ((store_id, count),) = Counter(store_id for store_id, _ in votes).most_common(1)
     if count * 2 <= len(votes):
-        paths = ", ".join(layouts)
+        paths = ", ".join(given_path(path, findings) for path in layouts)
         raise ConfigProblems([f"{paths} are drives of different stores: check the mounts"])
     own = (layout for layout in layouts.values() if layout.store_id == store_id)
     return max(own, key=lambda layout: layout.revision)
@@ -127,10 +131,13 @@ def check_new_store(findings: Mapping[str, Finding]) -> None:
         return
     first = single_node(findings)
     rule = (
-        f"{first} grows only onto drives that are" if first else "a new store needs all its drives"
+        f"{given_path(first, findings)} grows only onto drives that are"
+        if first
+        else "a new store needs all its drives"
     )
     problems = [
-        f"{rule} mounted and empty, but {path} " + (found.problem or _describe_content(found))
+        f"{rule} mounted and empty, but {given_path(path, findings)} "
+        + (found.problem or _describe_content(found))
         for path, found in findings.items()
         if found.problem or (found.content and path != first)
     ]
@@ -178,7 +185,7 @@ def identify(layout: Layout, path: str, found: Finding, *, may_grow: bool) -> in
     if not (is_mounted or found.is_confirmed):
         raise UnusableDrive(
             "is empty and is not mounted as expected: mount the drive, or confirm this directory "
-            f"with `touch {shlex.quote(f'{path}/{CONFIRMATION_NAME}')}`",
+            f"with `touch {shlex.quote(f'{layout.given(path)}/{CONFIRMATION_NAME}')}`",
             DriveState.NOT_MOUNTED,
         )
     return index
@@ -196,7 +203,9 @@ def _is_mounted_like(drives: tuple[Drive, ...], path: str, mount: Mount) -> bool
 
 def redundancy_warnings(findings: Mapping[str, Finding]) -> list[str]:
     """Explain which losses these paths cannot survive."""
-    warnings = describe_sharing({path: found.volume.disks for path, found in findings.items()})
+    warnings = describe_sharing(
+        {given_path(path, findings): found.volume.disks for path, found in findings.items()}
+    )
     if len(findings) == 2:
         warnings.append(
             "two drives each hold all data, but one of two is no majority: if either fails, reads "

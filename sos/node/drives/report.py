@@ -73,12 +73,18 @@ class DriveReport:
             drives[drive.path] = replace(
                 self._current(drive.path, index), name=layout.name_of(index)
             )
+        for path, status in drives.items():
+            if (given := layout.given(path)) != path:
+                drives[path] = replace(status, path=given, inner_store=path)
         listed = sorted(drives.values(), key=lambda drive: (len(drive.path), drive.path))
         self._health.publish(listed)
         if not self._has_summary and any(self._health.healthy_at):
             self._has_summary = True
-            failed = [one.describe() for one in self._paths.values() if one.has_failed]
-            log.info("drives.serving", running=sorted(self._started_at), failed=failed)
+            failed = [
+                drives[path].describe() for path, one in self._paths.items() if one.has_failed
+            ]
+            running = sorted(map(layout.given, self._started_at))
+            log.info("drives.serving", running=running, failed=failed)
 
     def _current(self, path: str, index: int) -> DriveStatus:
         if path not in self._paths:

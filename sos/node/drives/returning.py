@@ -25,7 +25,7 @@ from sos.catalog.store.views import View
 from sos.cluster.bootstrap import quarantine
 from sos.cluster.bootstrap.identity import DataDirectory, Formed, lock_stopped, read_identity
 from sos.cluster.health.drive_types import DriveState
-from sos.config.drive_paths import DRIVES_MAX
+from sos.config.drive_paths import DRIVES_MAX, given_path
 from sos.host.disk import SystemDisk
 from sos.node.drives.layout import Layout, UnusableDrive
 
@@ -127,7 +127,9 @@ def place(
     if index in taken:
         other = layout.drives[index].path
         if not stored.node or nodes.get(other, StoredNode()).node in ("", stored.node):
-            raise UnusableDrive(f"is a copy or a second mount of {other}: check the mounts")
+            raise UnusableDrive(
+                f"is a copy or a second mount of {layout.given(other)}: check the mounts"
+            )
         if stored.node in roster.members:
             return Placement(index=index, displaces=other)
     else:
@@ -138,15 +140,20 @@ def place(
         )
         if stored.node not in roster.removed and not is_renamed:
             return Placement(index=index)
-    _check_renewal(path, stored, roster, is_serving=is_serving)
+    _check_renewal(layout.given(path), stored, roster, is_serving=is_serving)
     for vacant in (layout.index_of(path), index, len(layout.drives)):
         if vacant is not None and vacant not in taken and vacant < DRIVES_MAX:
             return Placement(index=vacant, is_renewed=True)
     raise UnusableDrive(f"exceeds {DRIVES_MAX} drives: mount it at the path of a missing drive")
 
 
+def _by_given_path(nodes: Mapping[str, StoredNode]) -> dict[str, StoredNode]:
+    return {given_path(path, nodes): one for path, one in nodes.items()}
+
+
 def check_not_copies(nodes: Mapping[str, StoredNode]) -> None:
     """Raise StartRefused if all drives are copies. Only an operator knows if they are current."""
+    nodes = _by_given_path(nodes)
     paths = [path for path, one in nodes.items() if one.node]
     if paths and all(nodes[path].is_copy for path in paths):
         raise StartRefused(
@@ -160,6 +167,7 @@ def check_not_divided(nodes: Mapping[str, StoredNode]) -> None:
 
     Either side may have served since then, and only an operator knows which one is the store.
     """
+    nodes = _by_given_path(nodes)
     epoch = newest_roster(nodes.values()).epoch
     readable = {path: one for path, one in nodes.items() if one.roster.members}
     left_out = {path: one for path, one in readable.items() if one.roster.epoch < epoch}

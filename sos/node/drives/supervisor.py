@@ -169,7 +169,8 @@ class _Supervisor:
         self._start_usable(findings)
         for index, drive in enumerate(self._layout.drives):
             if drive.path not in findings and not self._is_retired(drive.path):
-                log.warning("drive.omitted", drive=self._layout.name_of(index), path=drive.path)
+                given = self._layout.given(drive.path)
+                log.warning("drive.omitted", drive=self._layout.name_of(index), path=given)
         loop.run(partial(self._check, loop))
         self._stop()
         return self._start_failure()
@@ -244,8 +245,8 @@ class _Supervisor:
             self._ask_nodes([path])
         is_retired = code == EXIT_REMOVED and self._is_retired(path)
         if not is_retired:
-            name = self._layout.name_of(slot.index)
-            log.error("drive.stopped", drive=name, path=path, exit_code=slot.exit_code)
+            name, given = self._layout.name_of(slot.index), self._layout.given(path)
+            log.error("drive.stopped", drive=name, path=given, exit_code=slot.exit_code)
         was_stable = now - slot.started_at > _RESTART_S_MAX
         slot.delay_s = _INSPECT_S if was_stable else min(2 * slot.delay_s, _RESTART_S_MAX)
         slot.due_at = now if is_retired else now + slot.delay_s
@@ -307,10 +308,11 @@ class _Supervisor:
         self._report.publish(self._layout)
 
     def _log_unusable(self, path: str, error: UnusableDrive) -> None:
+        why = f"{self._layout.given(path)} {error}"
         if error.state is not DriveState.WAITING and self._is_retired(path):
-            log.info("drive.retired", why=f"{path} {error}")
+            log.info("drive.retired", why=why)
         else:
-            log.error("drive.unusable", why=f"{path} {error}")
+            log.error("drive.unusable", why=why)
 
     def _read_nodes(self, findings: Mapping[str, Finding]) -> dict[str, StoredNode]:
         """Read the nodes of all usable drives, if a drive with data is about to start."""
@@ -348,7 +350,7 @@ class _Supervisor:
         if placed.displaces:
             if process := self._slots[placed.displaces].process:
                 process.terminate()
-            why = f"takes its name back from {placed.displaces}: keep both mounted"
+            why = f"takes its name back from {layout.given(placed.displaces)}: keep both mounted"
             raise UnusableDrive(why, DriveState.WAITING)
         return placed
 
@@ -362,7 +364,7 @@ class _Supervisor:
         log.info(
             "drive.starting",
             drive=self._layout.name_of(index),
-            path=path,
+            path=self._layout.given(path),
             is_empty=not found.content,
         )
         is_first = not (self._has_served or self._running())

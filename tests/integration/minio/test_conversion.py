@@ -12,6 +12,8 @@ from datetime import UTC, datetime
 
 import pytest
 
+from sos.admin.client import request_json
+from sos.net.address import Address
 from tests.integration.minio.test_server import request
 from tests.support.cluster.nodes import REPOSITORY, free_ports
 from tests.support.cluster.objects import until
@@ -381,6 +383,42 @@ def test_a_drive_of_a_converted_store_can_be_replaced(tmp_path):
         assert_serves(s3, written)
     assert sos("verify", drives).returncode == 0
     assert "needs no recovery" in sos("recover", drives).stderr
+
+
+def test_a_converted_store_grows_and_names_its_drives_as_they_were_given(tmp_path):
+    (first,) = stopped_volume(tmp_path, fill_small).drives
+    server = Server(tmp_path, drives := [first, tmp_path / "second", tmp_path / "third"])
+    admin = ("--data", first, f"--admin=127.0.0.1:{server.admin_port}")
+    server.drives = [first]
+    with server.serving():
+        write_dog(server.store)
+    for drive in drives[1:]:
+        drive.mkdir()
+    names = ("s3", "admin", "listen")
+    ports = [f"--{name}=127.0.0.1:{server.port + i}" for i, name in enumerate(names)]
+    refusal = sos("serve", *drives, *ports).stderr
+    assert f"{first} holds a converted store: use `sos minio server`" in refusal
+
+    def has_grown():
+        status = request_json(Address(host="127.0.0.1", port=server.admin_port), "GET", "/status")
+        return sum(row["voter"] and row["in_sync"] for row in status["members"]) == len(drives)
+
+    server.drives = drives
+    with server.serving(MINIO_PROMETHEUS_AUTH_TYPE="public"):
+        until(has_grown, "every drive votes and has all data", 90)
+    drives[1].rename(tmp_path / "unmounted")
+    with server.serving() as s3:
+        assert keys(s3) == ["cat", "cat", "dog"]
+        for command in ("status", "doctor"):
+            shown = " ".join(sos(command, *admin, COLUMNS="500").stdout.split())
+            assert f"mount the drive at {drives[1]} again" in shown
+            assert "/.sos" not in shown
+        rows = json.loads(sos("disk", "list", "--json", *admin).stdout)
+        paths = {row["drive_path"]: row["path"] for row in rows}
+        assert paths == {str(drive): f"{drive}/.sos/blobs" for drive in drives}
+        for path in (first, first / ".sos"):
+            assert "names no drive" not in sos("disk", "retire", "--cancel", path, *admin).stderr
+    assert f"{drives[1]} does not exist" in server.log
 
 
 def test_a_store_of_0_6_0_opens_as_before_even_beside_files_of_minio(tmp_path):

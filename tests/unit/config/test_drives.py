@@ -17,6 +17,7 @@ from sos.config.loader import load
 from sos.host.volumes import Volume
 from sos.node.core import drive_defaults
 from sos.node.drives import layout as rules
+from sos.node.drives.files import Inspector, write_record
 from sos.node.drives.health import DriveHealth, GatewayHealth
 from sos.node.drives.layout import Drive, Finding, Layout, Mount, Record, UnusableDrive
 from sos.node.drives.settings import absolute_paths, check_settings, drive_config
@@ -72,6 +73,28 @@ def test_usable_path_is_identified(path, found, index):
 def test_unusable_path_is_left_alone(path, found, why):
     with pytest.raises(UnusableDrive, match=why):
         rules.identify(LAYOUT, path, found, may_grow=True)
+
+
+@pytest.mark.parametrize("name", ["use-this-drive", ".sos/use-this-drive"])
+def test_drive_of_a_converted_store_is_confirmed_once(tmp_path, name):
+    (tmp_path / ".sos").mkdir()
+    path = str(tmp_path / ".sos")
+    layout = replace(LAYOUT, drives=(replace(DRIVES[0], path=path),))
+
+    def identify():
+        return rules.identify(layout, path, Inspector().inspect([path])[path], may_grow=True)
+
+    with pytest.raises(UnusableDrive, match=f"touch {tmp_path}/use-this-drive"):
+        identify()
+    (tmp_path / name).touch()
+    write_record(Record(index=identify(), layout=layout), path)
+    assert not (tmp_path / name).exists()
+
+
+def test_one_directory_that_is_called_like_a_converted_store_keeps_its_name():
+    layout = LAYOUT.with_drive(0, replace(DRIVES[0], path="/home/.sos"))
+    with pytest.raises(UnusableDrive, match=r"touch /home/\.sos/use-this-drive"):
+        rules.identify(layout, "/home/.sos", UNMOUNTED, may_grow=True)
 
 
 def test_replacement_can_take_the_path_of_a_drive_that_moved():
