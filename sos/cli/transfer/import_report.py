@@ -10,7 +10,7 @@ from typing import TypeVar
 import click
 
 from sos.base.log_text import printable
-from sos.base.units import format_bytes
+from sos.base.units import format_bytes, format_count
 from sos.tools.importer.bucket import Options
 from sos.tools.importer.report import ComparisonCounts, Counts, Problem, Report
 
@@ -32,8 +32,8 @@ def _notes(report: Report, options: Options) -> list[str]:
             notes.append("--version-map FILE writes the old and new ids, also in a later run.")
     if totals.deletions_not_applied:
         notes.append(
-            f"SOS keeps {totals.deletions_not_applied:,} versions that the source has deleted."
-            " --delete deletes them."
+            f"SOS keeps {format_count(totals.deletions_not_applied, 'version')} that the source"
+            " has deleted. --delete applies such deletions."
         )
     if totals.unchanged and not options.recheck:
         notes.append(
@@ -42,13 +42,13 @@ def _notes(report: Report, options: Options) -> list[str]:
         )
     if totals.verified_by_size_only:
         notes.append(
-            f"Only the size of {totals.verified_by_size_only:,} versions was verified, because they"
-            " have no checksum and their ETags cannot be computed."
+            f"Only the size of {format_count(totals.verified_by_size_only, 'version')} was"
+            " verified, because there is no checksum and no ETag that can be computed."
         )
     if totals.verified_by_second_read:
         notes.append(
-            f"{totals.verified_by_second_read:,} versions were verified by a second read, because"
-            " the source's ETags, checksums or part sizes contradict each other."
+            f"A second read verified {format_count(totals.verified_by_second_read, 'version')},"
+            " because the source's ETags, checksums or part sizes contradict each other."
         )
     if report.comparisons and not options.deep:
         notes.append(
@@ -131,7 +131,7 @@ def _conclusion(report: Report, options: Options) -> str:
 
 def _describe_comparison(counts: ComparisonCounts) -> str:
     text = (
-        f"compared {counts.source_versions:,} versions at the source with"
+        f"compared {format_count(counts.source_versions, 'version')} at the source with"
         f" {counts.target_versions:,} in SOS: {counts.equal:,} equal, {counts.missing:,} missing,"
         f" {counts.different:,} different"
     )
@@ -159,7 +159,7 @@ def _describe_problem(problem: Problem) -> str:
 
 def _describe_counts(counts: Counts, is_dry_run: bool) -> str:
     verb = "would copy" if is_dry_run else "copied"
-    text = f"{verb} {counts.copied:,} versions ({format_bytes(counts.copied_bytes)})"
+    text = f"{verb} {format_count(counts.copied, 'version')} ({format_bytes(counts.copied_bytes)})"
     more = {
         "of them delete markers": counts.delete_markers,
         "unchanged": counts.unchanged,

@@ -14,6 +14,7 @@ from click.core import ParameterSource
 from sos.base.bucket_names import check_bucket_name
 from sos.base.errors import ConfigProblems
 from sos.base.limits import KEY_BYTES_MAX
+from sos.base.units import format_count
 from sos.cli.credentials import from_environment, root_secret
 from sos.cli.minio.variables import Variables, master_keys, root_login
 from sos.cli.operations.scrub import scrub_reachable
@@ -299,7 +300,8 @@ def _restore_and_scrub(
     """Restore the known losses first, because the scrub that finds corrupt files can take hours."""
     known = run(None)
     assert isinstance(known, RestoredBlobs)
-    click.echo(f"{known.restored_count:,} blobs are back. Looking for corrupt files.", err=True)
+    restored = format_count(known.restored_count, "blob")
+    click.echo(f"Restored {restored} so far. Looking for corrupt files.", err=True)
     report.unscrubbed = scrub()
     corrupt = run(report.add)
     assert isinstance(corrupt, RestoredBlobs)

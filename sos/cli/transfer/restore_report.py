@@ -13,7 +13,7 @@ from sos.base.features import LEVEL_SNAPSHOTS
 from sos.base.key_wrapping import MASTER_KEY_SETTING
 from sos.base.snapshot_names import history_note
 from sos.base.times import format_time
-from sos.base.units import format_bytes
+from sos.base.units import format_bytes, format_count
 from sos.catalog.schema.differences import ProtectionDifference
 from sos.catalog.schema.replicas.placement import FULL_REPLICATION
 from sos.host.shell import join_words, with_variables
@@ -106,8 +106,9 @@ def _describe_backup(manifest: Manifest) -> str:
 def _describe_node(manifest: Manifest, node: RestoredNode, minio_user: str | None) -> Iterator[str]:
     part = "the metadata of " if node.missing_count else ""
     yield (
-        f"Restored {part}{_describe_backup(manifest)}: {manifest.bucket_count:,} buckets, "
-        f"{manifest.object_count:,} objects, {format_bytes(manifest.size_bytes)}."
+        f"Restored {part}{_describe_backup(manifest)}: "
+        f"{format_count(manifest.bucket_count, 'bucket')}, "
+        f"{format_count(manifest.object_count, 'object')}, {format_bytes(manifest.size_bytes)}."
     )
     if node.drives:
         scheme = "two replicas" if node.erasure == "off" else f"erasure {node.erasure}"
@@ -118,10 +119,13 @@ def _describe_node(manifest: Manifest, node: RestoredNode, minio_user: str | Non
         flags = [word for path in node.blob_dirs for word in ("--blob-dir", path)]
         flags += ["--listen", node.listen] if node.listen else []
         yield f"\n  sos serve {join_words([*(node.drives or [node.data]), *flags])}\n"
-    else:
-        yield from _describe_minio_start(node, minio_user)
+        # A backup does not record the command that served the original.
+        yield "If the original ran in MinIO mode, set its MINIO_* variables and instead run:"
+    yield from _describe_minio_start(node, minio_user)
     if node.drives:
-        ports = "--s3 and --admin" if minio_user is None else "--address and --console-address"
+        ports = "--address and --console-address"
+        if minio_user is None:
+            ports = f"--s3 and --admin, or in MinIO mode {ports}"
         yield f"While the original runs on this machine, also give other ports with {ports}."
     if manifest.master_key_ids:
         needed = " and ".join(manifest.master_key_ids)
@@ -146,9 +150,9 @@ def _describe_node(manifest: Manifest, node: RestoredNode, minio_user: str | Non
         yield from _describe_replicas(node)
     if node.missing_count:
         yield (
-            f"{node.missing_count:,} blobs ({format_bytes(node.missing_bytes)}) are not restored "
-            "yet, so their objects cannot be read. Keep the backup. Once the nodes have joined "
-            "and `replicas` is set, run `sos restore SRC --missing`."
+            f"The node still lacks {format_count(node.missing_count, 'blob')} "
+            f"({format_bytes(node.missing_bytes)}), whose objects cannot be read. Keep the backup. "
+            "Once the nodes have joined and `replicas` is set, run `sos restore SRC --missing`."
         )
     if node.lost_count:
         yield "The objects listed above still exist, but cannot be read: delete or replace them."
@@ -157,12 +161,12 @@ def _describe_node(manifest: Manifest, node: RestoredNode, minio_user: str | Non
     yield from (f"warning: {warning}" for warning in node.warnings)
 
 
-def _describe_minio_start(node: RestoredNode, user: str) -> Iterator[str]:
+def _describe_minio_start(node: RestoredNode, user: str | None) -> Iterator[str]:
     settings = {"SOS_BLOB_DIR": ",".join(node.blob_dirs), "SOS_LISTEN": node.listen}
     variables = {name: value for name, value in settings.items() if value}
     command = f"sos minio server {join_words(node.drives or [node.data])}"
     yield f"\n  {with_variables(variables, command)}\n"
-    if user != node.root_access_key:
+    if user not in (None, node.root_access_key):
         yield f"MINIO_ROOT_USER will replace the backup's root user, {node.root_access_key}."
     yield "For a rehearsal, unset MINIO_NOTIFY_WEBHOOK_*, or the original's receivers get events."
 
@@ -189,25 +193,32 @@ def _describe_replicas(node: RestoredNode) -> Iterator[str]:
 
 
 def _describe_blobs(blobs: RestoredBlobs) -> Iterator[str]:
-    yield f"Restored {blobs.restored_count:,} blobs ({format_bytes(blobs.restored_bytes)})."
+    restored = format_count(blobs.restored_count, "blob")
+    yield f"Restored {restored} ({format_bytes(blobs.restored_bytes)})."
+    checked = format_count(blobs.checked_count, "blob")
     if blobs.missing_count:
-        yield f"{blobs.missing_count:,} of the cluster's {blobs.checked_count:,} blobs are missing."
+        yield f"The cluster lacks {blobs.missing_count:,} of its {checked}."
     else:
-        yield f"Each of the cluster's {blobs.checked_count:,} blobs is on a reachable member."
+        yield f"Reachable members have the cluster's {checked}."
 
 
 def _describe_bucket(manifest: Manifest, bucket: RestoredBucket) -> Iterator[str]:
     snapshot = "" if bucket.snapshot is None else f"the snapshot {bucket.snapshot} of "
     yield (
-        f"Restored {bucket.restored_count:,} versions ({format_bytes(bucket.restored_bytes)}) of "
+        f"Restored {format_count(bucket.restored_count, 'version')} "
+        f"({format_bytes(bucket.restored_bytes)}) of "
         f"{snapshot}{bucket.bucket} into {bucket.into}, from {_describe_backup(manifest)}."
     )
     if bucket.present_count:
-        yield f"{bucket.present_count:,} versions were already there."
+        yield f"The bucket already had {format_count(bucket.present_count, 'version')}."
     if bucket.repaired_count:
-        yield f"{bucket.repaired_count:,} of their blobs were missing, and have been restored."
+        yield f"Restored {format_count(bucket.repaired_count, 'missing blob')} of stored versions."
     if bucket.present_count:
-        yield "Their files were not read. `sos restore SRC --missing` also replaces corrupt ones."
+        yield "Stored files were not read. `sos restore SRC --missing` also replaces corrupt ones."
     yield from bucket.notes
     yield "Restored versions have new version ids."
-    yield f"Lifecycle rules are paused. Check them, then run `sos lifecycle resume {bucket.into}`."
+    resume = f"sos lifecycle resume {bucket.into}"
+    if bucket.has_lifecycle_rules:
+        yield f"Lifecycle rules are paused. Check them, then run `{resume}`."
+    else:  # The pause also holds for later rules, which count from the versions' original times.
+        yield f"The bucket has no lifecycle rules. If you add some, run `{resume}`."

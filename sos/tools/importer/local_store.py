@@ -90,12 +90,14 @@ def _left_behind(drive: Path) -> Iterator[str]:
     with suppress(OSError):
         if any(drive.glob(f"{SYSTEM_BUCKET}/multipart/*/*/*")):
             yield "MinIO has unfinished multipart uploads, which are not copied: upload them again."
+
+
+def _is_converted(drive: Path) -> bool:
+    """Whether clients may have written to a store in the drive. Only its owner can look inside."""
     store = drive / STORE_NAME
-    if has_store(str(store)) and not os.path.exists(store / UNFINISHED_CONVERSION):
-        yield (
-            "What SOS has written to this volume since its conversion is not copied: to include it,"
-            " serve the volume and import from its URL."
-        )
+    is_closed = os.path.isdir(store) and not os.access(store, os.X_OK)
+    is_unfinished = os.path.exists(store / UNFINISHED_CONVERSION)
+    return is_closed or (has_store(str(store)) and not is_unfinished)
 
 
 class LocalStore:
@@ -153,6 +155,13 @@ class LocalStore:
     def conclude(self, report: Report, *, are_named: bool) -> None:
         report.notes += server_settings(self._files)
         report.notes += dict.fromkeys(note for path in self._paths for note in _left_behind(path))
+        if converted := next(filter(_is_converted, self._paths), None):
+            message = (
+                f"{converted} holds a converted store, and this run read only MinIO's files, "
+                "without the changes since the conversion: serve the volume with "
+                "`sos minio server`, and give --from its URL"
+            )
+            report.add(Problem(Kind.LISTING, "", None, None, message))
         if isinstance(self._tree, FolderTree):
             report.notes.append("A plain file has no ETag, and is compared by its size and time.")
             for name in () if are_named else self._tree.strays():

@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 from typing import Final, NamedTuple
 
+from sos.base.units import format_count
 from sos.catalog.schema.differences import Consequence, ProtectionDifference
 
 _EXAMPLES_MAX: Final = 3
@@ -101,9 +102,8 @@ class Sample:
             self._keys.append(key)
 
     def describe(self, noun: str) -> str:
-        plural = "" if self.count == 1 else "s"
         more = ", ..." if self.count > len(self._keys) else ""
-        return f"{self.count:,} {noun}{plural} ({', '.join(map(repr, self._keys))}{more})"
+        return f"{format_count(self.count, noun)} ({', '.join(map(repr, self._keys))}{more})"
 
 
 class Report:

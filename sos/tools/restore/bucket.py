@@ -15,13 +15,14 @@ from pathlib import Path
 
 from sos.base.errors import StartRefused
 from sos.base.features import check_level
+from sos.base.units import format_count
 from sos.base.values import value
 from sos.catalog.schema import keys, lives, records
 from sos.catalog.schema.all_tables import ALL_TABLES
 from sos.catalog.schema.bucket_aspects import Owner
 from sos.catalog.schema.differences import ProtectionDifference
 from sos.catalog.schema.history_tables import IMAGE_KEYS, IMAGES, MIRROR_LEASES, SNAPSHOT_ORDER
-from sos.catalog.schema.model import BlobId, BucketRecord, ObjectRecord
+from sos.catalog.schema.model import BlobId, BucketRecord, BucketSetting, ObjectRecord
 from sos.catalog.store.row_reader import RowReader
 from sos.net.address import Address
 from sos.tools.backup.body_index import BodyIndex
@@ -74,6 +75,7 @@ class RestoredBucket:
     restored_bytes: int
     present_count: int  # The versions that the bucket already had.
     repaired_count: int  # The blobs of those versions that were missing, and are back.
+    has_lifecycle_rules: bool
     notes: tuple[str, ...]
     protection_differences: tuple[ProtectionDifference, ...]
 
@@ -149,6 +151,7 @@ async def restore_bucket(
         restored_bytes=copier.restored_bytes,
         present_count=copier.present_count,
         repaired_count=repaired_count,
+        has_lifecycle_rules=BucketSetting.LIFECYCLE in copy.documents,
         notes=tuple(setup.notes),
         protection_differences=tuple(found),
     )
@@ -192,8 +195,8 @@ async def _repair_present(
             raise
         if count := (await read_status(bulk)).unreachable_blobs:
             reason = (
-                f"the cluster lacks {count:,} blobs, and the node's release cannot restore them or "
-                "name their objects: ask an upgraded node"
+                f"the cluster lacks {format_count(count, 'blob')}, and the node's release cannot "
+                "restore blobs or name their objects: ask an upgraded node"
             )
             on_omission(Omission(bucket=request.into, reason=reason))
         return 0

@@ -10,13 +10,16 @@ accepts no S3 client, ignores that file.
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Iterator
 from contextlib import closing
 from dataclasses import replace
 from functools import partial
 
 from sos.admin.client import request_json
 from sos.base.errors import SosError, StartRefused
+from sos.base.limits import MIB
 from sos.base.status_warnings import WarningCode
+from sos.base.units import format_count
 from sos.catalog.schema.replicas.placement import FULL_REPLICATION
 from sos.cluster.health.drive_plan import REPLICAS, voter_count
 from sos.cluster.health.status_types import ClusterStatus
@@ -151,8 +154,9 @@ async def _send_blobs(
             result = await repair.run(checks_room=False)
             if repair.unkept_count:
                 raise SosError(
-                    f"the restore is unfinished, because the drives lost {repair.unkept_count:,} "
-                    "blobs: check `dmesg`, and run the same command again"
+                    "the restore is unfinished, because the drives lost "
+                    f"{format_count(repair.unkept_count, 'blob')}: "
+                    "check `dmesg`, and run the same command again"
                 )
             async for omission in repair.unreadable_objects():
                 on_omission(replace(omission, reason=DAMAGED, is_damaged=True))
@@ -163,12 +167,21 @@ def remaining_growth(drive_count: int, status: ClusterStatus) -> str:
     """Describe what keeps the drives from being a whole store, or return ""."""
     joined = [row for row in status.members if row.is_listed and row.reachable and row.storage]
     if len(joined) < drive_count or sum(row.voter for row in joined) < voter_count(drive_count):
-        copies = [row.catalog_copy.describe() for row in status.members if row.catalog_copy]
+        copies = _describe_downloads(status)
         return "; ".join([f"joining the drives: {len(joined)} of {drive_count}", *copies])
     has_scheme = status.replication is not None and status.replication.scheme is not None
     if not status.ready or (drive_count >= REPLICAS and not has_scheme):
         return "setting up redundancy"
     return ""
+
+
+def _describe_downloads(status: ClusterStatus) -> Iterator[str]:
+    """Sum up the catalog downloads. The restore counts a text that stays the same as a stall."""
+    downloads = [row.catalog_copy for row in status.members if row.catalog_copy]
+    if (left_bytes := sum(one.bytes_total - one.bytes_done for one in downloads)) > 0:
+        yield f"copying the catalog: {left_bytes / MIB:,.1f} MiB left"
+    for error in sorted({one.last_error for one in downloads if one.last_error}):
+        yield f"an attempt has failed: {error}"
 
 
 def remaining_repair(plan: Plan, lost_count: int, status: ClusterStatus) -> str:
@@ -181,7 +194,7 @@ def remaining_repair(plan: Plan, lost_count: int, status: ClusterStatus) -> str:
     if lacking is None:
         return "counting the replicas"
     if lacking > lost_count:
-        return f"adding replicas: {lacking - lost_count:,} blobs left"
+        return f"adding replicas: {format_count(lacking - lost_count, 'blob')} left"
     if plan.is_tight and (whole := blobs.blobs_to_encode or 0) > lost_count:
-        return f"encoding: {whole - lost_count:,} blobs left"
+        return f"encoding: {format_count(whole - lost_count, 'blob')} left"
     return ""

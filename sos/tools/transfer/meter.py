@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import re
 import time
 from collections import deque
 from typing import Final
 
 from sos.base.durations import approximate_duration
-from sos.base.units import format_bytes
+from sos.base.units import format_bytes, format_count
 
 _RATE_WINDOW_S: Final = 20.0
 
@@ -25,7 +26,7 @@ class Meter:
         self._samples = deque([(time.monotonic(), 0, 0)])
         self.done_bytes = self.done_count = 0
         self.total_bytes, self.total_count = total_bytes, total_count
-        self._phase, self._unit = phase, unit
+        self._phase, self._noun = phase, re.sub("ies$", "y", unit).removesuffix("s")
 
     def add_total(self, size_bytes: int = 0, count: int = 0) -> None:
         """Add work that was discovered after the phase began."""
@@ -49,8 +50,8 @@ class Meter:
         count_s = (self.done_count - count_before) / window_s
         parts = []
         if self.done_count or self.total_count:
-            total = f" of {self.total_count:,}" if self.total_count else ""
-            parts.append(f"{self.done_count:,}{total} {self._unit}")
+            done = f"{self.done_count:,} of " if self.total_count else ""
+            parts.append(done + format_count(self.total_count or self.done_count, self._noun))
         if self.done_bytes or self.total_bytes:
             total = f" of {format_bytes(self.total_bytes)}" if self.total_bytes else ""
             parts += [f"{format_bytes(self.done_bytes)}{total}", f"{format_bytes(bytes_s)}/s"]

@@ -186,6 +186,14 @@ def test_a_range_of_drives_is_not_restored_as_one_directory(sites, tmp_path, dri
     assert not list(tmp_path.iterdir())
 
 
+def test_a_restore_without_minios_variables_names_both_commands(sites, tmp_path):
+    advice = sites.run(f"restore {sites.root}/backup --data {tmp_path}/new").out
+    for command in ("sos serve", "sos minio server"):
+        assert f"  {command} {tmp_path}/new\n" in advice
+    assert "MINIO_NOTIFY_WEBHOOK_" in advice
+    assert " 1 bucket, " in advice
+
+
 def test_a_restore_reads_minios_variables(sites, tmp_path):
     line, data = f"restore {sites.root}/backup --data {tmp_path}/new", tmp_path / "new"
     assert "needs master key" in sites.run(line, 2, **minio_variables(MASTER_KEY[::-1])).err

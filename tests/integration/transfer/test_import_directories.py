@@ -302,12 +302,28 @@ def test_the_report_says_what_clients_will_miss(node, s3, tmp_path):
     (drive,) = make_volume(tmp_path, fill=fill).drives
     for part in drive.glob("missed/*/*/part.1"):
         flip_byte(part)
-    (drive / ".sos").mkdir()
-    (drive / ".sos/identity").touch()
 
     report = import_from(node, drive, "missed", "--skip-unreadable")
 
     assert bodies(s3, "missed") == {"replaced": b"older"}
     stale = [one["key"] for one in report["problems"] if "an older version" in one["message"]]
-    notes = [text in str(report["notes"]) for text in ("multipart uploads", "since its conversion")]
-    assert (stale, notes) == (["replaced"], [True, True])
+    assert stale == ["replaced"]
+    assert "multipart uploads" in str(report["notes"])
+
+
+def test_a_converted_volume_is_never_reported_as_complete(node, s3, tmp_path):
+    def fill(store):
+        store.client().create_bucket(Bucket="converted")
+        store.client().put_object(Bucket="converted", Key="early", Body=b"early")
+
+    (drive,) = make_volume(tmp_path, fill=fill).drives
+    (drive / ".sos").mkdir()
+    (drive / ".sos/identity").touch()
+
+    for flags in ((), ("--verify", "--deep")):
+        done = run_import(node, str(drive), {}, *flags)
+        assert done.returncode == 1
+        assert f"[listing] {drive} holds a converted store" in done.stdout
+        assert "compared 1 version at the source with 1 in SOS: 1 equal" in done.stdout
+        assert "1 versions" not in done.stdout + done.stderr
+    assert bodies(s3, "converted") == {"early": b"early"}

@@ -98,6 +98,13 @@ def test_prefix_keeps_the_owner_and_a_rerun_keeps_what_clients_wrote(site):
         assert team.get_object(Bucket="part", Key=key)["Body"].read() == body
 
 
+def test_report_of_one_version_in_a_bucket_without_rules(site):
+    text = sos(*command(site, "plain", "single", "--prefix", "1/299")).stdout
+    assert "Restored 1 version (" in text
+    assert "Lifecycle rules are paused" not in text
+    assert "If you add some, run `sos lifecycle resume single`" in text
+
+
 def test_deleted_objects_return_to_the_original_bucket(site):
     site.team.delete_object(Bucket="plain", Key="0/4")
     result = sos_json(*command(site, "plain", "plain"))
@@ -144,6 +151,7 @@ def test_key_whose_newest_version_is_damaged_is_reported_as_gone_back(site, tmp_
     run_json(site.node, "bucket", "quota", "older", "--objects", "100")
     text = sos(*words).stdout
     assert text.count("the key has gone back") == 1
+    assert "Lifecycle rules are paused" in text
     assert "--missing" in text, "the versions that were already there are not read"
 
 

@@ -16,7 +16,7 @@ from typing import Final
 from sos.admin.client import request_json
 from sos.base import failpoints
 from sos.base.errors import SosError, StartRefused
-from sos.base.units import format_bytes
+from sos.base.units import format_bytes, format_count
 from sos.cli.minio.conversion import state
 from sos.cli.minio.conversion.private_store import PrivateStore
 from sos.cli.minio.conversion.probes import say
@@ -66,7 +66,7 @@ class Conversion:
         check_space(self._stores, survey, config)
         say(
             f"{'continuing to convert' if self._record.revision else 'converting'} MinIO's volume: "
-            f"{survey.version_count:,} versions, {format_bytes(survey.size_bytes)}"
+            f"{format_count(survey.version_count, 'version')}, {format_bytes(survey.size_bytes)}"
         )
         for volume in self._volumes:
             state.mark_unfinished(volume)
