@@ -10,6 +10,7 @@ from sos.base.durations import approximate_duration
 from sos.base.log_text import printable
 from sos.base.times import format_time
 from sos.base.units import format_bytes
+from sos.catalog.schema.mirror_leases import RENEWAL_S_MAX
 from sos.catalog.schema.mirrors import ALL_BUCKETS
 
 LAG_S_MAX: Final = 300  # The threshold of the alert SosMirrorBehind.
@@ -18,7 +19,7 @@ OTHER_ACCOUNTS_NOTE: Final = (
     "--all covers one account of the source; other accounts need their own key"
 )
 FAILING_STATES: Final = ("behind", "retrying", "silent", "stopped")
-_STATES: Final = ("following", "copying", "paused", *FAILING_STATES)
+_STATES: Final = ("following", "copying", "paused", "overdue", *FAILING_STATES)
 _URGENCY: Final = {state: rank for rank, state in enumerate(_STATES)}
 
 
@@ -69,7 +70,8 @@ class RemoteMirror(Struct, frozen=True, kw_only=True):
         return _URGENCY.get(self.state, 0), self.lag_s or 0
 
     def describe(self) -> str:
-        facts = [self.state]
+        # Between two renewals of the lease, the source does not know whether the mirror still runs.
+        facts = [] if self.state == "following" else [self.state]
         if self.state == "silent":
             facts = [f"silent for {approximate_duration(self.contact_s)}"]
         if self.lag_s is None:
@@ -78,8 +80,9 @@ class RemoteMirror(Struct, frozen=True, kw_only=True):
             behind = f"at most {approximate_duration(self.lag_s)} behind"
             lag = behind if self.lag_s else "up to date"
             facts.append(lag if self.is_confirmed else f"{lag} if its first copy has ended")
-        if self.state != "silent":  # The source does not record every request of an idle mirror.
-            facts.append(f"pulled within the last {approximate_duration(self.contact_s + 1)}")
+        if self.state != "silent":
+            age, period = map(approximate_duration, (self.contact_s, RENEWAL_S_MAX))
+            facts.append(f"last recorded contact {age} ago (recorded every {period})")
         subject = f"{self.bucket} with the key {self.access_key}" if self.bucket else "1 bucket"
         if self.bucket_count > 1:
             subject = f"{self.bucket_count:,} buckets, at worst"

@@ -19,7 +19,9 @@ from sos.catalog.schema.signers import shown_key
 from sos.catalog.store.views import View
 from sos.cluster.health.mirror_types import RemoteMirror
 from sos.service.lookups import CALLER_PREFIX, managed_key_id
+from sos.service.mirror.messages import WAIT_S_MAX
 
+_OVERDUE_S: Final = RENEWAL_S_MAX + WAIT_S_MAX + 10  # A renewal can wait for one long poll.
 _LATE_S: Final = 3 * RENEWAL_S_MAX
 _FORGOTTEN_MS: Final = 7 * 86_400_000  # A mirror that ends during an outage cannot say so.
 _HOLDERS_MAX: Final = 4096
@@ -65,13 +67,15 @@ def _describe(
     is_current = has_newest and not any(spans_after(view, bucket.bucket_id, lease.snapshots[0]))
     lag_s = 0 if is_current else max(0, now_ms - reached_ms) // 1000 + 1
     contact_s = max(0, now_ms - lease.renewed_ms) // 1000
+    is_stuck = now_ms - lease.advanced_ms > _LATE_S * 1000
     if contact_s > _LATE_S:
         state = "silent"
-    elif not reached_ms:
-        state = "copying"
+    elif reached_ms and is_stuck and lag_s > _LATE_S:
+        state = "behind"
+    elif contact_s > _OVERDUE_S:  # No failure yet, because one large object can take this long.
+        state = "overdue"
     else:
-        is_stuck = now_ms - lease.advanced_ms > _LATE_S * 1000
-        state = "behind" if is_stuck and lag_s > _LATE_S else "following"
+        state = "following" if reached_ms else "copying"
     return RemoteMirror(
         cluster=cluster,
         state=state,

@@ -133,11 +133,11 @@ def test_source_shows_who_mirrors_it_and_how_far_behind(tmp_path):
 
         succeed(sites, "set", "photos", "--bandwidth", "0")
         sites.source.wait(lambda: remote()[0]["lag_s"] == 0, "the copy is confirmed", deadline_s=90)
-        line = f"{cluster_id} mirrors photos with the key {ROOT_ACCESS_KEY}: following, up to date"
-        line += ", pulled within the last "
+        line = f"{cluster_id} mirrors photos with the key {ROOT_ACCESS_KEY}: up to date"
+        line += ", last recorded contact "
         assert line in run(source, "mirror", "list").stdout
         assert line in run(source, "bucket", "info", "photos").stdout
-        assert f"{cluster_id} mirrors 1 bucket: following" in run(source, "status").stdout
+        assert f"{cluster_id} mirrors 1 bucket: up to date" in run(source, "status").stdout
         assert not any(name in source.admin("/status")[1] for name in ("photos", ROOT_ACCESS_KEY))
         assert run_json(source, "mirror", "list") == []
 

@@ -14,8 +14,9 @@ const BADGES = {
   other: ["Differs", "info"],
   skipped: ["Skipped", "warning"],
   excluded: ["Excluded", "info"],
-  following: ["Following", "ok"],
+  following: ["Mirrored", "info"],
   copying: ["First copy", "accent"],
+  overdue: ["Overdue", "warning"],
   behind: ["Behind", "warning"],
   silent: ["Silent", "danger"],
 };
@@ -67,8 +68,7 @@ function remote(mirrors) {
 /** Describes one item of `mirrored_by`. The source does not record every request of a mirror. */
 export function remoteLine(mirror) {
   const { state, bucket, cluster, access_key: accessKey } = mirror;
-  const age = duration(mirror.contact_s + 1);
-  const contact = state === "silent" ? `last pulled about ${age} ago` : `pulled within the last ${age}`;
+  const contact = `last recorded contact ${duration(mirror.contact_s + 1)} ago`;
   return line(state, bucket, `${progress(mirror)}, ${contact}; cluster ${cluster}, key ${accessKey}`);
 }
 

@@ -51,6 +51,15 @@ def test_lag_starts_when_the_copy_was_last_known_to_be_current(catalog):
     assert shown(catalog, 7002) == [("following", 0)]
 
 
+def test_stopped_mirror_does_not_look_alive(catalog):
+    copy(catalog)
+    assert remote(catalog, 302)[0].describe().partition(": ")[2] == (
+        "up to date, last recorded contact 5 min ago (recorded every 5 min)"
+    )
+    assert shown(catalog, 325) == [("following", 0)]  # A long poll can delay the renewal.
+    assert ": overdue, up to date, last recorded contact" in remote(catalog, 340)[0].describe()
+
+
 def test_silent_mirror_is_reported_for_a_week(catalog):
     copy(catalog)
     assert not any(check_remote_mirrors(remote(catalog, 900)))
@@ -70,6 +79,4 @@ def test_new_key_continues_the_mirror_and_can_end_it(catalog):
 
 def test_source_below_level_15_does_not_claim_a_complete_copy(catalog):
     take(catalog, now_ms=1000)
-    assert (
-        "up to date if its first copy has ended, pulled within" in remote(catalog, 2)[0].describe()
-    )
+    assert "up to date if its first copy has ended," in remote(catalog, 2)[0].describe()
