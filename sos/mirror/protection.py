@@ -8,11 +8,12 @@ from dataclasses import replace
 from typing import Final, NamedTuple
 
 from sos.catalog.rules.mirror.settings import basis_of
-from sos.catalog.schema.bucket_aspects import MIRRORED_SETTINGS, SETTINGS
+from sos.catalog.schema.bucket_aspects import ACCESS_SETTINGS, MIRRORED_SETTINGS, SETTINGS
 from sos.catalog.schema.differences import (
     AspectDifference,
     Consequence,
     ProtectionDifference,
+    describe_access,
     in_bucket,
 )
 from sos.catalog.schema.mirrors import Handover, MirrorAccess, MirrorRecord
@@ -20,6 +21,7 @@ from sos.catalog.schema.model import BucketSetting
 from sos.catalog.schema.protection import BucketProtection
 from sos.catalog.schema.tables import MASTER_KEYS
 from sos.catalog.store.row_reader import RowReader
+from sos.s3.access.public_read import public_access
 from sos.s3.protection.comparison import compare, missing_statements
 from sos.s3.protection.merging import with_denies
 from sos.s3.protection.mirror_source import USERS_MAX, may_have_object_acls, users_of
@@ -109,7 +111,10 @@ def _plan(sides: MirrorProtection, result: BucketProtection) -> Plan:
         differences += in_bucket(own.bucket, notes)
     else:
         differences = in_bucket(own.bucket, [_NO_SETTINGS])
-    return Plan(result, differences, [*_changes(own, handover)], handover)
+    changes = [*_changes(own, handover)]
+    if ACCESS_SETTINGS.intersection(changed):
+        changes += _public_changes(own, result)
+    return Plan(result, differences, changes, handover)
 
 
 def _changes(own: BucketProtection, handover: Handover) -> Iterator[str]:
@@ -124,6 +129,16 @@ def _changes(own: BucketProtection, handover: Handover) -> Iterator[str]:
         yield "take the source's quota"
     if handover.pauses_lifecycle:
         yield f"pause the lifecycle rules until `sos lifecycle resume {own.bucket}`"
+
+
+def _public_changes(own: BucketProtection, result: BucketProtection) -> Iterator[str]:
+    before, after = (public_access(one.documents.get, own.bucket) for one in (own, result))
+    if before.grants or after.grants:
+        verb = "keep" if before == after else "make"
+        yield f"{verb} the bucket {describe_access(after.grants, after.prefixes)}"
+    for row in after.other_statements:  # The source may be gone, so quote them.
+        if row not in before.other_statements:
+            yield f"apply the public statement {json.dumps(row)}"
 
 
 def _bucket_notes(sides: MirrorProtection, result: BucketProtection) -> Iterator[AspectDifference]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from functools import partial
 from typing import Final, NamedTuple, TypedDict
 
 from msgspec import structs
@@ -37,12 +38,10 @@ from sos.catalog.store.changes import event_times_ms
 from sos.catalog.store.views import View
 from sos.cluster.local_member import LocalMember
 from sos.cluster.monitors.remote_mirrors import remote_mirrors
-from sos.s3.access import acl, public_read
+from sos.s3.access import public_read
 from sos.s3.access.bucket_settings import (
-    Ownership,
     PublicAccessBlock,
     block_of,
-    ownership_of,
     pack_block,
 )
 from sos.s3.documents.create_bucket import initial_settings
@@ -275,15 +274,7 @@ def _access(view: View, bucket: BucketRecord) -> _Access:
 def _row(view: View, bucket: BucketRecord, clock: Clock) -> BucketRow:
     usage = view.usage(bucket)
     account = view.account(account_number(bucket.owner)) if bucket.owner else None
-    policy, block = _access(view, bucket)
-    if block.restrict:
-        policy = None  # Its public statements have no effect.
-    grants = [f"policy {each}" for each in public_read.public_statements(policy, bucket.name)]
-    ownership = ownership_of(view.setting(bucket.bucket_id, BucketSetting.OWNERSHIP))
-    allows_public_acls = ownership is not Ownership.ENFORCED and not block.ignore_acls
-    bucket_acl = view.setting(bucket.bucket_id, BucketSetting.ACL) or b""
-    if allows_public_acls and acl.is_public(bucket_acl.decode()):
-        grants.append("the bucket's ACL")
+    public = public_read.public_access(partial(view.setting, bucket.bucket_id), bucket.name)
     return BucketRow(
         name=bucket.name,
         account=ROOT_ACCOUNT if account is None else account.name,
@@ -297,10 +288,10 @@ def _row(view: View, bucket: BucketRecord, clock: Clock) -> BucketRow:
         quota=QuotaRow(bytes=usage.quota.size_bytes, objects=usage.quota.object_count),
         versioning=bucket.versioning.name.lower(),
         has_object_lock=has_lock(bucket),
-        is_public=bool(grants),
-        public_grants=tuple(grants),
-        public_prefixes=tuple(public_read.public_prefixes(policy, bucket.name) if grants else ()),
-        allows_public_acls=allows_public_acls,
+        is_public=bool(public.grants),
+        public_grants=public.grants,
+        public_prefixes=public.prefixes,
+        allows_public_acls=public.allows_acls,
         lifecycle_paused=pause_scope(view, bucket.name),
         default_encryption=default_scope(view, bucket),
         changes=_feed_row(view, bucket),

@@ -90,7 +90,7 @@ def _uses(view: View, bucket: BucketRecord) -> Iterator[_Use]:
         )
     yield _Use(
         usage.retained_bytes,
-        f"the {' and '.join(remedies) or 'former history'} of the bucket {name}",
+        f"the {' and '.join(remedies) or 'former history'} of the bucket {name} (logical size)",
         "; ".join(remedies.values()) or "wait while SOS frees it",
     )
 

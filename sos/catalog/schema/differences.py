@@ -1,8 +1,8 @@
-"""How a command reports that a bucket's protection differs from that of its original. Pure."""
+"""How a command reports a bucket's protection, and where it differs from its original's. Pure."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from enum import Enum
 
 from sos.base.values import value
@@ -54,6 +54,17 @@ class ProtectionDifference:
             "consequence": self.consequence.value,
             "message": self.message,
         }
+
+
+def describe_access(grants: Sequence[str], prefixes: Sequence[str]) -> str:
+    """Say which grants make a bucket public, and which prefixes `sos bucket public` has opened."""
+    if not grants:
+        return "private"
+    text = f"public through {', '.join(grants)}"
+    if prefixes:
+        keys = f"keys that start with {' or '.join(map(repr, prefixes))}"
+        text += f": everyone can read {'all objects' if '' in prefixes else keys}"
+    return text
 
 
 def in_bucket(bucket: str, found: Iterable[AspectDifference]) -> list[ProtectionDifference]:

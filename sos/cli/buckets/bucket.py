@@ -16,6 +16,7 @@ from sos.base.durations import format_duration
 from sos.base.errors import SosError
 from sos.base.times import format_iso_time
 from sos.base.units import format_bytes
+from sos.catalog.schema.differences import describe_access
 from sos.cli.buckets import losses
 from sos.cli.buckets.retention import expiry, versioning
 from sos.cli.buckets.snapshot import fork, history
@@ -378,7 +379,7 @@ def _feed(feed: FeedRow) -> str:
 
 def _snapshots(row: BucketRow) -> str:
     """Describe a bucket's history. A node of an older release reports none."""
-    text = f"{row.snapshots:,}, {format_bytes(row.retained_bytes)} retained"
+    text = f"{row.snapshots:,}, {format_bytes(row.retained_bytes)} retained (logical size)"
     keep_s = row.history_keep_s
     return f"{text}, keeps every state for {format_duration(keep_s)}" if keep_s else text
 
@@ -395,13 +396,7 @@ def _quota(row: BucketRow) -> str:
 
 
 def _access(row: BucketRow) -> str:
-    if not row.is_public:
-        return "private"
-    text = f"public through {', '.join(row.public_grants)}"
-    if prefixes := row.public_prefixes:
-        keys = f"keys that start with {' or '.join(map(repr, prefixes))}"
-        text += f": everyone can read {'all objects' if '' in prefixes else keys}"
-    return for_terminal(text)
+    return for_terminal(describe_access(row.public_grants, row.public_prefixes))
 
 
 def _read(admin: Address, data: str | None, name: str) -> tuple[BucketRow, object]:

@@ -122,7 +122,7 @@ def list_snapshots(api: SnapshotApi) -> Output:
     listing = _listing(api)
     lines = _table(listing) or [f"no snapshots: `sos snapshot create {api.bucket} NAME` takes one"]
     facts = [
-        ("retained", format_bytes(listing["retained_bytes"])),
+        ("retained", _retained(listing["retained_bytes"])),
         ("history", _window(listing["history"])),
         ("schedule", _schedule(listing["schedule"])),
         *(("running", f"{describe_task(task)} (task {task['id']})") for task in listing["tasks"]),
@@ -306,6 +306,15 @@ def _table(listing: JsonObject) -> list[str]:
         for row in listing["snapshots"]
     ]
     return columns([("name", "state of", "creator", "read at"), *rows]) if rows else []
+
+
+def _retained(size_bytes: int) -> str:
+    if not size_bytes:
+        return format_bytes(0)
+    return (
+        f"{format_bytes(size_bytes)} by snapshots and history "
+        "(logical size, including bytes that current objects share)"
+    )
 
 
 def _window(window: JsonObject | None) -> str:

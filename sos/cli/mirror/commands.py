@@ -315,19 +315,18 @@ def promote(
             warn(warning)
     fields = _given(allow_namesakes=allow_namesakes)
     if dry_run:
-        _add_differences(rows, client.protection("promote", **fields))
+        lines = _preview_promotion(client, rows, fields)
         incomplete = [row["bucket"] for row in rows if row["reached_ms"] is None]
         refused = dict.fromkeys(incomplete, "there is nothing to promote yet")
-        lines = _with_changes(rows, lambda row: f"{row['bucket']} {_possible_loss(row)}")
         _report({"mirrors": rows, "refused": refused}, [*lines, "This dry run changed nothing."])
         return
     if any(row["caught_up"] for row in rows):
         warn("the source is up and stays writable, but its later writes will not be mirrored")
     if not yes:
-        click.echo("\n".join(f"{row['bucket']} {_possible_loss(row)}" for row in rows))
+        click.echo("\n".join(map(for_terminal, _preview_promotion(client, rows, fields))))
         if any(row["staged_objects"] and not (row["caught_up"] or row["error"]) for row in rows):
             click.echo("A promotion discards the unfinished round. `sos mirror wait` waits for it.")
-        report_differences(_differences(client.protection("promote", **fields)))
+        report_differences(_differences(rows))
         confirm("Stop mirroring, and make each complete copy writable?", is_required=True)
     complete = {row["id"] for row in rows if row["caught_up"]}
     result = client.end("/promote", **fields)
@@ -374,6 +373,14 @@ def _add_differences(rows: list[MirrorRow], previews: list[MirrorRow]) -> None:
         preview = by_bucket.get(row["bucket"], {})
         row["protection_differences"] = preview.get("protection_differences", [])
         row["changes"] = preview.get("changes", [])
+
+
+def _preview_promotion(
+    client: MirrorClient, rows: list[MirrorRow], fields: JsonObject
+) -> Iterable[str]:
+    """Add the planned differences and changes to ``rows``, and return the lines to show."""
+    _add_differences(rows, client.protection("promote", **fields))
+    return _with_changes(rows, lambda row: f"{row['bucket']} {_possible_loss(row)}")
 
 
 def _differences(rows: list[MirrorRow]) -> list[ProtectionDifference]:

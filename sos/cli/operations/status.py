@@ -261,6 +261,7 @@ def _history_lines(state: ClusterStatus) -> Iterator[str]:
         yield (
             f"history: {'at least ' if history.is_partial else ''}{count:,} "
             f"snapshot{'' if count == 1 else 's'}, {format_bytes(history.retained_bytes)} retained"
+            " (logical size)"
         )
     for task in history.tasks:
         yield f"{task.kind} of {task.bucket}: {task.state}, {task.done:,} of {task.total:,} keys"

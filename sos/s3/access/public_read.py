@@ -8,9 +8,18 @@ None if the bucket has none.
 from __future__ import annotations
 
 import json
-from typing import Any, Final
+from collections.abc import Callable
+from typing import Any, Final, NamedTuple
 
-from sos.s3.access.bucket_settings import BLOCKED, PublicAccessBlock
+from sos.catalog.schema.model import BucketSetting
+from sos.s3.access import acl
+from sos.s3.access.bucket_settings import (
+    BLOCKED,
+    Ownership,
+    PublicAccessBlock,
+    block_of,
+    ownership_of,
+)
 from sos.s3.access.policy.model import ARN_PREFIX
 from sos.s3.access.policy.parser import WITH_VARIABLES, parse_bucket_policy
 from sos.s3.access.policy.patterns import escape_pattern, unescape_pattern
@@ -22,6 +31,29 @@ _GRANT: Final = {"Sid": SID, "Effect": "Allow", "Principal": "*", "Action": "s3:
 _PREFIX_BYTES_MAX: Final = 1024
 
 _Json = dict[str, Any]
+
+
+class PublicAccess(NamedTuple):
+    """The grants to everyone that a bucket's public access block leaves in effect."""
+
+    grants: tuple[str, ...]  # Their names. Empty for a private bucket.
+    prefixes: tuple[str, ...]
+    other_statements: tuple[_Json, ...]  # The public statements that ``prefixes`` do not describe.
+    allows_acls: bool
+
+
+def public_access(setting: Callable[[BucketSetting], bytes | None], bucket: str) -> PublicAccess:
+    """Evaluate the stored documents that ``setting`` returns."""
+    block = block_of(setting(BucketSetting.PUBLIC_ACCESS_BLOCK))
+    policy = None if block.restrict else setting(BucketSetting.POLICY)
+    statements = _named_public_statements(policy, bucket)
+    grants = [f"policy {name}" for name, _ in statements]
+    ownership = ownership_of(setting(BucketSetting.OWNERSHIP))
+    allows_acls = ownership is not Ownership.ENFORCED and not block.ignore_acls
+    if allows_acls and acl.is_public((setting(BucketSetting.ACL) or b"").decode()):
+        grants.append("the bucket's ACL")
+    others = tuple(row for _, row in statements if not _prefixes_of(row, bucket))
+    return PublicAccess(tuple(grants), tuple(public_prefixes(policy, bucket)), others, allows_acls)
 
 
 def with_public_read(
@@ -82,11 +114,15 @@ def public_prefixes(policy: bytes | None, bucket: str) -> list[str]:
 
 def public_statements(policy: bytes | None, bucket: str) -> list[str]:
     """Name the statements that allow something to everyone, by Sid or else by position."""
+    return [name for name, _ in _named_public_statements(policy, bucket)]
+
+
+def _named_public_statements(policy: bytes | None, bucket: str) -> list[tuple[str, _Json]]:
     if policy is None:
         return []
     parsed = parse_bucket_policy(policy, bucket).statements
     return [
-        f"statement {row['Sid']!r}" if row.get("Sid") else f"statement {index + 1}"
+        (f"statement {row['Sid']!r}" if row.get("Sid") else f"statement {index + 1}", row)
         for index, row in enumerate(statements_of(json.loads(policy)))
         if parsed[index].is_public
     ]

@@ -78,7 +78,8 @@ def test_info_status_and_metrics_show_what_history_retains(node, s3):
     assert console.s3("PUT", "past", query="sos-history&keep-s=7200").status == 204
     s3.delete_object(Bucket="past", Key="a")
 
-    assert "1, 5 B retained, keeps every state for 2h" in run(node, "bucket", "info", "past").stdout
+    shown = run(node, "bucket", "info", "past").stdout
+    assert "1, 5 B retained (logical size), keeps every state for 2h" in shown
     assert "history: 1 snapshot, 5 B retained" in run(node, "status").stdout
     assert metric(node, 'sos_bucket_retained_bytes{bucket="past"') == 5
     assert metric(node, 'sos_bucket_snapshots{bucket="past"') == 1

@@ -14,9 +14,9 @@ from tests.integration.mirror.test_protection import (
     put_policy,
     statement,
 )
-from tests.support.cluster.mirrors import two_sites
+from tests.support.cluster.mirrors import put_read_policy, two_sites
 from tests.support.cluster.nodes import ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster
-from tests.support.cluster.operator import run_json, s3_client
+from tests.support.cluster.operator import run, run_json, s3_client
 from tests.support.cluster.restores import admin_of, sos_json
 
 
@@ -62,6 +62,50 @@ def test_a_promotion_says_that_it_removes_the_public_access_block(sites):
     follow(sites, "open")
     (row,) = rows(sites, "promote", "open", "--dry-run")
     assert row["changes"] == ["remove the public access block"]
+
+
+def test_a_promotion_says_what_becomes_public(sites):
+    sites.source_s3.create_bucket(Bucket="published")
+    run_json(sites.source.nodes[0], "bucket", "public", "published", "--prefix", "pub/")
+    follow(sites, "published")
+    access = (
+        "public through policy statement 'SosPublicRead': "
+        "everyone can read keys that start with 'pub/'\n"
+    )
+    for flags in (["--dry-run"], [], ["--yes"]):  # Without a flag, the question gets no answer.
+        assert not info(sites.target, "published")["is_public"]
+        shown = sites.mirror("promote", "published", *flags).stdout
+        assert f"change: make the bucket {access}" in shown
+    assert access in run(sites.target.nodes[0], "bucket", "show", "published").stdout
+
+
+def test_a_promotion_quotes_other_public_statements_unless_they_are_blocked(sites):
+    def changes():
+        return "\n".join(rows(sites, "promote", "custom", "--dry-run")[0]["changes"])
+
+    s3 = sites.source_s3
+    s3.create_bucket(Bucket="custom")
+    put_read_policy(s3, "custom", "Allow", "pub/*")
+    follow(sites, "custom")
+    assert re.search(r"public through policy statement 1\n.*GetObject.*custom/pub/\*", changes())
+    block = {"RestrictPublicBuckets": True}
+    s3.put_public_access_block(Bucket="custom", PublicAccessBlockConfiguration=block)
+    assert changes() == "replace the public access block\nadd the policy"
+
+
+def test_an_adoption_reports_shared_bytes_as_a_logical_size(sites):
+    (target,) = sites.target.nodes
+    for s3 in (sites.source_s3, sites.target_s3):
+        s3.create_bucket(Bucket="same")
+        s3.put_object(Bucket="same", Key="large", Body=bytes(1 << 20))
+    sites.add("same", "--adopt")
+    (row,) = rows(sites, "wait", "same")
+    shown = run(target, "snapshot", "list", "same").stdout
+    assert "MiB by snapshots and history (logical size, including bytes that" in shown
+    for command in (["bucket", "show", "same"], ["status"]):
+        assert "MiB retained (logical size)" in run(target, *command).stdout
+    run_json(target, "snapshot", "delete", "same", row["adopted_snapshot"])
+    sites.target.wait(lambda: not info(sites.target, "same")["retained_bytes"], "it is freed")
 
 
 def test_what_no_mirror_carries_is_named_but_passes_strict(sites):

@@ -64,7 +64,7 @@ function figures({ retained_bytes: bytes, history, schedule }) {
   return h(
     "div",
     { class: "stats tiles" },
-    stat("Retained", formatBytes(bytes), "Replaced and deleted objects"),
+    stat("Retained", formatBytes(bytes), "Logical size of past objects"),
     stat("History window", history ? formatPeriod(history.keep_s) : "Off", since),
     stat("Schedule", schedule ? `Every ${formatPeriod(schedule.every_s)}` : "Off", kept),
   );

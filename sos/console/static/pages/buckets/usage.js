@@ -11,7 +11,7 @@ export function hasUsage(bucket) {
 }
 
 export function retainedHint(bytes) {
-  return bytes > 0 && `History retains ${formatBytes(bytes)}`;
+  return bytes > 0 && `History retains up to ${formatBytes(bytes)}`;
 }
 
 /** Returns one bar for each limit of the quota, the fullest first. */
