@@ -31,12 +31,17 @@ class Operator:
         return "".join(map(self._run, code.replace("\\\n", "").splitlines()))
 
     def _run(self, line):
+        if "$OLD_MIRROR" in line:  # A request that the outage interrupted can leave a second one.
+            names = self.variables["OLD_MIRROR"]
+            return "".join(self._run(line.replace("$OLD_MIRROR", name)) for name in names)
         words = shlex.split(Template(line).substitute(self.variables), comments=True)
         start = words.index("sos")
         environment = dict(word.split("=", 1) for word in words[:start])
         done = CliRunner().invoke(sos, words[start + 1 :], env=environment)
         assert done.exit_code == 0, (line, done.output, done.exception)
-        if names := re.findall(r"[A-Z_]+", line.partition("#")[2]):
+        if line.endswith("OLD_MIRROR"):
+            self.variables["OLD_MIRROR"] = re.findall(r"(?m)^mirror-\d+", done.stdout)
+        elif names := re.findall(r"[A-Z_]+", line.partition("#")[2]):
             values = re.findall(r"(?:key|the snapshot) (\S+)", done.stdout)
             self.variables.update(zip(names, values, strict=True))
         return done.stdout
@@ -48,6 +53,10 @@ def put(s3, key, body=b"x", **options):
 
 def is_read_only(s3):
     return error_code(s3.put_object, Bucket="photos", Key="k", Body=b"") == "AccessDenied"
+
+
+def retained(node):
+    return run_json(node, "snapshot", "list", "photos")["retained_bytes"]
 
 
 def test_failover_and_the_way_back_keep_every_write(tmp_path):
@@ -86,6 +95,11 @@ def test_failover_and_the_way_back_keep_every_write(tmp_path):
         assert "has every write" in operator.follow("Switch back")
         assert sites.link.received_bytes - before_bytes < len(LARGE) / 10
         assert is_read_only(b)
+        assert run_json(node_b, "mirror", "list")[0]["bandwidth_bytes_per_s"] == 50 << 20
+        at_a, at_b = (run_json(node, "snapshot", "list", "photos") for node in (node_a, node_b))
+        assert (at_a["history"], at_b["snapshots"]) == (None, [])
+        assert {one["name"].rpartition("-")[0] for one in at_a["snapshots"]} == {"mirror"}
+        sites.source.wait(lambda: not retained(node_a), "site A retains nothing")
         put(a, "home")
         assert run_json(node_b, "mirror", "verify", "photos", "--deep")[0]["equal"] == 5
         for s3 in (a, b):
