@@ -99,7 +99,7 @@ def parse_arguments() -> argparse.Namespace:
     loads = ("put", "put-1mib", "put-sse", "multipart", "get", "degraded")
     add("--loads", nargs="+", choices=loads, default=[], help="default: depends on the layout")
     add = parser.add_argument_group("the stores scenario").add_argument
-    add("--seconds", type=_positive, default=2.0, help="duration of one turn (default 2)")
+    add("--seconds", type=_positive, default=3.0, help="duration of one turn (default 3)")
     add("--operation", nargs="+", choices=("head", "get", "mixed", "put"), default=[])
     add("--size", nargs="+", default=[], help="object sizes, such as 4KiB")
     add("--sweep", action="store_true", help="add PUT and GET at sizes from 1 KiB to 64 MiB")

@@ -50,13 +50,14 @@ class _Load(NamedTuple):
         return {"MiB/s": self.size_bytes / MIB / seconds, "CPU ms": 1000 * cpu_s / self.blobs}
 
 
+# On two cores, each turn takes at least three seconds.
 _UPLOADS: Final = {
-    "put": _Load("PUT 16 MiB", 16 * MIB, 16, 4),
-    "put-1mib": _Load("PUT 1 MiB", MIB, 96, 8),
-    "put-sse": _Load("PUT 16 MiB with SSE-S3", 16 * MIB, 8, 4),
-    "multipart": _Load("boto3's 8 MiB parts", 8 * MIB, 12, 10),  # boto3's default size and threads.
+    "put": _Load("PUT 16 MiB", 16 * MIB, 48, 4),
+    "put-1mib": _Load("PUT 1 MiB", MIB, 384, 8),
+    "put-sse": _Load("PUT 16 MiB with SSE-S3", 16 * MIB, 40, 4),
+    "multipart": _Load("boto3's 8 MiB parts", 8 * MIB, 32, 10),  # boto3's default size and threads.
 }
-_GET: Final = _Load("GET 16 MiB", 16 * MIB, 35, 4)
+_GET: Final = _Load("GET 16 MiB", 16 * MIB, 280, 4)
 # The objects to read. Their number is prime, so that each is read through every node.
 _STORED: Final = _Load("stored", 16 * MIB, 7, 1)
 # Each layout, with its default loads.

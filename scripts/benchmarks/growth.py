@@ -31,13 +31,14 @@ from sos.host.disk import OwnerPreservingDisk
 from tests.support.cluster.nodes import ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster
 from tests.support.s3.load_client import Connection, Credentials
 
-_SIZES: Final = (0, 100_000, 1_000_000, 10_000_000)
+_SIZES: Final = (0, 1_000_000, 10_000_000)
 _CONNECTION_COUNTS: Final = (1, 4, 16, 64, 256, 512)
 _KEYS: Final = Credentials(access_key=ROOT_ACCESS_KEY, secret_key=ROOT_SECRET_KEY)
 _BUCKET: Final = "growth"
 _BODY: Final = os.urandom(4096)
 _PAGE_KEYS: Final = 1000
 _TURNS: Final = 10  # The number of turns that each size has in a run.
+_TURN_S: Final = 0.3
 _LOAD_S: Final = 1.0
 _START_S_MAX: Final = 300.0
 
@@ -145,18 +146,23 @@ async def _measure_sizes(figures: Figures, options: Options) -> None:
             shutil.copytree(filled, node.data, ignore=shutil.ignore_patterns("*.sock"))
             declare_moved(OwnerPreservingDisk(), str(node.data))
         os.sync()  # Otherwise the first start would wait for the copy to reach the disk.
-        for node in nodes:
-            figures.add(f"{node.label}: start after a clean stop", node.start(), "s")
         for _ in range(options.runs):
-            await _compare(figures, nodes, "PUT", _Node.put, count=50, percentiles=(50, 99))
-            await _compare(figures, nodes, "GET", _Node.get, count=100, percentiles=(50,))
-            await _compare(figures, nodes, "LIST", _Node.list_page, count=5, percentiles=(50,))
-            for node in nodes:
-                figures.add(f"{node.label}: anonymous memory", node.anonymous_mib(), "MiB")
-        for node in nodes:
-            node.kill()
-        for node in nodes:
-            figures.add(f"{node.label}: start after a kill", node.start(), "s")
+            await _run_round(figures, nodes)
+
+
+async def _run_round(figures: Figures, nodes: Sequence[_Node]) -> None:
+    for node in nodes:
+        figures.add(f"{node.label}: start after a clean stop", node.start(), "s")
+    await _compare(figures, nodes, "PUT", _Node.put, percentiles=(50, 99))
+    await _compare(figures, nodes, "GET", _Node.get, percentiles=(50,))
+    await _compare(figures, nodes, "LIST", _Node.list_page, percentiles=(50,))
+    for node in nodes:
+        figures.add(f"{node.label}: anonymous memory", node.anonymous_mib(), "MiB")
+    for node in nodes:
+        node.kill()
+    for node in nodes:
+        figures.add(f"{node.label}: start after a kill", node.start(), "s")
+        node.stop()
 
 
 async def _compare(
@@ -165,17 +171,16 @@ async def _compare(
     name: str,
     request: Callable[[_Node, Connection], Awaitable[None]],
     *,
-    count: int,
     percentiles: Sequence[int],
 ) -> None:
-    """Send ``count`` requests to each node in each turn, and compare with the first node."""
+    """Send requests to each node in turns, and compare with the first node."""
     connections = {node: node.connect() for node in nodes}
     latencies: dict[_Node, list[float]] = defaultdict(list)
     for _ in range(_TURNS):
         for node in random.sample(nodes, len(nodes)):
             await request(node, connections[node])  # This one connects, or wakes an idle node.
-            for _ in range(count):
-                start = time.perf_counter()
+            end = time.perf_counter() + _TURN_S
+            while (start := time.perf_counter()) < end:
                 await request(node, connections[node])
                 latencies[node].append(time.perf_counter() - start)
     for connection in connections.values():
