@@ -265,7 +265,8 @@ def measure(figures: Figures, options: Options) -> None:
     if not PROGRAM.exists():
         say("backup: left out, it needs MinIO and rclone: run python3 scripts/clients.py --install")
         return
-    _compare_with_rclone(figures, directory, max(50, int(5000 * scale)), 4 * KIB)
-    _compare_with_rclone(figures, directory, max(2, int(32 * scale)), 16 * MIB)
-    _compare_with_rclone(figures, directory, 1, max(17, int(512 * scale)) * MIB)
+    for _ in range(options.runs):
+        _compare_with_rclone(figures, directory, max(50, int(5000 * scale)), 4 * KIB)
+        _compare_with_rclone(figures, directory, max(2, int(96 * scale)), 16 * MIB)
+        _compare_with_rclone(figures, directory, 1, max(17, int(512 * scale)) * MIB)
     _measure_incremental(figures, directory, max(400, int(200_000 * scale)))
