@@ -38,8 +38,6 @@ def _broken_references(text):
     broken = []
     for match in _REFERENCE.finditer(re.sub(r"\n\s*(?:# )?", " ", text)):
         path = match["path"]
-        if path.endswith(".html"):  # The key of a website's object. The manual has no HTML.
-            continue
         if not (ROOT / path).exists():
             broken.append(path)
             continue
