@@ -150,14 +150,18 @@ class ReplicaStream:
                 self.stored = await target.commit()
                 self.stored_at = self._clock.monotonic()
         except (Unavailable, DiskFull, Corruption, FatalStop) as error:
-            # The traceback references this frame and the writer's frames, forming a cycle that
-            # would keep a piece alive.
+            # The tracebacks of the error and its causes reference this frame and the writer's
+            # frames, forming a cycle that would keep a piece alive.
             error.__traceback__ = None
+            if not isinstance(error, FatalStop):  # The report of a stop needs its cause.
+                error.__cause__ = error.__context__ = None
             self.error = self.error or error
         except BaseException as error:
             # After cancellation or a bug, the writer must still see that this stream ended.
             self.error = self.error or PeerUnreachable(f"ended by {type(error).__name__}")
-            raise
+            # A cancelled task keeps its traceback too, so a dropped stream ends normally.
+            if not (self.was_dropped and isinstance(error, asyncio.CancelledError)):
+                raise
         finally:
             self._opened = None
             self._pieces.clear()

@@ -83,18 +83,21 @@ def test_stalled_member_does_not_exhaust_upload_memory(tmp_path: Path, uploads: 
         await deaf.start()
         writer = made[0].new_writer(room=UploadMemory(32 * MIB))
         members, data = [made[0].address, made[1].address, deaf.address], body(16 * MIB)
+        write = partial(writer.write, members=members, quorum=2)
+        before = held_bytes()
         try:
-            written = await asyncio.gather(
-                *(
-                    writer.write(chunked(data, MIB), blob_id=blob(n), members=members, quorum=2)
+            # If one write fails, the others must end before the nodes close their thread pools.
+            async with asyncio.TaskGroup() as group:
+                writes = [
+                    group.create_task(write(chunked(data, MIB), blob_id=blob(n)))
                     for n in range(uploads)
-                )
-            )
+                ]
         finally:
             await deaf.stop()
             await writer.close()
 
-        assert [set(one.holders) for one in written] == [{made[0].id, made[1].id}] * uploads
+        assert [set(one.result().holders) for one in writes] == [{made[0].id, made[1].id}] * uploads
+        await until(lambda: held_bytes() <= before)
 
     run(tmp_path, 3, test)
 

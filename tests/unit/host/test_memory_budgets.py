@@ -11,6 +11,7 @@ import pytest
 from sos.base.errors import DiskFull, QueueFull
 from sos.base.limits import GIB, KIB, MIB, STREAMED_BYTES_MAX
 from sos.blob.replica_stream import Piece, ReplicaStream
+from sos.blob.rpc.errors import PeerUnreachable
 from sos.blob.store.buffers import Buffer, aligned_buffer, held_bytes
 from sos.blob.store.writer import StoredBlob
 from sos.blob.upload_memory import UploadMemory
@@ -105,6 +106,36 @@ def test_an_upload_holds_nothing_that_was_written(error: type[Exception] | None)
         return held
 
     assert asyncio.run(run()) == 0
+
+
+@pytest.mark.parametrize("is_dropped", [True, False], ids=["dropped", "timed_out"])
+def test_stream_that_ends_within_a_write_releases_its_piece(is_dropped: bool) -> None:
+    """P17, P18: uploads that wait for memory would otherwise wait for a garbage collection."""
+
+    async def run() -> None:
+        sent = asyncio.Event()
+
+        class Stalled(_Target):
+            async def write(self, data: Buffer, crc: int | None = None) -> None:
+                sent.set()
+                try:
+                    async with asyncio.timeout(None if is_dropped else 0):
+                        await asyncio.Event().wait()
+                except TimeoutError as error:
+                    raise PeerUnreachable("timed out") from error
+
+        before = held_bytes()
+        stream = ReplicaStream(NodeId("n1@a"), Stalled, lambda: None, ManualClock())
+        stream.push(Piece(aligned_buffer(MIB), 0))
+        await sent.wait()
+        if is_dropped:
+            stream.abort_stream("fell behind")
+        await asyncio.wait([stream.task])
+
+        assert isinstance(stream.error, PeerUnreachable)
+        assert held_bytes() <= before
+
+    asyncio.run(run())
 
 
 def test_copy_without_a_slot_is_rejected_and_leaks_none(
