@@ -258,8 +258,10 @@ def test_frequent_reads_are_never_stale_under_random_faults():
     """P8: every barrier is checked, and many of them pass as quorum reads during a fault."""
     counts = Counter()
     for seed, destroys in enumerate(("disks", "replicas")):
-        report = run_plain(seed, seconds=8.0, destroys=destroys, reads_every_s=0.02)
+        # Without TLS, gateways do not exchange positions, and only a sole voter has quorum reads.
+        report = run_plain(seed, tls=True, seconds=8.0, destroys=destroys, reads_every_s=0.02)
         assert not report.violations, f"seed {seed}: {report.violations[0]}"
         counts += report.counts
     expected = ("quorum_read", "quorum_read_during_fault", "quorum_catch_up", "fallback_core")
     assert [name for name in expected if not counts[name]] == []
+    assert counts["quorum_read_during_fault"] >= 20
