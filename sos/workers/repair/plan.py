@@ -10,7 +10,7 @@ verified, and then drop their own. A replica on an unreachable member never just
 from __future__ import annotations
 
 from collections.abc import Sequence
-from functools import cached_property
+from functools import cached_property, partial
 from typing import NamedTuple
 
 from sos.base.checksum import crc32
@@ -274,14 +274,26 @@ class Planner:
         return self.conversion_obstacle() is None
 
     def _conversion_targets(self, record: BlobRecord) -> list[NodeId]:
-        """Use no reserve if possible, or else only those of the members that gain space."""
+        """Use as few reserves as possible, and prefer those of the members that gain space.
+
+        A needless fragment in a reserve can take the only place for a fragment of another blob.
+        """
         scheme = self._policy.erasure
-        reserves: list[Holders] = [()]
-        if scheme is not None:
-            gaining = self._may_exchange.intersection(freed_by(record, scheme))
-            reserves += [gaining, gaining | self._may_repair]
-        choices = (self.for_scheme(scheme).targets(record.blob, full) for full in reserves)
-        return next((targets for targets in choices if not self._obstacle_of(targets)), [])
+        choose = partial(self.for_scheme(scheme).targets, record.blob)
+        if not self._obstacle_of(targets := choose(())):
+            return targets
+        if scheme is None:
+            return []
+        gaining = self._may_exchange.intersection(freed_by(record, scheme))
+        if self._obstacle_of(targets := choose(gaining | self._may_repair)):
+            return []
+        # Give up each reserve that the blob can do without, beginning with the least preferred.
+        preferred = dict.fromkeys([*choose(gaining), *targets])
+        reserves = set(preferred)
+        for node in reversed(preferred):
+            if not self._obstacle_of(choose(reserves - {node})):
+                reserves.remove(node)
+        return choose(reserves)
 
     def converter(self, record: BlobRecord, *, attempt: int) -> NodeId | None:
         """Return the holder that converts a blob, if it is readable. Each attempt has another."""

@@ -2,6 +2,7 @@
 
 import random
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -145,3 +146,26 @@ def test_encoding_waits_for_a_zone_but_not_for_one_of_its_members():
 def test_return_to_replicas_waits_until_all_of_them_fit():
     assert planner_of(full=NODES[3:]).conversion_obstacle() is None
     assert "fewer than 3 members" in planner_of(full=NODES[2:]).conversion_obstacle()
+
+
+@pytest.mark.parametrize(
+    ("zones", "with_room", "holders", "expected"),
+    [
+        pytest.param(6, [0, 1], [0, 1], [0, 1], id="one reserve"),
+        pytest.param(6, [0, 1], [2, 3, 4], [0, 1], id="one of the full holders"),
+        pytest.param(6, [0], [0, 1], [0, 1], id="a full holder before other full members"),
+        pytest.param(3, [0, 1, 3], [0, 1], [1], id="one reserve for the missing zone"),
+    ],
+)
+def test_encoding_uses_as_few_reserves_as_possible(zones, with_room, holders, expected):
+    full = tuple(node for number, node in enumerate(NODES) if number not in with_room)
+    conditions = Conditions(tuple(NODES), full, may_repair=full, may_exchange=full)
+    planner = Planner(*cluster_of(zones=zones, erasure=Scheme(2, 1)), conditions)
+    nodes = tuple(NODES[number] for number in holders)
+    for blob in BLOBS:
+        record = BlobRecord(
+            blob=blob, size_bytes=2, crc64=b"", reference_count=1, inline=False, holders=nodes
+        )
+        targets = {NODES.index(node) for node in planner.conversion(record).targets}
+        assert targets.issuperset(expected)
+        assert len({number % zones for number in targets}) == 3
