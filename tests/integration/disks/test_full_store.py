@@ -1,11 +1,11 @@
 """A store on small real file systems is filled. It keeps encoding, repairing and deleting."""
 
 import json
+import math
 import shutil
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
-from itertools import count
 
 import pytest
 from botocore.exceptions import ClientError
@@ -76,15 +76,15 @@ def test_fast_client_can_use_the_promised_space(tmp_path, drives, record_propert
         until(promise, "all drives have reported", WAIT_S)
         promised_bytes, client = promise(), machine.client()
         machine.client(attempts=10).create_bucket(Bucket=BUCKET)
-        numbers, stored, times = count(), [], [time.monotonic()]
+        stored, times = [], [time.monotonic()]
 
         def share():
             return len(stored) * len(body) / promised_bytes
 
-        def upload(_):
-            while time.monotonic() - times[-1] < 90 and share() < 0.9:
+        def upload(key):
+            while time.monotonic() - times[-1] < 90 and key not in stored:
                 try:
-                    client.put_object(Bucket=BUCKET, Key=(key := str(next(numbers))), Body=body)
+                    client.put_object(Bucket=BUCKET, Key=key, Body=body)
                     stored.append(key)
                     times.append(time.monotonic())
                 except ClientError as error:
@@ -92,7 +92,7 @@ def test_fast_client_can_use_the_promised_space(tmp_path, drives, record_propert
                     time.sleep(2)
 
         with ThreadPoolExecutor(4) as pool:
-            list(pool.map(upload, range(4)))
+            list(pool.map(upload, map(str, range(math.ceil(0.9 * promised_bytes / len(body))))))
         record_property(
             "stored",
             f"{share():.1%} of {promised_bytes // MIB} MiB in {times[-1] - times[0]:.0f} s",
