@@ -6,9 +6,7 @@ Two things limit it: ``RLIMIT_AS`` (``ulimit -v``), and the width of the hardwar
 
 from __future__ import annotations
 
-import ctypes
 import mmap
-import os
 import sys
 import time
 from pathlib import Path
@@ -19,26 +17,11 @@ from sos.host.resources import address_space_max
 
 # Left unmapped under RLIMIT_AS, for the heap and for the stacks of new threads.
 RESERVE_BYTES: Final = 256 * MIB
-_ARENAS_MAX: Final = 2
-_M_ARENA_MAX: Final = -8  # from <malloc.h>
 # Windows cannot map beyond the end of a file, so there a map takes its whole size on the disk.
 MAPS_EXTEND_FILES: Final = sys.platform == "win32"
 _TRIAL_BYTES: Final = 1024 * MIB
 _TRIAL_S_MAX: Final = 0.0005  # A kernel takes microseconds, whatever the size.
 _TRIALS: Final = 5
-
-
-def limit_malloc_arenas() -> None:
-    """Under ``RLIMIT_AS``, keep glibc from taking the addresses that the catalog needs.
-
-    glibc reserves 64 MiB for the arena of each thread, for up to eight arenas per core. Call this
-    before any thread or child process starts. An operator's own ``MALLOC_ARENA_MAX`` is kept.
-    """
-    if _enforced_limit() is None or "MALLOC_ARENA_MAX" in os.environ:
-        return
-    os.environ["MALLOC_ARENA_MAX"] = str(_ARENAS_MAX)  # for children that exec
-    if (mallopt := getattr(ctypes.CDLL(None), "mallopt", None)) is not None:  # musl has none
-        mallopt(_M_ARENA_MAX, _ARENAS_MAX)
 
 
 def are_large_maps_free() -> bool:

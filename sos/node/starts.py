@@ -12,7 +12,7 @@ from sos.base.errors import EXIT_DAMAGE, StartRefused
 from sos.base.telemetry import log, make_lossy
 from sos.config.drive_paths import UNFINISHED_CONVERSION
 from sos.config.model import Config
-from sos.host.address_space import limit_malloc_arenas
+from sos.host.allocator import use_one_arena
 from sos.host.resources import raise_open_files_limit
 from sos.host.terminal import enable_log_colors
 from sos.net.binding import open_listener
@@ -39,7 +39,7 @@ def prepare_start(config: Config) -> None:
     log.set_format(config.log.format)
     check_disk_errors(config, SystemClock().wall_ms())
     raise_open_files_limit()
-    limit_malloc_arenas()
+    use_one_arena()
 
 
 def open_fallback(config: Config) -> FallbackServer | None:

@@ -96,7 +96,7 @@ def _seconds(year: int, month: int, day: int, hour: int, minute: int, second: in
     return int(moment.timestamp()) + (1 if second == 60 else 0)
 
 
-@lru_cache(maxsize=4096)
+@lru_cache(maxsize=1024)
 def format_http_date(seconds: int) -> str:
     """IMF-fixdate, as in ``Last-Modified``."""
     day, rest = divmod(seconds, 86400)
@@ -107,7 +107,7 @@ def format_http_date(seconds: int) -> str:
     )
 
 
-@lru_cache(maxsize=4096)
+@lru_cache(maxsize=1024)
 def format_iso(seconds: int) -> str:
     """Format ``2026-11-23T08:20:00.000Z`` for XML. Whole seconds keep it equal to the header."""
     day, rest = divmod(seconds, 86400)

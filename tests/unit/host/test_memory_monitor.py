@@ -4,6 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import os
+import platform
+import subprocess
+import sys
 from collections.abc import Callable
 from pathlib import Path
 
@@ -88,3 +91,33 @@ def test_failed_statm_read_keeps_the_last_value(tmp_path: Path) -> None:
     assert memory.is_short()
 
     memory.close()
+
+
+_BURST_IN_THREADS = """
+import ctypes, threading
+from sos.host.allocator import reuse_large_buffers, use_one_arena
+from tests.unit.host.test_memory_monitor import _resident_kib
+use_one_arena()
+reuse_large_buffers()
+barrier = threading.Barrier(8)
+def work():
+    block = b"x" * (4 << 20)
+    barrier.wait()
+before_kib = _resident_kib()
+threads = [threading.Thread(target=work) for _ in range(8)]
+[thread.start() for thread in threads]
+[thread.join() for thread in threads]
+ctypes.CDLL(None).malloc_trim(0)
+print(_resident_kib() - before_kib)
+"""
+
+
+@pytest.mark.skipif(platform.libc_ver()[0] != "glibc", reason="only glibc has arenas")
+def test_memory_that_threads_have_freed_is_returned(monkeypatch: pytest.MonkeyPatch) -> None:
+    def kept_mib() -> float:
+        return int(subprocess.check_output([sys.executable, "-c", _BURST_IN_THREADS])) / 1024
+
+    monkeypatch.setenv("MALLOC_ARENA_MAX", "16")  # The operator's choice holds.
+    assert kept_mib() > 16
+    monkeypatch.delenv("MALLOC_ARENA_MAX")
+    assert kept_mib() < 4
