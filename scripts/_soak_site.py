@@ -9,6 +9,7 @@ import subprocess
 import sys
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager, suppress
+from math import prod
 from pathlib import Path
 from typing import Any, Final
 
@@ -19,6 +20,7 @@ from botocore.client import BaseClient
 
 from sos.admin.client import request_json
 from sos.base.limits import MIB
+from sos.catalog.integrity.free_pages import highest_page
 from sos.net.address import parse_address
 from tests.support.cluster.drives import WAIT_S, Machine, children
 from tests.support.cluster.nodes import ROOT_ACCESS_KEY, ROOT_SECRET_KEY
@@ -111,6 +113,11 @@ class Site:
 
     def measure(self) -> dict[str, float]:
         found = self.measure_disks()
+        used_mib = sum(prod(highest_page(file)) for file in self.files("catalog/*/data.mdb")) / MIB
+        found[f"{self.name} catalog reserve_mib"] = (
+            found[f"{self.name} catalog disk_mib"] - used_mib
+        )
+        found[f"{self.name} catalog disk_mib"] = used_mib
         for name, pid in self.processes().items():
             found[f"{name} memory_mib"] = anonymous_mib([pid])
             found[f"{name} descriptors"] = len(os.listdir(f"/proc/{pid}/fd"))

@@ -15,6 +15,7 @@ _ALLOWED: Final = {
     "memory_mib": (0.05, 2),
     "descriptors": (0.05, 4),
     "disk_mib": (0.15, 4),
+    "reserve_mib": (0.5, 8),  # It follows the largest transaction so far, in steps of half.
     "median_ms": (0.5, 2),
     "p95_ms": (0.5, 20),
 }
