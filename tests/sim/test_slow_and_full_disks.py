@@ -91,6 +91,7 @@ def test_member_that_is_late_with_every_replica_is_in_sync(run: Run) -> None:
 def test_a_stalled_leader_hands_over(run: Run) -> None:
     """Writes are correct but slow until the transfer, which happens within seconds."""
     world, (stalled, run.asked, _) = run.cluster.world, run.roles()
+    world.run_for(2.0)  # A new cluster first records its TLS mode, with two more syncs in a row.
     stalled.sync_range_s, began = _STALLED_S, world.now
 
     while run.cluster.leader() in (stalled, None) and world.now < began + 10.0:

@@ -291,7 +291,7 @@ def test_removal_of_the_replaced_catalog_is_retried(
     errors, rmtree = [OSError(errno.EMFILE, "Too many open files")], shutil.rmtree
 
     def fail_once(path: Path, **options: Any) -> None:
-        if errors and path == old:
+        if errors and old.samefile(path):
             raise errors.pop()
         rmtree(path, **options)
 
