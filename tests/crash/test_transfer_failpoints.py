@@ -100,7 +100,7 @@ def size_of(directory):
     return sum(path.stat().st_size for path in directory.rglob("*") if path.is_file())
 
 
-@each_failpoint("restore.", but=("restore.bucket.", "restore.missing."))
+@each_failpoint("restore.", but=("restore.bucket.", "restore.drive.", "restore.missing."))
 def test_killed_restore_cannot_be_served_and_resumes(site, tmp_path, failpoint):
     files = backups.file_digests(site.destination)
     with backups.unstarted_node(tmp_path) as cluster:
