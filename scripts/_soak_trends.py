@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from statistics import median
+from statistics import fmean
 from typing import Final
 
 # The first third of a run is its warm-up. Caches and journals take up to ten minutes to fill.
@@ -23,7 +23,7 @@ _ALLOWED: Final = {
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Trend:
-    """The medians of a series just after the warm-up and at the end of the run."""
+    """The levels of a series just after the warm-up and at the end of the run."""
 
     name: str
     before: float
@@ -52,6 +52,12 @@ def judge(samples: Sequence[Mapping[str, float]]) -> list[Trend] | None:
         third = len(values) // 3
         if third < _WINDOW_SAMPLES_MIN:
             return None
-        before, after = median(values[:third]), median(values[-third:])
+        before, after = _level(values[:third]), _level(values[-third:])
         trends.append(Trend(name=name, before=before, after=after))
     return trends
+
+
+def _level(values: Sequence[float]) -> float:
+    """Return a trimmed mean. A median would jump when pooled buffers are held half of the time."""
+    cut = len(values) // 5
+    return fmean(sorted(values)[cut:-cut])
