@@ -162,8 +162,8 @@ def test_default_key_and_its_replacement_cannot_destroy_history(administrator, n
 
 
 def test_rotation_keeps_the_policy_of_a_users_key(page, admin, node, bucket):
-    create_user(page, "gina", "Read and write")
-    narrowed = {"UserName": "gina", "Access": "write", "Buckets": [bucket], "Prefixes": ["in/"]}
+    create_user(page, "greta", "Read and write")
+    narrowed = {"UserName": "greta", "Access": "write", "Buckets": [bucket], "Prefixes": ["in/"]}
     body = {"actions": [{"action": "IssueAccessKey", "arguments": narrowed}]}
     old = admin("POST", "/iam", body)["results"][0]["AccessKey"]["AccessKeyId"]
     visit(page, "/keys")

@@ -13,6 +13,7 @@ import signal
 import subprocess
 import sys
 from asyncio import CancelledError
+from collections import deque
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
@@ -57,12 +58,17 @@ _TEST_MODE: Final = {
     "SOS_TEST_ALONE_S": "0.1",
     "SOS_TEST_DISK_CALM_S": "0.001",
 }
+# These look free until their nodes start, so two clusters of one test could get the same port.
+_recent_ports: deque[int] = deque(maxlen=32)
 
 
 def free_ports(count: int, *, in_a_row: int = 1, beside: Sequence[int] = ()) -> list[int]:
     """Like ``processes.free_ports``, but limited to the port range of this test run."""
     first, last = own_ports()
-    return processes.free_ports(count, in_a_row=in_a_row, beside=beside, first=first, last=last)
+    taken = [*beside, *_recent_ports]
+    found = processes.free_ports(count, in_a_row=in_a_row, beside=taken, first=first, last=last)
+    _recent_ports.extend(port + step for port in found for step in range(0, in_a_row, 2))
+    return found
 
 
 def free_demo_ports() -> tuple[int, int]:
