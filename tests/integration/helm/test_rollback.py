@@ -160,6 +160,35 @@ def test_failed_growth_keeps_its_nodes_until_they_are_removed(plane, flag):
     release.helm("rollback", "1")
 
 
+@pytest.mark.parametrize("server_side", ["true", "false"])
+@pytest.mark.parametrize("then", ["repeat", "shrink", "uninstall"])
+def test_cleanup_after_a_failure_keeps_the_first_storage_nodes(plane, server_side, then):
+    release = Release(plane, f"{then}-{server_side}")
+    release.upgrade(0, flags=[f"--server-side={server_side}"])
+    release.fail_to_grow(3, "--cleanup-on-fail")
+    assert release.sizes() == [3, 3]
+    release.upgrade(0, error="sos member remove")
+
+    if then == "repeat":
+        release.upgrade(4)
+        assert release.sizes() == [3, 4]
+    elif then == "shrink":
+        release.upgrade(0, shrinks=True)
+        assert release.sizes() == [3]
+    release.helm("uninstall")
+    assert release.sizes() == []
+
+
+def test_upgrade_does_not_forget_nodes_whose_stateful_set_was_deleted(plane):
+    release = Release(plane, "sos-deleted")
+    release.upgrade(2)
+    plane.request("DELETE", "statefulsets/sos-deleted-storage", group="apis/apps/v1")
+
+    release.upgrade(0, error="sos member remove")
+    release.upgrade(2)
+    assert release.sizes() == [3, 2]
+
+
 def test_nodes_that_a_rollback_adds_are_guarded(plane):
     release = Release(plane, "regrown")
     release.upgrade(2)

@@ -50,8 +50,13 @@
 {{- fail (printf "replicas must stay %d, because it does not change the membership: add storageNodes instead" $installed) }}
 {{- end }}
 {{- end }}
-{{- with lookup "apps/v1" "StatefulSet" .Release.Namespace (print (include "sos.fullname" .) "-storage") }}
-{{- if and (gt (int .spec.replicas) (int $.Values.storageNodes.replicas)) (not $.Values.storageNodes.allowScaleDown) }}
+{{- $count := int .Values.storageNodes.replicas }}
+{{- $fullname := include "sos.fullname" . }}
+{{- $live := lookup "apps/v1" "StatefulSet" .Release.Namespace (print $fullname "-storage") }}
+{{- /* This record of rollback.yaml outlives a deleted StatefulSet. */}}
+{{- $record := lookup "v1" "ConfigMap" .Release.Namespace (printf "%s-node-%d-holds-data" $fullname $count) }}
+{{- if or (gt (dig "spec" "replicas" 0 $live | int) $count) (and .Release.IsUpgrade $record (not $live)) }}
+{{- if not .Values.storageNodes.allowScaleDown }}
 {{- fail "the surplus storage nodes hold data: run `sos member remove` for each, and then set storageNodes.allowScaleDown" }}
 {{- end }}
 {{- end }}

@@ -8,6 +8,8 @@
 
 {{- range $role, $group := dict "voter" .Values "storage" .Values.storageNodes }}
 {{- if $group.replicas }}
+{{- $needsHook := and (eq $role "storage") (include "sos.createsStorageInHook" $) }}
+{{- range $isHook := ternary (list false) (list true false) (empty $needsHook) }}
 {{- with $ }}
 ---
 apiVersion: apps/v1
@@ -17,16 +19,19 @@ metadata:
   annotations:
     sos/revision: {{ include "sos.revision" . | quote }}
     sos/replicas: {{ quote $group.replicas }}
-    {{- if eq $role "voter" }}
+    {{- if $isHook }}
+    helm.sh/hook: pre-upgrade
+    meta.helm.sh/release-name: {{ quote .Release.Name }}
+    meta.helm.sh/release-namespace: {{ quote .Release.Namespace }}
+    {{- else if eq $role "voter" }}
     sos/guarded-since: {{ include "sos.guardedSince" . | quote }}
     {{- else if include "sos.unguardedRevisions" . }}
     sos/unguarded-replicas: {{ include "sos.unguardedReplicas" . | quote }}
-    sos/kept: "true"  # See rollback.yaml.
-    helm.sh/resource-policy: keep
+    helm.sh/resource-policy: keep  # See rollback.yaml.
     {{- end }}
 spec:
   serviceName: {{ include "sos.fullname" . }}-nodes
-  replicas: {{ $group.replicas }}
+  replicas: {{ ternary 0 $group.replicas $isHook }}
   # The default policy would wait for the first pod to be ready, which needs the other pods.
   podManagementPolicy: Parallel
   updateStrategy:
@@ -177,6 +182,7 @@ spec:
         {{- end }}
         resources:
           requests: {storage: {{ $group.persistence.size | default .Values.persistence.size }}}
+{{- end }}
 {{- end }}
 {{- end }}
 {{- end }}

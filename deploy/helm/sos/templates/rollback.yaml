@@ -71,11 +71,11 @@ metadata:
 {{- end }}
 
 {{- $live := lookup "apps/v1" "StatefulSet" .Release.Namespace (print (include "sos.fullname" .) "-storage") }}
-{{- $wasKept := dig "metadata" "annotations" "sos/kept" "" $live }}
-{{- if ternary (include "sos.unguardedRevisions" .) $wasKept (gt $count 0) }}
+{{- if ternary (include "sos.unguardedRevisions" .) $live (gt $count 0) }}
 ---
-# Helm must keep the storage nodes while a revision lacks the hook above. After an uninstallation or
-# a confirmed shrink to zero, this empty StatefulSet replaces them, and is then deleted.
+# Helm keeps the storage nodes while a revision lacks the hook above, and does not know those of a
+# failed upgrade. After an uninstallation or a confirmed shrink to zero, this empty StatefulSet
+# replaces them, and is then deleted.
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
