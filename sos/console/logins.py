@@ -177,7 +177,10 @@ def require_privacy(browser: Browser) -> None:
 
 
 def cookie_of(raw: web.BaseRequest, browser: Browser, *, name: str = _COOKIE) -> str:
-    return raw.cookies.get(_cookie_name(name, browser), "")
+    """aiohttp's parser is not used, because it also finds a name inside another cookie."""
+    pairs = ";".join(raw.headers.getall("Cookie", ())).split(";")
+    cookies = dict(pair.strip(" ").split("=", 1) for pair in pairs if "=" in pair)
+    return cookies.get(_cookie_name(name, browser), "")
 
 
 def set_cookie(
@@ -196,8 +199,13 @@ def set_cookie(
 
 
 def _cookie_name(name: str, browser: Browser) -> str:
-    """The ports of a host share their cookies, and each port may be another node."""
-    return f"{name}_{browser.port}"
+    """The ports of a host share their cookies, and each port may be another node.
+
+    With the prefix, which needs HTTPS, a browser refuses the cookie from a script. A website or a
+    stored page on the same host therefore cannot put a visitor into its owner's session.
+    """
+    prefix = "__Http-" if browser.scheme == "https" else ""
+    return f"{prefix}{name}_{browser.port}"
 
 
 def is_equal(left: str, right: str) -> bool:
