@@ -27,6 +27,7 @@ from sos.catalog.schema.model import BlobId, NodeId
 from sos.host.disk import SystemDisk
 from sos.net.tls_state import TlsState
 from sos.peer.credentials import NodeCredentials
+from tests.support.ports import own_ports
 
 CLUSTER = b"cluster-id-16byt"
 KEY = b"a cluster key of 32 bytes length"
@@ -37,7 +38,7 @@ def listener() -> socket.socket:
     for _ in range(200):
         opened = socket.socket(socket.AF_INET, socket.SOCK_STREAM)
         try:
-            opened.bind(("127.0.0.1", random.randint(10000, 32767)))
+            opened.bind(("127.0.0.1", random.randint(*own_ports())))
         except OSError:
             opened.close()
             continue
