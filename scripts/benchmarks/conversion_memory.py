@@ -20,7 +20,7 @@ _WRITTEN_COUNT: Final = 100
 
 
 def measure(figures: Figures, options: Options) -> None:
-    for full_count in (20_000, 200_000):
+    for full_count in (20_000, 200_000) * options.runs:
         count = max(_WRITTEN_COUNT, int(full_count * options.scale))
         label = f"conversion of {count:,} objects"
         say(f"  {label}")

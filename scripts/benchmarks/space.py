@@ -1,7 +1,7 @@
 """The ``space`` scenario: the disk space of small objects, and what remains after their deletion.
 
 A single node stores 4 KiB objects, deletes them, and runs `sos compact`. Sizes are allocated
-blocks, as `du` counts them. They hardly depend on the speed of the machine, so there is one run.
+blocks, as `du` counts them.
 """
 
 from __future__ import annotations
@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import os
 import time
+from pathlib import Path
 from typing import Final
 
 import uvloop
@@ -29,7 +30,12 @@ _KEYS: Final = Credentials(access_key=ROOT_ACCESS_KEY, secret_key=ROOT_SECRET_KE
 
 def measure(figures: Figures, options: Options) -> None:
     count = max(1, int(_OBJECTS * options.scale))
-    with Cluster(options.directory, count=1, test_mode=False) as cluster:
+    for run in range(options.runs):
+        _run_round(figures, options.directory / str(run), count)
+
+
+def _run_round(figures: Figures, directory: Path, count: int) -> None:
+    with Cluster(directory, count=1, test_mode=False) as cluster:
         cluster.start()
         (node,) = cluster.nodes
         make_bucket(node)
