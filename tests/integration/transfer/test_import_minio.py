@@ -567,7 +567,7 @@ def test_verify_names_every_difference_and_changes_nothing(node, minio, old, new
     run()
     for s3 in (old, new):
         s3.put_object(Bucket=bucket, Key="by-hand", Body=b"same")
-    assert run("--verify", "--deep", "--recheck")["problems"] == []
+    assert run("--verify", "--deep", "--recheck", "--strict")["problems"] == []
     put(old, bucket, "changed", "added")
     put(new, bucket, "only-here")
     tagging = {"TagSet": [{"Key": "a", "Value": "b"}]}
