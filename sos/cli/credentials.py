@@ -175,7 +175,7 @@ def seal_for_node(data: str | None, secret: str) -> str:
 
 
 class UnknownRoute(AdminRefused):
-    """The node runs an older release, which lacks the route."""
+    """The node runs an older release, which lacks the route or the IAM action."""
 
 
 def request_as_root(
@@ -185,7 +185,8 @@ def request_as_root(
     try:
         return request_json(admin, method, path, body=body, root_secret_key=signing_secret(data))
     except AdminRefused as error:
-        if error.cause not in ("no such route", "only GET"):
+        lacks_action = error.cause.startswith("InvalidAction: this node has no action")
+        if not lacks_action and error.cause not in ("no such route", "only GET"):
             raise
         raise UnknownRoute(
             f"the node at {admin} runs an older release without this command: ask an upgraded node"

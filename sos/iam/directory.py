@@ -137,7 +137,7 @@ class Directory:
             result = await self._catalog.propose(command)
         except FeatureNotEnabled as error:
             raise FeatureNotEnabled(
-                "identities need every member to run this release, and nothing was changed: "
+                "this change needs every member to run this release, and nothing was changed: "
                 "upgrade or start the members that `sos status` shows as older or not reachable"
             ) from error
         assert result in _OUTDATED or not isinstance(result, Rejection), result

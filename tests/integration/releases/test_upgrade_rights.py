@@ -23,5 +23,7 @@ def test_only_the_new_builtin_policy_waits_for_the_last_member(tmp_path):
         listing = run(old, "user", "key", "list", "app")
         assert pair["access_key"] in listing.stdout
         assert listing.stderr == ""
+        grant = ("--bucket", "photos", "--access", "write")
+        assert "ask an upgraded node" in refusal(old, "user", "create", "other", *grant)
         for name in ("SOSAdministrator", "SOSOwnKeysAccess", "SOSSnapshotReadAccess"):
             assert "every member" in refusal(node, "user", "create", "dana", "--policy", name)
