@@ -25,8 +25,8 @@ from sos.net.address import parse_address
 from tests.support.cluster.drives import WAIT_S, Machine, children
 from tests.support.cluster.nodes import ROOT_ACCESS_KEY, ROOT_SECRET_KEY
 
-# With the defaults, this load would take many hours to fill the journal and the table of request
-# results, tombstones would stay for seven hours, and lifecycle rules run hourly.
+# With the defaults, this load would take many hours to fill the journal and the tables of request
+# results and deleted blobs, tombstones would stay for seven hours, and lifecycle rules run hourly.
 _SHORT_LIMITS: Final = {
     "SOS_TEST_JOURNAL_SEGMENT_BYTES": str(2 * MIB),
     "SOS_TEST_JOURNAL_KEPT_BYTES": str(8 * MIB),

@@ -23,7 +23,8 @@ FRAME_BYTES_MAX: Final = 8 * MIB  # One node-to-node frame. Checked before any a
 LINK_FRAME_BYTES_MAX: Final = 4 * MIB  # One frame between a gateway and its core.
 PEER_UNACKED_BYTES_MAX: Final = 16 * MIB  # Unacknowledged Raft bytes in flight to one peer.
 PROPOSALS_QUEUED_MAX: Final = 4096  # Proposals waiting in a core. Further ones get 503 SlowDown.
-DEDUPE_ENTRIES: Final = 1_000_000  # A request's result is kept for this many log entries.
+# A request's result and a deleted blob's record are kept for this many log entries.
+DEDUPE_ENTRIES: Final = 1_000_000
 JOURNAL_SEGMENT_BYTES: Final = 64 * MIB
 # A member that lags by less than this catches up from the log.
 JOURNAL_KEPT_BYTES_MIN: Final = 1 * GIB

@@ -636,7 +636,8 @@ class TestConfig:
         Option(
             "--test-dedupe-entries",
             parsers.SIZE,
-            "For how many log entries a result is kept. Must be equal on all nodes.",
+            "For how many log entries a result or a deleted blob's record is kept. Must be equal "
+            "on all nodes.",
         ),
     ] = limits.DEDUPE_ENTRIES
     disk_reserve_bytes: Annotated[

@@ -84,7 +84,7 @@ class Batch:
     ) -> None:
         self.state = state
         self._rows = RowWriter(transaction, state)
-        self._blobs = BlobRowWriter(self._rows)
+        self._blobs = BlobRowWriter(self._rows, kept_entries=dedupe_entries)
         self._part_counter = PartCounter(self._rows)
         self._uploads = UploadWriter(self._rows, self._blobs, self._part_counter)
         self._handlers = self._rows.handlers() | self._blobs.handlers() | self._uploads.handlers()

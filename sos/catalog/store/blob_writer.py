@@ -8,6 +8,7 @@ from functools import cache
 from typing import Final
 
 from sos.base.features import LEVEL_HOLDER_INDEX, LEVEL_PAGED_INLINE
+from sos.base.limits import DEDUPE_ENTRIES
 from sos.catalog.rules import view as writes
 from sos.catalog.schema import keys, records
 from sos.catalog.schema.model import (
@@ -20,9 +21,6 @@ from sos.catalog.store.holder_index import HolderIndex, Indexed
 from sos.catalog.store.seek import check_absent
 from sos.catalog.store.writer import Handlers, RowWriter
 
-# Forgotten blobs stay listed for this many entries. A node that was away for longer finds their
-# files with the GC sweep.
-FORGOTTEN_ENTRIES: Final = 1_000_000
 _PURGED_PER_WRITE: Final = 2  # More than one, so that the backlog of old rows shrinks.
 _PURGED_WITH_WATERMARK: Final = 1000
 _DROPPED_PER_ENTRY: Final = 256  # This takes about a millisecond.
@@ -32,8 +30,13 @@ _WATERMARK: Final = struct.Struct(">Q")
 class BlobRowWriter:
     """Performs the writes that concern blobs and their replicas."""
 
-    def __init__(self, rows: RowWriter) -> None:
+    def __init__(self, rows: RowWriter, *, kept_entries: int = DEDUPE_ENTRIES) -> None:
+        """Forgotten blobs stay listed for ``kept_entries`` log entries.
+
+        A node that was away for longer finds their files with the GC sweep.
+        """
         self._rows = rows
+        self._kept_entries = kept_entries
         self._index = HolderIndex(rows)
         self._encodable = EncodableIndex(rows)
         self._dropping = list(rows.discarded_lists())
@@ -171,7 +174,7 @@ class BlobRowWriter:
         self._rows.add(keys.tombstone_key(blob), records.encode_tombstone(self._rows.state.index))
 
     def _purge_forgotten(self) -> None:
-        end = keys.forgotten_key(max(0, self._rows.state.index - FORGOTTEN_ENTRIES), BlobId(b""))
+        end = keys.forgotten_key(max(0, self._rows.state.index - self._kept_entries), BlobId(b""))
         for _ in range(_PURGED_PER_WRITE):
             row_key = self._rows.first_key(keys.FORGOTTEN)
             if row_key is None or row_key >= end:

@@ -507,13 +507,10 @@ def test_missing_and_forgotten_blobs_are_read_in_pages(path: Path) -> None:
     assert [row.blob for row in forgotten] == [blob_id(number) for number in numbers]
 
 
-def test_old_forgotten_rows_are_purged_by_new_ones(
-    path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_old_forgotten_rows_are_purged_by_new_ones(path: Path) -> None:
     """The list of forgotten blobs is bounded, and every node drops the same rows."""
-    monkeypatch.setattr("sos.catalog.store.blob_writer.FORGOTTEN_ENTRIES", 3)
     log = Log()
-    store = CatalogStore.create(path, formation())
+    store = CatalogStore.create(path, formation(), dedupe_entries=3)
     run(store, log, create_bucket())
     for number in range(1, 9):
         run(store, log, put("a", blob_body(number)))
