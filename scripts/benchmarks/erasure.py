@@ -50,7 +50,7 @@ class _Load(NamedTuple):
         return {"MiB/s": self.size_bytes / MIB / seconds, "CPU ms": 1000 * cpu_s / self.blobs}
 
 
-# On two cores, each turn takes at least three seconds.
+# On two cores, each turn takes about three to six seconds.
 _UPLOADS: Final = {
     "put": _Load("PUT 16 MiB", 16 * MIB, 48, 4),
     "put-1mib": _Load("PUT 1 MiB", MIB, 384, 8),
