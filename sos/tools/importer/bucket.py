@@ -65,6 +65,7 @@ class Options:
     parallel: int = 32
     minio_policies: bool = False
     skip_unreadable: bool = False
+    drops_leading_slash: bool = False
     version_map: Path | None = None
 
 
