@@ -5,208 +5,37 @@ import os
 import re
 import shutil
 import subprocess
-import sys
-from contextlib import contextmanager
-from dataclasses import replace
 from datetime import UTC, datetime
 
 import pytest
 
 from sos.admin.client import request_json
 from sos.net.address import Address
-from tests.integration.minio.test_server import request
-from tests.support.cluster.nodes import REPOSITORY, free_ports
+from tests.support.cluster.nodes import REPOSITORY
 from tests.support.cluster.objects import until
 from tests.support.cluster.releases import RELEASE_0_6_0, checkout
 from tests.support.faults.points import armed
-from tests.support.s3.minio import Store, outcome, run_script, serve_minio
+from tests.support.s3.conversion import (
+    Server,
+    add_identities,
+    assert_serves,
+    fill_small,
+    keys,
+    minio_files,
+    rights,
+    sos,
+    stopped_volume,
+    write_dog,
+)
+from tests.support.s3.minio import request, run_script, serve_minio
 from tests.support.s3.minio_volumes import (
     NEWEST,
     RELEASES,
     content,
     fill_rich,
-    make_volume,
     program,
     record,
 )
-
-KEYS = ("reader", "writer", "limited")
-
-
-class Server:
-    def __init__(self, directory, drives):
-        self.drives, self._log = drives, directory / "sos.log"
-        (self.port,) = free_ports(1, in_a_row=3 * len(drives) + 2)
-        self.admin_port, self._node_port = self.port + 1, self.port + 2
-        self.store = Store(port=self.port)
-        self.tree = REPOSITORY
-
-    @property
-    def log(self):
-        return self._log.read_text()
-
-    @contextmanager
-    def process(self, *flags, **variables):
-        environment = {
-            "PATH": os.environ["PATH"],
-            "HOME": str(self._log.parent),
-            "SOS_GATEWAYS": "1",
-            "SOS_TEST_MODE": "1",
-            "SOS_LISTEN": f"127.0.0.1:{self._node_port}",
-            "MINIO_ROOT_USER": self.store.access_key,
-            "MINIO_ROOT_PASSWORD": self.store.secret_key,
-            **variables,
-        }
-        command = [sys.executable, "-m", "sos", "minio", "server", *self.drives, *flags]
-        command += ["--address", f"127.0.0.1:{self.port}"]
-        command += ["--console-address", f"127.0.0.1:{self.admin_port}"]
-        with (
-            self._log.open("w") as log,
-            subprocess.Popen(
-                command, cwd=self.tree, env=environment, stdout=log, stderr=log
-            ) as process,
-        ):
-            try:
-                yield process
-            finally:
-                process.terminate()
-
-    def status(self, path):
-        try:
-            return request(self.port, "GET", path).status
-        except OSError:
-            return None
-
-    def wait(self, process, condition):
-        until(lambda: process.poll() is not None or condition(), "the server", 180)
-        assert process.poll() is None, self.log
-
-    @contextmanager
-    def serving(self, *flags, **variables):
-        with self.process(*flags, **variables) as process:
-            self.wait(process, lambda: self.status("/minio/health/live") == 200)
-            yield self.store.client()
-        assert process.returncode == 0, self.log
-        assert "Traceback" not in self.log
-
-    @contextmanager
-    def paused(self, point, **variables):
-        """Yield the process, and the file whose removal lets it continue."""
-        pause = self._log.with_name(point)
-        with self.process(SOS_FAILPOINTS=armed(f"{point}=pause:{pause}"), **variables) as process:
-            try:
-                self.wait(process, pause.exists)
-                yield process, pause
-            finally:
-                pause.unlink(missing_ok=True)
-
-    def refusal(self, *flags, **variables):
-        with self.process(*flags, **variables) as process:
-            assert process.wait(120) != 0
-        assert "Traceback" not in self.log
-        return self.log
-
-    def advice(self, name):
-        return re.search(f"`({name} .*?)`", self.log)[1]
-
-
-def sos(*arguments, **variables):
-    command = [sys.executable, "-m", "sos", *arguments]
-    return subprocess.run(command, env=variables, capture_output=True, text=True, timeout=120)
-
-
-def stopped_volume(directory, fill, release=NEWEST, drive_count=1, **options):
-    """Make a volume whose MinIO stopped a minute ago, so that the conversion need not wait."""
-    written = make_volume(directory, release, drive_count, fill, **options)
-    for pattern in ("format.json", "tmp", "tmp/*"):
-        for path in directory.glob(f"*/.minio.sys/{pattern}"):
-            os.utime(path, (0, path.stat().st_mtime - 60))
-    return written
-
-
-def minio_files(drives):
-    return {
-        path: (path.stat().st_ctime_ns, path.is_file() and path.read_bytes())
-        for drive in drives
-        for path in drive.rglob("*")
-        if ".sos" not in path.parts
-    }
-
-
-def fill_small(store):
-    s3 = store.client()
-    for bucket in ("empty", "photos"):
-        s3.create_bucket(Bucket=bucket)
-    s3.put_bucket_versioning(Bucket="photos", VersioningConfiguration={"Status": "Enabled"})
-    for size in (300_000, 1):
-        s3.put_object(Bucket="photos", Key="cat", Body=content(size))
-
-
-def write_dog(store):
-    store.client().put_object(Bucket="photos", Key="dog", Body=b"later")
-
-
-def keys(s3):
-    return [version.key for version in record(s3)["photos"]]
-
-
-def assert_serves(s3, written):
-    """Compare with what MinIO served, under the version ids of the conversion's map."""
-    lines = (written.drives[0] / ".sos/.conversion/version-ids.jsonl").read_text().splitlines()
-    ids = {
-        (row["bucket"], row["key"], row["source_version_id"]): row["version_id"]
-        for row in map(json.loads, lines)
-    }
-    served = record(s3)
-    assert served.keys() == written.served.keys()
-    for bucket, versions in written.served.items():
-        found = {(new.key, new.version_id): new for new in served[bucket]}
-        for old in versions:
-            new = found.pop((old.key, ids.get((bucket, old.key, old.version_id), "null")))
-            assert new == replace(
-                old,
-                version_id=new.version_id,
-                modified_ms=old.modified_ms // 1000 * 1000,  # SOS lists whole seconds.
-                checksums=old.checksums or new.checksums,  # SOS adds one where there is none.
-            )
-        assert not found
-        latest = {old.key: old for old in reversed(versions)}
-        listed = s3.list_objects_v2(Bucket=bucket).get("Contents", [])
-        current = {row["Key"]: row["ETag"].strip('"') for row in listed}
-        assert current == {key: old.etag for key, old in latest.items() if not old.is_marker}
-
-
-def add_identities(store, home):
-    def policy(*statements):
-        return json.dumps({"Version": "2012-10-17", "Statement": statements})
-
-    read = {"Effect": "Allow", "Action": "s3:GetObject", "Resource": "arn:aws:s3:::plain/*"}
-    public = read | {"Principal": "*"}
-    denied = public | {"Effect": "Deny", "Resource": "arn:aws:s3:::plain/a0"}
-    store.client().put_bucket_policy(Bucket="plain", Policy=policy(public, denied))
-    (home / "limit.json").write_text(policy(read))
-    script = f"""
-        mc alias set old {store.endpoint} {store.access_key} {store.secret_key}
-        mc admin user add old reader reader-secret
-        mc admin user add old writer writer-secret
-        mc admin policy attach old readonly --user reader
-        mc admin policy attach old readwrite --user writer
-        mc admin user svcacct add old writer --policy limit.json \
-            --access-key limited --secret-key limited-secret
-    """
-    run_script(script, home, {})
-
-
-def rights(store):
-    found = {"": [request(store.port, "GET", f"/plain/{key}").status for key in ("a0", "aZ")]}
-    for name in KEYS:
-        s3 = replace(store, access_key=name, secret_key=f"{name}-secret").client()
-        found[name] = [
-            outcome(s3.get_object, Bucket="plain", Key="a0"),
-            outcome(s3.get_object, Bucket="versioned", Key="history"),
-            outcome(s3.delete_object, Bucket="plain", Key="absent"),
-        ]
-    return found
 
 
 @pytest.mark.parametrize("drive_count", [1, pytest.param(4, marks=pytest.mark.long)])

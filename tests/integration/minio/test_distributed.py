@@ -16,11 +16,12 @@ from click.testing import CliRunner
 
 from sos.cli.commands import sos
 from tests.integration.minio.test_events import MC
-from tests.integration.minio.test_server import KMS_KEY, request
+from tests.integration.minio.test_server import KMS_KEY
 from tests.support.cluster.identity import aws_client
 from tests.support.cluster.nodes import free_ports
 from tests.support.cluster.objects import until
 from tests.support.faults.points import armed
+from tests.support.s3.minio import request
 
 pytestmark = pytest.mark.timeout(600)
 FIRST, SECOND, THIRD = "first-password", "second-password", "third-password"

@@ -1,14 +1,13 @@
 """`sos minio server` as a container runs it: a first start, and restarts with other variables."""
 
 import base64
-import http.client
 import json
 import os
 import socket
 import ssl
 import subprocess
 import sys
-from contextlib import closing, contextmanager
+from contextlib import contextmanager
 
 import boto3
 import pytest
@@ -25,18 +24,11 @@ from tests.support.cluster.identity import aws_client
 from tests.support.cluster.nodes import free_ports
 from tests.support.cluster.objects import until
 from tests.support.cluster.webhooks import Receiver
+from tests.support.s3.minio import request
 from tests.support.s3.tls import make_signed_certificate
 
 KMS_KEY = "my-key:" + base64.b64encode(bytes(range(32))).decode()
 BROWSER = {"User-Agent": "Mozilla/5.0", "Host": "nas.example:19001"}
-
-
-def request(port, method, path, body=None, headers=None):
-    with closing(http.client.HTTPConnection("127.0.0.1", port, timeout=30)) as connection:
-        connection.request(method, path, body, headers or {})
-        response = connection.getresponse()
-        response.read()
-        return response
 
 
 class Container:

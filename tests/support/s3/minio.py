@@ -6,11 +6,12 @@ fixture in ``tests/conftest.py`` skips its tests without it.
 
 from __future__ import annotations
 
+import http.client
 import os
 import subprocess
 import urllib.request
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
@@ -67,6 +68,14 @@ def run_script(script: str, home: Path, variables: Mapping[str, str]) -> None:
         check=False,
     )
     assert done.returncode == 0, done.stdout + done.stderr
+
+
+def request(port, method, path, body=None, headers=None):
+    with closing(http.client.HTTPConnection("127.0.0.1", port, timeout=30)) as connection:
+        connection.request(method, path, body, headers or {})
+        response = connection.getresponse()
+        response.read()
+        return response
 
 
 def outcome(call: Callable[..., object], **arguments: object) -> str:
