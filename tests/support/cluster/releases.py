@@ -16,6 +16,7 @@ RELEASE_0_3_0 = "be410d41"
 RELEASE_0_4_0 = "a7baeace"
 RELEASE_0_5_0 = "6bad05ac"
 RELEASE_0_6_0 = "e08a5bfc"
+RELEASE_0_7_0 = "2cc16654"
 _UNPACKED = REPOSITORY / ".clients" / "releases"
 
 
