@@ -3,25 +3,18 @@
 from __future__ import annotations
 
 import hashlib
-import os
-import shutil
 import sys
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Final
 
 import msgspec
 
 from sos.base.errors import SosError, StartRefused
-from sos.base.limits import INLINE_BYTES_MAX, KIB
 from sos.base.units import format_bytes
 from sos.cli.minio.conversion.probes import say
 from sos.cli.progress import TransferProgress
-from sos.cluster.health.drive_plan import REPLICAS
-from sos.config.disk_sizes import sizes_for
-from sos.config.model import Config
-from sos.host.files import allocated_bytes
+from sos.tools.conversion.space import SpaceEstimate
 from sos.tools.importer.listing import Unlisted
 from sos.tools.importer.local_store import open_tree, refuse_running_minio
 from sos.tools.importer.local_tree import LocalVersion
@@ -29,9 +22,6 @@ from sos.tools.importer.minio_iam import read_identities
 from sos.tools.importer.minio_system import SystemFiles, bucket_documents
 
 assert sys.platform == "linux"
-
-_ROW_BYTES: Final = 2 * KIB  # For a version in the catalog, the listings and the map of ids.
-_BLOCK_BYTES: Final = 4 * KIB
 
 
 @dataclass(kw_only=True)
@@ -48,8 +38,7 @@ class Survey:
     version_count: int = 0
     unreadable_count: int = 0
     size_bytes: int = 0
-    catalog_bytes: int = 0  # Every drive needs these.
-    blob_bytes: int = 0
+    space: SpaceEstimate | None = None
 
     def add(self, part: str, found: LocalVersion | Unlisted) -> str:
         """Count an entry, and return why it cannot be read, if its metadata shows that."""
@@ -63,21 +52,25 @@ class Survey:
             return f"{listed.key!r} version {listed.version_id}: {found.obstacle}"
         self.version_count += 1
         self.size_bytes += size
-        is_inline = size <= INLINE_BYTES_MAX
-        padded = size + min(size, _BLOCK_BYTES)
-        self.catalog_bytes += _ROW_BYTES + (padded if is_inline else 0)
-        self.blob_bytes += 0 if is_inline else padded
+        if self.space is not None:
+            self.space.add(size, found.part_sizes)
         return ""
 
 
-def survey_volume(volumes: Sequence[str], former: Collection[str], *, names_losses: bool) -> Survey:
+def survey_volume(
+    volumes: Sequence[str],
+    former: Collection[str],
+    *,
+    names_losses: bool,
+    space: SpaceEstimate | None = None,
+) -> Survey:
     """``former`` names the buckets of earlier surveys. Raises: SosError."""
     paths = [Path(volume) for volume in volumes]
     refuse_running_minio(paths)
     tree = open_tree(paths)
     if (files := tree.system_files) is None:
         raise StartRefused(f"the conversion is unfinished, and needs {paths[0]}/.minio.sys back")
-    survey = Survey(buckets=tree.buckets())
+    survey = Survey(buckets=tree.buckets(), space=space)
     survey.digests["identities"] = _digest(
         msgspec.structs.replace(read_identities(files), notes=[])
     )
@@ -115,28 +108,13 @@ def _digest(content: object) -> int:
     return int.from_bytes(hashlib.sha256(encoded).digest()[:8])
 
 
-def check_space(stores: Sequence[str], survey: Survey, config: Config) -> None:
-    """Raise StartRefused unless the rest of the copy fits, before any erasure coding."""
-    share = survey.blob_bytes * min(len(stores), REPLICAS) // len(stores)
-    if config.node.blob_dirs:  # The node places the blobs, and reports when those disks are full.
-        share = 0
-    by_device: dict[int, list[str]] = {}
-    for path in stores:
-        by_device.setdefault(os.stat(path).st_dev, []).append(path)
-    for paths in by_device.values():
-        space = shutil.disk_usage(paths[0])
-        sizes = sizes_for(space.total, config.test, config.node.journal_bytes)
-        journal = sizes.segment + min(survey.catalog_bytes, sizes.journal_kept_min)
-        each = share + survey.catalog_bytes + journal
-        needed = sizes.reserve + sum(max(each - _used_bytes(path), 0) for path in paths)
-        if needed > space.free:
+def check_space(stores: Sequence[str], space: SpaceEstimate) -> None:
+    """Raise StartRefused unless the rest of the copy fits."""
+    for need in space.disk_needs(stores):
+        if need.needed_bytes > need.free_bytes:
             raise StartRefused(
-                f"the conversion keeps MinIO's files, so it needs {format_bytes(needed)} on the "
-                f"disk of {paths[0]}, but only {format_bytes(space.free)} is free. Add space, or "
-                "start SOS on another disk and copy the data with `sos import --from DIR`"
+                "the conversion keeps MinIO's files, so it needs "
+                f"{format_bytes(need.needed_bytes)} on the disk of {need.path}, but only "
+                f"{format_bytes(need.free_bytes)} is free. Add space, or start SOS on another "
+                "disk and copy the data with `sos import --from DIR`"
             )
-
-
-def _used_bytes(store: str) -> int:
-    files = (os.path.join(folder, name) for folder, _, names in os.walk(store) for name in names)
-    return sum(allocated_bytes(os.lstat(path)) for path in files)

@@ -29,6 +29,7 @@ from sos.cli.transfer.import_report import print_text
 from sos.config.drive_paths import STORE_NAME
 from sos.config.model import Config
 from sos.node.launcher import prepare_directory
+from sos.tools.conversion.space import SpaceEstimate
 from sos.tools.importer.bucket import Options
 from sos.tools.importer.local_store import open_directories
 from sos.tools.importer.report import Kind, Problem, Report, Sample
@@ -57,13 +58,17 @@ class Conversion:
             raise StartRefused("convert MinIO's volume without SOS_SEEDS and SOS_JOIN first")
         for path in self._stores:
             prepare_directory(path)
+        space = SpaceEstimate(config, len(self._stores))
         survey = survey_volume(
-            self._volumes, self._record.folders, names_losses=not self._flags.accept_loss
+            self._volumes,
+            self._record.folders,
+            names_losses=not self._flags.accept_loss,
+            space=space,
         )
         self._refuse_running_minio()
         self._refuse_outdated_copy(survey)
         self._refuse_loss(survey.unreadable_count)
-        check_space(self._stores, survey, config)
+        check_space(self._stores, space)
         say(
             f"{'continuing to convert' if self._record.revision else 'converting'} MinIO's volume: "
             f"{format_count(survey.version_count, 'version')}, {format_bytes(survey.size_bytes)}"

@@ -1,0 +1,1 @@
+"""Converts a volume of MinIO into a store of SOS."""
