@@ -64,6 +64,7 @@ class Options:
     deep: bool = False
     parallel: int = 32
     minio_policies: bool = False
+    event_rules: bool = False  # No flag: only the conversion of a MinIO volume sets it.
     skip_unreadable: bool = False
     drops_leading_slash: bool = False
     version_map: Path | None = None

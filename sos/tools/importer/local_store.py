@@ -7,6 +7,7 @@ import os
 import re
 from collections.abc import AsyncIterator, Iterator, Sequence
 from contextlib import asynccontextmanager, suppress
+from dataclasses import replace
 from itertools import product
 from pathlib import Path
 from typing import Final
@@ -38,14 +39,22 @@ _FORMER_SETTINGS: Final = ("policy.json", "lifecycle.xml", "notification.xml")
 
 @asynccontextmanager
 async def open_directories(
-    paths: Sequence[Path], *, root_key: str = ""
+    paths: Sequence[Path], *, root_key: str = "", kms_key: str = ""
 ) -> AsyncIterator[LocalStore]:
     """``root_key`` names MinIO's root user, which its files do not. Raises: SosError."""
     refuse_running_minio(paths)
-    yield await asyncio.to_thread(LocalStore, paths, root_key)
+    yield await asyncio.to_thread(LocalStore, paths, root_key, kms_key)
 
 
-def open_tree(paths: Sequence[Path]) -> Tree:
+def open_tree(paths: Sequence[Path], kms_key: str = "") -> Tree:
+    """``kms_key`` is the text of MINIO_KMS_SECRET_KEY. Raises: SosError."""
+    tree = _recognize(paths)
+    if tree.system_files is not None:
+        tree.system_files = replace(tree.system_files, kms_key=kms_key)
+    return tree
+
+
+def _recognize(paths: Sequence[Path]) -> Tree:
     """Recognize the format of the directories. Raises: SosError."""
     if len(paths) > 1 or _has_system_folder(paths[0]):
         try:
@@ -103,12 +112,12 @@ def _is_converted(drive: Path) -> bool:
 class LocalStore:
     """A ``SourceStore`` in directories, which it never changes."""
 
-    def __init__(self, paths: Sequence[Path], root_key: str) -> None:
+    def __init__(self, paths: Sequence[Path], root_key: str, kms_key: str = "") -> None:
         self.name = " ".join(map(str, paths))
         self._paths = paths
         self._root_key = root_key
         self._activity = self._read_activity()
-        self._tree = open_tree(paths)
+        self._tree = open_tree(paths, kms_key)
         self._names = self._tree.buckets()
         self._files = self._tree.system_files or SystemFiles(read=lambda _: None, list=lambda _: ())
 

@@ -44,6 +44,7 @@ class SystemFiles:
 
     read: Callable[[str], bytes | None]
     list: Callable[[str], Iterable[str]]  # The whole paths below a folder, damaged ones included.
+    kms_key: str = field(default="", repr=False)  # The text of MINIO_KMS_SECRET_KEY.
 
     def decode(self, path: str, shape: type[_T]) -> _T | None:
         """Return a JSON file, or None if it is absent. Errors show no values of the file."""
