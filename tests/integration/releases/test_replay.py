@@ -1,14 +1,15 @@
-"""This build applies a log of 0.6.0 with the same digest as 0.6.0, after every entry."""
+"""This build applies a log of a release with the same digest as that release, after every entry."""
 
 import random
 import subprocess
 import sys
 
-from sos.base.features import LEVEL_MIRRORS
+import pytest
+
 from sos.catalog.schema.codec import command_level, encode_command, encode_formation
 from sos.catalog.schema.commands import RotateRootKey
 from tests.support.cluster.nodes import REPOSITORY
-from tests.support.cluster.releases import RELEASE_0_6_0, checkout
+from tests.support.cluster.releases import RELEASE_0_6_0, RELEASE_0_7_0, checkout
 from tests.support.samples.catalog import create_bucket, formation
 from tests.support.samples.uploads import open_catalog
 from tests.unit.catalog.test_codec import ALL_COMMANDS
@@ -39,16 +40,17 @@ def replay(program, directory, entries):
     return subprocess.check_output(words, input=text, cwd=program, text=True).splitlines()
 
 
-def test_released_log_gives_the_released_digests(tmp_path):
-    old = checkout(RELEASE_0_6_0, tmp_path)
+@pytest.mark.parametrize(
+    ("release", "level"), [(RELEASE_0_6_0, 14), (RELEASE_0_7_0, 16)], ids=["0.6.0", "0.7.0"]
+)
+def test_released_log_gives_the_released_digests(tmp_path, release, level):
+    old = checkout(release, tmp_path)
     with open_catalog(tmp_path) as catalog:
         full = FullBucket(catalog)
         full.rotate(OLD, NEW)
         full.empty()
         full.delete()
-    samples = [
-        one for one in ALL_COMMANDS.values() if command_level(encode_command(one)) <= LEVEL_MIRRORS
-    ]
+    samples = [one for one in ALL_COMMANDS.values() if command_level(encode_command(one)) <= level]
     # The root key must stay valid, or every later command would be rejected.
     samples = [one for one in samples if not isinstance(one, RotateRootKey)]
     for seed in range(3):

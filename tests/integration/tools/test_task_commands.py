@@ -1,28 +1,16 @@
 """`sos task`, and the options of rollbacks and forks, against a node whose tasks stall halfway."""
 
 import re
-import shutil
 
 import pytest
 
 from sos.cli.buckets.snapshot_api import SnapshotApi
-from sos.client import Client, Put
+from sos.client import Client
 from tests.integration.tools.test_snapshot_commands import contents, names, output, refusal
 from tests.support.cluster import operator, shell
-from tests.support.cluster.nodes import REPOSITORY, Cluster
+from tests.support.cluster.nodes import Cluster
 from tests.support.cluster.objects import until
-
-OLD = dict.fromkeys("abcde", b"old")
-NEW = dict.fromkeys("abcde", b"new")
-_PATCHES = {
-    "catalog/rules/history/task_steps.py": "STEP_ROWS_MAX = 1",
-    "catalog/rules/history/tasks.py": """
-def _write_step(view, task, target, position, original=_write_step):
-    if task.bucket == "stalled" and task.restored > 1 and not task.cancelled_at:
-        return task, target, []
-    return original(view, task, target, position)
-""",
-}
+from tests.support.cluster.stalled_tasks import NEW, OLD, spoil, stalling_program
 
 
 @pytest.fixture(scope="module")
@@ -31,22 +19,9 @@ def node(tmp_path_factory):
         tmp_path_factory.mktemp("tasks"), count=1, environment={"SOS_MASTER_KEY": "ab" * 32}
     ) as cluster:
         (node,) = cluster.nodes
-        node.program = tmp_path_factory.mktemp("program")
-        shutil.copytree(REPOSITORY / "sos", node.program / "sos")
-        for module, text in _PATCHES.items():
-            path = node.program / "sos" / module
-            path.write_text(f"{path.read_text()}{text}\n")
+        node.program = stalling_program(tmp_path_factory.mktemp("program"))
         cluster.start()
         yield node
-
-
-def spoil(node, bucket):
-    s3 = operator.s3_client(node)
-    s3.create_bucket(Bucket=bucket)
-    Client(s3).transaction(bucket, [Put(*pair) for pair in OLD.items()])
-    Client(s3).snapshots(bucket).create("old")
-    Client(s3).transaction(bucket, [Put(*pair) for pair in NEW.items()])
-    return s3
 
 
 def interrupt(*_):

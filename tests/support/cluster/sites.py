@@ -8,17 +8,24 @@ from http.client import HTTPConnection
 
 from tests.support.cluster import shell
 from tests.support.cluster.identity import allow, policy
-from tests.support.cluster.nodes import ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster, free_ports
+from tests.support.cluster.nodes import (
+    REPOSITORY,
+    ROOT_ACCESS_KEY,
+    ROOT_SECRET_KEY,
+    Cluster,
+    free_ports,
+)
 from tests.support.cluster.operator import s3_client
 
 
 @contextmanager
-def serving_websites(directory, count=1):
+def serving_websites(directory, count=1, program=REPOSITORY):
     """Yield a running cluster that serves each bucket as ``BUCKET.localhost``."""
     with Cluster(directory, count=count) as cluster:
         taken = [p for one in cluster.nodes for p in (one.node_port, one.s3_port, one.admin_port)]
         for node, port in zip(cluster.nodes, free_ports(count, beside=taken), strict=True):
             node.flags += ["--website", f"127.0.0.1:{port}", "--website-domain", "localhost"]
+            node.program = program
         cluster.start()
         yield cluster
 

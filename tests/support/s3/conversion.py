@@ -34,9 +34,8 @@ class Server:
     def log(self):
         return self._log.read_text()
 
-    @contextmanager
-    def process(self, *flags, **variables):
-        environment = {
+    def _environment(self, variables):
+        return {
             "PATH": os.environ["PATH"],
             "HOME": str(self._log.parent),
             "SOS_GATEWAYS": "1",
@@ -46,6 +45,16 @@ class Server:
             "MINIO_ROOT_PASSWORD": self.store.secret_key,
             **variables,
         }
+
+    def run(self, verb, *flags, **variables):
+        """Run `sos minio VERB` on the drives, with the server's variables."""
+        done = sos("minio", verb, *self.drives, *flags, **self._environment(variables))
+        assert "Traceback" not in done.stderr, done.stderr
+        return done
+
+    @contextmanager
+    def process(self, *flags, **variables):
+        environment = self._environment(variables)
         command = [sys.executable, "-m", "sos", "minio", "server", *self.drives, *flags]
         command += ["--address", f"127.0.0.1:{self.port}"]
         command += ["--console-address", f"127.0.0.1:{self.admin_port}"]
@@ -79,15 +88,22 @@ class Server:
         assert "Traceback" not in self.log
 
     @contextmanager
-    def paused(self, point, **variables):
+    def paused(self, point, count=1, **variables):
         """Yield the process, and the file whose removal lets it continue."""
         pause = self._log.with_name(point)
-        with self.process(SOS_FAILPOINTS=armed(f"{point}=pause:{pause}"), **variables) as process:
+        with self.process(
+            SOS_FAILPOINTS=armed(f"{point}=pause:{pause}:{count}"), **variables
+        ) as process:
             try:
                 self.wait(process, pause.exists)
                 yield process, pause
             finally:
                 pause.unlink(missing_ok=True)
+
+    def kill_at(self, point, count=1, **variables):
+        with self.paused(point, count, **variables) as (process, _):
+            process.kill()
+            process.wait()
 
     def refusal(self, *flags, **variables):
         with self.process(*flags, **variables) as process:
