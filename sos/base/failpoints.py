@@ -85,6 +85,7 @@ NAMES: Final = frozenset(
         "import.bucket_created",
         "import.stored",
         "import.before_resume",
+        "cleanup.deleted",
         "convert.before_finish",
         "grow.checked",
         "grow.recorded",

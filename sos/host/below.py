@@ -88,6 +88,13 @@ else:
         finally:
             os.close(descriptor)
 
+    @contextmanager
+    def parent_below(root: Path, path: str) -> Iterator[tuple[int, str]]:
+        """Yield the folder and the last name of ``path``, for a call with ``dir_fd``."""
+        *folders, name = _names(path)
+        with _enter(root, folders) as folder:
+            yield folder, name
+
     def _open_in(folder: int, name: str, flags: int = os.O_NONBLOCK | os.O_NOCTTY) -> int:
         try:
             return os.open(name, os.O_RDONLY | os.O_NOFOLLOW | flags, dir_fd=folder)

@@ -26,14 +26,17 @@ def serve(config: Config, port_flags: Mapping[str, str] = PORT_FLAGS) -> int:
 
 
 def serve_drives(
-    paths: Sequence[str], load: Callable[[str], Config], port_flags: Mapping[str, str] = PORT_FLAGS
+    paths: Sequence[str],
+    load: Callable[[str], Config],
+    port_flags: Mapping[str, str] = PORT_FLAGS,
+    prepare: Callable[[str], None] = lambda _: None,
 ) -> int:
     """Run a node on each drive, and return the exit code. Raises: StartRefused."""
     if sys.platform == "linux":
         preload(["sos.node.drives.supervisor"])
         from sos.node.drives import supervisor
 
-        return supervisor.serve_drives(paths, load, port_flags)
+        return supervisor.serve_drives(paths, load, port_flags, prepare)
     raise StartRefused(needs_supervisor("a store on several drives"))
 
 

@@ -1,9 +1,10 @@
-"""`sos minio server`, which accepts the command line of MinIO's server."""
+"""The commands of `sos minio`. `server` accepts the command line of MinIO's server."""
 
 from __future__ import annotations
 
 import os
 import re
+import sys
 from copy import deepcopy
 from dataclasses import replace
 from typing import Any, Final, NoReturn
@@ -15,7 +16,15 @@ from sos.cli.minio import other_flags
 from sos.cli.minio.distributed import HostList
 from sos.cli.minio.translation import ServerFlags, data_directories, translate
 from sos.cli.minio.variables import Variables
+from sos.cli.minio.volumes import (
+    SWITCHES,
+    convert_from_option,
+    directories_argument,
+    given_request,
+    make_request,
+)
 from sos.config.model import Config
+from sos.host.platform import require_linux
 from sos.host.shell import split_words
 
 _SWITCH: Final = "--(?:quiet|json|anonymous)"
@@ -34,7 +43,7 @@ class _GoFlags(click.Group):
         args = [re.sub(r"^-(?=[a-z]{2})", "--", argument) for argument in args]
         args = [re.sub(rf"^({_SWITCH})=true$", r"\1", each) for each in args]
         args = [each for each in args if not re.fullmatch(f"{_SWITCH}=false", each)]
-        if "server" in args:
+        if "server" in args and args[0] not in self.commands:
             args.insert(0, args.pop(args.index("server")))
         return super().parse_args(ctx, args)
 
@@ -46,7 +55,7 @@ def minio() -> None:
 
 
 @minio.command(params=other_flags.options())
-@click.argument("directories", metavar="DIR...", nargs=-1)
+@directories_argument
 @click.option("--address", metavar="[HOST]:PORT", help="The S3 address. [default: :9000]")
 @click.option(
     "--console-address",
@@ -69,10 +78,17 @@ def minio() -> None:
 )
 @click.option("--quiet", is_flag=True, help="Log only warnings and errors.")
 @click.option("--json", is_flag=True, help="Log JSON lines, also on a terminal.")
+@convert_from_option
+@click.option(
+    "--accept-lost-settings",
+    is_flag=True,
+    help="Convert a MinIO volume without the settings and identities that cannot be carried over. "
+    "Variable: SOS_ACCEPT_LOST_SETTINGS.",
+)
 @click.option(
     "--accept-loss",
     is_flag=True,
-    help="Convert a MinIO volume without the items that cannot be read or carried over. "
+    help="Convert a MinIO volume without the data and the settings that cannot be carried over. "
     "Variable: SOS_ACCEPT_LOSS.",
 )
 @click.option(
@@ -85,6 +101,7 @@ def server(**given: Any) -> None:  # noqa: ANN401
     """Run one node in MinIO mode that keeps its data in DIR, or one for each of several drives.
 
     A volume of MinIO is converted at the first start, into DIR/.sos. Its files stay unchanged.
+    See `sos minio plan` and `sos minio cleanup`.
 
     URLs such as http://minio{1...4}/data{1...2} form a cluster with a node on each host.
     The first five hosts vote.
@@ -101,8 +118,8 @@ def server(**given: Any) -> None:  # noqa: ANN401
     except (ValueError, click.UsageError) as error:
         raise click.UsageError(f"MINIO_OPTS: {error}") from error
     given = {name: given[name] or options[name] for name in given}
-    for name in ("accept_loss", "ignore_minio_writes"):
-        given[name] |= _is_set(f"SOS_{name.upper()}", variables)
+    switches = {name: given.pop(name) for name in SWITCHES}
+    convert_from = given.pop("convert_from")
     if given.pop("single_process"):
         variables.others["SOS_SINGLE_PROCESS"] = "true"
     other_flags.report(given, variables)
@@ -111,6 +128,8 @@ def server(**given: Any) -> None:  # noqa: ANN401
     flags = replace(flags, directories=volumes)
     if any("://" in volume for volume in volumes):
         listed = HostList(volumes, flags, variables)
+        if len(listed.hosts) > 1 and convert_from:
+            raise click.UsageError("--convert-from needs a store on one host: give directories")
         if len(listed.hosts) > 1:
             _serve_node(listed.member_config())
         flags = listed.local_flags
@@ -118,21 +137,52 @@ def server(**given: Any) -> None:  # noqa: ANN401
     def settings(path: str) -> Config:
         return translate(replace(flags, directories=(path,)), deepcopy(variables))
 
-    from sos.cli.minio.conversion.start import open_volumes
+    from sos.tools.conversion.start import serve_volumes
 
-    paths, load = open_volumes(data_directories(flags, variables), settings, flags, _PORT_FLAGS)
-    if len(paths) > 1:
-        from sos.node.modes import serve_drives
-
-        raise SystemExit(serve_drives(paths, load, _PORT_FLAGS))
-    _serve_node(load(paths[0]))
+    paths = data_directories(flags, variables)
+    request = make_request(paths, convert_from, variables, **switches)
+    raise SystemExit(serve_volumes(paths, request, settings, _PORT_FLAGS))
 
 
-def _is_set(name: str, variables: Variables) -> bool:
-    try:
-        return bool(click.BOOL(variables.others.get(name) or False))
-    except click.BadParameter as error:
-        raise click.UsageError(f"{name}: expected true or false") from error
+@minio.command()
+@directories_argument
+@convert_from_option
+@click.option("--json", "as_json", is_flag=True, help="Print the plan as one JSON object.")
+def plan(directories: tuple[str, ...], convert_from: tuple[str, ...], as_json: bool) -> None:
+    """Show what the conversion of a MinIO volume would carry, change, lose and leave alone.
+
+    Give all drives, and set the server's MINIO_* variables. The command writes only to TMPDIR,
+    and gives an estimate while MinIO serves. It exits with 1 if a start would stop for a loss or
+    for lack of space.
+    """
+    require_linux("`sos minio plan`")
+    if sys.platform == "linux":
+        from sos.cli.minio.plan import show_plan
+
+        if not show_plan(given_request(directories, convert_from), as_json=as_json):
+            raise SystemExit(1)
+
+
+@minio.command()
+@directories_argument
+@convert_from_option
+@click.option("--dry-run", is_flag=True, help="List what would stay, and delete nothing.")
+@click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
+def cleanup(
+    directories: tuple[str, ...], convert_from: tuple[str, ...], dry_run: bool, yes: bool
+) -> None:
+    """Delete the files of MinIO that a conversion has copied and verified.
+
+    All other files stay, and are listed. So does .minio.sys while anything is not carried. MinIO
+    must be stopped. SOS may serve meanwhile; a stopped store is verified first. After an
+    interruption, run the command again.
+    """
+    del yes  # The question reads it from the context.
+    require_linux("`sos minio cleanup`")
+    if sys.platform == "linux":
+        from sos.cli.minio.cleanup import clean_up
+
+        clean_up(given_request(directories, convert_from), dry_run=dry_run)
 
 
 def _serve_node(config: Config) -> NoReturn:

@@ -39,15 +39,13 @@ class ServerFlags:
     """The command line of `sos minio server`."""
 
     directories: tuple[str, ...]
-    address: str | None
-    console_address: str | None
-    certs_dir: str | None
-    quiet: bool
-    json: bool
-    anonymous: bool
-    config_dir: str | None
-    accept_loss: bool
-    ignore_minio_writes: bool
+    address: str | None = None
+    console_address: str | None = None
+    certs_dir: str | None = None
+    quiet: bool = False
+    json: bool = False
+    anonymous: bool = False
+    config_dir: str | None = None
     url_scheme: str = ""  # "http" or "https" if the drives were given as URLs.
 
 

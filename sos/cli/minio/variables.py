@@ -153,10 +153,15 @@ def root_login(variables: Variables) -> tuple[str, str]:
     )
 
 
+def kms_key(variables: Variables) -> str:
+    """Return the text of MINIO_KMS_SECRET_KEY. Raises: ConfigProblems."""
+    named = variables.secret("KMS_SECRET_KEY")
+    return named or variables.default_secret("kms_master_key", unless="SOS_MASTER_KEY")
+
+
 def master_keys(variables: Variables) -> str:
     """Return MinIO's keys and then those of SOS_MASTER_KEY, because a rotation needs several."""
-    named = variables.secret("KMS_SECRET_KEY")
-    if not (text := named or variables.default_secret("kms_master_key", unless="SOS_MASTER_KEY")):
+    if not (text := kms_key(variables)):
         return ""
     encoded = [item.partition(":")[2].strip() for item in text.split(",")]
     try:

@@ -26,6 +26,8 @@ def _totals(kind: type[_Counts], buckets: Mapping[str, _Counts]) -> _Counts:
 def _notes(report: Report, options: Options) -> list[str]:
     """Return the information that is no failure."""
     totals, notes = _totals(Counts, report.buckets), list(report.notes)
+    if report.has_saved_map:
+        notes.append(f"The old and new version ids are in {options.version_map}.")
     if totals.copied:
         notes.append("Version ids change: SOS gives each version an id of its own.")
         if options.version_map is None:
@@ -149,12 +151,7 @@ def _describe_comparison(counts: ComparisonCounts) -> str:
 def _describe_problem(problem: Problem) -> str:
     if not problem.bucket:
         return f"[{problem.kind}] {problem.message}"
-    subject = problem.bucket
-    if problem.key is not None:
-        subject += f" {problem.key!r}"
-    if problem.version_id not in (None, "null"):
-        subject += f" version {problem.version_id}"
-    return f"[{problem.kind}] {subject}: {problem.message}"
+    return f"[{problem.kind}] {problem.place}: {problem.message}"
 
 
 def _describe_counts(counts: Counts, is_dry_run: bool) -> str:

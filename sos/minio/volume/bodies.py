@@ -14,7 +14,6 @@ from collections.abc import Generator, Iterator
 from functools import lru_cache
 from itertools import chain, islice
 from typing import Final, NamedTuple
-from uuid import UUID
 
 from sos.blob.erasure.codec import CodecMissing, Coder, load_library
 from sos.minio.volume.files import file_error, open_file
@@ -126,10 +125,9 @@ class _Body:
     def _pieces(self, part: Part, offset: int, size_bytes: int) -> Iterator[_Piece]:
         """Read one block's piece from each shard that has it, on demand."""
         for shard in tuple(self._shards):
-            name = METADATA_FILE
+            path = f"{self._layout.folder}/{METADATA_FILE}"
             if shard.inline_offset is None:
-                name = f"{UUID(bytes=self._layout.data_id)}/part.{part.number}"
-            path = f"{self._layout.folder}/{name}"
+                path = self._layout.part_file(part)
             try:
                 if (file := open_file(shard.drive, path)) is None:
                     continue

@@ -3,18 +3,22 @@
 from __future__ import annotations
 
 import os
+import re
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Final, NamedTuple
 
 import msgspec
 
+from sos.base.bucket_names import is_bucket_name
 from sos.base.limits import MIB
-from sos.minio.volume.files import cannot_read, has_file, open_file, subfolders
+from sos.minio.volume.files import cannot_read, find_object, has_file, open_file, subfolders
 from sos.minio.volume.model import SYSTEM_BUCKET, Fault, FilesystemMode, VolumeError
 
 _FORMAT_FILE: Final = f"{SYSTEM_BUCKET}/format.json"
 _HEALING_FILE: Final = f"{SYSTEM_BUCKET}/buckets/.healing.bin"
+_LISTED_NAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9._:-]{1,61}[A-Za-z0-9]")
+_RESERVED_NAME: Final = "minio"
 _ADVICE: Final = "give all of MinIO's drives, and an empty folder in place of a lost drive"
 
 
@@ -50,12 +54,36 @@ def is_drive(path: Path) -> bool:
     return os.path.lexists(path / _FORMAT_FILE)
 
 
+def is_filesystem_mode(path: Path) -> bool:
+    """Whether the drive holds each object as a plain file."""
+    try:
+        _read_format(path)
+    except VolumeError as error:
+        return isinstance(error, FilesystemMode)
+    return False
+
+
+def is_listed_name(name: str) -> bool:
+    """Whether MinIO lists a folder of this name as a bucket."""
+    return name != _RESERVED_NAME and _LISTED_NAME.fullmatch(name) is not None
+
+
+def is_ordinary_bucket(name: str) -> bool:
+    """Whether both MinIO and SOS accept the name."""
+    return is_listed_name(name) and is_bucket_name(name)
+
+
 def bucket_folders(drive: Path) -> set[str]:
-    return {name for name in subfolders(drive, "") if name[0] != "." and name != "lost+found"}
+    """MinIO also lists names such as ``Photos``. Those count only if they hold an object."""
+    names = filter(is_listed_name, subfolders(drive, ""))
+    return {name for name in names if is_bucket_name(name) or find_object(drive / name)}
 
 
-def arrange(paths: Sequence[Path]) -> Deployment:
-    """Raises: VolumeError, unless the paths are whole pools of one deployment."""
+def arrange(paths: Sequence[Path], *, allows_missing: bool = False) -> Deployment:
+    """Raises: VolumeError, unless the paths are whole pools of one deployment.
+
+    With ``allows_missing``, a lost drive needs no empty folder in its place.
+    """
     formats = [found for path in paths if (found := _read_format(path))]
     if not formats:
         raise VolumeError(f"no folder contains {_FORMAT_FILE}: {_ADVICE}")
@@ -77,7 +105,7 @@ def arrange(paths: Sequence[Path]) -> Deployment:
         for names in pool
     )
     drive_count = sum(one.size for one in sets)
-    if len(paths) != drive_count:
+    if len(paths) != drive_count and not allows_missing:
         raise VolumeError(f"the volume's drive count is {drive_count}, not {len(paths)}: {_ADVICE}")
     for size, present in sets:
         complete_count = sum(not drive.is_healing for drive in present)

@@ -14,11 +14,12 @@ from pathlib import Path
 from typing import BinaryIO, Final
 
 from sos.host.below import folder_below, open_below
-from sos.minio.volume.model import Fault, Problem, VolumeError
+from sos.minio.volume.model import SYSTEM_BUCKET, Fault, Problem, VolumeError
 
 _ABSENT: Final = (errno.ENOENT, errno.ENOTDIR, errno.ENAMETOOLONG)
 _BUFFER_BYTES: Final = 8192
 _RUN_NAMES: Final = 4096
+_SEARCHED_FOLDERS_MAX: Final = 200
 _NAME: Final = re.compile(rb"[^\0]+")
 
 
@@ -46,15 +47,35 @@ def has_file(drive: Path, path: str) -> bool:
 
 
 def subfolders(drive: Path, path: str) -> Iterator[str]:
-    """Yield the names of the folders and links in a folder. Raises: VolumeError."""
+    """Yield the folders in a folder, and the links that may hide objects. Raises: VolumeError."""
     try:
         opening = folder_below(drive, path) if path else nullcontext(str(drive))
         with opening as folder, os.scandir(folder) as entries:
-            yield from (one.name for one in entries if one.is_symlink() or one.is_dir())
+            for entry in entries:
+                is_link = entry.is_symlink()
+                if _may_hide_objects(drive, path, entry.name) if is_link else entry.is_dir():
+                    yield entry.name
     except OSError as error:
         # Reading the metadata of the same folder reports a link.
         if error.errno != errno.ELOOP and not _is_absent(drive, error):
             raise cannot_read(drive / path, error) from error
+
+
+def _may_hide_objects(drive: Path, folder: str, link: str) -> bool:
+    """MinIO ignores a link to a user's files. A bucket's link counts even if it leads nowhere."""
+    is_bucket = not folder and os.path.lexists(drive / SYSTEM_BUCKET / "buckets" / link)
+    if is_bucket and not os.path.exists(drive / link):
+        return True
+    return bool(find_object(drive / folder / link))
+
+
+def find_object(top: Path) -> str:
+    """Return the folder of an object of MinIO among the first folders below ``top``, or ""."""
+    for folder, names, files in islice(os.walk(top), _SEARCHED_FOLDERS_MAX):
+        names[:] = [name for name in names if not name.startswith(".")]
+        if "xl.meta" in files:
+            return folder
+    return ""
 
 
 def file_error(path: Path, error: OSError) -> VolumeError:

@@ -6,6 +6,7 @@ from dataclasses import dataclass, field
 from enum import Enum
 from pathlib import Path
 from typing import Final, NamedTuple
+from uuid import UUID
 
 from sos.base.errors import SosError
 
@@ -21,7 +22,9 @@ class Problem(Enum):
     LINK = "behind a symbolic link"
 
 
-_IMPORT_OVER_S3: Final = "start MinIO on the volume, and use `sos import --from URL`"
+_IMPORT_OVER_S3: Final = (
+    "start MinIO on the volume and SOS on other drives, and use `sos import --from URL`"
+)
 _REMEDIES: Final = {
     Problem.ENCRYPTED: f"{_IMPORT_OVER_S3}; for SSE-C, copy the object with its key instead",
     Problem.COMPRESSED: _IMPORT_OVER_S3,
@@ -82,6 +85,9 @@ class Layout(NamedTuple):
     block_bytes: int
     shards: tuple[Shard, ...]
 
+    def part_file(self, part: Part) -> str:
+        return f"{self.folder}/{UUID(bytes=self.data_id)}/part.{part.number}"
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Version:
@@ -104,3 +110,10 @@ class Version:
     @property
     def is_multipart(self) -> bool:
         return "-" in self.etag or len(self.parts) > 1
+
+    def part_files(self) -> list[str]:
+        """Return the paths of the files that hold the body on a drive, unless it is inline."""
+        layout = self.layout
+        if layout is None or all(shard.inline_offset is not None for shard in layout.shards):
+            return []
+        return [layout.part_file(part) for part in self.parts]

@@ -15,7 +15,14 @@ from sos.minio.volume.drives import is_drive as is_drive
 from sos.minio.volume.files import file_error, has_file, open_file, sorted_union, subfolders
 from sos.minio.volume.metadata import METADATA_FILE, parse_metadata
 from sos.minio.volume.model import SYSTEM_BUCKET, Fault, Problem, Unreadable, Version, VolumeError
-from sos.minio.volume.versions import FOLDER_SUFFIX, Replica, agreed_versions, folder_of
+from sos.minio.volume.versions import (
+    FOLDER_SUFFIX,
+    Replica,
+    agreed_versions,
+    folder_of,
+    key_of,
+    listed_versions,
+)
 
 
 class _PoolList(msgspec.Struct):
@@ -28,8 +35,8 @@ class Volume:
     Every method blocks, is safe in any thread, and raises only VolumeError.
     """
 
-    def __init__(self, paths: Sequence[Path]) -> None:
-        self.deployment_id, pool_count, self._sets = arrange(paths)
+    def __init__(self, paths: Sequence[Path], *, allows_missing: bool = False) -> None:
+        self.deployment_id, pool_count, self._sets = arrange(paths, allows_missing=allows_missing)
         self.drives = tuple(drive.path for one in self._sets for drive in one.drives)
         if len(paths) > 1:
             self._require_all_pools(pool_count)
@@ -122,11 +129,17 @@ class Volume:
         return (prefix + name for name in names)
 
 
+def versions_on_drive(drive: Path, bucket: str, key: str) -> list[Version]:
+    """Return the versions that one drive lists for a key. Raises: VolumeError."""
+    replicas = _read_drive(Drive(drive, is_healing=False), folder_of(bucket, key))
+    return listed_versions(bucket, key, replicas)
+
+
 def _key_names(drive: Path, folder: str) -> Iterator[str]:
     for name in subfolders(drive, folder):
         yield name
         if name.endswith(FOLDER_SUFFIX):
-            yield name.removesuffix(FOLDER_SUFFIX) + "/"
+            yield key_of(name)
 
 
 def _read_set(erasure_set: ErasureSet, bucket: str, key: str) -> list[Version]:

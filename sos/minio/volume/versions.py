@@ -49,6 +49,17 @@ def folder_of(bucket: str, key: str) -> str:
     return f"{bucket}/{key}" if key else bucket
 
 
+def key_of(folder: str) -> str:
+    """Return the key of a folder below its bucket."""
+    return f"{folder.removesuffix(FOLDER_SUFFIX)}/" if folder.endswith(FOLDER_SUFFIX) else folder
+
+
+def listed_versions(bucket: str, key: str, replicas: Sequence[Replica]) -> list[Version]:
+    """Describe the entries of one drive, whatever the other drives hold. Raises: Fault."""
+    live = (replica for replica in replicas if not _is_deleted(replica.entry))
+    return [_describe(bucket, key, replica.entry, [replica]) for replica in live]
+
+
 def agreed_versions(
     bucket: str, key: str, replicas: Sequence[Replica], voter_count: int, set_size: int
 ) -> Iterator[Version]:

@@ -56,11 +56,15 @@ _REVIEW_S_MAX: Final = 600.0
 
 
 def serve_drives(
-    arguments: Sequence[str], load: Callable[[str], Config], flags: Mapping[str, str] = PORT_FLAGS
+    arguments: Sequence[str],
+    load: Callable[[str], Config],
+    flags: Mapping[str, str],
+    prepare: Callable[[str], None],
 ) -> int:
     """Serve until a signal arrives, and return the exit code.
 
-    ``load`` returns the settings of a single node in a directory. Raises: StartRefused.
+    ``load`` returns the settings of a single node in a directory. Each node's process first calls
+    ``prepare`` with its directory. Raises: StartRefused.
     """
     inspector = Inspector()
     config, findings, layout = check_drives(arguments, load, inspector)
@@ -103,7 +107,7 @@ def serve_drives(
     preload_processes()
     preload_node_tls()
     share_heap()
-    return _Supervisor(config, layout, ports, inspector, authority).run(findings)
+    return _Supervisor(config, layout, ports, inspector, authority, prepare).run(findings)
 
 
 def check_drives(
@@ -150,7 +154,9 @@ class _Supervisor:
         ports: SharedPorts,
         inspector: Inspector,
         authority: bytes,
+        prepare: Callable[[str], None],
     ) -> None:
+        self._prepare = prepare
         self._config = config
         self._layout = layout
         self._ports = ports
@@ -380,7 +386,7 @@ class _Supervisor:
         )
         slot, record = self._slots[path], Record(index=index, layout=layout)
         slot.process = fork_call(
-            partial(_run_node, config, record, ports, self._authority, superseded),
+            partial(_run_node, config, record, ports, self._authority, superseded, self._prepare),
             name=f"sos.{layout.name_of(index)}",
             descriptors=(
                 *(listener.fileno() for listener in ports.listeners.values()),
@@ -403,7 +409,12 @@ class _Supervisor:
 
 
 def _run_node(
-    config: Config, record: Record, ports: SharedPorts, authority: bytes, superseded: str
+    config: Config,
+    record: Record,
+    ports: SharedPorts,
+    authority: bytes,
+    superseded: str,
+    prepare: Callable[[str], None],
 ) -> int:
     path = config.node.data
     try:
@@ -411,6 +422,7 @@ def _run_node(
             returning.renew(path, old=superseded, name=config.node.name)
             log.info("drive.returned", drive=config.node.name, path=path, was=superseded)
         write_record(record, path)
+        prepare(path)
         if authority:
             from sos.node import https
 

@@ -88,6 +88,7 @@ class Comparison:
         self._meter.advance(count=1)
         if difference is None:
             self._counts.equal += 1
+            self._report.equal(pair)
             return
         if await self._has_changed(pair):
             self._changed.add(version.key)

@@ -13,18 +13,21 @@ from typing import Final, TypeVar
 from sos.base.errors import SosError
 from sos.catalog.schema.fields import Tags
 from sos.minio.volume.model import Unreadable, VolumeError
-from sos.service.ingest.messages import WHOLE_BYTES_MAX
+from sos.s3.errors import S3Error
+from sos.s3.imports import check_version
+from sos.service.ingest.messages import WHOLE_BYTES_MAX, NewVersion
 from sos.tools.importer.digests import part_count
 from sos.tools.importer.listing import Page, SourceVersion, Unlisted
 from sos.tools.importer.local_tree import LocalVersion, Tree, explain
-from sos.tools.importer.report import BucketReport
+from sos.tools.importer.report import BucketReport, Kind
 from sos.tools.importer.settings import SourceSettings
-from sos.tools.importer.source import SourceBucket
+from sos.tools.importer.source import SourceBucket, merge_headers
 from sos.tools.transfer.s3_client import Download
 from sos.tools.transfer.s3_replies import S3ClientError
 
 _Result = TypeVar("_Result")
 
+_ANY_ETAG: Final = "0" * 32  # Stands for the ETag that a plain file gets when it is read.
 _HISTORIES_MAX: Final = 512  # More than the keys that are copied at once.
 
 
@@ -43,6 +46,34 @@ class LocalBucket(SourceBucket):
         self._tree = tree
         # One file holds all versions of a key, and should not be parsed again for each of them.
         self._history = lru_cache(_HISTORIES_MAX)(self._read_history)
+
+    def can_store(self, found: LocalVersion) -> bool:
+        """Report what a copy would lose, from the metadata alone. Return False if that is all."""
+        version = found.listed
+        if found.obstacle:
+            self._report.problem(Kind.UNREADABLE, found.obstacle, version.key, version.version_id)
+            return False
+        headers = merge_headers((_raw(name), _raw(text)) for name, text in found.headers.items())
+        try:
+            described = NewVersion(
+                key=version.key,
+                origin=version.origin,
+                follows=None,
+                modified_ms=version.modified_ms,
+                is_null=version.is_null,
+                is_marker=version.is_marker,
+                size_bytes=version.size_bytes,
+                etag=version.etag or _ANY_ETAG,
+                headers=self._stored_headers(version, headers),
+                tags=self._accepted_tags(version, found.tags.items()),
+                lock=self._lock(version, headers),
+            )
+            check_version(described)
+        except (S3Error, ValueError) as error:
+            message = f"SOS does not accept it ({error}): change it in MinIO"
+            self._report.problem(Kind.REFUSED, message, version.key, version.version_id)
+            return False
+        return True
 
     async def version_pages(self, page_size: int) -> AsyncGenerator[Page, None]:
         self._history.cache_clear()

@@ -43,7 +43,7 @@ async def open_directories(
 ) -> AsyncIterator[LocalStore]:
     """``root_key`` names MinIO's root user, which its files do not. Raises: SosError."""
     refuse_running_minio(paths)
-    yield await asyncio.to_thread(LocalStore, paths, root_key, kms_key)
+    yield await asyncio.to_thread(lambda: LocalStore(open_tree(paths, kms_key), paths, root_key))
 
 
 def open_tree(paths: Sequence[Path], kms_key: str = "") -> Tree:
@@ -94,11 +94,14 @@ def _drives_in(arguments: Sequence[str]) -> Iterator[str]:
             yield from filter(None, expand_paths([re.sub(r"^https?://[^/]*", "", word)]))
 
 
-def _left_behind(drive: Path) -> Iterator[str]:
-    """Describe the data on a drive that no listing shows."""
-    with suppress(OSError):
-        if any(drive.glob(f"{SYSTEM_BUCKET}/multipart/*/*/*")):
-            yield "MinIO has unfinished multipart uploads, which are not copied: upload them again."
+def unfinished_uploads(drives: Sequence[Path]) -> list[str]:
+    """Return a note if the drives hold parts of uploads, which no listing shows."""
+    note = "MinIO has unfinished multipart uploads, which are not copied: upload them again."
+    for drive in drives:
+        with suppress(OSError):
+            if any(drive.glob(f"{SYSTEM_BUCKET}/multipart/*/*/*")):
+                return [note]
+    return []
 
 
 def _is_converted(drive: Path) -> bool:
@@ -112,12 +115,12 @@ def _is_converted(drive: Path) -> bool:
 class LocalStore:
     """A ``SourceStore`` in directories, which it never changes."""
 
-    def __init__(self, paths: Sequence[Path], root_key: str, kms_key: str = "") -> None:
+    def __init__(self, tree: Tree, paths: Sequence[Path], root_key: str) -> None:
         self.name = " ".join(map(str, paths))
         self._paths = paths
         self._root_key = root_key
         self._activity = self._read_activity()
-        self._tree = open_tree(paths, kms_key)
+        self._tree = tree
         self._names = self._tree.buckets()
         self._files = self._tree.system_files or SystemFiles(read=lambda _: None, list=lambda _: ())
 
@@ -163,7 +166,7 @@ class LocalStore:
 
     def conclude(self, report: Report, *, are_named: bool) -> None:
         report.notes += server_settings(self._files)
-        report.notes += dict.fromkeys(note for path in self._paths for note in _left_behind(path))
+        report.notes += unfinished_uploads(self._paths)
         if converted := next(filter(_is_converted, self._paths), None):
             message = (
                 f"{converted} holds a converted store, and this run read only MinIO's files, "

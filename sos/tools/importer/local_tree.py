@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Protocol
 
+from sos.minio.volume.bodies import read_body
 from sos.minio.volume.model import SYSTEM_BUCKET, Unreadable, Version
 from sos.minio.volume.reader import Volume
 from sos.tools.importer.listing import SourceVersion, Unlisted
@@ -58,37 +59,38 @@ class DriveTree:
             if isinstance(found, Unreadable):
                 yield Unlisted(found.key, explain(found))
             else:
-                yield from self._convert(found)
+                yield from local_versions(found)
 
     def versions(self, bucket: str, key: str) -> list[LocalVersion]:
-        return list(self._convert(self._volume.versions(bucket, key)))
+        return list(local_versions(self._volume.versions(bucket, key)))
 
     def _system_keys(self, prefix: str) -> Iterator[str]:
         for found in self._volume.walk(SYSTEM_BUCKET, prefix):
             yield found.key if isinstance(found, Unreadable) else found[0].key
 
-    def _convert(self, versions: list[Version]) -> Iterator[LocalVersion]:
-        for version in versions:
-            # The entry equals that of MinIO's listing, so an import over S3 can continue this one.
-            listed = SourceVersion(
-                key=version.key,
-                version_id=version.version_id,
-                is_latest=version is versions[0],
-                is_marker=version.is_marker,
-                etag=version.etag,
-                size_bytes=version.size_bytes,
-                modified_ms=max(version.modified_ns // 1_000_000, 0),
-                is_archived=version.unreadable is not None,
-            )
-            parts = version.parts if version.is_multipart else ()
-            yield LocalVersion(
-                listed=listed,
-                headers={**version.headers, **version.checksums},
-                tags=version.tags,
-                part_sizes=tuple(part.size_bytes for part in parts),
-                obstacle=explain(version.unreadable) if version.unreadable else "",
-                read=partial(self._volume.read, version),
-            )
+
+def local_versions(versions: list[Version]) -> Iterator[LocalVersion]:
+    for version in versions:
+        # The entry equals that of MinIO's listing, so an import over S3 can continue this one.
+        listed = SourceVersion(
+            key=version.key,
+            version_id=version.version_id,
+            is_latest=version is versions[0],
+            is_marker=version.is_marker,
+            etag=version.etag,
+            size_bytes=version.size_bytes,
+            modified_ms=max(version.modified_ns // 1_000_000, 0),
+            is_archived=version.unreadable is not None,
+        )
+        parts = version.parts if version.is_multipart else ()
+        yield LocalVersion(
+            listed=listed,
+            headers={**version.headers, **version.checksums},
+            tags=version.tags,
+            part_sizes=tuple(part.size_bytes for part in parts),
+            obstacle=explain(version.unreadable) if version.unreadable else "",
+            read=partial(read_body, version),
+        )
 
 
 def explain(error: Exception) -> str:

@@ -152,6 +152,7 @@ class IdentityImport:
             self._leave_out(entry, error.cause)
             return
         self._carried_over.add(entry)
+        self._report.carried_identities.append(entry)
         self._counts(entry).count(is_new=result["IsNew"])
         if document := arguments.get("PolicyDocument"):
             for mistake in ineffective_denies(in_minio_dialect(document), PolicyKind.IDENTITY):

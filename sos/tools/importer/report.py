@@ -5,13 +5,15 @@ from __future__ import annotations
 import json
 import tempfile
 from collections import defaultdict
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from enum import StrEnum
 from typing import Final, NamedTuple
 
+from sos.base.errors import SosError
 from sos.base.units import format_count
 from sos.catalog.schema.differences import Consequence, ProtectionDifference
+from sos.tools.importer.pairs import Pair
 
 _EXAMPLES_MAX: Final = 3
 
@@ -42,6 +44,13 @@ class Problem(NamedTuple):
     key: str | None
     version_id: str | None
     message: str
+
+    @property
+    def place(self) -> str:
+        """Name the bucket, key and version, as far as the problem has them."""
+        key = "" if self.key is None else f" {self.key!r}"
+        version = "" if self.version_id in (None, "null") else f" version {self.version_id}"
+        return self.bucket + key + version
 
 
 @dataclass(slots=True, kw_only=True)
@@ -109,13 +118,17 @@ class Sample:
 class Report:
     """Collects counts, notes and problems. Problems go to a temporary file, to bound memory."""
 
-    def __init__(self) -> None:
+    def __init__(self, on_equal: Callable[[str, Pair], None] = lambda *_: None) -> None:
+        """``on_equal`` gets the bucket and each pair in which a comparison finds no difference."""
+        self.on_equal = on_equal
+        self.carried_identities: list[tuple[str, str]] = []  # Each has a noun and a name.
         self.buckets: dict[str, Counts] = {}
         self.comparisons: dict[str, ComparisonCounts] = {}  # Only those that finished.
         self.identities: defaultdict[str, IdentityCounts] = defaultdict(IdentityCounts)
         self.notes: list[str] = []
         self.differences: dict[ProtectionDifference, None] = {}  # An ordered set.
         self.problem_count = 0
+        self.has_saved_map = False
         self.is_unfinished = False  # More may be missing than the problems name.
         self._file = tempfile.TemporaryFile("w+", encoding="ascii")  # noqa: SIM115 - see close()
 
@@ -133,6 +146,17 @@ class Report:
         for line in self._file:
             kind, *fields = json.loads(line)
             yield Problem(Kind(kind), *fields)
+
+    def check_finished(self, work: str) -> None:
+        """Raise SosError with the causes if the import has stopped early."""
+        if self.is_unfinished:
+            general = (
+                found
+                for found in self.problems()
+                if found.key is None or found.kind is Kind.LISTING
+            )
+            causes = "; ".join(f"{found.place} {found.message}".strip() for found in general)
+            raise SosError(f"{work} is unfinished: {causes}. Remove the cause, and try again")
 
 
 class BucketReport:
@@ -161,6 +185,9 @@ class BucketReport:
             bucket=self._bucket, aspect=aspect, consequence=consequence, message=message
         )
         self._report.differences[difference] = None
+
+    def equal(self, pair: Pair) -> None:
+        self._report.on_equal(self._bucket, pair)
 
     def compared(self, counts: ComparisonCounts) -> None:
         self._report.comparisons[self._bucket] = counts

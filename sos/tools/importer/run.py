@@ -89,7 +89,7 @@ def _conclude(job: Job, report: Report) -> None:
     try:
         if job.version_map is not None:
             job.version_map.save()
-            report.notes.append(f"The old and new version ids are in {job.options.version_map}.")
+            report.has_saved_map = True
         job.source.conclude(report, are_named=bool(job.options.buckets))
     except SosError as error:
         report.add(Problem(Kind.LISTING, "", None, None, str(error)))

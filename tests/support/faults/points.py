@@ -86,6 +86,9 @@ REACHED_BY: Final = {
         "restore.bucket.stored",
         "restore.rows.written",
     },
+    "integration/minio/test_cleanup.py": {
+        "cleanup.deleted",
+    },
     "integration/minio/test_conversion.py": {
         "convert.before_finish",
     },

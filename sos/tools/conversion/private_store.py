@@ -1,21 +1,27 @@
-"""Runs the store that receives the copy. It accepts no S3 client, and runs no lifecycle rule."""
+"""Runs the stores of a conversion. They accept no S3 client, and run no lifecycle rule."""
 
 from __future__ import annotations
 
+import shutil
 import socket
 import sys
 import time
-from collections.abc import Mapping, Sequence
-from contextlib import suppress
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import closing, contextmanager, suppress
 from dataclasses import replace
+from pathlib import Path
 from typing import Final
 
 from sos.admin.client import AdminRefused, AdminUnreachable, request_json
 from sos.base.errors import StartRefused
-from sos.cli.minio.conversion.probes import start_child
+from sos.base.limits import MIB
+from sos.config.loader import load as load_config
 from sos.config.model import AdminConfig, Config, Provisioning
 from sos.net.address import Address
+from sos.node.launcher import PORT_FLAGS
 from sos.node.modes import serve, serve_drives
+from sos.tools.conversion.probes import start_child
+from sos.tools.conversion.source import RunningStore
 
 assert sys.platform == "linux"
 
@@ -26,7 +32,7 @@ _START_S_MAX: Final = 600.0
 class PrivateStore:
     def __init__(self, paths: Sequence[str], config: Config, flags: Mapping[str, str]) -> None:
         private = _private_config(config)
-        self.admin = private.admin.listen
+        self.running = RunningStore(private.admin.listen, config.secrets.root_secret_key)
         self._drive_count = len(paths)
 
         def load(path: str) -> Config:
@@ -46,17 +52,32 @@ class PrivateStore:
             message = "the new store stopped: remove the cause, and start again to continue"
             raise StartRefused(message, exit_code=max(code, 1))
 
-    def wait_ready(self) -> None:
-        """Wait until every drive has joined. Raises: StartRefused."""
+    def wait_ready(self) -> str:
+        """Wait until every drive has joined, and return the cluster's id. Raises: StartRefused."""
         deadline = time.monotonic() + _START_S_MAX
         while time.monotonic() < deadline:
             self.check_running()
             with suppress(AdminUnreachable, AdminRefused):
-                status = request_json(self.admin, "GET", "/status")
+                status = request_json(self.running.admin, "GET", "/status")
                 if status["ready"] and len(status["members"]) >= self._drive_count:
-                    return
+                    return str(status["cluster_id"])
             time.sleep(_POLL_S)
         raise StartRefused("the new store did not become ready: check its drives, and start again")
+
+
+@contextmanager
+def scratch_store(path: Path, config: Config) -> Iterator[RunningStore]:
+    """Run a small store with the keys and S3 settings of ``config``, and delete it afterwards."""
+    plain = load_config({}, environment={"SOS_DATA": str(path), "SOS_SINGLE_PROCESS": "true"})
+    small = replace(plain.test, disk_reserve_bytes=2 * MIB, journal_segment_bytes=MIB)
+    scratch = replace(config, node=plain.node, membership=plain.membership, test=small)
+    shutil.rmtree(path, ignore_errors=True)  # A killed conversion leaves it behind.
+    try:
+        with closing(PrivateStore([str(path)], scratch, PORT_FLAGS)) as store:
+            store.wait_ready()
+            yield store.running
+    finally:
+        shutil.rmtree(path, ignore_errors=True)
 
 
 def _private_config(config: Config) -> Config:
@@ -70,9 +91,11 @@ def _private_config(config: Config) -> Config:
         is_converting=True,
         warnings=(),
         node=replace(config.node, https=False),
-        s3=replace(config.s3, listen=s3, buckets=(), tls_cert="", tls_key=""),
+        s3=replace(config.s3, listen=s3, website=None, buckets=(), tls_cert="", tls_key=""),
         admin=AdminConfig(listen=admin),
         log=replace(config.log, level="error"),  # Scripts wait for the line that says "ready".
         # A default bucket would take the place of MinIO's bucket, without its settings.
-        provisioning=Provisioning(buckets={}, encrypts_by_default=encrypts, webhooks=()),
+        provisioning=Provisioning(
+            buckets={}, encrypts_by_default=encrypts, webhooks=config.provisioning.webhooks
+        ),
     )

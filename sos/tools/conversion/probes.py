@@ -15,8 +15,6 @@ from typing import Final
 
 from sos.admin.fallback_server import FallbackServer
 from sos.base.errors import SosError
-from sos.base.log_text import printable
-from sos.cli.options import CommandFailed
 from sos.config.drive_paths import CONVERSION_NAME
 from sos.config.https_files import HttpsFiles
 from sos.config.model import Config
@@ -24,15 +22,12 @@ from sos.host.process.fork import Forked, fork_call
 from sos.net.binding import open_listener
 from sos.node.launcher import prepare_directory
 from sos.node.supervisor_loop import SupervisorLoop
+from sos.tools.conversion.request import say
 
 assert sys.platform == "linux"
 
 _POLL_S: Final = 0.05
 _PORT_PATIENCE_S: Final = 2.0
-
-
-def say(text: str) -> None:
-    sys.stderr.write(f"sos: {printable(text)}\n")
 
 
 def start_child(work: Callable[[], int | None], name: str) -> Forked:
@@ -41,10 +36,10 @@ def start_child(work: Callable[[], int | None], name: str) -> Forked:
     def main() -> int | None:
         try:
             return work()
-        except (SosError, OSError, CommandFailed) as error:
+        except (SosError, OSError) as error:
             say(str(error))
             if isinstance(error, OSError) and error.errno in (errno.ENOSPC, errno.EDQUOT):
-                say("add space, and start again to continue. Do not delete MinIO's files yet")
+                say("add space, and start again to continue. Do not delete MinIO's files")
             return getattr(error, "exit_code", 1)
 
     return fork_call(main, name=name, descriptors=())

@@ -1,0 +1,270 @@
+"""Deletes the files of MinIO that a manifest lists, and names all others.
+
+Each step depends only on the manifest and on the files of one drive, so a cleanup can stop
+anywhere and be repeated. A key's parts go before the file that names them.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+import stat
+import sys
+import time
+from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager, suppress
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Final
+
+from sos.base import failpoints
+from sos.base.errors import SosError, StartRefused
+from sos.host.below import parent_below
+from sos.minio.volume.drives import is_ordinary_bucket
+from sos.minio.volume.model import SYSTEM_BUCKET
+from sos.tools.conversion import evidence, state
+from sos.tools.conversion.drive_files import (
+    Folder,
+    Foreign,
+    KeyFiles,
+    SystemFile,
+    walk_data,
+    walk_system,
+)
+from sos.tools.conversion.findings import temporary_files
+from sos.tools.conversion.manifest import Manifest
+from sos.tools.conversion.request import Request, say
+from sos.tools.conversion.review import read_digests, review_volume
+from sos.tools.conversion.source import MinioWatch, RunningStore, Source
+from sos.tools.conversion.survey import STALE
+from sos.tools.transfer.meter import Meter
+
+assert sys.platform == "linux"
+
+_COMPARED_PREFIX: Final = "compared-"  # A manifest from a comparison. The cluster's id follows.
+_FORMAT_FILE: Final = f"{SYSTEM_BUCKET}/format.json"
+_WATCH_S: Final = 0.5
+# A path with one of these errors is gone, or is no longer what MinIO made, so it is left alone.
+_NOT_REMOVABLE: Final = (errno.ENOENT, errno.ENOTDIR, errno.ELOOP, errno.ENOTEMPTY, errno.EBUSY)
+
+
+@dataclass(slots=True, kw_only=True)
+class Totals:
+    deleted_count: int = 0
+    deleted_bytes: int = 0
+    kept_count: int = 0
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ConvertedStore:
+    volumes: list[str]  # The drives that have the store and the end of its conversion.
+    cluster_id: str
+    running: RunningStore | None
+
+
+class Cleanup:
+    """One run, which calls ``on_kept`` with each path and reason. Raises: SosError, OSError."""
+
+    def __init__(
+        self,
+        request: Request,
+        store: ConvertedStore,
+        on_kept: Callable[[Path, str], None],
+        *,
+        dry_run: bool,
+    ) -> None:
+        self._request = request
+        self._store = store
+        self._on_kept = on_kept
+        self._dry_run = dry_run
+        self._totals = Totals()
+        self._manifest = Manifest()
+        self._watch = MinioWatch(request.sources)
+        self._watched_at = 0.0
+        self._record = state.newest_record({path: state.read_state(path) for path in store.volumes})
+        self._has_uncarried_key = False
+        self._source: Source | None = None  # None once too few of MinIO's drives are left.
+        self._why_unreadable = ""
+
+    def run(self) -> Totals:
+        drives = [Path(path) for path in self._request.sources]
+        with state.exclusive(self._store.volumes), temporary_files(), closing(self._manifest):
+            self._watch.wait_for_silence()
+            if not self._record.has_seen(self._watch.activity_ns):
+                self._record = review_volume(self._request, self._record)
+            try:
+                self._source = Source(self._request, is_converted=True)
+            except SosError as error:
+                self._why_unreadable = str(error)
+            is_all_carried = self._gather_evidence()
+            self._save(replace(self._record, has_cleanup_begun=True, is_all_carried=is_all_carried))
+            with self._request.progress() as meter:
+                for drive in drives:
+                    self._clean_buckets(drive, meter)
+                self._watch.check()
+                if is_all_carried and not self._has_uncarried_key:
+                    self._clean_system(drives, meter)
+                    return self._totals
+            self._keep_system(drives)
+        return self._totals
+
+    def _save(self, record: state.Record) -> None:
+        self._record = replace(record, revision=record.revision + 1)
+        for volume in () if self._dry_run else self._store.volumes:
+            state.write_record(self._record, volume)
+
+    # --- the evidence -----------------------------------------------------------------------------
+    def _gather_evidence(self) -> bool:
+        """Fill the manifest, and return whether the store also has all settings and identities."""
+        store = self._store
+        is_recorded = self._load_manifest(state.MANIFEST_PREFIX + store.cluster_id)
+        if store.running is not None:
+            evidence.check_running_store(store.running, store.cluster_id)
+        elif is_recorded:
+            paths = [str(state.own_files(volume).parent) for volume in store.volumes]
+            evidence.check_stopped_store(self._request, paths)
+        else:
+            raise StartRefused(
+                "this store has no record of what its conversion copied, so the cleanup must "
+                "compare with it: start `sos minio server`, and run the cleanup beside it"
+            )
+        if is_recorded:
+            return self._record.is_all_carried
+        assert store.running is not None
+        return self._compare(store.running)
+
+    def _compare(self, running: RunningStore) -> bool:
+        """The result is saved, because a key that is half deleted cannot be compared again."""
+        name = _COMPARED_PREFIX + self._store.cluster_id
+        was_compared = self._load_manifest(name)
+        if self._source is None:
+            if was_compared:
+                return self._record.is_all_carried
+            raise StartRefused(f"cannot compare MinIO's files with SOS: {self._why_unreadable}")
+        say("this store has no record of what its conversion copied, so every byte is compared")
+        is_all_carried = True
+        for difference in evidence.compare_with_store(
+            self._request, self._source, self._record, running, self._manifest
+        ):
+            say(f"differs: {difference}")
+            is_all_carried = False
+        for volume in () if self._dry_run else self._store.volumes:
+            state.write_own_file(volume, name, self._manifest.fingerprints())
+        return is_all_carried
+
+    def _load_manifest(self, name: str) -> bool:
+        is_found = False
+        for volume in self._store.volumes:
+            with suppress(FileNotFoundError), (state.own_files(volume) / name).open("rb") as file:
+                self._manifest.include(file)
+                is_found = True
+        return is_found
+
+    # --- the buckets ------------------------------------------------------------------------------
+    def _clean_buckets(self, drive: Path, meter: Meter) -> None:
+        meter.begin(f"cleaning {drive}", unit="entries")
+        for item in walk_data(drive):
+            meter.advance(count=1)
+            if time.monotonic() - self._watched_at > _WATCH_S:
+                self._watch.check()
+                self._watched_at = time.monotonic()
+            match item:
+                case KeyFiles():
+                    self._clean_key(drive, item)
+                case Foreign(path, what):
+                    self._keep(drive / path, what)
+                case Folder(path) if self._manifest.has_folder(path):
+                    self._remove_folder(drive, path)
+
+    def _clean_key(self, drive: Path, key: KeyFiles) -> None:
+        is_listed = [self._manifest.has_version(key.bucket, version) for version in key.versions]
+        if is_listed and all(is_listed):
+            for path in dict.fromkeys(key.parts):
+                self._remove_file(drive, path)
+            for folder in set(map(os.path.dirname, key.parts)):
+                self._remove_folder(drive, folder)
+            self._remove_file(drive, key.path)
+        elif self._is_overruled(key):
+            self._keep(drive / key.path, STALE)
+        else:
+            self._has_uncarried_key |= self._source is not None
+            self._keep(drive / key.path, "SOS has no verified copy of every version of this key")
+
+    def _is_overruled(self, key: KeyFiles) -> bool:
+        """Whether all that MinIO would still serve of a key was carried."""
+        if self._source is None:
+            return False
+        try:
+            served = self._source.tree.versions(key.bucket, key.key)
+        except SosError:
+            return False
+        return all(self._manifest.has_version(key.bucket, version) for version in served)
+
+    # --- MinIO's own folder -----------------------------------------------------------------------
+    def _clean_system(self, drives: list[Path], meter: Meter) -> None:
+        """The formats go first, so that no later deletion is taken for a write of MinIO."""
+        meter.begin(f"cleaning {SYSTEM_BUCKET}", unit="entries")
+        for drive in drives:
+            self._remove_file(drive, _FORMAT_FILE)
+        for drive in drives:
+            for item in walk_system(drive):
+                meter.advance(count=1)
+                match item:
+                    case SystemFile(path) if path != _FORMAT_FILE:
+                        self._remove_file(drive, path)
+                    case Foreign(path, what):
+                        self._keep(drive / path, what)
+                    case Folder(path):
+                        self._remove_folder(drive, path)
+            for bucket in filter(is_ordinary_bucket, self._record.folders):
+                self._remove_folder(drive, bucket)
+
+    def _keep_system(self, drives: list[Path]) -> None:
+        reason = "MinIO needs it to read the objects, uploads or settings that were not carried"
+        for drive in drives:
+            if os.path.lexists(drive / SYSTEM_BUCKET):
+                self._keep(drive / SYSTEM_BUCKET, reason)
+        # MinIO may run again, and these deletions must not be taken for its writes.
+        if self._source is not None and not self._dry_run:
+            digests = read_digests(self._request, self._source, self._record)
+            self._watch.check()
+            record = digests.next_record(self._record.activity_ns)
+            # The identities may read differently here, where the server's KMS key may be unset.
+            identities = {"identities": self._record.digests.get("identities", 0)}
+            self._save(
+                replace(record, digests=record.digests | identities, folders=self._record.folders)
+            )
+
+    # --- single paths -----------------------------------------------------------------------------
+    def _keep(self, path: Path, reason: str) -> None:
+        self._totals.kept_count += 1
+        self._on_kept(path, reason)
+
+    def _remove_file(self, drive: Path, path: str) -> None:
+        with _removing(drive / path), parent_below(drive, path) as (folder, name):
+            status = os.stat(name, dir_fd=folder, follow_symlinks=False)
+            if not stat.S_ISREG(status.st_mode):
+                return
+            if not self._dry_run:
+                os.unlink(name, dir_fd=folder)
+                failpoints.hit("cleanup.deleted")
+            self._totals.deleted_count += 1
+            self._totals.deleted_bytes += status.st_size
+
+    def _remove_folder(self, drive: Path, path: str) -> None:
+        """Remove a folder if it is empty."""
+        if not self._dry_run:
+            with _removing(drive / path), parent_below(drive, path) as (folder, name):
+                os.rmdir(name, dir_fd=folder)
+
+
+@contextmanager
+def _removing(path: Path) -> Iterator[None]:
+    try:
+        yield
+    except OSError as error:
+        if error.errno not in _NOT_REMOVABLE:
+            raise SosError(
+                f"cannot delete {str(path)!r}: {error.strerror}. Remove the cause, and run the "
+                "cleanup again to continue"
+            ) from error

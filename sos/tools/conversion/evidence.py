@@ -1,0 +1,111 @@
+"""Establishes what a converted store holds, before a cleanup deletes the other copy."""
+
+from __future__ import annotations
+
+import sys
+import tempfile
+import time
+from collections.abc import Iterator, Sequence
+from contextlib import closing
+from dataclasses import replace
+from pathlib import Path
+from typing import Final
+
+from sos.admin.client import request_json
+from sos.base.errors import SosError, StartRefused
+from sos.tools.conversion.findings import Fate
+from sos.tools.conversion.manifest import Manifest
+from sos.tools.conversion.request import Request, say
+from sos.tools.conversion.source import IMPORT_OPTIONS, RunningStore, Source, import_into
+from sos.tools.conversion.state import Record
+from sos.tools.conversion.survey import Survey
+from sos.tools.importer.bucket import Options
+from sos.tools.importer.report import Kind, Report
+from sos.tools.transfer.runner import run_until_signal
+from sos.tools.verify.directory import NotVerifiable, verify_directory
+from sos.tools.verify.findings import Progress
+from sos.tools.verify.supply import count_unavailable
+
+assert sys.platform == "linux"
+
+_STATUS_S_MAX: Final = 60.0
+_POLL_S: Final = 0.2
+_DEEP_COMPARISON: Final = Options(verify=True, deep=True, recheck=True, minio_policies=True)
+_ONLY_COPY: Final = "MinIO's files may be the only copy, so nothing was deleted"
+
+
+def check_running_store(store: RunningStore, cluster_id: str) -> None:
+    """Raise SosError unless the store knows that it can read every object."""
+    deadline = time.monotonic() + _STATUS_S_MAX
+    while time.monotonic() < deadline:
+        status = request_json(store.admin, "GET", "/status")
+        if status["cluster_id"] != cluster_id:
+            raise SosError(f"the node at {store.admin} does not serve these drives")
+        counts = status.get("unreachable_blobs"), status.get("damaged_blobs")
+        if any(counts):
+            raise SosError(f"the store cannot read some objects: see `sos doctor`. {_ONLY_COPY}")
+        if status["ready"] and None not in counts:
+            return
+        time.sleep(_POLL_S)
+    raise SosError("the store has not counted its data yet: see `sos status`, and try again")
+
+
+def check_stopped_store(request: Request, stores: Sequence[str]) -> None:
+    """Read the whole store as `sos verify` does. Raises: SosError."""
+    say("the store is not running, so its files are verified first")
+    reports = {}
+    with request.progress() as meter:
+
+        def show(progress: Progress) -> None:
+            amount = f"{progress.done:,} of {progress.total:,} {progress.unit}"
+            meter.begin(f"verifying {path}, {progress.part}: {amount}")
+
+        try:
+            for path in stores:
+                reports[path] = verify_directory(Path(path), on_progress=show)
+        except NotVerifiable as error:
+            raise StartRefused(
+                f"{error}. If the store runs, run the cleanup beside it, as with `docker exec`"
+            ) from error
+    if count_unavailable(reports) != 0 or not all(report.is_clean for report in reports.values()):
+        raise SosError(
+            "the store on these drives is damaged or incomplete: give all its drives, or start it "
+            f"and see `sos doctor`. {_ONLY_COPY}"
+        )
+
+
+def compare_with_store(
+    request: Request, source: Source, record: Record, store: RunningStore, manifest: Manifest
+) -> Iterator[str]:
+    """Add the keys whose bytes, tags and locks the store has, and yield each other difference.
+
+    The keys that differ are not yielded, because the cleanup lists them with their files.
+    """
+    with (
+        closing(Survey(request, source, record)) as survey,
+        closing(Report(on_equal=survey.checklist.confirm)) as objects,
+        closing(Report()) as settings,
+        tempfile.TemporaryFile() as file,
+    ):
+        with request.progress() as meter:
+            run_until_signal(survey.read_buckets(meter))
+            if survey.buckets:
+                whole = source.selection(survey.buckets, has_objects=True)
+                run_until_signal(import_into(store, whole, _DEEP_COMPARISON, objects, meter))
+            empty = source.selection(survey.buckets, has_objects=False)
+            dry_run = replace(IMPORT_OPTIONS, dry_run=True, event_rules=False)
+            run_until_signal(import_into(store, empty, dry_run, settings, meter))
+        objects.check_finished("the comparison")
+        file.writelines(survey.checklist.fingerprints())
+        file.flush()
+        manifest.include(file)
+        survey.add_problems(found for found in objects.problems() if found.kind is not Kind.EXTRA)
+        survey.add_problems(settings.problems())
+        for loss in survey.findings.of(Fate.LOST):
+            if loss.problem is None or loss.problem.key is None:
+                yield loss.describe()
+        for difference in objects.differences:
+            yield f"{difference.bucket}, {difference.aspect}: {difference.message}"
+        for kind, counts in settings.identities.items():
+            if counts.created:
+                yield f"SOS lacks {counts.created:,} of MinIO's {kind.replace('_', ' ')} entries"

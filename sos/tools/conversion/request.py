@@ -1,0 +1,50 @@
+"""What the command line gives to a plan, a conversion or a cleanup."""
+
+from __future__ import annotations
+
+import os
+import shlex
+import sys
+from collections.abc import Callable
+from contextlib import AbstractContextManager
+from dataclasses import dataclass, field
+
+from sos.base.log_text import printable
+from sos.config.drive_paths import STORE_NAME
+from sos.tools.transfer.meter import Meter
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Request:
+    """All paths are absolute."""
+
+    volumes: tuple[str, ...]  # The drives that hold the store.
+    sources: tuple[str, ...]  # MinIO's drives, which are the same without --convert-from.
+    root_user: str
+    kms_key: str = field(repr=False)
+    # The display runs in a thread, so no process can be forked while it is open.
+    progress: Callable[[], AbstractContextManager[Meter]]
+    accept_loss: bool = False
+    accept_lost_settings: bool = False
+    ignore_minio_writes: bool = False
+
+    @property
+    def stores(self) -> list[str]:
+        return [os.path.join(volume, STORE_NAME) for volume in self.volumes]
+
+    @property
+    def is_in_place(self) -> bool:
+        return self.sources == self.volumes
+
+    @property
+    def source_flags(self) -> str:
+        return shlex.join(word for path in self.sources for word in ("--convert-from", path))
+
+    def command(self, name: str) -> str:
+        """Return a command for the same drives, to be quoted in a message."""
+        flags = "" if self.is_in_place else f" {self.source_flags}"
+        return f"`sos minio {name} {shlex.join(self.volumes)}{flags}`"
+
+
+def say(text: str) -> None:
+    sys.stderr.write(f"sos: {printable(text)}\n")

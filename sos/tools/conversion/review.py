@@ -1,0 +1,151 @@
+"""Finds out whether MinIO has changed its volume since SOS read it."""
+
+from __future__ import annotations
+
+import hashlib
+import shlex
+import time
+from collections.abc import Iterable
+from dataclasses import replace
+
+import msgspec
+
+from sos.base.errors import SosError, StartRefused
+from sos.minio.volume.drives import is_ordinary_bucket
+from sos.tools.conversion.request import Request, say
+from sos.tools.conversion.source import MinioWatch, Source
+from sos.tools.conversion.state import Record
+from sos.tools.importer.listing import Unlisted
+from sos.tools.importer.local_store import unfinished_uploads
+from sos.tools.importer.local_tree import LocalVersion
+from sos.tools.importer.minio_iam import read_identities
+from sos.tools.importer.minio_system import SystemFiles, bucket_documents, server_settings
+from sos.tools.importer.report import Sample
+
+
+class Digests:
+    """A digest of each part of a volume. Records store them, so their encoding must not change.
+
+    They cover only what clients see, so MinIO's scans and repairs do not change them. A part
+    without content has the digest 0, so a folder made for a bucket of SOS is no change. Nor is a
+    folder that was deleted by hand: its objects have no entry, and its settings remain.
+    """
+
+    def __init__(self, source: Source, record: Record) -> None:
+        """Read all but the objects, which the caller adds. Raises: SosError."""
+        self.buckets = source.tree.buckets()
+        self.has_objects = False
+        self._record = record
+        self._parts = {"identities": _identities_digest(source.files)}
+        for name in sorted({*self.buckets, *filter(is_ordinary_bucket, record.folders)}):
+            digest = _settings_digest(source.files, name, has_folder=name in self.buckets)
+            self._parts[f"settings of {name}"] = digest
+        self._parts.update((f"objects of {name}", 0) for name in self.buckets)
+
+    def add(self, bucket: str, found: LocalVersion | Unlisted) -> None:
+        if isinstance(found, Unlisted):
+            digest = _digest(ascii(found.key))
+        else:
+            entry = found.listed
+            identity = entry.key, entry.version_id, entry.etag, entry.modified_ms, entry.size_bytes
+            digest = _digest((identity, found.headers, found.tags))
+        self._parts[f"objects of {bucket}"] ^= digest
+        self.has_objects = True
+
+    def changes(self) -> str:
+        """Describe the parts that differ from the record, if any do."""
+        changed = Sample()
+        for part, digest in self._parts.items():
+            if digest != self._record.digests.get(part, 0):
+                changed.add(part)
+        return changed.describe("change") if changed.count else ""
+
+    def next_record(self, activity_ns: Iterable[int]) -> Record:
+        return replace(
+            self._record,
+            revision=self._record.revision + 1,
+            activity_ns=tuple(activity_ns),
+            digests=self._parts,
+            folders=tuple(sorted({*self._record.folders, *self.buckets})),
+        )
+
+
+def _identities_digest(files: SystemFiles) -> int:
+    export = read_identities(files)
+    withheld = dict.fromkeys(map(ascii, export.withheld))
+    return _digest(msgspec.structs.asdict(export) | {"notes": [], "withheld": withheld})
+
+
+def _settings_digest(files: SystemFiles, bucket: str, *, has_folder: bool) -> int:
+    try:
+        found = bucket_documents(files, bucket)
+    except SosError:
+        return _digest("unreadable")
+    if not has_folder and found.created_ms is None:
+        return _digest("deleted")
+    settings = found.documents, found.quota_bytes
+    return _digest(settings) if any(settings) else 0
+
+
+def _digest(content: object) -> int:
+    try:
+        encoded = msgspec.json.encode(content, order="sorted")
+    except UnicodeEncodeError:  # MinIO stores headers that are not UTF-8.
+        encoded = ascii(msgspec.to_builtins(content, order="sorted")).encode()
+    return int.from_bytes(hashlib.sha256(encoded).digest()[:8])
+
+
+def read_digests(request: Request, source: Source, record: Record) -> Digests:
+    """Raises: SosError."""
+    digests = Digests(source, record)
+    with request.progress() as meter:
+        meter.begin("checking MinIO's volume", unit="versions")
+        for bucket in digests.buckets:
+            for found in source.tree.walk(bucket):
+                digests.add(bucket, found)
+                meter.advance(count=1)
+    return digests
+
+
+def review_volume(request: Request, record: Record) -> Record:
+    """Return the record of a converted volume on which MinIO has run again.
+
+    Raises: StartRefused if MinIO has changed anything, unless the request gives that up.
+    """
+    watch = MinioWatch(request.sources)
+    try:
+        source = Source(request, is_converted=True)
+        digests = read_digests(request, source, record)
+    except SosError as error:
+        finding = f"MinIO may have written since the conversion ({error})"
+        reviewed = replace(record, revision=record.revision + 1, activity_ns=watch.activity_ns)
+        has_added = True
+    else:
+        changes = digests.changes()
+        # A MinIO that starts after its files were deleted only formats the drives again.
+        is_used = digests.has_objects if record.has_cleanup_begun else digests.buckets
+        finding = (
+            f"MinIO has written since the conversion: {changes}" if changes and is_used else ""
+        )
+        reviewed = digests.next_record(watch.activity_ns)
+        has_added = any((changes, server_settings(source.files), unfinished_uploads(source.drives)))
+    watch.check()
+    if finding and not request.ignore_minio_writes:
+        advice = (
+            "To serve SOS's data without MinIO's later writes, start the server once with "
+            "--ignore-minio-writes (SOS_IGNORE_MINIO_WRITES=true). Those writes stay in MinIO's "
+            "files, and `sos import --from DIR` can add their objects afterwards"
+        )
+        if not record.has_cleanup_begun:
+            advice += f". To convert again without SOS's later writes, run {set_aside(request)}"
+        raise StartRefused(f"{finding}. {advice}")
+    if finding:
+        say(f"{finding}. SOS does not serve those writes")
+    return replace(reviewed, is_all_carried=record.is_all_carried and not has_added)
+
+
+def set_aside(request: Request) -> str:
+    """Return the command that makes room for a new conversion, and keeps the present store."""
+    suffix = time.strftime("%Y%m%d-%H%M%S")
+    moves = (shlex.join(["mv", path, f"{path}-{suffix}"]) for path in request.stores)
+    return f"`{' && '.join(moves)}`"

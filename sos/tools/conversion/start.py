@@ -1,0 +1,175 @@
+"""Decides at each start where the store is, and whether MinIO's volume must be read first."""
+
+from __future__ import annotations
+
+import os
+import sys
+from collections.abc import Callable, Collection, Mapping, Sequence
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+
+from sos.base.errors import FatalStop, StartRefused
+from sos.config.drive_paths import STORE_NAME
+from sos.config.model import Config
+from sos.host.platform import require_linux
+from sos.minio.volume.files import find_object
+from sos.minio.volume.model import SYSTEM_BUCKET
+from sos.node.drives.files import Inspector
+from sos.node.modes import serve, serve_drives
+from sos.tools.conversion import state
+from sos.tools.conversion.request import Request, say
+from sos.tools.conversion.state import DriveState
+
+
+def serve_volumes(
+    paths: Sequence[str],
+    request: Request,
+    load: Callable[[str], Config],
+    port_flags: Mapping[str, str],
+) -> int:
+    """Serve the store after any conversion. ``paths`` are the volumes as the user wrote them.
+
+    Raises: StartRefused; SystemExit if the conversion failed or was stopped.
+    """
+    inspector = Inspector()
+    states = state.read_states(request.volumes, inspector)
+    if request.is_in_place and not _uses_inner_store(states.values()):
+        if not any(drive.has_own_store for drive in states.values()):
+            _refuse_stray_objects(request.volumes, inspector)
+        if paths[1:]:
+            return serve_drives(paths, load, port_flags)
+        return serve(load(paths[0]), port_flags)
+    sources = states if request.is_in_place else state.read_states(request.sources, inspector)
+    stores = [
+        volume if states[volume].has_own_store else os.path.join(volume, STORE_NAME)
+        for volume in request.volumes
+    ]
+    activity_ns = [drive.activity_ns for drive in sources.values()]
+    if needs_conversion(states):
+        check_other_drives(request)
+    if needs_conversion(states) or not state.newest_record(states).has_seen(activity_ns):
+        _read_volume(request, states, load(stores[0]), port_flags)
+        states = state.read_states(request.volumes, inspector)
+
+    def load_converted(path: str) -> Config:
+        config = load(path)
+        assert config.provisioning is not None
+        wanted = replace(config.provisioning, kept_folders=state.newest_record(states).folders)
+        return replace(config, provisioning=wanted)
+
+    if stores[1:]:
+        return serve_drives(stores, load_converted, port_flags, partial(_update_drive, states))
+    _update_drive(states, stores[0])
+    return serve(load_converted(stores[0]), port_flags)
+
+
+def needs_conversion(states: Mapping[str, DriveState]) -> bool:
+    """A store that may have served never converts again, whatever a returning drive shows."""
+    if not any(drive.has_inner_store for drive in states.values()):
+        return True
+    has_marker = any(drive.is_unfinished for drive in states.values())
+    return has_marker and not state.finished_drives(states)
+
+
+def check_other_drives(request: Request) -> None:
+    """Raise StartRefused unless a conversion with --convert-from has suitable drives."""
+    if request.is_in_place:
+        return
+    for volume in request.volumes:
+        drive = state.read_state(volume)
+        if drive.has_own_store or drive.activity_ns:
+            content = "a store" if drive.has_own_store else "a volume of MinIO"
+            raise StartRefused(f"{volume} holds {content}, but --convert-from needs unused drives")
+    for source in request.sources:
+        if not os.path.isdir(source):
+            raise StartRefused(f"--convert-from {source} is no directory: check its mount")
+        if state.read_state(source).has_seen_end:
+            raise StartRefused(
+                f"{source} is already converted, and MinIO's files lack the later writes: "
+                "start `sos minio server` on those drives, without --convert-from"
+            )
+        for volume in request.volumes:
+            if Path(volume).resolve().is_relative_to(Path(source).resolve()):
+                raise StartRefused(f"{volume} lies in MinIO's drive {source}: give another place")
+
+
+def _read_volume(
+    request: Request,
+    states: Mapping[str, DriveState],
+    config: Config,
+    port_flags: Mapping[str, str],
+) -> None:
+    """Convert the volume, or else review what MinIO has written since its conversion."""
+    require_linux("converting a volume of MinIO")
+    if sys.platform == "linux":
+        from sos.tools.conversion.probes import run_behind_probes
+
+        # Only the child imports these modules, so that the node does not inherit the importer.
+        def convert() -> None:
+            # The listings can be large, and a container's /tmp read-only.
+            os.environ.setdefault("TMPDIR", str(state.own_files(request.volumes[0])))
+            from sos.tools.conversion.work import Conversion
+
+            Conversion(request, state.newest_record(states), config, port_flags).run()
+
+        def review() -> None:
+            from sos.tools.conversion.review import review_volume
+
+            record = review_volume(request, state.newest_record(states))
+            for volume in state.finished_drives(states) or states:
+                try:
+                    state.write_record(record, volume)
+                except (OSError, FatalStop) as error:  # A failed drive must not stop the others.
+                    say(f"cannot update the conversion's record on {volume}: {error}")
+
+        run_behind_probes(convert if needs_conversion(states) else review, config, port_flags)
+
+
+def _refuse_stray_objects(volumes: Sequence[str], inspector: Inspector) -> None:
+    """A new store would serve empty buckets, and prevent the conversion."""
+    for volume, found in inspector.ask(volumes, _stray_object, "").items():
+        if found:
+            raise StartRefused(
+                f"{found} is an object of MinIO, but {volume} has no .minio.sys. Give the "
+                "directory that MinIO used, or copy that hidden folder too. For a new store, "
+                "give an empty directory"
+            )
+
+
+def _stray_object(volume: str) -> str:
+    """Return the folder of an object of MinIO in a directory that is not its drive, or ""."""
+    return "" if os.path.lexists(Path(volume, SYSTEM_BUCKET)) else find_object(Path(volume))
+
+
+def _uses_inner_store(states: Collection[DriveState]) -> bool:
+    """A stray drive of the other kind must not hide a store, so the larger number decides."""
+    if own_count := sum(drive.has_own_store for drive in states):
+        return sum(drive.has_inner_store for drive in states) > own_count
+    return any(drive.has_inner_store or drive.activity_ns for drive in states)
+
+
+def _update_drive(states: Mapping[str, DriveState], store: str) -> None:
+    """Before a drive's node starts, give the drive the conversion's files that it lacks.
+
+    The drive may be new, or have missed the end of the conversion. ``states`` date from the start.
+    """
+    volume, name = os.path.split(store)
+    finished = state.finished_drives(states)
+    if name != STORE_NAME or not finished:
+        return
+    own = state.read_state(volume)
+    missing = {result for drive in finished.values() for result in drive.results}
+    missing.difference_update(own.results if own.has_seen_end else ())
+    if missing:  # Other drives may have been replaced since the start.
+        finished = state.finished_drives(state.read_states([*states], Inspector())) or finished
+    record = state.newest_record(finished)
+    holders = {result: path for path, drive in finished.items() for result in drive.results}
+    try:
+        for result in missing & holders.keys():
+            state.copy_own_file(result, source=holders[result], target=volume)
+        if not own.has_seen_end or own.record.revision < record.revision:
+            state.write_record(record, volume)
+        state.mark_finished(volume)
+    except (OSError, FatalStop) as error:
+        say(f"cannot update the conversion's files on {volume} until the next start: {error}")

@@ -1,0 +1,204 @@
+"""The files in which each drive records its conversion, and the traces of MinIO's activity."""
+
+from __future__ import annotations
+
+import os
+from collections import Counter
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import ExitStack, contextmanager, suppress
+from dataclasses import field
+from functools import partial
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from sos.base.errors import FatalStop, StartRefused
+from sos.base.limits import MIB
+from sos.base.values import value
+from sos.config.drive_paths import CONVERSION_NAME, STORE_NAME, UNFINISHED_CONVERSION, has_store
+from sos.host import files
+from sos.host.atomic_file import decode_document, encode_document
+from sos.host.disk import SystemDisk
+from sos.minio.volume.model import SYSTEM_BUCKET
+from sos.node.drives.files import Inspector, read_record
+
+VERSION_MAP_NAME: Final = "version-ids.jsonl"
+LOSSES_NAME: Final = "losses.jsonl"
+MANIFEST_PREFIX: Final = "copied-"  # The id of the cluster that received the copy follows.
+_RECORD_NAME: Final = "record"
+_README_NAME: Final = "README"
+_README: Final = f"""\
+SOS has converted a volume of MinIO into this store. The folder .sos holds every later write.
+
+Version ids changed: {VERSION_MAP_NAME} maps the old ones to the new ones.
+{LOSSES_NAME} lists the losses that were accepted.
+
+To free the space of MinIO's files, run `sos minio cleanup` with the drives of `sos minio server`.
+It deletes only what SOS has copied and verified, and lists what it keeps. Try --dry-run first.
+Do not delete MinIO's folders by hand: they may hold the only copy of a file.
+""".encode()
+
+
+@value()
+class Record:
+    """MinIO's volume as SOS last read it. The copy with the highest ``revision`` counts."""
+
+    revision: int = 0
+    activity_ns: tuple[int, ...] = ()  # ``last_activity_ns`` of each drive
+    digests: dict[str, int] = field(default_factory=dict)  # See ``review.Digests``.
+    folders: tuple[str, ...] = ()  # Each folder that has ever been a bucket of MinIO.
+    is_all_carried: bool = False  # The conversion lost nothing, and MinIO has added nothing since.
+    has_cleanup_begun: bool = False  # From then on, the store holds the only copy.
+
+    def has_seen(self, activity_ns: Iterable[int]) -> bool:
+        """Whether MinIO has not run since this record was written."""
+        return set(activity_ns) <= {0, *self.activity_ns}
+
+
+@value()
+class DriveState:
+    has_own_store: bool = False  # The path itself is a data directory.
+    has_inner_store: bool = False
+    store_id: str = ""  # Only a store on several drives has one.
+    is_unfinished: bool = False  # The drive has the marker, perhaps because it missed the end.
+    has_seen_end: bool = False
+    activity_ns: int = 0
+    record: Record = field(default_factory=Record)
+    results: tuple[str, ...] = ()  # The names of the files that the conversion leaves.
+
+
+def own_files(volume: str) -> Path:
+    return Path(volume, STORE_NAME, CONVERSION_NAME)
+
+
+def read_state(volume: str) -> DriveState:
+    store = os.path.join(volume, STORE_NAME)
+    record = Record()
+    names = []
+    drive = None
+    with suppress(OSError, ValueError, msgspec.ValidationError):
+        names = os.listdir(own_files(volume))
+        content = (own_files(volume) / _RECORD_NAME).read_bytes()
+        record = msgspec.convert(decode_document(content), Record)
+    with suppress(OSError, FatalStop):
+        drive = read_record(store)
+    is_unfinished = Path(UNFINISHED_CONVERSION).name in names
+    return DriveState(
+        has_own_store=has_store(volume),
+        has_inner_store=bool(record.revision) or has_store(store),
+        store_id=drive.layout.store_id if drive else "",
+        is_unfinished=is_unfinished,
+        # The marker precedes the first record. Release 0.7.0 could set it again after the end.
+        has_seen_end=_README_NAME in names or (record.revision > 0 and not is_unfinished),
+        activity_ns=last_activity_ns(volume),
+        record=record,
+        results=tuple(filter(_is_result, names)),
+    )
+
+
+def _is_result(name: str) -> bool:
+    return name in (VERSION_MAP_NAME, LOSSES_NAME) or name.startswith(MANIFEST_PREFIX)
+
+
+def read_states(volumes: Sequence[str], inspector: Inspector) -> dict[str, DriveState]:
+    if len(volumes) == 1:
+        return {volumes[0]: read_state(volumes[0])}
+    return inspector.ask(volumes, read_state, DriveState())  # One of several drives may hang.
+
+
+def finished_drives(states: Mapping[str, DriveState]) -> dict[str, DriveState]:
+    """Return the drives that prove that the conversion has ended, so clients may have written.
+
+    One drive is enough, unless it belongs to another store than most drives do.
+    """
+    counts = Counter(state.store_id for state in states.values() if state.store_id)
+    largest = max(counts.values(), default=0)
+    return {
+        volume: state
+        for volume, state in states.items()
+        if state.has_seen_end and counts[state.store_id] == largest
+    }
+
+
+def newest_record(states: Mapping[str, DriveState]) -> Record:
+    records = (state.record for state in (finished_drives(states) or states).values())
+    return max(records, key=lambda record: record.revision)
+
+
+def last_activity_ns(volume: str) -> int:
+    """Return when MinIO last ran on the drive, or 0 if the drive is not MinIO's.
+
+    MinIO holds no lock, but it writes to its ``tmp`` folder when it starts, and then regularly.
+    """
+    system = Path(volume, SYSTEM_BUCKET)
+    latest = 0
+    with suppress(OSError):
+        latest = max((system / "format.json").stat().st_mtime_ns, 1)
+        for path in (system / "tmp", *(system / "tmp").iterdir()):
+            latest = max(latest, path.lstat().st_mtime_ns)
+    return latest
+
+
+# --- writing: each function raises OSError or FatalStop -------------------------------------------
+@contextmanager
+def exclusive(volumes: Iterable[str]) -> Iterator[None]:
+    """Keep a second conversion or cleanup off the drives. Raises: StartRefused."""
+    with ExitStack() as stack:
+        for volume in volumes:
+            descriptor = files.open_for_lock(own_files(volume))
+            stack.callback(os.close, descriptor)
+            try:
+                files.lock(descriptor)
+            except BlockingIOError:
+                message = f"another conversion or cleanup is running on {volume}: wait for its end"
+                raise StartRefused(message) from None
+        yield
+
+
+def write_record(record: Record, volume: str) -> None:
+    write_own_file(volume, _RECORD_NAME, [encode_document(msgspec.to_builtins(record))])
+
+
+def mark_unfinished(volume: str) -> None:
+    write_own_file(volume, Path(UNFINISHED_CONVERSION).name, [])
+
+
+def mark_finished(volume: str) -> None:
+    """Remove the marker, and replace any other README, which may advise a deletion."""
+    with suppress(FileNotFoundError):
+        Path(volume, STORE_NAME, UNFINISHED_CONVERSION).unlink()
+        SystemDisk().fsync_directory(str(own_files(volume)))
+    readme = own_files(volume) / _README_NAME
+    if not readme.exists() or readme.read_bytes() != _README:
+        write_own_file(volume, _README_NAME, [_README])
+
+
+def copy_own_file(name: str, *, source: str, target: str) -> None:
+    with (own_files(source) / name).open("rb") as file:
+        write_own_file(target, name, iter(partial(file.read, MIB), b""))
+
+
+def make_own_folder(volume: str) -> Path:
+    directory = own_files(volume)
+    for path in (directory.parent, directory):
+        path.mkdir(0o700, exist_ok=True)
+        SystemDisk().fsync_directory(str(path.parent))
+    return directory
+
+
+def write_own_file(volume: str, name: str, chunks: Iterable[bytes]) -> None:
+    """Replace a file of any size atomically and durably."""
+    directory = make_own_folder(volume)
+    temporary = directory / f".{name}.partial"
+    temporary.unlink(missing_ok=True)
+    try:
+        with temporary.open("xb") as file:
+            files.set_owner(file.fileno(), directory.stat())  # Root may run the cleanup.
+            file.writelines(chunks)
+            file.flush()
+            files.sync(file.fileno())
+        files.replace(temporary, directory / name)
+    finally:
+        temporary.unlink(missing_ok=True)
+    SystemDisk().fsync_directory(str(directory))

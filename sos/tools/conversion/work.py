@@ -1,0 +1,179 @@
+"""Copies a surveyed MinIO volume into its store, and records the result on every drive."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import sys
+from collections import Counter
+from collections.abc import Mapping
+from contextlib import closing
+from dataclasses import replace
+from itertools import islice
+from typing import Final
+
+from sos.base import failpoints
+from sos.base.errors import StartRefused
+from sos.base.units import format_bytes, format_count
+from sos.config.model import Config
+from sos.node.launcher import prepare_directory
+from sos.tools.conversion import state
+from sos.tools.conversion.findings import Fate, Findings, temporary_files
+from sos.tools.conversion.obstacles import lack_of_space, unaccepted_losses
+from sos.tools.conversion.private_store import PrivateStore
+from sos.tools.conversion.request import Request, say
+from sos.tools.conversion.review import set_aside
+from sos.tools.conversion.source import IMPORT_OPTIONS, MinioWatch, Source, import_into
+from sos.tools.conversion.survey import Survey
+from sos.tools.importer.report import Report
+from sos.tools.transfer.runner import arm_failpoints, run_until_signal
+
+assert sys.platform == "linux"
+
+_WATCH_S: Final = 0.5
+_IGNORED_SHOWN_MAX: Final = 100
+
+
+class Conversion:
+    """One attempt. It raises SosError or OSError if the node must not start."""
+
+    def __init__(
+        self, request: Request, record: state.Record, config: Config, port_flags: Mapping[str, str]
+    ) -> None:
+        self._request = request
+        self._record = record
+        self._config = config
+        self._port_flags = port_flags
+        self._first = min(request.volumes)
+        self._watch = MinioWatch(request.sources)
+        self._source = Source(request)
+        self._shown: Counter[Fate] = Counter()
+
+    def run(self) -> None:
+        """Begin or continue the conversion, and mark it as finished."""
+        request = self._request
+        if self._config.node.join or len(self._config.node.seeds) > 1:
+            raise StartRefused("convert MinIO's volume without SOS_SEEDS and SOS_JOIN first")
+        for volume, path in zip(request.volumes, request.stores, strict=True):
+            prepare_directory(path)
+            state.make_own_folder(volume)
+        with (
+            state.exclusive([self._first]),
+            temporary_files(),
+            closing(Survey(request, self._source, self._record)) as survey,
+        ):
+            survey.run(self._config, state.own_files(self._first) / "trial")
+            self._watch.check()
+            self._refuse_outdated_copy(survey)
+            self._check_findings(survey.findings, *lack_of_space(request, survey.disk_needs))
+            record = self._begin(survey)
+            with closing(PrivateStore(request.stores, self._config, self._port_flags)) as store:
+                cluster_id = store.wait_ready()
+                self._copy(store, survey)
+            self._check_findings(survey.findings)
+            self._watch.wait_for_silence()
+            self._finish(survey, record, cluster_id)
+            self._conclude(survey.findings)
+
+    def _refuse_outdated_copy(self, survey: Survey) -> None:
+        """An import never replaces a setting or a secret, so it cannot catch up with MinIO."""
+        has_run = self._record.revision and not self._record.has_seen(self._watch.activity_ns)
+        if has_run and (changes := survey.digests.changes()):
+            raise StartRefused(
+                f"MinIO has written since the conversion began: {changes}. Set the unfinished "
+                f"copy aside with {set_aside(self._request)}, and start again. If space is short, "
+                "move it to another disk"
+            )
+
+    def _check_findings(self, findings: Findings, *other_obstacles: str) -> None:
+        """Print the new findings, and stop unless every loss is accepted."""
+        for fate in (Fate.IGNORED, Fate.CHANGED, Fate.LOST):
+            count = findings.counts[fate]
+            end = _IGNORED_SHOWN_MAX if fate is Fate.IGNORED else count
+            for finding in islice(findings.of(fate), self._shown[fate], end):
+                say(finding.describe())
+            if count > max(end, self._shown[fate]):
+                say(f"{self._request.command('plan')} names {count - end:,} more such files")
+            self._shown[fate] = count
+        if obstacles := [*unaccepted_losses(self._request, findings), *other_obstacles]:
+            for obstacle in obstacles:
+                say(obstacle)
+            raise StartRefused("the volume is not converted, and MinIO's files are unchanged")
+
+    def _begin(self, survey: Survey) -> state.Record:
+        volumes = self._request.volumes
+        if state.finished_drives({volume: state.read_state(volume) for volume in volumes}):
+            raise StartRefused("a drive has appeared whose conversion is finished: start again")
+        say(
+            f"{'continuing to convert' if self._record.revision else 'converting'} MinIO's volume: "
+            f"{format_count(survey.version_count, 'version')}, {format_bytes(survey.size_bytes)}"
+        )
+        record = survey.digests.next_record(self._watch.activity_ns)
+        for volume in volumes:
+            state.mark_unfinished(volume)
+        for volume in volumes:
+            state.write_record(record, volume)
+        return record
+
+    def _copy(self, store: PrivateStore, survey: Survey) -> None:
+        """Run the import, and add what only the copy can find, such as a damaged body."""
+        source = self._source.selection(survey.buckets, has_objects=True)
+        options = replace(
+            IMPORT_OPTIONS,
+            skip_unreadable=self._request.accept_loss,
+            version_map=state.own_files(self._first) / state.VERSION_MAP_NAME,
+        )
+
+        async def watched_import() -> None:
+            task = asyncio.create_task(import_into(store.running, source, options, report, meter))
+            while not task.done():
+                await asyncio.wait([task], timeout=_WATCH_S)
+                self._watch.check()
+                store.check_running()
+            await task
+
+        with closing(Report(on_equal=survey.checklist.confirm)) as report:
+            arm_failpoints()
+            with self._request.progress() as meter:
+                run_until_signal(watched_import(), "the next start continues the conversion")
+            report.check_finished("the conversion")
+            for name, counts in report.buckets.items():
+                compared = report.comparisons[name]
+                say(
+                    f"{name}: copied {format_count(counts.copied, 'version')} "
+                    f"({format_bytes(counts.copied_bytes)}), {counts.unchanged:,} unchanged; "
+                    f"compared {compared.source_versions:,} with MinIO's: {compared.equal:,} equal"
+                )
+                if compared.changed_during_run:
+                    raise StartRefused(f"{name} has changed: stop its writer, and start again")
+            survey.add_problems(report.problems())
+            survey.findings.add_changes(report)
+
+    def _finish(self, survey: Survey, record: state.Record, cluster_id: str) -> None:
+        """Every drive gets the results before any drive says that the conversion has ended."""
+        problems = (loss.problem for loss in survey.findings.of(Fate.LOST) if loss.problem)
+        losses = (f"{json.dumps(problem._asdict())}\n".encode() for problem in problems)
+        manifest_name = state.MANIFEST_PREFIX + cluster_id
+        state.write_own_file(self._first, state.LOSSES_NAME, losses)
+        state.write_own_file(self._first, manifest_name, survey.checklist.fingerprints())
+        is_all_carried = not survey.findings.counts[Fate.LOST]
+        record = replace(record, revision=record.revision + 1, is_all_carried=is_all_carried)
+        for volume in self._request.volumes:
+            if volume != self._first:
+                for name in (state.VERSION_MAP_NAME, state.LOSSES_NAME, manifest_name):
+                    state.copy_own_file(name, source=self._first, target=volume)
+            state.write_record(record, volume)
+        for volume in self._request.volumes:
+            failpoints.hit("convert.before_finish")
+            state.mark_finished(volume)
+
+    def _conclude(self, findings: Findings) -> None:
+        version_map = state.own_files(self._first) / state.VERSION_MAP_NAME
+        say(f"the volume is converted. The old and new version ids are in {version_map}")
+        if count := findings.counts[Fate.LOST] + findings.counts[Fate.IGNORED]:
+            say(
+                f"SOS has not copied {format_count(count, 'item')}, listed above as lost or as not "
+                "MinIO's. MinIO's folders may hold the only copy, so do not delete them by hand"
+            )
+        say("MinIO's files are unchanged, so MinIO can still start on them, without later writes")
+        say(f"once you no longer need that, free them with {self._request.command('cleanup')}")

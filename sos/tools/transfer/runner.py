@@ -1,0 +1,67 @@
+"""Runs the coroutine of a tool until it ends or a signal stops it."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from collections.abc import AsyncIterator, Callable, Coroutine, Iterable
+from typing import Any, Final, TypeVar
+
+from sos.base import failpoints
+from sos.base.errors import StartRefused
+from sos.host.allocator import reuse_large_buffers
+from sos.host.process.signals import on_stop_signal
+
+_Result = TypeVar("_Result")
+
+_ITEMS_PER_YIELD: Final = 100
+
+
+class Interrupted(StartRefused):
+    """A signal has stopped a tool. The exit code is 128 plus the signal's number."""
+
+
+def arm_failpoints() -> None:
+    is_test = os.environ.get("SOS_TEST_MODE") == "1"
+    failpoints.arm(os.environ.get("SOS_FAILPOINTS"), test_mode=is_test)
+
+
+def run_until_signal(
+    work: Coroutine[Any, Any, _Result],
+    interrupted: str = "interrupted",
+    loop_factory: Callable[[], asyncio.AbstractEventLoop] | None = None,
+) -> _Result:
+    """Run ``work``. SIGINT and SIGTERM cancel it, so that it can clean up.
+
+    A second signal cancels the cleanup too. Raises: Interrupted, with the message ``interrupted``.
+    """
+    received: list[int] = []
+
+    async def run() -> _Result:
+        task = asyncio.current_task()
+        assert task is not None
+
+        def cancel(number: int) -> None:
+            received.append(number)
+            task.cancel()
+
+        on_stop_signal(cancel)
+        return await work
+
+    reuse_large_buffers()
+    try:
+        with asyncio.Runner(loop_factory=loop_factory) as runner:
+            return runner.run(run())
+    except asyncio.CancelledError:
+        if not received:
+            raise
+        raise Interrupted(interrupted, exit_code=128 + received[0]) from None
+
+
+async def yield_to_signals(items: Iterable[_Result]) -> AsyncIterator[_Result]:
+    """Iterate on the event loop, and let a signal through now and then."""
+    for count, item in enumerate(items):
+        if count % _ITEMS_PER_YIELD == 0:
+            await asyncio.sleep(0)
+        yield item
+    await asyncio.sleep(0)
