@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
 import time
 from collections.abc import Iterator, Sequence
@@ -104,8 +105,8 @@ async def import_into(
     store: RunningStore, source: LocalStore, options: Options, report: Report, meter: Meter
 ) -> None:
     admin, secret = store
-    accounts = request_json(admin, "GET", "/accounts", root_secret_key=secret)["accounts"]
-    await run_import(nullcontext(source), admin, secret, accounts, options, report, meter)
+    reply = await asyncio.to_thread(request_json, admin, "GET", "/accounts", root_secret_key=secret)
+    await run_import(nullcontext(source), admin, secret, reply["accounts"], options, report, meter)
 
 
 class MinioWatch:

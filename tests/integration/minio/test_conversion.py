@@ -3,6 +3,7 @@
 import json
 import os
 import re
+import shlex
 import shutil
 import subprocess
 from datetime import UTC, datetime
@@ -13,7 +14,7 @@ from sos.admin.client import request_json
 from sos.net.address import Address
 from tests.support.cluster.nodes import REPOSITORY
 from tests.support.cluster.objects import until
-from tests.support.cluster.releases import RELEASE_0_6_0, checkout
+from tests.support.cluster.releases import RELEASE_0_6_0, RELEASE_0_7_0, checkout
 from tests.support.faults.points import armed
 from tests.support.s3.conversion import (
     Server,
@@ -63,19 +64,18 @@ def test_sos_serves_what_minio_served_and_minio_still_does(tmp_path, release, dr
         assert s3.get_object(Bucket="plain", Key="later")["Body"].read() == content(100_000)
 
 
-def test_a_converted_volume_works_before_and_after_the_advised_deletion(tmp_path):
+def test_a_converted_volume_works_before_and_after_the_advised_cleanup(tmp_path):
     (data,) = stopped_volume(tmp_path, fill_small).drives
     server = Server(tmp_path, [data])
     with server.serving() as s3:
-        removal = server.advice("rm")
+        _, *cleanup = shlex.split(server.advice("sos minio cleanup"))
         assert str(server.admin_port) in (data / ".sos/addresses").read_text()
         assert "photos" in sos("bucket", "list", SOS_DATA=str(data)).stdout
         s3.delete_bucket(Bucket="empty")
-    shutil.rmtree(data / ".minio.sys")  # The deletion is interrupted.
     (data / "fresh").mkdir()
     with server.serving() as s3:
         assert list(record(s3)) == ["fresh", "photos"]
-        subprocess.run(["sh", "-c", removal], check=True)
+        assert "kept 0 items" in sos(*cleanup).stdout
         assert keys(s3) == ["cat", "cat"]
     assert sorted(os.listdir(data)) == [".sos", "fresh"]
     assert sos("verify", data).returncode == 0
@@ -98,7 +98,7 @@ def test_a_conversion_answers_only_its_probes_and_survives_interruptions(tmp_pat
     assert "unfinished conversion" in sos("serve", written.drives[0] / ".sos", *ports).stderr
     for point in ("import.stored", "convert.before_finish"):
         with server.paused(point) as (process, _):
-            assert "rm -rf" not in server.log
+            assert "cleanup" not in server.log
             process.kill()
             process.wait()
     with server.serving() as s3:
@@ -159,7 +159,7 @@ def test_a_minio_that_runs_during_the_conversion_stops_it(tmp_path):
         assert process.wait(60) != 0
     assert "MinIO is running" in server.log
     assert "since the conversion began" in server.refusal("--accept-loss")
-    subprocess.run(["sh", "-c", server.advice("rm")], check=True)
+    subprocess.run(["sh", "-c", server.advice("mv")], check=True)
     with server.serving() as s3:
         assert_serves(s3, written)
 
@@ -195,23 +195,53 @@ def test_compressed_objects_and_lack_of_space_are_found_before_anything_is_copie
     assert re.search("notes.txt.*compress", server.refusal())
     reserve = str(shutil.disk_usage(data).total)
     assert "is free" in server.refusal("--accept-loss", SOS_TEST_DISK_RESERVE_BYTES=reserve)
-    assert os.listdir(data / ".sos") == []
+    assert not any(path.is_file() for path in (data / ".sos").rglob("*"))
 
 
 @pytest.mark.long
 def test_a_drive_of_a_converted_store_can_be_replaced(tmp_path):
     written = stopped_volume(tmp_path, fill_small, drive_count=4)
-    server, replaced = Server(tmp_path, written.drives), written.drives[1]
+    server, replaced = Server(tmp_path, written.drives), written.drives[0]
     drives = f"{tmp_path}/drive{{1...4}}"
     with server.serving() as s3:
         replaced.rename(tmp_path / "failed")
         replaced.mkdir()
         until((replaced / ".sos/addresses").exists, "the new drive runs", 90)
         until(lambda: sos("status", "--data", drives).returncode == 0, "the store is healthy", 90)
+        assert_serves(s3, written)  # This reads the map of version ids from the new drive.
     with server.serving() as s3:
         assert_serves(s3, written)
     assert sos("verify", drives).returncode == 0
     assert "needs no recovery" in sos("recover", drives).stderr
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("converter", [None, RELEASE_0_7_0], ids=["current", "0.7.0"])
+def test_a_drive_that_missed_the_end_does_not_repeat_the_conversion(tmp_path, converter):
+    def fill(store):
+        fill_small(store)
+        write_dog(store)
+
+    written = stopped_volume(tmp_path, fill, drive_count=4)
+    server = Server(tmp_path, written.drives)
+    server.tree = checkout(converter, tmp_path) if converter else REPOSITORY
+    late = written.drives[3]
+    with server.paused("import.stored") as (process, _):
+        process.kill()
+        process.wait()
+    late.rename(tmp_path / "unmounted")
+    late.mkdir()
+    with server.serving() as s3:
+        dog = s3.head_object(Bucket="photos", Key="dog")["VersionId"]
+        s3.delete_object(Bucket="photos", Key="dog", VersionId=dog)
+    late.rename(tmp_path / "mount point")
+    (tmp_path / "unmounted").rename(late)
+    server.tree = REPOSITORY
+    with server.serving() as s3:
+        assert keys(s3) == ["cat", "cat"]
+        until((late / ".sos/.conversion/README").exists, "the drive has the results", 90)
+    assert "to convert" not in server.log
+    assert (late / ".sos/.conversion/version-ids.jsonl").read_text().count("\n") == 3
 
 
 def test_a_converted_store_grows_and_names_its_drives_as_they_were_given(tmp_path):

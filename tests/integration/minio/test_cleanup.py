@@ -1,0 +1,189 @@
+"""`sos minio cleanup` deletes only what the store has."""
+
+import os
+import shutil
+
+import pytest
+
+from tests.support.cluster.nodes import REPOSITORY
+from tests.support.cluster.releases import RELEASE_0_7_0, checkout
+from tests.support.faults.points import armed
+from tests.support.s3.conversion import (
+    Server,
+    add_identities,
+    assert_serves,
+    fill_small,
+    keys,
+    minio_files,
+    sos,
+    stopped_volume,
+    write_dog,
+)
+from tests.support.s3.minio import serve_minio
+from tests.support.s3.minio_volumes import content, fill_rich
+
+FOREIGN = (
+    *("notes.txt", "dumps/monday.sql", "My Documents/cv.pdf", "Scans/a.pdf", "minio/config"),
+    *("photos/2021/wedding.jpg", "photos/cat/by-hand.txt", "photos/caf\udce9\n.txt"),
+    ".minio.sys/config/notes.json",
+)
+
+
+def cleanup(*arguments, code=0, **variables):
+    done = sos("minio", "cleanup", *arguments, **variables)
+    assert done.returncode == code, done.stdout + done.stderr
+    assert "Traceback" not in done.stderr
+    return done.stdout + done.stderr
+
+
+def killed_cleanup(data, deletions):
+    point = armed(f"cleanup.deleted=kill:{deletions}")
+    cleanup(data, code=-9, SOS_TEST_MODE="1", SOS_FAILPOINTS=point)
+
+
+def remaining(data):
+    return {str(path.relative_to(data)) for path in minio_files([data]) if not path.is_dir()}
+
+
+def converted(tmp_path, fill=fill_small, release=None):
+    (data,) = stopped_volume(tmp_path, fill).drives
+    server = Server(tmp_path, [data])
+    server.tree = checkout(release, tmp_path) if release else REPOSITORY
+    with server.serving():
+        server.tree = REPOSITORY
+    return server, data
+
+
+def test_foreign_files_are_named_and_survive_an_interrupted_cleanup(tmp_path):
+    (data,) = stopped_volume(tmp_path, fill_small).drives
+    for name in FOREIGN:
+        (data / name).parent.mkdir(parents=True, exist_ok=True)
+        (data / name).write_text("the only copy")
+    (data / "photos/my folder").mkdir()
+    (data / "photos/shortcut").symlink_to(data / "dumps")
+    assert "has finished" in cleanup(data, code=2)
+    server = Server(tmp_path, [data])
+    with server.serving():
+        assert server.log.count("[not MinIO's]") == len(FOREIGN) + 1
+        assert "rm -" not in server.log
+        before = minio_files([data])
+        assert cleanup(data, "--dry-run").count("would keep") == len(FOREIGN) + 1
+        assert minio_files([data]) == before
+        for deletions in (1, 1, 1, 2):
+            killed_cleanup(data, deletions)
+    assert "wedding.jpg" in cleanup(data)
+    assert remaining(data) == set(FOREIGN)
+    assert (data / "photos/my folder").is_dir()
+    assert (data / "photos/shortcut/monday.sql").read_text() == "the only copy"
+    assert "Deleted 0 files" in cleanup(data)
+    with server.serving() as s3:
+        assert keys(s3) == ["cat", "cat"]
+
+
+def test_a_cleanup_follows_no_link(tmp_path):
+    _, data = converted(tmp_path)
+    (part,) = data.glob("photos/cat/*/part.1")
+    part.parent.rename(tmp_path / "outside")
+    part.parent.symlink_to(tmp_path / "outside")
+    assert "a link" in cleanup(data)
+    assert part.exists()
+
+
+def test_later_writes_of_minio_are_kept_and_minio_still_serves_them(tmp_path):
+    server, data = converted(tmp_path)
+    with serve_minio(tmp_path, drives=[data]):
+        assert "MinIO is running" in cleanup(data, code=2)
+    stopped_volume(tmp_path, write_dog)
+    assert "MinIO has written" in cleanup(data, code=2)
+    with server.serving("--ignore-minio-writes") as s3:
+        assert "photos/dog" in cleanup(data)
+        assert keys(s3) == ["cat", "cat"]
+    served = stopped_volume(tmp_path, lambda _: None).served
+    assert [version.key for version in served["photos"]] == ["dog"]
+    with server.serving() as s3:  # The deletions are not taken for writes of MinIO.
+        sos("import", "--from", data, "--data", data)
+        assert keys(s3) == ["cat", "cat", "dog"]
+    stopped_volume(tmp_path, write_dog)
+    assert "`mv" not in server.refusal()
+
+
+def test_nothing_is_deleted_while_the_store_lacks_its_data(tmp_path):
+    server, data = converted(tmp_path)
+    before = minio_files([data])
+    blobs = (path for path in (data / ".sos/blobs").rglob("*") if path.is_file())
+    max(blobs, key=os.path.getsize).unlink()
+    assert "damaged or incomplete" in cleanup(data, code=1)
+    with server.serving():
+        assert "cannot read some objects" in cleanup(data, code=1)
+    for path in (data / ".sos").glob("[!.]*"):  # `rm -rf .sos/*` leaves the conversion's files.
+        shutil.rmtree(path) if path.is_dir() else path.unlink()
+    with server.serving():
+        assert "Deleted 0 files" in cleanup(data)
+    assert minio_files([data]) == before
+
+
+def test_a_volume_that_0_7_0_converted_is_compared_with_the_store(tmp_path):
+    def put(s3, key, size_bytes):
+        s3.put_object(Bucket="plain", Key=key, Body=content(size_bytes))
+
+    def fill(store):
+        s3 = store.client()
+        s3.create_bucket(Bucket="plain")
+        for key in ("same", "new-in-sos", "new-in-minio", "tagged", "deleted"):
+            put(s3, key, 200_000)
+
+    def write(store):
+        put(store.client(), "new-in-minio", 7)
+        tags = {"TagSet": [{"Key": "added", "Value": "later"}]}
+        store.client().put_object_tagging(Bucket="plain", Key="tagged", Tagging=tags)
+
+    server, data = converted(tmp_path, fill, RELEASE_0_7_0)
+    stopped_volume(tmp_path, write)
+    server.tree = tmp_path  # The release is linked there.
+    with server.serving("--ignore-minio-writes") as s3:
+        put(s3, "new-in-sos", 8)
+        s3.delete_object(Bucket="plain", Key="deleted")
+    readme = data / ".sos/.conversion/README"
+    assert "rm -rf" in readme.read_text()
+    assert "start `sos minio server`" in cleanup(data, code=2)
+    server.tree = REPOSITORY
+    with server.serving():
+        assert "rm -rf" not in readme.read_text()
+        killed_cleanup(data, 1)
+        listed = cleanup(data)
+    kept = ["deleted", "new-in-minio", "new-in-sos", "tagged"]
+    assert sorted(os.listdir(data / "plain")) == kept
+    assert all(f"plain/{key}/" in listed for key in kept)
+    assert (data / ".minio.sys/format.json").exists()
+
+
+@pytest.mark.parametrize("release", [None, RELEASE_0_7_0], ids=["current", "0.7.0"])
+def test_a_volume_that_was_wholly_carried_is_wholly_freed(tmp_path, release):
+    def fill(store):
+        fill_rich(store)
+        add_identities(store, tmp_path)
+        s3 = store.client()
+        upload = {"Bucket": "plain", "Key": "parts/unfinished"}
+        (found,) = s3.list_multipart_uploads(Bucket="plain", Prefix=upload["Key"])["Uploads"]
+        s3.abort_multipart_upload(**upload, UploadId=found["UploadId"])
+
+    server, data = converted(tmp_path, fill, release)
+    written = stopped_volume(tmp_path, lambda _: None)  # MinIO only reads.
+    with server.serving() as s3:
+        listed = cleanup(data)
+        assert os.listdir(data) == [".sos"], listed
+        assert_serves(s3, written)
+
+
+def test_a_volume_in_fs_mode_keeps_the_files_that_changed_since(tmp_path):
+    data = tmp_path / "data"
+    for name in (".minio.sys/format.json", "docs/a/same.txt", "docs/edited.txt"):
+        (data / name).parent.mkdir(parents=True, exist_ok=True)
+        (data / name).write_text('{"version": "1", "format": "fs"}')
+        os.utime(data / name, (1e9, 1e9))
+    with Server(tmp_path, [data]).serving() as s3:
+        (data / "docs/edited.txt").write_text("later")
+        cleanup(data)
+        assert s3.list_objects_v2(Bucket="docs")["KeyCount"] == 2
+    assert remaining(data) == {".minio.sys/format.json", "docs/edited.txt"}
+    assert not (data / "docs/a").exists()
