@@ -27,17 +27,28 @@ def encrypt(data: bytes, secret: str) -> bytes:
     assert data, "a payload has at least one piece"
     header = os.urandom(_SALT_BYTES) + bytes([_ARGON2_AES]) + os.urandom(_NONCE_BYTES)
     cipher = _cipher(header, secret)
-    pieces = _pieces(cipher, header, data, _PIECE_BYTES)
+    pieces = _pieces(cipher, header[-_NONCE_BYTES:], data, _PIECE_BYTES)
     return header + b"".join(cipher.encrypt(*piece) for piece in pieces)
+
+
+def has_header(data: bytes) -> bool:
+    """Return whether ``data`` can be a payload. Text cannot, because of the algorithm byte."""
+    return len(data) >= _HEADER_BYTES + _TAG_BYTES and data[_SALT_BYTES] <= _PBKDF2_AES
 
 
 def decrypt(payload: bytes, secret: str) -> bytes:
     """Raises: ValueError."""
-    header, data = payload[:_HEADER_BYTES], payload[_HEADER_BYTES:]
-    if len(data) < _TAG_BYTES or header[_SALT_BYTES] > _PBKDF2_AES:
+    if not has_header(payload):
         raise ValueError("the body is not encrypted as MinIO's clients do it")
-    cipher = _cipher(header, secret)
-    pieces = _pieces(cipher, header, data, _PIECE_BYTES + _TAG_BYTES)
+    header = payload[:_HEADER_BYTES]
+    return decrypt_stream(_cipher(header, secret), header[-_NONCE_BYTES:], payload[_HEADER_BYTES:])
+
+
+def decrypt_stream(cipher: AESGCM | ChaCha20Poly1305, nonce: bytes, data: bytes) -> bytes:
+    """Decrypt the pieces that follow a header. Raises: ValueError."""
+    if not data:
+        raise ValueError("the body ends after its header")
+    pieces = _pieces(cipher, nonce, data, _PIECE_BYTES + _TAG_BYTES)
     try:
         return b"".join(cipher.decrypt(*piece) for piece in pieces)
     except InvalidTag as error:
@@ -54,10 +65,9 @@ def _cipher(header: bytes, secret: str) -> AESGCM | ChaCha20Poly1305:
 
 
 def _pieces(
-    cipher: AESGCM | ChaCha20Poly1305, header: bytes, data: bytes, size: int
+    cipher: AESGCM | ChaCha20Poly1305, nonce: bytes, data: bytes, size: int
 ) -> Iterator[tuple[bytes, bytes, bytes]]:
     """Yield each piece's nonce, content and associated data, which marks the last piece."""
-    nonce = header[-_NONCE_BYTES:]
     tag = cipher.encrypt(nonce + bytes(4), b"", None)
     for number, start in enumerate(range(0, len(data), size), 1):
         flag = b"\x80" if start + size >= len(data) else b"\x00"

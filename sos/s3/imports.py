@@ -21,6 +21,7 @@ from sos.catalog.rules.versions import has_lock
 from sos.catalog.schema.bucket_aspects import IMPORTED_SETTINGS
 from sos.catalog.schema.commands import CreateBucket
 from sos.catalog.schema.encryption import SALT_BYTES
+from sos.catalog.schema.feed.notifications import unpack_notifications
 from sos.catalog.schema.fields import NO_HEADERS, ORIGIN_BYTES, check_checksum_type
 from sos.catalog.schema.model import (
     CANONICAL_ID,
@@ -232,7 +233,12 @@ class BucketImports:
     ) -> Outcome:
         """Validate a document as a PUT of it does, and store it. Raises: ValueError, S3Error."""
         _require(len(new.document) <= XML_CONFIG_BYTES_MAX, "the document is larger than 1 MiB")
-        document = stored_form(new, name)
+        # Of all moves, only the conversion of a MinIO volume carries event rules.
+        is_event_rules = new.setting is BucketSetting.NOTIFICATION
+        if is_event_rules:
+            document = stored_setting(new.setting, new.document, name, is_stored=new.is_stored)
+        else:
+            document = stored_form(new, name)
         found = await session.read(lambda view: _stored_settings(view, name))
         if found is None:
             return outcome_of(Rejection.NO_SUCH_BUCKET)
@@ -242,7 +248,8 @@ class BucketImports:
             document = await session.read(lambda view: bind_principals(view, document, policy))
         if new.setting is BucketSetting.WEBSITE and new.setting in present:
             document = with_own_pin(document, present[new.setting])
-        if present.get(new.setting) == document:
+        stored = None if is_event_rules and not unpack_notifications(document) else document
+        if present.get(new.setting) == stored:
             return UNCHANGED
         # Object lock without a default retention is what ``create`` stores.
         is_plain_lock = new.setting is BucketSetting.OBJECT_LOCK and (
@@ -255,7 +262,7 @@ class BucketImports:
             master_keys = await session.read(lambda view: view.get(MASTER_KEYS, None))
             _require(master_keys, f"the cluster has no master key: set {MASTER_KEY_SETTING}")
         operator = operator_id(owner)
-        result = await self._buckets.put_setting(session, operator, name, new.setting, document)
+        result = await self._buckets.put_setting(session, operator, name, new.setting, stored)
         return DONE if isinstance(result, Done) else outcome_of(result)
 
 

@@ -34,10 +34,12 @@ def make_request(
     if not all(map(trim, convert_from)):
         raise click.UsageError("--convert-from is empty: give a drive of MinIO")
     variables = deepcopy(variables)  # Reading a variable uses it up.
+    user, password = map(trim, root_login(variables))
     return Request(
         volumes=_absolute(paths),
         sources=_absolute(expand_paths(convert_from) or paths),
-        root_user=trim(root_login(variables)[0] or variables.others.get("SOS_ROOT_ACCESS_KEY", "")),
+        root_user=user or trim(variables.others.get("SOS_ROOT_ACCESS_KEY", "")),
+        root_login=password and f"{user}:{password}",
         kms_key=kms_key(variables),
         progress=_progress,
         **{name: _is_set(f"SOS_{name.upper()}", variables) or on for name, on in switches.items()},

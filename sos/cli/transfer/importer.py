@@ -15,6 +15,7 @@ from sos.base.errors import StartRefused
 from sos.base.text_input import trim
 from sos.cli.confirmation import confirm, yes_option
 from sos.cli.credentials import data_option, list_as_root, root_secret
+from sos.cli.minio.variables import Variables, kms_key, root_login
 from sos.cli.options import DIRECTORY, FILE, TRIMMED, CommandFailed
 from sos.cli.progress import TransferProgress
 from sos.cli.protection import namesakes_option, report_differences, strict_option
@@ -136,9 +137,10 @@ def import_buckets(
     """Copy buckets from an S3 store or from disk, with their versions and settings.
 
     An endpoint's keys are read from AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. For MinIO's
-    drives, MINIO_ROOT_USER names the root user, whose service accounts need it. A second run copies
-    only the difference, and never overwrites what clients wrote to SOS. The command ends with a
-    comparison of both sides and a report, and exits with 1 if anything was not carried over.
+    drives, MINIO_ROOT_USER names the root user, and MINIO_KMS_SECRET_KEY decrypts identities.
+    A second run copies only the difference, and never overwrites what clients wrote to SOS. The
+    command ends with a comparison of both sides and a report, and exits with 1 if anything was not
+    carried over.
 
     The listings of one bucket at a time are kept in TMPDIR. Files in a folder tree are compared by
     size and time, unless --deep is given.
@@ -169,7 +171,7 @@ def import_buckets(
     for name in buckets:
         if not is_bucket_name(name):
             raise click.UsageError(f"--bucket {name!r} is not a valid bucket name")
-    store = _open_source(sources, needs_admin_api=identities)
+    store = _open_source(sources, has_identities=identities)
     options = Options(
         buckets=buckets,
         account=account,
@@ -213,13 +215,13 @@ def import_buckets(
 
 
 def _open_source(
-    sources: tuple[str, ...], *, needs_admin_api: bool
+    sources: tuple[str, ...], *, has_identities: bool
 ) -> AbstractAsyncContextManager[SourceStore]:
     if any("://" in source for source in sources):
         if len(sources) > 1:
             raise click.UsageError("--from takes one endpoint, or only directories")
         settings = settings_from_environment(trim(sources[0]), os.environ)
-        if needs_admin_api:  # MinIO's admin API has no host name of its own.
+        if has_identities:  # MinIO's admin API has no host name of its own.
             settings = replace(settings, is_virtual_hosted=False)
         return open_endpoint(settings)
     paths = [Path(os.fsdecode(DIRECTORY(path))) for path in expand_paths(sources)]
@@ -230,4 +232,13 @@ def _open_source(
                 f"{name} is not an S3 endpoint or a directory that this user may read: give an"
                 " endpoint as http://HOST:PORT"
             )
-    return open_directories(paths, root_key=trim(os.environ.get("MINIO_ROOT_USER", "")))
+    # Without identities, a secret's file is not needed, and must not stop the import.
+    direct = {name: text for name, text in os.environ.items() if not name.endswith("_FILE")}
+    minio = Variables(os.environ if has_identities else direct)
+    user, password = map(trim, root_login(minio))
+    return open_directories(
+        paths,
+        root_key=user,
+        kms_key=kms_key(minio),
+        root_login=password and f"{user}:{password}",
+    )

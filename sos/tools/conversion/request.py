@@ -24,6 +24,7 @@ class Request:
     kms_key: str = field(repr=False)
     # The display runs in a thread, so no process can be forked while it is open.
     progress: Callable[[], AbstractContextManager[Meter]]
+    root_login: str = field(default="", repr=False)  # USER:PASSWORD, which decrypts old files.
     accept_loss: bool = False
     accept_lost_settings: bool = False
     ignore_minio_writes: bool = False

@@ -57,7 +57,9 @@ class Source:
             self.drives = formatted
         self.tree = _open_tree(self.drives, allows_missing=is_converted)
         assert self.tree.system_files is not None
-        self.files = replace(self.tree.system_files, kms_key=request.kms_key)
+        self.files = replace(
+            self.tree.system_files, kms_key=request.kms_key, root_login=request.root_login
+        )
 
     def selection(self, buckets: Sequence[str], *, has_objects: bool) -> LocalStore:
         """Return the identities and some buckets, with or without their objects."""

@@ -25,7 +25,7 @@ from sos.tools.conversion.state import Record
 from sos.tools.importer.listing import Unlisted
 from sos.tools.importer.local_bucket import LocalBucket
 from sos.tools.importer.local_store import unfinished_uploads
-from sos.tools.importer.minio_system import bucket_documents, server_settings
+from sos.tools.importer.minio_system import effective_documents, server_settings
 from sos.tools.importer.report import BucketReport, Kind, Problem, Report
 from sos.tools.transfer.meter import Meter
 from sos.tools.transfer.runner import run_until_signal, yield_to_signals
@@ -160,7 +160,7 @@ class Survey:
     def _list_carried(self, report: Report) -> None:
         incomplete = {problem.bucket for problem in report.problems()}
         for name in self.buckets:
-            found = bucket_documents(self._source.files, name)
+            found = effective_documents(self._source.files, name)
             if names := ", ".join([*found.documents, *["quota"] * bool(found.quota_bytes)]):
                 message = f"what is not listed as lost of: {names}" if name in incomplete else names
                 self.findings.add(Finding(Fate.CARRIED, Subject.SETTING, name, message))

@@ -16,18 +16,20 @@ from sos.base.concurrency import for_each
 from sos.base.errors import SosError
 from sos.base.values import value
 from sos.catalog.schema.differences import Consequence
+from sos.catalog.schema.feed.notifications import NotificationRule, pack_notifications
 from sos.catalog.schema.model import BucketSetting, Versioning
 from sos.catalog.schema.protection import BucketProtection
 from sos.s3.protection.comparison import compare
-from sos.service.ingest.messages import CHANGES_MAX, BucketInfo, NewBucket
+from sos.service.ingest.messages import CHANGES_MAX, BucketInfo, NewBucket, Outcome, Setting
 from sos.tools.importer.comparison import Comparison
 from sos.tools.importer.copier import VersionImport, kind_of
 from sos.tools.importer.inventory import Inventory, State
 from sos.tools.importer.listing import is_outage
+from sos.tools.importer.minio_events import carried_rules
 from sos.tools.importer.protection import SourceProtection, describe_protection
-from sos.tools.importer.report import BucketReport, Kind, Report
+from sos.tools.importer.report import SETTING_REMEDY, BucketReport, Kind, Report
 from sos.tools.importer.scan import Scan
-from sos.tools.importer.settings import SettingsImport, SourceSettings
+from sos.tools.importer.settings import SettingsImport, SourceSettings, report_event_rules
 from sos.tools.importer.source import SourceBucket, SourceStore
 from sos.tools.importer.version_map import VersionMap
 from sos.tools.transfer.ingest_client import IngestClient
@@ -102,6 +104,7 @@ class BucketImport:
         if before is not None and options.account is not None and before.owner != job.owner:
             raise SosError(f"the bucket exists in SOS, and {options.account} does not own it")
         source, protection = await self._open_source(self._report)
+        event_rules = await self._event_rules(source.settings)
         with closing(Inventory()) as inventory:
             scan = await self._list(source, inventory, has_target=before is not None)
             count, size_bytes = await self._plan(inventory)
@@ -131,6 +134,9 @@ class BucketImport:
             is_confirmed = await self._compare(source, scan)
             if not inventory.has_client_objects:
                 await self._set_quota(protection.description)
+        if event_rules and not (outcome := await self._put_event_rules(event_rules)).is_ok:
+            message = f"its event rules were not stored ({outcome.reason}): {SETTING_REMEDY}"
+            self._report.problem(Kind.SETTING, message)
         has_rules = BucketSetting.LIFECYCLE in source.settings.documents
         if has_rules and not (copier.is_complete and scan.is_complete and is_confirmed):
             self._report.note(
@@ -155,10 +161,24 @@ class BucketImport:
         store, keeps_encryption = self._job.source, not self._job.options.decrypt
         self._job.meter.begin(f"reading the settings of {self._name}")
         settings, described = await store.configuration(self._name, report)
+        if not self._job.options.event_rules:
+            report_event_rules(settings, report)
         source = store.bucket(self._name, settings, self._report, keeps_encryption=keeps_encryption)
         return source, describe_protection(
             self._name, settings, described, report, minio_policies=self._job.options.minio_policies
         )
+
+    async def _event_rules(self, settings: SourceSettings) -> tuple[NotificationRule, ...]:
+        """Return the rules to store after the copy, which must cause no events."""
+        if not self._job.options.event_rules or settings.event_rules is None:
+            return ()
+        webhooks = (await self._job.admin("GET", "/webhooks", {}))["webhooks"]
+        return carried_rules(settings.event_rules, [row["name"] for row in webhooks], self._report)
+
+    async def _put_event_rules(self, rules: tuple[NotificationRule, ...]) -> Outcome:
+        document = pack_notifications(rules)
+        setting = Setting(setting=BucketSetting.NOTIFICATION, document=document, is_stored=True)
+        return await self._job.ingest.put_setting(self._name, setting, replaces=True)
 
     async def _set_quota(self, original: BucketProtection) -> None:
         """Set the quota unless the bucket has one. It follows the copy, which it could refuse."""
@@ -285,6 +305,9 @@ class BucketImport:
                     f"versioning is {versioning.name.lower()} at the source, and stays"
                     f" {now.versioning.name.lower()} in SOS",
                 )
+            # The rules that an earlier run has stored would report the versions of this run.
+            if job.options.event_rules and not (outcome := await self._put_event_rules(())).is_ok:
+                raise SosError(f"cannot suspend the event rules: {outcome.reason}")
         await self._set_lifecycle("pause")
         has_rules = BucketSetting.LIFECYCLE in settings.documents
         if has_rules and protection.description.is_lifecycle_paused:

@@ -10,7 +10,6 @@ from contextlib import asynccontextmanager, suppress
 from dataclasses import replace
 from itertools import product
 from pathlib import Path
-from typing import Final
 
 from sos.base.errors import SosError, StartRefused
 from sos.catalog.schema.protection import BucketProtection
@@ -27,30 +26,30 @@ from sos.tools.importer.minio_source import Export
 from sos.tools.importer.minio_system import (
     BucketDocuments,
     SystemFiles,
-    bucket_documents,
+    effective_documents,
     server_settings,
 )
 from sos.tools.importer.report import BucketReport, Kind, Problem, Report
 from sos.tools.importer.settings import SourceSettings, parse_settings
 from sos.tools.transfer.s3_replies import Reply
 
-_FORMER_SETTINGS: Final = ("policy.json", "lifecycle.xml", "notification.xml")
-
 
 @asynccontextmanager
 async def open_directories(
-    paths: Sequence[Path], *, root_key: str = "", kms_key: str = ""
+    paths: Sequence[Path], *, root_key: str = "", kms_key: str = "", root_login: str = ""
 ) -> AsyncIterator[LocalStore]:
     """``root_key`` names MinIO's root user, which its files do not. Raises: SosError."""
     refuse_running_minio(paths)
-    yield await asyncio.to_thread(lambda: LocalStore(open_tree(paths, kms_key), paths, root_key))
+    yield await asyncio.to_thread(
+        lambda: LocalStore(open_tree(paths, kms_key, root_login), paths, root_key)
+    )
 
 
-def open_tree(paths: Sequence[Path], kms_key: str = "") -> Tree:
-    """``kms_key`` is the text of MINIO_KMS_SECRET_KEY. Raises: SosError."""
+def open_tree(paths: Sequence[Path], kms_key: str = "", root_login: str = "") -> Tree:
+    """The secrets decrypt MinIO's identities: see ``SystemFiles``. Raises: SosError."""
     tree = _recognize(paths)
     if tree.system_files is not None:
-        tree.system_files = replace(tree.system_files, kms_key=kms_key)
+        tree.system_files = replace(tree.system_files, kms_key=kms_key, root_login=root_login)
     return tree
 
 
@@ -139,9 +138,8 @@ class LocalStore:
         found = await self._documents(name)
         for message in found.not_carried:
             report.problem(Kind.SETTING, message)
-        for file in _FORMER_SETTINGS:
-            if await asyncio.to_thread(self._files.read, f"buckets/{name}/{file}"):
-                report.problem(Kind.SETTING, f"its {file} is in an old format: set it by hand")
+        for note in found.notes:
+            report.note(note)
         replies = {
             selector: Reply(status=200, headers={"server": "MinIO"}, raw_headers=(), body=document)
             for selector, document in found.documents.items()
@@ -162,7 +160,7 @@ class LocalStore:
         return (await self._documents(name)).quota_bytes
 
     async def _documents(self, name: str) -> BucketDocuments:
-        return await asyncio.to_thread(bucket_documents, self._files, name)
+        return await asyncio.to_thread(effective_documents, self._files, name)
 
     def conclude(self, report: Report, *, are_named: bool) -> None:
         report.notes += server_settings(self._files)

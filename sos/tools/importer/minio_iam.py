@@ -31,7 +31,9 @@ from sos.tools.importer.minio_system import SystemFiles, configured_subsystems
 _T = TypeVar("_T")
 
 _FOLDER: Final = "config/iam/"
-_REMEDY: Final = "create it again in SOS, or start MinIO and import over S3 with --identities"
+_REMEDY: Final = (
+    "once SOS serves, you can create it again, or start MinIO and import over S3 with --identities"
+)
 _CLAIMS: Final = {"accessKey", "parent", "exp", "sa-policy", "sessionPolicy"}
 # With one of these subsystems, the files do not decide who may do what.
 _AUTHORITIES: Final = {"etcd", "identity_ldap", "policy_opa", "policy_plugin"}
@@ -93,12 +95,11 @@ class _Reader:
         self._notes: list[str] = []
 
     def read(self) -> Export:
-        stored = self._load("policy", "policies/(.+)/policy.json", _PolicyFile)
-        policies = {name: json.loads(text) for name, text in CANNED_POLICIES.items()}
+        policies = self._policies()
         groups = self._load("group", "groups/(.+)/members.json", _GroupFile)
         lost_groups = [name for noun, name in self._withheld if noun == "group"]
         export = Export(
-            policies=policies | {name: file.policy for name, file in stored.items()},
+            policies=policies,
             groups={name: Group(file.status, file.members) for name, file in groups.items()},
             users=self._users(),
             svcaccts=self._service_accounts(groups),
@@ -135,6 +136,16 @@ class _Reader:
             for name, account in export.svcaccts.items():
                 if account.parent not in export.users:
                     self._withhold("service account", name, "MinIO's root_access is off")
+
+    def _policies(self) -> dict[str, dict[str, Any]]:
+        policies = {name: json.loads(text) for name, text in CANNED_POLICIES.items()}
+        for name, file in self._load("policy", "policies/(.+)/policy.json", dict[str, Any]).items():
+            is_bare = "Statement" in file and "Policy" not in file  # As until December 2021.
+            try:
+                policies[name] = file if is_bare else msgspec.convert(file, _PolicyFile).policy
+            except ValueError as error:
+                self._withhold("policy", name, f"its file is in an unknown format ({error})")
+        return policies
 
     def _users(self) -> dict[str, User]:
         users = {}

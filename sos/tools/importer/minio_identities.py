@@ -27,11 +27,20 @@ from sos.tools.importer.minio_source import (
     Export,
     ServiceAccount,
 )
-from sos.tools.importer.report import BucketReport, IdentityCounts, Kind, Problem, Report, Sample
+from sos.tools.importer.report import (
+    SETTING_REMEDY,
+    BucketReport,
+    IdentityCounts,
+    Kind,
+    Problem,
+    Report,
+    Sample,
+)
 
 _Entry = tuple[str, str]  # A noun, such as "user", and a name.
 
 _ENABLED: Final = ("enabled", "on")
+_REPLACE: Final = "change or remove it in MinIO, or create a replacement once SOS serves"
 
 
 class IdentityImport:
@@ -108,19 +117,19 @@ class IdentityImport:
             self._leave_out(entry, reason)
             return
         if account.claims.keys() & EXTERNAL_CLAIMS:
-            self._leave_out(entry, "its rights come from LDAP or OpenID Connect")
+            self._leave_out(entry, f"its rights come from LDAP or OpenID Connect: {_REPLACE}")
             return
         # The export does not name the root user. Only root can sign without being in the export.
         if not has_user and (parent != self._source_key or parent in self._export.svcaccts):
             reason = (
-                f"its parent {parent!r} is no user; if that is root, import with root's keys,"
-                " or with that name in MINIO_ROOT_USER from a volume"
+                f"its parent {parent!r} is no user; if that is root, set MINIO_ROOT_USER to that"
+                f" name (over S3, import with root's keys); otherwise {_REPLACE}"
             )
             self._leave_out(entry, reason)
             return
         policy = account.session_policy or {}
         if account.claims.get("sa-policy") != "inherited-policy" and not policy.get("Statement"):
-            self._leave_out(entry, "its own policy is empty or unknown: create it again in SOS")
+            self._leave_out(entry, f"its own policy is empty or unknown: {_REPLACE}")
             return
         arguments = {
             "AccessKeyId": name,
@@ -142,14 +151,16 @@ class IdentityImport:
             return
         for noun, name in needs:
             if (noun, name) not in self._carried_over:
-                self._leave_out(entry, f"its {noun} {name!r} is not carried over")
+                is_named = (noun, name) in self._left_out
+                remedy = "see the remedy for that" if is_named else "create that in MinIO again"
+                self._leave_out(entry, f"its {noun} {name!r} is not carried over: {remedy}")
                 return
         action = "ImportMinio" + entry[0].title().replace(" ", "")
         arguments = {**arguments, "DryRun": self._job.options.dry_run}
         try:
             result = await self._call(action, arguments, secret)
         except AdminRefused as error:
-            self._leave_out(entry, error.cause)
+            self._leave_out(entry, f"{error.cause.removesuffix('.')}; {_REPLACE}")
             return
         self._carried_over.add(entry)
         self._report.carried_identities.append(entry)
@@ -173,7 +184,8 @@ class IdentityImport:
     ) -> None:
         for name, attachment in attachments.items():
             if attachment.names and name not in known:
-                self._leave_out((noun, name), "it is defined outside MinIO, such as in LDAP")
+                reason = f"it is defined outside MinIO, such as in LDAP: {_REPLACE}"
+                self._leave_out((noun, name), reason)
 
     async def _note_other_keys(self) -> None:
         """Name the keys that only SOS has, because MinIO may have deleted them since a run."""
@@ -224,4 +236,4 @@ async def import_quota(job: Job, name: str, report: Report) -> None:
             counts.count(is_new=current is None)
     except SosError as error:
         counts.left_out += 1
-        part.problem(Kind.SETTING, f"the quota was not carried over: {error}")
+        part.problem(Kind.SETTING, f"the quota was not carried over: {error}; {SETTING_REMEDY}")

@@ -5,13 +5,15 @@ from __future__ import annotations
 import re
 import struct
 from collections.abc import Callable, Iterable
-from dataclasses import dataclass, field
+from contextlib import suppress
+from dataclasses import dataclass, field, replace
 from typing import Final, TypeVar
 
 import msgspec
 from msgspec import Struct
 
 from sos.base.errors import SosError
+from sos.tools.importer.minio_encryption import decrypt_file
 from sos.tools.importer.minio_source import Quota
 
 _T = TypeVar("_T")
@@ -27,10 +29,26 @@ _SELECTORS: Final = {
     "TaggingConfigXML": "tagging",
     "ReplicationConfigXML": "replication",
 }
+# Before .metadata.bin, each setting had a file. A later entry overrides an earlier one.
+_FORMER_FILES: Final = {
+    "policy.json": "policy",
+    "notification.xml": "notification",
+    "lifecycle.xml": "lifecycle",
+    "object-lock-enabled.json": "object-lock",
+    "object-lock.xml": "object-lock",
+    "bucket-encryption.xml": "encryption",
+    "tagging.xml": "tagging",
+    "replication.xml": "replication",
+    "quota.json": "quota",
+}
+_LOCKED: Final = (
+    b"<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled>"
+    b"</ObjectLockConfiguration>"
+)
+_VERSIONED: Final = b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>"
 # Remote targets act only through replication rules, which the importer reports.
 _BOOKKEEPING: Final = re.compile(r"Name|.*UpdatedAt|BucketTargetsConfig(Meta)?JSON")
 _UPDATE_TIME: Final = re.compile(rb"<ExpiryUpdatedAt>[^<]*</ExpiryUpdatedAt>")  # GET omits it.
-_ENCRYPTED: Final = re.compile(rb'.{5}\{"keyid"', re.DOTALL)
 # The keys that show that a subsystem is in use, each with its default value.
 _DEFAULTS: Final = {"enable": "off", "root_access": "on", "cors_allow_origin": "*"} | dict.fromkeys(
     ("url", "endpoint", "endpoints", "server_addr", "config_url", "name", "region", "standard"), ""
@@ -45,13 +63,17 @@ class SystemFiles:
     read: Callable[[str], bytes | None]
     list: Callable[[str], Iterable[str]]  # The whole paths below a folder, damaged ones included.
     kms_key: str = field(default="", repr=False)  # The text of MINIO_KMS_SECRET_KEY.
+    root_login: str = field(default="", repr=False)  # MinIO's root user, as USER:PASSWORD.
+
+    def decrypt(self, path: str) -> bytes | None:
+        """Return a text file, or None if it is absent."""
+        data = self.read(path)
+        return data and decrypt_file(path, data, kms_key=self.kms_key, root_login=self.root_login)
 
     def decode(self, path: str, shape: type[_T]) -> _T | None:
         """Return a JSON file, or None if it is absent. Errors show no values of the file."""
-        if (data := self.read(path)) is None:
+        if (data := self.decrypt(path)) is None:
             return None
-        if _ENCRYPTED.match(data):
-            raise SosError(f".minio.sys/{path} is encrypted with MinIO's KMS key")
         try:
             return msgspec.json.decode(data, type=shape)
         except (ValueError, RecursionError) as error:
@@ -64,17 +86,54 @@ class BucketDocuments:
     created_ms: int | None = None
     quota_bytes: int = 0
     not_carried: list[str] = field(default_factory=list)  # Messages for the report.
+    notes: list[str] = field(default_factory=list)
+
+
+def effective_documents(files: SystemFiles, bucket: str) -> BucketDocuments:
+    """Return the settings that MinIO applies, also from its former files. Raises: SosError."""
+    folder = f"buckets/{bucket}/"
+    found = bucket_documents(files, bucket)
+    if files.read(folder + ".metadata.bin") is None:
+        return _former_documents(files, folder)
+    # A MinIO that applies a former file also deletes it, so those that remain had no effect.
+    notes = []
+    for name in _FORMER_FILES:
+        with suppress(SosError):
+            if files.read(folder + name):
+                notes.append(f"its old {name} is ignored, as in MinIO, which has newer settings")
+    return replace(found, notes=notes)
+
+
+def _former_documents(files: SystemFiles, folder: str) -> BucketDocuments:
+    documents = {}
+    quota = Quota()
+    not_carried = []
+    for name, selector in _FORMER_FILES.items():
+        try:
+            if name == "quota.json":
+                quota = files.decode(folder + name, Quota) or quota
+            elif name == "object-lock-enabled.json":
+                if files.read(folder + name) == b'{"x-amz-bucket-object-lock-enabled":true}':
+                    documents[selector] = _LOCKED
+            elif body := files.read(folder + name):
+                documents[selector] = body
+        except SosError as error:
+            not_carried.append(f"cannot read its {name} ({error}): once SOS serves, set it again")
+    if "object-lock" in documents:
+        documents["versioning"] = _VERSIONED
+    return BucketDocuments(documents=documents, quota_bytes=quota.quota, not_carried=not_carried)
 
 
 def bucket_documents(files: SystemFiles, bucket: str) -> BucketDocuments:
-    """Raises: SosError, because the bucket would lack its locks and its policy."""
+    """Read .metadata.bin. Raises: SosError, because the bucket would lack its locks and policy."""
     try:
         data = files.read(f"buckets/{bucket}/.metadata.bin")
         return BucketDocuments() if data is None else _parse_bucket(data)
     except (SosError, ValueError, RecursionError, struct.error) as error:
         raise SosError(
             f"cannot read the bucket's settings in .minio.sys/buckets/{bucket}/.metadata.bin"
-            f" ({error}): restore that from a backup, or start MinIO and import over S3"
+            f" ({error}): restore that from a backup, or, once SOS serves, start MinIO and import"
+            " over S3"
         ) from error
 
 
@@ -101,7 +160,7 @@ def _parse_bucket(data: bytes) -> BucketDocuments:
         created_ms=created_ms if created_ms > 0 else None,
         quota_bytes=quota.size or quota.quota,
         not_carried=[
-            f"MinIO's setting {name!r} is unknown, and was not copied: set it again by hand"
+            f"MinIO's setting {name!r} is unknown to SOS: once SOS serves, set an equivalent"
             for name, value in fields.items()
             if value and not _BOOKKEEPING.fullmatch(name)
         ],
@@ -137,8 +196,9 @@ def server_settings(files: SystemFiles) -> list[str]:
             names.update(name for start, name in _FEATURE_FILES.items() if path.startswith(start))
             # Most defaults differ between releases, so only the history shows that they changed.
             if path.startswith("config/history/"):
-                command = re.match(rb"([\w:-]+) \w+=", files.read(path) or b"")
-                names.update([command[1].decode()] if command else [])
+                with suppress(SosError):  # The history can be older than the keys.
+                    command = re.match(rb"([\w:-]+) \w+=", files.decrypt(path) or b"")
+                    names.update([command[1].decode()] if command else [])
         detail = ", ".join(map(repr, sorted(names)))
     except SosError as error:
         detail = str(error)

@@ -15,6 +15,8 @@ from sos.base.units import format_count
 from sos.catalog.schema.differences import Consequence, ProtectionDifference
 from sos.tools.importer.pairs import Pair
 
+# A conversion reports a lost setting before SOS serves, so the remedy must not assume that it does.
+SETTING_REMEDY: Final = "change it at the source, or set an equivalent once SOS serves"
 _EXAMPLES_MAX: Final = 3
 
 

@@ -31,7 +31,7 @@ from sos.service.ingest.messages import BucketInfo, Setting, Status
 from sos.tools.importer.acls import translate_acl
 from sos.tools.importer.listing import header_time_ms, is_object_listing, is_unsupported
 from sos.tools.importer.protection import SourceProtection
-from sos.tools.importer.report import BucketReport, Kind
+from sos.tools.importer.report import SETTING_REMEDY, BucketReport, Kind
 from sos.tools.transfer.ingest_client import IngestClient
 from sos.tools.transfer.s3_client import S3Client
 from sos.tools.transfer.s3_replies import Reply, S3ClientError, S3Refused
@@ -64,6 +64,7 @@ _NOT_NOTIFIED: Final = (
     "the notification configuration names targets of the source, and was not copied: after the "
     "import, run `sos webhook create` and set it again"
 )
+_DO_WITHOUT: Final = "remove it at the source, or do without it"
 _COMMENT: Final = re.compile(rb"<!--.*?-->", re.DOTALL)  # MinIO sends an example in a comment.
 _VERSIONING: Final = {"Enabled": Versioning.ENABLED, "Suspended": Versioning.SUSPENDED}
 
@@ -76,6 +77,7 @@ class SourceSettings:
     documents: Mapping[BucketSetting, bytes]
     unreadable: frozenset[str]  # The selectors that the source's keys may not read.
     acl: Reply | None  # None if ACLs have no effect at the source.
+    event_rules: Reply | None  # The notification configuration, if it has a rule.
     owner_id: str
     is_sos: bool
     is_minio: bool = False
@@ -127,11 +129,14 @@ def parse_settings(
     if denied := [selector for selector in unreadable if selector != "uploads"]:
         message = f"the source's keys may not read these configurations: {', '.join(denied)}"
         report.problem(Kind.SETTING, message)
-    for selector, pattern in _OTHERS.items():
-        if selector in replies and re.search(pattern, _COMMENT.sub(b"", replies[selector].body)):
-            lacking = f"SOS has no {selector} configuration"
-            report.problem(Kind.SETTING, _NOT_NOTIFIED if selector == "notification" else lacking)
-            report.differs(selector, Consequence.OTHER, "The configuration was not copied.")
+    others = {
+        selector: replies[selector]
+        for selector, pattern in _OTHERS.items()
+        if selector in replies and re.search(pattern, _COMMENT.sub(b"", replies[selector].body))
+    }
+    event_rules = others.pop("notification", None)
+    for selector in others:
+        _report_not_copied(selector, f"SOS has no {selector} configuration: {_DO_WITHOUT}", report)
     documents = {
         setting: replies[selector].body
         for setting, selector in _SELECTORS.items()
@@ -146,12 +151,24 @@ def parse_settings(
         unreadable=frozenset(unreadable),
         # A store without ACLs, such as MinIO, answers with a constant document that has no owner.
         acl=None if acl is None or are_acls_disabled or not _owner_id(acl) else acl,
+        event_rules=event_rules,
         owner_id="" if acl is None else _owner_id(acl),
         is_sos=any(each.headers.get("server") == "SOS" for each in replies.values()),
         is_minio=any(map(_is_from_minio, replies.values())),
         read_ms=_source_time_ms(replies.values()),
         uploading_keys=frozenset(),
     )
+
+
+def report_event_rules(settings: SourceSettings, report: BucketReport) -> None:
+    """Report the event rules of an import that does not carry them."""
+    if settings.event_rules is not None:
+        _report_not_copied("notification", _NOT_NOTIFIED, report)
+
+
+def _report_not_copied(selector: str, message: str, report: BucketReport) -> None:
+    report.problem(Kind.SETTING, message)
+    report.differs(selector, Consequence.OTHER, "The configuration was not copied.")
 
 
 def _is_from_minio(reply: Reply) -> bool:
@@ -206,7 +223,8 @@ def _parse_versioning(reply: Reply | None, report: BucketReport) -> Versioning:
     document = reply.xml("VersioningConfiguration")
     for element in document:
         if element.tag != "Status" and element.text not in ("Disabled", "false"):
-            report.problem_once(Kind.SETTING, f"SOS has no versioning option {element.tag}")
+            message = f"SOS has no versioning option {element.tag}: {_DO_WITHOUT}"
+            report.problem_once(Kind.SETTING, message)
     return _VERSIONING.get(document.findtext("Status") or "", Versioning.NEVER)
 
 
@@ -282,7 +300,7 @@ class SettingsImport:
             self.report.problem(
                 Kind.SETTING,
                 "SOS cannot map a restriction of the policy by name, and omits every Allow:"
-                " correct the policy with PutBucketPolicy",
+                " correct the policy at the source, or with PutBucketPolicy once SOS serves",
             )
         is_blocked = not lacks_deny and await self._is_blocked(carried)
         if is_blocked:
@@ -360,6 +378,7 @@ class SettingsImport:
                 " delete it and import again to take the source's",
             )
         elif not outcome.is_ok:
-            message = f"no part of the {name} configuration was stored: {outcome.reason}"
+            cause = outcome.reason.removesuffix(".")
+            message = f"no part of the {name} configuration was stored: {cause}; {SETTING_REMEDY}"
             self.report.problem(Kind.SETTING, message)
         return outcome.is_ok

@@ -250,14 +250,17 @@ def test_filesystem_mode_keeps_the_attributes_in_fs_json(node, s3, tmp_path):
     }
     write(tmp_path / "legacy", dict.fromkeys([*documents, "bare"], b"text"))
     system = {f"buckets/legacy/{key}/fs.json": each for key, each in documents.items()}
-    system["buckets/legacy/policy.json"] = {}
+    public = {"Effect": "Allow", "Principal": "*", "Action": "s3:GetObject"}
+    public["Resource"] = "arn:aws:s3:::legacy/*"
+    system["buckets/legacy/policy.json"] = {"Version": "2012-10-17", "Statement": [public]}
     system["format.json"] = {"version": "1", "format": "fs", "id": "x", "fs": {"version": "2"}}
     write(tmp_path / ".minio.sys", {key: json.dumps(each).encode() for key, each in system.items()})
 
     report = import_from(node, tmp_path, "legacy", "--identities", "--account", "root")
 
     unreadable = [("unreadable", key) for key in ("broken", "edited", "packed")]
-    assert problems(report) == [("setting", ""), *unreadable]
+    assert problems(report) == unreadable
+    assert public["Resource"] in s3.get_bucket_policy(Bucket="legacy")["Policy"]
     assert "remove its fs.json" in str(report["problems"])
     assert bodies(s3, "legacy") == {"bare": b"text", "full": b"text"}
     head = s3.head_object(Bucket="legacy", Key="full")

@@ -101,8 +101,8 @@ def node(tmp_path_factory):
         yield cluster.nodes[0]
 
 
-def import_volume(node, written):
-    root = {"MINIO_ROOT_USER": written.store.access_key}
+def import_volume(node, written, **variables):
+    root = {"MINIO_ROOT_USER": written.store.access_key, **variables}
     return import_report(node, str(written.drives[0]), root, "shop", "--identities")
 
 
@@ -155,7 +155,11 @@ def test_export_without_claims_makes_no_key_permanent(node, tmp_path):
 
 
 def test_encrypted_identities_are_named_with_the_remedy(node, tmp_path):
-    script = "mc mb old/shop; mc admin user add old app secret-of-app"
+    script = """
+        mc mb old/shop
+        mc admin user add old app secret-of-app
+        mc admin policy attach old readwrite --user app
+    """
     written = make_volume(
         tmp_path,
         fill=lambda store: configure(store, tmp_path, script),
@@ -169,3 +173,10 @@ def test_encrypted_identities_are_named_with_the_remedy(node, tmp_path):
     assert "is encrypted" in message
     assert "import over S3" in message
     assert any("config.json is encrypted" in note for note in report["notes"])
+    assert "MINIO_KMS_SECRET_KEY is not set" in message
+
+    report = import_volume(node, written, MINIO_KMS_SECRET_KEY=f"key:{'A' * 43}=")
+
+    assert report["problems"] == []
+    app = Store(port=node.s3_port, access_key="app", secret_key="secret-of-app").client()
+    assert outcome(app.list_objects_v2, Bucket="shop") == "ok"

@@ -5,6 +5,7 @@ from __future__ import annotations
 import base64
 import hashlib
 import random
+import shutil
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
@@ -172,6 +173,17 @@ def _fill_locked(s3: Any) -> None:
     s3.put_object(**held, Body=b"held")
     s3.put_object_legal_hold(**held, LegalHold={"Status": "ON"})
     s3.put_object_retention(**held, Retention={"Mode": "GOVERNANCE", "RetainUntilDate": until})
+
+
+def put_system_files(store: Store, drive: Path, files: Mapping[str, str | bytes]) -> None:
+    """Put files below an only drive's .minio.sys, as a release that is not installed wrote them."""
+    s3 = store.client()
+    s3.create_bucket(Bucket="staging")
+    for path, body in files.items():
+        s3.put_object(Bucket="staging", Key=path, Body=body)
+        shutil.copytree(drive / "staging" / path, drive / ".minio.sys" / path, dirs_exist_ok=True)
+        s3.delete_object(Bucket="staging", Key=path)
+    s3.delete_bucket(Bucket="staging")
 
 
 def record(s3: Any) -> dict[str, list[Served]]:

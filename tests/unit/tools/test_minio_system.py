@@ -80,6 +80,8 @@ def run_import(changes):
         ("iam/policydb/users/ann.json", DAMAGED, ANN),
         ("iam/policydb/groups/team.json", None, ANN),
         ("iam/policies/readwrite/policy.json", DAMAGED, ANN),
+        ("iam/policies/readwrite/policy.json", {"Version": 2, "Policy": {}}, ANN),
+        ("iam/policies/readwrite/policy.json", {"Statement": [], "Policy": {}}, ANN),
         ("iam/groups/other/members.json", DAMAGED, {*ANN, "bob"}),
         ("iam/bans/ann.json", {}, EVERYONE),
         ("iam/format.json", {"version": 2}, EVERYONE),
