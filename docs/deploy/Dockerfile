@@ -28,6 +28,7 @@ COPY deploy/bin /usr/bin
 # - A new volume inherits the mode of its mount point, so any user id can write to these four.
 #   The files that SOS creates in them are private.
 # - Setups for MinIO mount their certificates below /root.
+# - Nodes record their addresses in /var/lib/sos-running, for commands and the health check.
 # - Bash replaces itself with the last command of `sh -c 'a && b'`, so the node receives SIGTERM.
 RUN groupadd --system --gid 999 sos \
     && useradd --system --uid 999 --gid sos --home-dir /var/lib/sos --shell /usr/sbin/nologin sos \
@@ -35,6 +36,7 @@ RUN groupadd --system --gid 999 sos \
     && chmod 755 /root /usr/bin/docker-entrypoint.sh /usr/bin/minio /usr/bin/mc \
     && chmod 644 /etc/sos-defaults.toml \
     && ln -s /opt/sos/bin/sos /usr/local/bin/sos \
+    && ln -s /dev/shm /var/lib/sos-running \
     && ln -sf bash /bin/sh
 
 ENV SOS_CONFIG=/etc/sos-defaults.toml
@@ -64,7 +66,10 @@ COPY deploy/bin/minio deploy/minio/bin /usr/bin/
 RUN cd /usr/bin \
     && chmod 755 docker-entrypoint.sh minio minio-from-variables sos-health \
     && ln -s /opt/sos/bin/sos /usr/local/bin/sos \
+    && ln -s /dev/shm /var/lib/sos-running \
     && mkdir -p /opt/bitnami/minio/bin /opt/bitnami/minio-client/bin /opt/bitnami/scripts/minio \
+    && mkdir /opt/bin \
+    && ln -s /usr/bin/minio /opt/bin/ \
     && ln -s /usr/bin/minio /opt/bitnami/minio/bin/ \
     && ln -s /usr/bin/mc /opt/bitnami/minio-client/bin/ \
     && ln -s /usr/bin/docker-entrypoint.sh /opt/bitnami/scripts/minio/entrypoint.sh \

@@ -20,7 +20,7 @@ from sos.catalog.schema.model import AccessKeyId, AccessKeyRecord
 from sos.cluster.bootstrap.formation_record import is_root_pair_of
 from sos.cluster.local_member import LocalMember
 from sos.config import root_keys_file
-from sos.config.model import Secrets
+from sos.config.model import Config
 from sos.config.root_keys_file import RootPair
 from sos.host import files
 from sos.host.anchor import anchored
@@ -39,16 +39,16 @@ _POLL_S: Final = 0.2
 class RootKeySync:
     """Follows the root key through rotations, whether they arrive by log entry or by snapshot."""
 
-    def __init__(self, member: LocalMember, *, given: Secrets, clock: Clock) -> None:
-        """``given``: the node's configuration, which may hold a root pair."""
+    def __init__(self, member: LocalMember, *, config: Config, clock: Clock) -> None:
         self._member = member
         self._directory = str(member.data)
         self.path = os.path.join(self._directory, root_keys_file.FILE_NAME)
         self._pending_path = os.path.join(self._directory, root_keys_file.PENDING_NAME)
-        self._given_key = given.root_access_key  # This is cleared after the warning.
+        # This is cleared after the warning. The provisioner reports on MinIO's variables.
+        self._given_key = "" if config.provisioning else config.secrets.root_access_key
         self._written: RootPair | None = None
         self._is_file_ahead = False
-        self._has_master_key = bool(given.master_key)
+        self._has_master_key = bool(config.secrets.master_key)
         self._seldom = RateLimitedLog(clock)
         self._task: asyncio.Task[None] | None = None
 

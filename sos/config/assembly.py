@@ -45,7 +45,8 @@ from sos.host.user_files import read_file
 from sos.net.address import ANY_HOSTS, Address, is_loopback
 
 NODE_PORT_DEFAULT: Final = 9300
-ACCESS_KEY_PATTERN: Final = re.compile(r"[A-Za-z0-9_.+=@/-]{3,128}\Z")
+# A comma ends the credential of a signature, and the catalog's own ids start with "!".
+ACCESS_KEY_PATTERN: Final = re.compile(r"(?!!|.*,)[!-~]{3,128}\Z")
 SECRET_KEY_CHARS_MIN: Final = 8
 _EPHEMERAL_PORT_PROBLEM: Final = (
     "node ports must be outside 32768-60999, the range that Linux uses for outgoing connections"
@@ -352,7 +353,8 @@ def _assemble_secrets(draft: Draft, *, is_alone: bool) -> Secrets | None:
         problems.append("SOS_ROOT_ACCESS_KEY and SOS_ROOT_SECRET_KEY: give both or none")
     if access and not ACCESS_KEY_PATTERN.match(access):
         problems.append(
-            "SOS_ROOT_ACCESS_KEY: expected 3 to 128 characters of A-Z a-z 0-9 _ . + = @ / -"
+            "SOS_ROOT_ACCESS_KEY: expected 3 to 128 ASCII characters, without spaces, commas "
+            "or a leading !"
         )
     if secret and (not secret.isprintable() or len(secret.encode()) < SECRET_KEY_CHARS_MIN):
         problems.append(

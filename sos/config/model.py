@@ -243,9 +243,9 @@ class S3Config:
     listen: Annotated[
         Address, Option("--s3", parsers.HTTP_LISTENER, "The address of the S3 port.")
     ] = _S3_DEFAULT
-    region: Annotated[
-        str, Option("--region", parsers.REGION, "The cluster's region, in lower case.")
-    ] = "us-east-1"
+    region: Annotated[str, Option("--region", parsers.REGION, "The cluster's region.")] = (
+        "us-east-1"
+    )
     buckets: Annotated[
         tuple[str, ...],
         Option(
@@ -732,6 +732,7 @@ class Provisioning:
     volumes: tuple[str, ...] = ()  # Each folder in these directories becomes a bucket,
     kept_folders: tuple[str, ...] = ()  # except those with these names.
     issuers: tuple[DeclaredIssuer, ...] = ()
+    kept_webhooks: tuple[str, ...] = ()  # Their variables are invalid, so they stay as they are.
     applies_issuers: bool = False  # An existing store has opted in to ``issuers``.
 
 

@@ -25,10 +25,10 @@ from sos.net.address import (
 )
 
 NAME_PATTERN: Final = re.compile(r"[a-z0-9-]{1,32}\Z")
-_REGION: Final = re.compile(r"[a-z0-9-]{1,32}")  # Part of every SigV4 scope.
+_REGION: Final = re.compile(r"[A-Za-z0-9_-]{1,64}")  # Part of every SigV4 scope.
 # The catalog must accept every zone that this accepts (``sos.catalog.schema.replicas.placement``).
 ZONE_PATTERN: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,62}")
-_DOMAIN: Final = re.compile(r"[A-Za-z0-9-]{1,63}(\.[A-Za-z0-9-]{1,63})*")
+_DOMAIN: Final = re.compile(r"[A-Za-z0-9_-]{1,63}(\.[A-Za-z0-9_-]{1,63})*")
 _PUBLIC_URL: Final = re.compile(
     rf"https?://({_DOMAIN.pattern}|\[(?P<ipv6>[0-9a-f:.]+)\])(:(?P<port>[0-9]{{1,5}}))?"
 )
@@ -139,7 +139,7 @@ def _parse_zone(text: str) -> str:
 
 def _parse_region(text: str) -> str:
     if not _REGION.fullmatch(text):
-        raise ValueError("a region has 1 to 32 characters of a-z, 0-9 and -")
+        raise ValueError("a region has 1 to 64 characters of A-Z, a-z, 0-9, _ and -")
     return text
 
 

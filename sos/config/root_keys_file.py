@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shlex
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -31,7 +32,10 @@ def render_file(pair: RootPair) -> bytes:
     secret = pair.secret_key
     if unquoted(secret) != secret:
         secret = f"'{secret}'"
-    return f"{ACCESS_VARIABLE}={pair.access_key}\n{SECRET_VARIABLE}={secret}\n".encode()
+    access_key = pair.access_key
+    if shlex.quote(access_key) != access_key:
+        access_key = f"'{access_key}'"
+    return f"{ACCESS_VARIABLE}={access_key}\n{SECRET_VARIABLE}={secret}\n".encode()
 
 
 def read_file(directory: str) -> RootPair:

@@ -35,6 +35,10 @@ def reachable_address(listen: Address, host: str) -> Address:
     return Address(host=host, port=listen.port) if listen.host in ANY_HOSTS else listen
 
 
+def local_address(listen: Address) -> Address:
+    return reachable_address(listen, "::1" if ":" in listen.host else "127.0.0.1")
+
+
 def parse_address(text: str) -> Address:
     """Parse HOST:PORT. Raises: ValueError that names the cause."""
     host, colon, port = trim(text).rpartition(":")

@@ -20,7 +20,7 @@ from sos.config.model import Config
 from sos.config.root_keys_file import ACCESS_VARIABLE, SECRET_VARIABLE, RootPair
 from sos.host.shell import CAN_SOURCE, export_command, export_from_file, export_path, shell_path
 from sos.host.user_files import clean_pem, read_file
-from sos.net.address import ANY_HOSTS, Address, is_loopback, reachable_address
+from sos.net.address import ANY_HOSTS, Address, is_loopback, local_address
 
 _OWN_KEYS_LINE: Final = "  # Also export your AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY."
 
@@ -149,17 +149,14 @@ def _certificate(path: str) -> bytes:
         return b""
 
 
-def local_address(listen: Address) -> Address:
-    return reachable_address(listen, "::1" if ":" in listen.host else "127.0.0.1")
-
-
 def _wildcard_note(listen: Address) -> str:
     return " (listens on all addresses)" if listen.host in ANY_HOSTS else ""
 
 
 def _key_lines(path: str, root: RootPair) -> list[str]:
     """Shell lines that export the root keys from the file at ``path``."""
-    if CAN_SOURCE and shlex.quote(root.secret_key) == root.secret_key:
+    is_id_quoted = shlex.quote(root.access_key) != root.access_key
+    if CAN_SOURCE and not is_id_quoted and shlex.quote(root.secret_key) == root.secret_key:
         return [
             f"  . {shell_path(path)}",
             f"  export AWS_ACCESS_KEY_ID=${ACCESS_VARIABLE}",
@@ -168,7 +165,7 @@ def _key_lines(path: str, root: RootPair) -> list[str]:
     # The file is not a shell script: sourcing it would expand or run parts of this secret.
     is_quoted = f"={root.secret_key}\n".encode() not in root_keys_file.render_file(root)
     return [
-        "  " + export_from_file("AWS_ACCESS_KEY_ID", path, ACCESS_VARIABLE),
+        "  " + export_from_file("AWS_ACCESS_KEY_ID", path, ACCESS_VARIABLE, is_quoted=is_id_quoted),
         "  "
         + export_from_file("AWS_SECRET_ACCESS_KEY", path, SECRET_VARIABLE, is_quoted=is_quoted),
     ]

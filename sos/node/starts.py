@@ -12,9 +12,11 @@ from sos.base.errors import EXIT_DAMAGE, StartRefused
 from sos.base.telemetry import log, make_lossy
 from sos.config.drive_paths import UNFINISHED_CONVERSION
 from sos.config.model import Config
+from sos.config.running_nodes import record_running_node
 from sos.host.allocator import use_one_arena
 from sos.host.resources import raise_open_files_limit
 from sos.host.terminal import enable_log_colors
+from sos.net.address import local_address
 from sos.net.binding import open_listener
 from sos.node.disk_errors import check_disk_errors
 
@@ -40,6 +42,17 @@ def prepare_start(config: Config) -> None:
     check_disk_errors(config, SystemClock().wall_ms())
     raise_open_files_limit()
     use_one_arena()
+    if not config.is_converting:
+        _record_in_container(config)
+
+
+def _record_in_container(config: Config) -> None:
+    scheme = "https" if config.s3.tls_cert else "http"
+    try:
+        record_running_node(config.node.data, f"{scheme}://{local_address(config.s3.listen)}")
+    except OSError as error:
+        text = f"the health check and commands in this container may not find the node: {error}"
+        log.warning("config.warning", text=f"{text}. Make /dev/shm writable")
 
 
 def open_fallback(config: Config) -> FallbackServer | None:

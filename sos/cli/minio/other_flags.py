@@ -1,7 +1,8 @@
-"""The flags of MinIO's server that SOS has no equivalent for."""
+"""The flags of MinIO's server that SOS has no equivalent for, and Go's syntax for flags."""
 
 from __future__ import annotations
 
+import re
 from typing import Any, Final
 
 import click
@@ -21,6 +22,7 @@ _IGNORED: Final = (
         "log-prefix",
     ),
     *("shutdown-timeout", "idle-timeout", "read-header-timeout", "conn-user-timeout"),
+    *("conn-read-deadline", "conn-write-deadline"),
     *("dns-cache-ttl", "max-idle-conns-per-host", "send-buf-size", "recv-buf-size"),
 )
 # Without these flags or their variables, the node could be reachable by more clients.
@@ -29,6 +31,21 @@ _REFUSED: Final = {
     "interface": "give the interface's IP address in --address and --console-address",
 }
 _ALL: Final = (*_SWITCHES, *_IGNORED, *_REFUSED)
+_SWITCH: Final = f"--(?:quiet|json|anonymous|{'|'.join(_SWITCHES)})"
+
+
+def from_go_syntax(arguments: list[str]) -> list[str]:
+    """In Go, any flag has one or two dashes, and may have its value after an equals sign."""
+    words = []
+    for argument in arguments:
+        word = re.sub(r"^-(?=[a-z]{2})", "--", argument)
+        if short := re.fullmatch("-?(-[SC])(?:=(.*))?", word):
+            words += [part for part in short.groups() if part is not None]
+        elif enabled := re.fullmatch(f"({_SWITCH})=(?i:1|t|true)", word):
+            words.append(enabled[1])
+        elif not re.fullmatch(f"{_SWITCH}=(?i:0|f|false)", word):
+            words.append(word)
+    return words
 
 
 def options() -> list[click.Parameter]:

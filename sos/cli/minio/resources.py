@@ -5,13 +5,15 @@ from __future__ import annotations
 import json
 import os
 import re
+import string
 from pathlib import Path
 from typing import Final
+from urllib.parse import quote
 
 from sos.admin.routes.webhooks import NewWebhook
 from sos.base.bucket_names import check_bucket_name
 from sos.base.text_input import split_list
-from sos.cli.minio.variables import Variables
+from sos.cli.minio.variables import Variables, parse_switch
 from sos.cluster.bootstrap.identity import OWN_FOLDERS
 from sos.config.drive_paths import has_store
 from sos.config.model import DeclaredIssuer, DeclaredWebhook
@@ -39,7 +41,8 @@ def default_buckets(variables: Variables) -> dict[str, str]:
             check_bucket_name(name)
             policies[name] = _anonymous_policy(name, access)
         except ValueError as error:
-            variables.problems.append(f"MINIO_DEFAULT_BUCKETS {item!r}: {error}")
+            variables.ignore(f"DEFAULT_BUCKETS {item!r}", str(error))
+            continue
         if access == "public":
             variables.warnings.append(
                 f"MINIO_DEFAULT_BUCKETS: {item} lets anyone write and delete objects; "
@@ -78,21 +81,37 @@ def webhooks(variables: Variables) -> tuple[DeclaredWebhook, ...]:
     declared = []
     suffixes = {found[1] for name in variables.unused if (found := _WEBHOOK.fullmatch(name))}
     for suffix in sorted(suffixes):
-        enable, endpoint = f"NOTIFY_WEBHOOK_ENABLE{suffix}", f"NOTIFY_WEBHOOK_ENDPOINT{suffix}"
-        name, url = suffix[1:] or "_", variables.take(endpoint)
-        token = variables.take(f"NOTIFY_WEBHOOK_AUTH_TOKEN{suffix}") or None
-        is_enabled = variables.switch(enable)
-        if is_enabled is None:
-            variables.warnings.append(f"MINIO_{endpoint} is ignored without MINIO_{enable}=on")
-        if not is_enabled:
-            variables.take(*(f"NOTIFY_WEBHOOK_CLIENT_{kind}{suffix}" for kind in ("CERT", "KEY")))
-            continue
+        name = suffix[1:] or "_"
         try:
-            origin = NewWebhook(name=name, url=url, auth_token=token).origin  # checks all fields
-            declared.append(DeclaredWebhook(name=name, origin=origin, url=url, token=token))
+            if webhook := _webhook(variables, name, suffix):
+                declared.append(webhook)
         except ValueError as error:
-            variables.problems.append(f"the webhook of MINIO_{endpoint}: {error}")
+            # MinIO starts too. A typing error must not remove a webhook and its pending events.
+            variables.invalid_webhooks.append(name)
+            why = f"{error}. The webhook {name} is neither created nor changed"
+            variables.ignore(f"NOTIFY_WEBHOOK_*{suffix}", why)
     return tuple(declared)
+
+
+def _webhook(variables: Variables, name: str, suffix: str) -> DeclaredWebhook | None:
+    """Return the target if it is enabled. Raises: ValueError."""
+    enable = f"NOTIFY_WEBHOOK_ENABLE{suffix}"
+    endpoint = f"NOTIFY_WEBHOOK_ENDPOINT{suffix}"
+    url = encoded_url(variables.take(endpoint))
+    token = variables.take(f"NOTIFY_WEBHOOK_AUTH_TOKEN{suffix}").strip() or None
+    is_enabled = parse_switch(variables.take(enable))
+    if is_enabled is None:
+        variables.warnings.append(f"MINIO_{endpoint} is ignored without MINIO_{enable}=on")
+    if not is_enabled:
+        variables.take(*(f"NOTIFY_WEBHOOK_CLIENT_{kind}{suffix}" for kind in ("CERT", "KEY")))
+        return None
+    origin = NewWebhook(name=name, url=url, auth_token=token).origin  # checks all fields
+    return DeclaredWebhook(name=name, origin=origin, url=url, token=token)
+
+
+def encoded_url(text: str) -> str:
+    """Percent-encode the spaces and the non-ASCII characters of a URL."""
+    return quote(os.fsencode(text.strip()), safe=string.punctuation)
 
 
 def issuers(variables: Variables) -> tuple[DeclaredIssuer, ...]:
@@ -127,4 +146,5 @@ def _issuer(variables: Variables, suffix: str) -> DeclaredIssuer | None:
         role_policies=tuple(split_list(take("ROLE_POLICY"))),
         display_name=take("DISPLAY_NAME"),
     )
-    return None if variables.switch(f"IDENTITY_OPENID_ENABLE{suffix}") is False else issuer
+    is_enabled = variables.switch(f"IDENTITY_OPENID_ENABLE{suffix}", is_strict=False)
+    return None if is_enabled is False else issuer

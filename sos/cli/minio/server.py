@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import re
 import sys
 from copy import deepcopy
 from dataclasses import replace
@@ -27,7 +26,6 @@ from sos.config.model import Config
 from sos.host.platform import require_linux
 from sos.host.shell import split_words
 
-_SWITCH: Final = "--(?:quiet|json|anonymous)"
 _PORT_FLAGS: Final = {
     "s3": "--address",
     "admin": "--console-address",
@@ -40,9 +38,7 @@ class _GoFlags(click.Group):
     """Also accepts long flags with one dash, and flags before `server`, as MinIO does."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        args = [re.sub(r"^-(?=[a-z]{2})", "--", argument) for argument in args]
-        args = [re.sub(rf"^({_SWITCH})=true$", r"\1", each) for each in args]
-        args = [each for each in args if not re.fullmatch(f"{_SWITCH}=false", each)]
+        args = other_flags.from_go_syntax(args)
         if "server" in args and args[0] not in self.commands:
             args.insert(0, args.pop(args.index("server")))
         return super().parse_args(ctx, args)
@@ -114,7 +110,8 @@ def server(**given: Any) -> None:  # noqa: ANN401
     """
     variables = Variables(os.environ)
     try:
-        options = server.make_context("server", split_words(variables.take("OPTS"))).params
+        words = other_flags.from_go_syntax(split_words(variables.take("OPTS")))
+        options = server.make_context("server", words).params
     except (ValueError, click.UsageError) as error:
         raise click.UsageError(f"MINIO_OPTS: {error}") from error
     given = {name: given[name] or options[name] for name in given}

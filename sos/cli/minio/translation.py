@@ -11,12 +11,12 @@ from sos.base.errors import ConfigProblems
 from sos.base.text_input import split_list, trim
 from sos.base.values import value
 from sos.cli.minio import certificates, resources
+from sos.cli.minio.addresses import listen_address, moved_defaults
 from sos.cli.minio.variables import Variables, master_keys, root_login
-from sos.config.assembly import NODE_PORT_DEFAULT
+from sos.config import parsers
 from sos.config.drive_paths import expand_paths, has_store, store_of
 from sos.config.loader import load
 from sos.config.model import Config, Provisioning
-from sos.net.address import ANY_HOSTS
 
 _DEFAULTS: Final = {"SOS_S3": ":9000", "SOS_S3_COMPAT": "minio", "SOS_S3_ANY_REGION": "true"}
 # How messages name the source of a translated setting.
@@ -30,8 +30,7 @@ _SOURCES: Final = {
     "SOS_S3_DOMAIN": "MINIO_DOMAIN",
     "SOS_S3_PUBLIC_URL": "MINIO_SERVER_URL",
 }
-_PORTS_PER_NODE: Final = 3
-_URL: Final = re.compile(r"https?://[\w.:\[\]-]+(?P<path>/[!-~]*)?", re.ASCII)
+_URL: Final = re.compile(r"https?://[\w.:\[\]-]+(?P<path>/[!-~]*)?", re.ASCII | re.IGNORECASE)
 
 
 @value()
@@ -57,13 +56,11 @@ def translate(flags: ServerFlags, variables: Variables) -> Config:
     pairs, misnamed = certificates.find_pairs(_certs_dir(flags, variables), variables)
     settings = {
         "SOS_DATA": data_directories(flags, variables)[0],
-        "SOS_S3": (flags.address or address).strip("\"'"),
-        "SOS_REGION": variables.take("SITE_REGION", "REGION", "REGION_NAME"),
-        "SOS_S3_DOMAIN": ",".join(
-            re.sub(r":\d+\Z", "", each) for each in _listed(variables, "DOMAIN")
-        ),
+        "SOS_S3": listen_address(flags.address or address, "s3"),
+        "SOS_REGION": _region(variables),
+        "SOS_S3_DOMAIN": _domains(variables),
         "SOS_TLS_KEY_PASSWORD": variables.take("CERT_PASSWD"),
-        "SOS_S3_PUBLIC_URL": variables.take("SERVER_URL"),
+        "SOS_S3_PUBLIC_URL": _server_url(variables),
         "SOS_MASTER_KEY": master_keys(variables),
         "SOS_LOG_LEVEL": "warning" if flags.quiet or flags.anonymous else "",
         "SOS_LOG_FORMAT": "json" if flags.json else "",
@@ -76,13 +73,13 @@ def translate(flags: ServerFlags, variables: Variables) -> Config:
     issuers, applies_issuers = resources.issuers(variables), variables.switch("APPLY_OPENID")
     encrypts = variables.switch("KMS_AUTO_ENCRYPTION")
     redirect = _redirect_url(variables)
-    redirects = variables.switch("BROWSER_REDIRECT") is not False and bool(console)
+    redirects = variables.switch("BROWSER_REDIRECT", is_strict=False) is not False and bool(console)
     # The brackets of an IPv6 address are no pattern.
     origins = [each.replace("[", "[[]") for each in _listed(variables, "API_CORS_ALLOW_ORIGIN")]
     if flags.anonymous:
         variables.warnings.append("--anonymous: warnings and errors can still name keys and hosts")
     variables.report_unused()
-    settings["SOS_LISTEN"] = _moved_node_address(settings, variables)
+    settings |= moved_defaults(settings, variables.others)
     config = _load({name: text for name, text in settings.items() if text}, variables)
     if misnamed and (not config.s3.tls_cert or (console and not config.admin.tls_cert)):
         raise ConfigProblems([misnamed])
@@ -111,6 +108,7 @@ def translate(flags: ServerFlags, variables: Variables) -> Config:
             buckets=dict.fromkeys((*config.s3.buckets, *folders), "") | buckets,
             encrypts_by_default=encrypts,
             webhooks=webhooks,
+            kept_webhooks=tuple(variables.invalid_webhooks),
             issuers=() if applies_issuers is False else issuers,
             applies_issuers=bool(applies_issuers),
             volumes=tuple(variables.volumes),
@@ -119,16 +117,32 @@ def translate(flags: ServerFlags, variables: Variables) -> Config:
     )
 
 
-def _moved_node_address(settings: dict[str, str], variables: Variables) -> str:
-    """Return a node address if S3 or the console has a default node port, which MinIO lacks."""
-    if variables.others.keys() & {"SOS_LISTEN", "SOS_BLOB_LISTEN", "SOS_SEEDS"}:
-        return ""
-    public = [settings.get(name, "").rpartition(":") for name in ("SOS_S3", "SOS_ADMIN")]
-    taken = {port for host, _, port in public if host in ("", "127.0.0.1", "localhost", *ANY_HOSTS)}
-    port = NODE_PORT_DEFAULT
-    while taken & {str(port), str(port + 1)}:
-        port += _PORTS_PER_NODE
-    return "" if port == NODE_PORT_DEFAULT else f"127.0.0.1:{port}"
+def _is_usable(name: str, text: str, form: parsers.Format, variables: Variables) -> bool:
+    """MinIO starts with an invalid value of such a variable, so that only causes a warning."""
+    try:
+        form.parse(text)
+    except ValueError as error:
+        variables.ignore(name, str(error))
+        return False
+    return True
+
+
+def _region(variables: Variables) -> str:
+    names = [name for name in ("SITE_REGION", "REGION", "REGION_NAME") if name in variables.unused]
+    region = trim(variables.take(*names))
+    return region if region and _is_usable(names[0], region, parsers.REGION, variables) else ""
+
+
+def _domains(variables: Variables) -> str:
+    hosts = [re.sub(r":\d+\Z", "", item) for item in _listed(variables, "DOMAIN")]
+    return ",".join(
+        host for host in hosts if _is_usable(f"DOMAIN {host!r}", host, parsers.DOMAIN, variables)
+    )
+
+
+def _server_url(variables: Variables) -> str:
+    url = trim(variables.take("SERVER_URL")).rstrip("/")
+    return url if _is_usable("SERVER_URL", url, parsers.PUBLIC_URL, variables) else ""
 
 
 def _load(settings: dict[str, str], variables: Variables) -> Config:
@@ -199,14 +213,15 @@ def _console_settings(
         return {}
     implied = {"SOS_CONSOLE_HTTP": "true", "SOS_ADMIN_AUTH": "" if has_public_metrics else "all"}
     chosen = {name: variables.others.get(name, text) for name, text in implied.items()}
-    return chosen | {"SOS_ADMIN": address.strip("\"'")}
+    return chosen | {"SOS_ADMIN": listen_address(address, "console")}
 
 
 def _redirect_url(variables: Variables) -> str:
-    url = variables.take("BROWSER_REDIRECT_URL")
+    url = resources.encoded_url(variables.take("BROWSER_REDIRECT_URL"))
     found = _URL.fullmatch(url)
     if url and not found:
-        variables.problems.append(f"MINIO_BROWSER_REDIRECT_URL {url!r}: expected an http(s) URL")
+        variables.ignore("BROWSER_REDIRECT_URL", "expected an http(s) URL")
+        return ""
     if found and found["path"] not in (None, "/", "/console", "/console/"):
         variables.warnings.append(
             "MINIO_BROWSER_REDIRECT_URL has a path, but the console is always at /console/: "

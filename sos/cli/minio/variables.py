@@ -15,8 +15,8 @@ from sos.config.loader import is_service_variable
 from sos.config.secret_files import read_secret_file
 from sos.host.user_files import read_file
 
-_ON: Final = ("on", "true", "yes", "1", "enabled")
-_OFF: Final = ("off", "false", "no", "0", "disabled")
+_ON: Final = ("on", "true", "t", "yes", "1", "enabled")
+_OFF: Final = ("off", "false", "f", "no", "0", "disabled")
 _MASTER_KEY_BYTES: Final = 32
 _SECRETS_DIRECTORY: Final = "/run/secrets"
 # Ignoring these variables would weaken security. Each pattern has the advice for its refusal.
@@ -50,6 +50,7 @@ class Variables:
         self.doubts: list[str] = []  # Problems for a new store, and warnings for an existing one.
         self.absent_files: list[str] = []  # Warnings, which also explain a missing setting.
         self.volumes: list[str] = []  # The directories of all drives.
+        self.invalid_webhooks: list[str] = []
         given = dict(environment)
         path = given.pop("MINIO_CONFIG_ENV_FILE", "")
         if path and not self._is_absent("CONFIG_ENV_FILE", path):
@@ -72,12 +73,20 @@ class Variables:
         texts = [self.unused.pop(name, "") for name in names]
         return next(filter(None, texts), "")
 
-    def switch(self, name: str) -> bool | None:
-        """Return a variable that is on or off, or None if it is unset."""
-        text = self.take(name).strip("\"' ").lower()
-        if text and text not in _ON + _OFF:
-            self.problems.append(f"MINIO_{name} {text!r}: expected on or off")
-        return text in _ON if text else None
+    def switch(self, name: str, *, is_strict: bool = True) -> bool | None:
+        """Return a variable that is on or off, or None if it is unset.
+
+        Another value stops the start if ``is_strict``. Otherwise it means off, with a warning.
+        """
+        text = self.take(name)
+        try:
+            return parse_switch(text)
+        except ValueError as error:
+            if is_strict:
+                self.problems.append(f"MINIO_{name} {text!r}: {error}")
+            else:
+                self.warnings.append(f"MINIO_{name} {text!r} counts as off: {error}")
+            return False
 
     def secret(self, name: str) -> str:
         """Return a secret. Its ``_FILE`` form wins, and may be the name of a Docker secret."""
@@ -87,6 +96,9 @@ class Variables:
         mounted = os.path.join(_SECRETS_DIRECTORY, path)
         path = mounted if os.path.exists(mounted) else path
         if (text or path in _IMAGE_FILES) and self._is_absent(f"{name}_FILE", path):
+            return text
+        if text and os.path.isfile(path) and not os.path.getsize(path):
+            self.ignore(f"{name}_FILE", f"{path} is empty")
             return text
         return _read_secret(f"MINIO_{name}_FILE", path)
 
@@ -120,11 +132,22 @@ class Variables:
                 ignored = f"MINIO_{name} has no equivalent in SOS, and is ignored"
                 self.warnings.append(": ".join([ignored, *_matching(_ALTERNATIVES, name)]))
 
+    def ignore(self, name: str, why: str) -> None:
+        self.warnings.append(f"MINIO_{name} is ignored: {why}")
+
     def refuse(self, name: str, advice: str) -> None:
         self.problems.append(
             f"MINIO_{name} has no equivalent in SOS, and ignoring it would weaken security. "
             f"Remove it: {advice}"
         )
+
+
+def parse_switch(text: str) -> bool | None:
+    """Return None for a blank text. Raises: ValueError."""
+    word = text.strip("\"' \t\r\n").lower()
+    if word and word not in _ON + _OFF:
+        raise ValueError("expected on or off")
+    return word in _ON if word else None
 
 
 def _matching(advice: Mapping[str, str], name: str) -> list[str]:
@@ -163,7 +186,7 @@ def master_keys(variables: Variables) -> str:
     """Return MinIO's keys and then those of SOS_MASTER_KEY, because a rotation needs several."""
     if not (text := kms_key(variables)):
         return ""
-    encoded = [item.partition(":")[2].strip() for item in text.split(",")]
+    encoded = ["".join(item.partition(":")[2].split()) for item in text.split(",")]
     try:
         keys = [base64.b64decode(item, validate=True) for item in encoded]
     except ValueError:

@@ -41,6 +41,7 @@ from sos.cli.replies import checked, decode
 from sos.cli.rights import fetch_rights, rights_text
 from sos.cli.target.directories import default_directory
 from sos.cli.target.flags import admin_option
+from sos.cli.target.resolver import current_target
 from sos.cli.text import TEXT_FILE, columns, read_secret
 from sos.cli.verbs import Verbs
 from sos.config import root_keys_file
@@ -339,6 +340,11 @@ def rotate_root(
     if data is None and (directory := default_directory()) and os.access(directory, os.W_OK):
         data = directory
     print_pair(rotate_root_key(admin, data, cluster_key_file), as_json)
+    if not as_json and (node := current_target().node) and node.is_minio_server:
+        warn(
+            "the pair in MINIO_ROOT_USER and MINIO_ROOT_PASSWORD no longer works, even after a "
+            "restart: set both to the new pair"
+        )
 
 
 def _permissions(row: KeyReply) -> str:

@@ -16,6 +16,7 @@ from sos.config.addresses_file import FILE_NAME as ADDRESSES_NAME
 from sos.config.addresses_file import NodeAddresses, read_addresses
 from sos.config.drive_paths import RECORD_NAME, expand_paths, store_of
 from sos.config.root_keys_file import FILE_NAME as ROOT_KEYS_NAME
+from sos.config.running_nodes import running_directories
 from sos.host.atomic_file import decode_document
 from sos.host.user_files import read_file
 from sos.net.address import ANY_HOSTS, Address, is_loopback, parse_address
@@ -41,7 +42,8 @@ def container_directory() -> str | None:
         volumes = Variables(os.environ).take("VOLUMES").split()
     volumes = [re.sub(r"^https?://[^/]*", "", volume) for volume in volumes]
     bitnami = os.environ.get("MINIO_DATA_DIR") or "/bitnami/minio/data"
-    for data in map(_intact_drive, [*volumes, "/data", "/data{1...9}", bitnami]):
+    candidates = [*volumes, *running_directories(), "/data", "/data{1...9}", bitnami]
+    for data in map(_intact_drive, candidates):
         if (addresses := read_addresses(data)) and addresses.is_minio_server:
             return data
     return None

@@ -67,6 +67,9 @@ class FirstReadiness:
             await asyncio.sleep(delay_s)
             delay_s = min(delay_s * 1.1, _POLL_S_MAX)
         log.info("core.ready", s3=s3_url(self._config), console=console_url(self._config))
+        if self._config.provisioning and not self._config.is_converting:
+            # Test libraries wait for this text, which MinIO prints once it serves.
+            log.info("core.minio.ready", text=f"API: {s3_url(self._config)}")
         print_banner(self._config, root, self._member.drives())
         await asyncio.gather(self._apply_drive_defaults(), self._provisioner.complete())
 

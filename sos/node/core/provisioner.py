@@ -6,7 +6,7 @@ import asyncio
 import base64
 import hmac
 from importlib import import_module
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from sos.admin.stores.buckets import Buckets
 from sos.admin.stores.catalog import OperatorCatalog
@@ -33,6 +33,8 @@ from sos.node.core.listed_hosts import LastLogin
 
 if TYPE_CHECKING:
     from sos.node.core.issuer_provisioner import IssuerProvisioner
+
+_KEYS_PER_PAGE: Final = 1000
 
 
 class Provisioner:
@@ -66,7 +68,7 @@ class Provisioner:
         encrypts = wanted.encrypts_by_default
         if encrypts is not None and encrypts != await self._buckets.has_default_encryption():
             await self._buckets.set_default_encryption(is_enabled=encrypts)
-        await self._set_webhooks(wanted.webhooks)
+        await self._set_webhooks(wanted.webhooks, wanted.kept_webhooks)
         await self._set_issuers(wanted)
         for name, policy in wanted.buckets.items():
             if await self._buckets.create(name, policy=policy.encode()):
@@ -98,7 +100,7 @@ class Provisioner:
             key = view.root_key()
         current = RootPair(key.access_key, self._secret_of(key))
         # No host was started with a pair that `sos key rotate-root` generated.
-        is_generated = key.access_key == rotated_access_key(self._member.record, current.secret_key)
+        is_generated = self._is_generated(key)
         if login.has_changed and (is_generated or await asyncio.to_thread(login.was, current)):
             await self._set_root(config)
         elif current != RootPair(config.secrets.root_access_key, config.secrets.root_secret_key):
@@ -121,11 +123,14 @@ class Provisioner:
         if existing is not None and self._secret_of(existing) == secret:
             if existing.enabled:
                 return
-            rotated = rotated_access_key(self._member.record, self._secret_of(root))
-            if root.access_key in (access_key, rotated):
-                raise StartRefused(
-                    "`sos key` has revoked or rotated this root pair: set a new MINIO_ROOT_PASSWORD"
+            if root.access_key == access_key or await self._has_rotated_since(existing):
+                log.warning(
+                    "core.root_keys.former",
+                    access_key=access_key,
+                    why="`sos key` has revoked or rotated the pair in MINIO_ROOT_USER and "
+                    "MINIO_ROOT_PASSWORD, and it stays invalid: set a new MINIO_ROOT_PASSWORD",
                 )
+                return
         # Members that `sos serve` started would refuse the new pair, or keep the old one cached.
         if len(self._member.raft.members.members) > 1 and not (config.drive or config.hosts):
             raise StartRefused(
@@ -145,6 +150,30 @@ class Provisioner:
             )
         )
         self._root_key.refresh()
+        # The catalog keeps only the last secret of each id, so it cannot recognize every old pair.
+        log.warning(
+            "core.root_keys.replaced",
+            access_key=access_key,
+            former=root.access_key,
+            why="MINIO_ROOT_USER and MINIO_ROOT_PASSWORD have changed, and are now the root key. "
+            "If this pair was rotated away earlier, it works again: set a new password",
+        )
+
+    async def _has_rotated_since(self, former: AccessKeyRecord) -> bool:
+        """Whether `sos key rotate-root` has generated a root key after ``former``."""
+        after = ""
+        while True:
+            with await self._catalog.view() as view:
+                page = view.access_keys(after=after, limit=_KEYS_PER_PAGE)
+                if not page:  # The current key is later, even if the clock was set back.
+                    return self._is_generated(view.root_key())
+            later = (key for key in page if key.root and key.created_ms > former.created_ms)
+            if any(map(self._is_generated, later)):
+                return True
+            after = page[-1].access_key
+
+    def _is_generated(self, key: AccessKeyRecord) -> bool:
+        return key.access_key == rotated_access_key(self._member.record, self._secret_of(key))
 
     def _secret_of(self, key: AccessKeyRecord) -> str:
         return with_plain_secret(key, self._member.master_keys.wrapper).secret_key
@@ -164,7 +193,9 @@ class Provisioner:
         if isinstance(result := await self._member.propose(command), Rejection):
             raise Unavailable(f"the change of the root key was rejected: {result.name}")
 
-    async def _set_webhooks(self, wanted: tuple[DeclaredWebhook, ...]) -> None:
+    async def _set_webhooks(
+        self, wanted: tuple[DeclaredWebhook, ...], kept: tuple[str, ...]
+    ) -> None:
         webhooks, wrapper = Webhooks(self._member, self._clock), self._member.master_keys.wrapper
         with await self._catalog.view() as view:
             targets = {
@@ -172,7 +203,7 @@ class Provisioner:
                 for name in webhook_names(view)
                 if (record := view.get(WEBHOOKS, name)) is not None
             }
-        for name in sorted(targets.keys() - {each.name for each in wanted}):
+        for name in sorted(targets.keys() - {webhook.name for webhook in wanted} - set(kept)):
             if targets[name].secret == self._signing_secret(name):
                 await webhooks.remove(name, even_if_used=True)
                 log.warning("config.warning", text=f"removed the webhook {name}: it is not enabled")

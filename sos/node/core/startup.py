@@ -41,7 +41,8 @@ from sos.host.anchor import anchored
 from sos.host.disk_interface import Disk
 from sos.host.io_errors import is_disk_fault, start_refusal
 from sos.link.address import SOCKET_NAME
-from sos.node.banner import admin_url, local_address, s3_url
+from sos.net.address import local_address
+from sos.node.banner import admin_url, s3_url
 from sos.raft.log.journal import FileJournal, open_journal
 from sos.raft.transport.boot_numbers import BOOTS_NAME
 

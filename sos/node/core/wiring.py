@@ -380,7 +380,7 @@ def _build_storage(
 def _build_drivers(given: CoreResources, member: LocalMember) -> Replica:
     """Build the parts that drive the components of ``member``."""
     config, clock = given.config, given.clock
-    root_key = RootKeySync(member, given=config.secrets, clock=clock)
+    root_key = RootKeySync(member, config=config, clock=clock)
     gateway_state = GatewayState(member, domain=config.s3.domain)
     member_list = MemberListWatcher(
         member,

@@ -167,6 +167,25 @@ def test_health_check_fails_while_the_server_hangs(network):
     wait_for(server, "sos-health")
 
 
+@pytest.mark.parametrize(
+    ("change_user", "volumes"),
+    [
+        ("setpriv --reuid=1001 --regid=1001 --clear-groups sh -c", "/export"),
+        ("su - nobody -s /bin/sh -c", "/export/d{1...3}"),
+    ],
+)
+def test_server_is_found_with_another_user_volume_and_port(network, change_user, volumes):
+    keys = " ".join(map("=".join, ROOT_KEYS.items()))
+    script = f"{keys} /opt/bin/minio server {volumes} --address :8000 --console-address :8001"
+    options = ("--read-only", "--volume=/export")
+
+    server = network.start("minio", *options, IMAGE, *change_user.split(), f"umask 077; {script}")
+
+    wait_for(server, "curl -f localhost:8000/_sos/readyz && sos-health")
+    assert "n1" in shell(server, "sos status")
+    shell(server, "sos bucket create files")
+
+
 def test_container_without_a_server_is_healthy_and_has_the_license_of_mc(network):
     client = network.start("client", IMAGE, "tail", "-f", "/dev/null")
 
@@ -209,6 +228,7 @@ def test_volume_of_minio_is_converted_and_left_unchanged(network, tmp_path):
     assert len(shell(server, "mc ls --versions app/files/a").splitlines()) == 2
     shell(server, "sos status")
     stop(server)
+    assert re.findall(r'API: ([^"]+)', podman("logs", server).stderr) == ["http://127.0.0.1:9000"]
     server = network.start("minio", *options, IMAGE)
     wait_for(server, "curl -f localhost:9000/minio/health/live")
     assert shell(server, "mc cat app/files/b") == "later\n"

@@ -3,6 +3,7 @@
 import base64
 import json
 import os
+import re
 import socket
 import ssl
 import subprocess
@@ -18,6 +19,7 @@ from click.testing import CliRunner
 from cryptography.hazmat.primitives import serialization
 
 from sos.cli.commands import sos
+from sos.config import root_keys_file
 from sos.net.address import parse_listener
 from sos.net.binding import open_listener
 from tests.support.cluster.identity import aws_client
@@ -277,7 +279,62 @@ def test_a_changed_root_pair_replaces_the_old_one_and_its_sessions(tmp_path):
         status = json.loads(node.exec("status", "--json"))
         assert not status["master_key"]["is_root_secret_in_identity"]
         assert former[-1].list_buckets()["Buckets"] == []  # An unchanged pair keeps its sessions.
-        node.exec("key", "rotate-root")
-    with node.process(*pair, KMS_SECRET_KEY=KMS_KEY) as process:
-        assert process.wait() == 2
-    assert "set a new MINIO_ROOT_PASSWORD" in node.log.read_text()
+
+
+@pytest.mark.timeout(300)
+def test_a_rotated_root_pair_neither_stops_a_start_nor_returns(tmp_path):
+    node = Container(tmp_path)
+    leaked = ("minio", "leaked-password")
+
+    def start_with_the_leaked_pair(current):
+        with node.running(*leaked, KMS_SECRET_KEY=KMS_KEY) as s3:
+            node.client(*current).list_buckets()
+            with pytest.raises(ClientError, match="InvalidAccessKeyId"):
+                s3.list_buckets()
+            assert "n1" in node.exec("status", MINIO_ROOT_PASSWORD=leaked[1])
+        assert "set a new MINIO_ROOT_PASSWORD" in node.log.read_text()
+        assert "SOS_ROOT_" not in node.log.read_text()
+
+    with node.running(*leaked, KMS_SECRET_KEY=KMS_KEY) as s3:
+        s3.list_buckets()
+        output = node.exec("key", "rotate-root")
+    assert "MINIO_ROOT_PASSWORD no longer works" in output
+    start_with_the_leaked_pair(re.findall(r"(?m)^\w+ key (\S+)$", output))
+
+    with node.running("admin", "chosen-password", KMS_SECRET_KEY=KMS_KEY) as s3:
+        s3.list_buckets()
+    assert "core.root_keys.replaced" in node.log.read_text()
+    start_with_the_leaked_pair(("admin", "chosen-password"))
+
+
+def test_the_api_line_appears_when_the_node_is_ready(tmp_path):
+    node = Container(tmp_path)
+    with node.process("abc", "8-chars!", DEFAULT_BUCKETS="site:download"):
+        until(lambda: "API:" in node.log.read_text(), "the line", 60)
+        assert request(node.s3_port, "GET", "/_sos/readyz").status == 200
+    before, _ = node.log.read_text().split(f"API: http://127.0.0.1:{node.s3_port}")
+    assert "core.bucket.created" in before
+
+
+def test_odd_values_work_and_a_mistyped_webhook_stays(tmp_path):
+    node = Container(tmp_path)
+    pair = ('"a$b:c&<d>#"', "8-chars!")
+    variables = {"SITE_REGION": "Home_Lab", "DOMAIN": "my_host", "NOTIFY_WEBHOOK_ENABLE_APP": "t"}
+    rule = {"QueueArn": "arn:minio:sqs:Home_Lab:APP:webhook", "Events": ["s3:ObjectCreated:*"]}
+    with Receiver() as receiver:
+        with node.running(*pair, NOTIFY_WEBHOOK_ENDPOINT_APP=receiver.url, **variables) as s3:
+            location = {"LocationConstraint": "Home_Lab"}
+            s3.create_bucket(Bucket="files", CreateBucketConfiguration=location)
+            assert s3.get_bucket_location(Bucket="files")["LocationConstraint"] == "Home_Lab"
+            assert len(s3.list_buckets(BucketRegion="Home_Lab")["Buckets"]) == 1
+            s3.put_bucket_notification_configuration(
+                Bucket="files", NotificationConfiguration={"QueueConfigurations": [rule]}
+            )
+            session = node.client(*pair, "sts").get_session_token()["Credentials"]
+            aws_client(node, "s3", session).put_object(Bucket="files", Key="first")
+            assert root_keys_file.read_file(node.data).access_key == pair[0]
+            assert "files" in node.exec("bucket", "list")
+        with node.running(*pair, NOTIFY_WEBHOOK_ENDPOINT_APP="htp://typo", **variables) as s3:
+            s3.put_object(Bucket="files", Key="second")
+            until(lambda: any(b"second" in sent.body for sent in receiver.requests), "an event", 60)
+    assert "webhook APP is neither created nor changed" in node.log.read_text()

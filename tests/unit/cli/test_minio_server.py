@@ -5,6 +5,7 @@ import os
 import re
 import subprocess
 import sys
+from dataclasses import replace
 
 import pytest
 from click.testing import CliRunner
@@ -17,7 +18,7 @@ from sos.cli.transfer.backup_options import read_passphrase
 from sos.config.drive_paths import expand_paths
 from sos.config.loader import load
 from sos.node.inheritance import from_plain, to_plain
-from tests.support.s3.minio import PROGRAM
+from tests.support.s3.minio import PROGRAM, serve_minio
 from tests.support.s3.tls import make_certificate
 
 ROOT = {"ROOT_USER": "minio", "ROOT_PASSWORD": "minio123"}
@@ -139,8 +140,10 @@ def test_the_certificates_serve_both_ports(configure, tmp_path):
         ("data", {"KMS_KES_API_KEY": "hunter2"}, "weaken security"),
         ("data", {"API_ROOT_ACCESS": "off"}, "weaken security"),
         ("data", {"BROWSER": "of"}, "expected on or off"),
-        ("data", {"DEFAULT_BUCKETS": "site:pubic"}, "after the colon"),
-        ("data", {"NOTIFY_WEBHOOK_ENABLE": "on"}, "MINIO_NOTIFY_WEBHOOK_ENDPOINT"),
+        ("data", {"KMS_AUTO_ENCRYPTION": "onn"}, "expected on or off"),
+        ("data", {"API_ROOT_ACCESS": "f"}, "weaken security"),
+        ("data", {"ROOT_USER": "!operator:"}, "MINIO_ROOT_USER: expected"),
+        ("data", {"ROOT_USER": "a,b"}, "MINIO_ROOT_USER: expected"),
         ("", {}, "give the data directory"),
         ("data{4...1}", {}, "lower number"),
         ("http://minio{1...4}", {}, "directory after the host"),
@@ -293,3 +296,63 @@ def test_default_node_ports_avoid_the_public_ports(configure, flags, port):
     node = configure(f"server data {flags}").node
 
     assert (node.listen.port, node.blob_listen.port) == (port, port + 1)
+
+
+UNUSABLE = {
+    "SITE_REGION": "eu.west",
+    "REGION_NAME": '"us-east-1"',
+    "DOMAIN": "https://s3.test",
+    "SERVER_URL": "http://user:hunter2@127.0.0.1:1",
+    "BROWSER_REDIRECT": "never",
+    "BROWSER_REDIRECT_URL": "console.test",
+    "DEFAULT_BUCKETS": "site:pubic",
+}
+UNUSUAL = {
+    "SITE_REGION": "Home_Lab",
+    "DOMAIN": "my_host.test,*.s3.test",
+    "SERVER_URL": "http://127.0.0.1:1//",
+    "BROWSER": "F",
+    "AUDIT_WEBHOOK_ENABLE": "f",
+    "KMS_SECRET_KEY": f"key:{'A' * 20}\n{'A' * 23}=",
+    "NOTIFY_WEBHOOK_ENABLE": "t",
+    "NOTIFY_WEBHOOK_ENDPOINT": "http://127.0.0.1:1/new files",
+}
+GO_FLAGS = "--quiet=1 -json=False --compat=true"
+
+
+@pytest.mark.skipif(not PROGRAM.exists(), reason="run scripts/clients.py --install")
+@pytest.mark.parametrize("variables", [UNUSABLE, UNUSUAL])
+def test_real_minio_starts_with_the_odd_values(tmp_path, variables):
+    settings = {f"MINIO_{name}": text for name, text in variables.items()}
+    with serve_minio(tmp_path, settings, flags=GO_FLAGS.split()):
+        assert (tmp_path / "drive/.minio.sys/format.json").exists()
+
+
+@pytest.mark.parametrize("name", UNUSABLE)
+def test_an_unusable_value_causes_only_a_warning(configure, name):
+    config = configure(**{name: UNUSABLE[name]})
+    (warning,) = config.warnings
+    assert warning.startswith(f"MINIO_{name} ")
+    assert "hunter2" not in warning
+    assert replace(config, warnings=()) == configure()
+
+
+def test_unusual_values_take_effect(configure, tmp_path):
+    (tmp_path / "empty").touch()
+    config = configure(f"server data {GO_FLAGS} --S=certs", ROOT_USER_FILE="empty", **UNUSUAL)
+    assert (config.s3.region, config.s3.domain) == ("Home_Lab", "my_host.test")
+    assert config.s3.public_url == "http://127.0.0.1:1"
+    assert (config.log.level, config.log.format) == ("warning", "auto")
+    assert (config.secrets.root_access_key, config.secrets.master_key) == ("minio", "00" * 32)
+    assert config.provisioning.webhooks[0].url == "http://127.0.0.1:1/new%20files"
+    assert any("--certs-dir certs " in warning for warning in config.warnings)
+
+
+def test_port_zero_is_one_free_port_for_the_whole_start(configure):
+    line = "server data --address 127.0.0.1"
+    assert configure(line).s3.listen.port == configure(f"{line}:0").s3.listen.port != 9000
+    assert configure("server data --console-address :0").admin.listen.port != 9400
+
+
+def test_the_default_admin_port_avoids_the_s3_port(configure):
+    assert str(configure("server data --address :9400").admin.listen) == "127.0.0.1:9401"

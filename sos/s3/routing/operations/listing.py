@@ -36,7 +36,7 @@ class ListBuckets:
 def _parse_list_buckets(request: Request) -> ListBuckets:
     params = request.params
     region = params.get("bucket-region")
-    if region is not None and not re.fullmatch(r"[a-z0-9-]{1,64}", region):
+    if region is not None and not re.fullmatch(r"[A-Za-z0-9_-]{1,64}", region):
         raise InvalidArgument("bucket-region", region, message="Invalid bucket region")
     return ListBuckets(
         prefix=params.get("prefix", ""),
