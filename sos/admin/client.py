@@ -231,9 +231,9 @@ class _Connection:
         except self._handshake_failed as error:
             raise TlsFailed(str(error)) from error
         except self._request_failed as error:
-            raise AdminUnreachable(
-                f"no answer from the admin listener at {self._address}: {error}"
-            ) from error
+            message = f"no answer from the admin listener at {self._address}: {error}"
+            advice = AdminEndpoint.of(self._address).advice
+            raise AdminUnreachable(f"{message} ({advice})" if advice else message) from error
         if body.startswith(b"<?xml"):
             raise AdminUnreachable(f"{self._address} is an S3 port: {_ADDRESS_ADVICE}")
         if status == 400:

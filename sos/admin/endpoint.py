@@ -35,6 +35,7 @@ class AdminEndpoint(Address):
     # Clients call this with their method and timeout before they connect. It raises AdminRefused if
     # the wrong cluster answers, and AdminUnreachable if none does.
     check: Callable[[str, float], None] | None = field(default=None, repr=False, compare=False)
+    advice: str = field(default="", repr=False, compare=False)  # What to do if nothing answers.
 
     @classmethod
     def of(cls, address: Address) -> AdminEndpoint:

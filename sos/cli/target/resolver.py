@@ -83,7 +83,8 @@ class Target:
                 return (replace(endpoint, check=partial(self._check_override, endpoint)),)
             return (endpoint,)
         if not self.directory:
-            return (self._endpoint(str(ADMIN_DEFAULT)),)
+            advice = "for a node at another address, give --data DIR, or set SOS_DATA or SOS_ADMIN"
+            return (replace(self._endpoint(str(ADMIN_DEFAULT)), advice=advice),)
         address, why_default = self._address_of(self.directory)
         endpoint = self._endpoint(address)
         return (replace(endpoint, check=partial(self._check_cluster, endpoint, why_default)),)

@@ -7,6 +7,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import click
 import pytest
+from click.testing import CliRunner
 
 from sos.cli.commands import sos
 from sos.cli.target.directories import container_directory, node_directory
@@ -217,3 +218,13 @@ def test_a_container_finds_the_directory_of_its_running_server(tmp_path, monkeyp
     (record,) = tmp_path.glob("sos-node-*")
     record.rename(f"{record}0000000")  # No process has this id.
     assert container_directory() != volume
+
+
+def test_no_answer_at_the_default_address_names_sos_data(monkeypatch):
+    monkeypatch.setattr("sos.cli.target.directories.container_directory", lambda: None)
+    with socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        address = f"127.0.0.1:{closed.getsockname()[1]}"
+        monkeypatch.setattr("sos.cli.target.resolver.ADMIN_DEFAULT", address)
+        result = CliRunner().invoke(sos, "status", env={"SOS_DATA": None, "SOS_ADMIN": None})
+    assert "set SOS_DATA" in result.output + str(result.exception)
