@@ -182,7 +182,7 @@ def test_server_is_found_with_another_user_volume_and_port(network, change_user,
     server = network.start("minio", *options, IMAGE, *change_user.split(), f"umask 077; {script}")
 
     wait_for(server, "curl -f localhost:8000/_sos/readyz && sos-health")
-    assert "n1" in shell(server, "sos status")
+    assert "http://127.0.0.1:8000" in shell(server, "sos status")
     shell(server, "sos bucket create files")
 
 
