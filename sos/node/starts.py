@@ -12,9 +12,9 @@ from sos.base.errors import EXIT_DAMAGE, StartRefused
 from sos.base.telemetry import log, make_lossy
 from sos.config.drive_paths import UNFINISHED_CONVERSION
 from sos.config.model import Config
-from sos.config.running_nodes import record_running_node
 from sos.host.allocator import use_one_arena
 from sos.host.resources import raise_open_files_limit
+from sos.host.running_nodes import record_running_node
 from sos.host.terminal import enable_log_colors
 from sos.net.address import local_address
 from sos.net.binding import open_listener

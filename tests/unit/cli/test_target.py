@@ -13,8 +13,8 @@ from sos.cli.commands import sos
 from sos.cli.target.directories import container_directory, node_directory
 from sos.cluster.bootstrap.identity import IDENTITY_NAME, RESTORING_NAME
 from sos.config.addresses_file import NodeAddresses, read_addresses, write_addresses
-from sos.config.running_nodes import record_running_node
 from sos.host.atomic_file import encode_document
+from sos.host.running_nodes import record_running_node
 from sos.node.drives.files import write_record
 from sos.node.drives.layout import Drive, Layout, Mount, Record
 from sos.service.cluster_names import host_id_prefix
@@ -206,7 +206,7 @@ def test_the_drives_may_be_named_in_minios_environment_file(tmp_path, monkeypatc
 
 def test_a_container_finds_the_directory_of_its_running_server(tmp_path, monkeypatch):
     link = tmp_path / "running"
-    monkeypatch.setattr("sos.config.running_nodes._DIRECTORY", link)
+    monkeypatch.setattr("sos.host.running_nodes._DIRECTORY", link)
     volume = str(make_directory(tmp_path / "export", 1))
     record_running_node(volume, "http://127.0.0.1:1")
     assert container_directory() != volume  # This is not the image.
