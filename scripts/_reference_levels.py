@@ -73,7 +73,8 @@ _ACTIONS = {
         (30, 9),
         (15, 3),
     ],
-    "`sos cluster raise-level`": [(12, 12), (88, 1)],
+    "Dropping leading slashes, also after a conversion or a move": [(30, 10), (15, 4)],
+    "`sos cluster raise-level`": [(12, 12), (12, 13), (88, 1)],
     "Setting a new erasure scheme, once every member supports the level": [
         (124, 1),
         (37, 6),

@@ -75,6 +75,7 @@ class BucketRow:
     retained_bytes: int = 0
     history_keep_s: int | None = None
     allows_erasure: bool = True
+    drops_leading_slash: bool = False
     is_mirror: bool = False
     mirrored_by: tuple[JsonObject, ...] = ()
 

@@ -45,7 +45,8 @@ LEVEL_PROTECTION: Final = 15
 # A write commits a body that is already erasure-coded: tag 124 wraps it, and adds the fragments.
 # Also an explicit `erasure-after 10m`, an issuer's options and mapped groups, and websites.
 LEVEL_ENCODED_BODIES: Final = 16
-LEVEL: Final = LEVEL_ENCODED_BODIES  # The highest level that this build can apply.
+LEVEL_LEADING_SLASH: Final = 17  # Buckets that drop the leading slash of keys.
+LEVEL: Final = LEVEL_LEADING_SLASH  # The highest level that this build can apply.
 LEVEL_UNKNOWN: Final = 1 << 16  # The level of anything that this build does not recognize.
 
 

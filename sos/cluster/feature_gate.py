@@ -11,6 +11,7 @@ from sos.base.features import (
     LEVEL_HOLDER_INDEX,
     LEVEL_IDEMPOTENT_WRITES,
     LEVEL_IDENTITIES,
+    LEVEL_LEADING_SLASH,
     LEVEL_MIRRORS,
     LEVEL_PAGED_INLINE,
     LEVEL_PROTECTION,
@@ -26,6 +27,7 @@ from sos.raft.node import RaftNode
 
 # The levels that a new cluster can adopt, highest first.
 _ADOPTED_LEVELS: Final = (
+    LEVEL_LEADING_SLASH,
     LEVEL_ENCODED_BODIES,
     LEVEL_PROTECTION,
     LEVEL_MIRRORS,

@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from dataclasses import replace
 from typing import Final, NamedTuple
 
+from sos.catalog.rules.leading_slash import slash_obstacle
 from sos.catalog.rules.mirror.settings import basis_of
 from sos.catalog.schema.bucket_aspects import ACCESS_SETTINGS, MIRRORED_SETTINGS, SETTINGS
 from sos.catalog.schema.differences import (
@@ -95,6 +96,10 @@ def _sides(view: RowReader, mirror: MirrorRecord) -> MirrorProtection:
 
 
 def _plan(sides: MirrorProtection, result: BucketProtection) -> Plan:
+    wanted = result.documents
+    policy = wanted.get(BucketSetting.POLICY)
+    if BucketSetting.LEADING_SLASH in wanted and slash_obstacle(sides.rows, sides.bucket, policy):
+        result = result.with_documents({**wanted, BucketSetting.LEADING_SLASH: None})
     own, before, after = sides.own, sides.own.documents, result.documents
     changed = [each for each in MIRRORED_SETTINGS if before.get(each) != after.get(each)]
     handover = Handover(

@@ -29,6 +29,7 @@ from sos.s3.handlers.object_read import ObjectReadHandlers
 from sos.s3.handlers.object_write import ObjectWriteHandlers
 from sos.s3.handlers.post import PostHandlers
 from sos.s3.handlers.transaction import TransactionHandlers
+from sos.s3.leading_slash import WITH_OTHER_KEY, other_key, resolve_operation
 from sos.s3.routing import operations as ops
 from sos.s3.routing.parsing import parse_operation, without_empty_values
 from sos.service.encryption.defaults import EncryptionDefaults
@@ -69,9 +70,10 @@ class Handlers:
             sessions, cluster, clock, gate.callers, minio_compat=settings.minio_compat
         )
         self.forms = PostHandlers(
-            objects, defaults, gate, self.authorizer, cluster, settings, clock
+            objects, sessions, defaults, gate, self.authorizer, cluster, settings, clock
         )
         self._settings = settings
+        self._sessions = sessions
         self._resolver = _Resolver(sessions.catalog, self.authorizer)
         self.settings = SettingHandlers(buckets, defaults, sessions, checker, settings)
         self._handlers = bind_handlers(
@@ -109,7 +111,24 @@ class Handlers:
             presigned=verified.presigned,
             is_https=exchange.client.scheme == "https",
         )
-        auth_type = PRESIGNED if verified.presigned else SIGNED
+        if exchange.target.key[:1] == "/" or (
+            type(operation) in WITH_OTHER_KEY and other_key(operation)[:1] == "/"
+        ):
+            return self._dispatch_with_stored_keys(exchange, operation)
+        return self._dispatch_parsed(exchange, operation)
+
+    async def _dispatch_with_stored_keys(
+        self, exchange: Exchange, operation: ops.Operation
+    ) -> Response:
+        operation = await resolve_operation(self._sessions.internal(), operation)
+        if isinstance(operation, ops.ObjectOperation):
+            exchange.client.key = operation.key
+        return await self._dispatch_parsed(exchange, operation)
+
+    def _dispatch_parsed(
+        self, exchange: Exchange, operation: ops.Operation
+    ) -> Coroutine[Any, Any, Response]:
+        auth_type = PRESIGNED if exchange.verified.presigned else SIGNED
         caller = exchange.caller
         if caller is ANONYMOUS_CALLER:
             auth_type = ""

@@ -22,6 +22,7 @@ from sos.base.errors import (
 )
 from sos.base.features import StorageClassNotEnabled
 from sos.base.key_wrapping import MASTER_KEY_SETTING, MasterKeyUnavailable
+from sos.base.leading_slash import DENY_OBSTACLE, KEY_OBSTACLE
 from sos.base.limits import MULTIPART_BYTES_MAX
 from sos.base.values import value
 from sos.catalog.schema.results import Rejection
@@ -171,6 +172,13 @@ def s3_error_for(rejection: Rejection, subject: Subject) -> S3Error:
             return AccessDenied(message="The bucket is a read-only mirror until it is promoted.")
         case Rejection.MIRROR_INCOMPLETE:
             return InvalidBucketState(message="The mirror has not finished its first copy.")
+        case Rejection.SLASH_IN_KEY:
+            return _try_again("The bucket has just begun to drop leading slashes")
+        case Rejection.SLASH_IN_STORED_KEY | Rejection.SLASH_IN_DENY:
+            cause = DENY_OBSTACLE if rejection is Rejection.SLASH_IN_DENY else KEY_OBSTACLE
+            return InvalidBucketState(
+                message=f"The setting drop-leading-slash has a conflict, because {cause}."
+            )
         case Rejection.TASKS_TOO_MANY:
             return _try_again("Too many rollbacks and forks are running")
         case Rejection.FORK_IN_PROGRESS:

@@ -673,6 +673,15 @@ class NoSuchTagSet(
     """The answer to ``?tagging`` if the bucket has no tags."""
 
 
+class NoSuchLeadingSlashConfiguration(
+    S3Error,
+    status=404,
+    message="The bucket keeps the leading slash of keys",
+    fields=("BucketName",),
+):
+    """The answer to ``?sos-leading-slash`` if the setting is off."""
+
+
 class NoSuchWebsiteConfiguration(
     S3Error,
     status=404,

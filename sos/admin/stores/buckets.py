@@ -298,6 +298,7 @@ def _row(view: View, bucket: BucketRecord, clock: Clock) -> BucketRow:
         snapshots=usage.snapshot_count,
         retained_bytes=usage.retained_bytes,
         history_keep_s=bucket.window.keep_s if bucket.window else None,
+        drops_leading_slash=bucket.drops_leading_slash,
         allows_erasure=view.get(EXEMPT_BUCKETS, bucket.name) is None,
         is_mirror=bucket.is_mirror,
         mirrored_by=tuple(map(structs.asdict, remote_mirrors(view, [bucket], clock.wall_ms()))),

@@ -10,8 +10,9 @@ from sos.catalog.rules.feed.webhooks import delivery_writes
 from sos.catalog.rules.fencing import account_of, has_other_rights, is_outdated_identity
 from sos.catalog.rules.history.leased_snapshots import has_own_history, leased
 from sos.catalog.rules.history.trimming import snapshot_removal
+from sos.catalog.rules.leading_slash import slash_setting_refusal
 from sos.catalog.rules.registry import rule_for
-from sos.catalog.rules.task_state import conflicts_with_mirror, conflicts_with_switch
+from sos.catalog.rules.task_state import conflicts_with_mirror, conflicts_with_switch, named_keys
 from sos.catalog.rules.view import (
     AbandonUploads,
     CatalogView,
@@ -86,6 +87,10 @@ def authorized_bucket(view: CatalogView, command: AuthorizedCommand) -> BucketRe
         return Rejection.BUCKET_IS_MIRROR
     if bucket.switch is not None and conflicts_with_switch(bucket, command):
         return Rejection.BUCKET_SWITCHING
+    if bucket.drops_leading_slash:
+        for key in named_keys(command):
+            if key.startswith("/"):  # The request began before the setting was turned on.
+                return Rejection.SLASH_IN_KEY
     return bucket
 
 
@@ -213,6 +218,8 @@ def decide_put_bucket_setting(
     existed = bool(bucket.configured >> setting.value & 1)
     if document is None and not existed:
         return Decision(Done(existed=False))
+    if refusal := slash_setting_refusal(view, bucket, setting, document):
+        return Decision(refusal)
     if setting in ACCESS_SETTINGS:
         bucket = replace(bucket, access_epoch=position.number)
     writes = setting_writes(bucket, setting, document, position)

@@ -28,6 +28,7 @@ TRANSIENT_REJECTIONS: Final = frozenset(
         Rejection.ENCRYPTION_REQUIRED,
         Rejection.HOLDERS_TOO_FEW,
         Rejection.MASTER_KEY_NOT_IN_USE,
+        Rejection.SLASH_IN_KEY,
         Rejection.SOURCE_CHANGED,
         Rejection.SOURCE_IN_PARTS,
     }

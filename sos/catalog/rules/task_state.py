@@ -15,10 +15,20 @@ from sos.catalog.schema.transaction import CopyKey, Transact
 
 # All steps of a switch must be checked, stored and reported under the same settings.
 _FROZEN_SETTINGS: Final = frozenset(
-    {BucketSetting.ENCRYPTION, BucketSetting.OBJECT_LOCK, BucketSetting.NOTIFICATION}
+    {
+        BucketSetting.ENCRYPTION,
+        BucketSetting.OBJECT_LOCK,
+        BucketSetting.NOTIFICATION,
+        BucketSetting.LEADING_SLASH,
+    }
 )
 _SOURCE_SETTINGS: Final = frozenset(
-    {BucketSetting.ENCRYPTION, BucketSetting.OBJECT_LOCK, BucketSetting.LIFECYCLE}
+    {
+        BucketSetting.ENCRYPTION,
+        BucketSetting.OBJECT_LOCK,
+        BucketSetting.LIFECYCLE,
+        BucketSetting.LEADING_SLASH,
+    }
 )
 
 
@@ -53,6 +63,8 @@ def key_refusal(bucket: BucketRecord, key: str) -> Rejection | None:
     """Return why no client or import may write ``key`` now, or None."""
     if bucket.is_mirror:
         return Rejection.BUCKET_IS_MIRROR
+    if key[:1] == "/" and bucket.drops_leading_slash:
+        return Rejection.SLASH_IN_KEY
     return Rejection.BUCKET_SWITCHING if is_switching(bucket, key) else None
 
 
@@ -71,7 +83,6 @@ def conflicts_with_mirror(command: object) -> bool:
 
 def conflicts_with_switch(bucket: BucketRecord, command: object) -> bool:
     """Return whether a client's command must wait for the end of the bucket's running switch."""
-    keys: Iterable[str]
     match command:
         case commands.SetVersioning() | commands.DeleteBucket():
             return True
@@ -79,14 +90,20 @@ def conflicts_with_switch(bucket: BucketRecord, command: object) -> bool:
             return command.setting in _FROZEN_SETTINGS
         case commands.UploadPart() | commands.AbortUpload():
             return False
-        case commands.DeleteObjects():
-            keys = (entry.key for entry in command.entries)
-        case Transact():
-            keys = (
-                *(one.key for one in command.conditions),
-                *(one.key for one in command.operations),
-                *(one.source for one in command.operations if isinstance(one, CopyKey)),
-            )
         case _:
-            keys = (command.key,) if hasattr(command, "key") else ()
-    return any(is_switching(bucket, key) for key in keys)
+            return any(is_switching(bucket, key) for key in named_keys(command))
+
+
+def named_keys(command: object) -> Iterable[str]:
+    """Return the keys that a client's command writes or tests in its bucket."""
+    if hasattr(command, "key"):
+        return (command.key,)
+    if isinstance(command, commands.DeleteObjects):
+        return (entry.key for entry in command.entries)
+    if isinstance(command, Transact):
+        return (
+            *(condition.key for condition in command.conditions),
+            *(step.key for step in command.operations),
+            *(step.source for step in command.operations if isinstance(step, CopyKey)),
+        )
+    return ()

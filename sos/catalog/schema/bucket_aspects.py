@@ -93,6 +93,7 @@ _NEW_BUCKET: Final = omitted("A fork starts with the settings of a new bucket.")
 _BY_NAME: Final = carried("Grants to namesakes need `--allow-namesakes`.")
 _FROM_SOS: Final = carried("Only from SOS.")
 _WITHOUT_SNAPSHOT: Final = carried("A site that is pinned to a snapshot stays off.")
+_WITHOUT_SLASHES: Final = carried("Refused where a key or a Deny begins with a slash.")
 _WEBHOOKS: Final = omitted("It names the original's webhooks.")
 _OWN_FEED: Final = omitted("A feed's positions belong to one bucket.")
 _OWN_PAST: Final = omitted("The copy has its own past.")
@@ -205,6 +206,20 @@ _DECLARED: Final = (
         level=features.LEVEL_ENCODED_BODIES,
         selector="website",
         in_use=rb"<(IndexDocument|RedirectAllRequestsTo)>",
+    ),
+    Aspect(
+        name="leading_slash",
+        title="dropping of leading slashes",
+        owner=Owner.BUCKET_ID,
+        secret=None,
+        deletion=Deletion.REMOVED,
+        bucket_restore=_WITHOUT_SLASHES,
+        imports=_WITHOUT_SLASHES,
+        fork=_WITHOUT_SLASHES,
+        mirror=_WITHOUT_SLASHES,
+        remedy="Once no key or Deny begins with one, run `sos bucket drop-leading-slash enable`.",
+        level=features.LEVEL_LEADING_SLASH,
+        selector="sos-leading-slash",
     ),
     Aspect(
         name="tagging",

@@ -30,6 +30,7 @@ from sos.base.features import (
     LEVEL_HOLDER_INDEX,
     LEVEL_IDEMPOTENT_WRITES,
     LEVEL_IDENTITIES,
+    LEVEL_LEADING_SLASH,
     LEVEL_MIRRORS,
     LEVEL_MULTIPART,
     LEVEL_PAGED_INLINE,
@@ -249,6 +250,10 @@ def _is_of_level_16(setting: BucketSetting) -> bool:
     return SETTINGS[setting].level == LEVEL_ENCODED_BODIES
 
 
+def _is_of_level_17(setting: BucketSetting) -> bool:
+    return SETTINGS[setting].level == LEVEL_LEADING_SLASH
+
+
 # All versions have the same fields. They keep a setting from nodes that would not enforce it.
 @command(
     30,
@@ -277,6 +282,7 @@ def _is_of_level_16(setting: BucketSetting) -> bool:
         when=lambda c: _has_bindings(c) and has_level_16_keys(c.document.decode(errors="replace")),
     ),
     Version(9, LEVEL_ENCODED_BODIES, when=lambda c: _is_of_level_16(c.setting)),
+    Version(10, LEVEL_LEADING_SLASH, when=lambda c: _is_of_level_17(c.setting)),
     fenced=True,
 )
 @value()
@@ -870,6 +876,7 @@ class RaiseGcWatermark:
     Version(10, LEVEL_MIRRORS, implies=("level", LEVEL_MIRRORS)),
     Version(11, LEVEL_PROTECTION, implies=("level", LEVEL_PROTECTION)),
     Version(12, LEVEL_ENCODED_BODIES, implies=("level", LEVEL_ENCODED_BODIES)),
+    Version(13, LEVEL_LEADING_SLASH, implies=("level", LEVEL_LEADING_SLASH)),
     fenced=False,
     layout="",
 )
@@ -1162,14 +1169,21 @@ command(123, Version(1, LEVEL_MIRRORS), fenced=False)(EndMirrorLeases)
 
 # --- mirrors --------------------------------------------------------------------------------------
 _WITH_PROTECTION: Final = (Version(1, LEVEL_MIRRORS), Version(2, LEVEL_PROTECTION))
-_WITH_NEWER_SETTING: Final = Version(
-    3,
-    LEVEL_ENCODED_BODIES,
-    when=lambda c: bool(c.handover) and any(map(_is_of_level_16, dict(c.handover.settings))),
+_WITH_NEWER_SETTINGS: Final = (
+    Version(
+        3,
+        LEVEL_ENCODED_BODIES,
+        when=lambda c: bool(c.handover) and any(map(_is_of_level_16, dict(c.handover.settings))),
+    ),
+    Version(
+        4,
+        LEVEL_LEADING_SLASH,
+        when=lambda c: bool(c.handover) and any(map(_is_of_level_17, dict(c.handover.settings))),
+    ),
 )
 command(13, *_WITH_PROTECTION, fenced=False)(mirrors.AddMirror)
 command(14, *_WITH_PROTECTION, fenced=False)(mirrors.ChangeMirror)
-command(15, *_WITH_PROTECTION, _WITH_NEWER_SETTING, fenced=False)(mirrors.EndMirror)
+command(15, *_WITH_PROTECTION, *_WITH_NEWER_SETTINGS, fenced=False)(mirrors.EndMirror)
 command(16, Version(1, LEVEL_MIRRORS), fenced=False)(mirrors.ReportMirror)
 command(17, Version(1, LEVEL_MIRRORS), fenced=False)(mirrors.BeginRound)
 command(18, Version(1, LEVEL_MIRRORS), fenced=False)(mirrors.StageChanges)

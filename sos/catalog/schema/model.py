@@ -8,6 +8,7 @@ from enum import Enum
 from typing import Final, NamedTuple, NewType
 
 from sos.base.key_wrapping import WrappedKey
+from sos.base.leading_slash import without_leading_slash
 from sos.base.node_id import name_of
 from sos.base.roles import Role
 from sos.base.values import value
@@ -225,8 +226,10 @@ class BucketSetting(Enum):
     CHANGES = 10  # Only the commands of the change feed write this setting.
     NOTIFICATION = 11
     WEBSITE = 12
+    LEADING_SLASH = 13  # While it is set, no key of the bucket begins with a slash.
 
 
+_LEADING_SLASH_BIT: Final = 1 << BucketSetting.LEADING_SLASH.value
 MIRROR_BIT: Final = 1  # In ``BucketRecord.configured``, where no setting has this bit.
 
 
@@ -298,6 +301,14 @@ class BucketRecord:
     @property
     def is_mirror(self) -> bool:
         return bool(self.configured & MIRROR_BIT)
+
+    @property
+    def drops_leading_slash(self) -> bool:
+        return bool(self.configured & _LEADING_SLASH_BIT)
+
+    def stored_key(self, key: str) -> str:
+        """Return the key that a request for ``key`` names in this bucket."""
+        return without_leading_slash(key) if self.configured & _LEADING_SLASH_BIT else key
 
     @property
     def window(self) -> Window | None:

@@ -112,6 +112,9 @@ class Rejection(Enum):
     MIRRORS_TOO_MANY = 204
     ROUND_OUTDATED = 205  # The mirror is paused, or has gone on since the command was made.
     SOURCE_DIVERGED = 206  # The source's state does not descend from the mirror's base.
+    SLASH_IN_KEY = 210  # The command's key begins with a slash, which the bucket drops.
+    SLASH_IN_STORED_KEY = 211
+    SLASH_IN_DENY = 212
 
 
 @value()

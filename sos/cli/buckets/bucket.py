@@ -18,6 +18,7 @@ from sos.base.times import format_iso_time
 from sos.base.units import format_bytes
 from sos.catalog.schema.differences import describe_access
 from sos.cli.buckets import losses
+from sos.cli.buckets.leading_slash import describe_slash, drop_leading_slash
 from sos.cli.buckets.retention import expiry, versioning
 from sos.cli.buckets.snapshot import fork, history
 from sos.cli.buckets.website import website
@@ -72,6 +73,7 @@ bucket.add_command(history)
 bucket.add_command(versioning)
 bucket.add_command(expiry)
 bucket.add_command(website)
+bucket.add_command(drop_leading_slash)
 
 
 @bucket.command("list")
@@ -126,6 +128,8 @@ def show(admin: Address, data: str | None, as_json: bool, name: str) -> None:
         "change feed": _feed(row.changes),
         "snapshots": _snapshots(row),
     }
+    if row.drops_leading_slash:
+        facts["keys"] = describe_slash(is_dropped=True)
     if scope := row.lifecycle_paused:
         facts["expiry"] = f"paused for the {scope}; `sos lifecycle show` says why"
     if row.is_mirror:

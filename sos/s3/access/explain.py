@@ -135,6 +135,7 @@ class _Question:
         if bucket is None or action not in WITH_SOS_ACTIONS:
             return decide(self._principal, action, ARN_PREFIX + (path if key else name), {})
         rules = self._rules_of(bucket)
+        key = bucket.stored_key(key) or key
         return self._decide(rules, key, self._find(bucket, key))
 
     def _about_snapshot(self, alias: str, key: str) -> Decision:
@@ -147,6 +148,7 @@ class _Question:
         self._actions.append(READ_SNAPSHOT)
         principal, rules = self._principal, self._rules_of(past)
         decisions = [decide_s3(principal, rules, Permission(READ_SNAPSHOT, past.name), {})]
+        key = past.stored_key(key) or key
         later = later_states(self._view, principal, rules, past, key)
         decisions += [self._decide(rules, key, record) for record in later]
         old = self._find(past, key)

@@ -61,6 +61,7 @@ class BucketRules(NamedTuple):
     acl: str
     has_mirrored_denies: bool = False  # Whether ``policy`` has more than the bucket stores.
     owner_number: str = ""
+    drops_leading_slash: bool = False
 
     @property
     def has_acls(self) -> bool:
@@ -97,6 +98,8 @@ def decide_s3(
     record: ObjectRecord | None = None,
 ) -> Decision:
     """Decide ``permission``, and say why. The arguments are as in ``may``."""
+    if rules.drops_leading_slash:
+        principal = principal.slashless or principal
     request = _request(principal, rules, permission, context)
     is_owner = principal.account == rules.owner
     if permission.action in POLICY_ACTIONS and not (is_owner and principal.identity_id):

@@ -47,6 +47,7 @@ _NOUNS: Final = {
     "policy": "BucketPolicy",
     "publicAccessBlock": "PublicAccessBlock",
     "retention": "ObjectRetention",
+    "sos-leading-slash": "BucketLeadingSlash",
     "tagging": "BucketTagging",
     "website": "BucketWebsite",
 }
@@ -62,6 +63,7 @@ _REFUSED_BY_MIRRORS: Final = (
     *("DeleteBucket", "RollbackBucket", "PutBucketVersioning", "PutObjectLockConfiguration"),
     *("PutBucketLifecycleConfiguration", "DeleteBucketLifecycle"),
     *("PutBucketEncryption", "DeleteBucketEncryption"),
+    *("PutBucketLeadingSlash", "DeleteBucketLeadingSlash"),
 )
 
 
@@ -107,9 +109,11 @@ class Predictor:
         """Return a sentence on why one of ``OPERATIONS`` would be denied, or else ""."""
         declaration, actions = OPERATIONS[operation]
         scope = declaration.key_scope
+        bucket = None if scope is KeyScope.NEW_BUCKET else self._view.bucket(target.bucket)
+        if bucket is not None and scope in _OBJECT_SCOPES:
+            target = target._replace(key=bucket.stored_key(target.key))
         if reason := exceeded_limit(caller.key, declaration, target):
             return reason
-        bucket = None if scope is KeyScope.NEW_BUCKET else self._view.bucket(target.bucket)
         rules = None if bucket is None else self._rules.of(self._view, bucket)
         for action in actions:
             decision = predict(caller.principal, rules, action, scope, target, self._context)
@@ -131,13 +135,13 @@ class Predictor:
     def is_public(self, target: Target) -> bool:
         """Whether a plain GET without credentials would return the object."""
         bucket = self._view.bucket(target.bucket)
-        if bucket is None or not target.key:
+        if bucket is None or not (key := bucket.stored_key(target.key)):
             return False
-        record = self._view.visible_object(bucket, target.key)
+        record = self._view.visible_object(bucket, key)
         if record is None or record.is_marker:
             return False
         rules = self._rules.of(self._view, bucket)
-        permission = Permission(GET, target.bucket, target.key)
+        permission = Permission(GET, target.bucket, key)
         context = {**self._context, **context_of_object(record.tags)}
         return may(ANONYMOUS_CALLER.principal, rules, permission, context, record)
 
@@ -162,6 +166,8 @@ def predict(
         below = None if key else f"{target.bucket}/{target.prefix}"
     elif not target.bucket:
         below = ""
+    if rules is not None and rules.drops_leading_slash:
+        principal = principal.slashless or principal
     principal = resolved_principal(principal, action, context, below, is_best_case)
     if rules is None:
         path = f"{target.bucket}/{key}" if key else target.bucket

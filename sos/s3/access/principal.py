@@ -105,6 +105,17 @@ class Principal:
     def uses_document_keys(self) -> bool:
         return any(each.uses_document_keys for each in self._all_policies)
 
+    @cached_property
+    def slashless(self) -> Principal | None:
+        """The principal in a bucket that drops leading slashes, if its rights differ there."""
+        if not any(policy.has_slash_denies for policy in self._all_policies):
+            return None
+        return replace(
+            self,
+            policies=self.policies and tuple(policy.slashless() for policy in self.policies),
+            narrowing=tuple(policy.slashless() for policy in self.narrowing),
+        )
+
     @property
     def _all_policies(self) -> tuple[Policy, ...]:
         return (*(self.policies or ()), *self.narrowing)

@@ -23,11 +23,11 @@ class RulesCache:
     """Parses a bucket's access settings once for each access epoch."""
 
     def __init__(self) -> None:
-        self._rules: dict[tuple[int, int], BucketRules] = {}
+        self._rules: dict[tuple[int, int, int], BucketRules] = {}
 
     def of(self, view: View, bucket: BucketRecord) -> BucketRules:
         """Return the rules of ``bucket`` in ``view``."""
-        cache_key = (bucket.bucket_id, bucket.access_epoch)
+        cache_key = (bucket.bucket_id, bucket.access_epoch, bucket.configured)
         rules = self._rules.get(cache_key)
         if rules is None:
             if len(self._rules) >= _RULES_MAX:
@@ -53,6 +53,7 @@ def read_rules(view: View, bucket: BucketRecord) -> BucketRules:
         ownership=ownership_of(stored(BucketSetting.OWNERSHIP)),
         block=block_of(stored(BucketSetting.PUBLIC_ACCESS_BLOCK)),
         acl=(stored(BucketSetting.ACL) or b"").decode(),
+        drops_leading_slash=bucket.drops_leading_slash,
         has_mirrored_denies=policy != own,
         owner_number=principal_of(bucket.owner, view.formation().owner_id).number,
     )

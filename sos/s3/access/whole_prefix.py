@@ -31,6 +31,8 @@ def decide_on_prefix(
 ) -> Decision:
     """Decide whether policies allow ``action`` on any key under ``prefix``, with any tags."""
     start = f"{rules.name}/{prefix}"
+    if rules.drops_leading_slash:
+        principal = principal.slashless or principal
 
     def resolve(policy: Policy) -> Policy:
         found = (

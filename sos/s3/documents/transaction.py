@@ -72,7 +72,7 @@ async def parse_transaction(
     )
     if not (steps or conditions):
         raise InvalidRequest(message="A transaction needs an operation or a condition.")
-    _refuse_repeated_writes(steps)
+    refuse_repeated_writes(steps)
     token = text_field(fields, "token") if "token" in fields else ""
     if "token" in fields and not 0 < len(token) <= TOKEN_CHARS_MAX:
         raise InvalidRequest(message=f"The token must have 1 to {TOKEN_CHARS_MAX} characters.")
@@ -186,7 +186,7 @@ def _parse_etag(fields: dict[str, object], name: str) -> tuple[str] | None:
     return (etag,)
 
 
-def _refuse_repeated_writes(steps: Sequence[Step]) -> None:
+def refuse_repeated_writes(steps: Sequence[Step]) -> None:
     writers: dict[str, int] = {}
     for index, step in enumerate(steps):
         keys: tuple[str, ...] = (step.key,)

@@ -52,6 +52,7 @@ from sos.s3.documents.cors import (
     unpack_cors,
 )
 from sos.s3.documents.encryption import parse_bucket_encryption, render_bucket_encryption
+from sos.s3.documents.leading_slash import parse_leading_slash, render_leading_slash
 from sos.s3.documents.lifecycle import (
     MINIMUM,
     MINIMUM_HEADER,
@@ -79,6 +80,7 @@ from sos.s3.errors import (
     InvalidBucketAclWithObjectOwnership,
     NoSuchBucketPolicy,
     NoSuchCORSConfiguration,
+    NoSuchLeadingSlashConfiguration,
     NoSuchLifecycleConfiguration,
     NoSuchPublicAccessBlockConfiguration,
     NoSuchTagSet,
@@ -248,6 +250,12 @@ _DOCUMENT_TYPES: Final = {
         missing=None,
         put_status=200,
         default=_NO_NOTIFICATIONS,
+    ),
+    BucketSetting.LEADING_SLASH: _DocumentType(
+        to_stored=lambda data, *_: parse_leading_slash(data),
+        to_document=render_leading_slash,
+        missing=NoSuchLeadingSlashConfiguration,
+        put_status=200,
     ),
     BucketSetting.WEBSITE: _DocumentType(
         to_stored=lambda data, *_: pack_website(parse_website(data)),

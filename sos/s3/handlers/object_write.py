@@ -15,6 +15,7 @@ from sos.s3.errors import AccessDenied, InvalidArgument
 from sos.s3.exchange import Response, xml_response
 from sos.s3.handlers.common import DELETE_MARKER_HEADER, handles, invocation_if, rejected
 from sos.s3.http.cooperative import TimeSlicer
+from sos.s3.leading_slash import only_slashes, resolve_deletes
 from sos.s3.protocol.body import Upload, read_document
 from sos.s3.protocol.checksums import (
     checksum_headers,
@@ -210,6 +211,7 @@ class ObjectWriteHandlers:
         self, exchange: Exchange, operation: DeleteObjects, request: DeleteRequest
     ) -> Response:
         bucket = operation.bucket
+        request = await resolve_deletes(exchange.session, bucket, request)
         # A key may be denied only by a view taken after a read barrier.
         await self._checker.find_bucket(exchange, bucket)
         is_conditional = any(entry.etag is not None for entry in request.entries)
@@ -233,7 +235,10 @@ class ObjectWriteHandlers:
         if not isinstance(result, DeletedMany):
             raise rejected(result, exchange, bucket, "")
         decided = iter(result.outcomes)
-        outcomes = [AccessDenied() if entry is None else next(decided) for entry in allowed]
+        outcomes = [
+            _refusal(asked) if entry is None else next(decided)
+            for asked, entry in zip(request.entries, allowed, strict=True)
+        ]
         return xml_response(render_delete_result(request, outcomes, self._cluster.version_id))
 
     async def _authorize_entries(
@@ -246,7 +251,7 @@ class ObjectWriteHandlers:
         turns = TimeSlicer(self._clock)
         allowed: list[DeleteEntry | None] = []
         for entry in request.entries:
-            allowed.append(exchange.authorization.authorize_entry(entry))
+            allowed.append(exchange.authorization.authorize_entry(entry) if entry.key else None)
             await turns.yield_if_due()
         return allowed
 
@@ -287,3 +292,7 @@ class ObjectWriteHandlers:
         if result.version is None:
             return Response(status=status)
         return Response(status=status, headers=[self._cluster.version_header(result.version)])
+
+
+def _refusal(entry: DeleteEntry) -> AccessDenied | InvalidArgument:
+    return AccessDenied() if entry.key else only_slashes()

@@ -32,6 +32,7 @@ from sos.s3.errors import (
 )
 from sos.s3.exchange import XML, Response
 from sos.s3.http.head import check_header
+from sos.s3.leading_slash import resolve_key
 from sos.s3.protocol.body import read_piece
 from sos.s3.protocol.checksums import BodyDigests, DigestPlan, checksum_headers, parse_digests
 from sos.s3.protocol.encryption import ENCRYPTION_HEADERS, encryption_headers, parse_encryption
@@ -60,6 +61,7 @@ if TYPE_CHECKING:
     from sos.s3.settings import S3Settings
     from sos.service.encryption.defaults import EncryptionDefaults
     from sos.service.objects import ObjectService
+    from sos.service.session import SessionFactory
 
 # A form is not authenticated by these HTTP headers, and they do not affect what it stores.
 _INEFFECTIVE_HEADERS: Final = ("x-amz-", "if-", "authorization")
@@ -72,6 +74,7 @@ class PostHandlers:
     def __init__(
         self,
         objects: ObjectService,
+        sessions: SessionFactory,
         defaults: EncryptionDefaults,
         authenticator: Authenticator,
         authorizer: Authorizer,
@@ -80,6 +83,7 @@ class PostHandlers:
         clock: Clock,
     ) -> None:
         self._objects = objects
+        self._sessions = sessions
         self._defaults = defaults
         self._authenticator = authenticator
         self._authorizer = authorizer
@@ -109,7 +113,7 @@ class PostHandlers:
         fields = expand_file_name(fields, parser.file_name, policy)
         if policy is not None:
             check_policy(policy, fields, bucket=bucket, now_ms=self._clock.wall_ms())
-        name = client.key = fields["key"]
+        name = client.key = await resolve_key(self._sessions.internal(), bucket, fields["key"])
         _check_name(name)
         tags = (
             parse_tagging(fields["tagging"].encode(), OBJECT_TAGS_MAX)

@@ -25,6 +25,7 @@ from sos.s3.errors import AccessDenied, MaxMessageLengthExceeded, PreconditionFa
 from sos.s3.exchange import Response
 from sos.s3.handlers.common import handles, rejected
 from sos.s3.http.cooperative import TimeSlicer
+from sos.s3.leading_slash import resolve_transaction
 from sos.s3.protocol.body import read_document
 from sos.s3.protocol.retries import parse_invocation
 from sos.s3.routing.operations import RenameObject, Transaction
@@ -90,6 +91,7 @@ class TransactionHandlers:
         with self._admission.document(len(document), values=document.count(b",")):
             request = await self._parse(document)
             call = await self._identify(exchange, operation.bucket, request)
+            request = await resolve_transaction(exchange.session, operation.bucket, request)
             result = await self._commit(exchange, operation, request, call, len(document))
         if isinstance(result, TransactionRefused) and result.conditions:
             raise conditions_failed(request.conditions, result.conditions)

@@ -95,11 +95,12 @@ def _problems(
         return None if record is None or record.is_marker else record
 
     index = site.index_suffix
-    front = index if find(index) else site.fallback_key or index
+    fallback = bucket.stored_key(site.fallback_key)
+    front = index if find(index) else fallback or index
     place = f"the snapshot {snapshot.name}" if snapshot else "the bucket"
     remedy = "upload it, then create and pin a new snapshot" if snapshot else "upload it"
     denied = set()
-    for key in filter(None, (front, index, site.fallback_key, site.error_key)):
+    for key in filter(None, (front, index, fallback, bucket.stored_key(site.error_key))):
         if (record := find(key)) is None:
             message = f"{place} has no {key!r}: {remedy}"
             yield _Problem("missing_page", message, blocks_front_page=key == front)
@@ -115,8 +116,8 @@ def _problems(
                 if record and state is states[0] and not _denial(rules, key, record, context):
                     problem = problem.because("object ACLs grant nothing on a pinned site")
                 yield problem._replace(blocks_front_page=key in (front, index))
-    if site.fallback_key and not denied:
-        yield from _fallback_problems(rules, site.fallback_key, context)
+    if fallback and not denied:
+        yield from _fallback_problems(rules, fallback, context)
 
 
 def _fallback_problems(

@@ -227,6 +227,7 @@ SCHEMAS: Final[Mapping[str, Element]] = {
         ObjectLockEnabled=_required(_one_of("Enabled")),
         Rule=_group(DefaultRetention=_required(_DEFAULT_RETENTION)),
     ),
+    "LeadingSlashConfiguration": _group(Mode=_required(_one_of("Drop"))),
     "OwnershipControls": _group(
         Rule=_required(
             _group(

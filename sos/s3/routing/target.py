@@ -1,7 +1,7 @@
 """Routes a request by its host, path, method and query, before it is authenticated. Pure.
 
 - The path is percent-decoded once and never normalized. ``/b//x`` is the key ``/x``, and ``+`` is a
-  plus.
+  plus. A bucket can drop that slash later (``sos.s3.leading_slash``).
 - The host names a bucket only below a configured domain.
 - A *selector* is a query parameter that picks the operation, such as ``?acl``. Two selectors are a
   400.

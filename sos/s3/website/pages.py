@@ -65,10 +65,11 @@ class PageFinder:
         """Errors are returned, because raising one closes the view that other requests share."""
         if (release := self.release(request.bucket, view)) is None:
             return no_website()
-        site, key = release.site, request.key
+        site = release.site
+        key = release.bucket.stored_key(request.key)
 
         def find(key: str) -> Page | S3Error:
-            return self._find(view, release, key, head, request)
+            return self._find(view, release, release.bucket.stored_key(key) or key, head, request)
 
         if rule := find_rule(site, key):
             return follow_rule(rule, key, head, request.scheme)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from sos.base.errors import SosError, Unavailable
+from sos.base.leading_slash import DENY_OBSTACLE, KEY_OBSTACLE
 from sos.catalog.schema.results import Done, PartRefused, Rejection
 from sos.service.ingest.messages import Outcome, Status
 
@@ -28,6 +29,12 @@ _REFUSALS: Final = {
     Rejection.BUCKET_NEVER_VERSIONED: (Status.INVALID, "the bucket has no versioning"),
     Rejection.BUCKET_WITHOUT_LOCK: (Status.INVALID, "the bucket has no object lock"),
     Rejection.BUCKET_IS_MIRROR: (Status.INVALID, "the bucket is a read-only mirror"),
+    Rejection.SLASH_IN_KEY: (
+        Status.INVALID,
+        "the key begins with a slash: run `sos bucket drop-leading-slash disable` first",
+    ),
+    Rejection.SLASH_IN_STORED_KEY: (Status.INVALID, KEY_OBSTACLE),
+    Rejection.SLASH_IN_DENY: (Status.INVALID, DENY_OBSTACLE),
     Rejection.BUCKET_STATE: (Status.INVALID, "object lock requires versioning to be enabled"),
     Rejection.VERSION_IS_MARKER: (Status.INVALID, "a delete marker has no tags and no lock"),
     Rejection.CUSTOMER_KEYS_BLOCKED: (Status.INVALID, "the bucket blocks SSE-C objects"),

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import closing
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from itertools import islice
 from pathlib import Path
 from typing import Final
@@ -19,6 +19,7 @@ from sos.catalog.schema.differences import Consequence
 from sos.catalog.schema.feed.notifications import NotificationRule, pack_notifications
 from sos.catalog.schema.model import BucketSetting, Versioning
 from sos.catalog.schema.protection import BucketProtection
+from sos.s3.documents.leading_slash import DROP
 from sos.s3.protection.comparison import compare
 from sos.service.ingest.messages import CHANGES_MAX, BucketInfo, NewBucket, Outcome, Setting
 from sos.tools.importer.comparison import Comparison
@@ -130,6 +131,8 @@ class BucketImport:
             await self._delete(source, scan)
             if options.dry_run:
                 return
+            if options.drops_leading_slash:
+                await self._drop_leading_slash()
             # Lifecycle rules are still paused, so they cannot remove what is compared.
             is_confirmed = await self._compare(source, scan)
             if not inventory.has_client_objects:
@@ -180,6 +183,16 @@ class BucketImport:
         setting = Setting(setting=BucketSetting.NOTIFICATION, document=document, is_stored=True)
         return await self._job.ingest.put_setting(self._name, setting, replaces=True)
 
+    async def _drop_leading_slash(self) -> None:
+        """This follows the policy and the copy, so that it cannot keep out a Deny or a key."""
+        setting = Setting(setting=BucketSetting.LEADING_SLASH, document=DROP, is_stored=True)
+        outcome = await self._job.ingest.put_setting(self._name, setting)
+        if not outcome.is_ok:
+            self._report.note(
+                f"unlike in MinIO, /a and a are different keys, because {outcome.reason}; then run"
+                f" `sos bucket drop-leading-slash enable {self._name}`"
+            )
+
     async def _set_quota(self, original: BucketProtection) -> None:
         """Set the quota unless the bucket has one. It follows the copy, which it could refuse."""
         if (quota := original.quota) is None:
@@ -191,6 +204,8 @@ class BucketImport:
 
     async def _compare_protection(self, source: SourceBucket, original: BucketProtection) -> None:
         copy, differs = await self._job.ingest.protection(self._name), self._report.differs
+        if self._job.options.drops_leading_slash or source.settings.is_minio:
+            original = replace(original, unknown=(*original.unknown, "leading_slash"))
         for each in compare(original, copy):
             differs(each.aspect, each.consequence, each.message)
         is_running = BucketSetting.LIFECYCLE in copy.documents and not copy.is_lifecycle_paused

@@ -20,6 +20,7 @@ from sos.catalog.schema.protection import BucketProtection
 from sos.s3.access.acl import accounts_in, is_public
 from sos.s3.access.bucket_settings import block_of
 from sos.s3.access.policy.parser import parse_bucket_policy
+from sos.s3.documents import leading_slash
 from sos.s3.protection.carrying import without_allows
 from sos.s3.protection.comparison import (
     compare,
@@ -102,9 +103,14 @@ def _owner_id(acl: Reply) -> str:
 async def read_settings(client: S3Client, bucket: str, report: BucketReport) -> SourceSettings:
     """Read the configuration, and report the parts that SOS lacks. Raises: S3ClientError."""
     selectors = ["versioning", "acl", "uploads", *_SELECTORS.values(), *_OTHERS]
+    selectors.remove(leading_slash.SELECTOR)  # Other stores may reject an unknown parameter.
     results = await asyncio.gather(
         *(_read(client, bucket, selector) for selector in selectors), return_exceptions=True
     )
+    if any(isinstance(result, Reply) and _is_from_sos(result) for result in results):
+        selectors.append(leading_slash.SELECTOR)
+        reading = _read(client, bucket, leading_slash.SELECTOR)
+        results += await asyncio.gather(reading, return_exceptions=True)
     replies: dict[str, Reply] = {}
     unreadable = []
     for selector, result in zip(selectors, results, strict=True):
@@ -153,7 +159,7 @@ def parse_settings(
         acl=None if acl is None or are_acls_disabled or not _owner_id(acl) else acl,
         event_rules=event_rules,
         owner_id="" if acl is None else _owner_id(acl),
-        is_sos=any(each.headers.get("server") == "SOS" for each in replies.values()),
+        is_sos=any(map(_is_from_sos, replies.values())),
         is_minio=any(map(_is_from_minio, replies.values())),
         read_ms=_source_time_ms(replies.values()),
         uploading_keys=frozenset(),
@@ -169,6 +175,10 @@ def report_event_rules(settings: SourceSettings, report: BucketReport) -> None:
 def _report_not_copied(selector: str, message: str, report: BucketReport) -> None:
     report.problem(Kind.SETTING, message)
     report.differs(selector, Consequence.OTHER, "The configuration was not copied.")
+
+
+def _is_from_sos(reply: Reply) -> bool:
+    return reply.headers.get("server") == "SOS"
 
 
 def _is_from_minio(reply: Reply) -> bool:
@@ -275,7 +285,8 @@ class SettingsImport:
 
     async def _handle_absent(self, setting: BucketSetting) -> None:
         selector, before = _SELECTORS[setting], self.before
-        if selector in self.source.unreadable:
+        # MinIO drops leading slashes without a setting.
+        if selector in self.source.unreadable or setting is BucketSetting.LEADING_SLASH:
             return
         is_present = before is not None and dict(self.present.settings).get(setting.value)
         if is_present and setting in _GUARDS:

@@ -153,6 +153,10 @@ FEATURES: Final = {
         quick="integration/tools/test_testing_cluster.py::test_paused_node_*",
         fault="integration/tools/test_testing_cluster.py::test_killed_leader_is_replaced_*",
     ),
+    "leading slashes": Feature(
+        quick="unit/catalog/test_leading_slash.py",
+        fault="integration/s3/test_leading_slash.py",
+    ),
     "websites": Feature(
         quick="integration/s3/test_website_visitors.py",
         fault="integration/s3/test_website_switch.py",

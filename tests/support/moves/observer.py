@@ -183,6 +183,9 @@ class _Bucket:
                 feed = self._info["changes"]
                 self._record("changes", [feed["is_enabled"] and f"{feed['keep_s']} s"])
                 continue
+            if aspect.name == "leading_slash":  # Released nodes refuse its request.
+                self._record(aspect.name, [self._info.get("drops_leading_slash") and "dropped"])
+                continue
             assert aspect.selector, f"the observer cannot read the setting {aspect.name}"
             reply = self._owner.call("GET", self._name, query=aspect.selector)
             assert reply.status in (200, 404), reply

@@ -223,6 +223,8 @@ def _other_settings(site, s3):
     if site.program == REPOSITORY:  # Release 0.6.0 has no websites.
         website = {"IndexDocument": {"Suffix": "index.html"}}
         s3.put_bucket_website(Bucket="shared", WebsiteConfiguration=website)
+    if site.program == REPOSITORY:
+        run_as(site, "root", "bucket", "drop-leading-slash", "enable", "shared")
     notify(s3, "blocked", "events")
     site.run("bucket", "quota", "shared", "--bytes", "1GiB", "--objects", "10000")
     site.run("bucket", "erasure", "shared", "off")

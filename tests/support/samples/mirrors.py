@@ -141,6 +141,9 @@ MIRROR_COMMANDS = {
     "hand_over_website": replace(
         PROMOTE, handover=replace(_HANDOVER, settings=((BucketSetting.WEBSITE, b"site"),))
     ),
+    "hand_over_slash": replace(
+        PROMOTE, handover=replace(_HANDOVER, settings=((BucketSetting.LEADING_SLASH, b"Drop"),))
+    ),
     "report_mirror": ReportMirror(bucket="bucket", mirror_id=2, base=_STATE, finding="code"),
     "begin_round": BeginRound(bucket="bucket", mirror_id=2, follows=1, state=_STATE),
     "stage_changes": StageChanges(

@@ -92,6 +92,8 @@ ALL_COMMANDS |= {
     "website_setting": replace(
         _notify(), setting=BucketSetting.WEBSITE, document=pack_website(_WEBSITE)
     ),
+    "slash_setting": replace(_notify(), setting=BucketSetting.LEADING_SLASH, document=b"Drop"),
+    "raise_level_17": RaiseLevel(level=17),
     "raise_level_5": RaiseLevel(level=5),
     "report_holders_2": replace(COMMANDS["report_holders"], lists_lost_as_missing=True),
     "notification_rule": _notify(),

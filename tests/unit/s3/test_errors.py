@@ -93,6 +93,7 @@ STATUS: dict[str, int] = {  # the status of each error code
     "NoSuchUpload": 404,
     "NoSuchVersion": 404,
     "NoSuchWebsiteConfiguration": 404,
+    "NoSuchLeadingSlashConfiguration": 404,
     "NotImplemented": 501,
     "ObjectLockConfigurationNotFoundError": 404,
     "OwnershipControlsNotFoundError": 404,
@@ -244,6 +245,9 @@ REJECTED: dict[Rejection, str] = {
     Rejection.MIRROR_EXISTS: "InternalError",
     Rejection.MIRRORS_TOO_MANY: "InternalError",
     Rejection.ROUND_OUTDATED: "InternalError",
+    Rejection.SLASH_IN_KEY: "ServiceUnavailable",
+    Rejection.SLASH_IN_STORED_KEY: "InvalidBucketState",
+    Rejection.SLASH_IN_DENY: "InvalidBucketState",
     Rejection.SOURCE_DIVERGED: "InternalError",
 }
 

@@ -23,13 +23,14 @@ from sos.catalog.rules.history.task_protection import (
     restored_lock,
 )
 from sos.catalog.rules.mirror.applying import index_batch, is_revision, place_staged
+from sos.catalog.rules.mirror.settings import with_settings
 from sos.catalog.rules.versions import BucketChange, as_new_version
 from sos.catalog.rules.view import CatalogView, PutBucket, Write
 from sos.catalog.schema.bucket_tasks import BucketTask, TaskKind
 from sos.catalog.schema.commands import Position
 from sos.catalog.schema.feed.changes import Cause
 from sos.catalog.schema.fields import NUMBER_MAX
-from sos.catalog.schema.model import BucketRecord, ObjectRecord, Versioning
+from sos.catalog.schema.model import BucketRecord, BucketSetting, ObjectRecord, Versioning
 
 STEP_ROWS_MAX: Final = 256  # The keys or before-images that one command examines.
 
@@ -119,6 +120,10 @@ def apply_batch(
     total = max(task.total, restored + deleted)
     task = replace(task, restored=restored, deleted=deleted, total=total)
     target = replace(counters.record, versioning=versioning)
+    if target.drops_leading_slash and any(key.startswith("/") for key, _, _ in batch):
+        # The bucket was adopted as a mirror, and its source keeps leading slashes.
+        target, removal = with_settings(target, {BucketSetting.LEADING_SLASH: None}, position)
+        writes += removal
     return _counted(view, task, target, batch, -1), target, writes
 
 

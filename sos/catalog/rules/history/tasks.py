@@ -36,6 +36,7 @@ from sos.catalog.rules.fencing import account_of
 from sos.catalog.rules.history.reads import find_snapshot
 from sos.catalog.rules.history.snapshots import add_snapshot, remove_snapshot
 from sos.catalog.rules.history.task_steps import apply_batch, check_batch, next_batch, revert_batch
+from sos.catalog.rules.leading_slash import identities_deny_slash
 from sos.catalog.rules.lifecycle import decide_pause
 from sos.catalog.rules.mirror.applying import end_round
 from sos.catalog.rules.quota import quota_refusal
@@ -111,8 +112,11 @@ def decide_start_fork(view: CatalogView, command: StartFork, position: Position)
     if isinstance(found, Rejection):
         return Decision(found)
     source, task = found
-    if refusal := name_refusal(view, command.target, account_of(view, command.access_key)):
+    owner = account_of(view, command.access_key)
+    if refusal := name_refusal(view, command.target, owner):
         return Decision(refusal)
+    if source.drops_leading_slash and identities_deny_slash(view, command.target, owner):
+        return Decision(Rejection.SLASH_IN_DENY)
     documents = ((one, view.setting(source.bucket_id, one)) for one in FORKED_SETTINGS)
     inherited = tuple((one, document) for one, document in documents if document is not None)
     creation = CreateBucket(

@@ -15,6 +15,7 @@ from dataclasses import replace
 from sos.base.features import LEVEL_PROTECTION
 from sos.catalog.rules.bucket import name_refusal
 from sos.catalog.rules.history.snapshots import add_snapshot, begin_history
+from sos.catalog.rules.leading_slash import slash_obstacle
 from sos.catalog.rules.master_keys import secret_refusal
 from sos.catalog.rules.mirror.reads import existing_bucket, is_applying
 from sos.catalog.rules.mirror.settings import (
@@ -171,7 +172,7 @@ def decide_end_mirror(view: CatalogView, command: EndMirror, position: Position)
         handover = handover or released_handover(bucket, mirror)
     if handover is None:
         writes.append(PutBucket(bucket))
-    elif handover.basis != basis_of(bucket, mirror):
+    elif handover.basis != basis_of(bucket, mirror) or _has_slash_obstacle(view, bucket, handover):
         return Decision(Rejection.ROUND_OUTDATED)
     else:
         if command.promotes or mirror.has_source_policy or mirror.former_access:
@@ -185,6 +186,16 @@ def decide_end_mirror(view: CatalogView, command: EndMirror, position: Position)
         writes.append(PutRow(MIRRORS, ALL_BUCKETS, replace(parent, excluded=excluded)))
     writes.append(PutRow(LEFTOVERS, mirror.mirror_id, Leftover(mirror.mirror_id)))
     return Decision(Done(), writes)
+
+
+def _has_slash_obstacle(view: CatalogView, bucket: BucketRecord, handover: Handover) -> bool:
+    """Whether a key or a Deny with a leading slash has arrived since the handover was planned."""
+    changes = dict(handover.settings)
+    slash_setting, policy = (
+        changes.get(setting, view.setting(bucket.bucket_id, setting))
+        for setting in (BucketSetting.LEADING_SLASH, BucketSetting.POLICY)
+    )
+    return slash_setting is not None and slash_obstacle(view, bucket, policy) is not None
 
 
 def _hand_over(bucket: BucketRecord, handover: Handover, position: Position) -> list[Write]:

@@ -8,7 +8,7 @@ IAM User Guide, policy evaluation logic.
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from enum import Enum
 from functools import cached_property
 from typing import Final, NamedTuple
@@ -98,6 +98,8 @@ class Statement:
     is_not_resources: bool
     conditions: tuple[Condition, ...]
     is_of_bucket: bool = False
+    # What the statement also restricts in a bucket that drops leading slashes.
+    slashless_resources: tuple[Resource, ...] = ()
 
     def __str__(self) -> str:
         return f"statement {self.sid or self.position!r} of {self.policy_name}"
@@ -208,6 +210,18 @@ class Policy:
     @cached_property
     def condition_keys(self) -> frozenset[str]:
         return frozenset().union(*(each.condition_keys for each in self.statements))
+
+    @cached_property
+    def has_slash_denies(self) -> bool:
+        return any(statement.slashless_resources for statement in self.statements)
+
+    def slashless(self) -> Policy:
+        """Return the policy as it applies in a bucket that drops leading slashes."""
+        widened = (
+            replace(row, resources=row.resources + row.slashless_resources, slashless_resources=())
+            for row in self.statements
+        )
+        return Policy(name=self.name, statements=tuple(widened))
 
     @cached_property
     def administers(self) -> bool:

@@ -17,6 +17,7 @@ from collections.abc import Collection, Iterator, Mapping
 from typing import Any, Final, NamedTuple
 
 from sos.base.admin_actions import ADMIN_ACTIONS
+from sos.base.leading_slash import merge_slashes, names_slash_key
 from sos.catalog.schema.identities import LEVEL_16_MARK
 from sos.catalog.schema.model import BOUND_POLICY_START, CANONICAL_ID
 from sos.s3.access.actions import ACTIONS, IDENTITY_ACTIONS, LIST, LISTEN, OBJECT, WITH_SOS_ACTIONS
@@ -251,6 +252,8 @@ def _parse_statement(row: object, position: int, grammar: _Grammar) -> Statement
             _check_action(text, grammar.kind)
         if not _concerns(row, actions, _SERVICES):
             return None
+    restricted = resources if (effect is Effect.DENY) != ("NotResource" in row) else []
+    slashless = [merge_slashes(text) for text in restricted if names_slash_key(text)]
     statement = Statement(
         policy_name=grammar.name,
         position=position,
@@ -267,6 +270,7 @@ def _parse_statement(row: object, position: int, grammar: _Grammar) -> Statement
             row.get("Condition", {}), grammar.key_types, has_variables=grammar.has_variables
         ),
         is_of_bucket=grammar.kind is PolicyKind.BUCKET,
+        slashless_resources=tuple([_parse_resource(text, grammar) for text in slashless]),
     )
     if "Action" in row and not ADMIN_ACTIONS.isdisjoint(map(str.lower, actions)):
         _check_covers_cluster(statement)

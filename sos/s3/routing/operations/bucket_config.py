@@ -27,6 +27,8 @@ _SETTINGS: Final = {
     "encryption": (BucketSetting.ENCRYPTION, "encryptionconfiguration"),
     "notification": (BucketSetting.NOTIFICATION, "bucketnotification"),
     "website": (BucketSetting.WEBSITE, "bucketwebsite"),
+    # It decides which statements of a policy a request matches.
+    "sos-leading-slash": (BucketSetting.LEADING_SLASH, "bucketpolicy"),
 }
 _SELECTORS: Final = {setting: selector for selector, (setting, _) in _SETTINGS.items()}
 

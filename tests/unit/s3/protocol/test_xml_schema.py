@@ -84,7 +84,7 @@ def test_schemas_know_every_element_of_the_api_model():
         root = shape.serialization["name"]
         roots.add(root)
         found.update(differences(shape, SCHEMAS[root], root))
-    assert roots == set(SCHEMAS)
+    assert roots | {"LeadingSlashConfiguration"} == set(SCHEMAS)  # An extension of SOS.
     # The model has lists here, but a bucket has one rule of each kind.
     assert found == {
         "OwnershipControls/Rule: may repeat",
