@@ -33,13 +33,15 @@ def request(node, route, body=b"", headers=None):
     return exchange(node.host, node.admin_port, *route.split(), body, headers)
 
 
-def signed_request(node, route, document, secret=ROOT_SECRET_KEY):
+def signed_request(node, route, document, secret=ROOT_SECRET_KEY, access_key=None):
     """Send a signed request, and unseal its reply."""
     challenge = json.loads(request(node, "GET /challenge").body)["challenge"]
     nonce, body = "0" * 32, json.dumps(document).encode()
     text = "\n".join((challenge, nonce, *route.split(), hashlib.sha256(body).hexdigest()))
     signature = _key(secret, "request", text.encode()).hex()
     headers = {"x-sos-challenge": challenge, "x-sos-nonce": nonce, "x-sos-signature": signature}
+    if access_key:
+        headers["x-sos-access-key"] = access_key
     reply = request(node, route, body, headers)
     if reply.status != 200:
         return reply

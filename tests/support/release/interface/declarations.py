@@ -9,17 +9,13 @@ from click.testing import CliRunner
 from sos.admin.routes import ROUTES
 from sos.admin.routing import Route
 from sos.cli.commands import sos
+from sos.cli.verbs import RELEASED
 from sos.cluster.health.capacity_types import DiskRow
 from sos.cluster.health.status_types import ClusterStatus
 from sos.iam.actions import ACTIONS
 from sos.minio.admin.service import ROUTES as MINIO_ROUTES
 from sos.tools.importer.report import IdentityCounts
 from tests.support.cluster.nodes import REPOSITORY
-
-try:
-    from sos.cli.verbs import RELEASED
-except ImportError:  # This module also runs on the package of 0.6.0, to pin it.
-    RELEASED = {}
 
 MINIO_PREFIX = "/minio/admin/v3/"
 

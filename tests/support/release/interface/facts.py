@@ -24,6 +24,7 @@ _MAPS = (
     r"^POST /trace \$\.members",
     r"^sos backup verify .*\.damaged_backups",
     r"^sos import .*\.(buckets|identities)",
+    r"^POST /iam/(own|rights) \$\.rights",
     r"/list-canned-policies \$",
 )
 # These fields have a value or content only while work is in progress. No scenario can wait for
@@ -31,13 +32,14 @@ _MAPS = (
 _TRANSIENT = (
     r"(status|member list) .*\.(eta_s|catalog_copy|resync|progress)",
     r"scrub.*\.(eta_s|bytes_s)",
-    r"^(POST /mirrors|sos mirror add) .*\.(reached_ms|lag_s)",
+    r"^(POST /mirrors|sos mirror (add|create)) .*\.(reached_ms|lag_s)",
     r"disk.*\.drain",
 )
 # These are absent unless work is in progress or a node is slow.
 _INCIDENTAL = (
-    r"\.(untried|tasks|waiting_for|busy)\[\]",
+    r"(?<!^GET /tasks \$)\.(untried|tasks|waiting_for|busy)\[\]",
     r"^sos prove \$\.reasons\..*",
+    r"\.physical_disks\[\]",  # These depend on the machine.
 )
 
 

@@ -5,11 +5,14 @@ from tests.support.release.interface.observer import Observer
 from tests.support.release.interface.scenarios import (
     buckets,
     cluster,
+    drives,
     identities,
     members,
     minio,
     standalone,
+    tasks,
     transfers,
+    websites,
 )
 
 WITHOUT_NODES = {
@@ -25,6 +28,9 @@ SCENARIOS = {
     "identities": identities.run,
     "minio": minio.run,
     "transfers": transfers.run,
+    "drives": drives.run,
+    "tasks": tasks.run,
+    "websites": websites.run,
     "standalone": standalone.run,
 }
 

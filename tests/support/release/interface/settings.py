@@ -63,6 +63,12 @@ SETTINGS = (
     ("--admin-tls-key", "SOS_ADMIN_TLS_KEY", "admin.tls_key", "{key}"),
     ("--admin-auth", "SOS_ADMIN_AUTH", "admin.auth", "all"),
     ("--console-http", "SOS_CONSOLE_HTTP", "admin.console_http", True),
+    ("--single-process", "SOS_SINGLE_PROCESS", "node.single_process", True),
+    ("--allow-two-drives", "SOS_ALLOW_TWO_DRIVES", "node.allow_two_drives", True),
+    ("--allow-shared-disks", "SOS_ALLOW_SHARED_DISKS", "node.allow_shared_disks", True),
+    ("--website", "SOS_WEBSITE", "s3.website", "127.0.0.1:7013"),
+    ("--website-domain", "SOS_WEBSITE_DOMAIN", "s3.website_domain", "sites.example.com"),
+    (None, "SOS_TLS_KEY_PASSWORD", "secrets.tls_key_password", "test-key-password"),
     *((None, f"SOS_{name.upper()}", f"secrets.{name}", text) for name, text in SECRETS.items()),
     *(
         (
@@ -78,14 +84,15 @@ SETTINGS = (
 LEFT_OUT_BY_ROUND = (
     {
         *("node.join", "node.role", "node.tls", "node.https", "node.https_names"),
-        *("membership.admit", "s3.region", "s3.compat"),
+        *("membership.admit", "s3.region", "s3.compat", "node.single_process"),
         *(f"secrets.{name}_file" for name in SECRETS),
     },
     {
-        *("node.seeds", "node.tls_ca", "node.tls_cert", "node.tls_key"),
+        *("node.single_process", "node.seeds", "node.tls_ca", "node.tls_cert", "node.tls_key"),
         *("admin.tls_cert", "admin.tls_key", "s3.any_region", "s3.superset", "s3.new_bucket_acl"),
         *(f"secrets.{name}" for name in SECRETS),
     },
+    {key for _, _, key, _ in SETTINGS} - {"node.data", "node.single_process"},
 )
 MACHINE_DEFAULTS = ("node.data", "node.gateways", "node.memory_bytes")
 

@@ -18,6 +18,7 @@ def run(observer):
         admin.s3.put_bucket_versioning(Bucket=BUCKET, VersioningConfiguration=versioning)
         _encryption(admin)
         _snapshots(admin)
+        _versioning_and_expiry(admin)
         _pause_lifecycle(admin)
         _settings(admin)
         _webhooks(admin)
@@ -34,6 +35,7 @@ def _encryption(admin):
     admin.wait_status(lambda status: (status["master_key"] or {}).get("current"), "a key is in use")
     admin.json("encryption enable")
     admin.json("encryption status")
+    admin.json("encryption show")
     admin.call("POST /encryption", is_enabled=True)
     admin.call("GET /encryption")
 
@@ -58,11 +60,23 @@ def _snapshots(admin):
     on_bucket("snapshot delete", "first")
 
 
+def _versioning_and_expiry(admin):
+    for verb in ("disable", "enable", "show"):
+        admin.json(f"bucket versioning {verb}", BUCKET)
+    ages = ("--objects=30d", "--old-versions=7d", "--uploads=1d")
+    admin.json("bucket expiry set", BUCKET, "--prefix=logs/", *ages, "--yes")
+    admin.json("bucket expiry show", BUCKET)
+    (rule,) = admin.s3.get_bucket_lifecycle_configuration(Bucket=BUCKET)["Rules"]
+    admin.json("bucket expiry set", BUCKET, "--prefix=tmp/", *ages, "--yes")
+    admin.json("bucket expiry delete", BUCKET, rule["ID"], "--yes")
+
+
 def _pause_lifecycle(admin):
     admin.call("POST /lifecycle/pause", bucket=BUCKET, reason="operator")
     admin.json("lifecycle pause")
     admin.json("lifecycle pause", BUCKET)
     admin.json("lifecycle status")
+    admin.json("lifecycle show")
     admin.call("GET /lifecycle")
 
 
@@ -74,6 +88,7 @@ def _settings(admin):
     admin.json("bucket erasure", BUCKET, "off")
     admin.call("POST /buckets/erasure", name=BUCKET, enabled=True)
     admin.json("bucket info", BUCKET)
+    admin.json("bucket show", BUCKET)
     admin.call("GET /buckets/info", name=BUCKET)
     admin.json("bucket list")
     admin.call("GET /buckets")
@@ -84,6 +99,8 @@ def _settings(admin):
 
 def _webhooks(admin):
     with Receiver() as receiver:
+        admin.json("webhook create", "first", receiver.url)
+        admin.json("webhook delete", "first")
         admin.json("webhook add", "first", receiver.url)
         admin.call("POST /webhooks", name="second", url=receiver.url, auth_token="token")
         events = ["s3:ObjectCreated:*", "s3:ObjectAccessed:*"]  # The second fills `never_fires`.
@@ -104,6 +121,7 @@ def _feed(admin):
     admin.json("bucket changes enable", BUCKET, "--keep=1h")
     admin.call("POST /buckets/changes/enable", name=BUCKET, keep_s=7200)
     admin.json("bucket changes status", BUCKET)
+    admin.json("bucket changes show", BUCKET)
     admin.call("GET /buckets/changes", name=BUCKET)
     admin.metrics("sos_feed_", "keep_seconds", "newest_event_timestamp_seconds")
     flags = ("--no-follow", "--endpoint", admin.node.endpoint)
@@ -139,6 +157,7 @@ def _master_key(admin, file):
     admin.json("master-key rotate")
     admin.status_field("master_key", lambda keys: keys["removable"])
     admin.json("master-key status")
+    admin.json("master-key show")
     admin.metrics("sos_master_key", "s_in_use")
 
 

@@ -33,6 +33,10 @@ ARGUMENTS = {
     "ClientID": "console",
     "ClientIDList": ["sos"],
     "ThumbprintList": ["a" * 40],
+    "AcceptAzp": True,
+    "Group": "team",
+    "PolicyNames": ["full"],
+    "Subject": "person",
     "Scopes": ["openid"],
 }
 # In these lists, {} stands for User, Group and Role.
@@ -42,6 +46,7 @@ CREATIONS = """
     UpdateRoleDescription TagUser TagRole TagPolicy CreateOpenIDConnectProvider
     AddClientIDToOpenIDConnectProvider UpdateOpenIDConnectProviderThumbprint
     TagOpenIDConnectProvider SetOpenIDConnectProviderCertificate EnableSignIn RotateTokenSeal
+    SetOpenIDConnectProviderOptions SetSignInPolicies EndUserSessions EndSubjectSessions
 """
 READS = """
     Get{} Describe{} List{}s Get{}Policy List{}Policies ListAttached{}Policies ListAccessKeys
@@ -74,10 +79,12 @@ def run(observer):
         arguments = ARGUMENTS | {
             "AssumeRolePolicyDocument": trust,
             "Url": issuer.url,
+            "InternalUrl": issuer.url,
             "OpenIDConnectProviderArn": issuer.url,
             "Certificate": certificate.read_text(),
         }
         _actions(admin, CREATIONS, arguments)
+        _actions(admin, "Put{}Access", arguments | {"Access": "read", "Buckets": ["pinned"]})
         _actions(admin, "UpdateAssumeRolePolicy", arguments | {"PolicyDocument": trust})
         _actions(admin, READS, arguments)
         _actions(admin, "ListUsers ListPolicies", {"MaxItems": 1})
@@ -120,6 +127,9 @@ def _reading_commands(admin, url):
         admin.json(f"{kind} show", "full")
     admin.json("issuer list")
     admin.json("issuer show", url)
+    admin.json("issuer check", url, case="no sign-in page", code=1)
+    admin.call("POST /iam/check-issuer", url=url)
+    admin.call("POST /iam/rights", kind="user", names=["full"])
     admin.json("user key list", "full")
     admin.json("key list")
     admin.call("GET /keys")
@@ -146,19 +156,27 @@ def _changing_commands(admin, trust):
     policy = admin.observer.file("policy.json", POLICY)
     admin.json("policy create", "new", policy, "--description=text")
     admin.json("policy update", "new", policy)
-    admin.json("user create", "new")
+    admin.json("policy set", "new", policy)
+    _own_keys(admin, "new")
     admin.json("user create --no-key", "keyless")
     key = admin.json("user key create", "new", "--expires=1d")["access_key"]
     for verb in ("disable", "enable", "delete"):
         admin.json(f"user key {verb}", "new", key)
+    admin.json("user key revoke", "new", admin.json("user key create", "new")["access_key"])
+    admin.json("session delete", "new", "--yes")
     admin.json("group create", "new")
+    admin.json("group add-user", "new", "keyless")
+    admin.json("group remove-user", "new", "keyless")
     admin.json("group add", "new", "keyless")
     admin.json("group remove", "new", "keyless")
     admin.json("role create", "new", "--trust", trust)
+    admin.json("role set", "new", "--max-session=3h")
     admin.json("role update", "new", "--max-session=2h")
     for kind in ("user", "group", "role"):
         admin.json(f"{kind} attach", "new", "new")
         admin.json(f"{kind} detach", "new", "new")
+        admin.json(f"{kind} set-access", "new", "--bucket=pinned", "--access=write")
+        admin.json(f"{kind} set-policy", "new", "inline", policy)
         admin.json(f"{kind} put-policy", "new", "inline", policy)
         admin.json(f"{kind} delete-policy", "new", "inline")
         admin.json(f"{kind} disable", "new")
@@ -168,9 +186,23 @@ def _changing_commands(admin, trust):
     admin.json("session rotate-seal")
 
 
+def _own_keys(admin, user):
+    key = admin.json("user create", user)
+    admin.json("user attach", user, "SOSOwnKeysAccess")
+    body = {"actions": [{"action": "ListAccessKeys"}]}
+    reply = signed_request(admin.node, "POST /iam/own", body, key["secret_key"], key["access_key"])
+    admin.observer.record_reply("POST /iam/own", "signed", reply)
+
+
 def _issuer_commands(admin, url):
+    admin.json("issuer create", url, "--audience=sos")
+    admin.json("issuer set", url, "--audience=other")
+    admin.json("issuer delete", url)
     admin.json("issuer add", url, "--audience=sos")
     admin.json("issuer update", url, "--audience=other")
     admin.json("issuer enable-sign-in", url, "--client-id=console")
+    admin.json("issuer map", url, "--group=team", "--policy=SOSOwnKeysAccess")
+    admin.json("issuer unmap", url, "--group=team")
+    admin.json("session delete", "person", "--issuer", url, "--yes")
     admin.json("issuer disable-sign-in", url)
     admin.json("issuer remove", url)

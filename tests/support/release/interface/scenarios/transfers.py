@@ -1,6 +1,7 @@
 """Mirrors and imports between two stores, and the backups of an intact and of a damaged store."""
 
 from tests.support.cluster.fragments import flip_bit
+from tests.support.cluster.identity import allow, aws_client, policy
 from tests.support.cluster.nodes import MASTER_KEY, ROOT_ACCESS_KEY, ROOT_SECRET_KEY
 from tests.support.release.interface.admin_port import sealed
 from tests.support.release.interface.observer import BLOB, WAIT_S
@@ -17,6 +18,7 @@ def run(observer):
             _import(source, target)
             _mirror_commands(source, target)
             _mirror_routes(source, target)
+            _protection(source, target)
         _backup_routes(source)
         _backup_commands(source, key_flag)
         _damage(source)
@@ -85,6 +87,30 @@ def _mirror_routes(source, target):
     target.json("mirror list")
     target.status_field("mirrors", lambda rows: rows[0]["error"])
     target.call_until("POST /mirrors/remove", lambda reply: reply["mirrors"], bucket="second")
+
+
+def _protection(source, target):
+    """Move a bucket whose policy names two users, of whom the target has one."""
+    bucket = "protected"
+    origin = ("--from", source.node.endpoint)
+    iam = aws_client(source.node, "iam")
+    users = [iam.create_user(UserName=name)["User"]["Arn"] for name in ("both", "absent")]
+    target.json("user create", "both")
+    for name in (bucket, "imported"):
+        source.s3.create_bucket(Bucket=name)
+        grant = allow("s3:GetObject", f"arn:aws:s3:::{name}/*", Principal={"AWS": users})
+        source.s3.put_bucket_policy(Bucket=name, Policy=policy(grant))
+    target.json("import", *origin, "--bucket=imported")
+    target.call("POST /buckets/allow-namesakes", name="imported")
+    target.json("mirror create", bucket, *origin)
+    target.json("mirror wait", bucket, f"--timeout={WAIT_S}s")
+    target.call("GET /mirrors/protection", bucket=bucket, command="promote")
+    target.call("GET /findings")
+    target.json("mirror promote --dry-run", bucket)
+    target.json("mirror promote", bucket, "--yes", f"--timeout={WAIT_S}s")
+    target.json("bucket allow-namesakes", bucket)
+    _add_mirror(source, target, "deleted")
+    target.json("mirror delete", "deleted", "--yes")
 
 
 def _backup_routes(admin):
