@@ -17,7 +17,6 @@ from typing import Final
 from urllib.parse import quote
 
 from sos.admin.stores.catalog import signer_for
-from sos.base.bucket_names import check_bucket_name
 from sos.base.clock import Clock
 from sos.base.errors import SosError
 from sos.base.telemetry import RateLimitedLog, log
@@ -30,6 +29,7 @@ from sos.config.model import Config
 from sos.host import files
 from sos.host.disk import SystemDisk
 from sos.host.path_events import folder_events
+from sos.minio.volume.drives import is_ordinary_bucket
 from sos.s3.documents.create_bucket import initial_settings
 from sos.s3.routing.target import Target
 from sos.service.catalog_client import CatalogClient
@@ -122,8 +122,7 @@ class _Volume:
         skipped = self._kept.union(OWN_FOLDERS if has_own_folders else ())
         names = set()
         for name in set(os.listdir(self.path)) - skipped:
-            with suppress(ValueError):  # such as lost+found
-                check_bucket_name(name)
+            if is_ordinary_bucket(name):  # A bucket named minio would hide the health paths.
                 is_minios = os.path.exists(self.path / ".minio.sys/buckets" / name)
                 if os.path.isdir(self.path / name) and not is_minios:
                     names.add(name)
