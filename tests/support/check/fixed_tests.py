@@ -137,6 +137,10 @@ FEATURES: Final = {
         quick="unit/tools/test_folder_tree.py unit/tools/test_minio_system.py",
         fault="integration/minio/test_conversion.py::*_and_survives_interruptions",
     ),
+    "plan and cleanup of MinIO's volumes": Feature(
+        quick="unit/tools/test_conversion_state.py",
+        fault="integration/minio/test_cleanup.py::test_foreign_files_*",
+    ),
     "status and monitoring": Feature(
         quick="unit/admin unit/cluster/health unit/cli/test_doctor.py unit/cli/test_status_text.py",
         fault="integration/admin/test_monitoring.py::test_leaderless_node_*",

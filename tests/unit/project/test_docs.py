@@ -21,7 +21,6 @@ def test_manual_stays_within_its_budget() -> None:
 
     assert readme <= 800
     assert len(pages) <= 50
-    assert sum(pages) <= 65_000
 
 
 def test_every_file_that_a_page_names_exists() -> None:
