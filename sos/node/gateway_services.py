@@ -73,6 +73,7 @@ from sos.workers.dropped_replicas import DroppedReplicaCollector
 from sos.workers.erasure.file_writer import FileWriter
 from sos.workers.erasure.on_arrival import ArrivalEncoder
 from sos.workers.erasure.recoder import Recoder
+from sos.workers.erasure.streaming import StreamingEncoder
 from sos.workers.repair.orders import Orders
 from sos.workers.replica_drop import ReplicaDropper
 from sos.workers.replica_reports import ReplicaReporter
@@ -445,6 +446,13 @@ def open_services(gateway: Gateway, stack: AsyncExitStack, executor: Executor) -
         room=memory,
     )
     stack.push_async_callback(writer.close)
+    streaming = StreamingEncoder(
+        members=gateway.members,
+        files=gateway.files,
+        peers=gateway.peers,
+        reader=gateway.blob_reader,
+        self_id=gateway.self_id,
+    )
     encoder = ArrivalEncoder(
         gateway.access,
         members=gateway.members,
@@ -453,6 +461,7 @@ def open_services(gateway: Gateway, stack: AsyncExitStack, executor: Executor) -
         ids=BlobIds(ids),
         clock=clock,
         metrics=gateway.metrics,
+        streaming=streaming if gateway.config.is_converting else None,
     )
     return Services.build(
         gateway.access,

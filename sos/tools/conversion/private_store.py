@@ -13,8 +13,10 @@ from pathlib import Path
 from typing import Final
 
 from sos.admin.client import AdminRefused, AdminUnreachable, request_json
+from sos.admin.messages import JsonObject
 from sos.base.errors import StartRefused
 from sos.base.limits import MIB
+from sos.cluster.health.drive_plan import REPLICAS
 from sos.config.loader import load as load_config
 from sos.config.model import AdminConfig, Config, Provisioning
 from sos.net.address import Address
@@ -59,7 +61,7 @@ class PrivateStore:
             self.check_running()
             with suppress(AdminUnreachable, AdminRefused):
                 status = request_json(self.running.admin, "GET", "/status")
-                if status["ready"] and len(status["members"]) >= self._drive_count:
+                if _takes_copy(status, self._drive_count):
                     return str(status["cluster_id"])
             time.sleep(_POLL_S)
         raise StartRefused("the new store did not become ready: check its drives, and start again")
@@ -78,6 +80,15 @@ def scratch_store(path: Path, config: Config) -> Iterator[RunningStore]:
             yield store.running
     finally:
         shutil.rmtree(path, ignore_errors=True)
+
+
+def _takes_copy(status: JsonObject, drive_count: int) -> bool:
+    """Bodies that arrive before the scheme is active get replicas, for which there is no space."""
+    if not status["ready"] or len(status["members"]) < drive_count:
+        return False
+    blobs = status["replication"]
+    encodes = bool(blobs and blobs["encodes_on_arrival"] and not blobs["is_indexing"])
+    return encodes or drive_count < REPLICAS
 
 
 def _private_config(config: Config) -> Config:

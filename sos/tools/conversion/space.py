@@ -1,22 +1,38 @@
-"""Estimates the space that the copy of a volume needs on each file system. It writes nothing."""
+"""Estimates the space that the copy of a volume needs on each file system. It writes nothing.
+
+Every drive holds the catalog and the journal. A body or part of 1 MiB or more is encoded on
+arrival, and a smaller one has replicas. Each drive gets the share of those files that placement
+gives to its size, however full the drive is.
+"""
 
 from __future__ import annotations
 
+import math
 import os
 import shutil
+import statistics
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import dataclass
-from pathlib import Path
 from typing import Final
 
-from sos.base.limits import INLINE_BYTES_MAX, KIB, MIB
+from sos.base.limits import INLINE_BYTES_MAX, KIB, MIB, OBJECT_BYTES_MAX, PART_BYTES_MIN, PARTS_MAX
+from sos.catalog.placement import PLACEMENT_GROUPS, Placement
+from sos.catalog.schema.encryption import stored_size
+from sos.catalog.schema.model import BlobId, Member, NodeId
+from sos.catalog.schema.replicas.erasure import ENCODED_BYTES_MIN
+from sos.catalog.schema.replicas.placement import NodePlacement, PlacementPolicy
 from sos.cluster.health.drive_plan import REPLICAS, default_scheme
-from sos.config.disk_sizes import sizes_for
+from sos.config.disk_sizes import DiskSizes, sizes_for
 from sos.config.model import Config
 from sos.host.files import allocated_bytes
+from sos.host.volumes import existing_parent, volume_of
 
-_ROW_BYTES: Final = 2 * KIB  # For a version in the catalog, the listings and the map of ids.
+_ROW_BYTES: Final = 2 * KIB  # For a version or a part in the catalog.
+# For a version in the map of ids, the manifest and the import's listings.
+_RECORD_BYTES: Final = 2 * KIB
 _BLOCK_BYTES: Final = 4 * KIB
+_EMPTY_STORE_BYTES: Final = 4 * MIB  # The folders of blobs, and the catalog's spare pages.
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -28,52 +44,110 @@ class DiskNeed:
     free_bytes: int
 
 
+class _Blobs:
+    """The blobs that have one file on each of ``width`` drives."""
+
+    def __init__(self, width: int) -> None:
+        self._width = width
+        self._size_bytes = 0  # Of one file of each blob.
+        self._squares = 0
+
+    def add(self, file_bytes: int) -> None:
+        self._size_bytes += file_bytes + _BLOCK_BYTES
+        self._squares += file_bytes**2
+
+    def bytes_on(self, drives: set[int], rankings: Sequence[Sequence[int]]) -> int:
+        """Return the mean share of these drives, plus one standard deviation.
+
+        A share varies only if a blob leaves some drives out, and those stand in for a full one.
+        """
+        counts = [len(drives.intersection(ranking[: self._width])) for ranking in rankings]
+        deviation = statistics.pstdev(counts) * math.sqrt(self._squares)
+        likely_bytes = statistics.fmean(counts) * self._size_bytes + deviation
+        return min(math.ceil(likely_bytes), max(counts) * self._size_bytes)
+
+
 class SpaceEstimate:
     """Adds up what a new store of ``drive_count`` drives writes for the versions of a volume."""
 
     def __init__(self, config: Config, drive_count: int) -> None:
         self._config = config
-        self._drive_count = drive_count
-        self._catalog_bytes = 0  # Every drive needs these.
-        self._blob_bytes = 0  # On all drives together.
+        self._scheme = default_scheme(drive_count)
+        self._encodes = drive_count >= REPLICAS
+        self._version_count = 0
+        self._catalog_bytes = 0
+        self._replicated = _Blobs(REPLICAS)
+        self._encoded = _Blobs(self._scheme.total)
 
     def add(self, size_bytes: int, part_sizes: Sequence[int]) -> None:
         """Count a version. ``part_sizes`` is empty unless it was a multipart upload."""
-        scheme = default_scheme(self._drive_count)
-        for size in part_sizes or (size_bytes,):
-            padded = size + min(size, _BLOCK_BYTES)
+        self._version_count += 1
+        for body_bytes in part_sizes or _body_sizes(size_bytes):
+            stored_bytes = stored_size(body_bytes)  # The bucket may encrypt.
             self._catalog_bytes += _ROW_BYTES
-            if size <= INLINE_BYTES_MAX:
-                self._catalog_bytes += padded
-            elif size >= MIB and self._drive_count >= REPLICAS:
-                self._blob_bytes += padded * scheme.total // scheme.data
+            if body_bytes <= INLINE_BYTES_MAX:
+                self._catalog_bytes += stored_bytes + min(2 * stored_bytes, _BLOCK_BYTES)
+            elif self._encodes and body_bytes >= ENCODED_BYTES_MIN:
+                self._encoded.add(stored_bytes // self._scheme.data)
             else:
-                self._blob_bytes += padded * min(self._drive_count, REPLICAS)
+                self._replicated.add(stored_bytes)
 
     def disk_needs(self, stores: Sequence[str]) -> list[DiskNeed]:
         """The stores need not exist. What they hold counts as copied. Raises: OSError."""
-        config = self._config
-        # With blob directories, the node places the blobs, and reports when those disks are full.
-        share = 0 if config.node.blob_dirs else self._blob_bytes // len(stores)
-        by_device: dict[int, list[str]] = {}
-        for path in stores:
-            by_device.setdefault(_nearest_existing(path).stat().st_dev, []).append(path)
+        pools = [volume_of(store).pool for store in stores]
+        spaces = [shutil.disk_usage(existing_parent(os.path.abspath(store))) for store in stores]
+        rankings = _rankings([space.total for space in spaces])
         needs = []
-        for paths in by_device.values():
-            space = shutil.disk_usage(_nearest_existing(paths[0]))
-            sizes = sizes_for(space.total, config.test, config.node.journal_bytes)
-            journal = sizes.segment + min(self._catalog_bytes, sizes.journal_kept_min)
-            store_bytes = share + self._catalog_bytes + journal
-            needed = sizes.reserve + sum(max(store_bytes - _used_bytes(path), 0) for path in paths)
-            needs.append(DiskNeed(path=paths[0], needed_bytes=needed, free_bytes=space.free))
+        for pool in dict.fromkeys(pools):
+            drives = {drive for drive, other in enumerate(pools) if other == pool}
+            space = spaces[min(drives)]
+            sizes = sizes_for(space.total, self._config.test, self._config.node.journal_bytes)
+            copy_bytes = len(drives) * self._metadata_bytes(sizes)
+            # With blob directories, the node places the blobs, and reports full disks.
+            if not self._config.node.blob_dirs:
+                copy_bytes += self._replicated.bytes_on(drives, rankings)
+                copy_bytes += self._encoded.bytes_on(drives, rankings)
+            copied_bytes = sum(_used_bytes(stores[drive]) for drive in drives)
+            needed_bytes = sizes.reserve + max(copy_bytes - copied_bytes, 0)
+            needs.append(
+                DiskNeed(path=stores[min(drives)], needed_bytes=needed_bytes, free_bytes=space.free)
+            )
         return needs
 
+    def _metadata_bytes(self, sizes: DiskSizes) -> int:
+        """Return what every drive holds besides its blobs."""
+        journal_bytes = sizes.segment + min(
+            self._catalog_bytes, sizes.journal_kept_min + sizes.segment
+        )
+        record_bytes = self._version_count * _RECORD_BYTES
+        return _EMPTY_STORE_BYTES + self._catalog_bytes + journal_bytes + record_bytes
 
-def _nearest_existing(store: str) -> Path:
-    path = Path(store).absolute()
-    return next(folder for folder in (path, *path.parents) if folder.exists())
+
+def _body_sizes(size_bytes: int) -> list[int]:
+    """An import splits an object that S3 does not allow as one body, at most this finely."""
+    if size_bytes <= OBJECT_BYTES_MAX:
+        return [size_bytes]
+    step = max(PART_BYTES_MIN, size_bytes // PARTS_MAX)
+    return [min(step, size_bytes - start) for start in range(0, size_bytes, step)]
+
+
+def _rankings(capacities: Sequence[int]) -> list[list[int]]:
+    """Return the order in which each placement group prefers the drives of a new store."""
+    entries = [
+        NodePlacement(name=f"d{number}", weight=capacity)
+        for number, capacity in enumerate(capacities, 1)
+    ]
+    drives = {NodeId(f"{entry.name}@"): drive for drive, entry in enumerate(entries)}
+    members = [Member(node=node, address="") for node in drives]
+    placement = Placement(PlacementPolicy(nodes=tuple(entries)), members)
+    groups = (BlobId(group.to_bytes(16)) for group in range(PLACEMENT_GROUPS))
+    return [[drives[node] for node in placement.rank(group)] for group in groups]
 
 
 def _used_bytes(store: str) -> int:
-    files = (os.path.join(folder, name) for folder, _, names in os.walk(store) for name in names)
-    return sum(allocated_bytes(os.lstat(path)) for path in files)
+    used_bytes = 0
+    for folder, _, names in os.walk(store):
+        for name in names:
+            with suppress(FileNotFoundError):  # A plan can run beside the copy.
+                used_bytes += allocated_bytes(os.lstat(os.path.join(folder, name)))
+    return used_bytes

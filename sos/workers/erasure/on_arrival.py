@@ -7,6 +7,8 @@ The M slowest targets may lag by a second, plus 0.25 s for each block and the ti
 took. After that or any error, the gateway deletes the fragments in the background, and writes
 replicas from the same memory. If apply refuses the fragments, the gateway reads them back and
 writes replicas.
+
+A store that receives a conversion falls back to its ``StreamingEncoder`` instead.
 """
 
 from __future__ import annotations
@@ -44,6 +46,7 @@ if TYPE_CHECKING:
     from sos.service.bodies import Replicate
     from sos.service.catalog_client import CatalogClient
     from sos.service.peers import MemberAddresses
+    from sos.workers.erasure.streaming import StreamingEncoder
 
 # A client is slow if it sends less than this share of its body in one interval.
 _CLIENT_SHARE_MIN: Final = 0.1
@@ -79,6 +82,7 @@ class ArrivalEncoder:
         ids: BlobIds,
         clock: Clock,
         metrics: Metrics,
+        streaming: StreamingEncoder | None = None,
     ) -> None:
         self._access = access
         self._members = members
@@ -86,6 +90,7 @@ class ArrivalEncoder:
         self._memory = memory
         self._ids = ids
         self._clock = clock
+        self._streaming = streaming
         self._avoided_until: dict[NodeId, float] = {}
         self._planner: tuple[object, Planner] | None = None  # With the arguments that built it.
         self._outcomes = metrics.counter(
@@ -134,9 +139,12 @@ class ArrivalEncoder:
                     if isinstance(outcome, WrittenBlob):
                         return outcome
                     fallback = outcome
-            if fallback is not None:
-                self._outcomes.add(1, fallback.value)
             async with aclosing(body.replay()) as replayed:
+                if self._streaming and size_bytes and (targets := self._targets(blob, scheme)):
+                    files = self._new_fragments(targets)
+                    return await self._streaming.write(blob, replayed, size_bytes, scheme, files)
+                if fallback is not None:
+                    self._outcomes.add(1, fallback.value)
                 return await replicate(replayed)
 
     def _admit(
@@ -185,8 +193,7 @@ class ArrivalEncoder:
     async def _write_fragments(
         self, targets: list[PeerAddress], body: RetainedBody, scheme: Scheme
     ) -> tuple[Fragment, ...]:
-        index = self._access.link.applied_index
-        files = {self._ids.of_fragment(index): member for member in targets}
+        files = self._new_fragments(targets)
         writer = FragmentWriter(self._writer, files, scheme, body.size_bytes, self._clock)
         try:
             async with aclosing(encode(body.read, body.size_bytes, scheme)) as rows:
@@ -197,6 +204,10 @@ class ArrivalEncoder:
             writer.undo()
             raise
         return fragments
+
+    def _new_fragments(self, targets: list[PeerAddress]) -> dict[BlobId, PeerAddress]:
+        index = self._access.link.applied_index
+        return {self._ids.of_fragment(index): member for member in targets}
 
     def _fallback_after(self, error: Exception) -> Fallback:
         if isinstance(error, SlowTargets):
@@ -210,12 +221,11 @@ class ArrivalEncoder:
         if state.policy.erasure != scheme:
             return []
         unusable = self._members.unreachable()
-        unusable.update(node for node, until in self._avoided_until.items() if now < until)
-        healthy = {
-            member.node: member
-            for member in self._members.staying()
-            if member.node not in unusable and not self._writer.is_impaired(member)
-        }
+        staying = self._members.staying()
+        if self._streaming is None:  # In a conversion, a slow member must take its share too.
+            unusable.update(node for node, until in self._avoided_until.items() if now < until)
+            unusable.update(member.node for member in staying if self._writer.is_impaired(member))
+        healthy = {member.node: member for member in staying if member.node not in unusable}
         arguments = state.policy, state.members, Conditions(tuple(healthy), state.without_room)
         if self._planner is None or self._planner[0] != arguments:
             self._planner = arguments, Planner(*arguments)

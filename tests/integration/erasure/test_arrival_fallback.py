@@ -23,6 +23,7 @@ from sos.catalog.schema.replicas.placement import PlacementPolicy
 from sos.service.peers import MemberAddresses
 from sos.service.placed_writer import PlacedWriter
 from sos.workers.erasure.on_arrival import ArrivalEncoder
+from sos.workers.erasure.streaming import StreamingEncoder
 from tests.support.cluster.blob_nodes import body, chunked, run, until
 
 SCHEME = Scheme(2, 1)
@@ -38,13 +39,14 @@ class SkippingClock(SystemClock):
 class Gateway:
     """The first node's encoder. It may retain 40 MiB."""
 
-    def __init__(self, made):
+    def __init__(self, made, scheme=SCHEME, *, is_converting=False):
+        self.scheme = scheme
         first, self.made = made[0], made
         self.memory, self.clock, self.outcomes = UploadMemory(128 * MIB), SkippingClock(), Counter()
         self.ids = BlobIds(SystemIds())
         member = partial(SimpleNamespace, leaving=False, is_reachable=True)
         state = SimpleNamespace(
-            policy=PlacementPolicy(erasure=SCHEME, may_have_fragments=True),
+            policy=PlacementPolicy(erasure=scheme, may_have_fragments=True),
             members=[member(node=one.id, blob_address=one.address.address) for one in made],
             others=(),
             without_room=(),
@@ -54,6 +56,13 @@ class Gateway:
         counter = SimpleNamespace(add=lambda _, outcome: self.outcomes.update([outcome]))
         first.writer = first.new_writer(room=self.memory)
         self.placed = PlacedWriter(members, first.writer, first.reader)
+        streaming = StreamingEncoder(
+            members=members,
+            files=first.files,
+            peers=first.peers,
+            reader=first.reader,
+            self_id=first.id,
+        )
         self.encoder = ArrivalEncoder(
             SimpleNamespace(
                 link=link, peek=lambda query: query(SimpleNamespace(get=lambda *_: None))
@@ -64,12 +73,13 @@ class Gateway:
             ids=self.ids,
             clock=self.clock,
             metrics=SimpleNamespace(counter=lambda *_: counter),
+            streaming=streaming if is_converting else None,
         )
 
     async def write(self, chunks, size_bytes):
         blob, members = self.ids.of_file(1), [node.address for node in self.made]
         replicate = partial(self.made[0].writer.write, blob_id=blob, members=members, quorum=2)
-        written = await self.encoder.write(blob, chunks, size_bytes, SCHEME, replicate)
+        written = await self.encoder.write(blob, chunks, size_bytes, self.scheme, replicate)
         if written.scheme is not None:
             self.encoder.count_commit(is_listed=True)
         return written
@@ -242,3 +252,57 @@ def test_corruption_in_memory_does_not_reach_the_replicas():
             _ = [chunk async for chunk in retained.replay()]
 
     asyncio.run(test())
+
+
+# --- a store that receives a conversion -----------------------------------------------------------
+@contextmanager
+def without_memory(gateway):
+    with gateway.memory.retained.admit(gateway.memory.retained_bytes_max, "test"):
+        yield
+
+
+@pytest.mark.parametrize("scheme", [SCHEME, Scheme(4, 2)], ids=str)
+def test_conversion_writes_the_same_fragments_without_memory(tmp_path, scheme):
+    def contents(written):
+        return [(fragment.size_bytes, fragment.crc64) for fragment in written.fragments]
+
+    async def test(made):
+        gateway = Gateway(made, scheme, is_converting=True)
+        for size in (MIB, 4 * MIB, 4 * MIB + 1, 9 * MIB - 5):
+            from_memory = await gateway.put(size)
+            with without_memory(gateway):
+                assert contents(await gateway.put(size)) == contents(from_memory)
+        assert gateway.outcomes == {"encoded": 8}
+
+    run(tmp_path, scheme.total, test)
+
+
+@pytest.mark.parametrize("sent_bytes", [MIB, 3 * MIB, 4 * MIB + 1])
+def test_conversion_keeps_no_fragment_of_a_body_that_fails(tmp_path, sent_bytes):
+    async def chunks():
+        yield body(sent_bytes)
+        raise ValueError("wrong digest")
+
+    async def test(made):
+        gateway = Gateway(made, is_converting=True)
+        with without_memory(gateway), pytest.raises(ValueError, match="wrong digest"):
+            await gateway.write(chunks(), 4 * MIB + 1)
+        await gateway.assert_no_fragment_remains()
+
+    run(tmp_path, 3, test)
+
+
+@pytest.mark.parametrize("full", [0, 2], ids=["local", "remote"])
+def test_conversion_writes_no_replicas_beside_a_full_disk(tmp_path, full):
+    def refuse(*_, **__):
+        raise DiskFull(errno.ENOSPC, "No space left on device")
+
+    async def test(made):
+        gateway = Gateway(made, is_converting=True)
+        made[full].disk.create = refuse
+        with pytest.raises(Unavailable):
+            await gateway.put(5 * MIB)
+        await gateway.assert_no_fragment_remains()
+        assert not any(node.stored() for node in made)
+
+    run(tmp_path, 3, test)
