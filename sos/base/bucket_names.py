@@ -6,6 +6,10 @@ import re
 from functools import lru_cache
 from typing import Final
 
+NAMING_RULE: Final = (
+    "use 3 to 63 characters of a-z, 0-9, . and -, with a letter or digit at each end, and no name "
+    "that S3 reserves"
+)
 _BUCKET_NAME: Final = re.compile(r"[a-z0-9][a-z0-9.-]{1,61}[a-z0-9]")
 _BUCKET_NAME_CHARS_MAX: Final = 63
 _BAD_DOTS: Final = re.compile(r"\.\.|\.-|-\.")
@@ -22,10 +26,7 @@ def is_bucket_name(name: str) -> bool:
 def check_bucket_name(name: str) -> None:
     """Raise a ValueError that states the rules, unless a bucket can have this name."""
     if not is_bucket_name(name):
-        raise ValueError(
-            f"no bucket can have the name {name!r}: use 3 to 63 characters of a-z, 0-9, "
-            ". and -, with a letter or digit at each end, and no name that S3 reserves"
-        )
+        raise ValueError(f"no bucket can have the name {name!r}: {NAMING_RULE}")
 
 
 @lru_cache(maxsize=4096)

@@ -29,8 +29,8 @@ def open_below(root: Path, path: str) -> Iterator[int]:
 
 
 def folder_below(root: Path, path: str) -> AbstractContextManager[Folder]:
-    """Like ``open_below``, for a directory. ``path`` may end in a slash."""
-    return _enter(root, _names(path.removesuffix("/")))
+    """Like ``open_below``, for a directory. ``path`` may be empty, or end in a slash."""
+    return _enter(root, _names(path.removesuffix("/")) if path else [])
 
 
 def status_below(root: Path, path: str) -> os.stat_result:

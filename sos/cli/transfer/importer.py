@@ -10,7 +10,7 @@ from typing import Final
 
 import click
 
-from sos.base.bucket_names import is_bucket_name
+from sos.base.bucket_names import NAMING_RULE, is_bucket_name
 from sos.base.errors import StartRefused
 from sos.base.text_input import trim
 from sos.cli.confirmation import confirm, yes_option
@@ -25,7 +25,7 @@ from sos.cli.transfer.import_report import print_json, print_text
 from sos.config.drive_paths import expand_paths
 from sos.net.address import Address
 from sos.tools.importer.bucket import Options
-from sos.tools.importer.local_store import open_directories
+from sos.tools.importer.local_store import open_directories, open_folder
 from sos.tools.importer.report import Report
 from sos.tools.importer.run import run_import
 from sos.tools.importer.s3_store import open_endpoint
@@ -54,6 +54,9 @@ _COMPARISON_INTERRUPTED: Final = "the comparison was interrupted"
     type=TRIMMED,
     help="Import this bucket. Repeat the flag for several. [default: all buckets]",
 )
+@click.option(
+    "--into", metavar="BUCKET", type=TRIMMED, help="Import the directory itself into this bucket."
+)
 @click.option("--account", type=TRIMMED, help="The owner of new buckets and users. [default: root]")
 @click.option(
     "--identities",
@@ -66,6 +69,9 @@ _COMPARISON_INTERRUPTED: Final = "the comparison was interrupted"
     help="Do not carry over the source's encryption at rest. SOS's own default still applies.",
 )
 @click.option("--delete", is_flag=True, help="Delete imported versions that the source deleted.")
+@click.option(
+    "--allow-empty", is_flag=True, help="With --delete, accept a folder that has become empty."
+)
 @click.option(
     "--recheck",
     is_flag=True,
@@ -116,10 +122,12 @@ def import_buckets(
     *,
     sources: tuple[str, ...],
     buckets: tuple[str, ...],
+    into: str | None,
     account: str | None,
     identities: bool,
     decrypt: bool,
     delete: bool,
+    allow_empty: bool,
     recheck: bool,
     dry_run: bool,
     verify: bool,
@@ -168,13 +176,14 @@ def import_buckets(
         raise click.UsageError("--dry-run makes no comparison: use --verify --strict")
     if verify and allow_namesakes:
         raise click.UsageError("--verify only compares: leave out --allow-namesakes")
-    for name in buckets:
-        if not is_bucket_name(name):
-            raise click.UsageError(f"--bucket {name!r} is not a valid bucket name")
-    store = _open_source(sources, has_identities=identities)
+    _check_names(buckets, into)
+    if allow_empty and (not delete or "://" in sources[0]):
+        raise click.UsageError("--allow-empty needs --delete, and a directory in --from")
+    store = _open_source(sources, into, has_identities=identities)
     options = Options(
         buckets=buckets,
         account=account,
+        allow_empty=allow_empty,
         allow_namesakes=allow_namesakes,
         decrypt=decrypt,
         delete=delete,
@@ -191,8 +200,9 @@ def import_buckets(
     secret = root_secret(data)
     accounts = list_as_root(admin, data, "accounts", by="number")
     if delete and not dry_run:
+        scope = into or ", ".join(buckets) or "any bucket"
         confirm(
-            f"Permanently delete each imported version in {', '.join(buckets) or 'any bucket'} "
+            f"Permanently delete each imported version in {scope} "
             f"that {' '.join(sources)} no longer has (--dry-run counts them)?"
         )
     show = print_json if as_json else print_text
@@ -214,9 +224,24 @@ def import_buckets(
             raise SystemExit(1)
 
 
+def _check_names(buckets: tuple[str, ...], into: str | None) -> None:
+    if into is not None and buckets:
+        raise click.UsageError("--into names the only bucket: leave out --bucket")
+    if into is not None and not is_bucket_name(into):
+        raise click.UsageError(f"--into {into!r} is not a valid bucket name: {NAMING_RULE}")
+    for name in buckets:
+        if not is_bucket_name(name):
+            raise click.UsageError(
+                f"--bucket {name!r} is not a valid bucket name: {NAMING_RULE}. To import a folder"
+                " under another name, give --from FOLDER --into BUCKET"
+            )
+
+
 def _open_source(
-    sources: tuple[str, ...], *, has_identities: bool
+    sources: tuple[str, ...], into: str | None, *, has_identities: bool
 ) -> AbstractAsyncContextManager[SourceStore]:
+    if into is not None and ("://" in sources[0] or len(expand_paths(sources)) > 1):
+        raise click.UsageError("--into needs one directory in --from")
     if any("://" in source for source in sources):
         if len(sources) > 1:
             raise click.UsageError("--from takes one endpoint, or only directories")
@@ -232,6 +257,8 @@ def _open_source(
                 f"{name} is not an S3 endpoint or a directory that this user may read: give an"
                 " endpoint as http://HOST:PORT"
             )
+    if into is not None:
+        return open_folder(paths[0], into)
     # Without identities, a secret's file is not needed, and must not stop the import.
     direct = {name: text for name, text in os.environ.items() if not name.endswith("_FILE")}
     minio = Variables(os.environ if has_identities else direct)

@@ -57,6 +57,7 @@ class Options:
 
     buckets: tuple[str, ...] = ()
     account: str | None = None
+    allow_empty: bool = False
     allow_namesakes: bool = False
     decrypt: bool = False
     delete: bool = False

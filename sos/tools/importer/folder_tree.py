@@ -1,4 +1,4 @@
-"""Reads a directory whose folders are buckets and whose files are objects.
+"""Reads a directory whose files are objects. Its folders are buckets, or it is one bucket.
 
 MinIO's former FS mode has this layout, and may keep an object's attributes in an ``fs.json``.
 
@@ -26,19 +26,23 @@ from sos.base.limits import KEY_BYTES_MAX, MIB
 from sos.config.drive_paths import STORE_NAME
 from sos.host.below import folder_below, open_below, status_below
 from sos.host.files import changed_ns
+from sos.minio.volume.drives import is_drive, is_listed_name
 from sos.minio.volume.model import SYSTEM_BUCKET
 from sos.s3.protocol.version_ids import NULL_ID
 from sos.tools.importer.listing import SourceVersion, Unlisted, is_utf8
 from sos.tools.importer.local_tree import LocalVersion
 from sos.tools.importer.minio_system import SystemFiles
+from sos.tools.importer.store_files import belongs_to_store
 
 _SYSTEM_FILE_BYTES_MAX: Final = 16 * MIB
-_NO_DATA: Final = (SYSTEM_BUCKET, STORE_NAME, "lost+found")
+_RECOVERED: Final = "lost+found"
+_NO_DATA: Final = (SYSTEM_BUCKET, STORE_NAME, _RECOVERED)
 _NO_ETAG: Final = "0" * 32 + "-1"  # Of a file that MinIO did not write.
 _TRANSFORMED: Final = ("x-minio-internal-server-side-encryption", "x-minio-internal-compression")
 _USE_MINIO: Final = "it is encrypted or compressed: start MinIO, and import from its URL"
 _CHANGED: Final = "the file changed while it was read: stop its writer, and import again"
 _LINK: Final = "it is a symbolic link, which is not followed: replace it with a copy, or remove it"
+_MINIO_DRIVE: Final = "it is a drive of MinIO: give it to --from in an import of its own"
 _SPECIAL: Final = "it is a pipe, socket or device: move it out of the folder"
 
 
@@ -58,28 +62,70 @@ class FolderTree:
 
     verifies_bodies = False
 
-    def __init__(self, root: Path, *, is_minio: bool) -> None:
+    def __init__(self, root: Path, *, is_minio: bool, into: str | None = None) -> None:
+        """With ``into``, the directory itself is the only bucket, and has that name."""
         self._root = root
+        self._is_minio = is_minio
+        self._into = into
         files = SystemFiles(read=self._read_system, list=self._system_keys)
         self.system_files = files if is_minio else None
+        self.skipped: set[str] = set()  # The paths of a store's own files that listings have met.
 
     def buckets(self) -> list[str]:
-        return sorted(entry.name for entry in self._top_level() if _is_bucket(entry))
+        if self._into is not None:
+            return [self._into]
+        return sorted(entry.name for entry in self._top_level() if self._is_bucket(entry))
 
-    def strays(self) -> Iterator[str]:
-        """Yield the names at the top that are in no bucket."""
-        return (entry.name for entry in self._top_level() if not _is_bucket(entry))
+    def strays(self) -> Iterator[os.DirEntry[str]]:
+        """Yield the entries at the top that are in no bucket."""
+        if self._into is None:
+            yield from (entry for entry in self._top_level() if not self._is_bucket(entry))
+
+    def folder_of(self, bucket: str) -> Path:
+        return self._root / self._path(bucket, "")
+
+    def is_empty(self, bucket: str) -> bool:
+        """Whether the bucket's folder certainly holds no file, at any depth."""
+        try:
+            return all(
+                isinstance(found, LocalVersion) and found.listed.key.endswith("/")
+                for found in self.walk(bucket)
+            )
+        except SosError:  # The import of the bucket reports this.
+            return False
+
+    def _path(self, bucket: str, key: str) -> str:
+        return f"{bucket}/{key}" if self._into is None else key
+
+    def _is_bucket(self, entry: os.DirEntry[str]) -> bool:
+        is_listed = is_listed_name(entry.name) if self._is_minio else entry.name[0] != "."
+        return is_listed and entry.is_dir(follow_symlinks=False)
 
     def _top_level(self) -> Iterator[os.DirEntry[str]]:
         with _explained(), os.scandir(self._root) as entries:
-            yield from (one for one in entries if one.name not in _NO_DATA)
+            yield from (entry for entry in entries if not self._skips("", entry))
+
+    def _skips(self, folder: str, entry: os.DirEntry[str]) -> bool:
+        if not folder and entry.name in (_NO_DATA if self._into is None else (_RECOVERED,)):
+            return True
+        if self._is_minio:  # MinIO serves every file of a bucket, even a backup of a store.
+            return False
+        is_folder = entry.is_dir(follow_symlinks=False)
+        if is_own := belongs_to_store(self._root / folder, entry.name, is_folder=is_folder):
+            self.skipped.add(folder + entry.name)
+        return is_own
 
     def walk(self, bucket: str, prefix: str = "") -> Iterator[LocalVersion | Unlisted]:
-        with _explained(), folder_below(self._root, f"{bucket}/{prefix}") as folder:
+        path = self._path(bucket, prefix)
+        if not self._is_minio and is_drive(self._root / path):
+            raise SosError(_MINIO_DRIVE)
+        with _explained(), folder_below(self._root, path) as folder:
             is_empty = True
             with os.scandir(folder) as entries:
                 for entry in entries:
                     is_empty = False
+                    if self._skips(path, entry):
+                        continue
                     key = prefix + entry.name + "/" * entry.is_dir(follow_symlinks=False)
                     try:
                         _check_key(key)
@@ -93,7 +139,7 @@ class FolderTree:
                 yield from self.versions(bucket, prefix)
 
     def versions(self, bucket: str, key: str) -> list[LocalVersion]:
-        status = self._status(f"{bucket}/{key}")
+        status = self._status(self._path(bucket, key))
         if status is None:
             return []
         attributes = self._attributes(bucket, key)
@@ -117,7 +163,7 @@ class FolderTree:
             tags=dict(parse_qsl(headers.get("x-amz-tagging", ""), keep_blank_values=True)),
             part_sizes=tuple(part.size for part in attributes.parts or ()),
             obstacle=_USE_MINIO if is_transformed else "",
-            read=partial(self._read, f"{bucket}/{key}", status),
+            read=partial(self._read, self._path(bucket, key), status),
         )
         return [version]
 
@@ -176,10 +222,6 @@ class FolderTree:
                 raise SosError(f"cannot read {SYSTEM_BUCKET}/{found.key}: {found.message}")
             if not found.listed.key.endswith("/"):
                 yield found.listed.key
-
-
-def _is_bucket(entry: os.DirEntry[str]) -> bool:
-    return entry.is_dir(follow_symlinks=False) and not entry.name.startswith(".")
 
 
 def _check_key(key: str) -> None:

@@ -31,6 +31,7 @@ from sos.tools.importer.minio_system import (
 )
 from sos.tools.importer.report import BucketReport, Kind, Problem, Report
 from sos.tools.importer.settings import SourceSettings, parse_settings
+from sos.tools.importer.store_files import belongs_to_store
 from sos.tools.transfer.s3_replies import Reply
 
 
@@ -43,6 +44,12 @@ async def open_directories(
     yield await asyncio.to_thread(
         lambda: LocalStore(open_tree(paths, kms_key, root_login), paths, root_key)
     )
+
+
+@asynccontextmanager
+async def open_folder(path: Path, bucket: str) -> AsyncIterator[LocalStore]:
+    """Present one folder as a bucket. Raises: SosError."""
+    yield await asyncio.to_thread(lambda: LocalStore(_plain_tree(path, bucket), [path], ""))
 
 
 def open_tree(paths: Sequence[Path], kms_key: str = "", root_login: str = "") -> Tree:
@@ -62,9 +69,20 @@ def _recognize(paths: Sequence[Path]) -> Tree:
             if len(paths) > 1:
                 raise
             return FolderTree(paths[0], is_minio=True)
-    tree = FolderTree(paths[0], is_minio=False)
+    return _plain_tree(paths[0], None)
+
+
+def _plain_tree(root: Path, into: str | None) -> FolderTree:
+    tree = FolderTree(root, is_minio=False, into=into)
+    enclosing = (root.resolve(), *root.resolve().parents)
+    for folder in enclosing:
+        if belongs_to_store(folder.parent, folder.name, is_folder=True):
+            raise StartRefused(
+                f"{folder} holds only a store's own files: to copy that store's objects, start it,"
+                " and give --from its URL"
+            )
     # As plain files, a drive's shards and secrets would become objects.
-    for near in (*paths[0].resolve().parents, *(paths[0] / name for name in tree.buckets())):
+    for near in (*enclosing, *map(tree.folder_of, tree.buckets())):
         if _has_system_folder(near):
             raise StartRefused(
                 f"{near} is a drive of MinIO: give --from the drives themselves, and choose"
@@ -111,6 +129,24 @@ def _is_converted(drive: Path) -> bool:
     return is_closed or (has_store(str(store)) and not is_unfinished)
 
 
+def _conclude_folders(tree: FolderTree, report: Report, *, are_named: bool) -> None:
+    report.notes.append("A plain file has no ETag, and is compared by its size and time.")
+    if tree.skipped:
+        paths = ", ".join(map(repr, sorted(tree.skipped)))
+        report.notes.append(f"A store's own files were not imported: {paths}.")
+    is_minio = tree.system_files is not None
+    for entry in () if are_named else tree.strays():
+        if entry.name.startswith("."):
+            report.notes.append(f"{entry.name!r} is hidden, and was not imported.")
+        elif is_minio and not entry.is_symlink():
+            report.notes.append(f"{entry.name!r} is no bucket of MinIO, and was not imported.")
+        else:
+            message = f"{entry.name!r} is a file or link outside the buckets: put it in a folder"
+            if not is_minio:
+                message += ", or make the whole directory one bucket with --into BUCKET"
+            report.add(Problem(Kind.REFUSED, "", None, None, message))
+
+
 class LocalStore:
     """A ``SourceStore`` in directories, which it never changes."""
 
@@ -120,6 +156,7 @@ class LocalStore:
         self._root_key = root_key
         self._activity = self._read_activity()
         self._tree = tree
+        self.folders = tree if isinstance(tree, FolderTree) else None
         self._names = self._tree.buckets()
         self._files = self._tree.system_files or SystemFiles(read=lambda _: None, list=lambda _: ())
 
@@ -134,7 +171,9 @@ class LocalStore:
         self, name: str, report: BucketReport
     ) -> tuple[SourceSettings, BucketProtection | None]:
         if name not in self._names:
-            raise SosError(f"{self.name} has no such bucket")
+            remedy = f": to make that directory itself the bucket, give --into {name} instead"
+            is_plain = self._tree.system_files is None
+            raise SosError(f"{self.name} has no such bucket{remedy if is_plain else ''}")
         found = await self._documents(name)
         for message in found.not_carried:
             report.problem(Kind.SETTING, message)
@@ -172,14 +211,8 @@ class LocalStore:
                 "`sos minio server`, and give --from its URL"
             )
             report.add(Problem(Kind.LISTING, "", None, None, message))
-        if isinstance(self._tree, FolderTree):
-            report.notes.append("A plain file has no ETag, and is compared by its size and time.")
-            for name in () if are_named else self._tree.strays():
-                if name.startswith("."):
-                    report.notes.append(f"{name!r} is hidden, and was not imported.")
-                else:
-                    message = f"{name!r} is a file or link outside the buckets: put it in a folder"
-                    report.add(Problem(Kind.REFUSED, "", None, None, message))
+        if self.folders is not None:
+            _conclude_folders(self.folders, report, are_named=are_named)
         if self._read_activity() != self._activity:
             message = "MinIO used its drives during the run: stop it, and run the command again"
             report.add(Problem(Kind.LISTING, "", None, None, message))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import shlex
 import sqlite3
 from collections.abc import Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, closing
@@ -10,12 +11,14 @@ from dataclasses import replace
 
 from sos.admin.client import AdminUnreachable, request_json
 from sos.admin.messages import JsonObject
-from sos.base.bucket_names import is_bucket_name
+from sos.base.bucket_names import NAMING_RULE, is_bucket_name
 from sos.base.errors import SosError, StartRefused
 from sos.net.address import Address
 from sos.tools.importer.bucket import BucketImport, Job, Options
 from sos.tools.importer.copier import SourceDown
+from sos.tools.importer.folder_tree import FolderTree
 from sos.tools.importer.listing import SourceBuckets
+from sos.tools.importer.local_store import LocalStore
 from sos.tools.importer.minio_identities import IdentityImport, import_quota
 from sos.tools.importer.report import BucketReport, Kind, Problem, Report, Sample
 from sos.tools.importer.source import SourceStore
@@ -77,6 +80,8 @@ async def run_import(
             owner=owner,
             version_map=version_map,
         )
+        if options.delete and not options.allow_empty:
+            await _refuse_emptied_folders(job, found, report)
         if options.identities:
             await _import_identities(job, found, report, root_secret)
             if not report.problem_count:  # Each of MinIO's users is here, with the same secret.
@@ -125,6 +130,47 @@ async def _refuse_other_buckets(job: Job, found: SourceBuckets) -> None:
         )
 
 
+def _folders(job: Job) -> FolderTree | None:
+    return job.source.folders if isinstance(job.source, LocalStore) else None
+
+
+async def _refuse_emptied_folders(job: Job, found: SourceBuckets, report: Report) -> None:
+    """A folder whose disk is not mounted looks as if all its files had been deleted."""
+    if (tree := _folders(job)) is None:
+        return
+    emptied = [
+        repr(str(tree.folder_of(name)))
+        for name in filter(is_bucket_name, job.options.buckets or found.created_ms)
+        if await asyncio.to_thread(tree.is_empty, name) and await _has_imported_file(job, name)
+    ]
+    if not emptied:
+        return
+    message = (
+        f"the source has become empty in {', '.join(emptied)}, so --delete would delete every"
+        " object that was imported from there. If a disk is not mounted, mount it. To delete"
+        " those objects, add --allow-empty"
+    )
+    if not job.options.dry_run:
+        raise SosError(f"nothing was changed: {message}")
+    report.notes.append(f"Without --dry-run, the command stops: {message}.")
+
+
+async def _has_imported_file(job: Job, bucket: str) -> bool:
+    if (await job.ingest.find_bucket(bucket)).bucket is not None:
+        async for version in job.ingest.list_versions(bucket):
+            if version.origin is not None and not version.key.endswith("/"):
+                return True
+    return False
+
+
+def _name_refusal(job: Job, name: str) -> str:
+    remedy = "At the source, copy its objects into a bucket with such a name"
+    if (tree := _folders(job)) is not None and tree.system_files is None:
+        folder = shlex.quote(str(tree.folder_of(name)))
+        remedy = f"Rename the folder, or run `sos import --from {folder} --into BUCKET`"
+    return f"SOS does not accept this bucket name: {NAMING_RULE}. {remedy}"
+
+
 def _find_owner(accounts: Sequence[JsonObject], name: str | None) -> str:
     if name is None:
         return ""
@@ -143,7 +189,7 @@ async def _import_buckets(job: Job, found: SourceBuckets, report: Report) -> Non
             part.problem(Kind.BUCKET, f"not {done}, because the {work} stopped earlier")
             continue
         if not is_bucket_name(name):
-            part.problem(Kind.BUCKET, f"not {done}, because SOS does not accept this bucket name")
+            part.problem(Kind.BUCKET, f"not {done}, because {_name_refusal(job, name)}")
             continue
         try:
             await BucketImport(job, name, found.created_ms.get(name), part).run()

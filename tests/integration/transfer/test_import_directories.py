@@ -4,6 +4,8 @@ import base64
 import hashlib
 import json
 import os
+import re
+import shlex
 import shutil
 from dataclasses import replace
 
@@ -204,6 +206,54 @@ def test_folder_is_imported_and_a_second_run_copies_the_difference(node, s3, tmp
     assert (totals["copied"], totals["deleted"], totals["unchanged"]) == (1, 1, 2)
 
 
+def test_refused_folder_name_is_imported_by_the_advised_command(node, s3, tmp_path):
+    files = {"index.html": b"<p>", "css/a.css": b"p", ".well-known/a": b"1"}
+    write(tmp_path / "Tax 2024", files)
+
+    refused = run_import(node, str(tmp_path), {})
+    advice = re.search("3 to 63 characters.*`sos import --from (.*) BUCKET`", refused.stdout)
+    folder, flag = shlex.split(advice[1])
+    done = run_import(node, folder, {}, flag, "tax", "--deep")
+
+    assert (refused.returncode, done.returncode) == (1, 0), done.stdout + done.stderr
+    assert bodies(s3, "tax") == files
+
+
+def test_files_of_a_running_store_are_not_imported(node, s3):
+    write(node.data, {"fixtures/identity": b"mine"})
+    before = {bucket["Name"] for bucket in s3.list_buckets()["Buckets"]}
+
+    done = run_import(node, str(node.data), {})
+    nested = run_import(node, str(node.data.parent), {}, "--into", "nested")
+    inside = run_import(node, str(node.data / "catalog"), {}, "--into", "inside")
+
+    assert done.returncode == 0, done.stdout + done.stderr
+    assert f"'{node.data.name}/blobs'" in nested.stdout
+    assert "a store's own files" in inside.stderr
+    after = {bucket["Name"] for bucket in s3.list_buckets()["Buckets"]}
+    assert after - before == {"fixtures", "nested"}
+    below = [key for key in bodies(s3, "nested") if key.startswith(f"{node.data.name}/")]
+    assert below == [f"{node.data.name}/fixtures/identity"]
+
+
+def test_emptied_folder_stops_all_deletions_until_it_is_accepted(node, s3, tmp_path):
+    write(tmp_path, {"albums/kept": b"1", "albums/gone": b"2", "music/disk/song": b"3"})
+    (tmp_path / "unused").mkdir()
+    assert run_import(node, str(tmp_path), {}, "--delete").returncode == 0
+    (tmp_path / "albums/gone").unlink()
+    (tmp_path / "music/disk/song").unlink()
+
+    refused = run_import(node, str(tmp_path), {}, "--delete", "--yes")
+    planned = import_from(node, tmp_path, "music", "--delete", "--dry-run")
+
+    assert refused.returncode == 1
+    assert f"empty in '{tmp_path / 'music'}', so" in refused.stderr
+    assert "--allow-empty" in planned["notes"][0]
+    assert (len(bodies(s3, "albums")), bodies(s3, "music")) == (2, {"disk/song": b"3"})
+    assert run_import(node, str(tmp_path), {}, "--delete", "--allow-empty").returncode == 0
+    assert (len(bodies(s3, "albums")), bodies(s3, "music")) == (1, {"disk/": b""})
+
+
 def test_links_special_files_and_invalid_names_are_reported(node, s3, tmp_path):
     root, long_key = tmp_path / "root", "/".join(["n" * 250] * 5)
     write(tmp_path, {"outside/file": b"private", "root/stray": b"", "root/No Bucket/a": b""})
@@ -275,6 +325,12 @@ def test_filesystem_mode_keeps_the_attributes_in_fs_json(node, s3, tmp_path):
         ("@/drive/photos", "give --from the drives"),
         ("@/drive", "format.json"),
         ("@/tree @/tree/kept", "format.json"),
+        ("@/drive --into kept", "give --from the drives"),
+        ("@/tree --into Kept", "3 to 63 characters"),
+        ("@/tree --bucket Kept", "--into BUCKET"),
+        ("@/tree --into kept --bucket kept", "leave out --bucket"),
+        ("@/tree @/tree/kept --into kept", "one directory"),
+        ("@/tree --allow-empty", "needs --delete"),
         ("@/tree --identities", "leave out --identities"),
         ("@/tree --version-map @/tree/kept/file", "name another file"),
         ("@/tree --version-map @/absent/map", "name another file"),

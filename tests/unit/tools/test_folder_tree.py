@@ -61,3 +61,29 @@ def test_walk_reports_a_folder_that_is_too_deep_and_continues(tree, file):
         (folder := folder / "d").mkdir()
 
     assert sorted(isinstance(one, Unlisted) for one in tree.walk("bucket")) == [False, True]
+
+
+def touch(root, *names):
+    for name in names:
+        (root / name).parent.mkdir(parents=True, exist_ok=True)
+        (root / name).touch()
+
+
+def test_only_the_files_of_a_store_are_skipped(tmp_path):
+    users = {"ssh/identity", "ssh/lock", "ssh/blobs/a", "a/.sos/notes", "a/sos-disk", "b/c/notes"}
+    touch(tmp_path, *users, "b/c/journal/incarnation", "b/c/root-keys.tmp", "b/c/tls/ca.key")
+    touch(tmp_path, "d/.sos/blobs/incarnation", "d/.sos/any", "disk/sos-disk", "disk/ff/blob")
+    touch(tmp_path, "old/minio/.minio.sys/format.json", "old/minio/photos/cat/xl.meta")
+
+    walked = list(FolderTree(tmp_path, is_minio=False, into="all").walk("all"))
+
+    assert {found.listed.key for found in walked if not isinstance(found, Unlisted)} == users
+    assert [found.key for found in walked if isinstance(found, Unlisted)] == ["old/minio/"]
+
+
+def test_filesystem_mode_has_the_buckets_and_objects_that_minio_serves(tmp_path):
+    touch(tmp_path, "@eaDir/a", "#recycle/a", "My Documents/a", "backup/journal/incarnation")
+    tree = FolderTree(tmp_path, is_minio=True)
+
+    assert tree.buckets() == ["backup"]
+    assert [found.listed.key for found in tree.walk("backup")] == ["journal/incarnation"]
