@@ -116,11 +116,11 @@ class SpaceEstimate:
 
     def _metadata_bytes(self, sizes: DiskSizes) -> int:
         """Return what every drive holds besides its blobs."""
-        journal_bytes = sizes.segment + min(
-            self._catalog_bytes, sizes.journal_kept_min + sizes.segment
-        )
+        kept_bytes = min(self._catalog_bytes, sizes.journal_kept_min + sizes.segment)
+        journal_bytes = kept_bytes + sizes.segment
         record_bytes = self._version_count * _RECORD_BYTES
-        return _EMPTY_STORE_BYTES + self._catalog_bytes + journal_bytes + record_bytes
+        catalog_bytes = self._catalog_bytes + sizes.floor * 3 // 8  # With its preallocated pages.
+        return _EMPTY_STORE_BYTES + catalog_bytes + journal_bytes + record_bytes
 
 
 def _body_sizes(size_bytes: int) -> list[int]:

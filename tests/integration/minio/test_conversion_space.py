@@ -2,6 +2,8 @@
 
 import json
 
+import pytest
+
 from sos.base.limits import KIB, MIB
 from tests.support.s3.conversion import Server, assert_serves, sos, stopped_volume
 from tests.support.s3.minio_volumes import content, put_parts
@@ -23,11 +25,11 @@ def fill(store):
     put_parts(s3, "mix", "parts", {1: 12 * MIB, 2: 100})
 
 
+@pytest.mark.timeout(300)
 def test_bodies_that_exceed_the_memory_stay_within_the_estimate(tmp_path):
     written = stopped_volume(tmp_path, fill, drive_count=4)
-    (need,) = json.loads(sos("minio", "plan", "--json", *written.drives, **SETTINGS).stdout)[
-        "space"
-    ]
+    plan = sos("minio", "plan", "--json", *written.drives, **SETTINGS)
+    (need,) = json.loads(plan.stdout)["space"]
 
     with Server(tmp_path, written.drives).serving(**SETTINGS) as s3:
         assert_serves(s3, written)

@@ -138,7 +138,7 @@ FEATURES: Final = {
         fault="integration/minio/test_conversion.py::*_and_survives_interruptions",
     ),
     "plan and cleanup of MinIO's volumes": Feature(
-        quick="unit/tools/test_conversion_state.py",
+        quick="unit/tools/test_conversion_state.py unit/tools/test_conversion_space.py",
         fault="integration/minio/test_cleanup.py::test_foreign_files_*",
     ),
     "status and monitoring": Feature(
