@@ -25,10 +25,15 @@ from sos.tools.importer.folder_tree import FolderTree
 from sos.tools.importer.local_tree import LocalVersion, local_versions
 
 _UUID: Final = r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}"
+# Objects in another folder, such as config.bak, are a user's backup.
+_SYSTEM_FOLDERS: Final = r"""
+      buckets | multipart | tmp(-old)? | (pool|rebalance)\.bin
+    | config/(config\.json|history|iam)
+"""
 _SYSTEM_FILE: Final = re.compile(
     rf"""
       format\.json
-    | .*/(xl\.meta(\.bkp)?|xl\.json|fs\.json|part\.\d+(\.meta)?)
+    | ({_SYSTEM_FOLDERS})/(.*/)?(xl\.meta(\.bkp)?|xl\.json|fs\.json|part\.\d+(\.meta)?)
     | tmp(-old)?/(.*/)?(\.writable-check-)?{_UUID}(\.tmp)?
     | buckets/([^/]+/)?\.(bloomcycle|healing|metadata|tracker|usage|usage-cache)\.(bin|json)
     | buckets/[^/]+/(policy\.json|lifecycle\.xml|notification\.xml)
