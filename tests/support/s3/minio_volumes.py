@@ -192,7 +192,7 @@ def record(s3: Any) -> dict[str, list[Served]]:
     for bucket in (entry["Name"] for entry in s3.list_buckets()["Buckets"]):
         pages = s3.get_paginator("list_object_versions").paginate(Bucket=bucket)
         versions = [
-            _fetch(s3, bucket, entry)
+            fetch_version(s3, bucket, entry)
             for entry in pages.search("[Versions, DeleteMarkers][]")
             if entry
         ]
@@ -200,7 +200,7 @@ def record(s3: Any) -> dict[str, list[Served]]:
     return served
 
 
-def _fetch(s3: Any, bucket: str, entry: dict[str, Any]) -> Served:
+def fetch_version(s3: Any, bucket: str, entry: dict[str, Any]) -> Served:
     listed = {
         "key": entry["Key"],
         "version_id": entry["VersionId"],
