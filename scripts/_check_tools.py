@@ -23,6 +23,7 @@ from tests.support.check.selection import Selection
 FAULT_TOOLS = {
     "ip": "iproute2",
     "iptables-legacy": "iptables",
+    "mergerfs": "mergerfs",
     "mkfs.btrfs": "btrfs-progs",
     "mkfs.ext4": "e2fsprogs",
     "mkfs.xfs": "xfsprogs",

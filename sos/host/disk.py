@@ -21,6 +21,7 @@ from sos.host import files
 from sos.host.anchor import anchored
 from sos.host.disk_interface import FileIdentity
 from sos.host.io_errors import as_disk_full, lock_is_held, sync_failed
+from sos.host.volumes import location_if_inodes_change
 
 _ZEROS_BYTES: Final = 1 << 20
 _SCARCE_INODES: Final = 4096
@@ -166,7 +167,11 @@ class SystemFile:
         files.drop_cache(self._fd)
 
     def identity(self) -> FileIdentity:
-        return FileIdentity(inode=os.fstat(self._fd).st_ino, birth_ns=_birth_ns(self._fd))
+        return FileIdentity(
+            inode=os.fstat(self._fd).st_ino,
+            birth_ns=_birth_ns(self._fd),
+            location=location_if_inodes_change(os.path.dirname(self._path) or os.curdir),
+        )
 
     def close(self) -> None:
         if self._fd >= 0:

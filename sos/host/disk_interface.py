@@ -20,6 +20,7 @@ class FileIdentity:
 
     inode: int
     birth_ns: int
+    location: str = ""  # Of the file's directory. Set only where inode numbers do not last.
 
     def matches(self, other: FileIdentity) -> bool:
         """Whether both describe the same file.

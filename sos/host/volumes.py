@@ -20,6 +20,10 @@ from sos.base.values import value
 _MOUNTS: Final = Path("/proc/self/mountinfo")
 _SYS: Final = Path("/sys")
 _NAMED_POOLS: Final = 1 << 48  # Above all device numbers.
+# The inode numbers of these can change with a mount, or as a file moves between a pool's disks.
+_CHANGING_INODES: Final = frozenset(
+    {"fuse", "fuseblk", "virtiofs", "9p", "fakeowner", "vboxsf", "vfat", "exfat"}
+)
 
 
 @value()
@@ -32,6 +36,7 @@ class Volume:
     device: str = ""  # Such as /dev/sdb1 or tank/photos.
     pool: int = 0  # Paths of one machine that use the same space have the same number.
     disks: tuple[str, ...] = ()  # Such as sdb. A pool with unknown disks counts as one disk.
+    has_unknown_disks: bool = False  # No device is visible, so other pools may use the same disks.
     is_halted: bool = False  # ext4 refuses writes after an error, which statvfs does not show.
 
 
@@ -40,11 +45,12 @@ def volume_of(path: str) -> Volume:
     path = existing_parent(os.path.abspath(path))
     if sys.platform != "linux":
         return Volume(mount_point=mount_point_of(path), pool=os.stat(path).st_dev)
-    wanted = mount_id(path)
-    row = next((row for row in _rows(_MOUNTS) if row[0] == wanted), None)
+    row = _mount_row(path)
     if row is None:  # The table omits the mount that contains a chroot.
         pool = os.stat(path).st_dev
-        return Volume(pool=pool, disks=_disks("", "", f"{os.major(pool)}:{os.minor(pool)}"))
+        number = f"{os.major(pool)}:{os.minor(pool)}"
+        disks = _disks("", "", number)
+        return Volume(pool=pool, disks=disks or (f"device {number}",), has_unknown_disks=not disks)
     # See proc_pid_mountinfo(5). Unlike st_dev, this number is equal for all Btrfs subvolumes.
     number, root, point = row[2:5]
     kind, source = row[row.index("-") + 1 :][:2]
@@ -52,7 +58,7 @@ def volume_of(path: str) -> Volume:
     if kind == "zfs":
         name = device.partition("/")[0]
         pool = _NAMED_POOLS + zlib.crc32(name.encode())
-        disks: tuple[str, ...] = (f"ZFS pool {name}",)
+        disks = (f"ZFS pool {name}",)
     else:
         major, minor = map(int, number.split(":"))
         pool, disks = os.makedev(major, minor), _disks(kind, device, number)
@@ -64,9 +70,27 @@ def volume_of(path: str) -> Volume:
         kind=kind,
         device=device,
         pool=pool,
-        disks=disks,
+        disks=disks or (f"{kind} {number}",),
+        has_unknown_disks=not disks,
         is_halted=not {"emergency_ro", "shutdown"}.isdisjoint(row[-1].split(",")),
     )
+
+
+def location_if_inodes_change(directory: str) -> str:
+    """Name the directory's location, or return "" if its file system keeps inode numbers.
+
+    The name includes the mount's root, because a container sees every volume at the same path.
+    """
+    with suppress(OSError):
+        row = _mount_row(directory)
+        if row and row[row.index("-") + 1].partition(".")[0] in _CHANGING_INODES:
+            return printable(f"{row[3]} {os.path.realpath(directory)}")
+    return ""
+
+
+def _mount_row(path: str) -> list[str] | None:
+    wanted = mount_id(path)
+    return next((row for row in _rows(_MOUNTS) if row[0] == wanted), None)
 
 
 def _disks(kind: str, source: str, number: str) -> tuple[str, ...]:
@@ -79,7 +103,7 @@ def _disks(kind: str, source: str, number: str) -> tuple[str, ...]:
         pools = (one / "devices" for one in _entries(_SYS / "fs/btrfs"))
         devices = next((_entries(p) for p in pools if (p / devices[0].name).exists()), devices)
     disks = {disk for device in devices for disk in _disks_below(device)}
-    return tuple(sorted(disks)) or (f"{kind or 'device'} {number}",)
+    return tuple(sorted(disks))
 
 
 def _disks_below(device: Path) -> set[str]:

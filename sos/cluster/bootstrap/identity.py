@@ -20,6 +20,7 @@ from sos.base.advice import KEEP_ADVICE, REJOIN_ADVICE
 from sos.base.clock import IdSource
 from sos.base.errors import EXIT_DAMAGE, EXIT_DISK, EXIT_REMOVED, DiskFull, FatalStop, StartRefused
 from sos.base.values import value
+from sos.blob.disks.record import RECORD_NAME
 from sos.cluster.bootstrap import quarantine
 from sos.cluster.bootstrap.identity_file import (
     Empty,
@@ -31,11 +32,12 @@ from sos.cluster.bootstrap.identity_file import (
     encode_identity,
     parse_identity,
 )
+from sos.cluster.recovery.only_member import OnlyMember
 from sos.config.drive_paths import INSIDE_RESTORE
 from sos.host.atomic_file import read_file, remove_content, write_file
-from sos.host.disk_interface import Disk, Lock
+from sos.host.disk_interface import Disk, FileIdentity, Lock
 from sos.host.io_errors import misplaced_path_refusal, start_refusal
-from sos.raft.transport.boot_numbers import reset_boot_numbers
+from sos.raft.transport.boot_numbers import PeerBoots, reset_boot_numbers
 
 __all__ = [
     "IDENTITY_NAME",
@@ -102,7 +104,8 @@ class DataDirectory:
             return None
         if found.is_copy:
             raise StartRefused(
-                f"{path} is a copy of another data directory, or was moved by a tool that copies. "
+                f"{path} is a copy of another data directory, or was moved by a tool that copies, "
+                "or its file system has changed the inode numbers. "
                 "If no node ever ran on a newer state of it, run "
                 f"`sos rejoin {quote(path)} --moved`. Otherwise start the original, or run "
                 f"`sos rejoin {quote(path)}` to rebuild this node as an empty member"
@@ -544,7 +547,35 @@ def read_identity(disk: Disk, path: str) -> FoundIdentity | None:
     if parsed is None:
         raise StartRefused(f"{file_path} is damaged: {REJOIN_ADVICE}", exit_code=EXIT_DAMAGE)
     identity, recorded = parsed
-    return FoundIdentity(identity=identity, is_copy=not recorded.matches(own))
+    is_original = recorded.matches(own) or (
+        _is_in_place(path, recorded, own) and _is_self_contained(disk, path, identity)
+    )
+    return FoundIdentity(identity=identity, is_copy=not is_original)
+
+
+def _is_in_place(path: str, recorded: FileIdentity, own: FileIdentity) -> bool:
+    """Whether a directory whose inode numbers do not last is still where its node wrote it.
+
+    An earlier release records no location. A node writes its marks before its identity, so a mark
+    with a later change time shows a copy then.
+    """
+    if not own.location:
+        return False
+    if recorded.location:
+        return recorded.location == own.location
+    try:
+        written_ns = os.stat(os.path.join(path, IDENTITY_NAME)).st_mtime_ns
+        marks = [os.stat(os.path.join(path, part, MARK_NAME)) for part in PARTS]
+    except OSError:
+        return False
+    return all(mark.st_ctime_ns <= written_ns for mark in marks)
+
+
+def _is_self_contained(disk: Disk, path: str, identity: Identity) -> bool:
+    """Whether an outdated copy could neither vote twice nor garbage-collect blobs elsewhere."""
+    is_only_voter = OnlyMember(disk, path).is_marked or identity.formation == Empty()
+    has_blob_disks = disk.exists(os.path.join(path, RECORD_NAME))
+    return is_only_voter and not has_blob_disks and not PeerBoots.load(disk, path).highest
 
 
 def _refuse_foreign_content(disk: Disk, path: str) -> None:
@@ -563,8 +594,8 @@ def _refuse_others_files(disk: Disk, path: str) -> None:
     for part in (os.path.join(path, name) for name in PARTS):
         if disk.exists(part) and (not disk.is_directory(part) or disk.listing(part)):
             raise StartRefused(
-                f"{part} is not empty, and {path} is not a data directory: remove it, or "
-                "choose another --data"
+                f"{part} is not empty, and {path} is not a data directory: choose another "
+                "--data, or move those files away"
             )
 
 

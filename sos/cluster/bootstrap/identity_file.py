@@ -101,6 +101,8 @@ def encode_identity(identity: Identity, own: FileIdentity) -> bytes:
         "birth_ns": own.birth_ns,
         "state": "empty",
     }
+    if own.location:
+        document["location"] = own.location
     formation = identity.formation
     if identity.recovered:
         document["version"] = _VERSION_LATER
@@ -173,4 +175,8 @@ def parse_identity(data: bytes) -> tuple[Identity, FileIdentity] | None:
         repaired=document.get("repaired", 0),
         knows_more=bool(document.get("knows_more", 0)),
     )
-    return identity, FileIdentity(inode=document["inode"], birth_ns=document["birth_ns"])
+    return identity, FileIdentity(
+        inode=document["inode"],
+        birth_ns=document["birth_ns"],
+        location=document.get("location", ""),
+    )

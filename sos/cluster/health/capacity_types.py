@@ -34,6 +34,7 @@ class BlobDisk(Struct, frozen=True, kw_only=True):
     physical_disks: tuple[str, ...] = ()
     error: str = ""
     is_unflagged: bool = False  # The disk is active, although its ``--blob-dir`` was dropped.
+    has_unknown_disks: bool = False  # ``physical_disks`` only names the file system.
 
     @property
     def is_in_service(self) -> bool:

@@ -24,7 +24,9 @@ def default_scheme(drive_count: int) -> Scheme:
 def growth_note(status: ClusterStatus) -> str:
     """Say whether the data is redundant, and what these or further drives would allow."""
     staying = [one for one in status.members if one.is_listed and not one.leaving]
-    if status.replication is None or status.survives_disk_loss is None:
+    fewest = status.replication.fewest_replicas if status.replication else None
+    is_on_several_drives = fewest is not None and fewest > 1
+    if status.replication is None or (status.survives_disk_loss is None and not is_on_several_drives):
         return ""
     if status.replica_number == 1 and len(staying) > 1:
         count = min(len(staying), REPLICAS)
@@ -32,6 +34,8 @@ def growth_note(status: ClusterStatus) -> str:
     if status.blobs_at_risk:
         return f"The data is not redundant yet: {status.blobs_at_risk:,} blob(s) to go."
     redundant = "All data is redundant. " if status.survives_disk_loss else ""
+    if status.survives_disk_loss is None:
+        redundant = "All data is redundant if the drives share no disk. "
     return redundant + (_unused(staying, status.replication) or _further(len(staying)))
 
 

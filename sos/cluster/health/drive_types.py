@@ -19,6 +19,7 @@ class DriveState(StrEnum):
     RETIRED = "retired"
     ABSENT = "absent"
     NOT_MOUNTED = "not_mounted"
+    HIDDEN = "hidden"  # An empty file system is mounted over the drive's directory.
     READ_ONLY = "read_only"
     IO_ERRORS = "io_errors"
     HUNG = "hung"

@@ -16,6 +16,10 @@ from sos.cluster.health.status_types import ClusterStatus, MemberStatus, Unforme
 _Status = TypeVar("_Status", ClusterStatus, UnformedStatus)
 
 _WAIT: Final = "wait, and take out no drive meanwhile"
+_UNHIDE: Final = (
+    "stop SOS, unmount the new file system at {path}, and start again; erase nothing "
+    "(`sos help shared-disks` moves a drive to another disk)"
+)
 # How to get a failed drive back with its data.
 _REVIVALS: Final[dict[str, str]] = {
     DriveState.ABSENT: "mount the drive at {path} again",
@@ -146,6 +150,9 @@ def _with_remedy(
         remedy = f"leave {path} out at the next start"
     elif drive.has_failed and not drive.name:
         remedy = drive.remedy or f"mount an empty drive at {path}, or restart SOS without that path"
+    elif drive.state == DriveState.HIDDEN:
+        is_needed = not _do_others_have_all(drives, status)
+        remedy = _UNHIDE.format(path=path) if is_needed else drive.remedy
     elif drive.has_failed:
         is_needed = not _do_others_have_all(drives, status)
         revival = _REVIVALS[drive.state].format(path=path)

@@ -37,6 +37,11 @@ def members_per_disk(members: Sequence[MemberStatus]) -> list[int]:
     return sorted((len(group) for group in _failure_groups(disks) if len(group) > 1), reverse=True)
 
 
+def drives_on_unknown_disks(members: Sequence[MemberStatus]) -> list[str]:
+    """Name the drives that may share a disk unnoticed, as the exports of one server do."""
+    return [name for name, drive in _drives(members).items() if drive.has_unknown_disks]
+
+
 def describe_sharing(disks_by_path: Mapping[str, Iterable[str]]) -> list[str]:
     return [
         f"{', '.join(sorted(paths))} share a disk ({', '.join(disks)}), so one failure can lose "

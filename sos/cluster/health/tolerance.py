@@ -6,8 +6,9 @@ from collections import Counter
 from collections.abc import Sequence
 from itertools import accumulate
 
+from sos.base.log_text import printable
 from sos.cluster.health.capacity_types import FailureTolerance, ReplicationStatus
-from sos.cluster.health.shared_disks import members_per_disk
+from sos.cluster.health.shared_disks import drives_on_unknown_disks, members_per_disk
 from sos.cluster.health.status_types import ClusterStatus, MemberStatus
 
 
@@ -63,7 +64,7 @@ def survives_disk_loss(
     if replication.fewest_replicas is None:
         return None
     if replication.fewest_replicas > 1:
-        return True
+        return None if drives_on_unknown_disks(members) else True
     # ``fewest_replicas`` is only a lower bound while the count is unknown.
     return False if replication.under_replicated_blobs else None
 
@@ -73,13 +74,23 @@ def _is_unreplicated(members: Sequence[MemberStatus], replication: ReplicationSt
 
 
 def describe_disk_loss(status: ClusterStatus) -> str:
-    """Return a sentence if the loss of one disk can lose data, or else an empty string."""
+    """Return a sentence if the loss of one disk can or may lose data, or else an empty string."""
     members, replication = status.members, status.replication
     if replication is None or survives_disk_loss(members, replication) is not False:
-        return ""
+        return _describe_unknown_disks(status)
     if _is_unreplicated(members, replication):
         blob = "small or new blob" if replication.uses_erasure else "blob"
         return f"the loss of one disk would lose data: each {blob} is stored on one disk only"
     if _depends_on_shared_disk(members, replication):
         return "the loss of one disk can lose data: several drives share a disk"
     return f"the loss of one disk can lose data: {replication.describe_no_spare()}"
+
+
+def _describe_unknown_disks(status: ClusterStatus) -> str:
+    paths = {drive.name: drive.path for drive in status.drives}
+    unknown = [paths.get(name, name) for name in drives_on_unknown_disks(status.members)]
+    if not unknown:
+        return ""
+    return printable(
+        f"the disks behind {', '.join(unknown)} are unknown: one failure may take several drives"
+    )

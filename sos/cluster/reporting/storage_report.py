@@ -35,6 +35,7 @@ def _blob_disk(disk: DiskUsage) -> BlobDisk:
         device=disk.device,
         device_name=disk.volume.device,
         physical_disks=disk.volume.disks,
+        has_unknown_disks=disk.volume.has_unknown_disks,
         is_unflagged=disk.is_unflagged,
         error=disk.reason.encode(errors="backslashreplace").decode(),
     )

@@ -31,6 +31,7 @@ from sos.cluster.bootstrap.identity import (
     lock_directory,
 )
 from sos.cluster.recovery.directory_checks import OpenDirectory, has_catalog, is_journal_unused
+from sos.cluster.recovery.host_name import take_host_name
 from sos.cluster.recovery.rebuild import load_or_rebuild
 from sos.config import addresses_file, root_keys_file
 from sos.config.disk_sizes import disk_sizes
@@ -58,6 +59,8 @@ def open_directory(config: Config, *, disk: Disk, ids: IdSource, clock: Clock) -
     # write.
     with suppress(OSError):
         os.unlink(anchored(os.path.join(path, "catalog", COMPACTED_FILE)))
+    if config.hosts:
+        take_host_name(config, disk=disk, ids=ids, clock=clock)
     directory = load_or_rebuild(config, disk=disk, ids=ids, clock=clock)
     is_new = directory is None
     if directory is None:

@@ -31,10 +31,10 @@ from sos.config.drive_paths import CONVERSION_NAME, RECORD_NAME, STORE_NAME, giv
 from sos.config.https_files import HttpsFiles
 from sos.host.atomic_file import decode_document, encode_document, read_file, write_file
 from sos.host.disk import SystemDisk
-from sos.host.files import pread, space
+from sos.host.files import access_advice, pread, space
 from sos.host.memory_file import new_memory_file
 from sos.host.process.fork import Process, can_fork, fork_call
-from sos.host.volumes import missing_mount, volume_of
+from sos.host.volumes import existing_parent, missing_mount, volume_of
 from sos.node.drives.layout import CONFIRMATION_NAME, Finding, Layout, Mount, Record
 from sos.raft.transport.boot_numbers import BOOTS_NAME
 
@@ -109,10 +109,13 @@ def _find(first: Callable[[str], object], path: str) -> Finding:
             problem="does not exist: mount or create it", is_absent=True, state=DriveState.ABSENT
         )
     except (OSError, FatalStop, StartRefused) as error:
-        is_io_error = getattr(error.__cause__ or error, "errno", None) in _IO_ERRORS
+        number = getattr(error.__cause__ or error, "errno", None)
+        problem = f"cannot be used: {getattr(error, 'strerror', error)}"
+        if isinstance(error, PermissionError):
+            problem += f"; {access_advice(existing_parent(os.path.join(path, IDENTITY_NAME)))}"
         found = Finding(
-            problem=f"cannot be used: {getattr(error, 'strerror', error)}",
-            state=DriveState.IO_ERRORS if is_io_error else DriveState.FAILED,
+            problem=problem,
+            state=DriveState.IO_ERRORS if number in _IO_ERRORS else DriveState.FAILED,
         )
     if not (found.content or found.is_confirmed) and (problem := missing_mount(path)):
         found = Finding(problem=problem, state=DriveState.NOT_MOUNTED)

@@ -6,6 +6,7 @@ import shlex
 from collections import Counter
 from collections.abc import Mapping
 from dataclasses import field, replace
+from pathlib import PurePosixPath
 from typing import Final
 
 from sos.base.errors import ConfigProblems
@@ -126,9 +127,19 @@ def single_node(findings: Mapping[str, Finding]) -> str | None:
 
 
 def check_new_store(findings: Mapping[str, Finding]) -> None:
-    """Raise ConfigProblems unless all paths but a single node's are empty, or all are absent."""
+    """Raise ConfigProblems unless all paths but a single node's are empty, or all are absent.
+
+    A single node grows only onto paths that are mounted as an added drive must be.
+    """
     if all(found.is_absent for found in findings.values()):
         return
+    # Such a path may hold a store, so the message must not ask for an empty one.
+    if unreadable := [
+        f"{given_path(path, findings)} {found.problem}"
+        for path, found in findings.items()
+        if found.state in (DriveState.FAILED, DriveState.IO_ERRORS, DriveState.HUNG)
+    ]:
+        raise ConfigProblems(unreadable)
     first = single_node(findings)
     rule = (
         f"{given_path(first, findings)} grows only onto drives that are"
@@ -143,6 +154,34 @@ def check_new_store(findings: Mapping[str, Finding]) -> None:
     ]
     if problems:
         raise ConfigProblems(problems)
+    if first:
+        _check_growth_mounts(first, findings)
+
+
+def _check_growth_mounts(first: str, findings: Mapping[str, Finding]) -> None:
+    node = Drive(path=findings[first].real_path or first, mount=findings[first].mount)
+    # A converted volume has its node in a subdirectory, which the new drives need not have.
+    drives = (node, replace(node, path=given_path(node.path, ())))
+    unmounted = [
+        given_path(path, findings)
+        for path, found in findings.items()
+        if not (
+            found.is_confirmed or _is_mounted_like(drives, found.real_path or path, found.mount)
+        )
+    ]
+    if unmounted:
+        raise ConfigProblems([f"{path} {_describe_unmounted(path)}" for path in unmounted])
+
+
+def _describe_unmounted(given: str) -> str:
+    return (
+        "is empty and is not mounted as expected: mount the drive, or confirm this directory "
+        f"with {_confirmation(given)}"
+    )
+
+
+def _confirmation(given: str) -> str:
+    return f"`touch {shlex.quote(f'{given}/{CONFIRMATION_NAME}')}`"
 
 
 def _describe_content(found: Finding) -> str:
@@ -182,13 +221,23 @@ def identify(layout: Layout, path: str, found: Finding, *, may_grow: bool) -> in
         is_mounted = _is_mounted_like(layout.drives, found.real_path or path, found.mount)
     else:
         is_mounted = bool(found.mount.point) and found.mount == layout.drives[index].mount
+        if _hides(found.mount, layout.drives[index].mount) and not found.is_confirmed:
+            raise UnusableDrive(
+                "is empty, because a new mount hides the drive's directory: stop SOS and unmount "
+                "the new file system (`sos help shared-disks` moves a drive), or rebuild the "
+                f"drive from a majority of the others with {_confirmation(layout.given(path))}",
+                DriveState.HIDDEN,
+            )
     if not (is_mounted or found.is_confirmed):
-        raise UnusableDrive(
-            "is empty and is not mounted as expected: mount the drive, or confirm this directory "
-            f"with `touch {shlex.quote(f'{layout.given(path)}/{CONFIRMATION_NAME}')}`",
-            DriveState.NOT_MOUNTED,
-        )
+        raise UnusableDrive(_describe_unmounted(layout.given(path)), DriveState.NOT_MOUNTED)
     return index
+
+
+def _hides(mount: Mount, recorded: Mount) -> bool:
+    """Whether ``mount`` covers a directory of the file system on which a drive last ran."""
+    if mount.point == recorded.point:  # A container sees a new mount of its host like this.
+        return mount.root == "/" and recorded.root != "/"
+    return PurePosixPath(recorded.point) in PurePosixPath(mount.point).parents
 
 
 def _is_mounted_like(drives: tuple[Drive, ...], path: str, mount: Mount) -> bool:

@@ -179,3 +179,27 @@ def test_added_drive_waits_for_the_mount_that_fstab_lists(tmp_path):
         machine.wait_ready(2)
         machine.wait_for("is not mounted, though /etc/fstab lists")
     assert list(machine.drives[2].iterdir()) == []
+
+
+def test_status_calls_the_disks_of_drives_without_a_device_unknown(tmp_path, stack):
+    machine = Machine(tmp_path, 3)
+    for drive in machine.drives:
+        mount(stack, "tmpfs", drive, "-t", "tmpfs")
+    with machine.running():
+        machine.wait_ready(3)
+        until(lambda: "share no disk" in machine.sos("status").stdout, "the note", WAIT_S)
+        assert counted_status(machine)["survives_disk_loss"] is None
+        assert "unknown" in machine.sos("status").stdout.replace(":", "").split()
+
+
+def test_drives_of_another_owner_need_chown_and_are_not_taken_for_a_new_store(tmp_path):
+    machine = Machine(tmp_path, 3)
+    for drive in machine.drives:
+        drive.mkdir(mode=0o700)
+        shutil.chown(drive, 4321)
+    unprivileged = ("setpriv", "--bounding-set=-dac_override,-dac_read_search")
+    with machine.running(prefix=unprivileged, exit_code=2):
+        machine.process.wait(WAIT_S)
+    refusal = machine.log.read_text()
+    assert f"{machine.drives[0]} cannot be used: Permission denied; run `chown -R 0`" in refusal
+    assert "empty" not in refusal

@@ -5,7 +5,7 @@ import shutil
 import signal
 import subprocess
 import sys
-from contextlib import chdir
+from contextlib import ExitStack, chdir
 
 import pytest
 
@@ -14,7 +14,9 @@ from tests.support.cluster.drives import WAIT_S, Machine
 from tests.support.cluster.nodes import free_ports
 from tests.support.cluster.objects import until
 from tests.support.cluster.releases import RELEASE_0_6_0, checkout
+from tests.support.faults.capabilities import needs
 from tests.support.faults.points import armed
+from tests.support.faults.tmpfs import small_disk
 
 
 def empty_drives(directory, count):
@@ -124,3 +126,32 @@ def test_refused_growth_leaves_a_single_node_that_minio_server_then_grows(tmp_pa
         check(machine)
     (first / "drives.json").unlink()
     assert "its cluster has other members" in failed_start(machine, first, third).stderr
+
+
+@needs("tmpfs")
+def test_bare_mount_points_need_confirmation_and_later_mounts_are_said_to_hide_drives(tmp_path):
+    machine = empty_drives(tmp_path, 3)
+    first, *others = machine.drives
+    with small_disk(first, 1 << 30):
+        with machine.running("serve", first):
+            machine.wait_ready(1)
+            write(machine)
+        refusal = failed_start(machine, *machine.drives).stderr
+        assert not (first / "drives.json").exists()
+        for path in others:
+            assert f"touch {path}/use-this-drive" in refusal
+            (path / "use-this-drive").touch()
+        with machine.running():
+            wait_in_sync(machine, 3)
+        with ExitStack() as stack:
+            for path in others:
+                stack.enter_context(small_disk(path, 1 << 30))
+            stack.enter_context(machine.running())
+            drives = until(lambda: machine.status().get("drives"), "the drives", WAIT_S)
+            assert [drive["state"] for drive in drives[1:]] == ["hidden", "hidden"]
+            text = " ".join(machine.sos("status").stdout.split())
+            assert "unmount" in text
+            assert "sos recover" not in text
+        with machine.running():
+            machine.wait_ready(3)
+            check(machine)

@@ -17,6 +17,7 @@ from click.testing import CliRunner
 from sos.cli.commands import sos
 from tests.integration.minio.test_events import MC
 from tests.integration.minio.test_server import KMS_KEY
+from tests.support.cluster.drives import Machine
 from tests.support.cluster.identity import aws_client
 from tests.support.cluster.nodes import free_ports
 from tests.support.cluster.objects import until
@@ -278,3 +279,46 @@ def test_a_cluster_key_can_be_set_later(make_hosts, tmp_path):
     assert "node ports depend" not in hosts[1].log.read_text()
     restart(hosts)
     assert hosts[1].read() == BODY
+
+
+@pytest.mark.parametrize("has_served_alone", [False, True])
+def test_restored_node_takes_the_name_of_the_first_host(make_hosts, tmp_path, has_served_alone):
+    hosts = make_hosts(3)
+    first, second, third = hosts
+    alone = Machine(tmp_path, 1)
+    alone.variables |= {"MINIO_ROOT_USER": "admin", "MINIO_ROOT_PASSWORD": FIRST}
+    backup = str(tmp_path / "backup")
+    with alone.running("minio", "server", *alone.drives):
+        alone.wait_ready(1)
+        alone.client().create_bucket(Bucket="files")
+        alone.client().put_object(Bucket="files", Key="k", Body=BODY)
+        assert (done := alone.sos("backup", "create", backup)).returncode == 0, done
+    for host in (first, second):
+        disks = ("--blob-dir", str(host.disk / "blobs")) if has_served_alone else ()
+        restored = host.exec("restore", backup, "--data", str(host.data), *disks)
+        assert restored.exit_code == 0, restored.output
+    if has_served_alone:
+        with alone.running("minio", "server", first.data):
+            alone.wait_ready(1)
+            alone.client().put_object(Bucket="files", Key="later", Body=BODY[::-1])
+
+    second.start(hosts)
+    assert second.process.wait(DEADLINE_S) == 2
+    assert "on the first host" in second.log.read_text()
+    for drive in (second.data, second.disk):
+        shutil.rmtree(drive, ignore_errors=True)
+
+    restart(hosts)
+    assert first.read() == BODY
+    first.wait_for_members(3)
+    restart(hosts)
+    first.wait_for_members(3)
+    for host in hosts:
+        host.kill()
+    for host in (second, third):
+        host.start(hosts)
+    for host in (second, third):
+        host.wait_for(READY)
+    assert third.read() == BODY
+    if has_served_alone:
+        assert third.s3().get_object(Bucket="files", Key="later")["Body"].read() == BODY[::-1]

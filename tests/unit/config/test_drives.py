@@ -12,7 +12,7 @@ from sos.base.errors import ConfigProblems
 from sos.catalog.schema.model import Scheme
 from sos.catalog.schema.replicas.placement import PlacementPolicy
 from sos.cluster.bootstrap.formation_rules import Phase
-from sos.config.drive_paths import expand_paths
+from sos.config.drive_paths import STORE_NAME, expand_paths
 from sos.config.loader import load
 from sos.host.volumes import Volume
 from sos.node.core import drive_defaults
@@ -105,6 +105,25 @@ def test_replacement_can_take_the_path_of_a_drive_that_moved():
 def test_no_store_forms_beside_a_path_that_may_hold_data(found):
     with pytest.raises(ConfigProblems, match="/b"):
         rules.check_new_store({"/a": Finding(), "/b": found})
+
+
+@pytest.mark.parametrize(("inner", "new"), [("", "/b"), (STORE_NAME, "/b"), (STORE_NAME, f"/b/{STORE_NAME}")])
+def test_node_grows_only_onto_a_mounted_or_confirmed_path(inner, new):
+    node = {f"/a/{inner}".rstrip("/"): Finding(mount=DRIVES[0].mount, node_name="n1")}
+    rules.check_new_store(node | {new: Finding(mount=DRIVES[1].mount)})
+    rules.check_new_store(node | {new: replace(UNMOUNTED, is_confirmed=True)})
+    for bare in (UNMOUNTED, Finding(mount=Mount(point="/b", root="/mnt/b"))):
+        with pytest.raises(ConfigProblems, match="touch /b/use-this-drive"):
+            rules.check_new_store(node | {new: bare})
+
+
+@pytest.mark.parametrize("recorded", [UNMOUNTED.mount, Mount(point="/b", root="/mnt/b")])
+def test_new_mount_hides_a_drive_until_it_is_confirmed(recorded):
+    layout = LAYOUT.with_drive(1, Drive(path="/b", mount=recorded))
+    found = Finding(mount=DRIVES[1].mount)
+    with pytest.raises(UnusableDrive, match="a new mount hides"):
+        rules.identify(layout, "/b", found, may_grow=True)
+    assert rules.identify(layout, "/b", replace(found, is_confirmed=True), may_grow=True) == 1
 
 
 def test_emptied_founders_cannot_form_a_second_cluster():

@@ -65,6 +65,7 @@ def test_mount_leads_to_its_physical_disks(mounted, mount, disks):
     volume = mounted(*mount.split())
 
     assert (volume.disks, volume.device) == (disks, mount.split()[2])
+    assert volume.has_unknown_disks == mount.startswith(("0:42", "8:99"))
 
 
 def test_datasets_share_the_space_of_their_pool_but_partitions_do_not(mounted):

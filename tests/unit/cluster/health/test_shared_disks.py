@@ -24,6 +24,7 @@ def drives(layout, *, pool=None, is_drive=True, **flags):
             free_bytes=900,
             device=pool or number,
             physical_disks=tuple(disks),
+            has_unknown_disks=disks == "?",
         )
         storage = StorageReport(disks=[blobs], is_drive=is_drive, **flags)
         rows.append(MemberStatus(name=f"d{number}", voter=True, reachable=True, storage=storage))
@@ -84,3 +85,8 @@ def test_no_space_is_promised_while_too_few_drives_work_to_store_a_blob():
     assert usable_bytes(rows, reserve_bytes=0, replicas=3, scheme=Scheme(2, 1)) is None
     assert usable_bytes(rows[:2], reserve_bytes=0) is None
     assert usable_bytes(rows[:1], reserve_bytes=0) == 900
+
+
+@pytest.mark.parametrize(("layout", "survives"), [("a b ?", None), ("? ? a", False)])
+def test_unknown_disks_do_not_count_as_independent(layout, survives):
+    assert survives_disk_loss(drives(layout), ReplicationStatus(fewest_replicas=2)) is survives

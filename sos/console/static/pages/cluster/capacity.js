@@ -36,10 +36,16 @@ export function capacityCard() {
       activity,
       replication.progress && progress(replication.progress),
       status.survives_disk_loss === false && diskLossNotice(unit),
+      status.members.some(isOnUnknownDisks) &&
+        notice("warning", "The disks behind some drives are unknown. One failure may take several."),
     );
   }
 
   return { element, update };
+}
+
+function isOnUnknownDisks({ storage }) {
+  return storage?.is_drive && storage.disks[0].has_unknown_disks;
 }
 
 function diskLossNotice(unit) {

@@ -14,6 +14,7 @@ const STATES = {
   retiring: ["Retiring", "warning"],
   retired: ["Retired", ""],
   absent: ["Absent", "danger"],
+  hidden: ["Hidden by a mount", "danger"],
   not_mounted: ["Not mounted", "danger"],
   read_only: ["Read-only", "danger"],
   io_errors: ["I/O errors", "danger"],

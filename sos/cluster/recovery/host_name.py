@@ -1,0 +1,105 @@
+"""Gives a restored only member the name that a list of hosts derives for it.
+
+The log and the catalog name members, so the node changes its name as a recovery does: it starts a
+new epoch whose only survivor has the new name. Its first inventory comparison reports the blobs
+under that name. The identity is written last, so the next start repeats an interrupted change.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from sos.base.clock import Clock, IdSource
+from sos.base.errors import StartRefused
+from sos.base.telemetry import log
+from sos.blob.disks.record import write_marker, write_record
+from sos.catalog.schema.codec import decode_formation
+from sos.cluster.bootstrap.identity import DataDirectory, Formed, Identity, read_identity
+from sos.cluster.disks.enrolment import load_record, marker_if_readable
+from sos.cluster.disks.ownership import Ownership, load_owner
+from sos.cluster.recovery.force_recover import survey_directory
+from sos.config.model import Config
+from sos.host.disk_interface import Disk
+from sos.host.io_errors import start_refusal
+from sos.raft.epochs import next_epoch
+from sos.raft.member_list import MemberList
+from sos.raft.messages import encode_members
+
+
+def take_host_name(config: Config, *, disk: Disk, ids: IdSource, clock: Clock) -> None:
+    """Rename the node in the locked directory, if it has another name than its host.
+
+    Only the first host does so, because restores on several hosts would serve as separate clusters.
+    Raises: StartRefused, FatalStop.
+    """
+    path = config.node.data
+    name = config.node.name
+    identity = _startable_identity(disk, path)
+    if identity is None or identity.name == name:
+        return
+    mismatch = f"{path} belongs to node {identity.name!r}, but the URLs name this host {name!r}"
+    if not _is_restored(identity):
+        raise StartRefused(f"{mismatch}: check the mounts, and give the URLs of its first start")
+    if name != config.hosts[0].name:
+        raise StartRefused(
+            f"{mismatch}: start a restored directory on the first host, and give the other hosts "
+            "new volumes"
+        )
+    survey = survey_directory(disk, path, clock)
+    if survey.salvage is not None:
+        raise StartRefused(f"{mismatch}, and the directory is damaged: {survey.salvage.damage}")
+    if any(listed.nodes != {identity.node} for listed in (survey.members, *survey.counted)):
+        raise StartRefused(f"{mismatch}, and its cluster has other members: start it as before")
+    renamed = replace(identity, name=name)
+    try:
+        _rename_blob_disks(disk, path, renamed, ids)
+    except OSError as error:
+        failure = StartRefused(f"{mismatch}, and its blob disks cannot be written: {error}")
+        raise start_refusal(path, error) or failure from error
+    epoch = next_epoch(identity.epoch, {renamed.node})
+    member = replace(survey.members.members[0], node=renamed.node)
+    members = encode_members(MemberList(members=(member,), epoch=epoch))
+    DataDirectory(disk, path, renamed).write_recovered(epoch=epoch, members=members)
+    log.info("core.renamed", was=identity.name)
+
+
+def _startable_identity(disk: Disk, path: str) -> Identity | None:
+    """Return None for a directory that the rest of the start creates, rebuilds or refuses."""
+    try:
+        found = read_identity(disk, path)
+    except StartRefused:
+        return None
+    if found is None or found.is_copy or found.identity.left_behind or found.identity.knows_more:
+        return None
+    return found.identity
+
+
+def _is_restored(identity: Identity) -> bool:
+    """Whether `sos restore` made this node. Only its formation record has no address."""
+    if not isinstance(identity.formation, Formed):
+        return False
+    founder = decode_formation(identity.formation.record).members[0]
+    return founder.node == identity.node and not founder.address
+
+
+def _rename_blob_disks(disk: Disk, path: str, renamed: Identity, ids: IdSource) -> None:
+    """Check all disks, and then write the new name. Raises: StartRefused, OSError, FatalStop."""
+    if (record := load_record(path)) is None:
+        return
+    owner = load_owner(disk, path, record, incarnation=renamed.incarnation, ids=ids)
+    markers = {}
+    for known in (known for known in record.disks if known.use.is_read):
+        marker = marker_if_readable(known.path)
+        if (
+            marker is None
+            or (marker.cluster, marker.disk_id) != (record.cluster, known.disk_id)
+            or (marker.owner and owner.ownership_of(marker) is not Ownership.OWNED)
+        ):
+            raise StartRefused(
+                f"{path} cannot take the name {renamed.name!r} without its blob disk: mount that "
+                f"at {known.path}, or start the node alone once, with a --blob-dir for each disk"
+            )
+        markers[known.path] = replace(marker, node=renamed.name)
+    for blob_dir, marker in markers.items():
+        write_marker(blob_dir, marker)
+    write_record(path, replace(record, node=renamed.name))
