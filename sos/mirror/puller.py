@@ -212,7 +212,7 @@ class Puller:
         elif taken:
             detail = (
                 f"the target has its own bucket {taken[0]}, which is not mirrored:"
-                " delete it, or add it with --adopt"
+                " copy its objects elsewhere before you delete it or add it with --adopt"
             )
             await self._report(Finding.BUCKET_EXISTS, detail, base=base)
         else:

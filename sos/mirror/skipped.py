@@ -22,7 +22,10 @@ from sos.service.mirror.messages import Buckets
 _STORED_MAX: Final = 1000
 _REASON_CHARS_MAX: Final = 200
 _INCOMPLETE: Final = "it is itself a mirror, and is added once its first copy is complete"
-_TAKEN: Final = "this cluster has its own bucket of that name: delete it, or add it with --adopt"
+_TAKEN: Final = (
+    "this cluster has its own bucket of that name: copy its objects elsewhere before you delete it "
+    "or add it with --adopt"
+)
 _UNKNOWN: Final = "the source has not said which buckets it withholds: upgrade it if it runs 0.6.0"
 
 

@@ -159,7 +159,7 @@ def refuse_running_members(survey: Survey, plan: RecoveryPlan) -> None:
         fail(
             f"{', '.join(living)} answers: the cluster has continued without writes that only "
             "this directory has, and would stop if it learned of a recovery. To read this "
-            "directory, first replace this node with an empty one, then repeat this command "
+            "directory, keep it, and start this node on a new one. Then repeat this command "
             "with `--force` on a machine that cannot reach the others"
         )
     if living and plan.is_apart:

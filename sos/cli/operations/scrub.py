@@ -329,7 +329,8 @@ def scrub_problems(rows: list[ScrubRow], request: str) -> list[str]:
         if any(" (in the " in name for name in objects):
             problems.append(
                 "an object in snapshots or in history is an earlier state of its key: restore it "
-                "or delete those snapshots, not the key (`scrub.history.damaged` lists all)"
+                "and do not delete the key; those snapshots may hold the only copy of other "
+                "objects (`scrub.history.damaged` lists all)"
             )
     return list(dict.fromkeys(problems))  # two incarnations may have the same problem
 

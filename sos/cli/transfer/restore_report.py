@@ -157,7 +157,10 @@ def _describe_node(manifest: Manifest, node: RestoredNode, minio_user: str | Non
     if node.lost_count:
         yield "The objects listed above still exist, but cannot be read: delete or replace them."
         if manifest.feature_level >= LEVEL_SNAPSHOTS:
-            yield "For an object that is listed with snapshots, delete those and not the key."
+            yield (
+                "For an object that is listed with snapshots, keep the key. Those snapshots may "
+                "hold the only copy of other objects."
+            )
     yield from (f"warning: {warning}" for warning in node.warnings)
 
 

@@ -32,7 +32,7 @@ from sos.cluster.bootstrap.identity_file import (
     encode_identity,
     parse_identity,
 )
-from sos.cluster.recovery.only_member import OnlyMember
+from sos.cluster.bootstrap.only_member import OnlyMember
 from sos.config.drive_paths import INSIDE_RESTORE
 from sos.host.atomic_file import read_file, remove_content, write_file
 from sos.host.disk_interface import Disk, FileIdentity, Lock

@@ -34,7 +34,7 @@ _BY_WARNING_CODE: Final[dict[str, tuple[Severity, Runbook, str]]] = {
     WarningCode.DATA_IN_QUARANTINE: (
         Severity.NOTE,
         Runbook.QUARANTINE,
-        "delete it when nobody needs it any more",
+        "keep it while a member is not in sync, or if it may hold the only copy of some writes",
     ),
     WarningCode.DRIVES_SHARE_DISK: (
         Severity.AT_RISK,

@@ -26,7 +26,9 @@ def growth_note(status: ClusterStatus) -> str:
     staying = [one for one in status.members if one.is_listed and not one.leaving]
     fewest = status.replication.fewest_replicas if status.replication else None
     is_on_several_drives = fewest is not None and fewest > 1
-    if status.replication is None or (status.survives_disk_loss is None and not is_on_several_drives):
+    if status.replication is None or (
+        status.survives_disk_loss is None and not is_on_several_drives
+    ):
         return ""
     if status.replica_number == 1 and len(staying) > 1:
         count = min(len(staying), REPLICAS)

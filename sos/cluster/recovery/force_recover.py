@@ -39,6 +39,7 @@ from sos.cluster.bootstrap.identity import (
     lock_stopped,
     read_identity,
 )
+from sos.cluster.bootstrap.only_member import OnlyMember
 from sos.cluster.bootstrap.quarantine import DamageNote
 from sos.cluster.recovery.directory_checks import (
     OpenDirectory,
@@ -47,7 +48,6 @@ from sos.cluster.recovery.directory_checks import (
     probe_catalog,
 )
 from sos.cluster.recovery.excluded_blobs import count_excluded_blobs
-from sos.cluster.recovery.only_member import OnlyMember
 from sos.cluster.recovery.salvage import (
     Salvage,
     SalvageMode,

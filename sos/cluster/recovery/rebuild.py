@@ -39,13 +39,16 @@ from sos.cluster.bootstrap.identity import (
     lock_stopped,
     read_identity,
 )
+from sos.cluster.bootstrap.only_member import OnlyMember
 from sos.cluster.bootstrap.quarantine import DamageNote
-from sos.cluster.recovery.only_member import OnlyMember
 from sos.config.model import Config
 from sos.host.disk_interface import Disk
 from sos.raft.transport.boot_numbers import PeerBoots
 
-_GC_SUSPENDED_NOTE: Final = "; while it is there, files in blobs/ that nothing names are kept, too"
+_ONLY_COPY_NOTE: Final = (
+    ", because the members may lack its writes; while it is there, files in blobs/ that nothing "
+    "names are kept, too"
+)
 _REBUILD_INTERVAL_S: Final = 600
 # The quarantine reasons of `sos rejoin`, indexed by whether the directory holds writes that a
 # majority lost.
@@ -370,7 +373,7 @@ def warnings(disk: Disk, path: str, *, is_member: bool) -> list[str]:
     except OSError:
         return []  # Someone is deleting the quarantine right now.
     return [
-        f"{aside.path} has what this node had before ({aside.why}): keep it until {until}"
-        + (_GC_SUSPENDED_NOTE if aside.is_only_copy else "")
+        f"{aside.path} has what this node had before ({aside.why}): keep it"
+        + (_ONLY_COPY_NOTE if aside.is_only_copy else f" until {until}")
         for aside in asides
     ]

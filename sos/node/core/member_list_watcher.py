@@ -9,8 +9,8 @@ from sos.base.errors import FatalStop, NodeRemoved
 from sos.base.limits import DRAIN_S_MAX
 from sos.base.telemetry import log
 from sos.cluster.bootstrap import quarantine
+from sos.cluster.bootstrap.only_member import OnlyMember
 from sos.cluster.local_member import LocalMember
-from sos.cluster.recovery.only_member import OnlyMember
 from sos.host.disk_interface import Disk
 from sos.node.core.gateway_state import GatewayState
 

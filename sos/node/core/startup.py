@@ -31,7 +31,6 @@ from sos.cluster.bootstrap.identity import (
     lock_directory,
 )
 from sos.cluster.recovery.directory_checks import OpenDirectory, has_catalog, is_journal_unused
-from sos.cluster.recovery.host_name import take_host_name
 from sos.cluster.recovery.rebuild import load_or_rebuild
 from sos.config import addresses_file, root_keys_file
 from sos.config.disk_sizes import disk_sizes
@@ -44,6 +43,7 @@ from sos.host.io_errors import is_disk_fault, start_refusal
 from sos.link.address import SOCKET_NAME
 from sos.net.address import local_address
 from sos.node.banner import admin_url, s3_url
+from sos.node.core.host_name import take_host_name
 from sos.raft.log.journal import FileJournal, open_journal
 from sos.raft.transport.boot_numbers import BOOTS_NAME
 

@@ -45,8 +45,8 @@ _OBSTACLES: Final = {
     State.CONFLICT: (Kind.CONFLICT, "a client or a lifecycle rule has written this key in SOS"),
     State.TOO_OLD: (
         Kind.ORDER,
-        "SOS lacks this version but has a newer one: to copy it, delete the key's versions in SOS"
-        " and import again",
+        "SOS lacks this version but has a newer one: to copy it, save any version that only SOS"
+        " has, delete the key's versions in SOS and import again",
     ),
 }
 

@@ -201,7 +201,7 @@ class FolderTree:
             return msgspec.json.decode(self._read_system(path) or b"{}", type=_Attributes)
         except (SosError, ValueError, RecursionError) as error:
             raise SosError(
-                f"cannot read {SYSTEM_BUCKET}/{path} ({error}): restore that file, or remove it to"
+                f"cannot read {SYSTEM_BUCKET}/{path} ({error}): restore that file, or rename it to"
                 " import the object without its metadata"
             ) from error
 

@@ -35,7 +35,7 @@ class LocalBucket(SourceBucket):
     """A bucket in directories."""
 
     advice_on_mismatch = (
-        ": restore it from a backup, or remove its fs.json if the file was edited outside MinIO"
+        ": restore it from a backup, or move its fs.json away if the file was edited outside MinIO"
     )
 
     def __init__(

@@ -167,7 +167,7 @@ class BlobDisks:
             if aside.exists():
                 warnings.append(
                     f"{aside} has the disk's blobs that are damaged or that this backup does not "
-                    "name: the node ignores them, and deleting them frees their space"
+                    "name: the node ignores them, but they may be the only copy of newer objects"
                 )
         return warnings
 

@@ -60,7 +60,7 @@ def check_paths(paths: tuple[str, ...], backup_id: str) -> Plan | None:
     if plan and (plan.backup_id, plan.paths, plan) != (backup_id, paths, read_plan(paths[0])):
         raise StartRefused(
             f"a restore of backup {plan.backup_id} onto {shlex.join(plan.paths)} is unfinished: "
-            "continue with that backup and those drives, or empty the drives to start again"
+            "continue with that backup and those drives, or start again in new directories"
         )
     own_store = _store_id(paths[0]) if plan else None
     for path in paths:

@@ -89,8 +89,8 @@ async def restore_drives(
             if lost_count and not request.skips_damaged:
                 raise DamagedBackup(
                     "the backup is damaged, so the restore is unfinished: add --skip-damaged to "
-                    "keep everything except the objects listed, or empty the drives and try "
-                    "another --backup"
+                    "keep everything except the objects listed, or try another --backup in new "
+                    "directories"
                 )
             status = await store.wait(partial(remaining_repair, plan, lost_count), meter)
             if plan.is_tight:
@@ -135,7 +135,7 @@ def _result(plan: Plan, status: ClusterStatus, lost_count: int) -> RestoredNode:
 def _root_secret(paths: tuple[str, ...]) -> str:
     for pair in filter(None, map(root_keys_file.read_file, paths)):
         return pair.secret_key
-    raise SosError(f"{paths[0]} has lost its root-keys: empty the drives, and restore again")
+    raise SosError(f"{paths[0]} has lost its root-keys: restore again, into new directories")
 
 
 async def _set_encoding_age(admin: Address, secret: str, age_s: int | None) -> None:

@@ -39,7 +39,7 @@ from sos.cluster.bootstrap.identity import (
     Identity,
     check_name,
 )
-from sos.cluster.recovery.only_member import OnlyMember
+from sos.cluster.bootstrap.only_member import OnlyMember
 from sos.config import region_file, root_keys_file
 from sos.config.assembly import NODE_PORT_DEFAULT
 from sos.config.model import S3Config

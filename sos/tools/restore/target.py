@@ -20,8 +20,8 @@ from sos.base.errors import StartRefused
 from sos.base.failpoints import hit
 from sos.base.limits import MIB
 from sos.blob.disks.record import RECORD_NAME
+from sos.cluster.bootstrap import only_member
 from sos.cluster.bootstrap.identity import IDENTITY_NAME, LOCK_NAME, PARTS, RESTORING_NAME
-from sos.cluster.recovery import only_member
 from sos.config import region_file, root_keys_file
 from sos.config.data_path import check_data_path
 from sos.config.disk_sizes import DiskSizes, sizes_for

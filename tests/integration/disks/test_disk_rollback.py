@@ -124,7 +124,7 @@ def test_node_with_writes_that_a_majority_lost_exits_and_keeps_them(
         assert "may have the only copy" in refused.stderr
         refused = run_sos("recover", str(first.data), "--only", first.name, "--yes")
         assert refused.returncode == 1
-        assert "first replace this node with an empty one" in refused.stderr
+        assert "keep it, and start this node on a new one" in refused.stderr
         assert "writes that a majority forgot" in run_sos("verify", str(first.data)).stdout
         for number in range(4):
             assert run_sos("rejoin", str(first.data), "--yes", "--force").returncode == 0

@@ -311,7 +311,7 @@ def test_filesystem_mode_keeps_the_attributes_in_fs_json(node, s3, tmp_path):
     unreadable = [("unreadable", key) for key in ("broken", "edited", "packed")]
     assert problems(report) == unreadable
     assert public["Resource"] in s3.get_bucket_policy(Bucket="legacy")["Policy"]
-    assert "remove its fs.json" in str(report["problems"])
+    assert "move its fs.json away" in str(report["problems"])
     assert bodies(s3, "legacy") == {"bare": b"text", "full": b"text"}
     head = s3.head_object(Bucket="legacy", Key="full")
     assert (head["ContentType"], head["Metadata"], head["TagCount"]) == ("a/b", {"by": "me"}, 1)

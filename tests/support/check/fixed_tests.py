@@ -80,6 +80,10 @@ FEATURES: Final = {
         """,
         fault="integration/disks/test_drives.py::test_drive_that_is_emptied_while_it_runs_*",
     ),
+    "changing mounts": Feature(
+        quick="unit/host/test_volumes.py",
+        fault="integration/disks/test_growth.py::test_bare_mount_points_*",
+    ),
     "running with little CPU": Feature(
         quick="unit/base sim/test_idle_core.py::test_idle_cores_seldom_wake_*",
         fault="chaos/test_short_of_cpu.py::*_not_taken_for_dead[four_drives]",

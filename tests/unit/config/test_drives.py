@@ -107,7 +107,9 @@ def test_no_store_forms_beside_a_path_that_may_hold_data(found):
         rules.check_new_store({"/a": Finding(), "/b": found})
 
 
-@pytest.mark.parametrize(("inner", "new"), [("", "/b"), (STORE_NAME, "/b"), (STORE_NAME, f"/b/{STORE_NAME}")])
+@pytest.mark.parametrize(
+    ("inner", "new"), [("", "/b"), (STORE_NAME, "/b"), (STORE_NAME, f"/b/{STORE_NAME}")]
+)
 def test_node_grows_only_onto_a_mounted_or_confirmed_path(inner, new):
     node = {f"/a/{inner}".rstrip("/"): Finding(mount=DRIVES[0].mount, node_name="n1")}
     rules.check_new_store(node | {new: Finding(mount=DRIVES[1].mount)})

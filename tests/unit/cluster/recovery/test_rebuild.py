@@ -23,8 +23,8 @@ from sos.base.errors import (
 from sos.catalog.schema.codec import encode_formation
 from sos.catalog.schema.model import NodeId
 from sos.cluster.bootstrap.identity import PARTS, DataDirectory, Formed, lock_stopped, read_identity
+from sos.cluster.bootstrap.only_member import OnlyMember
 from sos.cluster.bootstrap.quarantine import DamageNote, leave_note
-from sos.cluster.recovery.only_member import OnlyMember
 from sos.cluster.recovery.rebuild import (
     load_or_rebuild,
     note_damage,
