@@ -34,7 +34,8 @@ _BY_WARNING_CODE: Final[dict[str, tuple[Severity, Runbook, str]]] = {
     WarningCode.DATA_IN_QUARANTINE: (
         Severity.NOTE,
         Runbook.QUARANTINE,
-        "keep it while a member is not in sync, or if it may hold the only copy of some writes",
+        "keep it if it may hold the only copy of some writes; otherwise delete it once all members "
+        "are in sync",
     ),
     WarningCode.DRIVES_SHARE_DISK: (
         Severity.AT_RISK,

@@ -17,7 +17,7 @@ _Status = TypeVar("_Status", ClusterStatus, UnformedStatus)
 
 _WAIT: Final = "wait, and take out no drive meanwhile"
 _UNHIDE: Final = (
-    "stop SOS, unmount the new file system at {path}, and start again; erase nothing "
+    "stop SOS, unmount the new file system over {path}, and start again; erase nothing "
     "(`sos help shared-disks` moves a drive to another disk)"
 )
 # How to get a failed drive back with its data.

@@ -7,6 +7,7 @@ import os
 import time
 from collections.abc import Callable, Iterable
 from contextlib import ExitStack, suppress
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import Final, TypeVar
@@ -34,7 +35,7 @@ from sos.host.disk import SystemDisk
 from sos.host.files import access_advice, pread, space
 from sos.host.memory_file import new_memory_file
 from sos.host.process.fork import Process, can_fork, fork_call
-from sos.host.volumes import existing_parent, missing_mount, volume_of
+from sos.host.volumes import Volume, existing_parent, missing_mount, volume_of
 from sos.node.drives.layout import CONFIRMATION_NAME, Finding, Layout, Mount, Record
 from sos.raft.transport.boot_numbers import BOOTS_NAME
 
@@ -108,6 +109,8 @@ def _find(first: Callable[[str], object], path: str) -> Finding:
         found = Finding(
             problem="does not exist: mount or create it", is_absent=True, state=DriveState.ABSENT
         )
+        with suppress(OSError):
+            found = replace(found, mount=_mount_of(volume_of(path)))
     except (OSError, FatalStop, StartRefused) as error:
         number = getattr(error.__cause__ or error, "errno", None)
         problem = f"cannot be used: {getattr(error, 'strerror', error)}"
@@ -135,7 +138,7 @@ def _inspect(path: str) -> Finding:
     return Finding(
         real_path=os.path.realpath(path),
         state=DriveState.READ_ONLY if is_read_only else DriveState.OK,
-        mount=Mount(point=volume.mount_point, root=volume.mount_root),
+        mount=_mount_of(volume),
         volume=volume,
         record=read_record(path),
         content=content.encode(errors="replace").decode(),
@@ -145,6 +148,10 @@ def _inspect(path: str) -> Finding:
         is_confirmed=bool(_confirmations(path)),
         authority=read_file(SystemDisk(), HttpsFiles.of(path).ca_key) or b"",
     )
+
+
+def _mount_of(volume: Volume) -> Mount:
+    return Mount(point=volume.mount_point, root=volume.mount_root)
 
 
 def _confirmations(path: str) -> list[Path]:

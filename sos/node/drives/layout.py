@@ -88,7 +88,10 @@ class Record:
 
 @value()
 class Finding:
-    """What is at a path. With a ``problem``, the fields after ``is_absent`` are unknown."""
+    """What is at a path. With a ``problem``, the fields after ``is_absent`` are unknown.
+
+    An absent path still has the ``mount`` on which it would be created.
+    """
 
     problem: str = ""
     state: DriveState = DriveState.OK  # READ_ONLY is no ``problem``: the drive can be inspected.
@@ -197,6 +200,7 @@ def _describe_content(found: Finding) -> str:
 
 def identify(layout: Layout, path: str, found: Finding, *, may_grow: bool) -> int:
     """Return the index of the drive that may run at ``path``. Raises: UnusableDrive."""
+    _check_not_hidden(layout, path, found)
     if found.problem:
         raise UnusableDrive(found.problem, found.state)
     if found.state is DriveState.READ_ONLY:
@@ -221,16 +225,23 @@ def identify(layout: Layout, path: str, found: Finding, *, may_grow: bool) -> in
         is_mounted = _is_mounted_like(layout.drives, found.real_path or path, found.mount)
     else:
         is_mounted = bool(found.mount.point) and found.mount == layout.drives[index].mount
-        if _hides(found.mount, layout.drives[index].mount) and not found.is_confirmed:
-            raise UnusableDrive(
-                "is empty, because a new mount hides the drive's directory: stop SOS and unmount "
-                "the new file system (`sos help shared-disks` moves a drive), or rebuild the "
-                f"drive from a majority of the others with {_confirmation(layout.given(path))}",
-                DriveState.HIDDEN,
-            )
     if not (is_mounted or found.is_confirmed):
         raise UnusableDrive(_describe_unmounted(layout.given(path)), DriveState.NOT_MOUNTED)
     return index
+
+
+def _check_not_hidden(layout: Layout, path: str, found: Finding) -> None:
+    index = layout.index_of(path)
+    if index is None or found.record or found.content or found.is_confirmed:
+        return
+    if _hides(found.mount, layout.drives[index].mount):
+        create = "create the directory and " if found.is_absent else ""
+        raise UnusableDrive(
+            "has no data, because a new mount hides the drive's directory: stop SOS and unmount "
+            "the new file system (`sos help shared-disks` moves a drive); to rebuild the drive "
+            f"there from the others instead, {create}run {_confirmation(layout.given(path))}",
+            DriveState.HIDDEN,
+        )
 
 
 def _hides(mount: Mount, recorded: Mount) -> bool:

@@ -123,8 +123,9 @@ def test_node_grows_only_onto_a_mounted_or_confirmed_path(inner, new):
 def test_new_mount_hides_a_drive_until_it_is_confirmed(recorded):
     layout = LAYOUT.with_drive(1, Drive(path="/b", mount=recorded))
     found = Finding(mount=DRIVES[1].mount)
-    with pytest.raises(UnusableDrive, match="a new mount hides"):
-        rules.identify(layout, "/b", found, may_grow=True)
+    for hidden in (found, replace(ABSENT, mount=found.mount)):
+        with pytest.raises(UnusableDrive, match="a new mount hides"):
+            rules.identify(layout, "/b", hidden, may_grow=True)
     assert rules.identify(layout, "/b", replace(found, is_confirmed=True), may_grow=True) == 1
 
 
