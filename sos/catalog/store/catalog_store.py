@@ -26,11 +26,13 @@ from sos.base.features import check_level, check_version
 from sos.base.limits import DEDUPE_ENTRIES, GIB
 from sos.base.packing import PackingError
 from sos.catalog.integrity.row_repair import restore
+from sos.catalog.rules.view import AddHolder
 from sos.catalog.schema import records
 from sos.catalog.schema.model import FormationRecord
 from sos.catalog.schema.records import CatalogState
 from sos.catalog.schema.results import MemberList, SnapshotInfo
 from sos.catalog.store.apply import CHAIN_BYTES, FORMAT_VERSION, Batch, Entry
+from sos.catalog.store.blob_writer import BlobRowWriter
 from sos.catalog.store.environment import (
     COMPACTED_FILE,
     DATA_FILE,
@@ -59,6 +61,7 @@ from sos.catalog.store.environment import (
 )
 from sos.catalog.store.idle_readers import IdleReaders
 from sos.catalog.store.views import View, open_view
+from sos.catalog.store.writer import RowWriter
 from sos.host import files
 from sos.host.anchor import anchored, ensure_directory, overwrite, remove_file
 from sos.host.io_errors import raising_disk_full
@@ -285,6 +288,28 @@ class CatalogStore:
 
         with self._stop_on_failure():
             return self._growing_map(write_row)
+
+    def add_holder_offline(self, write: AddHolder) -> None:
+        """Record replicas without a log entry. Only a stopped cluster of one member may do so.
+
+        Raises: FatalStop, as ``apply`` does.
+        """
+        assert self._batch is None
+        self._idle.release()
+
+        def write_rows() -> CatalogState:
+            transaction = begin(self._environment, write=True)
+            try:
+                rows = RowWriter(transaction, replace(self._state))
+                BlobRowWriter(rows).perform(write)
+                rows.finish()
+                transaction.commit()
+            finally:
+                transaction.abort()  # This does nothing after a commit.
+            return rows.state
+
+        with self._stop_on_failure():
+            self._state = self._growing_map(write_rows)
 
     @contextmanager
     def _stop_on_failure(self) -> Iterator[None]:

@@ -1,23 +1,26 @@
 """Gives a restored only member the name that a list of hosts derives for it.
 
 The log and the catalog name members, so the node changes its name as a recovery does: it starts a
-new epoch whose only survivor has the new name. Its first inventory comparison reports the blobs
-under that name. The identity is written last, so the next start repeats an interrupted change.
+new epoch whose only survivor has the new name. The identity is written last, so the next start
+repeats an interrupted change.
 """
 
 from __future__ import annotations
 
+from contextlib import closing
 from dataclasses import replace
 
 from sos.base.clock import Clock, IdSource
 from sos.base.errors import StartRefused
 from sos.base.telemetry import log
 from sos.blob.disks.record import write_marker, write_record
+from sos.catalog.rules.view import AddHolder
 from sos.catalog.schema.codec import decode_formation
+from sos.catalog.schema.model import NodeId
 from sos.cluster.bootstrap.identity import DataDirectory, Formed, Identity, read_identity
 from sos.cluster.disks.enrolment import load_record, marker_if_readable
 from sos.cluster.disks.ownership import Ownership, load_owner
-from sos.cluster.recovery.force_recover import survey_directory
+from sos.cluster.recovery.force_recover import open_probed_catalog, survey_directory
 from sos.config.model import Config
 from sos.host.disk_interface import Disk
 from sos.host.io_errors import start_refusal
@@ -56,10 +59,12 @@ def take_host_name(config: Config, *, disk: Disk, ids: IdSource, clock: Clock) -
     except OSError as error:
         failure = StartRefused(f"{mismatch}, and its blob disks cannot be written: {error}")
         raise start_refusal(path, error) or failure from error
+    directory = DataDirectory(disk, path, renamed)
+    _inherit_replicas(directory, identity.node)
     epoch = next_epoch(identity.epoch, {renamed.node})
     member = replace(survey.members.members[0], node=renamed.node)
     members = encode_members(MemberList(members=(member,), epoch=epoch))
-    DataDirectory(disk, path, renamed).write_recovered(epoch=epoch, members=members)
+    directory.write_recovered(epoch=epoch, members=members)
     log.info("core.renamed", was=identity.name)
 
 
@@ -80,6 +85,22 @@ def _is_restored(identity: Identity) -> bool:
         return False
     founder = decode_formation(identity.formation.record).members[0]
     return founder.node == identity.node and not founder.address
+
+
+def _inherit_replicas(directory: DataDirectory, former: NodeId) -> None:
+    """List the new name as a holder. Otherwise each blob counts as lost until resync reads it."""
+    after = b""
+    with closing(open_probed_catalog(directory)) as store:
+        while True:
+            with store.view() as view:
+                page = view.blobs(after)
+            if not page:
+                return
+            after = page[-1].blob
+            # Fragments have their own reports, which the first inventory comparison makes.
+            replicas = (record for record in page if not (record.scheme or record.parent))
+            held = tuple(record.blob for record in replicas if former in record.holders)
+            store.add_holder_offline(AddHolder(directory.identity.node, held))
 
 
 def _rename_blob_disks(disk: Disk, path: str, renamed: Identity, ids: IdSource) -> None:

@@ -55,7 +55,7 @@ def test_only_member_restarts_but_its_copy_needs_rejoin(machine, tmp_path_factor
         with machine.running():
             machine.wait_ready(1)
             check(machine)
-        assert "from now on" in machine.sos("rejoin", str(copy), "--moved").stdout
+        assert "from now on" in machine.sos("rejoin", str(copy), "--moved", "--yes").stdout
     # A tool that balances the pool moves the files to another disk.
     for old, new in ("ab", "ba"):
         if (source := machine.directory / old / "copy").exists():

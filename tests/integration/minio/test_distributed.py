@@ -281,7 +281,7 @@ def test_a_cluster_key_can_be_set_later(make_hosts, tmp_path):
     assert hosts[1].read() == BODY
 
 
-@pytest.mark.parametrize("has_served_alone", [False, True])
+@pytest.mark.parametrize("has_served_alone", [False, pytest.param(True, marks=pytest.mark.long)])
 def test_restored_node_takes_the_name_of_the_first_host(make_hosts, tmp_path, has_served_alone):
     hosts = make_hosts(3)
     first, second, third = hosts
@@ -292,7 +292,9 @@ def test_restored_node_takes_the_name_of_the_first_host(make_hosts, tmp_path, ha
         alone.wait_ready(1)
         alone.client().create_bucket(Bucket="files")
         alone.client().put_object(Bucket="files", Key="k", Body=BODY)
-        assert (done := alone.sos("backup", "create", backup)).returncode == 0, done
+        assert (done := alone.sos("backup", "create", backup, "--no-encryption")).returncode == 0, (
+            done
+        )
     for host in (first, second):
         disks = ("--blob-dir", str(host.disk / "blobs")) if has_served_alone else ()
         restored = host.exec("restore", backup, "--data", str(host.data), *disks)
@@ -311,14 +313,14 @@ def test_restored_node_takes_the_name_of_the_first_host(make_hosts, tmp_path, ha
     restart(hosts)
     assert first.read() == BODY
     first.wait_for_members(3)
-    restart(hosts)
-    first.wait_for_members(3)
+    assert "damaged" not in first.log.read_text()
     for host in hosts:
         host.kill()
     for host in (second, third):
         host.start(hosts)
     for host in (second, third):
         host.wait_for(READY)
+    assert (verified := first.exec("verify", str(first.data))).exit_code == 0, verified.output
     assert third.read() == BODY
     if has_served_alone:
         assert third.s3().get_object(Bucket="files", Key="later")["Body"].read() == BODY[::-1]
