@@ -23,6 +23,7 @@ from sos.minio.volume.reader import versions_on_drive
 from sos.minio.volume.versions import key_of
 from sos.tools.importer.folder_tree import FolderTree
 from sos.tools.importer.local_tree import LocalVersion, local_versions
+from sos.tools.importer.minio_system import FORMER_FILES
 
 _UUID: Final = r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}"
 # Objects in another folder, such as config.bak, are a user's backup.
@@ -36,7 +37,7 @@ _SYSTEM_FILE: Final = re.compile(
     | ({_SYSTEM_FOLDERS})/(.*/)?(xl\.meta(\.bkp)?|xl\.json|fs\.json|part\.\d+(\.meta)?)
     | tmp(-old)?/(.*/)?(\.writable-check-)?{_UUID}(\.tmp)?
     | buckets/([^/]+/)?\.(bloomcycle|healing|metadata|tracker|usage|usage-cache)\.(bin|json)
-    | buckets/[^/]+/(policy\.json|lifecycle\.xml|notification\.xml)
+    | buckets/[^/]+/({"|".join(map(re.escape, FORMER_FILES))})
     | config/(config\.json|iam/(policydb/.*|.*/(identity|members|policy)|format)\.json)
     """,
     re.VERBOSE | re.DOTALL,

@@ -6,7 +6,9 @@ import hashlib
 import shlex
 import time
 from collections.abc import Iterable
+from contextlib import suppress
 from dataclasses import replace
+from typing import Final
 
 import msgspec
 
@@ -19,8 +21,15 @@ from sos.tools.importer.listing import Unlisted
 from sos.tools.importer.local_store import unfinished_uploads
 from sos.tools.importer.local_tree import LocalVersion
 from sos.tools.importer.minio_iam import read_identities
-from sos.tools.importer.minio_system import SystemFiles, bucket_documents, server_settings
+from sos.tools.importer.minio_system import (
+    SystemFiles,
+    bucket_documents,
+    effective_documents,
+    server_settings,
+)
 from sos.tools.importer.report import Sample
+
+_REWRITTEN: Final = ("config/iam/format.json", "config/iam/sts/")  # Starts and logins write these.
 
 
 class Digests:
@@ -38,8 +47,10 @@ class Digests:
         self._record = record
         self._parts = {"identities": _identities_digest(source.files)}
         for name in sorted({*self.buckets, *filter(is_ordinary_bucket, record.folders)}):
-            digest = _settings_digest(source.files, name, has_folder=name in self.buckets)
-            self._parts[f"settings of {name}"] = digest
+            part = f"settings of {name}"
+            self._parts[part] = _settings_digest(
+                source.files, name, record.digests.get(part), has_folder=name in self.buckets
+            )
         self._parts.update((f"objects of {name}", 0) for name in self.buckets)
 
     def add(self, bucket: str, found: LocalVersion | Unlisted) -> None:
@@ -71,14 +82,23 @@ class Digests:
 
 
 def _identities_digest(files: SystemFiles) -> int:
-    export = read_identities(files)
-    withheld = dict.fromkeys(map(ascii, export.withheld))
+    """Encrypted files count as they are stored, because a later command may lack their keys."""
+    export = read_identities(replace(files, kms_key="", root_login=""))
+    withheld = {}
+    for path in files.list("config/iam/") if export.withheld else ():
+        if not path.startswith(_REWRITTEN):
+            with suppress(SosError):
+                withheld[ascii(path)] = files.read(path)
     return _digest(msgspec.structs.asdict(export) | {"notes": [], "withheld": withheld})
 
 
-def _settings_digest(files: SystemFiles, bucket: str, *, has_folder: bool) -> int:
+def _settings_digest(
+    files: SystemFiles, bucket: str, recorded: int | None, *, has_folder: bool
+) -> int:
+    # A record of 0.7.0 has the digest 0 for a bucket whose settings are in former files.
+    read = bucket_documents if recorded == 0 else effective_documents
     try:
-        found = bucket_documents(files, bucket)
+        found = read(files, bucket)
     except SosError:
         return _digest("unreadable")
     if not has_folder and found.created_ms is None:

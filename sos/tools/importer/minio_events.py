@@ -17,7 +17,7 @@ from sos.tools.importer.report import BucketReport, Kind
 from sos.tools.transfer.s3_replies import Reply, S3ClientError, XmlElement
 
 _ROOT: Final = "NotificationConfiguration"
-_REMOVAL: Final = "remove the rule in MinIO with `mc event rm`"
+_REMOVAL: Final = "remove the rule in MinIO with `mc event rm` and the flags that added it"
 
 
 def carried_rules(

@@ -30,7 +30,7 @@ _SELECTORS: Final = {
     "ReplicationConfigXML": "replication",
 }
 # Before .metadata.bin, each setting had a file. A later entry overrides an earlier one.
-_FORMER_FILES: Final = {
+FORMER_FILES: Final = {
     "policy.json": "policy",
     "notification.xml": "notification",
     "lifecycle.xml": "lifecycle",
@@ -42,10 +42,13 @@ _FORMER_FILES: Final = {
     "quota.json": "quota",
 }
 _LOCKED: Final = (
-    b"<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled>"
-    b"</ObjectLockConfiguration>"
+    b'<ObjectLockConfiguration xmlns="http://s3.amazonaws.com/doc/2006-03-01/">'
+    b"<ObjectLockEnabled>Enabled</ObjectLockEnabled></ObjectLockConfiguration>"
 )
-_VERSIONED: Final = b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>"
+_VERSIONED: Final = (
+    b'<VersioningConfiguration xmlns="http://s3.amazonaws.com/doc/2006-03-01/">'
+    b"<Status>Enabled</Status></VersioningConfiguration>"
+)
 # Remote targets act only through replication rules, which the importer reports.
 _BOOKKEEPING: Final = re.compile(r"Name|.*UpdatedAt|BucketTargetsConfig(Meta)?JSON")
 _UPDATE_TIME: Final = re.compile(rb"<ExpiryUpdatedAt>[^<]*</ExpiryUpdatedAt>")  # GET omits it.
@@ -97,7 +100,7 @@ def effective_documents(files: SystemFiles, bucket: str) -> BucketDocuments:
         return _former_documents(files, folder)
     # A MinIO that applies a former file also deletes it, so those that remain had no effect.
     notes = []
-    for name in _FORMER_FILES:
+    for name in FORMER_FILES:
         with suppress(SosError):
             if files.read(folder + name):
                 notes.append(f"its old {name} is ignored, as in MinIO, which has newer settings")
@@ -108,7 +111,7 @@ def _former_documents(files: SystemFiles, folder: str) -> BucketDocuments:
     documents = {}
     quota = Quota()
     not_carried = []
-    for name, selector in _FORMER_FILES.items():
+    for name, selector in FORMER_FILES.items():
         try:
             if name == "quota.json":
                 quota = files.decode(folder + name, Quota) or quota

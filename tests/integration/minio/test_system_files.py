@@ -103,9 +103,7 @@ def test_former_bucket_files_apply_as_in_minio(release, tmp_path):
     make_volume(tmp_path, release, fill=observe)
 
     migrated = bucket_documents(files, "old")
-    namespace = b' xmlns="http://s3.amazonaws.com/doc/2006-03-01/"'
-    documents = {name: body.replace(namespace, b"") for name, body in migrated.documents.items()}
-    assert (found.documents, found.quota_bytes) == (documents, migrated.quota_bytes)
+    assert (found.documents, found.quota_bytes) == (migrated.documents, migrated.quota_bytes)
     both = effective_documents(files, "both")
     assert ("policy" in both.documents) == has_policy["both"]
     assert has_policy["both"] or "policy.json is ignored" in both.notes[0]

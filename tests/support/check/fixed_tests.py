@@ -145,6 +145,10 @@ FEATURES: Final = {
         quick="unit/tools/test_conversion_state.py unit/tools/test_conversion_space.py",
         fault="integration/minio/test_cleanup.py::test_foreign_files_*",
     ),
+    "MinIO's encrypted identities and event rules": Feature(
+        quick="unit/tools/test_minio_system.py",
+        fault="integration/minio/test_conversion_settings.py::test_minios_variables_*2025*",
+    ),
     "status and monitoring": Feature(
         quick="unit/admin unit/cluster/health unit/cli/test_doctor.py unit/cli/test_status_text.py",
         fault="integration/admin/test_monitoring.py::test_leaderless_node_*",
