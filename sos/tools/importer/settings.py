@@ -67,6 +67,8 @@ _NOT_NOTIFIED: Final = (
 )
 _DO_WITHOUT: Final = "remove it at the source, or do without it"
 _COMMENT: Final = re.compile(rb"<!--.*?-->", re.DOTALL)  # MinIO sends an example in a comment.
+# MinIO's drives keep this document after the last rule was removed.
+_NO_RULES: Final = re.compile(rb"<LifecycleConfiguration[^<>]*></LifecycleConfiguration>")
 _VERSIONING: Final = {"Enabled": Versioning.ENABLED, "Suspended": Versioning.SUSPENDED}
 
 
@@ -146,7 +148,9 @@ def parse_settings(
     documents = {
         setting: replies[selector].body
         for setting, selector in _SELECTORS.items()
-        if selector in replies and re.search(SETTINGS[setting].in_use, replies[selector].body)
+        if selector in replies
+        and re.search(SETTINGS[setting].in_use, replies[selector].body)
+        and not _NO_RULES.fullmatch(replies[selector].body)
     }
     acl = replies.get("acl")
     are_acls_disabled = b"BucketOwnerEnforced" in documents.get(BucketSetting.OWNERSHIP, b"")

@@ -166,7 +166,10 @@ def test_refused_settings_convert_after_the_advised_changes_in_minio(tmp_path, m
     changes = """
         mc version enable store/photos
         mc ilm rule rm store/photos --all --force
-        mc encrypt set sse-s3 store/empty
+        mc encrypt clear store/empty
+        mc tag set store/empty a=b; mc tag remove store/empty
+        mc anonymous set download store/empty; mc anonymous set none store/empty
+        mc quota set store/empty --size 1MiB; mc quota clear store/empty
         mc event rm store/empty $ARN --event get
         mc admin user rm store jürgen
     """
