@@ -229,11 +229,7 @@ class Cleanup:
             digests = read_digests(self._request, self._source, self._record)
             self._watch.check()
             record = digests.next_record(self._record.activity_ns)
-            # The identities may read differently here, where the server's KMS key may be unset.
-            identities = {"identities": self._record.digests.get("identities", 0)}
-            self._save(
-                replace(record, digests=record.digests | identities, folders=self._record.folders)
-            )
+            self._save(replace(record, folders=self._record.folders))
 
     # --- single paths -----------------------------------------------------------------------------
     def _keep(self, path: Path, reason: str) -> None:

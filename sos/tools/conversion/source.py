@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from sos.admin.client import request_json
+from sos.base.clock import SystemClock
 from sos.base.errors import StartRefused
 from sos.minio.volume.model import SYSTEM_BUCKET, FilesystemMode
 from sos.minio.volume.reader import Volume, is_drive
@@ -125,7 +126,7 @@ class MinioWatch:
 
     def doubt_s(self) -> float:
         """Return how long an idle MinIO could still stay unnoticed."""
-        return _SILENT_S_MAX - max(time.time() - max(self.activity_ns) / 1e9, 0)
+        return _SILENT_S_MAX - max(SystemClock().wall_ms() / 1000 - max(self.activity_ns) / 1e9, 0)
 
     def wait_for_silence(self) -> None:
         """Short work can fall between two writes of an idle MinIO."""

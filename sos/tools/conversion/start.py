@@ -10,7 +10,7 @@ from functools import partial
 from pathlib import Path
 
 from sos.base.errors import FatalStop, StartRefused
-from sos.config.drive_paths import STORE_NAME
+from sos.config.drive_paths import STORE_NAME, create_inner_store
 from sos.config.model import Config
 from sos.host.platform import require_linux
 from sos.minio.volume.files import find_object
@@ -59,6 +59,7 @@ def serve_volumes(
         return replace(config, provisioning=wanted)
 
     if stores[1:]:
+        inspector.inspect(stores, create_inner_store)  # A store can grow onto empty drives.
         return serve_drives(stores, load_converted, port_flags, partial(_update_drive, states))
     _update_drive(states, stores[0])
     return serve(load_converted(stores[0]), port_flags)

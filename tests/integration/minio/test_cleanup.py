@@ -177,13 +177,13 @@ def test_a_volume_that_was_wholly_carried_is_wholly_freed(tmp_path, release):
 
 def test_a_volume_in_fs_mode_keeps_the_files_that_changed_since(tmp_path):
     data = tmp_path / "data"
-    for name in (".minio.sys/format.json", "docs/a/same.txt", "docs/edited.txt"):
+    for name in (".minio.sys/format.json", "texts/a/same.txt", "texts/edited.txt"):
         (data / name).parent.mkdir(parents=True, exist_ok=True)
         (data / name).write_text('{"version": "1", "format": "fs"}')
         os.utime(data / name, (1e9, 1e9))
     with Server(tmp_path, [data]).serving() as s3:
-        (data / "docs/edited.txt").write_text("later")
+        (data / "texts/edited.txt").write_text("later")
         cleanup(data)
-        assert s3.list_objects_v2(Bucket="docs")["KeyCount"] == 2
-    assert remaining(data) == {".minio.sys/format.json", "docs/edited.txt"}
-    assert not (data / "docs/a").exists()
+        assert s3.list_objects_v2(Bucket="texts")["KeyCount"] == 2
+    assert remaining(data) == {".minio.sys/format.json", "texts/edited.txt"}
+    assert not (data / "texts/a").exists()

@@ -174,10 +174,11 @@ def test_damage_stops_every_start_until_the_loss_is_accepted(tmp_path):
     (data,) = stopped_volume(tmp_path, fill_small).drives
     (part,) = data.glob("photos/cat/*/part.1")
     part.write_bytes(part.read_bytes()[:-4] + b"oops")
-    (data / ".minio.sys/buckets/empty/.metadata.bin/xl.meta").write_bytes(b"oops")
     server = Server(tmp_path, [data])
     for _ in range(2):
         assert re.search("(?s)photos 'cat'.*--accept-loss", server.refusal())
+    (data / ".minio.sys/buckets/empty/.metadata.bin/xl.meta").write_bytes(b"oops")
+    assert re.search("(?s)empty: the whole bucket.*--accept-loss", server.refusal())
     with server.serving(SOS_ACCEPT_LOSS="true") as s3:
         assert [version.size_bytes for version in record(s3)["photos"]] == [1]
         assert "the only copy" in server.log

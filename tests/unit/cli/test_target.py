@@ -24,6 +24,7 @@ OWN, OTHER = "aa" * 16, "bb" * 16
 WITHOUT_TARGET = {
     *("serve", "demo", "minio server", "config check"),  # They configure a node.
     *("recover", "rejoin", "verify"),  # They open a stopped node's directory.
+    *("minio plan", "minio cleanup"),  # Only their drives select the store.
     *("backup list", "backup prune", "backup verify"),  # They use only the destination.
     *("bench", "prove"),  # They take the endpoints of any store as arguments.
     *("completion", "help", "version"),
