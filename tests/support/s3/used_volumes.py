@@ -164,6 +164,8 @@ class UsedVolume:
 
     def _write(self, s3, bucket, key):
         draw = self._draw
+        if s3.get_bucket_versioning(Bucket=bucket).get("Status") == "Suspended":
+            key = f"suspended/{key}"  # Such a write can destroy an older version in MinIO 2024.02.
         where = {"Bucket": bucket, "Key": key}
         action = draw.choice(["put"] * 4 + ["parts", "copy", "tag", "delete", "purge", "switch"])
         listed = s3.list_object_versions(Bucket=bucket).get("Versions", [])
@@ -179,9 +181,7 @@ class UsedVolume:
         elif action == "tag" and ids:
             s3.put_object_tagging(**where, VersionId=draw.choice(ids), Tagging=self._tags())
         elif action == "delete" and ids:
-            # MinIO 2024.02 lost another version of a key whose null marker was overwritten.
-            if s3.get_bucket_versioning(Bucket=bucket).get("Status") != "Suspended":
-                s3.delete_object(**where)
+            s3.delete_object(**where)
         elif action == "purge" and ids:
             s3.delete_object(**where, VersionId=draw.choice(ids))
         else:
