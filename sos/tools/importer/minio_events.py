@@ -5,14 +5,13 @@ from __future__ import annotations
 from collections.abc import Collection
 from typing import Final
 
-from lxml import etree
-
 from sos.catalog.schema.feed.minio_rules import never_fires
 from sos.catalog.schema.feed.notifications import NotificationRule
 from sos.catalog.schema.feed.webhooks import webhook_of_arn
 from sos.s3.documents.listener_records import MINIO_TYPES
 from sos.s3.documents.notification import parse_notification
 from sos.s3.errors import S3Error
+from sos.s3.protocol import xml
 from sos.tools.importer.report import BucketReport, Kind
 from sos.tools.transfer.s3_replies import Reply, S3ClientError, XmlElement
 
@@ -72,10 +71,15 @@ def _parse_rule(element: XmlElement) -> tuple[NotificationRule, str]:
     for event in silent:
         if not MINIO_TYPES.fullmatch(event.text or ""):
             element.remove(event)
-    document = etree.Element(_ROOT)
-    document.append(element)
     try:
-        (rule,) = parse_notification(etree.tostring(document), minio_compat=True)
+        (rule,) = parse_notification(xml.document(_ROOT, _render(element)), minio_compat=True)
     except S3Error as error:
         raise ValueError(f"{error.message} Change or {_REMOVAL}") from error
     return rule, names
+
+
+def _render(element: XmlElement) -> str:
+    name = str(element.tag)
+    if children := element.findall("*"):
+        return f"<{name}>{''.join(map(_render, children))}</{name}>"
+    return xml.element(name, element.text or "")

@@ -13,7 +13,7 @@ import msgspec
 from msgspec import Struct
 
 from sos.base.errors import SosError
-from sos.tools.importer.minio_encryption import decrypt_file
+from sos.base.minio_encryption import decrypt_file
 from sos.tools.importer.minio_source import Quota
 
 _T = TypeVar("_T")

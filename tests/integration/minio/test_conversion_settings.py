@@ -71,7 +71,6 @@ def assert_refused(server, losses, **variables):
     assert len(lines) == len(losses), log
     assert "SOS_ACCEPT_LOST_SETTINGS=true" in log
     assert "SOS_ACCEPT_LOSS=" not in log
-    assert "[not MinIO's]" not in log
     assert "-secret" not in log
     assert "converting MinIO's volume" not in log
     assert not (server.drives[0] / ".sos/catalog").exists()
@@ -282,6 +281,7 @@ def test_accepted_losses_grant_nothing_and_are_replaced_once_sos_serves(tmp_path
     }
     server = filesystem_volume(tmp_path, files)
     assert_refused(server, losses, **webhook)
+    assert "[not MinIO's]" not in server.log
 
     with server.serving(**webhook, SOS_ACCEPT_LOST_SETTINGS="true") as s3:
         for name in ("ann", "limited", "orphan", "token", "ldap", "blank", "member", "of-root"):

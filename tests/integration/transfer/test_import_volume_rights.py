@@ -12,6 +12,7 @@ from tests.support.cluster.identity import allow, policy
 from tests.support.cluster.nodes import Cluster
 from tests.support.cluster.operator import s3_client
 from tests.support.cluster.restores import admin_of, sos_json
+from tests.support.cluster.webhooks import Receiver
 from tests.support.s3.imports import import_report
 from tests.support.s3.minio import Store, outcome, run_script
 from tests.support.s3.minio_volumes import NEWEST, RELEASES, make_volume
@@ -152,6 +153,24 @@ def test_export_without_claims_makes_no_key_permanent(node, tmp_path):
 
     assert import_volume(node, written)["problems"] == []
     assert EXPIRY in json.dumps(sos_json("user", "show", "app", *admin_of(node)))
+
+
+def test_event_rule_is_reported_although_its_webhook_exists(node, tmp_path):
+    script = "mc mb old/shop; mc event add old/shop arn:minio:sqs::_:webhook"
+    with Receiver() as receiver:
+        start = "MINIO_NOTIFY_WEBHOOK"
+        written = make_volume(
+            tmp_path,
+            fill=lambda store: configure(store, tmp_path, script),
+            settings={f"{start}_ENABLE": "on", f"{start}_ENDPOINT": receiver.url},
+        )
+        sos_json("webhook", "create", "_", receiver.url, *admin_of(node))
+
+        (problem,) = import_volume(node, written)["problems"]
+
+    assert "`sos webhook create`" in problem["message"]
+    rules = s3_client(node).get_bucket_notification_configuration(Bucket="shop")
+    assert "QueueConfigurations" not in rules
 
 
 def test_encrypted_identities_are_named_with_the_remedy(node, tmp_path):

@@ -24,8 +24,8 @@ from msgspec import Struct
 
 from sos.base import minio_payload
 from sos.base.errors import SosError
-from sos.minio.volume.model import SYSTEM_BUCKET
 
+_FOLDER: Final = ".minio.sys"
 _KMS_FILE: Final = re.compile(rb'\x01.{4}\{"keyid"', re.DOTALL)
 _KEY_BYTES: Final = 32
 _HEADER_START: Final = 5
@@ -49,7 +49,7 @@ class _SealedKey(Struct, frozen=True, rename={"ciphertext": "bytes"}):
 
 def decrypt_file(path: str, data: bytes, *, kms_key: str, root_login: str) -> bytes:
     """Return the text of a file, which need not be encrypted. Raises: SosError."""
-    path = f"{SYSTEM_BUCKET}/{path}"
+    path = f"{_FOLDER}/{path}"
     if _KMS_FILE.match(data):
         try:
             return _decrypt_with_kms(path, data, kms_key)
@@ -81,7 +81,7 @@ def _decrypt_with_kms(path: str, data: bytes, kms_key: str) -> bytes:
 
 def _file_key(path: str, sealed: bytes, kms_key: str) -> bytes | None:
     """Try each of the keys, whatever its name."""
-    context = json.dumps({SYSTEM_BUCKET: path}, separators=(",", ":"), ensure_ascii=False)
+    context = json.dumps({_FOLDER: path}, separators=(",", ":"), ensure_ascii=False)
     for named_key in kms_key.split(","):
         with suppress(ValueError, InvalidTag):
             key = base64.b64decode(named_key.partition(":")[2])
