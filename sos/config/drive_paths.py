@@ -14,6 +14,7 @@ RECORD_NAME: Final = "drives.json"
 STORE_NAME: Final = ".sos"  # The data directory inside a converted MinIO volume.
 CONVERSION_NAME: Final = ".conversion"  # The conversion's own files, inside that directory.
 UNFINISHED_CONVERSION: Final = f"{CONVERSION_NAME}/unfinished"
+CONVERTED_ELSEWHERE: Final = ".sos-converted"  # On a drive of MinIO whose store is on other drives.
 INSIDE_RESTORE: Final = "SOS_INSIDE_RESTORE"  # Set only for the store that `sos restore` runs.
 DRIVES_MAX: Final = 32  # Their default ports end below the default admin port.
 _NUMBERS: Final = re.compile(r"\{(\d{1,9})\.\.\.?(\d{1,9})\}")

@@ -84,6 +84,11 @@ def is_root() -> bool:
     return sys.platform != "win32" and os.geteuid() == 0
 
 
+def is_own(path: str | os.PathLike[str]) -> bool:
+    """Whether the path exists, and is known to belong to this process's user."""
+    return sys.platform != "win32" and os.path.exists(path) and os.stat(path).st_uid == os.geteuid()
+
+
 def set_owner(target: str | os.PathLike[str] | int, like: os.stat_result) -> None:
     """Under root, give a path or descriptor the owner of ``like``. A link is not followed."""
     if sys.platform != "win32" and is_root():

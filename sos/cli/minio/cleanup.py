@@ -48,7 +48,7 @@ def clean_up(request: Request, *, dry_run: bool) -> None:
     else:
         click.echo(f"Deleted {deleted}, and kept {kept}.")
     if totals.kept_count:
-        click.echo("SOS has no copy of the items that are listed above.")
+        click.echo("The items that are listed above may hold the only copy of their content.")
 
 
 def _find_store(request: Request) -> ConvertedStore:

@@ -24,7 +24,7 @@ from sos.tools.conversion.findings import Fate, temporary_files
 from sos.tools.conversion.obstacles import lack_of_space, unaccepted_losses
 from sos.tools.conversion.request import Request
 from sos.tools.conversion.source import MinioWatch, Source
-from sos.tools.conversion.start import check_other_drives, needs_conversion
+from sos.tools.conversion.start import check_drives, needs_conversion
 from sos.tools.conversion.survey import Survey
 
 assert sys.platform == "linux"
@@ -35,7 +35,7 @@ def show_plan(request: Request, *, as_json: bool) -> bool:
     states = {volume: state.read_state(volume) for volume in request.volumes}
     is_converted = not needs_conversion(states)
     if not is_converted:
-        check_other_drives(request)
+        check_drives(request)
     elif not any(map(state.last_activity_ns, request.sources)):
         raise StartRefused("the volume is already converted, and has no .minio.sys to survey")
     source = Source(request, is_converted=is_converted)
@@ -99,7 +99,7 @@ def _print_text(
     if is_converted:
         lines.append(
             "The volume is already converted. This list shows what a new conversion would do; "
-            "`sos minio cleanup --dry-run` shows what the store lacks."
+            "`sos minio cleanup --dry-run` shows what was not carried."
         )
     elif not obstacles:
         lines.append("A start would convert this volume, unless the copy finds a damaged object.")

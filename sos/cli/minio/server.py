@@ -171,7 +171,7 @@ def cleanup(
     """Delete the files of MinIO that a conversion has copied and verified.
 
     All other files stay, and are listed. So does .minio.sys while anything is not carried. MinIO
-    must be stopped. SOS may serve meanwhile; a stopped store is verified first. After an
+    must be stopped. SOS may serve meanwhile, and its copies are read first. After an
     interruption, run the command again.
     """
     del yes  # The question reads it from the context.

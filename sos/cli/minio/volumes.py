@@ -52,7 +52,10 @@ def given_request(directories: Sequence[str], convert_from: Sequence[str]) -> Re
     paths = expand_paths(directories or variables.take("VOLUMES").split())
     if not paths or not all(map(trim, paths)):
         raise click.UsageError("give the drives of `sos minio server`, as in /data")
-    request = make_request(paths, convert_from, variables)
+    # A plan follows the variables that accept losses, as a start does.
+    request = make_request(
+        paths, convert_from, variables, accept_loss=False, accept_lost_settings=False
+    )
     for path in (*request.volumes, *request.sources):
         if not os.path.isdir(path) or not os.access(path, os.R_OK | os.X_OK):
             raise click.UsageError(f"{path!r} is no directory that this user may read")

@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import BinaryIO, Final
 
 from sos.host.below import folder_below, open_below
+from sos.host.files import is_own
 from sos.minio.volume.model import SYSTEM_BUCKET, Fault, Problem, VolumeError
 
 _ABSENT: Final = (errno.ENOENT, errno.ENOTDIR, errno.ENAMETOOLONG)
@@ -52,8 +53,10 @@ def subfolders(drive: Path, path: str) -> Iterator[str]:
         opening = folder_below(drive, path) if path else nullcontext(str(drive))
         with opening as folder, os.scandir(folder) as entries:
             for entry in entries:
-                is_link = entry.is_symlink()
-                if _may_hide_objects(drive, path, entry.name) if is_link else entry.is_dir():
+                if entry.is_symlink():
+                    if _may_hide_objects(drive, path, entry.name):
+                        yield entry.name
+                elif entry.is_dir() and not _is_closed_to_minio(drive, path, entry.name):
                     yield entry.name
     except OSError as error:
         # Reading the metadata of the same folder reports a link.
@@ -61,10 +64,23 @@ def subfolders(drive: Path, path: str) -> Iterator[str]:
             raise cannot_read(drive / path, error) from error
 
 
+def _is_closed_to_minio(drive: Path, folder: str, name: str) -> bool:
+    """Whether this process has MinIO's user, and cannot enter what may be a user's own folder."""
+    path = os.path.join(drive, folder, name)
+    if os.access(path, os.R_OK | os.X_OK) or not os.path.isdir(path):  # The disk may have failed.
+        return False
+    if folder.startswith(SYSTEM_BUCKET) or _is_bucket(drive, folder, name):
+        return False
+    return is_own(drive / SYSTEM_BUCKET / "tmp")  # MinIO makes this folder at each start.
+
+
+def _is_bucket(drive: Path, folder: str, name: str) -> bool:
+    return not folder and os.path.lexists(drive / SYSTEM_BUCKET / "buckets" / name)
+
+
 def _may_hide_objects(drive: Path, folder: str, link: str) -> bool:
     """MinIO ignores a link to a user's files. A bucket's link counts even if it leads nowhere."""
-    is_bucket = not folder and os.path.lexists(drive / SYSTEM_BUCKET / "buckets" / link)
-    if is_bucket and not os.path.exists(drive / link):
+    if _is_bucket(drive, folder, link) and not os.path.exists(drive / link):
         return True
     return bool(find_object(drive / folder / link))
 

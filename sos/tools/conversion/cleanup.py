@@ -19,6 +19,7 @@ from typing import Final
 
 from sos.base import failpoints
 from sos.base.errors import SosError, StartRefused
+from sos.config.drive_paths import CONVERTED_ELSEWHERE
 from sos.host.below import parent_below
 from sos.minio.volume.drives import is_ordinary_bucket
 from sos.minio.volume.model import SYSTEM_BUCKET
@@ -38,6 +39,7 @@ from sos.tools.conversion.review import read_digests, review_volume
 from sos.tools.conversion.source import MinioWatch, RunningStore, Source
 from sos.tools.conversion.survey import STALE
 from sos.tools.transfer.meter import Meter
+from sos.tools.transfer.runner import run_until_signal
 
 assert sys.platform == "linux"
 
@@ -91,13 +93,18 @@ class Cleanup:
         with state.exclusive(self._store.volumes), temporary_files(), closing(self._manifest):
             self._watch.wait_for_silence()
             if not self._record.has_seen(self._watch.activity_ns):
-                self._record = review_volume(self._request, self._record)
+                self._record = review_volume(self._request, self._record, may_start_over=False)
             try:
                 self._source = Source(self._request, is_converted=True)
             except SosError as error:
                 self._why_unreadable = str(error)
+            if not any(self._watch.activity_ns):
+                say("these drives have no volume of MinIO. If it is elsewhere, add --convert-from")
             is_all_carried = self._gather_evidence()
             self._save(replace(self._record, has_cleanup_begun=True, is_all_carried=is_all_carried))
+            if not (self._dry_run or self._request.is_in_place):
+                for source in filter(state.last_activity_ns, self._request.sources):
+                    state.mark_source(source)
             with self._request.progress() as meter:
                 for drive in drives:
                     self._clean_buckets(drive, meter)
@@ -118,20 +125,24 @@ class Cleanup:
         """Fill the manifest, and return whether the store also has all settings and identities."""
         store = self._store
         is_recorded = self._load_manifest(state.MANIFEST_PREFIX + store.cluster_id)
+        if store.running is None and not is_recorded:
+            raise StartRefused(
+                "this volume has no manifest of its conversion, so the cleanup must compare it "
+                "with the store: start `sos minio server`, and run the cleanup beside it"
+            )
         if store.running is not None:
             evidence.check_running_store(store.running, store.cluster_id)
-        elif is_recorded:
+            if not is_recorded:
+                return self._compare(store.running)
+        if self._dry_run:
+            say("a real cleanup first reads the store's copies, and stops if one is damaged")
+        elif store.running is None:
             paths = [str(state.own_files(volume).parent) for volume in store.volumes]
             evidence.check_stopped_store(self._request, paths)
         else:
-            raise StartRefused(
-                "this store has no record of what its conversion copied, so the cleanup must "
-                "compare with it: start `sos minio server`, and run the cleanup beside it"
-            )
-        if is_recorded:
-            return self._record.is_all_carried
-        assert store.running is not None
-        return self._compare(store.running)
+            with self._request.progress() as meter:
+                run_until_signal(evidence.read_copies(store.running, self._record.folders, meter))
+        return self._record.is_all_carried
 
     def _compare(self, running: RunningStore) -> bool:
         """The result is saved, because a key that is half deleted cannot be compared again."""
@@ -141,7 +152,7 @@ class Cleanup:
             if was_compared:
                 return self._record.is_all_carried
             raise StartRefused(f"cannot compare MinIO's files with SOS: {self._why_unreadable}")
-        say("this store has no record of what its conversion copied, so every byte is compared")
+        say("this volume has no manifest of its conversion, so every byte is compared")
         is_all_carried = True
         for difference in evidence.compare_with_store(
             self._request, self._source, self._record, running, self._manifest
@@ -184,11 +195,14 @@ class Cleanup:
             for folder in set(map(os.path.dirname, key.parts)):
                 self._remove_folder(drive, folder)
             self._remove_file(drive, key.path)
-        elif self._is_overruled(key):
-            self._keep(drive / key.path, STALE)
-        else:
+            return
+        reason = STALE
+        if not self._is_overruled(key):
             self._has_uncarried_key |= self._source is not None
-            self._keep(drive / key.path, "SOS has no verified copy of every version of this key")
+            reason = "SOS has no verified copy of every version and attribute of this key"
+        for path in dict.fromkeys((key.path, *key.parts)):
+            if os.path.lexists(drive / path):
+                self._keep(drive / path, reason)
 
     def _is_overruled(self, key: KeyFiles) -> bool:
         """Whether all that MinIO would still serve of a key was carried."""
@@ -218,6 +232,7 @@ class Cleanup:
                         self._remove_folder(drive, path)
             for bucket in filter(is_ordinary_bucket, self._record.folders):
                 self._remove_folder(drive, bucket)
+            self._remove_file(drive, CONVERTED_ELSEWHERE)
 
     def _keep_system(self, drives: list[Path]) -> None:
         reason = "MinIO needs it to read the objects, uploads or settings that were not carried"

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from sos.base.errors import SosError
-from sos.config.drive_paths import STORE_NAME
+from sos.config.drive_paths import CONVERTED_ELSEWHERE, STORE_NAME
 from sos.host.below import folder_below
 from sos.minio.volume.drives import is_filesystem_mode, is_listed_name
 from sos.minio.volume.files import sorted_union
@@ -85,8 +85,10 @@ def walk_data(drive: Path) -> Iterator[Item]:
     """Yield everything outside ``.minio.sys`` and the store. Raises: SosError, OSError."""
     plain = FolderTree(drive, is_minio=True) if is_filesystem_mode(drive) else None
     for name, kind in _listing(drive, ""):
-        if name in (SYSTEM_BUCKET, STORE_NAME, "lost+found"):
+        if name in (SYSTEM_BUCKET, STORE_NAME, CONVERTED_ELSEWHERE):
             continue
+        if name == "lost+found" and kind == _FOLDER and not any((drive / name).glob("*")):
+            continue  # Every ext4 drive has this folder.
         if kind == _FOLDER and is_listed_name(name):
             yield from _walk(drive, name, plain)
         else:

@@ -2,17 +2,21 @@
 
 from __future__ import annotations
 
+import asyncio
 import sys
 import tempfile
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
 from sos.admin.client import request_json
+from sos.base.bucket_names import is_bucket_name
+from sos.base.concurrency import task_group
 from sos.base.errors import SosError, StartRefused
+from sos.service.ingest.messages import ListedVersion
 from sos.tools.conversion.findings import Fate
 from sos.tools.conversion.manifest import Manifest
 from sos.tools.conversion.request import Request, say
@@ -21,6 +25,9 @@ from sos.tools.conversion.state import Record
 from sos.tools.conversion.survey import Survey
 from sos.tools.importer.bucket import Options
 from sos.tools.importer.report import Kind, Report
+from sos.tools.transfer.bulk_client import BulkClient
+from sos.tools.transfer.ingest_client import IngestClient, UnreadableVersion
+from sos.tools.transfer.meter import Meter
 from sos.tools.transfer.runner import run_until_signal
 from sos.tools.verify.directory import NotVerifiable, verify_directory
 from sos.tools.verify.findings import Progress
@@ -29,13 +36,14 @@ from sos.tools.verify.supply import count_unavailable
 assert sys.platform == "linux"
 
 _STATUS_S_MAX: Final = 60.0
+_READS_MAX: Final = 8
 _POLL_S: Final = 0.2
 _DEEP_COMPARISON: Final = Options(verify=True, deep=True, recheck=True, minio_policies=True)
 _ONLY_COPY: Final = "MinIO's files may be the only copy, so nothing was deleted"
 
 
 def check_running_store(store: RunningStore, cluster_id: str) -> None:
-    """Raise SosError unless the store knows that it can read every object."""
+    """Raise SosError if the store knows of an object that it cannot read."""
     deadline = time.monotonic() + _STATUS_S_MAX
     while time.monotonic() < deadline:
         status = request_json(store.admin, "GET", "/status")
@@ -48,6 +56,45 @@ def check_running_store(store: RunningStore, cluster_id: str) -> None:
             return
         time.sleep(_POLL_S)
     raise SosError("the store has not counted its data yet: see `sos status`, and try again")
+
+
+async def read_copies(store: RunningStore, buckets: Iterable[str], meter: Meter) -> None:
+    """Have the store read each imported version, because damage may be unnoticed so far.
+
+    Raises: SosError.
+    """
+    async with BulkClient(*store) as bulk:
+        ingest = IngestClient(bulk)
+        for bucket in filter(is_bucket_name, buckets):
+            if (await ingest.find_bucket(bucket)).bucket is None:
+                continue
+            meter.begin(f"verifying the copies in {bucket}", unit="versions")
+            slots = asyncio.Semaphore(_READS_MAX)
+            async with task_group() as tasks:
+                async for version in ingest.list_versions(bucket):
+                    if version.origin is not None and not version.is_marker:
+                        await slots.acquire()
+                        tasks.create_task(_read_copy(ingest, bucket, version, slots))
+                        meter.advance(version.size_bytes, 1)
+
+
+async def _read_copy(
+    ingest: IngestClient, bucket: str, version: ListedVersion, slots: asyncio.Semaphore
+) -> None:
+    try:
+        await ingest.sha256(bucket, version)
+    except UnreadableVersion as error:
+        # A client may have deleted the version since it was listed.
+        async for listed in ingest.list_versions(bucket, version.key):
+            if listed.key != version.key:
+                break
+            if listed.origin == version.origin:
+                raise SosError(
+                    f"the store cannot read some objects, such as {bucket} {version.key!r} "
+                    f"({error}): see `sos doctor`. {_ONLY_COPY}"
+                ) from error
+    finally:
+        slots.release()
 
 
 def check_stopped_store(request: Request, stores: Sequence[str]) -> None:

@@ -127,7 +127,7 @@ def read_digests(request: Request, source: Source, record: Record) -> Digests:
     return digests
 
 
-def review_volume(request: Request, record: Record) -> Record:
+def review_volume(request: Request, record: Record, *, may_start_over: bool) -> Record:
     """Return the record of a converted volume on which MinIO has run again.
 
     Raises: StartRefused if MinIO has changed anything, unless the request gives that up.
@@ -151,12 +151,13 @@ def review_volume(request: Request, record: Record) -> Record:
         has_added = any((changes, server_settings(source.files), unfinished_uploads(source.drives)))
     watch.check()
     if finding and not request.ignore_minio_writes:
+        flags = "" if request.is_in_place else f" and `{request.source_flags}`"
         advice = (
             "To serve SOS's data without MinIO's later writes, start the server once with "
-            "--ignore-minio-writes (SOS_IGNORE_MINIO_WRITES=true). Those writes stay in MinIO's "
-            "files, and `sos import --from DIR` can add their objects afterwards"
+            f"--ignore-minio-writes (SOS_IGNORE_MINIO_WRITES=true){flags}. Those writes stay in "
+            "MinIO's files, also after a cleanup"
         )
-        if not record.has_cleanup_begun:
+        if may_start_over:
             advice += f". To convert again without SOS's later writes, run {set_aside(request)}"
         raise StartRefused(f"{finding}. {advice}")
     if finding:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shlex
 import sys
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import replace
@@ -10,7 +11,7 @@ from functools import partial
 from pathlib import Path
 
 from sos.base.errors import FatalStop, StartRefused
-from sos.config.drive_paths import STORE_NAME, create_inner_store
+from sos.config.drive_paths import CONVERTED_ELSEWHERE, STORE_NAME, create_inner_store
 from sos.config.model import Config
 from sos.host.platform import require_linux
 from sos.minio.volume.files import find_object
@@ -47,7 +48,7 @@ def serve_volumes(
     ]
     activity_ns = [drive.activity_ns for drive in sources.values()]
     if needs_conversion(states):
-        check_other_drives(request)
+        check_drives(request)
     if needs_conversion(states) or not state.newest_record(states).has_seen(activity_ns):
         _read_volume(request, states, load(stores[0]), port_flags)
         states = state.read_states(request.volumes, inspector)
@@ -73,8 +74,15 @@ def needs_conversion(states: Mapping[str, DriveState]) -> bool:
     return has_marker and not state.finished_drives(states)
 
 
-def check_other_drives(request: Request) -> None:
-    """Raise StartRefused unless a conversion with --convert-from has suitable drives."""
+def check_drives(request: Request) -> None:
+    """Raise StartRefused unless the drives suit a new conversion."""
+    marks = (os.path.join(source, CONVERTED_ELSEWHERE) for source in request.sources)
+    if found := list(filter(os.path.lexists, marks)):
+        raise StartRefused(
+            "this volume was already converted onto other drives: mount those, and start on them. "
+            "MinIO's files lack the later writes, and whatever a cleanup has deleted. To convert "
+            f"them again all the same, remove the marks with `{shlex.join(['rm', *found])}`"
+        )
     if request.is_in_place:
         return
     for volume in request.volumes:
@@ -117,7 +125,8 @@ def _read_volume(
         def review() -> None:
             from sos.tools.conversion.review import review_volume
 
-            record = review_volume(request, state.newest_record(states))
+            record = state.newest_record(states)
+            record = review_volume(request, record, may_start_over=not record.has_cleanup_begun)
             for volume in state.finished_drives(states) or states:
                 try:
                     state.write_record(record, volume)

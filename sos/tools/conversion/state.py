@@ -16,9 +16,15 @@ import msgspec
 from sos.base.errors import FatalStop, StartRefused
 from sos.base.limits import MIB
 from sos.base.values import value
-from sos.config.drive_paths import CONVERSION_NAME, STORE_NAME, UNFINISHED_CONVERSION, has_store
+from sos.config.drive_paths import (
+    CONVERSION_NAME,
+    CONVERTED_ELSEWHERE,
+    STORE_NAME,
+    UNFINISHED_CONVERSION,
+    has_store,
+)
 from sos.host import files
-from sos.host.atomic_file import decode_document, encode_document
+from sos.host.atomic_file import decode_document, encode_document, write_file
 from sos.host.disk import SystemDisk
 from sos.minio.volume.model import SYSTEM_BUCKET
 from sos.node.drives.files import Inspector, read_record
@@ -172,6 +178,12 @@ def mark_finished(volume: str) -> None:
     readme = own_files(volume) / _README_NAME
     if not readme.exists() or readme.read_bytes() != _README:
         write_own_file(volume, _README_NAME, [_README])
+
+
+def mark_source(source: str) -> None:
+    """Note on a drive of MinIO that other drives hold its store."""
+    text = b"SOS has converted this volume onto other drives, and must not convert it again.\n"
+    write_file(SystemDisk(), source, CONVERTED_ELSEWHERE, text)
 
 
 def copy_own_file(name: str, *, source: str, target: str) -> None:

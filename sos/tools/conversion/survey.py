@@ -111,6 +111,8 @@ class Survey:
             self.findings.add(Finding(Fate.CHANGED, Subject.DATA, name, "its versions get new ids"))
 
     async def _open_bucket(self, name: str, report: BucketReport) -> LocalBucket | None:
+        if all((drive / name).is_symlink() for drive in self._source.drives):
+            return None  # The walk reports the link.
         store = self._source.selection([name], has_objects=True)
         try:
             check_bucket_name(name)
@@ -136,7 +138,9 @@ class Survey:
                     case SystemFile():
                         system_count += 1
                     case Foreign(path, what):
-                        self._ignore(drive / path, what)
+                        bucket, _, key = path.partition("/")
+                        if not self.checklist.knows(bucket, key, ()):  # A link can be a loss.
+                            self._ignore(drive / path, what)
                     case KeyFiles(bucket, key, path, versions):
                         if not self.checklist.knows(bucket, key, versions):
                             self._ignore(drive / path, STALE)
@@ -159,9 +163,11 @@ class Survey:
 
     def _list_carried(self, report: Report) -> None:
         incomplete = {problem.bucket for problem in report.problems()}
+        different = {(found.bucket, found.aspect) for found in report.differences}
         for name in self.buckets:
             found = effective_documents(self._source.files, name)
-            if names := ", ".join([*found.documents, *["quota"] * bool(found.quota_bytes)]):
+            given = [*found.documents, *["quota"] * bool(found.quota_bytes)]
+            if names := ", ".join(part for part in given if (name, part) not in different):
                 message = f"what is not listed as lost of: {names}" if name in incomplete else names
                 self.findings.add(Finding(Fate.CARRIED, Subject.SETTING, name, message))
         for noun, name in report.carried_identities:

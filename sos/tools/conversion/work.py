@@ -7,13 +7,13 @@ import json
 import sys
 from collections import Counter
 from collections.abc import Mapping
-from contextlib import closing
+from contextlib import closing, suppress
 from dataclasses import replace
 from itertools import islice
 from typing import Final
 
 from sos.base import failpoints
-from sos.base.errors import StartRefused
+from sos.base.errors import FatalStop, StartRefused
 from sos.base.units import format_bytes, format_count
 from sos.config.model import Config
 from sos.node.launcher import prepare_directory
@@ -153,19 +153,25 @@ class Conversion:
         """Every drive gets the results before any drive says that the conversion has ended."""
         problems = (loss.problem for loss in survey.findings.of(Fate.LOST) if loss.problem)
         losses = (f"{json.dumps(problem._asdict())}\n".encode() for problem in problems)
-        manifest_name = state.MANIFEST_PREFIX + cluster_id
         state.write_own_file(self._first, state.LOSSES_NAME, losses)
-        state.write_own_file(self._first, manifest_name, survey.checklist.fingerprints())
+        results = [state.VERSION_MAP_NAME, state.LOSSES_NAME]
+        # A plain file can change and keep its size and time, so a cleanup compares its bytes.
+        if self._source.tree.verifies_bodies:
+            results.append(state.MANIFEST_PREFIX + cluster_id)
+            state.write_own_file(self._first, results[-1], survey.checklist.fingerprints())
         is_all_carried = not survey.findings.counts[Fate.LOST]
         record = replace(record, revision=record.revision + 1, is_all_carried=is_all_carried)
         for volume in self._request.volumes:
             if volume != self._first:
-                for name in (state.VERSION_MAP_NAME, state.LOSSES_NAME, manifest_name):
+                for name in results:
                     state.copy_own_file(name, source=self._first, target=volume)
             state.write_record(record, volume)
         for volume in self._request.volumes:
             failpoints.hit("convert.before_finish")
             state.mark_finished(volume)
+        for source in () if self._request.is_in_place else self._request.sources:
+            with suppress(OSError, FatalStop):  # MinIO's drives may be read-only.
+                state.mark_source(source)
 
     def _conclude(self, findings: Findings) -> None:
         version_map = state.own_files(self._first) / state.VERSION_MAP_NAME

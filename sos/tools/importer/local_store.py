@@ -13,7 +13,13 @@ from pathlib import Path
 
 from sos.base.errors import SosError, StartRefused
 from sos.catalog.schema.protection import BucketProtection
-from sos.config.drive_paths import STORE_NAME, UNFINISHED_CONVERSION, expand_paths, has_store
+from sos.config.drive_paths import (
+    CONVERTED_ELSEWHERE,
+    STORE_NAME,
+    UNFINISHED_CONVERSION,
+    expand_paths,
+    has_store,
+)
 from sos.host.process.running import running_programs
 from sos.minio.volume.model import SYSTEM_BUCKET, FilesystemMode
 from sos.minio.volume.reader import Volume
@@ -122,11 +128,12 @@ def unfinished_uploads(drives: Sequence[Path]) -> list[str]:
 
 
 def _is_converted(drive: Path) -> bool:
-    """Whether clients may have written to a store in the drive. Only its owner can look inside."""
+    """Whether clients may have written to the drive's store. Only its owner can look inside."""
     store = drive / STORE_NAME
     is_closed = os.path.isdir(store) and not os.access(store, os.X_OK)
     is_unfinished = os.path.exists(store / UNFINISHED_CONVERSION)
-    return is_closed or (has_store(str(store)) and not is_unfinished)
+    is_elsewhere = os.path.lexists(drive / CONVERTED_ELSEWHERE)
+    return is_closed or is_elsewhere or (has_store(str(store)) and not is_unfinished)
 
 
 def _conclude_folders(tree: FolderTree, report: Report, *, are_named: bool) -> None:
@@ -157,6 +164,7 @@ class LocalStore:
         self._activity = self._read_activity()
         self._tree = tree
         self.folders = tree if isinstance(tree, FolderTree) else None
+        self.converted_drive = next(filter(_is_converted, paths), None)
         self._names = self._tree.buckets()
         self._files = self._tree.system_files or SystemFiles(read=lambda _: None, list=lambda _: ())
 
@@ -183,7 +191,8 @@ class LocalStore:
             selector: Reply(status=200, headers={"server": "MinIO"}, raw_headers=(), body=document)
             for selector, document in found.documents.items()
         }
-        return parse_settings(replies, (), report), None
+        settings = parse_settings(replies, (), report)
+        return replace(settings, is_minio=self._tree.system_files is not None), None
 
     def bucket(
         self, name: str, settings: SourceSettings, report: BucketReport, *, keeps_encryption: bool
@@ -204,7 +213,7 @@ class LocalStore:
     def conclude(self, report: Report, *, are_named: bool) -> None:
         report.notes += server_settings(self._files)
         report.notes += unfinished_uploads(self._paths)
-        if converted := next(filter(_is_converted, self._paths), None):
+        if converted := self.converted_drive:
             message = (
                 f"{converted} holds a converted store, and this run read only MinIO's files, "
                 "without the changes since the conversion: serve the volume with "

@@ -80,6 +80,11 @@ async def run_import(
             owner=owner,
             version_map=version_map,
         )
+        if options.delete and isinstance(source, LocalStore) and source.converted_drive:
+            raise SosError(
+                f"nothing was changed: {source.converted_drive} was converted, and a cleanup may"
+                " have removed objects that only SOS has now. Leave out --delete"
+            )
         if options.delete and not options.allow_empty:
             await _refuse_emptied_folders(job, found, report)
         if options.identities:

@@ -101,8 +101,8 @@ def test_later_writes_of_minio_are_kept_and_minio_still_serves_them(tmp_path):
     served = stopped_volume(tmp_path, lambda _: None).served
     assert [version.key for version in served["photos"]] == ["dog"]
     with server.serving() as s3:  # The deletions are not taken for writes of MinIO.
-        sos("import", "--from", data, "--data", data)
-        assert keys(s3) == ["cat", "cat", "dog"]
+        assert sos("import", "--from", data, "--data", data, "--delete").returncode == 1
+        assert keys(s3) == ["cat", "cat"]
     stopped_volume(tmp_path, write_dog)
     assert "`mv" not in server.refusal()
 
@@ -111,7 +111,8 @@ def test_nothing_is_deleted_while_the_store_lacks_its_data(tmp_path):
     server, data = converted(tmp_path)
     before = minio_files([data])
     blobs = (path for path in (data / ".sos/blobs").rglob("*") if path.is_file())
-    max(blobs, key=os.path.getsize).unlink()
+    with max(blobs, key=os.path.getsize).open("r+b") as blob:
+        blob.write(b"oops")
     assert "damaged or incomplete" in cleanup(data, code=1)
     with server.serving():
         assert "cannot read some objects" in cleanup(data, code=1)
@@ -153,7 +154,7 @@ def test_a_volume_that_0_7_0_converted_is_compared_with_the_store(tmp_path):
         listed = cleanup(data)
     kept = ["deleted", "new-in-minio", "new-in-sos", "tagged"]
     assert sorted(os.listdir(data / "plain")) == kept
-    assert all(f"plain/{key}/" in listed for key in kept)
+    assert all(path in listed for path in remaining(data) if path.startswith("plain/"))
     assert (data / ".minio.sys/format.json").exists()
 
 
@@ -182,7 +183,8 @@ def test_a_volume_in_fs_mode_keeps_the_files_that_changed_since(tmp_path):
         (data / name).write_text('{"version": "1", "format": "fs"}')
         os.utime(data / name, (1e9, 1e9))
     with Server(tmp_path, [data]).serving() as s3:
-        (data / "texts/edited.txt").write_text("later")
+        (data / "texts/edited.txt").write_text('{"version": "2", "format": "fs"}')
+        os.utime(data / "texts/edited.txt", (1e9, 1e9))
         cleanup(data)
         assert s3.list_objects_v2(Bucket="texts")["KeyCount"] == 2
     assert remaining(data) == {".minio.sys/format.json", "texts/edited.txt"}

@@ -5,6 +5,8 @@ import json
 import os
 import shlex
 import shutil
+import subprocess
+import sys
 from dataclasses import replace
 
 from tests.support.s3.conversion import (
@@ -63,6 +65,17 @@ def test_a_plan_classifies_a_volume_and_writes_nothing(tmp_path):
         assert (done.returncode, done.stderr.count("\n")) == (2, 1), done.stderr
 
 
+def test_a_folder_that_minio_cannot_enter_is_only_named(tmp_path):
+    (data,) = stopped_volume(tmp_path, fill_small).drives
+    (data / "photos/@eaDir").mkdir(0)
+    command = [sys.executable, "-m", "sos", "minio", "plan", data]
+    if os.geteuid() == 0:
+        command[:0] = ["setpriv", "--bounding-set=-dac_override,-dac_read_search"]
+    done = subprocess.run(command, capture_output=True, text=True)
+    assert done.returncode == 0, done.stderr
+    assert "@eaDir: a folder that cannot be read" in done.stdout
+
+
 def test_the_steps_for_a_full_volume_give_the_same_store_on_another_drive(tmp_path):
     written = stopped_volume(tmp_path, fill_small, drive_count=4)
     server = Server(tmp_path, written.drives)
@@ -78,6 +91,9 @@ def test_the_steps_for_a_full_volume_give_the_same_store_on_another_drive(tmp_pa
     with server.serving(*start) as s3:
         s3.put_object(Bucket="empty", Key="/later")
         s3.delete_object(Bucket="empty", Key="later")
+    new.rename(tmp_path / "unmounted")
+    assert "already converted" in server.refusal(*start)
+    (tmp_path / "unmounted").rename(new)
     with server.serving(new) as s3:
         assert "kept 0 items" in sos("minio", "cleanup", *clean).stdout
         assert_serves(s3, replace(written, drives=[new]))
