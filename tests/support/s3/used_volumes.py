@@ -103,7 +103,7 @@ class UsedVolume:
         s3 = store.client()
         for bucket in BUCKETS:
             found[bucket] = _settings(s3, bucket)
-            found[bucket]["anonymous"] = request(store.port, "GET", f"/{bucket}/probe").status
+            found[bucket]["anonymous"] = request(store.port, "GET", f"/{bucket}/public").status
         return found
 
     def _run(self, release, *steps):
@@ -136,6 +136,7 @@ class UsedVolume:
         for bucket in (*BUCKETS, "removed"):
             s3.create_bucket(Bucket=bucket)
             s3.put_object(Bucket=bucket, Key="probe", Body=content(300_000))
+            s3.put_object(Bucket=bucket, Key="public")
         s3.put_object(Bucket="plain", Key=_NESTED_KEY, Body=content(300_001))
         _set_versioning(s3, "versioned", "Enabled")
         document = policy(allow(["s3:GetObject"], ["arn:aws:s3:::versioned/*"]))
@@ -194,9 +195,11 @@ class UsedVolume:
     def _change_settings(self, store):
         draw = self._draw
         store.client().put_bucket_tagging(Bucket=draw.choice(BUCKETS), Tagging=self._tags())
+        # No user's rights are probed there, because MinIO applies a bucket policy only to
+        # anonymous requests, and SOS to all.
         self._mc(
             store,
-            f"anonymous set {draw.choice(['download', 'none'])} old/{draw.choice(BUCKETS)}",
+            f"anonymous set {draw.choice(['download', 'none'])} old/{draw.choice(BUCKETS)}/public",
             f"ilm rule add --expire-days {draw.randint(30, 900)} old/{draw.choice(BUCKETS)}",
         )
 
