@@ -22,7 +22,7 @@ from sos.tools.conversion.review import Digests
 from sos.tools.conversion.source import IMPORT_OPTIONS, Source, import_into
 from sos.tools.conversion.space import DiskNeed, SpaceEstimate
 from sos.tools.conversion.state import Record
-from sos.tools.importer.listing import Unlisted
+from sos.tools.importer.listing import Unlisted, is_utf8
 from sos.tools.importer.local_bucket import LocalBucket
 from sos.tools.importer.local_store import unfinished_uploads
 from sos.tools.importer.minio_system import effective_documents, server_settings
@@ -139,7 +139,8 @@ class Survey:
                         system_count += 1
                     case Foreign(path, what):
                         bucket, _, key = path.partition("/")
-                        if not self.checklist.knows(bucket, key, ()):  # A link can be a loss.
+                        # A link can be a loss.
+                        if not (is_utf8(bucket) and self.checklist.knows(bucket, key, ())):
                             self._ignore(drive / path, what)
                     case KeyFiles(bucket, key, path, versions):
                         if not self.checklist.knows(bucket, key, versions):
