@@ -1,4 +1,4 @@
-"""Decrypts the files in a stopped MinIO's ``.minio.sys/config``. Pure.
+"""Decrypts the files in a stopped MinIO's ``.minio.sys/config``.
 
 With a KMS, a file is the byte 1, the length of a JSON header, that header, and an encrypted stream.
 The header holds the stream's key, which is sealed with the KMS key and bound to the file's path.

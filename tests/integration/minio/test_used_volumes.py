@@ -97,7 +97,6 @@ def check_plan(server, volume):
     for _, key, _ in volume.unreadable:
         assert any(key in name for name in lost), findings
     named = {Path(row["name"]) for row in findings if row["subject"] == "file"}
-    named |= {drive / "lost+found" for drive in server.drives}  # Every ext4 drive has one.
     assert {path for path in volume.foreign if not named & {path, *path.parents}} == set()
 
 
