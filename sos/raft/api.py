@@ -21,6 +21,7 @@ from sos.base.limits import (
     READ_BARRIER_S_MAX,
 )
 from sos.base.values import value
+from sos.raft.steps import Worker
 
 NodeId: TypeAlias = str  # "name@incarnation" (docs/internals/raft.md, Node identity)
 
@@ -64,6 +65,12 @@ class Log(LogView, Protocol):
 
     @property
     def synced_index(self) -> int: ...
+    @property
+    def unsynced_bytes(self) -> int: ...
+    def use_worker(self, worker: Worker | None) -> None: ...
+    def start_sync(self) -> None: ...
+    def is_at_hand(self, index: int) -> bool: ...
+    def entries_at_hand(self, first: int, count_max: int, bytes_max: int) -> list[Entry]: ...
     def read_entries(self, first: int, count_max: int, bytes_max: int) -> list[Entry]: ...
     def add(self, command: bytes, idx: int, term: int) -> None: ...
     def has_blocks_for(self, commands: Iterable[bytes]) -> bool: ...
@@ -155,6 +162,9 @@ class RaftListener:
     def flush_results(self) -> None:
         """Send the buffered proposal results now, before the state machine's commit blocks."""
 
+    def on_disk_overdue(self) -> None:
+        """Report that this leader hands over, because only its disk has not synced an entry."""
+
     def may_elect(self, last_index: int, last_term: int, /) -> bool:
         """Whether this node may campaign with, or grant a pre-vote to, a log that ends there."""
         return True
@@ -164,7 +174,10 @@ class RaftListener:
         return 1 << 62
 
     def has_apply_space(self) -> bool:
-        """Whether the state machine's disk has space for the next batch of entries."""
+        """Whether the state machine's disk has space for the next batch of entries.
+
+        Unlike the other methods, this one runs in the thread that applies them.
+        """
         return True
 
     def is_slow_to_apply(self, payload: bytes, /) -> bool:
@@ -254,6 +267,8 @@ class RaftSettings:
     # waits for space instead of stopping on a failed write. 0 disables the check.
     entry_free_bytes_min: int = 0
     vote_free_bytes_min: int = 0
+    # A member takes no further entries while this much of its log waits for the disk.
+    unsynced_bytes_max: int = 16 * MIB
     # Keeps a leader without a quorum from filling the log.
     uncommitted_entries_max: int = 2 * PROPOSALS_QUEUED_MAX
 

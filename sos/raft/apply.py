@@ -3,12 +3,15 @@
 The result of a committed entry is final as soon as the state machine has computed it, so proposers
 do not wait for the state machine's transaction to commit. Readers do wait, because
 ``applied_index`` advances only with that commit.
+
+Each batch is a job (``steps``), so on a slow disk its page faults and commit block no heartbeat.
 """
 
 from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable
+from functools import partial
 from math import inf
 from typing import Final
 
@@ -20,6 +23,7 @@ from sos.raft.api import Entry, EntryKind, Log, LogEntry, RaftSettings, StateMac
 from sos.raft.engine import COMMAND, NO_OP, RaftEngine
 from sos.raft.membership import Membership
 from sos.raft.proposals import PROPOSED_KINDS, Proposals
+from sos.raft.steps import StepRunner, Steps, Worker
 
 # The time limit for applying in one tick. Entry sizes do not predict the time, and heartbeats wait
 # meanwhile.
@@ -56,6 +60,7 @@ class Applier:
         has_space: Callable[[], bool],
         is_slow_to_apply: Callable[[bytes], bool],
         on_applied: Callable[[int], None] = lambda _: None,
+        worker: Worker | None = None,
     ) -> None:
         """``RaftListener`` documents the last four callbacks."""
         self._engine = engine
@@ -70,6 +75,9 @@ class Applier:
         self._has_space = has_space
         self._is_slow_to_apply = is_slow_to_apply
         self._on_applied = on_applied
+        self._runner = StepRunner(worker)
+        self._began_s = 0.0  # When the current batch began.
+        self._lacked_space = False
         self._seen_index = 0  # The last index that was checked for being slow to apply.
         # The last index in the open transaction. It is stale once the applied index reaches it.
         self._held_index = 0
@@ -91,6 +99,22 @@ class Applier:
         elif index < wanted[0]:
             wanted.appendleft(index)
 
+    @property
+    def busy_s(self) -> float:
+        """How long the current batch has taken so far, or 0."""
+        return self._clock.monotonic() - self._began_s if self._runner.is_busy else 0.0
+
+    def release_machine(self) -> None:
+        """Block until the worker has no transaction, so that the loop may write."""
+        self._runner.finish()
+        if self._runner.uses_thread and self._is_transaction_open:
+            self._runner.start(self._commit(self._held_index), in_same_thread=True)
+            self._runner.finish()
+
+    @property
+    def _is_transaction_open(self) -> bool:
+        return self._held_index > self._engine.applied_index()
+
     def tick(self) -> bool:
         """Apply a bounded number of entries, answer their proposers, and commit if that is due.
 
@@ -98,25 +122,41 @@ class Applier:
         with the next append or an early heartbeat.
         """
         engine = self._engine
+        self._lacked_space = False
+        self._runner.poll()
+        has_work = engine.commit_index() > engine.applied_index()
+        # The end of a space check requests a tick, which must not check again at once.
+        if has_work and not self._runner.is_busy and not self._lacked_space:
+            self._began_s = self._clock.monotonic()
+            self._runner.start(self._batch(), in_same_thread=self._is_transaction_open)
+        is_urgent = self._is_notice_urgent
+        self._is_notice_urgent = False
+        return is_urgent and engine.is_leader()
+
+    def _batch(self) -> Steps[None]:
+        engine = self._engine
         commit_index, applied = engine.commit_index(), engine.applied_index()
-        if commit_index <= applied:
-            return False
         held, leads = max(self._held_index, applied), engine.is_leader()
         is_due = self._is_due(commit_index - applied) or self._has_slow_entry(held, commit_index)
         # No proposer waits for a follower's results, so a follower applies only when a commit is
         # due.
         has_new = commit_index > held and (leads or is_due)
-        if not (has_new or is_due):
-            return False
-        if not self._has_space():
+        if not (has_new or is_due) or (has_new and not self._log.is_at_hand(held + 1)):
+            return
+        if not (yield self._has_space):
             if held > applied:  # The open transaction passed the space check earlier.
-                self._commit(held)
-            return False
-        self._is_notice_urgent = False
+                yield from self._commit(held)
+            self._lacked_space = True
+            return
         if has_new:
             if held == applied:
                 self._transaction_ends_s = self._clock.monotonic() + self._work_s()
-            held = self._held_index = self._apply_from(held + 1, commit_index)
+            held = yield from self._apply_from(held + 1, commit_index)
+            if held == applied:
+                return
+            self._held_index = held
+            if leads:
+                engine.heartbeat_within(_COMMIT_NOTICE_S)
             self._on_applied(held)
             is_due = is_due or bool(self._wanted)
             if held < commit_index:
@@ -129,15 +169,12 @@ class Applier:
         if is_due:
             if has_new and leads:
                 self._flush_results()
-            self._commit(held)
+            yield from self._commit(held)
             if not leads and held < commit_index:
                 # In a backlog, allocating new page cache for the next batch costs more than
                 # applying it, so release the pages that were just used.
                 self._log.forget_cached(held)
                 self._commit_at_s = -inf  # The remaining entries have already waited.
-        if has_new and leads:
-            engine.heartbeat_within(_COMMIT_NOTICE_S)
-        return leads and self._is_notice_urgent
 
     def _work_s(self) -> float:
         """How long the entries of a backlog may share one transaction."""
@@ -149,38 +186,38 @@ class Applier:
         is_large = self._machine.held_bytes >= self._settings.held_bytes_max
         return is_large or self._clock.monotonic() >= self._transaction_ends_s
 
-    def _commit(self, held: int) -> None:
+    def _commit(self, held: int) -> Steps[None]:
         self._commit_at_s = None
+        began_s = self._clock.monotonic()
+        yield self._machine.commit
         while self._wanted and self._wanted[0] <= held:
             self._wanted.popleft()
-        began_s = self._clock.monotonic()
-        self._machine.commit()
         self._commit_s = self._clock.monotonic() - began_s
         self._engine.set_applied(held)
         self._membership.applied(held)
 
-    def _apply_from(self, first: int, commit_index: int) -> int:
+    def _apply_from(self, first: int, commit_index: int) -> Steps[int]:
         """Apply entries from ``first`` on in the open transaction, and return the last index."""
-        self._log.sync()  # Nothing is applied or answered before the local log is durable.
         settings = self._settings
         stop = min(commit_index + 1, first + settings.apply_entries_max)
         applied_bytes = 0
         ends_s = min(self._clock.monotonic() + _APPLY_S_MAX, self._transaction_ends_s)
         while True:
             # Read only what is applied now, because the next tick would read the rest again.
-            entries = self._log.read_entries(first, min(stop - first, _RUN_ENTRIES), _RUN_BYTES)
+            entries = self._log.entries_at_hand(first, min(stop - first, _RUN_ENTRIES), _RUN_BYTES)
             run_bytes = sum([len(entry[0]) for entry in entries])
-            if applied_bytes and applied_bytes + run_bytes > settings.apply_bytes_max:
+            is_full = applied_bytes and applied_bytes + run_bytes > settings.apply_bytes_max
+            if is_full or not entries:
                 return first - 1
-            self._apply(entries)
+            yield from self._apply(entries)
             first += len(entries)
             applied_bytes += run_bytes
             if first == stop or self._clock.monotonic() >= ends_s:
                 return first - 1
 
-    def _apply(self, entries: list[Entry]) -> None:
+    def _apply(self, entries: list[Entry]) -> Steps[None]:
         log_entries = [decode_entry(entry) for entry in entries]
-        results = self._machine.apply(log_entries, hold=True)
+        results = yield partial(self._machine.apply, log_entries, hold=True)
         for entry in log_entries:
             # Code that reacts to a new member list reads it from the catalog, so commit it
             # promptly.
@@ -211,7 +248,7 @@ class Applier:
         if seen >= commit_index:
             return False
         self._seen_index = commit_index
-        entries = self._log.read_entries(
+        entries = self._log.entries_at_hand(
             seen + 1, commit_index - seen, self._settings.apply_bytes_max
         )
         return any(self._is_slow_to_apply(command[1:]) for command, _, _ in entries)

@@ -116,6 +116,8 @@ class Election:
         membership = self._membership
         if not membership.is_voter:
             return False  # Only a voter campaigns, so an empty node waits.
+        if self._log.synced_index < self._log.last_index:
+            return False  # The disk may hang, and this node could then commit nothing.
         if self._transfer_term is not None:
             self._transfer_term = None
             return True

@@ -14,7 +14,7 @@ and tests/sim/test_switches.py shows the fault.
 
 - The term and vote are durable before they are sent (``log.vote``). Otherwise a restarted node
   votes twice in one term.
-- The log is synced before an acknowledgement or apply (``follower``, ``log.journal``). Otherwise a
+- The log is synced before an acknowledgement or a commit (``follower``, ``engine``). Otherwise a
   power loss drops acknowledged entries.
 - Nodes are counted by ``name@incarnation`` (``member_list``). Otherwise a wiped node votes twice in
   one term.
@@ -94,6 +94,7 @@ LIBRARY_METHODS: Final = [
     "onBecomeLeader",
     "onMessageReceived",
     "setCurrentTerm",
+    "setState",
 ]
 LIBRARY_FIELDS: Final = [
     "raftLog",
@@ -230,6 +231,7 @@ class RaftEngine(SyncObj):  # type: ignore[misc]
     It has no properties, because the library calls ``getattr`` on every name in ``dir(self)``.
     """
 
+    _SyncObj__raftLeader: PeerNode | None
     _SyncObj__raftElectionDeadline: float
     _SyncObj__newAppendEntriesTime: float
 
@@ -250,6 +252,7 @@ class RaftEngine(SyncObj):  # type: ignore[misc]
         self._log = journal
         self._nodes: dict[NodeId, PeerNode] = {}
         self._may_vote_next = False
+        self._commit_before_tick = 0
         # Until this time, the election that this node last voted in may still succeed.
         self._election_open_until_s = float("-inf")
         self.use_clock()
@@ -314,7 +317,7 @@ class RaftEngine(SyncObj):  # type: ignore[misc]
 
     def advance_commit(self, index: int) -> None:
         """Raise a follower's commit index. The local log must hold ``index`` durably."""
-        assert index <= self._log.last_index
+        assert index <= self._log.synced_index
         if index > self._SyncObj__raftCommitIndex:
             self._SyncObj__raftCommitIndex = index
             self._SyncObj__raftLog.setRaftCommitIndex(index)
@@ -380,7 +383,13 @@ class RaftEngine(SyncObj):  # type: ignore[misc]
     def library_tick(self) -> None:
         """Run the library's tick: elections, commit rule, apply, heartbeats and stepping down."""
         self.conf.leaderFallbackTimeout = stretched(self._settings.leader_fallback_s)
+        self._commit_before_tick = self.commit_index()
         self._onTick(0.0)
+
+    def step_down(self) -> None:
+        """Become a follower in the same term, which needs no write."""
+        self._SyncObj__setState(syncobj._RAFT_STATE.FOLLOWER)  # noqa: SLF001
+        self._SyncObj__raftLeader = None
 
     def receive(self, node: NodeId, message: dict[str, object]) -> None:
         """Pass a validated message to the library."""
@@ -455,7 +464,19 @@ class RaftEngine(SyncObj):  # type: ignore[misc]
         return self._hooks.may_campaign()
 
     def _SyncObj__applyLogEntries(self) -> bool:
+        self._cap_commit()  # The library calls this right after its commit rule.
         return self._hooks.apply_committed()
+
+    def _cap_commit(self) -> None:
+        """Take back the part of a new commit that the leader, who always counts, has not synced.
+
+        As in the commit rule, the commit must end in an entry of the leader's term.
+        """
+        synced = self._log.synced_index
+        if self.commit_index() > synced:
+            is_own = self._log.term_at(synced) == self.term()
+            self._SyncObj__raftCommitIndex = synced if is_own else self._commit_before_tick
+            self._SyncObj__raftLog.setRaftCommitIndex(self._SyncObj__raftCommitIndex)
 
     def _SyncObj__sendAppendEntries(self) -> None:
         self._hooks.send_appends()

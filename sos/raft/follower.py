@@ -85,7 +85,7 @@ def check_append(log: LogView, commit_index: int, message: m.Append) -> Verdict:
 
 
 class Follower:
-    """Filters appends before they reach the engine, and holds replies until the log is durable."""
+    """Filters appends before they reach the engine, and acknowledges only durable entries."""
 
     def __init__(
         self,
@@ -102,6 +102,9 @@ class Follower:
         self._election = election
         self._send = send
         self._replies: list[tuple[NodeId, m.AppendReply]] = []
+        # The last success that was ahead of the disk, and the index that was sent in its place.
+        self._held: tuple[NodeId, m.AppendReply] | None = None
+        self._acknowledged_index = 0
         # The latest term in which this node dropped entries for lack of disk space.
         self._dropped_entries_term = 0
         # The leader's commit index, limited to the part of the local log that is known to match.
@@ -259,15 +262,14 @@ class Follower:
         self._leader_commit = max(self._leader_commit, index)
 
     def advance_commit(self) -> None:
-        """Sync the log and advance the commit index. Called once per tick."""
-        if self._leader_commit > self._engine.commit_index():
-            self._log.sync()
-            self._engine.advance_commit(self._leader_commit)
+        """Advance the commit index as far as the log is durable. Called once per tick."""
+        self._engine.advance_commit(min(self._leader_commit, self._log.synced_index))
 
     def installed(self, index: int) -> None:
         """Reset the state after a snapshot has replaced the log."""
         self._verified = (0, 0)
         self._leader_commit = index
+        self._held = None
 
     # --- acknowledgements -------------------------------------------------------------------------
     def reply_from_engine(
@@ -281,17 +283,21 @@ class Follower:
         self.reply(node, next_index, reset=reset, success=success)
 
     def reply(self, peer: NodeId, next_index: int, *, reset: bool, success: bool) -> None:
-        """Queue a reply, which is sent after the next sync."""
+        """Queue a reply, which the next tick sends."""
         self._replies.append((peer, m.AppendReply(self._engine.term(), next_index, reset, success)))
 
     def flush_replies(self) -> bool:
-        """Sync the log and send the queued replies. Returns whether any were queued.
+        """Send the queued replies, and acknowledge what a sync has added. Return False if idle.
 
         Of consecutive successes to the same leader, only the last is sent.
         """
+        if self._held is not None and self._held[1].term != self._engine.term():
+            self._held = None  # Another leader may replace those entries.
+        if self._held is not None and self._log.synced_index > self._acknowledged_index:
+            self._replies.insert(0, self._held)
+            self._held = None
         if not self._replies:
             return False
-        self._log.sync()
         replies, self._replies = self._replies, []
         term = self._engine.term()
         count = len(replies)
@@ -302,8 +308,23 @@ class Follower:
                 next_reply = replies[at + 1][1]
                 if next_reply.success and next_reply.next_index >= reply.next_index:
                     continue
-            self._send(peer, reply)
+            self._send(peer, self._durable_part(peer, reply) if reply.success else reply)
         return True
+
+    def _durable_part(self, peer: NodeId, success: m.AppendReply) -> m.AppendReply:
+        """Return what may be said now in place of ``success``, and hold the rest.
+
+        A reply without progress shows that this node is alive. A repeated success would make the
+        leader send again at once.
+        """
+        synced = self._log.synced_index
+        if success.next_index <= synced + 1:
+            return success
+        if self._held is None or self._held[1].next_index < success.next_index:
+            self._held = peer, success
+        has_progress = synced != self._acknowledged_index
+        self._acknowledged_index = synced
+        return m.AppendReply(success.term, synced + 1, reset=False, success=has_progress)
 
 
 def _up_to_term_start(message: m.Append) -> m.Append:

@@ -4,16 +4,17 @@ One thread makes all calls. Each ``tick`` runs these steps:
 
 1. Append the queued proposals and send them.
 
-2. Sync and acknowledge the entries that arrived since the last tick.
+2. Start a sync of the new entries, and acknowledge those that are durable.
 
 3. Let the engine run elections, commit and apply.
 
-4. Sync the rest of the log.
+4. Hand over if this leader's disk holds up the commits.
 
 5. Send committed entries to the storage nodes that are due.
 
 Followers therefore write while the leader writes, and one sync covers everything that arrived since
-the last tick.
+the last one. On a slow disk, syncs and apply run in threads (``steps``), and later ticks see their
+results. docs/internals/raft.md lists the invariants.
 """
 
 from __future__ import annotations
@@ -25,6 +26,7 @@ from typing import Final, assert_never
 
 from sos.base.clock import Clock, IdSource
 from sos.base.errors import EXIT_BUG, EXIT_DAMAGE, EXIT_DISK, Corruption, FatalStop
+from sos.base.slowdown import stretched
 from sos.raft import messages as m
 from sos.raft.api import (
     BarrierDone,
@@ -41,8 +43,9 @@ from sos.raft.api import (
 )
 from sos.raft.apply import Applier
 from sos.raft.election import Election
-from sos.raft.engine import RaftEngine, check_library
+from sos.raft.engine import NO_OP, RaftEngine, check_library
 from sos.raft.follower import Follower
+from sos.raft.handover import LeaderLag
 from sos.raft.member_list import MemberList
 from sos.raft.membership import Membership
 from sos.raft.proposals import Proposals
@@ -55,8 +58,10 @@ from sos.raft.snapshot import (
     decide_install,
     must_finish_install,
 )
+from sos.raft.steps import Worker
 
 SWEEP_S: Final = 0.1  # The interval between checks for expired proposals and barriers.
+_PROBE_AFTER_S: Final = 0.5  # A leader whose apply takes this long tests its disk with a no-op.
 _IDLE_AFTER_S: Final = 0.25  # A node is not idle for this long after it has applied an entry.
 
 
@@ -79,12 +84,14 @@ class RaftNode:
         settings: RaftSettings | None = None,
         installed_at: SnapshotPoint | None = None,
         recovered: MemberList | None = None,
+        journal_worker: Worker | None = None,
+        apply_worker: Worker | None = None,
     ) -> None:
         """Start from the journal and the state machine, and finish an interrupted snapshot install.
 
         ``members`` is the member list at the state machine's applied index. ``installed_at`` is the
         snapshot that the state machine started from, if any. ``recovered`` is the list of survivors
-        that `sos recover` wrote, if any.
+        that `sos recover` wrote, if any. Without the workers, all disk calls block.
 
         Raises: StartRefused, LogDetached.
         """
@@ -103,6 +110,9 @@ class RaftNode:
         self._idle_from_s = 0.0
         # The target of a leadership transfer. None selects the first peer that is up to date.
         self._transfer_target: NodeId | None = None
+        self._lag = LeaderLag()
+        self._step_down_at_s = inf  # The end of the handover of a leader whose disk is overdue.
+        self._probed_at_s = -inf
 
         check_library()
         applied = machine.applied()
@@ -120,11 +130,18 @@ class RaftNode:
         check_attached(journal, applied)
         noted = min(journal.getRaftCommitIndex(), journal.last_index)
         engine.start_at(applied[0], max(applied[0], noted))
-        self._make_parts(members, recovered, ids)
+        self._make_parts(members, recovered, ids, apply_worker)
         self._membership.scan(journal, applied[0] + 1, settings.batch_bytes)
         journal.sync()
+        journal.use_worker(journal_worker)
 
-    def _make_parts(self, members: MemberList, recovered: MemberList | None, ids: IdSource) -> None:
+    def _make_parts(
+        self,
+        members: MemberList,
+        recovered: MemberList | None,
+        ids: IdSource,
+        apply_worker: Worker | None,
+    ) -> None:
         engine, log, clock, settings = self._engine, self._log, self._clock, self._settings
         self._replicator = Replicator(
             engine=engine,
@@ -179,6 +196,7 @@ class RaftNode:
             has_space=self.listener.has_apply_space,
             is_slow_to_apply=lambda payload: self.listener.is_slow_to_apply(payload),
             on_applied=self.listener.on_applied,
+            worker=apply_worker,
         )
         self._read_index = ReadIndex(
             engine=engine,
@@ -463,6 +481,13 @@ class RaftNode:
         if keep_from > log.first_index:
             self._guarded(lambda: log.deleteEntriesTo(keep_from - log.first_index))
 
+    def release_machine(self) -> None:
+        """Block until the caller may write to the state machine, up to the next tick.
+
+        Raises: FatalStop.
+        """
+        self._guarded(self._applier.release_machine)
+
     def hold_log_from(self, index: int | None) -> None:
         """Keep the log from ``index`` on while a snapshot at that index is being served."""
         self._log.hold_from(index)
@@ -501,6 +526,7 @@ class RaftNode:
 
     def close(self) -> None:
         """Answer all pending proposals and barriers, and close the journal. Raises: FatalStop."""
+        self.release_machine()
         self._proposals.close()
         self._read_index.close()
         self._guarded(self._log.sync)
@@ -538,8 +564,9 @@ class RaftNode:
         self._election.tick()
         if self._proposals.are_queued and self._proposals.take():
             self.send_appends()  # PySyncObj would wait for its next heartbeat.
-            self._links.flush()  # Send before the local sync blocks this thread.
+            self._links.flush()  # Send before a fast local sync blocks this thread.
         self.listener.publish_position()  # No command enters the log in the rest of the tick.
+        log.start_sync()  # The leader syncs its log while the followers write theirs.
         if self._follower.flush_replies():
             self._links.flush()  # An acknowledgement must not wait for apply.
         self._follower.advance_commit()
@@ -549,7 +576,10 @@ class RaftNode:
         else:
             self._proposals.refuse_queued()
         self._read_index.tick()
-        log.sync()  # The leader syncs its log while the followers write theirs.
+        synced_index = log.synced_index
+        log.start_sync()  # A new leader has appended its no-op.
+        if log.synced_index > synced_index:
+            self._wake()
         self._follower.flush_replies()
         if self._membership.storage_nodes and engine.is_leader():
             nodes = self._membership.connected_storage_nodes()
@@ -568,10 +598,50 @@ class RaftNode:
             self._replication_due = False
             for peer in self._membership.replication_targets():
                 self._schedule_replication(self._replicator.catch_up(peer))
-        if self._proposals.are_held:
-            self._request_transfer()
         if self._membership.release_departing():
             self._replication_due = True
+        self._watch_own_disk()
+        if self._proposals.are_held and self._engine.is_leader():
+            self._request_transfer()
+
+    def _watch_own_disk(self) -> None:
+        """Hand over, or else step down, if the others have long synced what this leader has not."""
+        log = self._log
+        now = self._clock.monotonic()
+        others_index = self._others_index()
+        if not self._lag.is_overdue(
+            now,
+            last_index=log.last_index,
+            synced_index=log.synced_index,
+            others_index=others_index,
+            stretch=stretched(1.0),
+        ):
+            self._step_down_at_s = inf
+            if others_index:
+                self._probe_if_apply_is_stuck(now)
+        elif self._step_down_at_s == inf:
+            self.listener.on_disk_overdue()
+            self.transfer_leadership()
+            self._step_down_at_s = now + self._settings.election_s_max
+        elif now >= self._step_down_at_s:
+            self._engine.step_down()
+            self._wake()
+
+    def _others_index(self) -> int:
+        """Return the index that a majority of connected voters has without this leader, or 0."""
+        matches = sorted(map(self._engine.match_index, self._membership.connected_voters()))
+        majority = len(self._membership.voters) // 2 + 1
+        return matches[-majority] if len(matches) >= majority else 0
+
+    def _probe_if_apply_is_stuck(self, now: float) -> None:
+        """If every client waits for an apply on a hung disk, no new entry would show the hang."""
+        log = self._log
+        is_stuck = min(self._applier.busy_s, now - self._probed_at_s) > _PROBE_AFTER_S
+        is_quiet = self._engine.commit_index() == log.last_index and not self._proposals.are_held
+        if is_stuck and is_quiet and self._proposals.are_pending and self._has_entry_space():
+            self._probed_at_s = now
+            log.add(NO_OP, log.last_index + 1, self._engine.term())
+            self.send_appends()
 
     def _request_transfer(self) -> None:
         last = self._log.last_index
@@ -587,6 +657,7 @@ class RaftNode:
 
     def before_leading(self) -> None:
         """Discard the state left from an earlier term as leader."""
+        self._lag = LeaderLag()
         self._replicator.reset()
         self._storage_feed.reset()
         self._membership.before_leading()
@@ -653,6 +724,8 @@ class RaftNode:
                 spare_bytes = self.listener.free_bytes() - self._settings.vote_free_bytes_min
                 self._follower.on_append_when_full(peer, message, spare_bytes=spare_bytes)
             case m.NeedSnapshot() if not self._has_entry_space():
+                self._follower.treat_as_heartbeat(peer, message.term)
+            case m.Append() if self._log.unsynced_bytes >= self._settings.unsynced_bytes_max:
                 self._follower.treat_as_heartbeat(peer, message.term)
             case m.Append():
                 self._follower.on_append(peer, message)
@@ -754,6 +827,8 @@ class RaftNode:
         # The snapshot may come from a term that this node has never seen. The log's last term must
         # not exceed the term in the vote file.
         self._adopt(self.self_id, point.term)
+        self._applier.release_machine()
+        self._log.sync()
         swap()
         assert self._machine.applied() == (point.index, point.term)
         self._log.reset_to(list(point.entries))

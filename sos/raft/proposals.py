@@ -96,7 +96,7 @@ class Proposals:
         deadline_s = now + stretched(self._settings.commit_s_max)
         room = engine.commit_index() + self._settings.uncommitted_entries_max - log.last_index
         is_new = False
-        while queue and room > 0:
+        while queue and room > 0 and log.unsynced_bytes < self._settings.unsynced_bytes_max:
             payload, done = queue.popleft()
             index = log.last_index + 1
             if payload[0] == EntryKind.MEMBERS.value and not self._membership.append_own(

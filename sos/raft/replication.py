@@ -23,6 +23,7 @@ from sos.raft.engine import RaftEngine
 from sos.raft.messages import Append, AppendReply, NeedSnapshot, encode
 
 ENTRIES_PER_APPEND: Final = 4096
+_FETCH_POLL_S: Final = 0.02
 _ROUNDING_S: Final = 1e-4  # A timer that fires less than this early is not set again.
 
 # Further nodes wait for the next tick, which serves the queued proposals first.
@@ -155,6 +156,10 @@ class Replicator:
         state = self._peers.setdefault(peer, _Peer())
         if not state.probing and not is_behind:
             return None
+        next_index = self._engine.next_index(peer)
+        needs_entries = not state.probing and next_index > self._snapshot_only_index
+        if needs_entries and not self._log.is_at_hand(next_index):
+            return _FETCH_POLL_S  # A heartbeat's reply would only lead here again.
         return self._pause_s(state) or self.send_to(peer)
 
     def send_to(self, peer: NodeId) -> float | None:
@@ -220,7 +225,7 @@ class Replicator:
         return left_s if left_s > _ROUNDING_S else 0.0
 
     def _read(self, first: int, stop: int, bytes_max: int) -> list[Entry]:
-        return self._log.read_entries(first, min(stop - first, ENTRIES_PER_APPEND), bytes_max)
+        return self._log.entries_at_hand(first, min(stop - first, ENTRIES_PER_APPEND), bytes_max)
 
     def _append_frame(self, prev_index: int, entries: Sequence[Entry]) -> bytes:
         """Encode an append. The last frame is cached for other peers at the same position."""

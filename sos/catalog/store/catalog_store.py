@@ -37,6 +37,7 @@ from sos.catalog.store.environment import (
     COMPACTED_FILE,
     DATA_FILE,
     INCOMING,
+    MAP_BYTES,
     LmdbError,
     LmdbMemoryError,
     MapFullError,
@@ -50,6 +51,7 @@ from sos.catalog.store.environment import (
     has_pointer,
     live_bytes,
     make_generation,
+    map_bytes,
     open_writer,
     read_pointer,
     reading_processes,
@@ -87,7 +89,8 @@ class Space(NamedTuple):
 class CatalogStore:
     """An open catalog that implements Raft's ``StateMachine``.
 
-    Only views and snapshot copies may be used from other threads.
+    One thread at a time writes, and a transaction ends in the thread that began it. Any thread may
+    read meanwhile.
     """
 
     def __init__(self, directory: Path, generation: int, *, dedupe_entries: int) -> None:
@@ -237,6 +240,11 @@ class CatalogStore:
         """
         with self._stop_on_failure():
             return self._growth.keep(ahead_bytes + self.held_bytes)
+
+    @property
+    def must_grow_map(self) -> bool:
+        """Whether the map is only about as large as the catalog, for lack of address space."""
+        return map_bytes(self._environment) != MAP_BYTES
 
     @property
     def held_bytes(self) -> int:

@@ -9,31 +9,36 @@ from typing import Final, Protocol
 
 from sos.base.clock import Clock
 from sos.base.slowdown import slowdown
+from sos.cluster.health.disk_worker import DiskWorker
 from sos.host.cpu_wait import waited_s
 from sos.host.disk import SystemDisk, SystemFile
 from sos.host.disk_interface import Disk
+from sos.raft.steps import Worker
 
 _SAMPLES_MAX: Final = 8  # The median ignores a single slow sync, but not four out of eight.
 _WINDOW_S: Final = 10.0  # Older samples say nothing about the disk's present state.
 # A longer window, for syncs that are too rare or too slow to give enough samples in the short one.
 _LONG_WINDOW_S: Final = 60.0
 _SAMPLES_MIN: Final = 3
+_BLOCKING_S_MAX: Final = 0.003  # The loop itself waits for syncs up to this length.
 
 
 class SyncTimes:
-    """The durations of the most recent journal and vote syncs."""
+    """The durations of the most recent journal and vote syncs. Any thread may add one."""
 
     def __init__(self, clock: Clock) -> None:
         self.clock: Final = clock
         # The metrics replace this with a histogram.
         self.observe: Callable[[float], None] = _ignore
         self.last_s = 0.0
+        self.is_slow = True  # Whether the last syncs, however old, were too long for the loop.
         self._recent: deque[tuple[float, float]] = deque(maxlen=_SAMPLES_MAX)  # (end time, seconds)
 
     def note(self, seconds: float) -> None:
         """Record a completed sync."""
         self.last_s = seconds
         self._recent.append((self.clock.monotonic(), seconds))
+        self.is_slow = median(took_s for _, took_s in self._recent.copy()) > _BLOCKING_S_MAX
         self.observe(seconds)
 
     def typical_s(self) -> float | None:
@@ -43,12 +48,11 @@ class SyncTimes:
         Return None if there are too few samples.
         """
         now = self.clock.monotonic()
-        recent = [seconds for at, seconds in self._recent if now - at <= _WINDOW_S]
+        samples = self._recent.copy()
+        recent = [seconds for at, seconds in samples if now - at <= _WINDOW_S]
         if len(recent) >= _SAMPLES_MIN:
             return median(recent)
-        last = [seconds for at, seconds in self._recent if now - at <= _LONG_WINDOW_S][
-            -_SAMPLES_MIN:
-        ]
+        last = [seconds for at, seconds in samples if now - at <= _LONG_WINDOW_S][-_SAMPLES_MIN:]
         return min(last) if len(last) == _SAMPLES_MIN else None
 
 
@@ -57,6 +61,9 @@ class MeasuredDisk(Disk, Protocol):
 
     @property
     def times(self) -> SyncTimes: ...
+
+    def worker(self, name: str, wake: Callable[[], None]) -> Worker | None:
+        """Return a new thread for calls to this disk."""
 
 
 class TimedFile(SystemFile):
@@ -90,6 +97,9 @@ class TimedDisk(SystemDisk):
 
     def __init__(self, times: SyncTimes) -> None:
         self.times: Final = times
+
+    def worker(self, name: str, wake: Callable[[], None]) -> Worker:
+        return DiskWorker(name, self.times.clock, is_slow=lambda: self.times.is_slow, wake=wake)
 
     def _file(self, fd: int, path: str) -> TimedFile:
         return TimedFile(fd, path, self.times)

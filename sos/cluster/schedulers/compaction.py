@@ -48,7 +48,10 @@ class Compaction:
         disk: DiskSpaceMonitor,
         clock: Clock,
         on_swapped: Callable[[], None],
+        release_store: Callable[[], None] = lambda: None,
     ) -> None:
+        """``release_store`` ends the writes of another thread, so that the loop may write."""
+        self._release_store = release_store
         self._store = store
         self._disk = disk
         self._clock = clock
@@ -145,10 +148,12 @@ class Compaction:
 
     async def _run(self) -> None:
         store = self._store
+        self._release_store()
         store.commit()
         file, generation, space = store.compacted_file, store.generation, store.space()
         transaction, began_s = store.last_transaction(), self._clock.monotonic()
         why = await self._copy(file)
+        self._release_store()
         store.commit()
         if store.generation != generation:
             why = "a snapshot from another member was installed meanwhile"

@@ -133,6 +133,7 @@ class CoreLinkHandler:
         if member is None or member.consensus.ticker.is_stopped:
             return
         try:
+            member.raft.release_machine()
             if member.storage.disk_admission.can_apply() and member.store.restore_row(
                 sent.row_key, sent.original
             ):

@@ -12,6 +12,7 @@ from sos.admin.stores.keys import AccessKeys
 from sos.base.clock import Clock, IdSource
 from sos.base.features import LEVEL_TRANSACTIONS
 from sos.base.limits import MIB
+from sos.base.telemetry import log
 from sos.base.values import value
 from sos.catalog.schema.codec import decode_formation, has_long_report
 from sos.catalog.schema.model import BlobId, NodeId
@@ -179,6 +180,11 @@ def _build_consensus(
         ),
         installed_at=installed_at(store.boundary),
         listener=events,
+        journal_worker=given.disk.worker("journal", events.schedule_tick),
+        # The loop reads the map's size without a lock, so only the loop may replace the map.
+        apply_worker=None
+        if store.must_grow_map
+        else given.disk.worker("apply", events.schedule_tick),
     )
     peers = PeerState(clock=clock)
     feature_gate = FeatureGate(
@@ -346,7 +352,11 @@ def _build_storage(
     node, raft, store, peers = consensus.node, consensus.raft, consensus.store, consensus.peers
     clock = given.clock
     compaction = Compaction(
-        store=store, disk=disk_space, clock=clock, on_swapped=events.on_compacted
+        store=store,
+        disk=disk_space,
+        clock=clock,
+        on_swapped=events.on_compacted,
+        release_store=consensus.raft.release_machine,
     )
     return LocalStorage(
         disk=disk_space,
@@ -500,6 +510,9 @@ class _Events(RaftListener):
         replica = self._replica()
         replica.inbox.flush()
         replica.member.link.flush()
+
+    def on_disk_overdue(self) -> None:
+        log.warning("core.leader.disk_overdue")
 
     def may_elect(self, last_index: int, last_term: int) -> bool:
         return self._member().membership.discovery.may_elect(last_index, last_term)

@@ -1,8 +1,13 @@
 """The Raft log on disk, behind PySyncObj's journal interface.
 
 Records are never overwritten. Truncation writes a new segment that supersedes the earlier ones from
-some index on, so a crash cannot bring a replaced entry back. ``add`` only buffers, and ``sync``
-writes the buffer with one ``pwrite`` and one ``fdatasync``. One thread makes all calls.
+some index on, so a crash cannot bring a replaced entry back. ``add`` only buffers, and a sync
+writes the buffer with one ``pwrite`` and one ``fdatasync``.
+
+One thread makes all calls. The disk work passes through one queue, one job at a time: writes with
+their new segments, unlinks, the progress hint, and reads of old entries. A truncation takes effect
+in memory at once, and reaches the segments between two jobs. So the end of a write never counts
+for an entry that has replaced the written one. Only terms and votes are saved outside the queue.
 
 Compaction unlinks whole segments, oldest first, and only below what the catalog holds durably.
 
@@ -13,8 +18,9 @@ one of a new term. That lets a new leader serve reads while a majority of disks 
 from __future__ import annotations
 
 import os
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from contextlib import ExitStack, nullcontext, suppress
+from functools import partial
 from typing import Final, overload
 
 from sos.base.errors import EXIT_DISK, DiskFull, JournalDamaged, StartRefused
@@ -37,10 +43,12 @@ from sos.raft.log.format import (
 from sos.raft.log.load import LoadedLog, Recovered, damaged, load_log, stopped
 from sos.raft.log.segments import SegmentStore
 from sos.raft.log.vote import VoteFile
+from sos.raft.steps import StepRunner, Steps, Worker
 
 PROGRESS_NAME: Final = "progress"
 CACHE_BYTES: Final = 8 * MIB  # Two Raft batches, which is enough for a peer that keeps up.
-BUFFERED_BYTES_MAX: Final = 16 * MIB  # Bounds the memory used if the caller never syncs.
+_FETCHED_BYTES: Final = 4 * MIB  # The size of a read that waits for its turn between two syncs.
+_FETCHED_RUNS_MAX: Final = 4
 _CACHED_OVERHEAD_BYTES: Final = 200  # The size of the Python objects around a cached command.
 
 
@@ -76,8 +84,12 @@ class FileJournal:
         self.recovered: Final = recovered
 
         self._stop = store.stop  # The index after the last entry, durable or not.
-        self._pending: list[Entry] = []  # The unsynced entries, [store.stop, _stop).
-        self._pending_bytes = 0
+        self.unsynced_bytes = 0
+        self._cut_at: int | None = None  # The store's entries from here on are truncated.
+        self._runner = StepRunner()
+        self._jobs: dict[object, Callable[[], Steps[None]]] = {}  # In order, one of each kind.
+        self._fetched: list[list[Entry]] = []  # Runs of old entries that a reader has asked for.
+        self._is_fetched_used = False  # The runs are freed after a second without use.
         # A cache of the entries [_recent_from, _stop), which includes all unsynced entries.
         self._recent: dict[int, Entry] = {}
         self._recent_from = self._stop
@@ -100,21 +112,19 @@ class FileJournal:
         command_bytes = len(command)
         assert command_bytes <= RECORD_PAYLOAD_BYTES_MAX
         entry = (command, idx, term)
-        self._pending.append(entry)
-        self._pending_bytes += command_bytes
+        self.unsynced_bytes += command_bytes
         self._recent[idx] = entry
         self._recent_bytes += command_bytes + _CACHED_OVERHEAD_BYTES
         self._last_entry = entry
         self._stop = idx + 1
-        if self._pending_bytes > BUFFERED_BYTES_MAX:
-            self.sync()
 
     def clear(self) -> None:
         """Drop every entry. The old log stays on disk until the first new entry is written."""
+        self._finish_jobs()
+        self._fetched.clear()
         self._store.restart(self._store.first)
         self._stop = self._recent_from = self._store.first
-        self._pending.clear()
-        self._pending_bytes = 0
+        self.unsynced_bytes = 0
         self._recent.clear()
         self._recent_bytes = 0
         self._first_entry = self._last_entry = None
@@ -129,15 +139,16 @@ class FileJournal:
         if entryFrom == 0:
             self.clear()
             return
-        del self._pending[max(stop - store.stop, 0) :]
-        self._pending_bytes = sum(len(entry[0]) for entry in self._pending)
-        if stop < store.stop:
-            store.cut(stop)
+        self._cut_at = stop if self._cut_at is None else min(stop, self._cut_at)
+        self._fetched.clear()
+        if not self._runner.is_busy:
+            self._apply_cut()
         for index in range(max(stop, self._recent_from), self._stop):
             self._forget_recent(index)
         self._recent_from = min(self._recent_from, stop)
         self._stop = stop
         self._last_entry = self[entryFrom - 1]
+        self._count_unsynced()
 
     def deleteEntriesTo(self, entryTo: int) -> None:
         """Drop a few of the oldest whole segments that end before position ``entryTo``.
@@ -145,21 +156,7 @@ class FileJournal:
         The next call continues. At least ``kept_bytes_min`` remains. The entries that ``hold_from``
         protects also remain while the log is within ``kept_bytes_max``.
         """
-        store = self._store
-        first = store.first
-        try:
-            store.drop_before(
-                first + entryTo,
-                hold_from=self._hold_from,
-                kept_bytes_min=0 if self.is_space_needed else self._kept_bytes_min,
-                kept_bytes_max=self._kept_bytes_max,
-            )
-        finally:
-            if store.first > first:
-                self._first_entry = None
-                for index in range(self._recent_from, store.first):
-                    self._forget_recent(index)
-                self._recent_from = max(self._recent_from, store.first)
+        self._enqueue("drop", partial(self._drop_before, self._store.first + entryTo))
 
     @overload
     def __getitem__(self, item: int) -> Entry: ...
@@ -196,12 +193,7 @@ class FileJournal:
         self.close()
 
     def setRaftCommitIndex(self, raftCommitIndex: int) -> None:
-        """Record the commit index, first syncing the local log up to it.
-
-        PySyncObj calls this after an entry reaches a quorum and before it is applied.
-        """
-        if raftCommitIndex >= self._store.stop:
-            self.sync()
+        """Record the commit index for the progress hint."""
         self._commit_index = raftCommitIndex
 
     def getRaftCommitIndex(self) -> int:
@@ -231,28 +223,10 @@ class FileJournal:
         a full disk prevented earlier. Raises: FatalStop.
         """
         self._vote.keep_spares()
-        store = self._store
-        segment = store.last_segment
-        if (
-            segment is None
-            or store.failed
-            or store.must_truncate
-            or self._commit_index >= store.stop
-        ):
-            return
-        progress = ProgressHint(
-            commit_index=self._commit_index,
-            segment_id=segment.segment_id,
-            durable_offset=segment.used_bytes,
-        )
-        if progress == self._progress:
-            return
-        try:
-            with suppress(DiskFull):  # The hint is optional.
-                self._progress_file.pwrite(encode_progress(progress, self._incarnation), 0)
-        except OSError as error:
-            raise stopped(self._directory, "write", error) from error
-        self._progress = progress
+        if not self._is_fetched_used:
+            self._fetched.clear()
+        self._is_fetched_used = False
+        self._enqueue("hint", self._write_hint)
 
     # --- additions for SOS ------------------------------------------------------------------------
     @property
@@ -267,7 +241,8 @@ class FileJournal:
     @property
     def synced_index(self) -> int:
         """The last durable index. An acknowledgement never goes beyond it."""
-        return self._store.stop - 1
+        stop = self._store.stop
+        return (stop if self._cut_at is None else min(stop, self._cut_at)) - 1
 
     @property
     def retained_bytes(self) -> int:
@@ -286,24 +261,29 @@ class FileJournal:
             return self._recent[index][2]
         return self._store.term_at(index)
 
+    def use_worker(self, worker: Worker | None) -> None:
+        """Run the queue's blocking calls in ``worker`` from now on."""
+        assert not self._runner.is_busy
+        self._runner = StepRunner(worker)
+
+    def start_sync(self) -> None:
+        """Continue the queue, and add the unsynced changes to it. Raises as ``sync`` does."""
+        self._run_jobs()
+        if self.synced_index < self._stop - 1 or self._cut_at or self._store.must_truncate:
+            self._enqueue("write", self._write)
+
     def sync(self) -> None:
-        """Make all appends and truncations durable.
+        """Block until all appends and truncations are durable.
 
         Raises: DiskFull (nothing is lost; call again when there is space), FatalStop.
         """
-        if not self._pending and not self._store.must_truncate:
-            return
-        try:
-            self._store.write(self._pending)
-        finally:
-            self._pending_bytes = sum(len(entry[0]) for entry in self._pending)
-        while self._recent_bytes > self._cache_bytes_max and self._recent_from < self._store.stop:
-            self._forget_recent(self._recent_from)
-            self._recent_from += 1
+        self.start_sync()
+        self._finish_jobs()
 
     def has_blocks_for(self, commands: Iterable[bytes]) -> bool:
         """Whether ``commands`` can be appended and synced without a new segment."""
-        return self._store.fits([*(entry[0] for entry in self._pending), *commands])
+        unsynced = (entry[0] for entry in self._unsynced())
+        return self._cut_at is None and self._store.fits([*unsynced, *commands])
 
     def hold_from(self, index: int | None) -> None:
         """Keep the entries from ``index`` on while a snapshot at that index is being served."""
@@ -329,6 +309,23 @@ class FileJournal:
         stop = min(first + count_max, self._stop)
         return self._read(first, self._stop_within(first, stop, bytes_max))
 
+    def is_at_hand(self, index: int) -> bool:
+        """Whether ``entries_at_hand`` has the entry. If not, it is fetched, and a tick follows."""
+        if index >= self._recent_from or self._run_with(index) or not self._runner.is_disk_slow:
+            return True
+        self._enqueue(index, partial(self._fetch, index))
+        return False
+
+    def entries_at_hand(self, first: int, count_max: int, bytes_max: int) -> list[Entry]:
+        """Like ``read_entries``, but return nothing instead of waiting for a slow disk."""
+        if not self.is_at_hand(first):
+            return []
+        if not (run := self._run_with(first)):
+            return self.read_entries(first, count_max, bytes_max)
+        start = run[0][1]
+        stop = self._stop_within(first, min(first + count_max, start + len(run)), bytes_max)
+        return run[first - start : stop - start]
+
     def removed_path(self) -> str | None:
         """Return the path of a live segment that was unlinked, if any.
 
@@ -339,10 +336,109 @@ class FileJournal:
     def close(self) -> None:
         """Close the files. Unsynced entries are lost."""
         self.onOneSecondTimer()
+        self._finish_jobs()
         self._progress_file.close()
         self._store.close()
 
+    # --- the queue --------------------------------------------------------------------------------
+    def _enqueue(self, kind: object, job: Callable[[], Steps[None]]) -> None:
+        self._jobs[kind] = job
+        if not self._runner.is_busy:
+            self._run_jobs()
+
+    def _run_jobs(self) -> None:
+        self._runner.poll()
+        while not self._runner.is_busy:
+            self._apply_cut()
+            if not self._jobs:
+                return
+            job = self._jobs.pop(next(iter(self._jobs)))
+            self._runner.start(job())
+
+    def _finish_jobs(self) -> None:
+        self._run_jobs()
+        while self._runner.is_busy:
+            self._runner.finish()
+            self._run_jobs()
+
+    def _apply_cut(self) -> None:
+        if self._cut_at is not None and self._cut_at < self._store.stop:
+            self._store.cut(self._cut_at)
+        self._cut_at = None
+
+    def _write(self) -> Steps[None]:
+        batch = self._unsynced()
+        if not batch and not self._store.must_truncate:
+            return
+        try:
+            yield from self._store.write(batch)
+        finally:
+            self._count_unsynced()
+        while self._recent_bytes > self._cache_bytes_max and self._recent_from <= self.synced_index:
+            self._forget_recent(self._recent_from)
+            self._recent_from += 1
+
+    def _drop_before(self, stop: int) -> Steps[None]:
+        store = self._store
+        dropped = store.drop_before(
+            stop,
+            hold_from=self._hold_from,
+            kept_bytes_min=0 if self.is_space_needed else self._kept_bytes_min,
+            kept_bytes_max=self._kept_bytes_max,
+        )
+        if dropped:
+            self._first_entry = None
+            for index in range(self._recent_from, store.first):
+                self._forget_recent(index)
+            self._recent_from = max(self._recent_from, store.first)
+        yield from store.unlink(dropped)
+
+    def _write_hint(self) -> Steps[None]:
+        store = self._store
+        segment = store.last_segment
+        if (
+            segment is None
+            or store.failed
+            or store.must_truncate
+            or self._commit_index >= store.stop
+        ):
+            return
+        progress = ProgressHint(
+            commit_index=self._commit_index,
+            segment_id=segment.segment_id,
+            durable_offset=segment.used_bytes,
+        )
+        if progress == self._progress:
+            return
+        content = encode_progress(progress, self._incarnation)
+        try:
+            with suppress(DiskFull):  # The hint is optional.
+                yield partial(self._progress_file.pwrite, content, 0)
+        except OSError as error:
+            raise stopped(self._directory, "write", error) from error
+        self._progress = progress
+
+    def _fetch(self, first: int) -> Steps[None]:
+        if self._store.first <= first < self._recent_from and not self._run_with(first):
+            run = yield self._store.run_reader(first, self._recent_from, _FETCHED_BYTES)
+            if self._cut_at is None:
+                self._fetched = [*self._fetched, run][-_FETCHED_RUNS_MAX:]
+                self._is_fetched_used = True
+
     # --- helpers ------------------------------------------------------------------------------
+    def _unsynced(self) -> list[Entry]:
+        return [self._recent[index] for index in range(self.synced_index + 1, self._stop)]
+
+    def _count_unsynced(self) -> None:
+        self.unsynced_bytes = sum(len(entry[0]) for entry in self._unsynced())
+
+    def _run_with(self, index: int) -> list[Entry]:
+        for run in self._fetched:
+            if run[0][1] <= index <= run[-1][1]:
+                self._is_fetched_used = True
+                return run
+        return []
+
     def _read(self, first: int, stop: int) -> list[Entry]:
         entries: list[Entry] = []
         if first < self._recent_from:

@@ -1,13 +1,15 @@
 """Appends to, supersedes, reads and drops the segment files of a journal.
 
 This module handles only entries that are on disk. ``journal`` has the write buffer and PySyncObj's
-interface.
+interface. The methods that change files are jobs (``sos.raft.steps``), of which one runs at a
+time. Between their steps, the loop may read but not change the store.
 """
 
 from __future__ import annotations
 
 import bisect
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
+from functools import partial
 from typing import Final
 
 from sos.base import failpoints
@@ -24,6 +26,7 @@ from sos.raft.log.format import (
     segment_seed,
 )
 from sos.raft.log.load import TEMPORARY_SUFFIX, LoadedLog, Segment, segment_path, stopped
+from sos.raft.steps import Steps
 
 # The most segments dropped per call. Unlinking 64 MiB takes about 10 ms, and calls are frequent.
 _DROPPED_MAX: Final = 2
@@ -75,11 +78,10 @@ class SegmentStore:
         return next((one.path for one in self._chain.live if not self._disk.exists(one.path)), None)
 
     # --- writing ------------------------------------------------------------------------------
-    def write(self, pending: list[Entry]) -> None:
-        """Make ``pending`` and any truncation durable, and remove the written entries from the
-        list.
+    def write(self, pending: list[Entry]) -> Steps[None]:
+        """Make ``pending`` and any truncation durable. ``stop`` rises only after each sync.
 
-        Raises: DiskFull (the rest stays in the list; call again), FatalStop.
+        Raises: DiskFull (write the entries from ``stop`` on again), FatalStop.
         """
         if self._failed:
             raise FatalStop(f"journal {self._directory} failed before", exit_code=EXIT_DISK)
@@ -91,9 +93,9 @@ class SegmentStore:
                 tail = self._tail
                 count = 0 if tail is None else _fitting(pending, done, tail.free_bytes)
                 if tail is not None and count:
-                    self._append(tail, pending[done : done + count] if done else pending[:count])
+                    yield from self._append(tail, pending[done : done + count])
                 else:
-                    count = self._start_segment(pending, done)
+                    count = yield from self._start_segment(pending, done)
                 done += count
             failpoints.hit("journal.append.after_sync")
         except DiskFull:
@@ -103,8 +105,6 @@ class SegmentStore:
             raise
         except OSError as error:
             raise stopped(self._directory, "write", error) from error
-        finally:
-            del pending[:done]
         self._failed = False
 
     def fits(self, commands: Iterable[bytes]) -> bool:
@@ -126,21 +126,26 @@ class SegmentStore:
         self.must_truncate = False
         self._tail = None
 
-    def _append(self, segment: Segment, entries: list[Entry]) -> None:
+    def _append(self, segment: Segment, entries: list[Entry]) -> Steps[None]:
         offset = segment.used_bytes
         data = encode_records(entries, seed=segment.seed, durable_offset=offset)
         end = offset + len(data)
+        zero_count = 0
         if end > self._zeroed_to:
-            self._zeroed_to = end
             if len(data) < _ZERO_AHEAD_BYTES:
-                count = min(_ZERO_AHEAD_BYTES, segment.allocated_bytes - end)
-                segment.file.pwrite(_ZEROS[:count], end)
-                self._zeroed_to = end + count
-        segment.file.pwrite(data, offset)
-        segment.file.fdatasync()
+                zero_count = min(_ZERO_AHEAD_BYTES, segment.allocated_bytes - end)
+            self._zeroed_to = end + zero_count
+
+        def write_durably() -> None:
+            if zero_count:
+                segment.file.pwrite(_ZEROS[:zero_count], end)
+            segment.file.pwrite(data, offset)
+            segment.file.fdatasync()
+
+        yield write_durably
         self._count_written(segment, entries)
 
-    def _start_segment(self, pending: list[Entry], done: int) -> int:
+    def _start_segment(self, pending: list[Entry], done: int) -> Steps[int]:
         """Durably create a segment with the next entries, and return how many it holds."""
         last = self.last_segment
         if last is not None:
@@ -164,7 +169,7 @@ class SegmentStore:
             incarnation=self._incarnation,
         )
         path = segment_path(self._directory, segment_id)
-        file = self._create_durable(path, encode_header(header) + records, allocated)
+        file = yield partial(self._create_durable, path, encode_header(header) + records, allocated)
         segment = Segment(
             segment_id=segment_id,
             first_index=header.first_index,
@@ -174,7 +179,7 @@ class SegmentStore:
             used_bytes=HEADER_BYTES,
             file=file,
         )
-        self._supersede(segment, is_base=is_base)
+        yield from self._supersede(segment, is_base=is_base)
         self.must_truncate = False
         self._tail = segment
         self._zeroed_to = header.filled_bytes
@@ -197,28 +202,34 @@ class SegmentStore:
         self._disk.fsync_directory(self._directory)
         return file
 
-    def _supersede(self, segment: Segment, *, is_base: bool) -> None:
+    def _supersede(self, segment: Segment, *, is_base: bool) -> Steps[None]:
         """Add ``segment`` to the chain and free the space of the records that it supersedes."""
         chain = self._chain
         if is_base:
             for old in chain.segments:
                 failpoints.hit("install.journal_half")
-                old.file.close()
-                self._disk.unlink(old.path)
+                yield partial(self._remove, old)
             chain.clear()
         for dead in chain.append(segment):
-            self._shrink(dead, HEADER_BYTES)
+            yield from self._shrink(dead, HEADER_BYTES)
         if len(chain.live) > 1:
-            self._shrink(chain.live[-2], self._end_of(segment.first_index - 1))
+            yield from self._shrink(chain.live[-2], self._end_of(segment.first_index - 1))
 
-    def _shrink(self, segment: Segment, used_bytes: int) -> None:
+    def _shrink(self, segment: Segment, used_bytes: int) -> Steps[None]:
         """Truncate superseded records. If a crash undoes this, only space is wasted."""
         segment.used_bytes = used_bytes
-        writable = self._disk.open(segment.path, writable=True)
+        yield partial(self._truncate, segment.path, used_bytes)
+
+    def _truncate(self, path: str, used_bytes: int) -> None:
+        writable = self._disk.open(path, writable=True)
         try:
             writable.truncate(used_bytes)
         finally:
             writable.close()
+
+    def _remove(self, segment: Segment) -> None:
+        segment.file.close()
+        self._disk.unlink(segment.path)
 
     def _end_of(self, index: int) -> int:
         """Return the offset after the record of ``index``."""
@@ -237,12 +248,12 @@ class SegmentStore:
     # --- dropping -----------------------------------------------------------------------------
     def drop_before(
         self, index: int, *, hold_from: int | None, kept_bytes_min: int, kept_bytes_max: int
-    ) -> None:
+    ) -> list[Segment]:
         """Drop whole segments that end before ``index``, within the retention limits.
 
-        The oldest goes first. A crash undoes only the most recent unlinks, so it leaves no gap.
-        Raises: FatalStop, leaving ``first`` consistent with the segments.
+        They are no longer read. The caller passes them to ``unlink``.
         """
+        dropped = []
         chain = self._chain
         target = min(index, self.stop - 1)
         total = self.used_bytes
@@ -253,19 +264,27 @@ class SegmentStore:
             oldest = chain.segments[0]
             if chain.start_after(oldest) > limit or total - oldest.used_bytes < kept_bytes_min:
                 break
-            try:
-                failpoints.hit("compact.before_unlink")
-                self._disk.unlink(oldest.path)
-                failpoints.hit("compact.after_unlink")
-            except OSError as error:
-                self._failed = True
-                raise stopped(self._directory, "unlink", error) from error
             total -= oldest.used_bytes
+            dropped.append(oldest)
             chain.drop_first()
-            oldest.file.close()
             if chain.starts and chain.starts[0] > self.first:
                 self._positions.drop_to(chain.starts[0] - self.first)
                 self.first = chain.starts[0]
+        return dropped
+
+    def unlink(self, dropped: list[Segment]) -> Steps[None]:
+        """The oldest goes first. A crash undoes only the most recent unlinks, so it leaves no gap.
+
+        Raises: FatalStop.
+        """
+        try:
+            for segment in dropped:
+                failpoints.hit("compact.before_unlink")
+                yield partial(self._remove, segment)
+                failpoints.hit("compact.after_unlink")
+        except OSError as error:
+            self._failed = True
+            raise stopped(self._directory, "unlink", error) from error
 
     def close(self) -> None:
         self._failed = True
@@ -291,25 +310,31 @@ class SegmentStore:
         """Read the entries ``[first, stop)``. Raises: FatalStop on corruption."""
         entries: list[Entry] = []
         while first < stop:
-            run = self._read_run(first, stop)
+            run = self.run_reader(first, stop)()
             entries += run
             first += len(run)
         return entries
 
-    def _read_run(self, first: int, stop: int) -> list[Entry]:
-        """Read entries from a single segment with one system call."""
+    def run_reader(
+        self, first: int, stop: int, bytes_max: int = _READ_BYTES
+    ) -> Callable[[], list[Entry]]:
+        """Return a step that reads entries from a single segment with one system call."""
         segment = self._chain.holding(first)
         stop = min(stop, self._chain.start_after(segment))
         low, high = first - self.first, stop - self.first
         offsets = self._positions.offsets
         start = offsets[low]
-        high = max(low + 1, bisect.bisect_right(offsets, start + _READ_BYTES, low, high))
+        high = max(low + 1, bisect.bisect_right(offsets, start + bytes_max, low, high))
         end = self._end_of(self.first + high - 1)
-        try:
-            data = segment.file.pread(end - start, start)
-        except OSError as error:
-            raise stopped(self._directory, "read", error) from error
-        return _parse_run(data, segment, first, high - low)
+
+        def read_run() -> list[Entry]:
+            try:
+                data = segment.file.pread(end - start, start)
+            except OSError as error:
+                raise stopped(self._directory, "read", error) from error
+            return _parse_run(data, segment, first, high - low)
+
+        return read_run
 
 
 def _parse_run(data: bytes, segment: Segment, first: int, count: int) -> list[Entry]:

@@ -43,6 +43,9 @@ class ProcessDisk:
         self._loop = loop
         self._owner = owner
 
+    def worker(self, name, wake):
+        return None
+
     def alive(self) -> SimDisk:
         """Return the disk. Raises: Death if the process is dead."""
         if self._loop.is_dead:

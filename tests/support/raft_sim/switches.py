@@ -73,22 +73,19 @@ def _ack_before_sync(patch: pytest.MonkeyPatch) -> None:
 
 def _leader_never_syncs(patch: pytest.MonkeyPatch) -> None:
     """Let the leader count itself although its log is not durable."""
-    plain_tick, plain_sync = RaftNode.tick, FileJournal.sync
+    plain_tick, plain_sync = RaftNode.tick, FileJournal.start_sync
 
     def tick(self: Any) -> None:
         self._log.sync_off = self.is_leader
         plain_tick(self)
 
-    def sync(self: Any) -> None:
+    def start_sync(self: Any) -> None:
         if not getattr(self, "sync_off", False):
             plain_sync(self)
 
-    def commit(self: Any, index: int) -> None:
-        self._commit_index = index
-
     patch.setattr(RaftNode, "tick", tick)
-    patch.setattr(FileJournal, "sync", sync)
-    patch.setattr(FileJournal, "setRaftCommitIndex", commit)
+    patch.setattr(FileJournal, "start_sync", start_sync)
+    patch.setattr(RaftEngine, "_cap_commit", lambda _: None)
 
 
 def _cut_always(patch: pytest.MonkeyPatch) -> None:

@@ -37,13 +37,13 @@ class _Behind:
     def set_applied(self, index: int) -> None:
         self.applied = index
 
-    def sync(self) -> None:
-        """Do nothing, because the entries count as durable."""
+    def is_at_hand(self, index: int) -> bool:
+        return True
 
     def forget_cached(self, index: int) -> None:
         """Do nothing, because there is no page cache."""
 
-    def read_entries(self, first: int, count: int, bytes_max: int) -> list[Entry]:
+    def entries_at_hand(self, first: int, count: int, bytes_max: int) -> list[Entry]:
         entries: list[Entry] = []
         for index in range(first, first + count):
             command = self.commands.get(index, NO_OP)

@@ -1,0 +1,62 @@
+"""Notices that the leader's own disk holds up commits. Pure.
+
+Heartbeats do not wait for the disk, so the followers cannot tell. The leader compares itself with
+them instead: it is overdue once a majority without it has long synced an entry that it has not.
+That never happens while all disks pause, or with fewer than three voters.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from dataclasses import dataclass
+from typing import Final
+
+_LAG_S_MIN: Final = 1.0
+_LAG_SYNCS: Final = 4  # On slow disks, the leader may lag by this many of the others' syncs.
+_BATCHES_MAX: Final = 4096
+_HALF_LIFE_S: Final = 10.0  # Of the memory of a slow sync.
+
+
+@dataclass(slots=True)
+class _Batch:
+    last_index: int
+    at_s: float
+
+
+class LeaderLag:
+    """The lag of one leader in one term."""
+
+    def __init__(self) -> None:
+        self._last_index = 0
+        # The others lack these, since ``at_s``.
+        self._unconfirmed: deque[_Batch] = deque(maxlen=_BATCHES_MAX)
+        self._only_elsewhere: deque[_Batch] = deque()  # Only they have these, since ``at_s``.
+        self._peak_s = 0.0  # The longest recent time that the others needed for a batch.
+        self._peak_at_s = 0.0
+
+    def is_overdue(
+        self, now_s: float, *, last_index: int, synced_index: int, others_index: int, stretch: float
+    ) -> bool:
+        """Call this in every tick. A majority without the leader has synced ``others_index``."""
+        if others_index == 0:  # No such majority exists, so there is nothing to compare with.
+            self._unconfirmed.clear()
+            self._only_elsewhere.clear()
+            return False
+        if last_index > self._last_index:
+            self._last_index = last_index
+            self._unconfirmed.append(_Batch(last_index, now_s))
+        while self._unconfirmed and self._unconfirmed[0].last_index <= others_index:
+            batch = self._unconfirmed.popleft()
+            if now_s - batch.at_s >= self._others_sync_s(now_s):
+                self._peak_s = now_s - batch.at_s
+                self._peak_at_s = now_s
+            self._only_elsewhere.append(_Batch(batch.last_index, now_s))
+        while self._only_elsewhere and self._only_elsewhere[0].last_index <= synced_index:
+            self._only_elsewhere.popleft()
+        if not self._only_elsewhere:
+            return False
+        allowed_s = max(_LAG_S_MIN * stretch, _LAG_SYNCS * self._others_sync_s(now_s))
+        return now_s - self._only_elsewhere[0].at_s > allowed_s
+
+    def _others_sync_s(self, now_s: float) -> float:
+        return self._peak_s * float(0.5 ** ((now_s - self._peak_at_s) / _HALF_LIFE_S))

@@ -1,0 +1,106 @@
+"""Runs disk work without blocking the loop, while only the loop changes state. Pure.
+
+A job is a generator. It yields each blocking call, and is resumed on the loop with the call's
+result or exception. A yielded call must touch nothing that the loop uses meanwhile.
+
+On a fast disk the loop makes the calls itself, because a change of thread costs as much as a sync.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Generator
+from typing import Any, Protocol, TypeAlias, TypeVar
+
+_Result = TypeVar("_Result")
+
+Step: TypeAlias = Callable[[], object]
+Steps: TypeAlias = Generator[Step, Any, _Result]
+
+
+class RunningStep(Protocol):
+    """The part of ``concurrent.futures.Future`` that a runner uses."""
+
+    def done(self) -> bool: ...
+
+    def result(self) -> object:
+        """Wait for the call, and return its result or raise its exception."""
+
+
+class Worker(Protocol):
+    """One thread for blocking calls. The end of each call requests a tick."""
+
+    def is_needed(self) -> bool:
+        """Whether the disk is too slow for calls on the loop."""
+
+    def submit(self, step: Step, /) -> RunningStep: ...
+
+    def run_here(self, step: Step, /) -> object:
+        """Make the call in this thread, and take its duration into account."""
+
+
+class StepRunner:
+    """Runs one job at a time. Its methods raise what the job raises, which ends the job."""
+
+    def __init__(self, worker: Worker | None = None) -> None:
+        self._worker = worker
+        self._job: Steps[None] | None = None
+        self._running: RunningStep | None = None
+        self.uses_thread = False  # Of the current job, or else of the last one.
+
+    @property
+    def is_busy(self) -> bool:
+        return self._job is not None
+
+    @property
+    def is_disk_slow(self) -> bool:
+        return self._worker is not None and self._worker.is_needed()
+
+    def start(self, job: Steps[None], *, in_same_thread: bool = False) -> None:
+        """Run ``job`` as far as possible. It may need the thread that the last job used."""
+        assert not self.is_busy
+        if not in_same_thread:
+            self.uses_thread = self.is_disk_slow
+        self._job = job
+        self._resume(None, None)
+
+    def poll(self) -> None:
+        """Continue the job if its call has ended."""
+        if self._running is not None and self._running.done():
+            self._collect(self._running)
+
+    def finish(self) -> None:
+        """Block until the job has ended."""
+        while self._running is not None:
+            self._collect(self._running)
+
+    def _collect(self, running: RunningStep) -> None:
+        self._running = None
+        self._resume(*_outcome(running.result))
+
+    def _resume(self, result: object, error: BaseException | None) -> None:
+        job = self._job
+        worker = self._worker
+        assert job is not None
+        try:
+            while self._running is None:
+                step = job.send(result) if error is None else job.throw(error)
+                if worker is None:
+                    result, error = _outcome(step)
+                elif self.uses_thread:
+                    self._running = worker.submit(step)
+                else:
+                    result, error = _outcome(worker.run_here, step)
+        except StopIteration:
+            pass
+        finally:
+            if self._running is None:
+                self._job = None
+
+
+def _outcome(
+    call: Callable[..., object], *arguments: object
+) -> tuple[object, BaseException | None]:
+    try:
+        return call(*arguments), None
+    except BaseException as error:  # noqa: BLE001 - it is raised again inside the job
+        return None, error
