@@ -125,6 +125,10 @@ def _try_drive(kind: str) -> None:
     _succeeds(*CHILD_JAIL, sys.executable, "-m", "tests.support.faults.drives", kind)
 
 
+def _try_slow_disks() -> None:
+    _succeeds(*CHILD_JAIL, sys.executable, "-m", "tests.support.faults.slow_disks")
+
+
 def _try_strace() -> None:
     """Check that strace can make ``fsync`` fail in a traced process."""
     program = "import os; os.fsync(os.open('.', os.O_RDONLY))"
@@ -186,6 +190,7 @@ CAPABILITIES: Final = {
         kind: Capability(what="a drive that fails or hangs", probe=partial(_try_drive, kind))
         for kind in FILE_SYSTEMS
     },
+    "slow-disks": Capability(what="ext4 on a modelled hard disk", probe=_try_slow_disks),
     "strace": Capability(what="system calls that fail or stall", probe=_try_strace),
     "clock": Capability(what="a shifted monotonic clock", probe=_try_clock),
     "cpu": Capability(what="a control group with a CPU quota", probe=_try_cpu),

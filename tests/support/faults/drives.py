@@ -7,14 +7,17 @@ system, a hung drive cannot outlast a killed test: its requests fail as the serv
 ``python -m tests.support.faults.drives KIND`` checks that both faults take effect.
 """
 
+import json
 import os
 import subprocess
 import sys
 import tempfile
+import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from enum import StrEnum
+from itertools import count
 from pathlib import Path
 
 from tests.support.faults import image_server
@@ -35,15 +38,41 @@ class Condition(StrEnum):
     HUNG = "hung"
 
 
+class Images:
+    """The client of an ``image_server``."""
+
+    def __init__(self, server, directory):
+        self.pid = server.pid
+        self._server = server
+        self._directory = directory
+        self._numbers = count(1)
+        self._lock = threading.Lock()
+
+    def create(self, size_bytes):
+        """Return the path of a new image."""
+        image = self._directory / str(next(self._numbers))
+        self.control(image, size_bytes=size_bytes)
+        return image
+
+    def control(self, image, **changes):
+        """Apply the changes, and return the image's counts."""
+        line = json.dumps({"number": int(image.name), **changes}) + "\n"
+        with self._lock:
+            self._server.stdin.write(line.encode())
+            return json.loads(self._server.stdout.readline())
+
+
 class Drive:
     """A formatted drive. It has a ``path`` while it is mounted, and keeps its last ``device``."""
 
-    def __init__(self, server, image, kind):
-        self._server, self._image, self._kind = server, image, kind
+    def __init__(self, images, kind):
+        size_mib, options = FILE_SYSTEMS[kind]
+        self._images = images
+        self._image = images.create(size_mib << 20)
+        self._kind = kind
         self.path, self.device = None, ""
-        self._size_mib, options = FILE_SYSTEMS[kind]
         self.set_condition(Condition.WORKING)
-        run(f"mkfs.{kind}", "-q", *options, str(image))
+        run(f"mkfs.{kind}", "-q", *options, str(self._image))
 
     def set_condition(self, condition):
         self.condition = condition
@@ -51,11 +80,11 @@ class Drive:
 
     def wait_for_hit(self):
         """Wait until a request has failed or hung in the present condition."""
-        _wait(lambda: self._counts()["hits"], f"no request reached {self.device}")
+        wait_until(lambda: self._counts()["hits"], f"no request reached {self.device}")
 
     def mount(self, path):
         """Connect the drive. XFS and Btrfs refuse that while its former mount is in use."""
-        _wait(lambda: not self._counts()["open_files"], f"{self.device} is still in use")
+        wait_until(lambda: not self._counts()["open_files"], f"{self.device} is still in use")
         self.set_condition(Condition.WORKING)
         path.mkdir(exist_ok=True)
         run("mount", "-t", self._kind, "-o", "loop", str(self._image), str(path))
@@ -69,10 +98,7 @@ class Drive:
         self.path = None
 
     def _counts(self):
-        line = f"{self._image.name} {self._size_mib << 20} {self.condition}\n"
-        self._server.stdin.write(line.encode())
-        open_files, hits = map(int, self._server.stdout.readline().split())
-        return {"open_files": open_files, "hits": hits}
+        return self._images.control(self._image, condition=self.condition)
 
 
 @contextmanager
@@ -81,17 +107,26 @@ def drive_supply(directory, kind):
     drives = []
 
     def new_drive():
-        drives.append(Drive(server, directory / str(len(drives) + 1), kind))
+        drives.append(Drive(images, kind))
         return drives[-1]
 
-    directory.mkdir()
-    with _start_server(directory) as server:
+    with image_supply(directory) as images:
         try:
             yield new_drive
         finally:
             for drive in drives:
                 if drive.path:
                     drive.pull()
+
+
+@contextmanager
+def image_supply(directory):
+    """Serve ``Images`` in the new ``directory``."""
+    directory.mkdir()
+    with _start_server(directory) as server:
+        try:
+            yield Images(server, directory)
+        finally:
             server.kill()
             run("umount", "--lazy", "--no-canonicalize", str(directory))
 
@@ -104,7 +139,9 @@ def _start_server(directory):
     with open("/dev/fuse", "r+b", buffering=0) as device:
         number = device.fileno()
         server = subprocess.Popen(
-            ["unshare", "--mount", sys.executable, "-I", image_server.__file__, str(number)],
+            ["unshare", "--mount", sys.executable, "-m", image_server.__name__, str(number)],
+            cwd=Path(__file__).parents[3],
+            process_group=0,  # After Ctrl-C, the drives need the server to unmount.
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             bufsize=0,
@@ -117,7 +154,7 @@ def _start_server(directory):
     return server
 
 
-def _wait(condition, problem):
+def wait_until(condition, problem):
     end = time.monotonic() + _WAIT_S
     while not condition():
         if time.monotonic() > end:

@@ -1,19 +1,25 @@
-"""A FUSE server for disk images in memory, whose reads and writes can fail or hang.
+"""A FUSE server for disk images in memory, whose reads and writes can be slow, fail or hang.
 
-The argument is the descriptor of /dev/fuse. Each line of input is ``NUMBER SIZE CONDITION``, and
-creates or changes the image with that number as its name. The reply counts the image's open files,
-and the requests that have failed or hung. The structures are those of fuse(4).
+The argument is the descriptor of /dev/fuse. Each line of input has the arguments of
+``Server.control`` as JSON, and creates or changes the image with that number as its name. The reply
+counts the image's open files, the requests that have failed or hung, and the work of its modelled
+disk. The structures are those of fuse(4).
 """
 
 import errno
+import json
 import mmap
 import os
 import select
 import stat
 import struct
 import sys
+import time
 from contextlib import suppress
 from dataclasses import dataclass, field
+from functools import partial
+
+from tests.support.faults.hard_disk import HardDisk, Request
 
 LOOKUP, FORGET, GETATTR, OPEN, READ, WRITE, STATFS, RELEASE = 1, 2, 3, 14, 15, 16, 17, 18
 FSYNC, INIT, INTERRUPT, BATCH_FORGET, FALLOCATE = 20, 26, 36, 42, 43
@@ -23,6 +29,10 @@ WRITE_BYTES_MAX = 1 << 20
 BIG_WRITES, MAX_PAGES, DIRECT_IO = 1 << 5, 1 << 22, 1
 PUNCH_HOLE, ZERO_RANGE = 2, 16
 VALID_S = 86_400
+ASYNC_DIRECT_IO = 1 << 15
+REQUESTS_MAX = 4096  # In flight for all images. A hung image must not use them up.
+MAP_NORESERVE = 0x4000
+DISK_REQUESTS = {READ: "read", WRITE: "write", FSYNC: "flush"}
 
 
 @dataclass
@@ -32,6 +42,7 @@ class Image:
     open_files: int = 0
     hits: int = 0
     held: list[bytes] = field(default_factory=list)
+    disk: HardDisk = field(default_factory=HardDisk)
 
     def zero(self, offset, length):
         if offset % mmap.PAGESIZE or length % mmap.PAGESIZE:
@@ -49,25 +60,34 @@ class Server:
         sources = [sys.stdin]  # The device is mounted by the time of the first line.
         os.set_blocking(self.device, False)
         while True:
-            if sys.stdin not in select.select(sources, [], [])[0]:
+            if sys.stdin not in select.select(sources, [], [], self.advance_disks())[0]:
                 with suppress(BlockingIOError):  # A killed caller withdraws its request.
                     self.handle(buffer[: os.readv(self.device, [buffer])])
             elif line := sys.stdin.readline():
-                self.control(*line.split())
+                self.control(**json.loads(line))
                 sources = [sys.stdin, self.device]
             else:
                 return
 
-    def control(self, number, size_bytes, condition):
-        inode = ROOT + int(number)
+    def advance_disks(self):
+        """Send the delayed replies that are due. Return the seconds until the next, or None."""
+        times = [image.disk.advance(time.monotonic()) for image in self.images.values()]
+        return min((max(due_s - time.monotonic(), 0) for due_s in times if due_s), default=None)
+
+    def control(self, number, **changes):
+        inode = ROOT + number
         if inode not in self.images:
-            self.images[inode] = Image(mmap.mmap(-1, int(size_bytes)))
+            flags = mmap.MAP_SHARED | MAP_NORESERVE
+            self.images[inode] = Image(mmap.mmap(-1, changes["size_bytes"], flags))
         image = self.images[inode]
+        image.disk.flush_s = changes.get("flush_s", image.disk.flush_s)
+        condition = changes.get("condition", image.condition)
         if condition != image.condition:
             held, image.held, image.condition, image.hits = image.held, [], condition, 0
             for request in held:
                 self.handle(request)
-        os.write(sys.stdout.fileno(), b"%d %d\n" % (image.open_files, image.hits))
+        counts = {"open_files": image.open_files, "hits": image.hits, "usage": image.disk.usage}
+        os.write(sys.stdout.fileno(), json.dumps(counts).encode() + b"\n")
 
     def handle(self, request):
         operation, request_id, inode = HEADER.unpack_from(request)
@@ -77,7 +97,13 @@ class Server:
         if operation not in (READ, WRITE, FSYNC, FALLOCATE):
             self.reply(request_id, self.describe(operation, inode, body))
         elif image.condition == "working":
-            self.reply(request_id, transfer(image, operation, body))
+            complete = partial(self.reply, request_id, transfer(image, operation, body))
+            if image.disk.flush_s is None or operation not in DISK_REQUESTS:
+                complete()
+            else:
+                span = (0, 0) if operation == FSYNC else struct.unpack_from("<8xQI", body)
+                kind = DISK_REQUESTS[operation]
+                image.disk.submit(Request(kind, *span, time.monotonic(), complete))
         else:
             image.hits += 1
             if image.condition == "hung":
@@ -93,8 +119,9 @@ class Server:
 
     def describe(self, operation, inode, body):
         if operation == INIT:
-            flags, pages = BIG_WRITES | MAX_PAGES, WRITE_BYTES_MAX // mmap.PAGESIZE
-            return struct.pack("<II4xI4xI4xH34x", 7, 31, flags, WRITE_BYTES_MAX, pages)
+            flags = BIG_WRITES | MAX_PAGES | ASYNC_DIRECT_IO
+            limits = (REQUESTS_MAX, REQUESTS_MAX, WRITE_BYTES_MAX, WRITE_BYTES_MAX // mmap.PAGESIZE)
+            return struct.pack("<II4xIHHI4xH34x", 7, 31, flags, *limits)
         if operation == LOOKUP:
             name = bytes(body[:-1])
             if not name.isdigit() or (inode := ROOT + int(name)) not in self.images:

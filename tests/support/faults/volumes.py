@@ -44,11 +44,19 @@ class Volume:
 
     def make(self) -> None:
         """Create an empty file system and mount it."""
-        with self.image.open("wb") as file:
-            file.truncate(self.size_bytes)
-        run("mkfs.ext4", "-q", "-m", "0", "-E", "lazy_itable_init=0", str(self.image))
+        self._new_image()
         self.target.mkdir(mode=0o700, exist_ok=True)
         self.mount()
+
+    def _new_image(self) -> None:
+        self.image.unlink(missing_ok=True)
+        with self.image.open("wb") as file:
+            file.truncate(self.size_bytes)
+        self._format(self.image)
+
+    @staticmethod
+    def _format(file: Path) -> None:
+        run("mkfs.ext4", "-q", "-m", "0", "-E", "lazy_itable_init=0", str(file))
 
     @property
     def _disk(self) -> Path:
@@ -56,10 +64,11 @@ class Volume:
 
     def mount(self) -> None:
         self._disk.mkdir(exist_ok=True)
+        loop = "" if self.image.is_block_device() else "loop,"
         run(
             "mount",
             "-o",
-            f"loop,errors=remount-ro,{self.options}",
+            f"{loop}errors=remount-ro,{self.options}",
             str(self.image),
             str(self._disk),
         )
@@ -106,7 +115,6 @@ class Volume:
     def replace(self) -> None:
         """Mount an empty file system in place of this one, which may still have open files."""
         run("umount", "--lazy", str(self.target))
-        self.image.unlink()
         self.make()
 
     def unmount(self) -> None:
