@@ -52,8 +52,8 @@ _REVOKED: Final = (
     "of this node or with the cluster key"
 )
 _UNCONFIRMED: Final = (
-    "no majority confirmed a leader, so this node cannot check the root key: ask another node with "
-    "--admin, or start the members that `sos status` shows as not reachable"
+    "members are missing or a disk is slow, so this node cannot check the root key: ask another "
+    "node with --admin, or start the members that `sos status` shows as not reachable"
 )
 
 

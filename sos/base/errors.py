@@ -73,6 +73,10 @@ class NoMajority(Unavailable):
     """No leader with a majority, or no write quorum, responded in time."""
 
 
+class SlowDisk(Unavailable):
+    """Enough members respond, but a disk did not finish in time."""
+
+
 class ReplicasUnreachable(Unavailable):
     """No node that may have an intact replica of a blob answered."""
 

@@ -1,4 +1,4 @@
-"""Stretches timeouts while this process is short of CPU.
+"""Stretches timeouts while this process is short of CPU, and request deadlines on slow disks.
 
 A process that mostly waits for a CPU reads its peers' messages late, and peers on the same machine
 send them late. With fixed timeouts it would report them as failed, and the elections, reconnects
@@ -18,26 +18,34 @@ barriers and commits; the age of a member's report; and the lag of a drive behin
 Heartbeats keep their period, and a node uses only its own slowdown. Members with enough CPU
 therefore replace a starved leader as quickly as any other. The age up to which a member counts as
 in sync is not stretched, because it permits stopping or rebuilding another member.
+
+A second factor, also from 1 to 10, follows the disks: it is the length of their recent and
+unfinished calls, in units of half a second. It stretches only the deadlines of work that waits for
+a disk, up to 50 s, and never the timeouts of heartbeats and elections.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from typing import Final
 
 FACTOR_MAX: Final = 10.0
 STRETCHED_S_MAX: Final = 30.0  # Half the time for which AWS SDKs wait for a response.
 _RECOVERY_S: Final = 8.0  # The time constant with which a shortage is forgotten.
+DISK_WAIT_S: Final = 0.5  # The plain deadlines allow for disk calls of this length.
+_DISK_STRETCHED_S_MAX: Final = 50.0  # The response still reaches an AWS SDK.
 
 
 class Slowdown:
-    """The ratio of the time in which the event loop waits for a CPU to all its other time."""
+    """How much this process is delayed by waits for a CPU, and by disks."""
 
     def __init__(self) -> None:
         self.factor = 1.0  # From 1 to FACTOR_MAX. It is 1 up to a waiting share of one half.
         self._waiting_share = 0.0
+        # Asked at each use, because overdue timers run first after a disk has blocked the loop.
+        self.disk_wait_s: Callable[[], float] = lambda: 0.0
 
     def note(self, *, waited_s: float, elapsed_s: float) -> None:
         """Record a measurement. The factor rises at once and falls gradually."""
@@ -47,7 +55,7 @@ class Slowdown:
         self.factor = max(self._waiting_share / (1 - self._waiting_share), 1.0)
 
 
-slowdown: Final = Slowdown()  # Only ``sos.host.cpu_wait`` updates it, so a simulation never does.
+slowdown: Final = Slowdown()  # Only real processes update it, so a simulation never does.
 
 
 def stretched(timeout_s: float) -> float:
@@ -57,11 +65,24 @@ def stretched(timeout_s: float) -> float:
     return min(timeout_s * slowdown.factor, STRETCHED_S_MAX)
 
 
+def disk_factor(wait_s: float) -> float:
+    """Return the factor for disks whose calls take ``wait_s``."""
+    return min(max(wait_s / DISK_WAIT_S, 1.0), FACTOR_MAX)
+
+
+def disk_stretched(timeout_s: float) -> float:
+    """Like ``stretched``, for the deadline of work that also waits for disks."""
+    for_disks_s = min(timeout_s * disk_factor(slowdown.disk_wait_s()), _DISK_STRETCHED_S_MAX)
+    return max(stretched(timeout_s), for_disks_s)
+
+
 @asynccontextmanager
-async def stretched_timeout(timeout_s: float) -> AsyncIterator[None]:
+async def stretched_timeout(
+    timeout_s: float, stretch: Callable[[float], float] = stretched
+) -> AsyncIterator[None]:
     """Like ``asyncio.timeout``, but stretched, also by a shortage that begins meanwhile."""
     async with asyncio.timeout(None) as timeout:
-        deadline = _StretchedDeadline(timeout, timeout_s)
+        deadline = _StretchedDeadline(timeout, timeout_s, stretch)
         try:
             yield
         finally:
@@ -71,7 +92,10 @@ async def stretched_timeout(timeout_s: float) -> AsyncIterator[None]:
 class _StretchedDeadline:
     """Expires ``timeout``. A recursive closure would be a cycle that keeps the task's result."""
 
-    def __init__(self, timeout: asyncio.Timeout, timeout_s: float) -> None:
+    def __init__(
+        self, timeout: asyncio.Timeout, timeout_s: float, stretch: Callable[[float], float]
+    ) -> None:
+        self._stretch = stretch
         self._timeout = timeout
         self._timeout_s = timeout_s
         self._loop = asyncio.get_running_loop()
@@ -85,7 +109,7 @@ class _StretchedDeadline:
         self._timer = self._loop.call_at(self._began_s + length_s, self._expire_or_extend, length_s)
 
     def _expire_or_extend(self, granted_s: float) -> None:
-        if (length_s := stretched(self._timeout_s)) > granted_s:
+        if (length_s := self._stretch(self._timeout_s)) > granted_s:
             self._grant(length_s)
         else:
             self._timeout.reschedule(self._began_s)

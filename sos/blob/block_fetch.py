@@ -15,7 +15,7 @@ from typing import Final
 
 from sos.base.errors import BlobLost, Corruption, ReplicasUnreachable, Unavailable
 from sos.base.limits import BLOCK_BYTES, KIB, PEER_DEAD_S
-from sos.base.slowdown import stretched
+from sos.base.slowdown import disk_stretched
 from sos.blob.drive_caches import DriveCaches
 from sos.blob.location import Location, Stripe
 from sos.blob.rate_limit import Throttle
@@ -131,7 +131,7 @@ class BlockFetcher:
     def is_up(self, holders: Sequence[PeerAddress]) -> bool:
         """Return whether any of the holders is expected to answer promptly."""
         return any(
-            not self._files.is_behind(stretched(DISK_STALLED_S))
+            not self._files.is_behind(disk_stretched(DISK_STALLED_S))
             if holder.node == self._self_id
             else not (self._peers.is_down(holder) or holder.node in self._unreachable())
             for holder in holders
@@ -240,7 +240,7 @@ class BlockFetcher:
         if not local:
             return [*others]
         is_worth_trying = count > BLOCK_BYTES or len(others) < len(wanted.holders)
-        if is_worth_trying and not self._files.is_behind(stretched(DISK_STALLED_S)):
+        if is_worth_trying and not self._files.is_behind(disk_stretched(DISK_STALLED_S)):
             return [None, *others]
         responsive = sum(not self._peers.is_suspect(holder.node) for holder in others)
         return [*others[:responsive], None, *others[responsive:]]

@@ -16,7 +16,7 @@ from sos.base.clock import Clock
 from sos.base.errors import DiskFull, FatalStop, NoMajority, StorageFull, Unavailable
 from sos.base.failpoints import hit
 from sos.base.limits import BLOB_DURABLE_S_MAX
-from sos.base.slowdown import stretched
+from sos.base.slowdown import disk_stretched, stretched
 from sos.base.values import value
 from sos.blob.replica_stream import Piece, ReplicaStream
 from sos.blob.rpc.errors import PeerFull
@@ -95,7 +95,7 @@ class FanOut:
                 return
             if len(alive) - len(behind) >= self._quorum:
                 await self._hold_for(behind)
-            elif not await self._wait(stretched(_STALL_S)):
+            elif not await self._wait_for_disks(_STALL_S):
                 raise self._unavailable()
 
     async def _hold_for(self, behind: list[ReplicaStream]) -> None:
@@ -137,7 +137,7 @@ class FanOut:
                 hit("put.replicate.one_ack")
             if stored >= self._quorum:
                 return
-            if not await self._wait(BLOB_DURABLE_S_MAX):
+            if not await self._wait_for_disks(BLOB_DURABLE_S_MAX):
                 raise self._unavailable()
 
     async def wait_for_rest(self, seconds: float, is_suspect: Callable[[NodeId], bool]) -> None:
@@ -188,6 +188,15 @@ class FanOut:
             for stream in self.streams
             if not (stream.is_alive or self.holds(stream) or (stream.was_dropped and has_quorum))
         ]
+
+    async def _wait_for_disks(self, seconds: float) -> bool:
+        """Like ``_wait``, but stretched, also if the disks become slow meanwhile."""
+        waited_s = 0.0
+        while (allowed_s := disk_stretched(seconds)) > waited_s:
+            if await self._wait(allowed_s - waited_s):
+                return True
+            waited_s = allowed_s
+        return False
 
     async def _wait(self, seconds: float) -> bool:
         """Wait until a stream makes progress. Return False on timeout."""

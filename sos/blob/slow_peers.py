@@ -17,7 +17,7 @@ from contextlib import contextmanager
 from typing import Final
 
 from sos.base.clock import Clock
-from sos.base.slowdown import stretched
+from sos.base.slowdown import disk_stretched, stretched
 from sos.blob.fanout import FanOut
 from sos.blob.replica_stream import ReplicaStream
 from sos.catalog.schema.model import NodeId
@@ -104,9 +104,9 @@ class SlowPeers:
         TCP backpressure does not reveal this.
         """
         since = self._lingering.get(node, {}).values()
-        return len(since) >= BACKLOG_BLOBS and self._clock.monotonic() - min(since) >= stretched(
-            BACKLOG_S
-        )
+        return len(since) >= BACKLOG_BLOBS and self._clock.monotonic() - min(
+            since
+        ) >= disk_stretched(BACKLOG_S)
 
     def shed_load(self) -> None:
         """Drop members whose buffered data is not draining. Called while uploads wait for

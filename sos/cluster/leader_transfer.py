@@ -34,6 +34,8 @@ class DiskReport:
     - ``is_rolled_back``: a member has seen a newer state of this disk, and rejects this node.
     - ``takes_rows``: the disk is low, but still accepts writes that need no blob.
     - ``is_hung``: a gateway's disk I/O has outlasted its deadline, whatever ``sync_s`` says.
+    - ``wait_s``: the longest recent or unfinished call of the core or a gateway, or 0 if short.
+    - ``unfinished_s``: the age of the core's oldest unfinished call, or 0 if short.
     """
 
     sync_s: float | None
@@ -41,6 +43,8 @@ class DiskReport:
     is_rolled_back: bool = False
     takes_rows: bool = False
     is_hung: bool = False
+    wait_s: float = 0.0
+    unfinished_s: float = 0.0
 
 
 @value()
@@ -115,4 +119,6 @@ def _is_better(other: DiskReport, own: DiskReport) -> bool:
         other.sync_s is not None
         and own.sync_s is not None
         and other.sync_s * _SPEEDUP_MIN <= own.sync_s
+        # When all disks become slow, the typical times of some show it many seconds later.
+        and other.wait_s * _SPEEDUP_MIN <= own.wait_s
     )

@@ -11,7 +11,7 @@ from typing import Any, Final
 
 from sos.base.limits import COMMIT_S_MAX, LEADER_SILENT_S_MAX, READ_BARRIER_S_MAX
 from sos.base.node_id import name_of
-from sos.base.slowdown import stretched, stretched_timeout
+from sos.base.slowdown import DISK_WAIT_S, disk_stretched, slowdown, stretched, stretched_timeout
 from sos.base.values import value
 from sos.catalog.integrity import check_markers
 from sos.catalog.schema.commands import Command
@@ -53,12 +53,14 @@ from sos.cluster.schedulers.snapshot_install import SnapshotFetch
 from sos.cluster.ticker import Ticker
 from sos.cluster.trace_relay import TraceRelay
 from sos.link.server import LinkServer
+from sos.raft.api import BarrierDone
 from sos.raft.log.journal import FileJournal
 from sos.raft.node import RaftNode
 from sos.raft.transport.node_transport import NodeTransport
 
 # A barrier that takes longer means that no leader answered, or that this node is far behind.
 _BARRIER_S_MAX: Final = READ_BARRIER_S_MAX + 1.0
+_DELAYED_ENTRIES_MAX: Final = 64  # A node that has more to apply is catching up.
 _BOOT_SHIFT_BITS: Final = 32
 
 
@@ -242,22 +244,40 @@ class LocalMember:
         """Commit a command that originates in the core. Raises: Unavailable, OutcomeUnknown."""
         return await self.consensus.core_proposals.propose(command, deadline_s=deadline_s)
 
-    async def is_ready(self, *, within_s: float = _BARRIER_S_MAX) -> bool:
+    async def is_ready(self, *, within_s: float | None = None) -> bool:
         """Return whether a gateway is serving, a read barrier passes, and no key is missing."""
         is_current = self.link.is_serving and await self.passes_barrier(within_s=within_s)
         return is_current and not self.master_keys.missing()
 
-    async def passes_barrier(self, *, within_s: float = _BARRIER_S_MAX) -> bool:
-        """Return whether this node confirms in time that it has applied all acknowledged writes."""
-        done: asyncio.Future[int | None] = asyncio.get_running_loop().create_future()
-
-        def passed(index: int | None) -> None:
-            if not done.done():
-                done.set_result(index)
-
-        self.consensus.barriers.request(passed)
-        try:
-            async with stretched_timeout(within_s):
-                return await done is not None
-        except TimeoutError:
+    async def serves_slowly(self, *, within_s: float) -> bool:
+        """Return whether only the wait for slow disks keeps this node from being ready."""
+        is_slow = slowdown.disk_wait_s() > DISK_WAIT_S
+        has_hung = self.storage.sync_times.waits.unfinished_s() > disk_stretched(READ_BARRIER_S_MAX)
+        can_serve = self.link.is_serving and not self.master_keys.missing()
+        if not (is_slow and can_serve) or has_hung or self.storage.disk.is_full:
             return False
+        index = await _index_from(self.raft.barrier, within_s)
+        return index is not None and index - self.raft.applied_index <= _DELAYED_ENTRIES_MAX
+
+    async def passes_barrier(self, *, within_s: float | None = None) -> bool:
+        """Return whether this node confirms in time that it has applied all acknowledged writes.
+
+        Only the default deadline allows for slow disks.
+        """
+        return await _index_from(self.consensus.barriers.request, within_s) is not None
+
+
+async def _index_from(request: Callable[[BarrierDone], None], within_s: float | None) -> int | None:
+    done: asyncio.Future[int | None] = asyncio.get_running_loop().create_future()
+
+    def passed(index: int | None) -> None:
+        if not done.done():
+            done.set_result(index)
+
+    request(passed)
+    stretch = disk_stretched if within_s is None else stretched
+    try:
+        async with stretched_timeout(within_s or _BARRIER_S_MAX, stretch):
+            return await done
+    except TimeoutError:
+        return None

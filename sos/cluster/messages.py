@@ -146,11 +146,24 @@ class Disk(Message, frozen=True, tag=16):
     is_rolled_back: object = False
     takes_rows: object = False
     is_hung: object = False
+    wait_ms: object = 0
+    unfinished_ms: object = 0
 
     @classmethod
     def of(cls, disk: DiskReport) -> Disk:
         sync_us = -1 if disk.sync_s is None else round(disk.sync_s * 1e6)
-        return cls(sync_us, disk.is_full, disk.is_rolled_back, disk.takes_rows, disk.is_hung)
+        return cls(
+            sync_us,
+            disk.is_full,
+            disk.is_rolled_back,
+            disk.takes_rows,
+            disk.is_hung,
+            round(disk.wait_s * 1000),
+            round(disk.unfinished_s * 1000),
+        )
+
+    def encode(self) -> bytes:
+        return self._encode_through("unfinished_ms" if self.wait_ms else "is_hung")
 
     def report(self) -> DiskReport:
         return DiskReport(
@@ -159,7 +172,13 @@ class Disk(Message, frozen=True, tag=16):
             is_rolled_back=self.is_rolled_back is True,
             takes_rows=self.takes_rows is True,
             is_hung=self.is_hung is True,
+            wait_s=_seconds(self.wait_ms),
+            unfinished_s=_seconds(self.unfinished_ms),
         )
+
+
+def _seconds(milliseconds: object) -> float:
+    return max(milliseconds, 0) / 1000 if type(milliseconds) is int else 0.0
 
 
 class WallClock(Message, frozen=True, tag=17):

@@ -17,6 +17,7 @@ from sos.base.snapshot_progress import SnapshotProgress
 from sos.base.values import value
 from sos.catalog.schema.model import NodeId
 from sos.cluster.health.capacity_types import StorageReport
+from sos.cluster.health.slow_disks import cluster_wait_s, is_stalled
 from sos.cluster.health.status_types import LeaderTable
 from sos.cluster.leader_transfer import DiskReport
 from sos.cluster.messages import ConnectivityReport, LogEnd, NodeReport, TlsReport
@@ -204,6 +205,21 @@ class PeerState:
     def disk(self, peer: NodeId) -> DiskReport | None:
         """Return the peer's disk report, if it is fresh."""
         return self._disks.fresh(peer)
+
+    def disk_wait_s(self, members: MemberList) -> float:
+        """Return the wait for the members' disks that requests cannot avoid."""
+        waits_s: dict[str, float] = {
+            peer: disk.wait_s
+            for peer, disk in self._disks.all_fresh().items()
+            if self._fresh(peer, _UP_TO_DATE_S)  # A disk may have blocked a silent peer since.
+        }
+        return cluster_wait_s(waits_s, members.voters)
+
+    def stalled(self, members: MemberList) -> list[NodeId]:
+        """Return the nodes whose disks hang while the others work."""
+        cluster_s = self.disk_wait_s(members)
+        disks = self._disks.all_fresh()
+        return [peer for peer in sorted(disks) if is_stalled(disks[peer].unfinished_s, cluster_s)]
 
     def take_storage(self, peer: NodeId, storage: StorageReport) -> None:
         self._storage.take(peer, storage)

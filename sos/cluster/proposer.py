@@ -19,7 +19,7 @@ from sos.base.clock import Clock
 from sos.base.errors import OutcomeUnknown
 from sos.base.features import LEVEL_BASE, LEVEL_RECOVERY_EPOCH
 from sos.base.limits import COMMIT_S_MAX, ENTRY_BYTES_TARGET, PROPOSALS_QUEUED_MAX
-from sos.base.slowdown import stretched
+from sos.base.slowdown import disk_stretched
 from sos.catalog.schema.codec import (
     command_level,
     command_weight,
@@ -76,7 +76,7 @@ class Proposer:
         self.level = LEVEL_BASE  # The highest level that this node has proposed.
         # Full disks block commits, so a new entry would only time out with an unknown outcome.
         self.is_blocked_by_full_disks = False
-        self._queue: deque[tuple[Row, Origin]] = deque()
+        self._queue: deque[tuple[Row, Origin, float]] = deque()  # With the time of arrival.
         self._in_flight = 0
         self._is_closed = False
         # When an entry was last applied, or operations arrived after an idle period.
@@ -84,7 +84,7 @@ class Proposer:
         self._failed_at_s = -inf  # When an entry last failed, if that was later.
         self._is_pump_due = False
         self._gather_timer: asyncio.TimerHandle | None = None
-        # By request id: (leader, origin, deadline).
+        # By request id: (leader, origin, time of sending).
         self._forwarded: dict[bytes, tuple[str, Origin, float]] = {}
         self._loop = asyncio.get_running_loop()
         self.operations_count = 0
@@ -133,11 +133,12 @@ class Proposer:
         # After a forced recovery, commands wait until the survivors' list is in the log. Otherwise
         # a command could reuse the index, and so the version id, of a lost write.
         is_recovering = self._raft.is_recovering
+        now = self._clock.monotonic()
         for row in rows[:free_slots]:
             if is_recovering and row[2] != _RAISE_FOR_RECOVERY:
                 origin.answer(row[0], Answer.NO_LEADER)
             elif self._may_propose(row[2]):
-                self._queue.append((row, origin))
+                self._queue.append((row, origin, now))
             # This is normal just after an election, and the gateway retries.
             elif self._may_hear_more():
                 origin.answer(row[0], Answer.NO_LEADER)
@@ -174,14 +175,17 @@ class Proposer:
         if self._gather_timer is not None:
             self._gather_timer.cancel()
             self._gather_timer = None
+        self._refuse_overdue()
+        if self._in_flight and self.stalled_s > _admission_s():
+            return  # In the log, these operations could no longer be refused.
         while self._queue and self._in_flight < _ENTRIES_IN_FLIGHT_MAX:
             batch: list[tuple[Row, Origin]] = []
             operations: list[Operation] = []
             size = 0
             while self._queue and size < ENTRY_BYTES_TARGET:
-                waiting = self._queue.popleft()
-                request_id, first_index, command = waiting[0]
-                batch.append(waiting)
+                row, origin, _ = self._queue.popleft()
+                request_id, first_index, command = row
+                batch.append((row, origin))
                 operations.append(
                     Operation(
                         request_id=RequestId(request_id), first_index=first_index, command=command
@@ -192,6 +196,13 @@ class Proposer:
             self.entries_count += 1
             self.operations_count += len(batch)
             self._raft.propose(encode_entry(operations), _EntryCallback(self, batch))
+
+    def _refuse_overdue(self) -> None:
+        """Refuse the queued operations that have too little time left to commit."""
+        overdue_s = self._clock.monotonic() - _admission_s()
+        while self._queue and self._queue[0][2] < overdue_s:
+            row, origin, _ = self._queue.popleft()
+            origin.answer(row[0], Answer.QUEUE_FULL)
 
     def entry_done(self, batch: list[tuple[Row, Origin]], outcome: ProposeOutcome) -> None:
         """Answer every operation of one entry. Raft calls this during its tick."""
@@ -222,9 +233,9 @@ class Proposer:
             for row in rows:
                 origin.answer(row[0], Answer.QUEUE_FULL)
             return
-        deadline = self._clock.monotonic() + stretched(COMMIT_S_MAX)
+        now = self._clock.monotonic()
         for row in rows:
-            self._forwarded[row[0]] = (leader, origin, deadline)
+            self._forwarded[row[0]] = (leader, origin, now)
         if not self._raft.send_app(leader, Proposals(rows).encode()):
             for row in rows:
                 del self._forwarded[row[0]]
@@ -251,10 +262,11 @@ class Proposer:
                 origin.answer(request_id, Answer.UNKNOWN)
 
     def expire(self) -> None:
-        """Answer UNKNOWN for forwarded operations whose deadline has passed."""
+        """Refuse overdue queued operations, and answer UNKNOWN for overdue forwarded ones."""
+        self._refuse_overdue()
         now = self._clock.monotonic()
-        for request_id, (_, origin, deadline) in list(self._forwarded.items()):
-            if deadline > now:
+        for request_id, (_, origin, sent_s) in list(self._forwarded.items()):
+            if sent_s + disk_stretched(COMMIT_S_MAX) > now:
                 break  # The dictionary is ordered by deadline.
             del self._forwarded[request_id]
             origin.answer(request_id, Answer.UNKNOWN)
@@ -268,7 +280,7 @@ class Proposer:
         """Answer NO_LEADER for queued operations, which certainly never reached the log."""
         self._record_progress()
         queue, self._queue = self._queue, deque()
-        for row, origin in queue:
+        for row, origin, _ in queue:
             origin.answer(row[0], Answer.NO_LEADER)
 
 
@@ -286,6 +298,11 @@ class _EntryCallback:
         if isinstance(outcome, Applied):
             self._proposer.on_committed(time.perf_counter() - self._proposed)
         self._proposer.entry_done(self._batch, outcome)
+
+
+def _admission_s() -> float:
+    """Return how long an operation may wait for its place in the log."""
+    return disk_stretched(COMMIT_S_MAX) / 2
 
 
 def _ignore(seconds: float) -> None:

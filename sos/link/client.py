@@ -5,12 +5,13 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
+from itertools import takewhile
 from typing import Any, Final, cast
 
 from sos.base.clock import Clock, IdSource
-from sos.base.errors import NodeFull, NoMajority, OutcomeUnknown, QueueFull, Unavailable
+from sos.base.errors import NodeFull, NoMajority, OutcomeUnknown, QueueFull, SlowDisk, Unavailable
 from sos.base.limits import COMMIT_S_MAX, READ_BARRIER_S_MAX
-from sos.base.slowdown import stretched_timeout
+from sos.base.slowdown import DISK_WAIT_S, disk_stretched, slowdown, stretched_timeout
 from sos.base.trace import Batch, Poll
 from sos.catalog.schema.codec import decode_result, encode_command
 from sos.catalog.schema.commands import Command
@@ -18,6 +19,7 @@ from sos.catalog.schema.model import BlobId
 from sos.catalog.schema.results import Rejection, Result
 from sos.link import protocol as m
 from sos.link.address import Address
+from sos.link.disk_waits import DiskWaits
 from sos.link.pending import BarrierRounds, Operations
 from sos.link.protocol import (
     VERSION,
@@ -36,6 +38,9 @@ _RECONNECT_S: Final = 0.05
 # Deadlines are seconds long, so one shared timer is cheaper than one per request.
 _SWEEP_S: Final = 0.05
 _HEARTBEAT_S: Final = 0.9  # The heartbeat interval. The core checks once a second.
+# The interval while the disk is behind. Peers must learn of that before their requests time out.
+_BEHIND_HEARTBEAT_S: Final = 0.25
+_DISK_WAITS_S: Final = (0.01, 0.6, 0.8, 1.0, 1.5, 2.0, 3.0, 5.0, 10.0, 30.0)
 # The delay before retrying when there is no leader. An election takes at least half a second.
 _RETRY_S: Final = 0.025
 # A node that can pass a barrier has the members' reports one second later, because reports are
@@ -52,11 +57,20 @@ class CoreLink:
     """
 
     def __init__(
-        self, *, address: Address, gateway: int, token: str, clock: Clock, ids: IdSource
+        self,
+        *,
+        address: Address,
+        gateway: int,
+        token: str,
+        clock: Clock,
+        ids: IdSource,
+        waits: DiskWaits | None = None,
     ) -> None:
         self.state = NodeState()
-        # The result is sent with every heartbeat.
+        self.waits: Final = waits or DiskWaits(clock)
+        # The results are sent with every heartbeat.
         self.is_disk_hung: Callable[[], bool] = lambda: False
+        self.is_disk_behind: Callable[[float], bool] = lambda _: False
         self._address = address
         self._hello = encode_frame(m.Hello(VERSION, gateway, token))
         self._clock = clock
@@ -161,6 +175,15 @@ class CoreLink:
         """
         return await self._rounds.join(READ_BARRIER_S_MAX, self._schedule_flush)
 
+    def is_delayed_by_disks(self) -> bool:
+        """Whether a disk explains a timeout, and missing members do not."""
+        voters = [member for member in self.state.members if member.is_voter]
+        has_majority = 2 * sum(voter.is_reachable for voter in voters) > len(voters)
+        return has_majority and max(slowdown.disk_wait_s(), self.waits.unfinished_s()) > DISK_WAIT_S
+
+    def _timeout_error(self, text: str) -> Unavailable:
+        return SlowDisk(text) if self.is_delayed_by_disks() else NoMajority(text)
+
     def catch_up(self, term: int, index: int, on_ended: Callable[[], None]) -> bool:
         """Ask the core to apply ``index``, which the leader of ``term`` has committed.
 
@@ -204,7 +227,7 @@ class CoreLink:
         self._reports[report] = answer
         self.send(m.Holders(report, tuple(gained), tuple(lost), checked_index))
         try:
-            async with stretched_timeout(COMMIT_S_MAX):
+            async with stretched_timeout(COMMIT_S_MAX, disk_stretched):
                 await answer
         except TimeoutError as error:
             raise Unavailable("the replica report was not confirmed") from error
@@ -287,7 +310,12 @@ class CoreLink:
         self._heartbeat = self._loop.call_later(_HEARTBEAT_S, self._send_heartbeat)
         if not self._rounds.is_empty:  # A barrier's deadline spans several heartbeats.
             self._schedule_sweep()
-        self.send(m.Heartbeat(self.is_disk_hung()))
+        wait_s = max(takewhile(self.is_disk_behind, _DISK_WAITS_S), default=0.0)
+        if wait_s:
+            sooner = self._loop.call_later(_BEHIND_HEARTBEAT_S, self._send_heartbeat)
+            self._heartbeat.cancel()
+            self._heartbeat = sooner
+        self.send(m.Heartbeat(self.is_disk_hung(), wait_s))
 
     def _schedule_sweep(self) -> None:
         if self._sweeper is None:
@@ -299,11 +327,11 @@ class CoreLink:
         if self._operations.is_empty and self._rounds.is_empty:
             return
         self._schedule_sweep()
-        self._operations.expire()
+        self._operations.expire(self._timeout_error)
         self._rounds.expire(
             NodeFull("no room for log entries")
             if self.state.is_disk_full
-            else NoMajority("no read barrier within its deadline")
+            else self._timeout_error("no read barrier within its deadline")
         )
 
     # --- connection -------------------------------------------------------------------------------

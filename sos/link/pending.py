@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Sequence
+from functools import cache
 from typing import Any, Final
 
 from sos import __version__
@@ -22,7 +23,7 @@ from sos.base.errors import (
     Unavailable,
 )
 from sos.base.limits import ENTRY_BYTES_TARGET, PROPOSALS_QUEUED_MAX, READ_BARRIER_S_MAX
-from sos.base.slowdown import stretched
+from sos.base.slowdown import disk_stretched
 from sos.link.protocol import DISKS_FULL, Answer, Barrier
 
 # After this long without a leader, the client gets 503.
@@ -166,18 +167,19 @@ class Operations:
             operation.was_unknown = True
         self._outbox[:0] = in_flight
 
-    def expire(self) -> None:
+    def expire(self, error: Callable[[str], Unavailable] = NoMajority) -> None:
         """Fail the expired operations. One that no leader has accepted has a shorter deadline."""
         now = self._clock.monotonic()
+        stretch = cache(disk_stretched)  # Thousands of operations share a few deadlines.
         for operation in list(self._waiting.values()):
             is_definite = not operation.was_unknown and not operation.is_in_flight
             began_s, deadline_s = operation.began_s, operation.deadline_s
             if operation.future.cancelled():
                 if not operation.is_in_flight:
                     self._end(operation, None)
-            elif is_definite and now >= began_s + stretched(min(deadline_s, _LEADERLESS_S_MAX)):
-                self._end(operation, NoMajority("no leader took the operation in time"))
-            elif now >= began_s + stretched(deadline_s):
+            elif is_definite and now >= began_s + stretch(min(deadline_s, _LEADERLESS_S_MAX)):
+                self._end(operation, error("no leader took the operation in time"))
+            elif now >= began_s + stretch(deadline_s):
                 self._end(operation, OutcomeUnknown("no answer within the commit deadline"))
 
     def end_all(self) -> None:
@@ -259,7 +261,7 @@ class BarrierRounds:
 
     def expire(self, error: Unavailable) -> None:
         """Fail the expired waiters with ``error``."""
-        extension_s = stretched(READ_BARRIER_S_MAX) - READ_BARRIER_S_MAX
+        extension_s = disk_stretched(READ_BARRIER_S_MAX) - READ_BARRIER_S_MAX
         now = self._clock.monotonic() - extension_s
         for waiters in (self._in_flight, self._next):
             if waiters and waiters[0][0] <= now:

@@ -121,6 +121,7 @@ class NodeState:
     policy: PlacementPolicy = field(default_factory=lambda: FULL_REPLICATION)
     without_room: tuple[NodeId, ...] = ()  # The members that have no space for new blobs.
     is_provisioned: bool = False  # The core has applied ``Config.provisioning``.
+    stalled: tuple[NodeId, ...] = ()  # The members that are connected, but whose disks hang.
 
 
 class Message(wire.Fixed, frozen=True):
@@ -188,6 +189,7 @@ class Restore(Message, frozen=True, tag=11):
 
 class Heartbeat(Message, frozen=True, tag=12):
     is_disk_hung: bool
+    disk_wait_s: float  # The age of the oldest unfinished blob I/O, rounded down.
 
 
 class WatchFeed(Message, frozen=True, tag=13):

@@ -44,6 +44,7 @@ class GatewayConnection(asyncio.Protocol):
         # Whether a heartbeat arrived since the last ``LinkServer.take_silent``.
         self.is_alive = True
         self.is_disk_hung = False
+        self.disk_wait_s = 0.0
         self._server = server
         self._handler = handler
         self._buffer = FrameBuffer()
@@ -96,6 +97,7 @@ class GatewayConnection(asyncio.Protocol):
             self._greet(message)
         elif type(message) is m.Heartbeat:
             self.is_alive, self.is_disk_hung = True, message.is_disk_hung
+            self.disk_wait_s = message.disk_wait_s
         elif type(message) is m.Serving:
             self.is_serving = True
         elif type(message) is m.TakesJobs:

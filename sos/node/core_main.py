@@ -23,6 +23,7 @@ from sos.base.errors import (
     StartRefused,
     is_shortage,
 )
+from sos.base.slowdown import slowdown
 from sos.base.telemetry import log
 from sos.cluster.health.disk_latency import SyncTimes, TimedDisk
 from sos.cluster.recovery.directory_checks import (
@@ -135,10 +136,11 @@ def _note_damage(config: Config, opened: OpenDirectory, error: StartRefused | Fa
 async def serve(inheritance: Inheritance, opened: OpenDirectory, stop: asyncio.Event) -> int:
     """Run the core until ``stop`` is set."""
     clock = node_clock(inheritance.config.test.clock_file)
-    disk = TimedDisk(SyncTimes(clock))
+    disk = TimedDisk(SyncTimes(clock, inheritance.waits_memory))
     core = CoreProcess(inheritance, opened, clock=clock, ids=SystemIds(), disk=disk)
     watch_directory(inheritance.config.node.data, core.stop_now)
     track_slowdown()
+    slowdown.disk_wait_s = disk.times.waits.assumed_s
     return await core.run(stop)
 
 

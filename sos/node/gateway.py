@@ -31,6 +31,7 @@ from sos.base.errors import (
 )
 from sos.base.limits import BLOB_DURABLE_S_MAX, DRAIN_S_MAX, MIB
 from sos.base.metrics import Metrics
+from sos.base.slowdown import slowdown
 from sos.base.telemetry import log
 from sos.blob.store.buffers import forget_unneeded
 from sos.catalog.integrity.scan import scan_running
@@ -43,6 +44,7 @@ from sos.host.io_errors import is_disk_fault, is_no_space, misplaced_path_refusa
 from sos.host.memory_monitor import MemoryMonitor
 from sos.host.thread_pool import ThreadPool
 from sos.link import CoreLink
+from sos.link.disk_waits import DiskWaits
 from sos.net.tls import Certificate
 from sos.node.device_probe import DeviceProbe
 from sos.node.drives.health import GatewayHealth
@@ -119,10 +121,12 @@ async def serve(
     # Otherwise the heap shrinks after each block of an upload. ``MemoryMonitor`` trims it later.
     reuse_large_buffers(buffer_bytes_max=2 * MIB, kept_bytes=8 * MIB)
     asyncio.get_running_loop().set_default_executor(ThreadPool())
-    if not config.node.single_process:  # Otherwise the core tracks this loop.
-        track_slowdown()
     die = partial(_exit_on_disk_error, inheritance)
     metrics, clock = Metrics(), node_clock(config.test.clock_file)
+    waits = DiskWaits(clock, inheritance.waits_memory)
+    if not config.node.single_process:  # Otherwise the core tracks this loop.
+        track_slowdown()
+        slowdown.disk_wait_s = partial(health.disk_wait_s, waits) if health else waits.assumed_s
     async with AsyncExitStack() as stack:
         link = CoreLink(
             address=inheritance.link_address(),
@@ -130,6 +134,7 @@ async def serve(
             token=inheritance.link_token,
             clock=clock,
             ids=SystemIds(),
+            waits=waits,
         )
         stack.push_async_callback(link.close)
         link.on_metrics(metrics.samples)
@@ -195,7 +200,7 @@ async def serve(
             lambda: server.waiting.count,
         )
         if health:
-            run_in_background(partial(health.shed_clients_forever, server), stack)
+            run_in_background(partial(health.shed_clients_forever, server, link.waits), stack)
         website = WebsitePort(
             app,
             domains=config.s3.website_domains,
@@ -288,6 +293,7 @@ def _watch_disk(
         return probe.is_behind(seconds) or gateway.files.is_behind(seconds)
 
     link.is_disk_hung = partial(is_behind, BLOB_DURABLE_S_MAX)
+    link.is_disk_behind = is_behind
     if health:
         run_in_background(partial(health.check_forever, link, is_behind), stack)
     if health or gateway.number == 0:  # Each gateway of a drive decides whether it takes clients.

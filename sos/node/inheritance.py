@@ -26,6 +26,7 @@ from sos.host.memory_file import new_memory_file
 from sos.host.process.child import die_with_parent
 from sos.host.process.signals import on_stop_signal
 from sos.link.address import Address, LinkAddress
+from sos.link.disk_waits import WAITS_BYTES, new_waits_memory
 from sos.link.position import PAGE_BYTES, Page, new_page
 from sos.net.local_ports import LocalPorts
 from sos.net.private_socket import PrivateAddress, descriptor_path
@@ -40,6 +41,9 @@ _ROUTINE_DRIVE_EVENTS: Final = (
     *("formation.waiting", "formation.prepared", "formation.formed"),
     *("transport.disconnected", "node_tls.required"),
 )
+SHARED_BYTES: Final = 256  # The position is at the start, and the disk waits are at the end.
+
+assert PAGE_BYTES + WAITS_BYTES <= SHARED_BYTES
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -53,7 +57,7 @@ class Inheritance:
     - ``link_token`` authenticates a gateway to its core. The core thus rejects the gateways of a
       second supervisor that was started on the same directory.
     - ``siblings`` is the descriptor for ``sos.host.gateway_locks`` if there are several gateways.
-    - ``position_page`` is the memory that the core shares with its gateways.
+    - ``position_page`` and ``waits_memory`` are the memory that the core shares with its gateways.
     - ``drives`` is set with several drives. The admin process then also gets "shared-admin".
     - ``local_ports`` leads to the sockets "local-node" and "local-blob" of the other drives.
     - A node in one process has no "node" or "blob" socket, and its own ``link`` and ``exit_now``.
@@ -66,6 +70,7 @@ class Inheritance:
     siblings: int | None = None
     addresses: dict[str, PrivateAddress] = field(default_factory=dict)
     position_page: Page = field(default_factory=new_page)
+    waits_memory: memoryview = field(default_factory=new_waits_memory)
     drives: DriveHealth | None = None
     local_ports: LocalPorts | None = None
     link: Address | None = None
@@ -140,6 +145,7 @@ def receive(arguments: list[str]) -> Inheritance:
     config = from_plain(document["config"])
     log.set_format(config.log.format, routine=_ROUTINE_DRIVE_EVENTS if config.drive else ())
     anchor_directory(config.node.data)
+    position_page, waits_memory = _map_shared(document["position_file"])
     return Inheritance(
         config=config,
         gateway=document["gateway"],
@@ -148,7 +154,8 @@ def receive(arguments: list[str]) -> Inheritance:
         siblings=document.get("siblings"),
         addresses={role: descriptor_path(file) for role, file in document["addresses"].items()},
         local_ports=LocalPorts(document["ports_file"]) if config.drive else None,
-        position_page=_map_page(document["position_file"]),
+        position_page=position_page,
+        waits_memory=waits_memory,
         drives=DriveHealth(document["health_file"]) if config.drive else None,
     )
 
@@ -160,11 +167,12 @@ async def until_signal(serve: Callable[[asyncio.Event], Awaitable[T]]) -> T:
     return await serve(stop)
 
 
-def _map_page(descriptor: int | None) -> Page:
+def _map_shared(descriptor: int | None) -> tuple[Page, memoryview]:
     if descriptor is None:
-        return new_page()
+        return new_page(), new_waits_memory()
     try:
-        return mmap.mmap(descriptor, PAGE_BYTES)
+        whole = memoryview(mmap.mmap(descriptor, SHARED_BYTES))
+        return mmap.mmap(descriptor, PAGE_BYTES), whole[-WAITS_BYTES:]
     finally:
         os.close(descriptor)
 

@@ -33,12 +33,11 @@ from sos.host.memory_file import new_memory_file
 from sos.host.process.child import child_command
 from sos.host.process.fork import Process, can_fork, fork_main
 from sos.host.volumes import existing_parent, mount_id
-from sos.link.position import PAGE_BYTES
 from sos.net.address import Address
 from sos.net.binding import open_listener, reachable_wildcard, wait_for_own_name
 from sos.net.local_ports import LocalPorts
 from sos.net.private_socket import open_private_socket
-from sos.node.inheritance import prepare
+from sos.node.inheritance import SHARED_BYTES, prepare
 
 _PORT_RELEASE_S: Final = 5.0
 _OWN_NAME_IP: Final = "127.0.1.1"  # Debian maps the machine's own name to this address.
@@ -186,7 +185,7 @@ class SystemLauncher:
         self._link_token = secrets.token_hex(16)
         if self._position_file is None:
             self._position_file = new_memory_file("sos-position")
-        os.ftruncate(self._position_file, PAGE_BYTES)
+        os.ftruncate(self._position_file, SHARED_BYTES)
         return self._start(_CORE_MODULE, 0, ("node", "local-node", "private-admin"))
 
     def start_gateway(self, number: int) -> Process:

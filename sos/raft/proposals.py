@@ -8,7 +8,7 @@ from typing import Final
 
 from sos.base.clock import Clock
 from sos.base.failpoints import hit
-from sos.base.slowdown import stretched
+from sos.base.slowdown import disk_stretched
 from sos.base.values import value
 from sos.raft.api import (
     Applied,
@@ -33,7 +33,7 @@ class _Waiting:
 
     term: int
     done: ProposeDone
-    deadline_s: float
+    began_s: float
 
 
 class Proposals:
@@ -93,7 +93,6 @@ class Proposals:
         if self.held_until_s > now:
             return False
         term = engine.term()
-        deadline_s = now + stretched(self._settings.commit_s_max)
         room = engine.commit_index() + self._settings.uncommitted_entries_max - log.last_index
         is_new = False
         while queue and room > 0 and log.unsynced_bytes < self._settings.unsynced_bytes_max:
@@ -109,7 +108,7 @@ class Proposals:
             replaced = self._waiting.pop(index, None)
             if replaced is not None:
                 replaced.done(Unknown())
-            self._waiting[index] = _Waiting(term, done, deadline_s)
+            self._waiting[index] = _Waiting(term, done, now)
             room -= 1
             is_new = True
             hit("raft.propose.after")
@@ -144,7 +143,7 @@ class Proposals:
         """End the proposals whose deadline has passed as unknown."""
         while self._waiting:
             index = next(iter(self._waiting))
-            if self._waiting[index].deadline_s > now:
+            if self._waiting[index].began_s + disk_stretched(self._settings.commit_s_max) > now:
                 break
             self._waiting.pop(index).done(Unknown())
 

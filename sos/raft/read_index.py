@@ -17,7 +17,7 @@ from dataclasses import dataclass, field
 from typing import Final, Generic, TypeVar
 
 from sos.base.clock import Clock
-from sos.base.slowdown import stretched
+from sos.base.slowdown import disk_stretched
 from sos.base.values import value
 from sos.raft import messages as m
 from sos.raft.api import BarrierDone, RaftSettings
@@ -245,7 +245,7 @@ class ReadIndex:
         return not (self._requests.idle and self._rounds.idle)
 
     def add(self, done: BarrierDone) -> None:
-        deadline_s = self._clock.monotonic() + stretched(self._settings.barrier_s_max)
+        deadline_s = self._clock.monotonic() + disk_stretched(self._settings.barrier_s_max)
         self._requests.add(LocalBarrier(done, deadline_s))
 
     def tick(self) -> None:
@@ -314,7 +314,7 @@ class ReadIndex:
         ):
             self._send(peer, m.ReadIndexReply(ask.seq, ask.term, engine.commit_index()))
             return
-        deadline_s = self._clock.monotonic() + stretched(self._settings.barrier_s_max)
+        deadline_s = self._clock.monotonic() + disk_stretched(self._settings.barrier_s_max)
         self._rounds.add(RemoteBarrier(peer, ask.seq, deadline_s))
         self.tick()
 

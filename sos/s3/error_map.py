@@ -17,6 +17,7 @@ from sos.base.errors import (
     QueueFull,
     ReplicasUnreachable,
     Shortage,
+    SlowDisk,
     StorageFull,
     Unavailable,
 )
@@ -98,6 +99,11 @@ def _cause_and_advice(error: Unavailable) -> tuple[str, str]:
     match error:
         case NoMajority():
             return "No majority of the cluster's nodes answers", "Please try again"
+        case SlowDisk():
+            return (
+                "A disk is too slow or too busy",
+                "Please reduce your request rate; if this lasts, sos doctor names the disk",
+            )
         case MembersChanged():
             return "The members of the cluster changed during this upload", "Please try again"
         case NodeFull():

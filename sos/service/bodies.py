@@ -17,6 +17,7 @@ from sos.base.errors import (
     MembersChanged,
     NoMajority,
     NotAllowed,
+    SlowDisk,
     StorageFull,
     Unavailable,
 )
@@ -277,6 +278,8 @@ class BodyStore:
         except NoMajority as error:
             if self._members.staying() != members:
                 raise MembersChanged(f"the members changed meanwhile: {error}") from error
+            if self._link.is_delayed_by_disks():
+                raise SlowDisk(str(error)) from error
             raise
 
     def _new_blob_id(self) -> BlobId:

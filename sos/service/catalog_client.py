@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Final, TypeVar
 from sos.base.errors import Corruption, CorruptRow, NodeUnavailable, Unavailable
 from sos.base.failpoints import hit
 from sos.base.limits import READ_BARRIER_S_MAX
-from sos.base.slowdown import stretched
+from sos.base.slowdown import disk_stretched
 from sos.catalog.integrity.row_repair import inline_body_error
 from sos.catalog.store.environment import LmdbError
 from sos.catalog.store.reader import ViewBehind, ViewSource
@@ -191,7 +191,7 @@ class CatalogClient:
             try:
                 answer = attempt()
             except ViewBehind as error:
-                if waited_s >= stretched(READ_BARRIER_S_MAX):
+                if waited_s >= disk_stretched(READ_BARRIER_S_MAX):
                     raise NodeUnavailable("its catalog is behind that of the cluster") from error
             except Corruption as error:
                 if (row_key := await self._restore(error, restored)) is None:

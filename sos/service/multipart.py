@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple, TypeVar
 
 from sos.base.errors import Corruption
 from sos.base.limits import COMMIT_S_MAX, OBJECT_BYTES_MAX
+from sos.base.slowdown import disk_stretched
 from sos.catalog.rules.conditions import source_allows, without_future
 from sos.catalog.rules.multipart import whole_algorithm
 from sos.catalog.rules.quota import part_quota_refusal
@@ -196,7 +197,7 @@ class UploadService:
         check_customer_key(upload.encryption, request.customer_key)
         self._bodies.check_space()
         started = self._clock.monotonic()
-        while self._clock.monotonic() - started < COMMIT_S_MAX:
+        while self._clock.monotonic() - started < disk_stretched(COMMIT_S_MAX):
             found = await self._reader.find(session, request.source, with_body=True)
             if isinstance(found, Rejection):
                 return SOURCE_REJECTIONS.get(found, found)

@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING
 
 from sos.base.errors import BlobLost, Corruption, NotAllowed
 from sos.base.limits import COMMIT_S_MAX, OBJECT_BYTES_MAX
+from sos.base.slowdown import disk_stretched
 from sos.base.snapshot_names import split_window_alias
 from sos.catalog.rules.conditions import without_future
 from sos.catalog.rules.versions import put_quota_refusal
@@ -93,7 +94,7 @@ class CopyService:
             if result is not Rejection.SOURCE_IN_PARTS:
                 return result
         started = self._clock.monotonic()
-        while self._clock.monotonic() - started < COMMIT_S_MAX:
+        while self._clock.monotonic() - started < disk_stretched(COMMIT_S_MAX):
             found = await self._reader.find(session, request.source, with_body=True)
             if isinstance(found, Rejection):
                 result = await self._reject_copy(

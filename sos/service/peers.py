@@ -83,7 +83,10 @@ class MemberAddresses:
         return self._redundancy[1]
 
     def unreachable(self) -> set[NodeId]:
-        return {one.node for one in self._link.state.members if not one.is_reachable}
+        """Return the members that the core cannot reach, or whose disks hang."""
+        state = self._link.state
+        down = {member.node for member in state.members if not member.is_reachable}
+        return down.union(state.stalled)
 
     def down_or_full(self) -> set[NodeId]:
         """Return the members that the core cannot reach, or that have no space for blobs."""

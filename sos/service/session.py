@@ -19,6 +19,7 @@ from sos.base.errors import ExcessiveClockSkew, FeatureNotEnabled, NotAllowed, Q
 from sos.base.failpoints import hit
 from sos.base.features import LEVEL_IDEMPOTENT_WRITES, StorageClassNotEnabled
 from sos.base.limits import COMMIT_S_MAX
+from sos.base.slowdown import disk_stretched, stretched_timeout
 from sos.catalog.rules.versions import has_lock, lifecycle
 from sos.catalog.schema.commands import (
     CompleteUpload,
@@ -133,7 +134,7 @@ class SessionFactory:
             return
         lock = self._setting_locks.setdefault(command.bucket, asyncio.Lock())
         try:
-            async with asyncio.timeout(COMMIT_S_MAX):
+            async with stretched_timeout(COMMIT_S_MAX, disk_stretched):
                 await lock.acquire()
         except TimeoutError as error:
             raise QueueFull("too many changes of this bucket's settings are waiting") from error
@@ -383,9 +384,9 @@ def conflict_attempts() -> Iterator[None]:
     the loop does not spin.
     """
     loop = asyncio.get_running_loop()
-    deadline_s = loop.time() + COMMIT_S_MAX
+    began_s = loop.time()
     yield
-    while loop.time() < deadline_s:
+    while loop.time() < began_s + disk_stretched(COMMIT_S_MAX):
         yield
 
 

@@ -23,7 +23,7 @@ class OperatorCatalog:
     async def view(self) -> View:
         """Open a view after a read barrier. Raises: Unavailable."""
         if not await self._member.passes_barrier():
-            raise Unavailable("no majority confirmed a leader")
+            raise Unavailable("a read was not confirmed in time: `sos doctor` says why")
         return self._member.store.view()
 
     @asynccontextmanager

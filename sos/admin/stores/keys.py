@@ -159,7 +159,7 @@ class AccessKeys:
     async def _current_view(self) -> View:
         """Open a catalog view after a read barrier. Raises: Unavailable."""
         if not await self._member.is_ready():
-            raise Unavailable("no majority confirmed a leader")
+            raise Unavailable("a read was not confirmed in time: `sos doctor` says why")
         return self._member.store.view()
 
     async def create(self, limits: KeyLimits) -> KeyPair:

@@ -10,7 +10,7 @@ from sos.base.checksum import combine_crc64nvme, crc64nvme
 from sos.base.errors import Corruption, Unavailable
 from sos.base.limits import BLOCK_BYTES
 from sos.base.node_id import name_of
-from sos.base.slowdown import stretched_timeout
+from sos.base.slowdown import disk_stretched, stretched_timeout
 from sos.blob.replica_stream import Piece, ReplicaStream
 from sos.blob.store.writer import QUEUED_BYTES_MAX
 from sos.catalog.schema.model import BlobId, Fragment, NodeId, Scheme
@@ -110,7 +110,7 @@ class FragmentWriter:
         if is_over():
             return
         try:
-            async with stretched_timeout(timeout_s):
+            async with stretched_timeout(timeout_s, disk_stretched):
                 while not is_over():
                     self._changed.clear()
                     await self._changed.wait()

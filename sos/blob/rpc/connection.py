@@ -15,7 +15,7 @@ from typing import Final, TypeVar
 
 from sos.base.checksum import combine_crc64nvme, crc64nvme
 from sos.base.limits import KIB, MIB, PEER_BODY_IDLE_S_MAX
-from sos.base.slowdown import stretched_timeout
+from sos.base.slowdown import disk_stretched, stretched_timeout
 from sos.blob.rpc.errors import PeerUnreachable
 from sos.blob.rpc.messages import CRC, FRAME_KINDS, HEAD_BYTES_MAX, Frame, encode_end, length_max
 from sos.blob.store.buffers import aligned_buffer
@@ -323,9 +323,9 @@ def data_of(payload: memoryview) -> tuple[memoryview, int]:
 
 @asynccontextmanager
 async def deadline(seconds: float) -> AsyncIterator[None]:
-    """Like ``stretched_timeout``, but raise PeerUnreachable."""
+    """Like ``stretched_timeout``, but allow for slow disks, and raise PeerUnreachable."""
     try:
-        async with stretched_timeout(seconds):
+        async with stretched_timeout(seconds, disk_stretched):
             yield
     except TimeoutError as error:
         raise PeerUnreachable("no answer in time") from error

@@ -20,7 +20,7 @@ from typing import Final
 from sos.base.checksum import crc64nvme
 from sos.base.errors import DiskFull, Unavailable
 from sos.base.limits import BLOB_DURABLE_S_MAX, KIB, PEER_DEAD_S
-from sos.base.slowdown import stretched
+from sos.base.slowdown import disk_stretched
 from sos.blob.rpc.connection import BlobConnection, Buffer, deadline
 from sos.blob.rpc.errors import PeerUnreachable
 from sos.blob.rpc.messages import (
@@ -161,7 +161,7 @@ class PutSender:
         if not self._unanswered:
             return
         self._silent_ticks += 1
-        if self._silent_ticks * _TICK_S < stretched(PEER_DEAD_S):
+        if self._silent_ticks * _TICK_S < disk_stretched(PEER_DEAD_S):
             self._timer = _next_tick(self._tick)
         else:
             self.close(PeerUnreachable("no answer in time"))

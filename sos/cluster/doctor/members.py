@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import Final
 
 from sos.base.limits import DISK_RESERVE_BYTES
 from sos.base.log_text import printable
@@ -19,7 +18,6 @@ from sos.cluster.health.status_types import (
 )
 
 # At this sync latency a leader transfers leadership, if another member is clearly faster.
-_SLOW_SYNC_MS: Final = 100.0
 
 
 def own_name(status: ClusterStatus | UnformedStatus) -> str:
@@ -234,7 +232,7 @@ def _check_disk_health(row: MemberStatus) -> Iterator[Finding]:
             do="it rebuilds as an empty member automatically once the others have a quorum "
             "without it: stop none of them until then",
         )
-    if row.sync_ms is not None and row.sync_ms >= _SLOW_SYNC_MS:
+    if row.has_slow_disk:
         yield Finding(
             severity=Severity.AT_RISK,
             runbook=Runbook.DISK_SLOW,

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable
+from functools import partial
 from statistics import median
 from typing import Final, Protocol
 
@@ -13,6 +14,7 @@ from sos.cluster.health.disk_worker import DiskWorker
 from sos.host.cpu_wait import waited_s
 from sos.host.disk import SystemDisk, SystemFile
 from sos.host.disk_interface import Disk
+from sos.link.disk_waits import DiskWaits
 from sos.raft.steps import Worker
 
 _SAMPLES_MAX: Final = 8  # The median ignores a single slow sync, but not four out of eight.
@@ -26,8 +28,9 @@ _BLOCKING_S_MAX: Final = 0.003  # The loop itself waits for syncs up to this len
 class SyncTimes:
     """The durations of the most recent journal and vote syncs. Any thread may add one."""
 
-    def __init__(self, clock: Clock) -> None:
+    def __init__(self, clock: Clock, waits_memory: memoryview | None = None) -> None:
         self.clock: Final = clock
+        self.waits: Final = DiskWaits(clock, waits_memory)  # These include the catalog's calls.
         # The metrics replace this with a histogram.
         self.observe: Callable[[float], None] = _ignore
         self.last_s = 0.0
@@ -85,7 +88,7 @@ class TimedFile(SystemFile):
         """Leave out the wait for a CPU while CPU is short, or a fast disk would look slow."""
         before_s = waited_s() if slowdown.factor > 1 else None
         started = self._times.clock.monotonic()
-        sync()
+        self._times.waits.measure(sync)
         took_s = self._times.clock.monotonic() - started
         if before_s is not None and (after_s := waited_s()) is not None:
             took_s = max(took_s - (after_s - before_s), 0.0)
@@ -99,7 +102,12 @@ class TimedDisk(SystemDisk):
         self.times: Final = times
 
     def worker(self, name: str, wake: Callable[[], None]) -> Worker:
-        return DiskWorker(name, self.times.clock, is_slow=lambda: self.times.is_slow, wake=wake)
+        return DiskWorker(
+            name, self.times.clock, self.times.waits, is_slow=lambda: self.times.is_slow, wake=wake
+        )
+
+    def fsync_directory(self, path: str) -> None:
+        self.times.waits.measure(partial(super().fsync_directory, path))
 
     def _file(self, fd: int, path: str) -> TimedFile:
         return TimedFile(fd, path, self.times)

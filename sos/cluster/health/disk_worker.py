@@ -12,6 +12,7 @@ from queue import SimpleQueue
 from typing import Final
 
 from sos.base.clock import Clock
+from sos.link.disk_waits import DiskWaits
 from sos.raft.steps import Step
 
 # A disk counts as slow for a while after one call of this length, whatever its syncs usually take.
@@ -23,10 +24,17 @@ class DiskWorker:
     """A ``Worker`` of Raft. Its thread starts at the first use, and never delays an exit."""
 
     def __init__(
-        self, name: str, clock: Clock, *, is_slow: Callable[[], bool], wake: Callable[[], None]
+        self,
+        name: str,
+        clock: Clock,
+        waits: DiskWaits,
+        *,
+        is_slow: Callable[[], bool],
+        wake: Callable[[], None],
     ) -> None:
         """Call this on the event loop, which then runs ``wake`` after each call in the thread."""
         self._clock = clock
+        self._waits = waits
         self._is_slow = is_slow
         self._wake = wake
         self._loop = asyncio.get_running_loop()
@@ -46,7 +54,7 @@ class DiskWorker:
 
     def run_here(self, step: Step) -> object:
         began_s = self._clock.monotonic()
-        result = step()
+        result = self._waits.measure(step)
         if (now_s := self._clock.monotonic()) - began_s >= _STALL_S:
             self._stalled_at_s = now_s
         return result

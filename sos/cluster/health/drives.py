@@ -134,6 +134,8 @@ def _activity(row: MemberStatus, status: ClusterStatus) -> tuple[DriveState, str
     done, left = row.replica_bytes or 0, row.rebuild_bytes + (row.bytes_missing or 0)
     if not left and row.resync is not None:
         done, left = row.resync.bytes_done, row.resync.bytes_total - row.resync.bytes_done
+    if left <= 0 and row.has_slow_disk:
+        return DriveState.STARTING, "is slow, and has not caught up", None
     if left <= 0:
         return DriveState.STARTING, "is being compared with the other drives", None
     percent = 100 * done // (done + left)

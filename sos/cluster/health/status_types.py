@@ -25,6 +25,7 @@ from sos.cluster.health.capacity_types import (
 )
 from sos.cluster.health.drive_types import DriveStatus
 from sos.cluster.health.mirror_types import MirrorStatus, RemoteMirror
+from sos.cluster.health.slow_disks import SLOW_SYNC_MS
 
 _ROW_FIELDS_SINCE_0_5_0: Final = (
     "role",
@@ -133,6 +134,10 @@ class MemberStatus(Struct, frozen=True, kw_only=True):
         if self.storage is None:
             return self.free_bytes
         return sum(disk.free_bytes for disk in self.storage.file_systems)
+
+    @property
+    def has_slow_disk(self) -> bool:
+        return self.sync_ms is not None and self.sync_ms >= SLOW_SYNC_MS
 
     @property
     def has_no_blob_disk(self) -> bool:

@@ -6,6 +6,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from sos.base.limits import PEER_DEAD_S
 from sos.base.roles import Role
 from sos.catalog.rules.placement import placement_policy
 from sos.catalog.schema.model import Member, NodeId
@@ -19,6 +20,7 @@ from sos.cluster.health.status_types import (
     WaitingNode,
 )
 from sos.cluster.join_candidates import JoinCandidate
+from sos.cluster.leader_transfer import DiskReport
 from sos.cluster.local_member import LocalMember
 from sos.cluster.reporting.replication import counted_replication
 from sos.cluster.reporting.stalls import leader_warnings
@@ -152,7 +154,7 @@ def _member_row(
         free_bytes=None if report is None else report.free_bytes,
         disk_full=disk is not None and disk.is_full,
         disk_old=disk is not None and disk.is_rolled_back,
-        sync_ms=None if disk is None or disk.sync_s is None else disk.sync_s * 1000,
+        sync_ms=None if disk is None else _sync_ms(disk),
         version=None if report is None else report.version,
         level=None if report is None else report.level,
         settings=None if report is None else dict(report.settings),
@@ -177,3 +179,10 @@ def waiting_nodes(member: LocalMember) -> list[WaitingNode]:
         for node, candidate in member.membership.discovery.candidates().items()
         if node not in member.membership.reconciler.learners
     ]
+
+
+def _sync_ms(disk: DiskReport) -> float | None:
+    """Return the typical length of a sync, or the age of one that does not end."""
+    if disk.unfinished_s >= PEER_DEAD_S:
+        return disk.unfinished_s * 1000
+    return None if disk.sync_s is None else disk.sync_s * 1000

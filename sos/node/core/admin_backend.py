@@ -129,7 +129,10 @@ class CoreAdminBackend:
             return self._waiting_status()
         # The answer must be quick, but a barrier could wait for an election or a long backlog.
         can_serve = member.leader is not None and self._has_buckets()
-        is_ready = can_serve and await member.is_ready(within_s=_STATUS_BARRIER_S)
+        is_ready = can_serve and (
+            await member.is_ready(within_s=_STATUS_BARRIER_S)
+            or await member.serves_slowly(within_s=_STATUS_BARRIER_S)
+        )
         try:
             warnings = self.node_warnings() + self.connection_warnings()
             now_ms = self._clock.wall_ms()

@@ -62,6 +62,7 @@ class GatewayState:
             policy=policy,
             is_provisioned=self._is_provisioned,
             without_room=tuple(admission.low_members(members)),
+            stalled=tuple(member.peers.stalled(members)),
         )
         if state != self._published:
             self._published = state

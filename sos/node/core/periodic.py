@@ -11,6 +11,7 @@ from sos import __version__
 from sos.base import features
 from sos.base.clock import Clock
 from sos.base.errors import FatalStop
+from sos.base.slowdown import DISK_WAIT_S
 from sos.base.telemetry import log
 from sos.catalog.schema.model import NodeId
 from sos.cluster import messages
@@ -156,12 +157,18 @@ class Reporter:
 
     def _disk_report(self) -> DiskReport:
         member = self.member
+        waits = member.storage.sync_times.waits
+        unfinished_s = waits.unfinished_s()
+        of_gateways = (gateway.disk_wait_s for gateway in member.link.connections)
+        wait_s = max(unfinished_s, waits.finished_s(), *of_gateways)
         return DiskReport(
             sync_s=member.storage.sync_times.typical_s(),
             is_full=member.storage.disk.is_full,
             is_rolled_back=bool(member.membership.discovery.rollback.accusers),
             takes_rows=member.storage.disk_admission.is_low_but_accepts_rows(),
             is_hung=any(gateway.is_disk_hung for gateway in member.link.connections),
+            wait_s=wait_s if wait_s > DISK_WAIT_S else 0.0,
+            unfinished_s=unfinished_s if unfinished_s > DISK_WAIT_S else 0.0,
         )
 
     def _send(self, peers: Sequence[str], message: messages.Message) -> None:
@@ -175,6 +182,7 @@ class Reporter:
         wall_ms = self._clock.wall_ms()
         member.peers.take_report(member.node, report, commit_index=raft.commit_index)
         member.peers.take_disk(member.node, disk)
+        member.storage.sync_times.waits.publish(member.peers.disk_wait_s(raft.members))
         member.peers.take_storage(member.node, storage)
         member.peers.take_clock(member.node, wall_ms)
         member.consensus.cluster_clock.check_own_clock(wall_ms)

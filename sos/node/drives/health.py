@@ -21,9 +21,10 @@ from typing import TYPE_CHECKING, Final
 import msgspec
 
 from sos.base.errors import Unavailable
-from sos.base.slowdown import slowdown, stretched
+from sos.base.slowdown import disk_factor, disk_stretched, slowdown
 from sos.base.ticks import until_tick_s
 from sos.cluster.health.drive_types import DriveStatus
+from sos.cluster.health.slow_disks import common_wait_s
 from sos.config.drive_paths import DRIVES_MAX, INSIDE_RESTORE
 from sos.host.atomic_file import decode_document, encode_document
 from sos.host.files import pread, pwrite
@@ -31,6 +32,7 @@ from sos.net.connection_guard import ConnectionGuard
 
 if TYPE_CHECKING:
     from sos.link import CoreLink
+    from sos.link.disk_waits import DiskWaits
     from sos.s3.http.server import HttpServer
 
 TICK_S: Final = 0.1  # How often the shared memory is read while a health check is overdue.
@@ -57,7 +59,8 @@ class DriveHealth:
         self.healthy_at = numbers[DRIVES_MAX : 2 * DRIVES_MAX]
         self.writable_at = numbers[2 * DRIVES_MAX : 3 * DRIVES_MAX]  # 0 while space is short.
         self.slowdowns = numbers[3 * DRIVES_MAX : 4 * DRIVES_MAX]  # As of ``alive_at``.
-        self._admin = numbers[4 * DRIVES_MAX :]
+        self.disk_waits_s = numbers[4 * DRIVES_MAX : 5 * DRIVES_MAX]  # As of ``alive_at``.
+        self._admin = numbers[5 * DRIVES_MAX :]
         self._admin_kept_up_at = 0.0  # Only the supervisor uses this.
         self._descriptor = descriptor
         self._drives: list[DriveStatus] = []
@@ -92,11 +95,18 @@ class DriveHealth:
     def is_any_writable(self) -> bool:
         return time.monotonic() - max(self.writable_at) < self._lag_s_max()
 
+    def common_wait_s(self) -> float:
+        """Return the longest wait for a disk that two running drives share."""
+        recent = time.monotonic() - _SILENT_S_MAX
+        pairs = zip(self.alive_at, self.disk_waits_s, strict=True)
+        return common_wait_s(wait_s for alive, wait_s in pairs if alive > recent)
+
     def _lag_s_max(self) -> float:
         """The drives share the CPUs, so the running gateway that waits most sets the limit."""
         recent = time.monotonic() - _SILENT_S_MAX
         pairs = zip(self.alive_at, self.slowdowns, strict=True)
-        return _LAG_S_MAX * max([1.0, *(factor for alive, factor in pairs if alive > recent)])
+        cpu_factors = (factor for alive, factor in pairs if alive > recent)
+        return _LAG_S_MAX * max([disk_factor(self.common_wait_s()), *cpu_factors])
 
     def serves_admin(self, index: int) -> bool:
         return self._admin[0] == index
@@ -119,7 +129,12 @@ class GatewayHealth:
         self._shared = shared
         self._index = index
         self._healthy_at = 0.0
+        self._common_wait_s = 0.0
         self.guard = ConnectionGuard(shared.is_behind)
+
+    def disk_wait_s(self, waits: DiskWaits) -> float:
+        """Return the wait to allow for. Drives can compare their disks while cores are blocked."""
+        return max(waits.known_s(), self._common_wait_s)
 
     def may_accept(self) -> bool:
         if INSIDE_RESTORE in os.environ:
@@ -134,18 +149,20 @@ class GatewayHealth:
                 await link.barrier()
                 state = link.state
                 is_member = any(member.node == state.node for member in state.members)
-                if is_member and not is_disk_behind(stretched(_DISK_WAIT_S_MAX)):
+                if is_member and not is_disk_behind(disk_stretched(_DISK_WAIT_S_MAX)):
                     now = self._healthy_at = self._shared.healthy_at[self._index] = time.monotonic()
                     self._shared.writable_at[self._index] = 0 if state.is_disk_low else now
                     self.guard.note_healthy()
             await asyncio.sleep(until_tick_s(_CHECK_S))
 
-    async def shed_clients_forever(self, server: HttpServer) -> None:
+    async def shed_clients_forever(self, server: HttpServer, waits: DiskWaits) -> None:
         """Close connections while this drive lags, so that their clients reach another drive."""
         accepted_at = time.monotonic()
         while True:
             now = self._shared.alive_at[self._index] = time.monotonic()
             self._shared.slowdowns[self._index] = slowdown.factor
+            self._shared.disk_waits_s[self._index] = waits.assumed_s()
+            self._common_wait_s = self._shared.common_wait_s()
             if is_accepting := self.may_accept():
                 accepted_at = now
             elif now - accepted_at > _GRACE_S or not self._healthy_at:

@@ -128,7 +128,7 @@ def test_an_idle_gateway_sends_heartbeats(tmp_path: Path) -> None:
 
     async def test(script: Script, link: CoreLink) -> None:
         for _ in range(2):
-            assert await script.next(m.Heartbeat) == m.Heartbeat(False)
+            assert await script.next(m.Heartbeat) == m.Heartbeat(False, 0.0)
 
     _run(tmp_path, test)
 

@@ -288,6 +288,29 @@ def test_followers_forward_and_answer_unknown_when_the_leader_is_lost() -> None:
     _with_loop(test)
 
 
+def test_writes_behind_a_stalled_entry_are_refused_and_never_reach_the_log() -> None:
+    async def test() -> None:
+        clock = ManualClock()
+        raft, origin = FakeConsensus(), FakeOrigin()
+        proposer = Proposer(raft, clock=clock)
+        stalled, refused, delayed = _rows(3)
+        for row in stalled, refused:
+            proposer.submit([row], origin)
+            await _run_loop()
+            assert not origin.answers
+            clock.advance(0.6 * COMMIT_S_MAX)
+        proposer.submit([delayed], origin)
+        proposer.expire()
+        assert origin.answers == {refused[0]: (Answer.QUEUE_FULL, b"")}
+        raft.entries[0][1](Applied(index=1, term=1, result=[b"r"]))
+        await _run_loop()
+        raft.entries[1][1](Applied(index=2, term=1, result=[b"s"]))
+        assert origin.answers[delayed[0]] == (Answer.RESULT, b"s")
+        assert len(raft.entries) == 2
+
+    _with_loop(test)
+
+
 def test_own_commands_are_resent_under_one_id() -> None:
     """The core retries its own commands by the same rules as a gateway."""
 

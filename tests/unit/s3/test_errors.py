@@ -9,6 +9,7 @@ from sos.base.errors import (
     MembersChanged,
     NoMajority,
     QueueFull,
+    SlowDisk,
     StorageFull,
     Unavailable,
 )
@@ -142,6 +143,7 @@ def test_503_says_when_to_retry() -> None:
     [
         (QueueFull("4096 wait at n1"), "reduce your request rate"),
         (NoMajority("n2@0 is down"), "No majority"),
+        (SlowDisk("n2@0 is late"), "A disk is too slow"),
         (MembersChanged("n2@0 is down"), "members of the cluster changed"),
         (StorageFull("n2@0: disk full"), "disks"),
         (Unavailable("blob 00 of n2"), "cannot be served now"),

@@ -66,6 +66,7 @@ def test_slow_leader_transfers_to_the_fastest_member() -> None:
         SLOW,
         DiskReport(sync_s=0.051, is_full=False),  # Faster, but not by enough.
         DiskReport(sync_s=None, is_full=False),  # The latency is unknown.
+        replace(FAST, wait_s=1.2),  # It has just become slow too.
         FULL,
     ],
 )

@@ -1,0 +1,76 @@
+"""Request deadlines follow slow disks, but not one hung disk."""
+
+import asyncio
+
+import pytest
+
+from sos.base.errors import OutcomeUnknown
+from sos.base.limits import COMMIT_S_MAX
+from sos.base.slowdown import disk_stretched, slowdown, stretched
+from sos.cluster import messages
+from sos.cluster.health.slow_disks import cluster_wait_s, is_stalled
+from sos.cluster.leader_transfer import DiskReport
+from sos.link.disk_waits import DiskWaits, new_waits_memory
+from sos.link.pending import Operations
+from tests.support.clock import ManualClock
+
+
+@pytest.mark.parametrize(
+    ("waits_s", "expected_s", "stalled"),
+    [
+        ({"a": 8, "b": 0, "c": 0}, 0, "a"),
+        ({"a": 8, "b": 7, "c": 6}, 7, ""),
+        ({"a": 8, "b": 0}, 8, ""),  # The third voter is down, so commits need this disk.
+        ({"a": 25, "b": 2, "c": 1}, 2, "a"),
+        ({"a": 0, "b": 0, "c": 0, "d": 5, "e": 5}, 5, ""),
+        ({"a": 0, "b": 0, "c": 0, "d": 99, "e": 99}, 0, "de"),
+    ],
+)
+def test_slow_disks_are_awaited_and_a_hung_one_is_bypassed(waits_s, expected_s, stalled):
+    assert cluster_wait_s(waits_s, voters="abc") == expected_s
+    assert [node for node in waits_s if is_stalled(waits_s[node], expected_s)] == list(stalled)
+
+
+def test_gateway_allows_for_a_pause_only_while_its_core_cannot_compare():
+    clock = ManualClock()
+    memory = new_waits_memory()
+    core = DiskWaits(clock, memory)
+    gateway = DiskWaits(clock, memory)
+
+    def hang():
+        clock.advance(8)
+        assert gateway.assumed_s() == 8
+        core.publish(0.0)
+        assert gateway.assumed_s() == 0
+        clock.advance(8)
+        assert (gateway.assumed_s(), gateway.unfinished_s()) == (0, 16)
+
+    core.measure(hang)
+    assert gateway.unfinished_s() == 0
+    assert gateway.known_s() > 5
+    clock.advance(60)
+    assert gateway.known_s() < 0.5
+
+
+def test_disks_that_become_slow_extend_a_pending_write_but_no_heartbeat(monkeypatch):
+    async def scenario():
+        clock = ManualClock()
+        operations = Operations(clock=clock, session=bytes(8))
+        result = operations.add(b"command", 1, COMMIT_S_MAX, lambda: None)
+        operations.take_batches()
+        monkeypatch.setattr(slowdown, "factor", 1.0)
+        monkeypatch.setattr(slowdown, "disk_wait_s", lambda: 8.0)
+        assert (stretched(2), disk_stretched(2)) == (2, 20)
+        clock.advance(49)
+        operations.expire()
+        assert not result.done()
+        clock.advance(2)
+        operations.expire()
+        assert isinstance(result.exception(), OutcomeUnknown)
+
+    asyncio.run(scenario())
+
+
+def test_peers_learn_the_waits():
+    report = DiskReport(sync_s=None, is_full=False, wait_s=3.5, unfinished_s=2.25)
+    assert messages.decode(messages.Disk.of(report).encode()).report() == report
