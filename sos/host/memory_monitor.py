@@ -21,8 +21,9 @@ from math import inf
 from typing import Final
 
 from sos.base.telemetry import log
+from sos.base.ticks import until_tick_s
 
-TRIM_INTERVAL_S: Final = 15.0  # Trimming blocks the event loop for a millisecond or two.
+TRIM_INTERVAL_S: Final = 2.0  # Trimming blocks the event loop for a millisecond or two.
 _SHORT_TRIM_INTERVAL_S: Final = (
     1.0  # With a garbage collection, trimming takes tens of milliseconds.
 )
@@ -56,7 +57,7 @@ class MemoryMonitor:
     async def trim_periodically(self) -> None:
         """Trim the heap periodically until cancelled."""
         while True:
-            await asyncio.sleep(TRIM_INTERVAL_S)
+            await asyncio.sleep(until_tick_s(TRIM_INTERVAL_S))
             self._trim_now()
 
     def is_short(self) -> bool:

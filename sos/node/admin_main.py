@@ -27,7 +27,7 @@ from sos.config.model import Config
 from sos.host import event_loop
 from sos.host.imports import preload
 from sos.net.tls import Certificate
-from sos.node.drives.health import STEADY_TICK_S, TICK_S
+from sos.node.drives.health import TICK_S
 from sos.node.inheritance import Inheritance, receive, until_signal
 
 if TYPE_CHECKING:
@@ -71,19 +71,17 @@ def load_certificate(config: Config) -> Certificate | None:
 
 
 def _wait_until_needed(inheritance: Inheritance, clients: selectors.BaseSelector) -> None:
-    """Wait until this node's own port has a client, or this drive must serve the shared address."""
+    """Wait for a client on this node's own port, or on the shared one if this drive serves it."""
     own = inheritance.sockets["admin"].fileno()
     clients.register(own, selectors.EVENT_READ)
     if not inheritance.config.drive:
         clients.select()
         return
     clients.register(inheritance.sockets["shared-admin"], selectors.EVENT_READ)
-    while not _serves_shared_address(inheritance):
-        ready = [key.fd for key, _ in clients.select(STEADY_TICK_S)]
-        if own in ready:
+    while all(key.fd != own for key, _ in clients.select()):
+        if _serves_shared_address(inheritance):
             return
-        if ready:  # The client is for another drive, unless that drive has failed.
-            time.sleep(TICK_S)
+        time.sleep(TICK_S)  # The client is for another drive, unless that drive has failed.
 
 
 def _serves_shared_address(inheritance: Inheritance) -> bool:
