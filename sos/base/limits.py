@@ -150,3 +150,5 @@ assert BODY_IDLE_S_MAX < PEER_BODY_IDLE_S_MAX
 
 # Linux's default port range for outgoing connections. Binding a listener in it fails at random.
 EPHEMERAL_PORTS: Final = range(32768, 60999 + 1)
+
+SPIN_UP_S_MAX: Final = 30.0  # A sleeping hard disk answers within this time.

@@ -95,7 +95,9 @@ def _start_and_run(inheritance: Inheritance, process: str, run: _Run) -> int:
         if opened.directory.damage is not None:
             opened = recall(opened, SystemDisk(), config.node.data, clock)
         elif has_catalog(opened.directory):
-            listed = probe_catalog(opened.directory, will_serve=True)
+            listed = probe_catalog(
+                opened.directory, will_serve=True, on_progress=inheritance.note_start_progress
+            )
             opened = replace(opened, listed=listed)
         check_parts(opened.directory)
         return event_loop.run(run(opened))

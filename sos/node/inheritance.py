@@ -11,6 +11,7 @@ import mmap
 import os
 import socket
 import sys
+import time
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass, field
 from typing import Any, Final, NoReturn, TypeVar
@@ -78,6 +79,11 @@ class Inheritance:
 
     def link_address(self) -> Address:
         return self.link or LinkAddress(self.config.node.data)
+
+    def note_start_progress(self) -> None:
+        """Report to the supervisor of several drives that this one is still starting."""
+        if self.drives and self.config.drive:
+            self.drives.progressed_at[self.config.drive.index] = time.monotonic()
 
     def seen_drives(self) -> list[DriveStatus]:
         return [] if self.drives is None else self.drives.published()

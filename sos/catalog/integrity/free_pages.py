@@ -3,6 +3,9 @@
 LMDB's free list has no checksum. Reading rows never reveals corruption in that list, and later
 writes would overwrite intact rows. This module parses the file directly, following ``mdb.c`` of
 LMDB 0.9. No process may write the file meanwhile.
+
+A walk in key order would cost a seek for each page. This one reads each level of the tree, and then
+the large values, in file order. It does not depend on the page cache.
 """
 
 from __future__ import annotations
@@ -10,15 +13,18 @@ from __future__ import annotations
 import os
 import struct
 import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import suppress
-from operator import itemgetter
+from operator import itemgetter, lt
 from pathlib import Path
 from typing import Final, NamedTuple
 
 from sos.base.errors import Corruption
+from sos.base.limits import MIB
 from sos.host.files import pread
 
+WINDOW_BYTES: Final = MIB  # A hard disk reads this much in the time of one seek.
+PAGES_PER_PASS: Final = 150_000  # The list of pages to read takes about 30 MiB.
 _META_PAGES: Final = 2
 # The magic number and format version, as laid out on 64-bit systems.
 _LAYOUT: Final = struct.pack("=II", 0xBEEFC0DE, 1)
@@ -34,34 +40,77 @@ _NODE: Final = struct.Struct("=IHH")
 _NUMBER: Final = struct.Struct("=Q")
 _NO_ROOT: Final = (1 << 64) - 1
 _BRANCH: Final = 0x01  # A page flag.
+_LEAF: Final = 0x02
 _BIG: Final = 0x01  # A node flag: the value is in overflow pages.
 _BIG_FLAG_AT: Final = 4 if sys.byteorder == "little" else 5  # The byte of a node that has it.
+_ABOVE_ALL_KEYS: Final = b"\xff" * 512
+
+_Subtree = tuple[int, bytes, bytes]  # A page number, and the key range as in ``Leaf``.
 
 
 class Leaf(NamedTuple):
-    """A page of rows."""
+    """A page of rows. A search reaches it for the keys from ``low`` to below ``high``."""
 
-    first_key: bytes
-    last_key: bytes
-    row_count: int
+    number: int
+    page: bytes
+    low: bytes
+    high: bytes
+
+    def small_rows(self) -> tuple[list[bytes], list[bytes]]:
+        """Return the keys and the values of the rows that lie within the page.
+
+        Raises: Corruption unless a search finds every row, struct.error.
+        """
+        page = self.page + b"\0"  # An overlong last value must not be cut to its right size.
+        read_node = _NODE.unpack_from
+        node_bytes = _NODE.size
+        all_keys: list[bytes] = []
+        row_keys: list[bytes] = []
+        values: list[bytes] = []
+        for at in _nodes_of(page):
+            size_bytes, flags, key_bytes = read_node(page, at)
+            start = at + node_bytes + key_bytes
+            row_key = page[at + node_bytes : start]
+            all_keys.append(row_key)
+            if not flags:
+                row_keys.append(row_key)
+                values.append(page[start : start + size_bytes])
+            elif flags != _BIG:
+                raise Corruption(f"page {self.number} has a row with unknown flags")
+        is_ordered = all(map(lt, all_keys, [*all_keys[1:], self.high]))
+        if not (all_keys and self.low <= all_keys[0] and is_ordered):
+            raise Corruption(f"page {self.number} has rows out of order")
+        return row_keys, values
 
 
-def check_pages(file: Path) -> None:
+class LargeRow(NamedTuple):
+    """A row whose value has pages of its own."""
+
+    row_key: bytes
+    value: bytes
+
+
+def check_pages(file: Path, on_progress: Callable[[], object] = lambda: None) -> None:
     """Check the pages of a file that LMDB can open and that is not truncated.
 
     A file with another layout passes. Raises: Corruption, OSError.
     """
-    for _ in checked_leaves(file):
+    for _ in checked_content(file, on_progress, is_strict=False):
         pass
 
 
-def checked_leaves(file: Path) -> Iterator[Leaf]:
-    """Do the work of ``check_pages``, and yield the leaves in the order of a scan."""
+def checked_content(
+    file: Path, on_progress: Callable[[], object], *, is_strict: bool
+) -> Iterator[Leaf | LargeRow]:
+    """Do the work of ``check_pages``, and yield the rows, in no order of their keys.
+
+    ``is_strict`` also rejects page flags that LMDB might ignore.
+    """
     with file.open("rb", buffering=0) as opened:
         if not _has_layout(opened.fileno()):
             return
         try:
-            yield from _Pages(opened.fileno()).check()
+            yield from _Pages(opened.fileno(), on_progress, is_strict=is_strict).check()
         except (Corruption, struct.error) as error:
             what = error if isinstance(error, Corruption) else "a page leads beyond its end"
             raise Corruption(f"{file}: {what}") from error
@@ -102,13 +151,45 @@ def _has_only_small_values(leaf: bytes, nodes: tuple[int, ...]) -> bool:
     return not any(itemgetter(*nodes)(leaf[_BIG_FLAG_AT:]))
 
 
+def _nodes_of(page: bytes) -> tuple[int, ...]:
+    _, _, lower = _HEAD.unpack_from(page)
+    return struct.unpack_from(f"={(lower - _HEAD.size) // 2}H", page, _HEAD.size)
+
+
+def _children(branch: bytes, low: bytes, high: bytes) -> Iterator[_Subtree]:
+    nodes = _nodes_of(branch)
+    bounds = [low, *(_key_at(branch, at) for at in nodes[1:]), high]  # LMDB ignores the first key.
+    for position, at in enumerate(nodes):
+        low_bits, high_bits, _ = _NODE.unpack_from(branch, at)
+        yield low_bits | high_bits << 32, bounds[position], bounds[position + 1]
+
+
 def _key_at(page: bytes, node: int) -> bytes:
     start = node + _NODE.size
     return page[start : start + _NODE.unpack_from(page, node)[2]]
 
 
+def _large_values(leaf: bytes) -> Iterator[tuple[int, int, bytes]]:
+    """Yield the first overflow page, the size and the key of each value outside the leaf."""
+    for at in _nodes_of(leaf):
+        size_bytes, flags, key_bytes = _NODE.unpack_from(leaf, at)
+        if flags & _BIG:
+            (first,) = _NUMBER.unpack_from(leaf, at + _NODE.size + key_bytes)
+            yield first, size_bytes, _key_at(leaf, at)
+
+
 class _Pages:
-    def __init__(self, descriptor: int) -> None:
+    def __init__(
+        self,
+        descriptor: int,
+        on_progress: Callable[[], object] = lambda: None,
+        *,
+        is_strict: bool = False,
+    ) -> None:
+        self._on_progress = on_progress
+        self._is_strict = is_strict
+        self._window = b""  # The bytes of the file from ``_window_at`` on.
+        self._window_at = -1
         self._descriptor = descriptor
         self._file_bytes = os.fstat(descriptor).st_size
         first = _META.unpack(pread(descriptor, _META.size, 0))
@@ -120,15 +201,24 @@ class _Pages:
             raise Corruption(f"page {last} is not a plausible last page")
         self._is_taken = bytearray(b"\x01" * _META_PAGES).ljust(last + 1, b"\x00")
 
-    def check(self) -> Iterator[Leaf]:
-        for number, page, nodes in self._leaves(self._root):
-            if not _has_only_small_values(page, nodes):  # This saves most of the time.
-                for _ in self._values(number, page, nodes):
-                    pass
-            if nodes:
-                yield Leaf(_key_at(page, nodes[0]), _key_at(page, nodes[-1]), len(nodes))
+    def check(self) -> Iterator[Leaf | LargeRow]:
+        large: list[tuple[int, int, bytes]] = []
+        for leaf in self._leaves(self._root):
+            yield leaf
+            if not _has_only_small_values(leaf.page, _nodes_of(leaf.page)):  # This saves most time.
+                large.extend(_large_values(leaf.page))
+            if len(large) >= PAGES_PER_PASS:
+                yield from self._large_rows(large)
+                large.clear()
+        yield from self._large_rows(large)
         for _ in self._free():
             pass
+
+    def _large_rows(self, values: list[tuple[int, int, bytes]]) -> Iterator[LargeRow]:
+        for first, size_bytes, row_key in sorted(values):
+            claimed_bytes = self._take_overflow(first) * self._page_bytes
+            offset = first * self._page_bytes + _HEAD.size
+            yield LargeRow(row_key, self._read_bytes(offset, min(size_bytes, claimed_bytes)))
 
     def lacks_only_free(self) -> bool:
         whole = self._file_bytes // self._page_bytes
@@ -138,7 +228,7 @@ class _Pages:
         """Claim the free pages and the pages of the free list. Return the numbers of the free
         pages.
         """
-        records = (value for leaf in self._leaves(self._free_root) for value in self._values(*leaf))
+        records = (value for leaf in self._leaves(self._free_root) for value in self._values(leaf))
         for offset, size_bytes in records:
             (count,) = _NUMBER.unpack(pread(self._descriptor, _NUMBER.size, offset))
             if count >= min(size_bytes // _NUMBER.size, len(self._is_taken)):
@@ -148,35 +238,43 @@ class _Pages:
                 self._take(number)
                 yield number
 
-    def _leaves(self, root: int) -> Iterator[tuple[int, bytes, tuple[int, ...]]]:
-        """Claim the pages of a tree, and yield each leaf's number, content and node offsets."""
-        waiting = [] if root == _NO_ROOT else [root]
-        while waiting:
-            number = waiting.pop()
-            page = self._take_own(number)
-            _, flags, lower = _HEAD.unpack_from(page)
-            nodes = struct.unpack_from(f"={(lower - _HEAD.size) // 2}H", page, _HEAD.size)
-            if flags & _BRANCH:
-                children = (_NODE.unpack_from(page, at) for at in reversed(nodes))
-                waiting.extend(low | high << 32 for low, high, _ in children)
-            else:
-                yield number, page, nodes
+    def _leaves(self, root: int) -> Iterator[Leaf]:
+        """Claim the pages of a tree, and yield its leaves."""
+        return self._descend([] if root == _NO_ROOT else [(root, b"", _ABOVE_ALL_KEYS)])
 
-    def _values(
-        self, number: int, page: bytes, nodes: tuple[int, ...]
-    ) -> Iterator[tuple[int, int]]:
-        """Claim the overflow pages of a leaf, and yield the file offset and size of each value."""
-        for at in nodes:
-            size_bytes, flags, key_bytes = _NODE.unpack_from(page, at)
-            start = at + _NODE.size + key_bytes
-            if flags & _BIG:
-                (first,) = _NUMBER.unpack_from(page, start)
-                _, count = _OVERFLOW_HEAD.unpack_from(self._take_own(first))
-                for following in range(first + 1, first + count):
-                    self._take(following)
-                yield first * self._page_bytes + _HEAD.size, size_bytes
+    def _descend(self, level: list[_Subtree]) -> Iterator[Leaf]:
+        below: list[_Subtree] = []
+        for number, low, high in sorted(level):
+            page = self._take_own(number)
+            _, flags, _ = _HEAD.unpack_from(page)
+            if self._is_strict and flags not in (_BRANCH, _LEAF):
+                raise Corruption(f"page {number} has unknown flags")
+            if flags & _BRANCH:
+                below.extend(_children(page, low, high))
             else:
-                yield number * self._page_bytes + start, size_bytes
+                yield Leaf(number, page, low, high)
+            if len(below) >= PAGES_PER_PASS:
+                yield from self._descend(below)
+                below.clear()
+        if below:
+            yield from self._descend(below)
+
+    def _values(self, leaf: Leaf) -> Iterator[tuple[int, int]]:
+        """Claim the overflow pages of a leaf, and yield the file offset and size of each value."""
+        for at in _nodes_of(leaf.page):
+            size_bytes, flags, key_bytes = _NODE.unpack_from(leaf.page, at)
+            if not flags & _BIG:
+                yield leaf.number * self._page_bytes + at + _NODE.size + key_bytes, size_bytes
+        for first, size_bytes, _ in _large_values(leaf.page):
+            self._take_overflow(first)
+            yield first * self._page_bytes + _HEAD.size, size_bytes
+
+    def _take_overflow(self, first: int) -> int:
+        """Claim the pages of a large value, and return their count."""
+        count: int = _OVERFLOW_HEAD.unpack_from(self._take_own(first))[1]
+        for following in range(first + 1, first + count):
+            self._take(following)
+        return count
 
     def _take_own(self, number: int) -> bytes:
         """Claim a page whose header must hold its own number, because a write frees that number."""
@@ -194,4 +292,16 @@ class _Pages:
         self._is_taken[number] = True
 
     def _read(self, number: int) -> bytes:
-        return pread(self._descriptor, self._page_bytes, number * self._page_bytes)
+        return self._read_bytes(number * self._page_bytes, self._page_bytes)
+
+    def _read_bytes(self, offset: int, size_bytes: int) -> bytes:
+        start = offset % WINDOW_BYTES
+        if offset - start != self._window_at:
+            self._window_at = offset - start
+            self._window = b""
+            with suppress(OSError):  # A bad sector counts only if a page in use lies on it.
+                self._window = pread(self._descriptor, WINDOW_BYTES, self._window_at)
+            self._on_progress()
+        if start + size_bytes > len(self._window):
+            return pread(self._descriptor, size_bytes, offset)
+        return self._window[start : start + size_bytes]

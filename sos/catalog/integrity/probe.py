@@ -1,7 +1,7 @@
 """Checks a catalog in a child process: ``python -m sos.catalog.integrity.probe``.
 
     DIR             the startup check, before the core opens the catalog
-    --start DIR 0|1 the same, printing ``probe_outcome``; 1 if the node will serve
+    --start DIR 0|1 the same, printing progress and ``probe_outcome``; 1 if the node will serve
     --copy FILE     every record of a snapshot from another node
     --running DIR   every record of a catalog that its core is writing
 
@@ -17,7 +17,8 @@ reads the first row of each table.
 from __future__ import annotations
 
 import sys
-from contextlib import closing
+from collections.abc import Callable
+from contextlib import closing, suppress
 from pathlib import Path
 from typing import Final
 
@@ -59,13 +60,19 @@ from sos.catalog.store.views import View
 from sos.host.anchor import anchor_to
 from sos.host.cpu_count import usable_cpus
 from sos.host.io_errors import misplaced_path_refusal
+from sos.host.process.progress import ProgressSender
 from sos.host.scheduling import lower_priority
 
-PARALLEL_BYTES_MIN: Final = 64 * MIB  # One process scans a smaller catalog within about a second.
+PARALLEL_BYTES_MIN: Final = 16 * MIB  # A smaller catalog stays cached, even in little memory.
 _PROCESSES_MAX: Final = 4  # One process walks the pages for all, so more would gain little.
 
 
-def probe(directory: str | Path, *, will_serve: bool = False) -> tuple[NodeId, ...]:
+def probe(
+    directory: str | Path,
+    *,
+    will_serve: bool = False,
+    on_progress: Callable[[], object] = lambda: None,
+) -> tuple[NodeId, ...]:
     """Check the catalog in ``directory`` in this process, and return its members.
 
     With ``will_serve``, the node is starting and can repair corrupt inline bodies from other
@@ -80,11 +87,8 @@ def probe(directory: str | Path, *, will_serve: bool = False) -> tuple[NodeId, .
     size_bytes = (path / DATA_FILE).stat().st_size
     is_small = size_bytes <= SCANNED_BYTES_MAX
     scanned_sum = None
-    if sys.platform == "linux":
-        from sos.catalog.integrity.parallel_scan import scan_in_parallel
-
-        if (is_small or is_suspect) and size_bytes >= PARALLEL_BYTES_MIN:
-            scanned_sum = scan_in_parallel(path / DATA_FILE, min(usable_cpus(), _PROCESSES_MAX))
+    if is_small or is_suspect:
+        scanned_sum = _read_in_file_order(path / DATA_FILE, size_bytes, on_progress)
     try:
         environment = open_writer(path)
         try:
@@ -92,13 +96,15 @@ def probe(directory: str | Path, *, will_serve: bool = False) -> tuple[NodeId, .
             with View(begin(environment), 0) as view:
                 check_format(view)
                 listed = tuple(member.node for member in view.members())
+                on_progress()
                 if is_small:
                     spares = will_serve and len(listed) > 1 and not is_suspect
-                    _check_all(view, path, scanned_sum, spares=spares)
+                    _check_all(view, path, scanned_sum, on_progress, spares=spares)
                 elif is_suspect:
-                    _check_suspect(view, path, scanned_sum)
+                    _check_suspect(view, path, scanned_sum, on_progress)
                 else:
                     view.check_ends()
+            on_progress()
             transaction = begin(environment, write=True)
             transaction.put(keys.META + b"probe", b"")
             transaction.abort()
@@ -110,10 +116,27 @@ def probe(directory: str | Path, *, will_serve: bool = False) -> tuple[NodeId, .
     return listed
 
 
-def probe_outcome(directory: str, *, will_serve: bool) -> tuple[int, bytes]:
+def _read_in_file_order(
+    file: Path, size_bytes: int, on_progress: Callable[[], object]
+) -> int | None:
+    """Return the result of a parallel scan, or else fill the cache for a scan in key order."""
+    if sys.platform == "linux" and size_bytes >= PARALLEL_BYTES_MIN:
+        from sos.catalog.integrity.parallel_scan import scan_in_parallel
+
+        return scan_in_parallel(file, min(usable_cpus(), _PROCESSES_MAX), on_progress)
+    # The scan reports an error if it needs the page.
+    with suppress(OSError), file.open("rb", buffering=0) as opened:
+        while opened.read(MIB):
+            on_progress()
+    return None
+
+
+def probe_outcome(
+    directory: str, on_progress: Callable[[], object], *, will_serve: bool
+) -> tuple[int, bytes]:
     """Run ``probe``. Return 0 and the members' names, or an exit code and the finding."""
     try:
-        code, text = 0, " ".join(probe(directory, will_serve=will_serve))
+        code, text = 0, " ".join(probe(directory, will_serve=will_serve, on_progress=on_progress))
     except NewerFormat as error:
         code, text = error.exit_code, str(error)
     # This includes a lack of address space or reader slots.
@@ -130,7 +153,14 @@ def probe_outcome(directory: str, *, will_serve: bool) -> tuple[int, bytes]:
     return code, text.encode(errors="replace")
 
 
-def _check_all(view: View, path: Path, scanned_sum: int | None, *, spares: bool = False) -> None:
+def _check_all(
+    view: View,
+    path: Path,
+    scanned_sum: int | None,
+    on_progress: Callable[[], object],
+    *,
+    spares: bool = False,
+) -> None:
     """Check everything. Raises: Corruption, OSError.
 
     ``scanned_sum`` is the result of a parallel scan, which includes the pages. ``spares`` tolerates
@@ -146,14 +176,18 @@ def _check_all(view: View, path: Path, scanned_sum: int | None, *, spares: bool 
         return True
 
     if scanned_sum != view.digests().record_sum:
-        check_sum(view, path, spare)
-        check_pages(path / DATA_FILE)
+        check_sum(view, path, spare, on_progress)
+        check_pages(path / DATA_FILE, on_progress)
+    else:
+        view.check_ends()  # The parallel scan did not search through LMDB.
 
 
-def _check_suspect(view: View, path: Path, scanned_sum: int | None) -> None:
+def _check_suspect(
+    view: View, path: Path, scanned_sum: int | None, on_progress: Callable[[], object]
+) -> None:
     """Check a suspect catalog. Raises: Corruption, whose message gives the last-resort remedy."""
     try:
-        _check_all(view, path, scanned_sum)
+        _check_all(view, path, scanned_sum, on_progress)
     except Corruption as error:
         mark = " and ".join(map(str, check_markers.requests(path.parent)))
         raise Corruption(
@@ -181,7 +215,8 @@ def main() -> int:
                     anchor_to(directory, int(descriptor))
                 check_running(Path(directory))
             case ["--start", directory, serves]:
-                code, answer = probe_outcome(directory, will_serve=serves == "1")
+                progress = ProgressSender(sys.stdout.fileno())
+                code, answer = probe_outcome(directory, progress.send, will_serve=serves == "1")
                 sys.stdout.buffer.write(answer)
                 return code
             case [directory]:

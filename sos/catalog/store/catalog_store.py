@@ -549,10 +549,13 @@ def _examine(path: Path, *, scan: bool) -> SnapshotInfo:
 
 
 def check_sum(
-    view: View, path: Path, spare: Callable[[CorruptRow], bool] = lambda _: False
+    view: View,
+    path: Path,
+    spare: Callable[[CorruptRow], bool] = lambda _: False,
+    on_progress: Callable[[], object] = lambda: None,
 ) -> None:
     """Verify every record and their sum. See ``scan_digest`` for ``spare``. Raises: Corruption."""
-    if view.scan_digest(spare) != view.digests().record_sum:
+    if view.scan_digest(spare, on_progress) != view.digests().record_sum:
         raise Corruption(f"{path}: records are missing or stale")
 
 

@@ -5,11 +5,11 @@ from __future__ import annotations
 import struct
 from collections.abc import Callable, Iterator, Sequence, Set
 from itertools import islice
-from operator import itemgetter, lt
+from operator import itemgetter
 from typing import Final
 
 from sos.base.checksum import crc64nvme
-from sos.base.errors import Corruption, CorruptRow
+from sos.base.errors import CorruptRow
 from sos.base.snapshot_names import REPORTED_MAX
 from sos.catalog.rules.history.reads import snapshots_of
 from sos.catalog.schema import keys, records, upload_records
@@ -155,7 +155,11 @@ def corrupt_bodies(
     return (page[-1][0] if page else None), corrupt
 
 
-def scan_digest(reader: RowReader, spare: Callable[[CorruptRow], bool] = lambda _: False) -> int:
+def scan_digest(
+    reader: RowReader,
+    spare: Callable[[CorruptRow], bool] = lambda _: False,
+    on_progress: Callable[[], object] = lambda: None,
+) -> int:
     """Verify every row and return the recomputed record sum. Raises: Corruption.
 
     A corrupt row is tolerated if ``spare`` returns True for it.
@@ -166,35 +170,19 @@ def scan_digest(reader: RowReader, spare: Callable[[CorruptRow], bool] = lambda 
     total = 0
     while batch := list(islice(rows, _BATCH_ROWS)):
         row_keys, values = zip(*batch, strict=True)
-        total_of_batch = _sum_if_sealed(row_keys, values)
+        total_of_batch = sum_if_sealed(row_keys, values)
         # This is ``check_row`` without a Python frame for each row, because a start waits for it.
         if total_of_batch is None or not all(map(transaction.get, row_keys)):
             _check_each(reader, batch, spare)
             total_of_batch = sum(map(record_hash, values))
         total += total_of_batch
+        on_progress()
         if keys.STATE_KEY in row_keys:
             total -= record_hash(values[row_keys.index(keys.STATE_KEY)])
     return total % SUM_MODULUS
 
 
-def sum_ordered_rows(reader: RowReader, first: bytes, count: int) -> int:
-    """Verify ``count`` rows from the key ``first`` on, and return the sum of their checksums.
-
-    This checks the order of the keys, but not that a lookup finds them. Raises: Corruption.
-    """
-    cursor = reader.transaction.cursor()
-    rows = islice(cursor.iternext(), count) if cursor.set_range(first) else iter(())
-    total, previous = 0, b""
-    while batch := list(islice(rows, _BATCH_ROWS)):
-        row_keys, values = zip(*batch, strict=True)
-        total_of_batch = _sum_if_sealed(row_keys, values)
-        if total_of_batch is None or not all(map(lt, (previous, *row_keys), row_keys)):
-            raise Corruption("a row is corrupt or out of order")
-        total, previous = total + total_of_batch, row_keys[-1]
-    return total % SUM_MODULUS
-
-
-def _sum_if_sealed(row_keys: Sequence[bytes], values: Sequence[bytes]) -> int | None:
+def sum_if_sealed(row_keys: Sequence[bytes], values: Sequence[bytes]) -> int | None:
     """Return the sum of the rows' checksums, or None if any of them is wrong.
 
     One CRC covers all rows, because a call for each row would take twice as long.

@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-import subprocess
-from collections.abc import Set
+from collections.abc import Callable, Set
 from functools import partial
 from pathlib import Path
 from typing import Final
@@ -14,33 +13,24 @@ from sos.base.errors import (
     EXIT_DISK,
     EXIT_SHORT,
     EXIT_USAGE,
-    Corruption,
     StartRefused,
 )
-from sos.base.limits import MIB
 from sos.base.values import value
 from sos.catalog.integrity import check_markers
 from sos.catalog.integrity.probe import probe_outcome
 from sos.catalog.schema.model import NodeId
-from sos.catalog.store.catalog_store import SCANNED_BYTES_MAX
-from sos.catalog.store.environment import (
-    DATA_FILE,
-    generation_directory,
-    has_pointer,
-    read_pointer,
-)
+from sos.catalog.store.environment import has_pointer
 from sos.cluster.bootstrap.identity import (
     DataDirectory,
 )
 from sos.host.disk_interface import Lock
 from sos.host.process.child import child_command
 from sos.host.process.fork import can_fork, forked_answer
+from sos.host.process.progress import run_while_progressing
 from sos.host.process.signals import is_crash, is_killed
 from sos.raft.log.journal import FileJournal
 
-_PROBE_S_MAX: Final = 60.0
-_SCAN_S_PER_MIB: Final = 0.5  # An idle core scans the smallest rows over 20 times as fast.
-_SUSPECT_S_MAX: Final = 3600.0  # A suspect catalog is read in full, however large it is.
+_STALL_S_MAX: Final = 60.0  # The check may take any time, as long as it makes progress.
 
 
 @value()
@@ -71,7 +61,12 @@ def has_catalog(directory: DataDirectory) -> bool:
     return has_pointer(Path(directory.part("catalog")))
 
 
-def probe_catalog(directory: DataDirectory, *, will_serve: bool = False) -> frozenset[NodeId]:
+def probe_catalog(
+    directory: DataDirectory,
+    *,
+    will_serve: bool = False,
+    on_progress: Callable[[], object] = lambda: None,
+) -> frozenset[NodeId]:
     """Check the catalog's structure in a child process, and return the members that it lists.
 
     A child is used because LMDB can crash with a signal on a corrupt file. ``will_serve`` is passed
@@ -81,14 +76,13 @@ def probe_catalog(directory: DataDirectory, *, will_serve: bool = False) -> froz
     before any event loop or LMDB environment exists. Raises: StartRefused.
     """
     path = directory.part("catalog")
-    limit_s = probe_limit_s(Path(path))
     try:
-        code, answer = _run_probe(path, limit_s, will_serve=will_serve)
-    except (TimeoutError, subprocess.TimeoutExpired):
-        # Otherwise every later start would time out on the same full check.
+        code, answer = _run_probe(path, on_progress, will_serve=will_serve)
+    except TimeoutError:
+        # Otherwise every later start could hang on the same page.
         check_markers.clear(Path(path))
         raise StartRefused(
-            f"{path}: the disk did not answer within {limit_s:.0f} s", exit_code=EXIT_DISK
+            f"{path}: the disk did not answer within {_STALL_S_MAX:.0f} s", exit_code=EXIT_DISK
         ) from None
     except OSError as error:
         why = f"cannot start a process to read {path}: {error.strerror}"
@@ -106,27 +100,16 @@ def probe_catalog(directory: DataDirectory, *, will_serve: bool = False) -> froz
     return frozenset(map(NodeId, text.split()))
 
 
-def probe_limit_s(catalog: Path) -> float:
-    """Return how long the startup check may take before the disk counts as hung."""
-    if check_markers.is_suspect(catalog):
-        return _SUSPECT_S_MAX
-    try:
-        file = generation_directory(catalog, read_pointer(catalog)) / DATA_FILE
-        size_bytes = file.stat().st_size
-    except (OSError, Corruption):
-        return _PROBE_S_MAX  # The check reports this error.
-    scanned_bytes = size_bytes if size_bytes <= SCANNED_BYTES_MAX else 0
-    return _PROBE_S_MAX + _SCAN_S_PER_MIB * (scanned_bytes // MIB)
-
-
-def _run_probe(path: str, limit_s: float, *, will_serve: bool) -> tuple[int, bytes]:
+def _run_probe(
+    path: str, on_progress: Callable[[], object], *, will_serve: bool
+) -> tuple[int, bytes]:
     if can_fork():
         work = partial(probe_outcome, path, will_serve=will_serve)
-        return forked_answer(work, timeout_s=limit_s, failure_code=EXIT_DAMAGE)
+        return forked_answer(
+            work, stall_s=_STALL_S_MAX, on_progress=on_progress, failure_code=EXIT_DAMAGE
+        )
     command = child_command("sos.catalog.integrity.probe", "--start", path, str(int(will_serve)))
-    done = subprocess.run(  # noqa: S603 - our own interpreter
-        command, stdin=subprocess.DEVNULL, capture_output=True, timeout=limit_s, check=False
-    )
+    done = run_while_progressing(command, stall_s=_STALL_S_MAX, on_progress=on_progress)
     if done.stdout or is_crash(done.returncode):
         return done.returncode, done.stdout
     # An interpreter that could not start, or was ended, says nothing about the catalog.

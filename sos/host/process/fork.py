@@ -23,6 +23,7 @@ from typing import Any, Final, Protocol
 
 from sos.host.allocator import fill_heap_gaps
 from sos.host.process.child import die_with_parent
+from sos.host.process.progress import ProgressSender, receive_answer
 
 # Portable modules import this one for ``can_fork``, and Windows lacks these names.
 _WNOHANG: Final = 1
@@ -159,10 +160,15 @@ def fork_call(
 
 
 def forked_answer(
-    work: Callable[[], tuple[int, bytes]], *, timeout_s: float, failure_code: int
+    work: Callable[[Callable[[], None]], tuple[int, bytes]],
+    *,
+    stall_s: float,
+    on_progress: Callable[[], object],
+    failure_code: int,
 ) -> tuple[int, bytes]:
     """Run ``work`` in a fork, and return its exit code and the first 4 KiB of its answer.
 
+    ``work`` must call its argument at least every ``stall_s``, which leads to ``on_progress`` here.
     An exception gives ``failure_code``. Raises: TimeoutError, OSError.
     """
     if sys.platform != "linux":
@@ -174,7 +180,7 @@ def forked_answer(
         code = failure_code
         try:
             die_with_parent(parent)
-            code, answer = work()
+            code, answer = work(ProgressSender(writing).send)
             os.write(writing, answer[: select.PIPE_BUF])
         finally:
             os._exit(code)
@@ -182,11 +188,16 @@ def forked_answer(
     with open(reading, "rb", buffering=0) as pipe:
         poller = select.poll()
         poller.register(pipe, select.POLLIN)
-        if not poller.poll(timeout_s * 1000):  # An answer and the end of the pipe both count.
-            child.kill()
-            child.wait()
-            raise TimeoutError
-        return child.wait(), pipe.read(select.PIPE_BUF)
+
+        def read(size_bytes: int) -> bytes:
+            if not poller.poll(stall_s * 1000):  # The end of the pipe counts too.
+                child.kill()
+                child.wait()
+                raise TimeoutError
+            return pipe.read(size_bytes)
+
+        answer = receive_answer(read, on_progress)
+        return child.wait(), answer
 
 
 def _become(

@@ -15,6 +15,7 @@ from typing import Final, TypeVar
 import msgspec
 
 from sos.base.errors import DISK_FAULT_ERRNOS, FatalStop, StartRefused
+from sos.base.limits import SPIN_UP_S_MAX
 from sos.base.node_id import name_of
 from sos.cluster.bootstrap.formation_rules import Phase
 from sos.cluster.bootstrap.identity import (
@@ -35,11 +36,13 @@ from sos.host.disk import SystemDisk
 from sos.host.files import access_advice, pread, space
 from sos.host.memory_file import new_memory_file
 from sos.host.process.fork import Process, can_fork, fork_call
+from sos.host.process.progress import io_counters
 from sos.host.volumes import Volume, existing_parent, missing_mount, volume_of
 from sos.node.drives.layout import CONFIRMATION_NAME, Finding, Layout, Mount, Record
 from sos.raft.transport.boot_numbers import BOOTS_NAME
 
-_ANSWER_S_MAX: Final = 10.0
+_STALL_S_MAX: Final = 10.0
+_ANSWER_S_MAX: Final = 120.0  # A dying drive that still answers must not hold up the others.
 _POLL_S: Final = 0.01
 _NOT_DATA: Final = (
     "lost+found",
@@ -81,9 +84,7 @@ class Inspector:
                 stack.callback(os.close, answer)
                 work = partial(_answer, path, read, answer)
                 self._children[path] = fork_call(work, name="sos.inspect", descriptors=[answer])
-            deadline = time.monotonic() + _ANSWER_S_MAX
-            while not all(map(self._is_idle, answers)) and time.monotonic() < deadline:
-                time.sleep(_POLL_S)
+            _wait_while_progressing([self._children[path] for path in answers])
             for path, answer in answers.items():
                 if self._children[path].poll() == 0:
                     content = pread(answer, os.fstat(answer).st_size, 0)
@@ -95,6 +96,23 @@ class Inspector:
 
     def _is_idle(self, path: str) -> bool:
         return path not in self._children or self._children[path].poll() is not None
+
+
+def _wait_while_progressing(children: list[Process]) -> None:
+    """Wait until the children have ended, or those that are left complete no more I/O."""
+    began_at = time.monotonic()
+    progressed_at = began_at
+    seen: list[bytes] = []
+    while counters := [io_counters(child.pid) for child in children if child.poll() is None]:
+        now = time.monotonic()
+        if counters != seen:
+            seen = counters
+            progressed_at = now
+        may_all_sleep = len(counters) == len(children) > 1
+        stall_s = SPIN_UP_S_MAX if may_all_sleep else _STALL_S_MAX
+        if now - progressed_at > stall_s or now - began_at > _ANSWER_S_MAX:
+            return
+        time.sleep(_POLL_S)
 
 
 def _answer(path: str, read: Callable[[str], object], answer: int) -> None:

@@ -60,7 +60,8 @@ class DriveHealth:
         self.writable_at = numbers[2 * DRIVES_MAX : 3 * DRIVES_MAX]  # 0 while space is short.
         self.slowdowns = numbers[3 * DRIVES_MAX : 4 * DRIVES_MAX]  # As of ``alive_at``.
         self.disk_waits_s = numbers[4 * DRIVES_MAX : 5 * DRIVES_MAX]  # As of ``alive_at``.
-        self._admin = numbers[5 * DRIVES_MAX :]
+        self.progressed_at = numbers[5 * DRIVES_MAX : 6 * DRIVES_MAX]  # In the startup check.
+        self._admin = numbers[6 * DRIVES_MAX :]
         self._admin_kept_up_at = 0.0  # Only the supervisor uses this.
         self._descriptor = descriptor
         self._drives: list[DriveStatus] = []

@@ -15,7 +15,7 @@ from sos.node.drives.health import DriveHealth
 from sos.node.drives.layout import Finding, Layout, UnusableDrive
 
 _HUNG_S: Final = 8.0  # A drive is hung once the others have passed health checks for so long alone.
-_START_S_MAX: Final = 60.0  # After this time, a node that the others cannot reach is not starting.
+_START_S_MAX: Final = 60.0  # An unreachable node without progress for so long is not starting.
 _BY_EXIT_CODE: Final = {
     EXIT_DISK: (DriveState.IO_ERRORS, "had an I/O error, or was detached"),
     EXIT_REMOVED: (DriveState.WAITING, "waits to join"),
@@ -99,7 +99,8 @@ class DriveReport:
             self._crashed.discard(path)
         if healthy_at and self._health.is_behind(healthy_at + _HUNG_S):
             return replace(drive, state=DriveState.HUNG, reason="does not respond")
-        is_overdue = time.monotonic() - self._started_at[path] > _START_S_MAX
+        progressed_at = max(self._started_at[path], self._health.progressed_at[index])
+        is_overdue = time.monotonic() - progressed_at > _START_S_MAX
         if healthy_at or (is_overdue and drive.state != DriveState.WAITING):
             return replace(drive, state=DriveState.OK, reason="")
         return drive

@@ -1,6 +1,7 @@
 """What the supervisor of several drives publishes about a path."""
 
 import mmap
+import time
 from dataclasses import replace
 from unittest.mock import Mock
 
@@ -56,6 +57,19 @@ def test_drive_that_returns_as_another_device_starts_afresh(failed):
     assert seen() == ("starting", "sdc")
 
 
+def test_drive_is_starting_for_as_long_as_its_check_progresses(failed, tmp_path, monkeypatch):
+    report, seen = failed
+    report.running("/a", on("sdc"))
+    later = time.monotonic() + 600
+    monkeypatch.setattr("sos.node.drives.report.time", Mock(monotonic=lambda: later))
+    assert seen()[0] != "starting"
+
+    with (tmp_path / "shared").open("r+b") as file:
+        DriveHealth(file.fileno()).progressed_at[0] = later - 1
+
+    assert seen()[0] == "starting"
+
+
 def test_missing_drive_never_names_the_system_disk_or_a_working_drive(failed):
     report, seen = failed
     report.unusable("/a", on("root"), UnusableDrive("is empty", DriveState.NOT_MOUNTED))
@@ -94,7 +108,9 @@ def test_checks_of_a_read_only_drive_do_not_read_the_other_catalogs(tmp_path):
     inspector = Mock(**{"ask.return_value": {}})
     with (tmp_path / "shared").open("w+b") as file:
         file.truncate(mmap.PAGESIZE)
-        supervisor = _Supervisor(None, LAYOUT, Mock(health_file=file.fileno()), inspector, b"")
+        supervisor = _Supervisor(
+            None, LAYOUT, Mock(health_file=file.fileno()), inspector, b"", Mock()
+        )
         supervisor._slots = {"/a": _Slot()}
 
         supervisor._start_usable({"/a": found})
@@ -116,7 +132,9 @@ def test_catalogs_are_seldom_read_for_a_waiting_drive_until_something_changes(
     with (tmp_path / "shared").open("w+b") as file:
         file.truncate(mmap.PAGESIZE)
         layout = replace(LAYOUT, is_formed=True)
-        supervisor = _Supervisor(None, layout, Mock(health_file=file.fileno()), inspector, b"")
+        supervisor = _Supervisor(
+            None, layout, Mock(health_file=file.fileno()), inspector, b"", Mock()
+        )
         supervisor._slots = {"/a": _Slot()}
         for now in range(100, 700, 2):
             clock.monotonic.return_value = now
