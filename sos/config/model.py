@@ -214,6 +214,15 @@ class NodeConfig:
             "They still count as one disk.",
         ),
     ] = False
+    let_disks_sleep: Annotated[
+        bool,
+        Option(
+            "--let-disks-sleep",
+            parsers.BOOLEAN,
+            "Check an idle disk about once a day instead of every 5 s, so that it can spin down. "
+            "Its failure is then noticed that much later, or at its next use.",
+        ),
+    ] = False
     https: Annotated[
         bool,
         Option(

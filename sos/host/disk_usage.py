@@ -43,6 +43,7 @@ class DiskUsage:
     volume: Volume = Volume()
     reason: str = ""  # Why the disk is lost.
     is_unflagged: bool = False  # The disk is active, although its ``--blob-dir`` was dropped.
+    checked_at_ms: int | None = None  # The last test read, if the disk may sleep.
 
     @property
     def device(self) -> int:

@@ -115,6 +115,12 @@ def _disks_below(device: Path) -> set[str]:
     return {disk for part in parts for disk in _disks_below(part)} or {device.name}
 
 
+def request_count(disks: tuple[str, ...]) -> int | None:
+    """Count the finished reads and writes of ``disks``, or return None if one has no counters."""
+    rows = [_read(_SYS / "class/block" / disk / "stat").split() for disk in disks]
+    return sum(int(row[0]) + int(row[4]) for row in rows) if rows and all(rows) else None
+
+
 def mount_id(path: str) -> str:
     """The mount id of ``path``, from proc_pid_fdinfo(5), or "" without /proc. Raises: OSError."""
     if sys.platform != "linux":

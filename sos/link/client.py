@@ -71,6 +71,7 @@ class CoreLink:
         # The results are sent with every heartbeat.
         self.is_disk_hung: Callable[[], bool] = lambda: False
         self.is_disk_behind: Callable[[float], bool] = lambda _: False
+        self.disk_checked_at_ms: Callable[[], int | None] = lambda: None
         self._address = address
         self._hello = encode_frame(m.Hello(VERSION, gateway, token))
         self._clock = clock
@@ -315,7 +316,7 @@ class CoreLink:
             sooner = self._loop.call_later(_BEHIND_HEARTBEAT_S, self._send_heartbeat)
             self._heartbeat.cancel()
             self._heartbeat = sooner
-        self.send(m.Heartbeat(self.is_disk_hung(), wait_s))
+        self.send(m.Heartbeat(self.is_disk_hung(), wait_s, self.disk_checked_at_ms()))
 
     def _schedule_sweep(self) -> None:
         if self._sweeper is None:

@@ -190,6 +190,7 @@ class Restore(Message, frozen=True, tag=11):
 class Heartbeat(Message, frozen=True, tag=12):
     is_disk_hung: bool
     disk_wait_s: float  # The age of the oldest unfinished blob I/O, rounded down.
+    disk_checked_at_ms: int | None = None
 
 
 class WatchFeed(Message, frozen=True, tag=13):

@@ -45,6 +45,7 @@ class GatewayConnection(asyncio.Protocol):
         self.is_alive = True
         self.is_disk_hung = False
         self.disk_wait_s = 0.0
+        self.disk_checked_at_ms: int | None = None
         self._server = server
         self._handler = handler
         self._buffer = FrameBuffer()
@@ -98,6 +99,7 @@ class GatewayConnection(asyncio.Protocol):
         elif type(message) is m.Heartbeat:
             self.is_alive, self.is_disk_hung = True, message.is_disk_hung
             self.disk_wait_s = message.disk_wait_s
+            self.disk_checked_at_ms = message.disk_checked_at_ms
         elif type(message) is m.Serving:
             self.is_serving = True
         elif type(message) is m.TakesJobs:

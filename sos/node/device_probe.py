@@ -6,40 +6,59 @@ import asyncio
 import os
 import time
 from collections.abc import Callable
-from functools import partial
 from math import inf
 from typing import Final
 
+from sos.base.clock import Clock
 from sos.base.errors import EXIT_DISK, FatalStop, Shortage
+from sos.base.limits import SPIN_UP_S_MAX
 from sos.base.ticks import until_tick_s
 from sos.cluster.bootstrap.identity import IDENTITY_NAME
 from sos.cluster.disks.probe import in_thread, read_from_device
+from sos.cluster.disks.sleep import SleepSchedule
 from sos.config.drive_paths import RECORD_NAME
 from sos.config.model import Config
 from sos.host.io_errors import is_disk_fault
+from sos.host.volumes import request_count, volume_of
 
 _PROBE_S: Final = 5.0
 
 
 class DeviceProbe:
-    def __init__(self, config: Config, die: Callable[[FatalStop], None]) -> None:
+    def __init__(self, config: Config, clock: Clock, die: Callable[[FatalStop], None]) -> None:
         self._file = os.path.join(config.node.data, RECORD_NAME if config.drive else IDENTITY_NAME)
         self._die = die
         self._began_at = inf  # Finite while a read runs.
+        self._clock = clock
+        self._sleep = SleepSchedule() if config.node.let_disks_sleep else None
+        self._disks: tuple[str, ...] = ()
+
+    def checked_at_ms(self) -> int | None:
+        """Return when a disk that may sleep last answered."""
+        return self._sleep.checked_at_ms if self._sleep else None
 
     def is_behind(self, seconds: float) -> bool:
-        """Return whether a read has been pending for ``seconds``."""
-        return time.monotonic() - self._began_at > seconds
+        """Return whether a read has been pending for ``seconds``, not counting a spin-up."""
+        return time.monotonic() - self._began_at > seconds + (SPIN_UP_S_MAX if self._sleep else 0)
 
     async def run_forever(self) -> None:
         while True:
             await asyncio.sleep(until_tick_s(_PROBE_S))
             self._began_at = time.monotonic()
             try:
-                await in_thread(partial(read_from_device, self._file))
+                await in_thread(self._read_if_due)
             except (OSError, Shortage) as error:  # A missing file says nothing about the device.
                 if is_disk_fault(error):
                     reason = f"{self._file} cannot be read: {error}"
                     self._die(FatalStop(reason, exit_code=EXIT_DISK))
             finally:
                 self._began_at = inf
+
+    def _read_if_due(self) -> None:
+        if self._sleep is None:
+            read_from_device(self._file)
+            return
+        self._disks = self._disks or volume_of(self._file).disks
+        if self._sleep.is_due(time.monotonic(), request_count(self._disks)):
+            read_from_device(self._file)
+            self._sleep.note_check(time.monotonic(), self._clock.wall_ms())

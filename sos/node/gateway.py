@@ -253,7 +253,7 @@ async def serve(
         serving.set_result(services)
         open_bulk(gateway, services, inheritance.sockets["private-bulk"], stack)
         link.set_serving()
-        _watch_disk(gateway, DeviceProbe(config, die), link, health, stack)
+        _watch_disk(gateway, DeviceProbe(config, clock, die), link, health, stack)
         # The last callback runs first, so requests drain before the components close.
         stack.push_async_callback(server.close, _DRAIN_S)
         log.info("gateway.ready", node_id=gateway.self_id)
@@ -294,6 +294,7 @@ def _watch_disk(
 
     link.is_disk_hung = partial(is_behind, BLOB_DURABLE_S_MAX)
     link.is_disk_behind = is_behind
+    link.disk_checked_at_ms = probe.checked_at_ms
     if health:
         run_in_background(partial(health.check_forever, link, is_behind), stack)
     if health or gateway.number == 0:  # Each gateway of a drive decides whether it takes clients.

@@ -10,6 +10,7 @@ from rich.text import Text
 
 from sos.admin.messages import JsonObject
 from sos.base.log_text import printable
+from sos.base.times import format_time
 from sos.base.units import format_bytes
 from sos.cluster.health.drive_types import DriveState, DriveStatus
 
@@ -26,11 +27,16 @@ def drive_table(drives: Sequence[DriveStatus]) -> Table:
             drive.device or "-",
             state.upper() if drive.has_failed else state,
             *("-" if size is None else format_bytes(size) for size in sizes),
-            drive.reason,
+            drive.reason or last_check(drive.checked_at_ms),
         )
         style = "red" if drive.has_failed else "" if drive.is_settled else "yellow"
         table.add_row(*(Text(printable(cell)) for cell in cells), style=style)
     return table
+
+
+def last_check(checked_at_ms: int | None) -> str:
+    """Say how old the state of a disk is, if the disk may sleep."""
+    return "" if checked_at_ms is None else f"last checked {format_time(checked_at_ms)}"
 
 
 def disk_row(drive: DriveStatus) -> JsonObject:

@@ -20,7 +20,7 @@ from sos.base.node_id import name_of
 from sos.base.times import format_time
 from sos.base.units import format_bytes
 from sos.cli.credentials import data_option
-from sos.cli.operations.drive_table import drive_table
+from sos.cli.operations.drive_table import drive_table, last_check
 from sos.cli.progress import keep_cursor
 from sos.cli.target.directories import is_admin_port
 from sos.cli.target.flags import admin_option
@@ -427,11 +427,15 @@ def _balance_table(rows: list[MemberStatus]) -> Table:
 
 
 def _has_notable_disks(row: MemberStatus) -> bool:
-    return len(row.disks) > 1 or any(d.state != "active" or d.is_nearly_full for d in row.disks)
+    return len(row.disks) > 1 or any(
+        disk.state != "active" or disk.is_nearly_full or disk.checked_at_ms for disk in row.disks
+    )
 
 
 def _disk_table(rows: list[MemberStatus]) -> Table:
     table = _table("member", "disk", "state", "size", "free", "used")
+    if any(disk.checked_at_ms for row in rows for disk in row.disks):
+        table.add_column("", overflow="fold")
     for row in rows:
         for disk in row.disks:
             _add_row(table, row.name, printable(disk.path), *_disk_cells(disk))
@@ -446,7 +450,8 @@ def _disk_cells(disk: BlobDisk) -> tuple[str, ...]:
     used = f"{disk.used_bytes / (disk.total_bytes or 1):.0%}"
     if disk.is_nearly_full:
         used += " NEARLY FULL"
-    return disk.state, format_bytes(disk.total_bytes), format_bytes(disk.free_bytes), used
+    cells = disk.state, format_bytes(disk.total_bytes), format_bytes(disk.free_bytes), used
+    return (*cells, last_check(disk.checked_at_ms)) if disk.checked_at_ms else cells
 
 
 def _table(*columns: str) -> Table:

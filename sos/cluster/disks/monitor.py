@@ -16,14 +16,16 @@ from shlex import quote
 from typing import Final
 
 from sos.base.backoff import Backoff
-from sos.base.clock import IdSource
+from sos.base.clock import Clock, IdSource
 from sos.base.errors import EXIT_DISK, DiskFull, Shortage, StartRefused, is_shortage
+from sos.base.limits import SPIN_UP_S_MAX
 from sos.base.telemetry import log
 from sos.blob.disks.record import DiskRecord, KnownDisk, failure_note, remove_record, write_record
 from sos.cluster.disks.enrolment import apply_flags, is_flagged, load_record, with_disk
 from sos.cluster.disks.lock import DiskLock
 from sos.cluster.disks.ownership import Owner, disk_ids, load_owner, new_owner, write_owner
 from sos.cluster.disks.probe import Claim, in_thread, known_volume, measure, probe
+from sos.cluster.disks.sleep import SleepSchedule
 from sos.cluster.disks.survey import follow_swapped_mounts, read_markers
 from sos.config.blob_dirs import home_directory
 from sos.config.disk_sizes import disk_sizes
@@ -31,7 +33,7 @@ from sos.config.model import Config
 from sos.host.anchor import remove_file
 from sos.host.disk import SystemDisk
 from sos.host.disk_usage import DiskState, DiskUsage
-from sos.host.volumes import mount_point_of
+from sos.host.volumes import mount_point_of, request_count
 
 PROBE_S: Final = 0.5
 _THOROUGH_S: Final = 5.0
@@ -48,6 +50,7 @@ class _Watch:
     running: asyncio.Future[DiskUsage] | None = None  # A probe, which may hang.
     is_hung: bool = False  # Whether the last probe has timed out.
     thorough_at: float = 0.0
+    sleep: SleepSchedule = field(default_factory=SleepSchedule)
     backoff: Backoff = field(default_factory=lambda: Backoff(_RETRY_S, _RETRY_S_MAX))
 
 
@@ -55,7 +58,7 @@ class DiskMonitor:
     """The disks of this node. It does nothing on a node that has only its data directory."""
 
     def __init__(
-        self, config: Config, *, cluster_id: bytes, incarnation: str, ids: IdSource
+        self, config: Config, *, cluster_id: bytes, incarnation: str, ids: IdSource, clock: Clock
     ) -> None:
         self.data: Final = config.node.data
         self.home: Final = home_directory(self.data)
@@ -66,6 +69,7 @@ class DiskMonitor:
         self._locks: defaultdict[str, DiskLock] = defaultdict(DiskLock)
         self._config = config
         self._ids = ids
+        self._clock = clock
         self._home_reserve_bytes = disk_sizes(config).reserve
         self._home_usage: DiskUsage | None = None
         self._unflagged: set[str] = set()
@@ -176,12 +180,17 @@ class DiskMonitor:
 
     async def _probe(self, disk: KnownDisk, watch: _Watch) -> DiskUsage:
         now, hung_s = asyncio.get_running_loop().time(), self._config.test.disk_hung_s
+        may_sleep = self._config.node.let_disks_sleep
+        may_wake = False
         if watch.running is None or watch.running.done():
             prepares = disk.fault is not None or watch.usage is None
             is_thorough = prepares or now >= watch.thorough_at
             watch.thorough_at = now + _THOROUGH_S if is_thorough else watch.thorough_at
             if disk.fault is DiskState.FAILED and not watch.backoff.is_due(now):
                 prepares = is_thorough = False
+            may_wake = is_thorough
+            if may_sleep and is_thorough and watch.usage and not prepares:
+                may_wake = watch.sleep.is_due(now, request_count(watch.usage.volume.disks))
             claim = Claim(
                 marker=self.record.marker_of(disk),
                 owner=self.owner,
@@ -189,17 +198,28 @@ class DiskMonitor:
                 lock=self._locks[disk.disk_id],
             )
             watch.running = in_thread(
-                partial(probe, disk.path, claim, is_thorough=is_thorough, prepares=prepares)
+                partial(
+                    probe,
+                    disk.path,
+                    claim,
+                    is_thorough=is_thorough,
+                    prepares=prepares,
+                    may_wake=may_wake,
+                )
             )
             is_trial = disk.fault is None or prepares
         else:
             is_trial = False
         running = watch.running
+        hung_s += SPIN_UP_S_MAX if may_sleep else 0
         await asyncio.wait((running,), timeout=hung_s)
         watch.is_hung = not running.done()
         if watch.is_hung:
             return _failed(disk, f"it has not responded for {hung_s:.0f} s")
         usage = running.result()
+        if may_sleep and may_wake and not usage.state.is_lost:
+            watch.sleep.note_check(now, self._clock.wall_ms())
+        usage = replace(usage, checked_at_ms=watch.sleep.checked_at_ms)
         # Only a probe that began with a write test brings a failed disk back.
         is_still_failed = disk.fault is not None and not is_trial and not usage.state.is_lost
         return _failed(disk, disk.reason) if is_still_failed else usage

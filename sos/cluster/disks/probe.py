@@ -91,12 +91,14 @@ def measure(path: str, state: DiskState, reserve_bytes: int | None = None) -> Di
     )
 
 
-def probe(path: str, claim: Claim, *, is_thorough: bool, prepares: bool) -> DiskUsage:
+def probe(
+    path: str, claim: Claim, *, is_thorough: bool, prepares: bool, may_wake: bool = True
+) -> DiskUsage:
     """Return the disk as ACTIVE, MISSING or FAILED. This blocks. Raises: Shortage.
 
     Nothing is written unless the marker permits the claim. ``is_thorough`` locks and claims the
-    disk and tests a read from the device. ``prepares`` creates the subdirectories and tests a
-    synced write.
+    disk and, with ``may_wake``, tests a read from the device. ``prepares`` creates the
+    subdirectories and tests a synced write.
     """
 
     def lost(state: DiskState, reason: str) -> DiskUsage:
@@ -113,7 +115,8 @@ def probe(path: str, claim: Claim, *, is_thorough: bool, prepares: bool) -> Disk
             prepare_directories(path)
             _test_write(path)
         if is_thorough:
-            read_from_device(os.path.join(path, MARKER_NAME))
+            if may_wake:
+                read_from_device(os.path.join(path, MARKER_NAME))
             if volume_of(path).is_halted:
                 return lost(DiskState.FAILED, READ_ONLY)
         return measure(path, DiskState.ACTIVE)

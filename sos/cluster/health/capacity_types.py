@@ -35,6 +35,7 @@ class BlobDisk(Struct, frozen=True, kw_only=True):
     error: str = ""
     is_unflagged: bool = False  # The disk is active, although its ``--blob-dir`` was dropped.
     has_unknown_disks: bool = False  # ``physical_disks`` only names the file system.
+    checked_at_ms: int | None = None  # The last test read, if the disk may sleep.
 
     @property
     def is_in_service(self) -> bool:

@@ -45,6 +45,7 @@ class DriveStatus(Struct, frozen=True, kw_only=True):
     rebuilt_percent: int | None = None
     is_needed: bool = False  # The drive has failed, and the others may lack some of its data.
     remedy: str = ""
+    checked_at_ms: int | None = None  # The last test read, if the disk may sleep.
 
     @property
     def has_failed(self) -> bool:

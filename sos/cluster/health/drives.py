@@ -118,6 +118,7 @@ def _as_member(drive: DriveStatus, row: MemberStatus, status: ClusterStatus) -> 
         rebuilt_percent=percent,
         total_bytes=own.total_bytes if own else None,
         free_bytes=row.free_bytes,
+        checked_at_ms=own.checked_at_ms if own else None,
     )
 
 

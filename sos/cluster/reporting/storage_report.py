@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 from sos.cluster.health.capacity_types import BlobDisk, StorageReport
 from sos.cluster.local_member import LocalMember
 from sos.config.model import Config
@@ -11,11 +13,15 @@ from sos.host.disk_usage import DiskUsage
 def own_storage(member: LocalMember, config: Config) -> StorageReport:
     """Return this node's report. It runs twice a second on Raft's event loop."""
     space, journal = member.store.space(), member.consensus.journal  # Counters, so there is no I/O.
+    disks = list(member.storage.disk.disks())
+    if config.node.let_disks_sleep:  # The gateways check the data directory, which comes first.
+        times = (gateway.disk_checked_at_ms for gateway in member.link.connections)
+        disks[0] = replace(disks[0], checked_at_ms=max(filter(None, times), default=None))
     return StorageReport(
         zone=config.node.zone,
         is_drive=config.drive is not None,
         allows_shared_disks=config.node.allow_shared_disks,
-        disks=[_blob_disk(disk) for disk in member.storage.disk.disks()],
+        disks=[_blob_disk(disk) for disk in disks],
         capacity_bytes=member.storage.disk.capacity_bytes,
         catalog_bytes=space.live_bytes + space.free_bytes,
         journal_bytes=journal.retained_bytes,
@@ -37,5 +43,6 @@ def _blob_disk(disk: DiskUsage) -> BlobDisk:
         physical_disks=disk.volume.disks,
         has_unknown_disks=disk.volume.has_unknown_disks,
         is_unflagged=disk.is_unflagged,
+        checked_at_ms=disk.checked_at_ms,
         error=disk.reason.encode(errors="backslashreplace").decode(),
     )

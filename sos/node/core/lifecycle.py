@@ -242,6 +242,7 @@ class CoreProcess:
             cluster_id=record.cluster_id,
             incarnation=directory.identity.incarnation,
             ids=self._ids,
+            clock=self._clock,
         )
         await disks.open()
         journal = self._journal

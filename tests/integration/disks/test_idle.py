@@ -2,11 +2,13 @@
 
 import json
 import os
+import re
 import subprocess
 import sys
 import time
 from contextlib import suppress
 from pathlib import Path
+from urllib.request import urlopen
 
 from sos.base.errors import EXIT_DISK
 from tests.integration.disks.test_drives import check, wait_for_replication, write
@@ -67,6 +69,21 @@ def test_idle_drives_are_not_written_and_one_that_hangs_is_noticed(tmp_path):
         check(machine)
 
 
+def test_drives_load_the_admin_server_at_its_first_client(tmp_path):
+    machine = Machine(tmp_path, 3)
+
+    def loaded_count():
+        pids = (machine.processes(drive.name)["sos.admin"] for drive in machine.drives)
+        return sum("aiohttp" in Path(f"/proc/{pid}/maps").read_text() for pid in pids)
+
+    with machine.running():
+        machine.wait_ready(3)
+        write(machine)
+        assert loaded_count() == 0
+        urlopen(f"http://127.0.0.1:{machine.s3_port + 1}/healthz").close()
+        assert loaded_count() == 1
+
+
 def run_in_jail(story, directory):
     script = f"import sys, {__name__} as tests; tests.{story.__name__}(sys.argv[1])"
     subprocess.run([*CHILD_JAIL, sys.executable, "-c", script, directory], check=True)
@@ -120,3 +137,60 @@ def hang_an_idle_drive(directory):
 @needs("ext4")
 def test_hung_drive_is_no_spare_although_its_node_stays_connected(tmp_path):
     run_in_jail(hang_an_idle_drive, tmp_path)
+
+
+def assert_disks_sleep_while_monitored(machine, drives):
+    def request_counts():
+        for drive in drives:
+            subprocess.run(["sync", "--file-system", drive.path], check=True)
+        files = (Path("/sys/class/block", Path(drive.device).name, "stat") for drive in drives)
+        return [file.read_text().split()[2:7:4] for file in files]  # Sectors read and written.
+
+    def monitor():
+        for path in ("status", "metrics", "healthz", "readyz"):
+            urlopen(f"http://127.0.0.1:{machine.s3_port + 1}/{path}").close()
+        for path in ("_sos/readyz", "minio/health/cluster"):
+            urlopen(f"http://127.0.0.1:{machine.s3_port}/{path}").close()
+        assert machine.sos("doctor").stdout
+        return re.findall(r"last checked .*\S", machine.sos("status").stdout)
+
+    until(lambda: len(monitor()) == len(drives), "a check of each disk", WAIT_S)
+    for _ in range(5):
+        before = request_counts(), monitor()
+        time.sleep(QUIET_S)
+        checks = monitor()
+        if (after := (request_counts(), checks)) == before:
+            break
+    assert after == before
+
+
+def let_disks_sleep(machine, words, node_count):
+    with drive_supply(machine.directory / "images", "ext4") as new_drive:
+        drives = [new_drive() for _ in machine.drives]
+        for drive, path in zip(drives, machine.drives, strict=True):
+            drive.mount(path)
+        with machine.running("serve", *words, "--let-disks-sleep", "true"):
+            machine.wait_ready(node_count)
+            write(machine)
+            assert_disks_sleep_while_monitored(machine, drives)
+            check(machine)
+
+
+def let_drives_sleep(directory):
+    machine = Machine(Path(directory), 3)
+    let_disks_sleep(machine, machine.drives, 3)
+
+
+def let_a_blob_disk_sleep(directory):
+    machine = Machine(Path(directory), 2)
+    let_disks_sleep(machine, [machine.drives[0], "--blob-dir", machine.drives[1]], 1)
+
+
+@needs("ext4")
+def test_monitoring_does_not_wake_sleeping_drives(tmp_path):
+    run_in_jail(let_drives_sleep, tmp_path)
+
+
+@needs("ext4")
+def test_monitoring_does_not_wake_a_sleeping_node_or_its_blob_disk(tmp_path):
+    run_in_jail(let_a_blob_disk_sleep, tmp_path)
