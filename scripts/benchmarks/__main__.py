@@ -56,6 +56,7 @@ SCENARIOS = {
     "listing": "pages of 1,000 keys",
     "website": "the CPU time of a website GET and of an anonymous S3 GET, beside Garage",
     "erasure": "uploads until encoded, and GETs, on several drives and on several nodes",
+    "slow_disks": "errors, latency and disk time on modelled hard disks (needs root)",
 }
 # The kinds of store that each scenario can compare.
 _STORE_KINDS = {
@@ -66,6 +67,18 @@ _STORE_KINDS = {
     "listing": ("sos", "sos-no-tls", "commit", "minio", "garage", "seaweedfs"),
     "website": ("sos", "sos-single-process", "commit", "garage"),
     "erasure": ("sos", "sos-no-tls", "commit", "minio"),
+    "slow_disks": ("sos", "sos-no-tls", "commit", "minio"),
+}
+_LAYOUTS = {
+    "erasure": ("4-drives", "6-drives", "3-nodes", "6-nodes"),
+    "slow_disks": ("4-drives", "1-node", "3-nodes"),
+}
+_LOADS = {
+    "erasure": ("put", "put-1mib", "put-sse", "multipart", "get", "degraded"),
+    "slow_disks": (
+        *("flush-30ms", "flush-150ms", "flush-600ms", "flush-1200ms", "pause", "dd", "overload"),
+        *("hang", "hang-3mib", "start", "parts", "put-cost"),
+    ),
 }
 _STORES_HELP = "the loads of `sos bench` on each store (the default)"
 _STORE_CHOICES = "sos, sos-no-tls, sos-single-process, commit:REVISION, minio, garage or seaweedfs"
@@ -94,12 +107,12 @@ def parse_arguments() -> argparse.Namespace:
         metavar="STORE",
         help=f"what the scenarios {', '.join(_STORE_KINDS)} compare: {_STORE_CHOICES}",
     )
-    add = parser.add_argument_group("the erasure scenario").add_argument
-    add("--layouts", nargs="+", choices=("4-drives", "6-drives", "3-nodes", "6-nodes"), default=[])
-    loads = ("put", "put-1mib", "put-sse", "multipart", "get", "degraded")
-    add("--loads", nargs="+", choices=loads, default=[], help="default: depends on the layout")
+    add("--seconds", type=_positive, help="duration of a turn of stores (3) or slow_disks (20)")
+    add = parser.add_argument_group("the erasure and slow_disks scenarios").add_argument
+    for flag, choices in (("--layouts", _LAYOUTS), ("--loads", _LOADS)):
+        text = "; ".join(f"{name}: {', '.join(values)}" for name, values in choices.items())
+        add(flag, nargs="+", default=[], metavar="NAME", help=text)
     add = parser.add_argument_group("the stores scenario").add_argument
-    add("--seconds", type=_positive, default=3.0, help="duration of one turn (default 3)")
     add("--operation", nargs="+", choices=("head", "get", "mixed", "put"), default=[])
     add("--size", nargs="+", default=[], help="object sizes, such as 4KiB")
     add("--sweep", action="store_true", help="add PUT and GET at sizes from 1 KiB to 64 MiB")
@@ -126,8 +139,7 @@ def parse_arguments() -> argparse.Namespace:
         and arguments.nodes > 1
     ):
         parser.error("--stores sos-single-process needs --nodes 1")
-    if "erasure" not in arguments.only and (arguments.layouts or arguments.loads):
-        parser.error("--layouts and --loads need the erasure scenario")
+    _check_layouts_and_loads(parser, arguments)
     has_drives = not arguments.layouts or any("drives" in name for name in arguments.layouts)
     if "degraded" in arguments.loads and has_drives:
         parser.error("--loads degraded kills nodes, so it needs --layouts 3-nodes or 6-nodes")
@@ -143,6 +155,18 @@ def parse_arguments() -> argparse.Namespace:
     if arguments.json and len(arguments.redraw) > 1:
         parser.error("--json holds one comparison, so it takes only one file for --redraw")
     return arguments
+
+
+def _check_layouts_and_loads(
+    parser: argparse.ArgumentParser, arguments: argparse.Namespace
+) -> None:
+    scenarios = [name for name in arguments.only if name in _LOADS]
+    if not scenarios and (arguments.layouts or arguments.loads):
+        parser.error("--layouts and --loads need the erasure scenario or slow_disks")
+    for scenario in scenarios:
+        for flag, choices in (("layouts", _LAYOUTS[scenario]), ("loads", _LOADS[scenario])):
+            if set(getattr(arguments, flag)) - set(choices):
+                parser.error(f"the {scenario} scenario takes --{flag} {', '.join(choices)}")
 
 
 def _count(text: str) -> int:
@@ -187,6 +211,7 @@ def run(arguments: argparse.Namespace) -> int:
                     arguments.stores,
                     arguments.layouts,
                     arguments.loads,
+                    arguments.seconds or 20.0,
                 )
                 import_module(f"benchmarks.{name}").measure(figures, options)
         if arguments.redraw:

@@ -21,6 +21,7 @@ class Options:
     stores: Sequence[str] = ()
     layouts: Sequence[str] = ()
     loads: Sequence[str] = ()
+    seconds: float = 0.0  # The duration of a load on slow disks.
 
 
 @dataclass(slots=True)

@@ -50,9 +50,9 @@ class Layout(NamedTuple):
         return "1 node" if self.nodes == 1 else f"{self.nodes} nodes"
 
 
-async def until(condition: Callable[[], bool], what: str) -> None:
-    """Poll ``condition`` in a thread. Raises: RequestFailed, after ``WAIT_S``."""
-    deadline_s = time.monotonic() + WAIT_S
+async def until(condition: Callable[[], bool], what: str, wait_s: float = WAIT_S) -> None:
+    """Poll ``condition`` in a thread. Raises: RequestFailed, after ``wait_s``."""
+    deadline_s = time.monotonic() + wait_s
     while not await asyncio.to_thread(condition):
         if time.monotonic() > deadline_s:
             raise RequestFailed(f"timed out while waiting until {what}")
@@ -83,6 +83,7 @@ class LocalStore:
         self.s3_ports = self.take_ports()
         self.website_ports = self.take_ports() if layout.has_website else []
         self.admin_ports: list[int] = []
+        self.prefixes: dict[int, tuple[str, ...]] = {}  # Wrapper commands, by node.
         self._processes: list[subprocess.Popen[bytes]] = []
         self._commands: list[tuple[list[str], dict[str, str]]] = []
         self._restarts = 0
@@ -174,6 +175,13 @@ class LocalStore:
             with suppress(ProcessLookupError):
                 os.kill(pid, number)
 
+    def terminate_nodes(self) -> None:
+        """Shut all nodes down in an orderly way."""
+        for process in self._processes:
+            process.terminate()
+        for process in self._processes:
+            process.wait(WAIT_S)
+
     def restart_killed_node(self, node: int) -> None:
         self._processes[node].wait()
         self._processes[node] = self._spawn(node)
@@ -196,7 +204,7 @@ class LocalStore:
         command, environment = self._commands[number]
         with self._log_path(number).open("ab") as log:
             return subprocess.Popen(
-                command,
+                [*self.prefixes.get(number, ()), *command],
                 cwd=self.directory,
                 env=environment,
                 stdin=subprocess.DEVNULL,

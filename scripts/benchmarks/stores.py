@@ -33,6 +33,7 @@ from sos.tools.bench.plan import (
 )
 from sos.tools.bench.run import Run
 
+_TURN_S: Final = 3.0
 _IDLE_S: Final = 1.5  # Both the pause after start-up and the window for idle CPU use.
 _QUIET_CORES: Final = 0.15  # Quiet stores use at most this much more than when they were idle.
 _QUIET_WINDOW_S: Final = 0.1
@@ -85,7 +86,7 @@ def compare(arguments: argparse.Namespace) -> dict[str, Any]:
             stores=tuple(store.as_store() for store in running),
             loads=loads,
             rounds=arguments.rounds,
-            duration_s=arguments.seconds,
+            duration_s=arguments.seconds or _TURN_S,
             removes_buckets=False,
         )
         start_s = time.monotonic()
