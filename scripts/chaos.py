@@ -5,6 +5,7 @@
     python3 scripts/chaos.py --nodes 5 --replicas 3          also change R, and check every drop
     python3 scripts/chaos.py --nodes 5 --replicas 3 --zones 3 --disks 2 --light
     python3 scripts/chaos.py --minutes 1 --faults kill-leader cut-leader --seed 7
+    python3 scripts/chaos.py --minutes 5 --slow-disks 6      on hard disks with flushes of 6 ms
     python3 scripts/chaos.py --soak --minutes 40             no faults; check for resource leaks
     python3 scripts/chaos.py --births 50                     power loss during cluster formation
     python3 scripts/chaos.py --control                       ignore syncs; must find lost writes

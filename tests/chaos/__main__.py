@@ -55,6 +55,10 @@ def _parser() -> argparse.ArgumentParser:
         "--cpu", type=float, metavar="CORES", help="limit all nodes together to this many cores"
     )
     parser.add_argument(
+        "--slow-disks", type=float, metavar="MS",
+        help="use modelled hard disks whose flushes take MS milliseconds (a healthy one takes 6)",
+    )  # fmt: skip
+    parser.add_argument(
         "--faults", nargs="+", metavar="FAULT", help="kinds of faults (default: all)"
     )
     parser.add_argument("--list", action="store_true", help="list the kinds of faults and exit")
@@ -107,11 +111,7 @@ def main() -> int:
         parser.error(
             "--zones, --disks, --light and --erasure do not apply to --births, --soak or --control"
         )
-    if arguments.cpu is not None:
-        if arguments.cpu < 0.01 or arguments.births or arguments.soak:
-            parser.error("--cpu must be at least 0.01, and does not apply to --births or --soak")
-        if why := missing("cpu"):
-            parser.error(f"cannot limit the CPU on this machine: {why}")
+    _check_hardware(parser, arguments)
     if _JAILED not in os.environ and missing("jail") is None:
         os.environ[_JAILED] = "1"
         os.execvp(JAIL[0], [*JAIL, sys.executable, "-m", "tests.chaos", *sys.argv[1:]])
@@ -137,6 +137,21 @@ def main() -> int:
         _say(f"control: {len(lost)} contradictions found: {'as expected' if lost else 'FAILED'}")
         return 0 if lost else 1
     return 1 if report.problems else 0
+
+
+def _check_hardware(parser: argparse.ArgumentParser, arguments: argparse.Namespace) -> None:
+    if arguments.cpu is not None:
+        if arguments.cpu < 0.01 or arguments.births or arguments.soak:
+            parser.error("--cpu must be at least 0.01, and does not apply to --births or --soak")
+        if why := missing("cpu"):
+            parser.error(f"cannot limit the CPU on this machine: {why}")
+    if arguments.slow_disks is not None:
+        if not 0 < arguments.slow_disks <= 10_000:
+            parser.error("--slow-disks must be above 0 and at most 10000")
+        if arguments.births or arguments.soak or arguments.control:
+            parser.error("--slow-disks does not apply to --births, --soak or --control")
+        if why := missing("jail") or missing("slow-disks"):
+            parser.error(f"cannot model hard disks on this machine: {why}")
 
 
 def _run_formations(directory: Path, count: int, seed: int) -> int:
@@ -167,6 +182,7 @@ def _run(
         encrypts=arguments.encrypt, replicas=arguments.replicas, zones=arguments.zones,
         disks=arguments.disks, is_light=arguments.light, erasure=SCHEMES.get(arguments.erasure),
         encodes_on_arrival=arguments.arrival, quota=quota,
+        flush_s=arguments.slow_disks and arguments.slow_disks / 1000,
     )  # fmt: skip
 
 

@@ -13,7 +13,14 @@ import subprocess
 import sys
 import time
 from collections.abc import AsyncIterator, Callable, Sequence
-from contextlib import AbstractContextManager, asynccontextmanager, closing, nullcontext, suppress
+from contextlib import (
+    AbstractContextManager,
+    ExitStack,
+    asynccontextmanager,
+    closing,
+    nullcontext,
+    suppress,
+)
 from dataclasses import dataclass, field
 from itertools import cycle, islice
 from pathlib import Path
@@ -35,6 +42,7 @@ from tests.support.faults.capabilities import CAPABILITIES, missing
 from tests.support.faults.cpu_quota import CpuQuota
 from tests.support.faults.plan import Fault, Streams
 from tests.support.faults.proxy import Proxies
+from tests.support.faults.slow_disks import slow_volume_supply
 from tests.support.faults.volumes import Volume
 from tests.support.faults.volumes import run as run_command
 from tests.support.faults.wires import Wires
@@ -134,7 +142,10 @@ class ChaosCluster:
         erasure: Scheme | None = None,
         encodes_on_arrival: bool = False,
         quota: CpuQuota | None = None,
+        flush_s: float | None = None,
     ) -> None:
+        self.flush_s = flush_s  # If set, the volumes are on modelled hard disks.
+        self._slow_disks = ExitStack()
         # A start or a repair takes a fixed amount of CPU time, so a quota lengthens its deadline.
         self._deadline_factor = max(1 / quota.cores, 1.0) if quota else 1.0
         self._poll_s = _QUOTA_POLL_S if quota else _POLL_S
@@ -189,11 +200,14 @@ class ChaosCluster:
                 node.host, node.prefix = place.host, (*node.prefix, *place.prefix)
         else:
             self.links = Proxies()
-        if self._has("power"):
+        targets = [path for node in self.nodes for path in (node.data, *node.blob_disks)]
+        if self.flush_s is not None:
+            self._make_slow_volumes(targets)
+        elif self._has("power"):
             memory = self.directory / "images"
             memory.mkdir()
             run_command("mount", "-t", "tmpfs", "-o", "mode=0700", "tmpfs", str(memory))
-            for target in (path for node in self.nodes for path in (node.data, *node.blob_disks)):
+            for target in targets:
                 volume = Volume(
                     image=memory / f"{target.name}.img",
                     target=target,
@@ -203,6 +217,17 @@ class ChaosCluster:
                 )
                 self.volumes[target.name] = volume
                 volume.make()
+
+    def _make_slow_volumes(self, targets: list[Path]) -> None:
+        new_volume = self._slow_disks.enter_context(slow_volume_supply(self.directory / "images"))
+        for target in targets:
+            options = self.streams["disk"].choice(_MOUNT_OPTIONS)
+            volume = new_volume(target, size_bytes=_DISK_BYTES, options=options)
+            volume.set_flush_s(self.flush_s)
+            self.volumes[target.name] = volume
+
+    def slow_flushes(self) -> int:
+        return sum(volume.usage()["flush_count"] for volume in self.volumes.values())
 
     def volumes_of(self, node: TestNode) -> list[Volume]:
         """Return the volume of the data directory, and then those of the blob disks."""
@@ -247,6 +272,7 @@ class ChaosCluster:
         """Remove the disks and the network. The nodes must have stopped."""
         for volume in self.volumes.values():
             volume.unmount()
+        self._slow_disks.close()
         memory = self.directory / "images"
         if os.path.ismount(memory):
             run_command("umount", str(memory))

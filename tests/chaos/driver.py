@@ -62,6 +62,7 @@ class ChaosReport:
     groups: int = 0
     positions: int = 0
     keys_read_back: int = 0
+    slow_flushes: int = 0
     walks: int = 0  # completed paginated listings
     quorum_reads: int = 0  # a lower bound, because a restart resets a gateway's count
     proved: int = 0  # operations of `sos prove`, which also checks multipart uploads
@@ -118,6 +119,8 @@ class ChaosReport:
             f"at least {self.quorum_reads} quorum reads; "
             f"{self.proved} more checked by `sos prove`, with extensions {self.extensions}"
         ]
+        if self.slow_flushes:
+            found.append(f"flushes of modelled hard disks: {self.slow_flushes}")
         if self.reductions:
             found.append(f"replicas given up, checked against the write quorum: {self.reductions}")
         if self.large_objects:
@@ -186,6 +189,7 @@ class ChaosRun:
         erasure: Scheme | None = None,
         encodes_on_arrival: bool = False,
         quota: CpuQuota | None = None,
+        flush_s: float | None = None,
     ) -> None:
         self._is_light = is_light
         self._directory = directory
@@ -202,7 +206,7 @@ class ChaosRun:
         self._bed = ChaosCluster(
             directory, count=nodes, seed=seed, syncs_ignored=syncs_ignored, encrypts=encrypts,
             replicas=replicas, zones=zones, disks=disks, erasure=erasure, quota=quota,
-            encodes_on_arrival=encodes_on_arrival,
+            encodes_on_arrival=encodes_on_arrival, flush_s=flush_s,
         )  # fmt: skip
         self._report = ChaosReport(
             seed=seed, nodes=nodes, seconds=seconds, problems=self._bed.problems
@@ -235,6 +239,10 @@ class ChaosRun:
             self._report.fallbacks = bed.fallbacks
             with bed.entered():
                 asyncio.run(self._run_and_stop())
+            if bed.flush_s is not None:
+                self._report.slow_flushes = bed.slow_flushes()
+                if not self._report.slow_flushes:
+                    self._report.problems.append("fault: --slow-disks never took effect")
         finally:
             bed.remove()
         return self._report

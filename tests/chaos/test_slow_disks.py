@@ -1,0 +1,193 @@
+"""Three real nodes on modelled hard disks, with the default timeouts. Clients do not retry."""
+
+import asyncio
+import subprocess
+import sys
+import time
+from contextlib import ExitStack
+from pathlib import Path
+
+import pytest
+
+from sos.base.limits import KIB
+from tests.chaos.cluster import CREDENTIALS
+from tests.support.cluster.nodes import REPOSITORY, Cluster
+from tests.support.cluster.objects import request
+from tests.support.cluster.releases import RELEASE_0_7_0, checkout
+from tests.support.faults.capabilities import CHILD_JAIL, needs
+from tests.support.faults.hard_disk import FLUSH_S
+from tests.support.faults.slow_disks import slow_volume_supply
+from tests.support.s3.steady_load import Objects, SteadyLoad, running
+
+WAIT_S = 120.0
+PAUSE_S = 8.0  # A sleeping disk needs about this long to spin up.
+
+
+class Store:
+    def __init__(self, cluster, volumes):
+        self.cluster = cluster
+        self.nodes = cluster.nodes
+        self.volumes = volumes  # by node name
+        self._written = []
+
+    def set_flush_s(self, flush_s):
+        for volume in self.volumes.values():
+            volume.set_flush_s(flush_s)
+
+    def term(self):
+        return self.cluster.wait(self.cluster.leader().status, "the leader has a status")["term"]
+
+    def settle(self):
+        self.cluster.wait_ready(deadline_s=WAIT_S)
+        self.cluster.wait_in_sync(deadline_s=WAIT_S)
+
+    def traffic(self, nodes):
+        """Return a load that reads, one that writes inline objects, and one that writes blobs."""
+
+        def read(connection, _):
+            return connection.request("GET", "/slow/old", timeout_s=WAIT_S)
+
+        loads = [load_on(nodes, read, pause_s=0.2)]
+        for size_bytes in (4 * KIB, 100 * KIB):
+            objects = Objects(f"/slow/{len(self._written)}", size_bytes)
+            loads.append(load_on(nodes, objects.put, pause_s=0.2))
+            self._written.append((objects, loads[-1].succeeded))
+        return loads
+
+    async def read_back(self):
+        self.set_flush_s(None)
+        self.settle()
+        for objects, numbers in self._written:
+            reads = load_on(self.nodes, objects.get, numbers=numbers)
+            await reads.run()
+            assert_no_failures([reads])
+
+
+def load_on(nodes, send, **options):
+    addresses = [(node.host, node.s3_port) for node in nodes]
+    return SteadyLoad(addresses, CREDENTIALS, send, clients=len(nodes), **options)
+
+
+async def each_succeeds(loads, times=6):
+    """Wait for more successes than there are clients, so that some requests are new."""
+    targets = {load: len(load.succeeded) + times for load in loads}
+    end = time.monotonic() + WAIT_S
+    while any(len(load.succeeded) < target for load, target in targets.items()):
+        assert time.monotonic() < end, [(len(load.succeeded), load.failures) for load in loads]
+        await asyncio.sleep(0.1)
+
+
+def assert_no_failures(loads):
+    failures = [load.failures for load in loads]
+    assert not any(failures), failures
+
+
+async def slow_flushes(store):
+    term = store.term()
+    loads = store.traffic(store.nodes)
+    async with running(*loads):
+        for flush_s in (0.15, 0.6, 1.2):
+            store.set_flush_s(flush_s)
+            await each_succeeds(loads)
+            assert_no_failures(loads)
+    assert_no_failures(loads)
+    assert all(volume.usage()["busy_s"] > 1.2 for volume in store.volumes.values())
+    assert store.term() == term, "there was an election"
+
+
+async def all_disks_pause(store):
+    term = store.term()
+    loads = store.traffic(store.nodes)
+    async with running(*loads):
+        await each_succeeds(loads)
+        with ExitStack() as pauses:
+            for volume in store.volumes.values():
+                pauses.enter_context(volume.paused())
+            await asyncio.sleep(PAUSE_S)
+            assert all(volume.held_requests() for volume in store.volumes.values())
+        await each_succeeds(loads)
+    assert_no_failures(loads)
+    assert store.term() <= term + 1, "there was more than one handover"
+
+
+async def leader_disk_hangs(store):
+    leader = store.cluster.leader()
+    others = [node for node in store.nodes if node is not leader]
+    loads = store.traffic(others)
+    async with running(*loads):
+        await each_succeeds(loads)
+        with store.volumes[leader.name].paused():
+            await each_succeeds(loads)
+            assert store.volumes[leader.name].held_requests()
+            assert any(node.is_leader() for node in others), "no other node leads"
+    assert_no_failures(loads)
+
+
+async def upgrade_with_power_cuts(store):
+    """After each upgrade all nodes lose power, so each mix of releases has to recover."""
+
+    def upgrade(node):
+        assert store.cluster.stop_node(node, deadline_s=WAIT_S) == 0
+        node.program = REPOSITORY
+        store.cluster.start_node(node)
+        store.cluster.wait_ready(deadline_s=WAIT_S)
+
+    store.set_flush_s(0.03)
+    for upgraded in store.nodes:
+        loads = store.traffic(store.nodes)
+        async with running(*loads):
+            await asyncio.to_thread(upgrade, upgraded)
+            await each_succeeds(loads)
+            cuts = [asyncio.to_thread(volume.cut_power) for volume in store.volumes.values()]
+            await asyncio.gather(*cuts)
+            for node in store.nodes:
+                node.kill()
+        for node in store.nodes:
+            store.volumes[node.name].restore()
+            store.cluster.start_node(node)
+        store.settle()
+
+
+async def play(scenario, directory, program):
+    with (
+        slow_volume_supply(directory / "images") as new_volume,
+        Cluster(directory, test_mode=False) as cluster,
+    ):
+        store = Store(cluster, {node.name: new_volume(node.data) for node in cluster.nodes})
+        for node in cluster.nodes:
+            node.program = program
+        cluster.start(ready_s=WAIT_S)
+        store.settle()
+        assert request(cluster.nodes[0], "PUT", "/slow").status == 200
+        assert request(cluster.nodes[0], "PUT", "/slow/old", body=b"old").status == 200
+        store.set_flush_s(FLUSH_S)
+        await scenario(store)
+        await store.read_back()
+
+
+def play_in_jail(scenario, directory, program=REPOSITORY):
+    module = "tests.chaos.test_slow_disks"
+    command = [sys.executable, "-m", module, scenario.__name__, directory, program]
+    subprocess.run([*CHILD_JAIL, *command], check=True)
+
+
+def test_slow_flushes_cause_no_failed_request_and_no_election(tmp_path):
+    play_in_jail(slow_flushes, tmp_path)
+
+
+def test_requests_wait_while_all_disks_pause(tmp_path):
+    play_in_jail(all_disks_pause, tmp_path)
+
+
+def test_leader_with_a_hung_disk_hands_over_and_writes_go_on(tmp_path):
+    play_in_jail(leader_disk_hangs, tmp_path)
+
+
+def test_rolling_upgrade_with_power_cuts_keeps_acknowledged_writes(tmp_path):
+    play_in_jail(upgrade_with_power_cuts, tmp_path, checkout(RELEASE_0_7_0, tmp_path))
+
+
+if __name__ == "__main__":
+    asyncio.run(play(globals()[sys.argv[1]], *map(Path, sys.argv[2:])))
+else:
+    pytestmark = [needs("slow-disks"), pytest.mark.timeout(480), pytest.mark.long]
