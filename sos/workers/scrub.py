@@ -145,7 +145,7 @@ class Scrub:
             await self._catch_up()
             await self._scanner.scan(position, None)
             self._progress.manual = None
-            self._progress.finish_pass(position)
+            await self._progress.finish_pass(position)
             await self._scanner.verify_catalog_checksum()
             await self._repairer.wait_repaired(known)
         finally:
@@ -192,7 +192,7 @@ class Scrub:
             if self._progress.mode == "paced":
                 self._progress.mode = "resting"
         if position is self._progress.position:  # Otherwise a manual pass has superseded this one.
-            self._progress.finish_pass(position)
+            await self._progress.finish_pass(position)
 
     async def _watch(self, report: Report[ScrubFigures]) -> None:
         """Periodically check on repairs and lost blobs, and report the figures.

@@ -45,6 +45,7 @@ class ScrubProgress:
         self._last = Position(unreadable=unreadable)  # The last completed pass.
         self._last_bytes_s: int | None = None
         self._saved_at = clock.monotonic()
+        self._saving = asyncio.Lock()
 
     def values(self, lost: LostBlobs, *, unrepaired: int) -> ScrubFigures:
         """Return the figures that ``sos scrub`` and the status show."""
@@ -82,13 +83,13 @@ class ScrubProgress:
         position = self.manual or self.position
         self._rate_from = (self._clock.monotonic(), position.bytes_done)
 
-    def finish_pass(self, position: Position) -> None:
+    async def finish_pass(self, position: Position) -> None:
         """Record a completed pass. The paced pass starts from the beginning next time."""
         self._last_bytes_s = self._rate(position)
         self.last_pass_ms = self._clock.wall_ms()
         self._last = position
         self.position = Position()
-        self._save()
+        await self._save()
         log.info(
             "scrub.pass.done",
             blobs=position.blobs_done,
@@ -97,10 +98,10 @@ class ScrubProgress:
             unreadable=position.unreadable,
         )
 
-    def save_if_due(self) -> None:
+    async def save_if_due(self) -> None:
         """Save the position of the paced pass, unless it was saved recently."""
         if self._clock.monotonic() - self._saved_at >= _SAVE_S:
-            self._save()
+            await self._save()
 
     def bytes_total(self) -> int:
         """Return the size of all replicas that the catalog lists on this node."""
@@ -135,6 +136,9 @@ class ScrubProgress:
             return None
         return int((position.bytes_done - bytes_before) / elapsed)
 
-    def _save(self) -> None:
+    async def _save(self) -> None:
         self._saved_at = self._clock.monotonic()
-        self._memory.save(self.position, self.last_pass_ms, self._last.unreadable)
+        async with self._saving:  # Even without a sync, rewriting a file waits for a busy disk.
+            await asyncio.to_thread(
+                self._memory.save, self.position, self.last_pass_ms, self._last.unreadable
+            )

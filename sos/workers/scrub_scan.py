@@ -110,11 +110,11 @@ class ScrubScanner:
         """
         if bucket is None:
             return True
+        await self._progress.save_if_due()
         await self._progress.no_manual_pass.wait()
         if position is not self._progress.position:
             return False
         self._progress.mode = "paced"
-        self._progress.save_if_due()
         return True
 
     async def _check_records(self, position: Position, bucket: TokenBucket | None) -> bool:
