@@ -72,6 +72,8 @@ def disk_factor(wait_s: float) -> float:
 
 def disk_stretched(timeout_s: float) -> float:
     """Like ``stretched``, for the deadline of work that also waits for disks."""
+    if timeout_s >= STRETCHED_S_MAX:  # After such a wait for a blob, its commit needs time too.
+        return timeout_s
     for_disks_s = min(timeout_s * disk_factor(slowdown.disk_wait_s()), _DISK_STRETCHED_S_MAX)
     return max(stretched(timeout_s), for_disks_s)
 

@@ -16,7 +16,7 @@ from sos.base.clock import Clock
 from sos.base.errors import DiskFull, FatalStop, NoMajority, StorageFull, Unavailable
 from sos.base.failpoints import hit
 from sos.base.limits import BLOB_DURABLE_S_MAX
-from sos.base.slowdown import disk_stretched, stretched
+from sos.base.slowdown import FACTOR_MAX, disk_factor, disk_stretched, slowdown, stretched
 from sos.base.values import value
 from sos.blob.replica_stream import Piece, ReplicaStream
 from sos.blob.rpc.errors import PeerFull
@@ -128,17 +128,25 @@ class FanOut:
     async def wait_for_quorum(self) -> None:
         """Wait until the blob is durable on a write quorum. Raises: Unavailable, FatalStop."""
         has_first_ack = False
+        began_s = self._clock.monotonic()
         while True:
             self._has_moved = False
             self._check_quorum_possible()
             stored = sum(self.holds(stream) for stream in self.streams)
+            if self._quorum < self._full_quorum and self._is_overloaded(began_s):
+                raise self._unavailable()
             if stored and not has_first_ack:
                 has_first_ack = True
                 hit("put.replicate.one_ack")
             if stored >= self._quorum:
                 return
-            if not await self._wait_for_disks(BLOB_DURABLE_S_MAX):
+            if not await self._wait(BLOB_DURABLE_S_MAX):
                 raise self._unavailable()
+
+    def _is_overloaded(self, began_s: float) -> bool:
+        """Whether a substitute would be as slow as the members, and the client would give up."""
+        is_late = self._clock.monotonic() - began_s > BLOB_DURABLE_S_MAX / 2
+        return is_late and disk_factor(slowdown.disk_wait_s()) == FACTOR_MAX
 
     async def wait_for_rest(self, seconds: float, is_suspect: Callable[[NodeId], bool]) -> None:
         """Wait up to ``seconds`` for the remaining members, except suspect ones.

@@ -16,7 +16,7 @@ _Result = TypeVar("_Result")
 
 _OLDEST_CALL_AT, _PEAK_S, _PEAK_AT, _CLUSTER_S, _CLUSTER_AT = range(5)
 WAITS_BYTES: Final = 5 * 8
-_PEAK_S_MAX: Final = 10.0
+_PEAK_S_MAX: Final = 10.0  # A longer wait would stretch no deadline further.
 _HALF_LIFE_S: Final = 10.0
 _SILENT_S: Final = 1.0  # A core whose loop runs publishes twice in this time.
 # A blocked core cannot tell whether the other disks pause too. After this time, which covers a
@@ -58,7 +58,7 @@ class DiskWaits:
 
     def publish(self, cluster_s: float) -> None:
         """Record the wait for the members' disks that requests cannot avoid."""
-        self._numbers[_CLUSTER_S] = cluster_s
+        self._numbers[_CLUSTER_S] = min(cluster_s, _PEAK_S_MAX)
         self._numbers[_CLUSTER_AT] = self._clock.monotonic()
         with self._lock:
             if not self._began_at:  # The previous core may have died during a call.

@@ -50,6 +50,7 @@ class Gateway:
             members=[member(node=one.id, blob_address=one.address.address) for one in made],
             others=(),
             without_room=(),
+            stalled=(),
         )
         link = SimpleNamespace(state=state, applied_index=1)
         members = MemberAddresses(link)
