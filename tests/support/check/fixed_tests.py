@@ -80,6 +80,10 @@ FEATURES: Final = {
         """,
         fault="integration/disks/test_drives.py::test_drive_that_is_emptied_while_it_runs_*",
     ),
+    "slow disks": Feature(
+        quick="unit/cluster/health/test_disk_deadlines.py",
+        fault="chaos/test_slow_disks.py::test_slow_flushes_*",
+    ),
     "cold and sleeping disks": Feature(
         quick="unit/cluster/test_disk_sleep.py unit/catalog/test_cold_start.py::test_check_*",
         fault="integration/disks/test_idle.py::test_idle_drives_are_not_written_*",
