@@ -46,9 +46,8 @@ class RetainedBody:
     def reserve(self, total_bytes: int) -> bool:
         """Raise the reservation to ``total_bytes``, and return whether memory allowed it."""
         if (missing_bytes := total_bytes - self._reserved_bytes) > 0:
-            if missing_bytes > self._memory.spare_bytes:
+            if not self._memory.retain(missing_bytes):
                 return False
-            self._memory.retained.take(missing_bytes)
             self._reserved_bytes = total_bytes
         return True
 
@@ -123,5 +122,5 @@ class RetainedBody:
 
     def _release_unused(self) -> None:
         used_bytes = len(self._blocks) * _BUFFER_BYTES
-        self._memory.retained.release(self._reserved_bytes - used_bytes)
+        self._memory.release(self._reserved_bytes - used_bytes)
         self._reserved_bytes = used_bytes

@@ -20,7 +20,7 @@ if sys.platform == "linux":
 
 _POLL_S: Final = 0.02
 # The struct flock of fcntl(2): type, whence, start, length, pid.
-_FLOCK: Final = struct.Struct("hhqqi4x")
+FLOCK: Final = struct.Struct("hhqqi4x")
 
 
 class GatewayLocks:
@@ -67,16 +67,20 @@ class GatewayLocks:
 
     def _lock(self, keys: Collection[bytes], *, is_locked: bool) -> bool:
         """Lock or unlock one byte per key. Return False if another gateway holds one of them."""
-        if sys.platform == "linux" and self._descriptor is not None:
-            kind = fcntl.F_WRLCK if is_locked else fcntl.F_UNLCK
-            for key in keys:
-                offset = int.from_bytes(hashlib.blake2b(key, digest_size=7).digest())
-                try:
-                    fcntl.fcntl(
-                        self._descriptor,
-                        fcntl.F_OFD_SETLK,
-                        _FLOCK.pack(kind, os.SEEK_SET, offset, 1, 0),
-                    )
-                except BlockingIOError:
-                    return False
+        for key in keys:
+            offset = int.from_bytes(hashlib.blake2b(key, digest_size=7).digest())
+            if not lock_range(self._descriptor, offset, 1, is_locked=is_locked):
+                return False
         return True
+
+
+def lock_range(descriptor: int | None, start: int, length: int, *, is_locked: bool) -> bool:
+    """Lock or unlock bytes of the file, if any. Return False if another gateway holds some."""
+    if sys.platform == "linux" and descriptor is not None:
+        kind = fcntl.F_WRLCK if is_locked else fcntl.F_UNLCK
+        request = FLOCK.pack(kind, os.SEEK_SET, start, length, 0)
+        try:
+            fcntl.fcntl(descriptor, fcntl.F_OFD_SETLK, request)
+        except BlockingIOError:
+            return False
+    return True

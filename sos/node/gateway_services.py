@@ -45,6 +45,7 @@ from sos.config.master_key import MasterKeys
 from sos.config.model import Config
 from sos.host.disk_interface import Disk
 from sos.host.gateway_locks import GatewayLocks
+from sos.host.shared_usage import SharedUsage
 from sos.host.memory_budget import MemorySizes, sizes_for
 from sos.host.thread_pool import ThreadPool
 from sos.iam.query.api import QueryApi
@@ -109,6 +110,7 @@ class Gateway:
     link: CoreLink
     reader: ViewSource
     siblings: GatewayLocks
+    upload_memory: UploadMemory
     access: CatalogClient
     members: MemberAddresses
     files: BlobFiles
@@ -133,6 +135,16 @@ class Gateway:
 
 def memory_sizes(config: Config) -> MemorySizes:
     return sizes_for(config.node.memory_bytes, config.node.gateways)
+
+
+def _open_upload_memory(inheritance: Inheritance, stack: AsyncExitStack) -> UploadMemory:
+    config = inheritance.config
+    shared = None
+    if inheritance.usage_file is not None:
+        drive_count = config.drive.count if config.drive else 1
+        shared = SharedUsage(inheritance.usage_file, drive_count * config.node.gateways)
+        stack.callback(shared.close)
+    return UploadMemory(memory_sizes(config).uploads, shared=shared)
 
 
 async def open_gateway(
@@ -311,6 +323,7 @@ async def open_gateway(
         link=link,
         reader=reader,
         siblings=siblings,
+        upload_memory=_open_upload_memory(inheritance, stack),
         access=access,
         members=members,
         files=files,
@@ -435,7 +448,7 @@ def open_app(
 def open_services(gateway: Gateway, stack: AsyncExitStack, executor: Executor) -> Services:
     """Build the bucket, object and multipart services. ``executor`` hashes and encrypts bodies."""
     clock, ids = gateway.clock, gateway.platform.ids
-    memory = UploadMemory(memory_sizes(gateway.config).uploads)
+    memory = gateway.upload_memory
     writer = BlobWriter(
         gateway.files,
         gateway.peers,

@@ -58,6 +58,7 @@ class Inheritance:
     - ``link_token`` authenticates a gateway to its core. The core thus rejects the gateways of a
       second supervisor that was started on the same directory.
     - ``siblings`` is the descriptor for ``sos.host.gateway_locks`` if there are several gateways.
+    - ``usage_file`` is the one for ``sos.host.shared_usage``, which spans all drives.
     - ``position_page`` and ``waits_memory`` are the memory that the core shares with its gateways.
     - ``drives`` is set with several drives. The admin process then also gets "shared-admin".
     - ``local_ports`` leads to the sockets "local-node" and "local-blob" of the other drives.
@@ -69,6 +70,7 @@ class Inheritance:
     link_token: str
     sockets: dict[str, socket.socket]
     siblings: int | None = None
+    usage_file: int | None = None
     addresses: dict[str, PrivateAddress] = field(default_factory=dict)
     position_page: Page = field(default_factory=new_page)
     waits_memory: memoryview = field(default_factory=new_waits_memory)
@@ -158,6 +160,7 @@ def receive(arguments: list[str]) -> Inheritance:
         link_token=document["link_token"],
         sockets={role: _adopt(descriptor) for role, descriptor in document["sockets"].items()},
         siblings=document.get("siblings"),
+        usage_file=document.get("health_file" if config.drive else "siblings"),
         addresses={role: descriptor_path(file) for role, file in document["addresses"].items()},
         local_ports=LocalPorts(document["ports_file"]) if config.drive else None,
         position_page=position_page,

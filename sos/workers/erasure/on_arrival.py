@@ -1,7 +1,8 @@
 """Writes an upload straight to its fragments, or else as replicas that are encoded later.
 
 Parity needs bytes from the whole length of the body, and a client sends them only once. The body
-therefore stays in memory until all K+M fragments are durable.
+therefore stays in memory until all K+M fragments are durable. It waits briefly for that memory,
+because replicas that are encoded later cost the disks three times as much.
 
 The M slowest targets may lag by a second, plus 0.25 s for each block and the time that the others
 took. After that or any error, the gateway deletes the fragments in the background, and writes
@@ -61,8 +62,8 @@ class Fallback(StrEnum):
 
     NO_TARGETS = auto()  # Fewer than K+M nodes are healthy and have room.
     TOO_LARGE = auto()  # The body and its parity exceed the whole memory budget.
-    NO_MEMORY = auto()  # Other uploads hold too much of that budget.
-    SLOW_CLIENT = auto()  # The body arrives slowly while half of the memory budget is in use.
+    NO_MEMORY = auto()  # Other uploads held too much of that budget for too long.
+    SLOW_CLIENT = auto()  # The body arrives slowly while other uploads need the memory.
     TARGET_SLOW = auto()
     TARGET_FULL = auto()
     FAILED = auto()
@@ -132,7 +133,7 @@ class ArrivalEncoder:
             return await replicate(chunks)
         async with aclosing(RetainedBody(chunks, self._memory)) as body:
             with self._memory.upload():
-                fallback = self._admit(blob, body, size_bytes or 0, scheme)
+                fallback = await self._admit(blob, body, size_bytes or 0, scheme)
                 fallback = fallback or await self._receive(body, size_bytes or 0)
                 if fallback is None and body.size_bytes >= min_bytes:
                     outcome = await self._encode(blob, body, scheme)
@@ -147,7 +148,7 @@ class ArrivalEncoder:
                     self._outcomes.add(1, fallback.value)
                 return await replicate(replayed)
 
-    def _admit(
+    async def _admit(
         self, blob: BlobId, body: RetainedBody, size_bytes: int, scheme: Scheme
     ) -> Fallback | None:
         """Reserve all memory at once, or else concurrent bodies could all run out halfway."""
@@ -156,14 +157,18 @@ class ArrivalEncoder:
             return Fallback.TOO_LARGE
         if not self._targets(blob, scheme):
             return Fallback.NO_TARGETS
-        return None if body.reserve(needed_bytes) else Fallback.NO_MEMORY
+        if size_bytes and self._streaming is None:
+            is_reserved = await self._memory.wait_to_retain(lambda: body.reserve(needed_bytes))
+        else:
+            is_reserved = body.reserve(needed_bytes)
+        return None if is_reserved else Fallback.NO_MEMORY
 
     async def _receive(self, body: RetainedBody, size_bytes: int) -> Fallback | None:
-        """Wait for the whole body. Slow clients keep their memory only while half is spare."""
-        memory, seen_bytes = self._memory, 0
+        """Wait for the whole body. Slow clients keep their memory only while plenty is spare."""
+        seen_bytes = 0
         while not await body.receive(stretched(_CLIENT_INTERVAL_S)):
             is_slow = body.size_bytes - seen_bytes < _CLIENT_SHARE_MIN * (size_bytes or seen_bytes)
-            if is_slow and memory.spare_bytes < memory.retained_bytes_max // 2:
+            if is_slow and self._memory.is_contended:
                 return Fallback.SLOW_CLIENT
             seen_bytes = body.size_bytes
         return None if body.is_complete else Fallback.NO_MEMORY

@@ -208,7 +208,7 @@ def test_write_that_is_cancelled_while_it_waits_for_the_client_releases_its_memo
     run(tmp_path, 3, test)
 
 
-def test_concurrent_bodies_stay_within_the_budget(tmp_path):
+def test_concurrent_bodies_stay_within_the_budget(tmp_path, monkeypatch):
     """Replicas have their own limit, so they are discarded here. The odd size forces copies."""
 
     async def interleaved():
@@ -231,10 +231,11 @@ def test_concurrent_bodies_stay_within_the_budget(tmp_path):
             *(write(interleaved(), size, SCHEME, discard) for _ in range(8))
         )
         receivers_bytes = size  # Two fragments arrive in this same process.
-        assert gateway.outcomes["no_memory"]
+        assert not gateway.outcomes["no_memory"]
         assert any(one and one.scheme == SCHEME for one in written), gateway.outcomes
         assert tracemalloc.get_traced_memory()[1] < 40 * MIB + receivers_bytes
 
+    monkeypatch.setattr("sos.blob.upload_memory._QUEUED_S_MAX", 200)
     block = body(MIB + 1)
     size = 16 * len(block)
     try:
