@@ -33,7 +33,12 @@ _QUEUED_S_MAX: Final = 10.0  # How long a body waits for memory in which to be e
 class UploadMemory:
     """Shares ``budget_bytes`` among the uploads of a gateway. A sole upload is always admitted."""
 
-    def __init__(self, budget_bytes: int = GIB, held: Callable[[], int] = held_bytes, shared: SharedUsage | None = None) -> None:
+    def __init__(
+        self,
+        budget_bytes: int = GIB,
+        held: Callable[[], int] = held_bytes,
+        shared: SharedUsage | None = None,
+    ) -> None:
         self._budget = MemoryBudget(budget_bytes)
         # All uploads pause above this.
         self.held_bytes_max: Final = min(budget_bytes // 2, _HELD_BYTES_MAX)

@@ -45,8 +45,8 @@ from sos.config.master_key import MasterKeys
 from sos.config.model import Config
 from sos.host.disk_interface import Disk
 from sos.host.gateway_locks import GatewayLocks
-from sos.host.shared_usage import SharedUsage
 from sos.host.memory_budget import MemorySizes, sizes_for
+from sos.host.shared_usage import SharedUsage
 from sos.host.thread_pool import ThreadPool
 from sos.iam.query.api import QueryApi
 from sos.link import CoreLink, NodeState

@@ -180,6 +180,13 @@ class RaftListener:
         """
         return True
 
+    def is_bulk(self, payload: bytes, /) -> bool:
+        """Whether ``payload`` reads so much that it is applied in the thread on any disk."""
+        return False
+
+    def prefetch(self, index: int, payload: bytes, /) -> None:
+        """Start to cache what an uncommitted entry will read. Called only on a slow disk."""
+
     def is_slow_to_apply(self, payload: bytes, /) -> bool:
         """Whether ``payload`` takes longer to apply than the state machine takes to commit.
 

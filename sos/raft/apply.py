@@ -5,6 +5,7 @@ do not wait for the state machine's transaction to commit. Readers do wait, beca
 ``applied_index`` advances only with that commit.
 
 Each batch is a job (``steps``), so on a slow disk its page faults and commit block no heartbeat.
+Fast syncs do not imply fast page faults, so a bulk entry uses the thread on any disk.
 """
 
 from __future__ import annotations
@@ -60,9 +61,11 @@ class Applier:
         has_space: Callable[[], bool],
         is_slow_to_apply: Callable[[bytes], bool],
         on_applied: Callable[[int], None] = lambda _: None,
+        is_bulk: Callable[[bytes], bool] = lambda _: False,
+        prefetch: Callable[[int, bytes], None] = lambda *_: None,
         worker: Worker | None = None,
     ) -> None:
-        """``RaftListener`` documents the last four callbacks."""
+        """``RaftListener`` documents the last six callbacks."""
         self._engine = engine
         self._log = log
         self._machine = machine
@@ -75,6 +78,9 @@ class Applier:
         self._has_space = has_space
         self._is_slow_to_apply = is_slow_to_apply
         self._on_applied = on_applied
+        self._is_bulk = is_bulk
+        self._prefetch = prefetch
+        self._prefetched_index = 0
         self._runner = StepRunner(worker)
         self._began_s = 0.0  # When the current batch began.
         self._lacked_space = False
@@ -129,9 +135,19 @@ class Applier:
         if has_work and not self._runner.is_busy and not self._lacked_space:
             self._began_s = self._clock.monotonic()
             self._runner.start(self._batch(), in_same_thread=self._is_transaction_open)
+        if self._runner.is_disk_slow:
+            self._prefetch_appended()
         is_urgent = self._is_notice_urgent
         self._is_notice_urgent = False
         return is_urgent and engine.is_leader()
+
+    def _prefetch_appended(self) -> None:
+        first = max(self._prefetched_index, self._engine.commit_index()) + 1
+        self._prefetched_index = self._log.last_index
+        if (count := self._prefetched_index - first + 1) > 0:
+            entries = self._log.entries_at_hand(first, count, self._settings.apply_bytes_max)
+            for command, index, _ in entries:
+                self._prefetch(index, command[1:])
 
     def _batch(self) -> Steps[None]:
         engine = self._engine
@@ -209,11 +225,23 @@ class Applier:
             is_full = applied_bytes and applied_bytes + run_bytes > settings.apply_bytes_max
             if is_full or not entries:
                 return first - 1
+            if self._runner.can_move_to_thread and self._may_block(entries):
+                yield from self._leave_loop(first - 1)
             yield from self._apply(entries)
             first += len(entries)
             applied_bytes += run_bytes
             if first == stop or self._clock.monotonic() >= ends_s:
                 return first - 1
+
+    def _may_block(self, entries: list[Entry]) -> bool:
+        return self._runner.is_disk_slow or any(self._is_bulk(entry[0][1:]) for entry in entries)
+
+    def _leave_loop(self, held: int) -> Steps[None]:
+        """Continue in the thread. A transaction that the loop began must end on the loop."""
+        if held > self._engine.applied_index():
+            self._on_applied(held)
+            yield from self._commit(held)
+        self._runner.move_to_thread()
 
     def _apply(self, entries: list[Entry]) -> Steps[None]:
         log_entries = [decode_entry(entry) for entry in entries]

@@ -63,6 +63,14 @@ class StepRunner:
         self._job = job
         self._resume(None, None)
 
+    @property
+    def can_move_to_thread(self) -> bool:
+        return self._worker is not None and not self.uses_thread
+
+    def move_to_thread(self) -> None:
+        """Make the remaining calls of the current job in the thread."""
+        self.uses_thread = True
+
     def poll(self) -> None:
         """Continue the job if its call has ended."""
         if self._running is not None and self._running.done():

@@ -9,8 +9,9 @@ from __future__ import annotations
 
 import asyncio
 from functools import partial
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple, TypeVar
 
+from sos.base.batch_size import batch_sizes
 from sos.base.telemetry import log
 from sos.catalog.rules.lifecycle import EXPIRED_MAX, is_paused
 from sos.catalog.rules.versions import lifecycle
@@ -22,7 +23,7 @@ from sos.link.jobs import Job
 from sos.service.ingest.uploads import abort_idle_uploads
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from collections.abc import Iterable, Iterator
 
     from sos.base.clock import Clock
     from sos.catalog.schema.lifecycle import Rules
@@ -30,6 +31,8 @@ if TYPE_CHECKING:
     from sos.catalog.schema.results import ListedObject
     from sos.catalog.store.views import View
     from sos.service.catalog_client import CatalogClient
+
+_Due = TypeVar("_Due", DueVersion, DueUpload)
 
 PAGE_ROWS_MAX: Final = 1000  # Rows per page, which take about 3 ms.
 # The limit on rows times rules per page, which takes up to another 5 ms.
@@ -71,6 +74,7 @@ class LifecycleScan:
     def __init__(self, access: CatalogClient, clock: Clock) -> None:
         self._access = access
         self._clock = clock
+        self._batch_size = batch_sizes(clock, EXPIRED_MAX)
         self._done: dict[int, tuple[Rules, int]] = {}
 
     async def run(self, now_ms: int) -> int:
@@ -105,9 +109,10 @@ class LifecycleScan:
                 started_s = self._clock.monotonic()
                 query = partial(_find_versions, bucket, rules, prefix, cursor, now_ms)
                 due, cursor = self._access.peek(query)
-                for at in range(0, len(due), EXPIRED_MAX):
-                    some = tuple(due[at : at + EXPIRED_MAX])
-                    await self._propose(Expire(bucket=bucket.name, now_ms=now_ms, versions=some))
+                for versions in self._batches(bucket, due):
+                    await self._propose(
+                        Expire(bucket=bucket.name, now_ms=now_ms, versions=versions)
+                    )
                 count += len(due)
                 await self._pause(started_s)
         return count
@@ -119,12 +124,20 @@ class LifecycleScan:
         while after is not None:
             started_s = self._clock.monotonic()
             due, after = self._access.peek(partial(_find_uploads, bucket, rules, after, now_ms))
-            if due:
-                some = tuple(due)
-                await self._propose(Expire(bucket=bucket.name, now_ms=now_ms, uploads=some))
+            for uploads in self._batches(bucket, due):
+                await self._propose(Expire(bucket=bucket.name, now_ms=now_ms, uploads=uploads))
             count += len(due)
             await self._pause(started_s)
         return count
+
+    def _batches(self, bucket: BucketRecord, due: list[_Due]) -> Iterator[tuple[_Due, ...]]:
+        """Split ``due``. The time that the caller takes for a batch sizes the next batch."""
+        size = self._batch_size(bucket.name)
+        while batch := tuple(due[: size.keys]):
+            began_s = self._clock.monotonic()
+            yield batch
+            size.note(len(batch), began_s)
+            due = due[len(batch) :]
 
     async def _propose(self, command: Expire) -> None:
         result = await self._access.propose(command)

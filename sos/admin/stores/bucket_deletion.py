@@ -7,6 +7,7 @@ from typing import Final
 
 from sos.admin.replies import DeletionPosition, DeletionProgress
 from sos.admin.stores.catalog import OperatorCatalog, signer_for
+from sos.base.batch_size import batch_sizes
 from sos.base.clock import Clock
 from sos.base.errors import Conflict, FeatureNotEnabled, Unavailable
 from sos.base.limits import UPLOADS_AT_ONCE_MAX
@@ -28,7 +29,7 @@ from sos.catalog.schema.website import SetWebsite
 from sos.catalog.store.views import View
 from sos.cluster.clocks import ClusterClock
 
-_STEP_VERSIONS: Final = 200  # read or deleted between two yields to Raft
+_STEP_VERSIONS: Final = 200  # the most that are read or deleted between two yields to Raft
 _REQUEST_STEPS: Final = 5
 
 
@@ -43,6 +44,7 @@ class BucketDeletion:
         self._catalog = catalog
         self._clock = clock
         self._cluster_clock = cluster_clock
+        self._batch_size = batch_sizes(clock, _STEP_VERSIONS)
 
     async def advance(
         self, name: str, *, force: bool, position: DeletionPosition | None
@@ -132,7 +134,7 @@ class BucketDeletion:
         return DeleteSnapshot(access_key=signer, bucket=name, name=oldest.name, access_epoch=epoch)
 
     def _next_batch(self, view: View, bucket: BucketRecord) -> DeleteObjects:
-        page = view.list_versions(bucket.bucket_id, limit=_STEP_VERSIONS)
+        page = view.list_versions(bucket.bucket_id, limit=self._batch_size(bucket.name).keys)
         return DeleteObjects(
             access_key=signer_for(view, bucket.owner),
             bucket=bucket.name,
@@ -145,9 +147,11 @@ class BucketDeletion:
         self, command: DeleteObjects, position: DeletionPosition
     ) -> DeletionPosition:
         """Commit one batch. Raises: Conflict, if a version was locked after the check."""
+        began_s = self._clock.monotonic()
         result = await self._catalog.propose(command.bucket, command)
         if not isinstance(result, DeletedMany):
             return position  # The access settings changed. The next step reads them again.
+        self._batch_size(command.bucket).note(len(command.entries), began_s)
         deleted = position.deleted + sum(not isinstance(one, Rejection) for one in result.outcomes)
         if Rejection.OBJECT_LOCKED in result.outcomes:
             key = command.entries[result.outcomes.index(Rejection.OBJECT_LOCKED)].key

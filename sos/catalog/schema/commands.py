@@ -166,8 +166,12 @@ COMMAND_REGISTRY: Final[Registry[Command]] = Registry("command")
 command = COMMAND_REGISTRY.declare
 
 # The codec recognizes these commands without decoding them.
+DELETE_OBJECT_TAG: Final = 5
 DELETE_OBJECTS_TAG: Final = 6
 REPORT_HOLDERS_TAG: Final = 7
+COMPLETE_UPLOAD_TAG: Final = 22
+ABORT_UPLOAD_TAG: Final = 23
+EXPIRE_TAG: Final = 32
 BYPASS_TAG: Final = 34
 ENCODED_TAG: Final = 124
 IF_DELETED_TAG: Final = 127
@@ -454,7 +458,7 @@ class CopyObject:
 
 
 @command(
-    5,
+    DELETE_OBJECT_TAG,
     Version(1, LEVEL_BASE),
     Version(2, LEVEL_MULTIPART),
     Version(3, LEVEL_ACCESS_CONTROL),
@@ -614,7 +618,7 @@ class DueUpload(NamedTuple):
     rule: int
 
 
-@command(32, Version(1, LEVEL_ACCESS_CONTROL), fenced=False)
+@command(EXPIRE_TAG, Version(1, LEVEL_ACCESS_CONTROL), fenced=False)
 @value()
 class Expire:
     """The candidates that a lifecycle scan found due at ``now_ms``. Apply checks each one again."""
@@ -698,7 +702,7 @@ def listed_fields(parts: tuple[ListedPart, ...]) -> object:
 
 
 @command(
-    22,
+    COMPLETE_UPLOAD_TAG,
     Version(1, LEVEL_MULTIPART),
     Version(2, LEVEL_ACCESS_CONTROL),
     fenced=True,
@@ -723,7 +727,7 @@ class CompleteUpload:
     own_objects_only: bool = False
 
 
-@command(23, Version(1, LEVEL_MULTIPART), fenced=True)
+@command(ABORT_UPLOAD_TAG, Version(1, LEVEL_MULTIPART), fenced=True)
 @value()
 class AbortUpload:
     """End a multipart upload and release its parts."""

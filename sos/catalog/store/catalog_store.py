@@ -102,6 +102,7 @@ class CatalogStore:
         # Its entries, which are applied again if the map is too small.
         self._held: list[Entry] = []
         self.loss_index = 0  # The last loss of a listed replica that this process has applied.
+        self.begun_index = 0  # The last entry that this process has begun to apply.
         self._resizer = MapResizer()
         self._idle = IdleReaders()
         self._durable_index = 0
@@ -195,6 +196,7 @@ class CatalogStore:
         """
         if not entries:
             return []
+        self.begun_index = entries[-1].index
         with self._stop_on_failure():
             if self._batch is None:
                 hit("apply.before_txn")

@@ -14,6 +14,7 @@ from sos.base.features import LEVEL_TRANSACTIONS
 from sos.base.limits import MIB
 from sos.base.telemetry import log
 from sos.base.values import value
+from sos.catalog.schema.bulk_commands import is_bulk_entry
 from sos.catalog.schema.codec import decode_formation, has_long_report
 from sos.catalog.schema.model import BlobId, NodeId
 from sos.catalog.store.catalog_store import CatalogStore
@@ -53,6 +54,7 @@ from sos.cluster.monitors.webhooks import WebhookMonitor
 from sos.cluster.node_tls.coordinator import TlsCoordinator
 from sos.cluster.node_tls.local import LocalTls
 from sos.cluster.peer_state import PeerState
+from sos.cluster.prefetch import Prefetcher
 from sos.cluster.proposer import CoreProposals, Proposer
 from sos.cluster.read_barrier import Barriers
 from sos.cluster.reporting.member_status import member_views
@@ -120,9 +122,14 @@ class CoreResources:
 def build_replica(given: CoreResources) -> Replica:
     """Build a replica that has not started yet. Must be called on the event loop."""
     # This is the only forward reference. It is safe because no constructor calls its callbacks.
-    events = _Events(lambda: replica)
+    events = _Events(lambda: replica, _build_prefetcher(given))
     replica: Replica = _build_drivers(given, _build_member(given, events))
     return replica
+
+
+def _build_prefetcher(given: CoreResources) -> Prefetcher | None:
+    worker = given.disk.worker("prefetch", lambda: None)
+    return None if worker is None else Prefetcher(given.store, worker)
 
 
 def _build_member(given: CoreResources, events: _Events) -> LocalMember:
@@ -466,8 +473,9 @@ def _build_drivers(given: CoreResources, member: LocalMember) -> Replica:
 class _Events(RaftListener):
     """Routes the calls that Raft and other components make to the parts built after them."""
 
-    def __init__(self, replica: Callable[[], Replica]) -> None:
+    def __init__(self, replica: Callable[[], Replica], prefetcher: Prefetcher | None) -> None:
         self._replica = replica
+        self._prefetcher = prefetcher
         self.ticker = Ticker(lambda: replica().tick())
 
     def _member(self) -> LocalMember:
@@ -522,6 +530,13 @@ class _Events(RaftListener):
 
     def has_apply_space(self) -> bool:
         return self._member().storage.disk_admission.can_apply()
+
+    def is_bulk(self, payload: bytes) -> bool:
+        return is_bulk_entry(payload)
+
+    def prefetch(self, index: int, payload: bytes) -> None:
+        if self._prefetcher is not None:
+            self._prefetcher.add(index, payload)
 
     def is_slow_to_apply(self, payload: bytes) -> bool:
         return has_long_report(payload)

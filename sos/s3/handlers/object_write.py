@@ -2,16 +2,20 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
+from sos.base.batch_size import TARGET_S, batch_sizes
+from sos.base.errors import NotAllowed, Unavailable
+from sos.base.limits import DELETE_KEYS_MAX
 from sos.catalog.schema.model import ALWAYS, Stored
 from sos.catalog.schema.results import Deleted, DeletedMany, Done, Rejection
 from sos.s3.access.policy.context import context_of_tags
 from sos.s3.documents.lifecycle import expiration_headers
 from sos.s3.documents.tagging import OBJECT_TAGS_MAX, parse_tagging
-from sos.s3.error_map import Subject, s3_error_for
-from sos.s3.errors import AccessDenied, InvalidArgument
+from sos.s3.error_map import Subject, s3_error_for, unavailable_error
+from sos.s3.errors import AccessDenied, InvalidArgument, S3Error
 from sos.s3.exchange import Response, xml_response
 from sos.s3.handlers.common import DELETE_MARKER_HEADER, handles, invocation_if, rejected
 from sos.s3.http.cooperative import TimeSlicer
@@ -31,7 +35,7 @@ from sos.s3.routing.operations import (
     PutObjectTagging,
     VersionOperation,
 )
-from sos.service.requests import CopyRequest, ObjectRef, PutRequest
+from sos.service.requests import CopyRequest, Invocation, ObjectRef, PutRequest
 from sos.service.session import conflict_attempts
 
 if TYPE_CHECKING:
@@ -51,6 +55,8 @@ if TYPE_CHECKING:
 # This marks a version id that SOS never issued, so that apply cannot take it for "null".
 _FOREIGN_ID_PREFIX: Final = "?"
 _ID_CHARS_MAX: Final = 1024
+
+_Outcome = Rejection | Deleted | S3Error | None
 
 
 class ObjectWriteHandlers:
@@ -73,6 +79,7 @@ class ObjectWriteHandlers:
         self._cluster = cluster
         self._clock = clock
         self._admission = admission
+        self._batch_size = batch_sizes(clock, DELETE_KEYS_MAX)
 
     @handles(PutObject)
     async def put_object(self, exchange: Exchange, operation: PutObject) -> Response:
@@ -197,7 +204,7 @@ class ObjectWriteHandlers:
 
     @handles(DeleteObjects)
     async def delete_objects(self, exchange: Exchange, operation: DeleteObjects) -> Response:
-        """DeleteObjects (S3 API). One command deletes all keys; the 200 lists the failed ones."""
+        """DeleteObjects (S3 API). It is atomic per key, and the 200 lists the failed keys."""
         bucket = operation.bucket
         await self._checker.check_owner(exchange, bucket, operation.expected_owner)
         rejection = await self._objects.check_bucket(exchange.session, exchange.access_key, bucket)
@@ -216,10 +223,51 @@ class ObjectWriteHandlers:
         await self._checker.find_bucket(exchange, bucket)
         is_conditional = any(entry.etag is not None for entry in request.entries)
         invocation = invocation_if(exchange, is_conditional=is_conditional)
+        if invocation is None:
+            outcomes = await self._delete_in_batches(exchange, operation, request)
+        else:  # A retry finds the saved result by all keys, also on a node of another release.
+            outcomes = await self._delete_batch(exchange, operation, request, invocation)
+        return xml_response(render_delete_result(request, outcomes, self._cluster.version_id))
+
+    async def _delete_in_batches(
+        self, exchange: Exchange, operation: DeleteObjects, request: DeleteRequest
+    ) -> list[_Outcome]:
+        """Use commands that are short enough for other requests to wait for.
+
+        A refused request must have changed nothing. After the first deletion, a refusal is
+        therefore reported for each remaining key instead.
+        """
+        size = self._batch_size(operation.bucket)
+        outcomes: list[_Outcome] = []
+        while remaining := request.entries[len(outcomes) :]:
+            batch = replace(request, entries=remaining[: size.keys])
+            began_s = self._clock.monotonic()
+            try:
+                outcomes += await self._delete_batch(exchange, operation, batch, None)
+            except (Unavailable, NotAllowed, S3Error) as error:
+                if all(isinstance(outcome, Rejection | S3Error) for outcome in outcomes):
+                    raise
+                return [*outcomes, *[_error_for_key(error)] * len(remaining)]
+            is_slow = self._clock.monotonic() - began_s > TARGET_S / 2
+            if is_slow and len(outcomes) < len(request.entries):
+                with suppress(Unavailable):  # Let this node's catalog and its readers catch up.
+                    await exchange.session.read_unauthorized(lambda _: None)
+        return outcomes
+
+    async def _delete_batch(
+        self,
+        exchange: Exchange,
+        operation: DeleteObjects,
+        request: DeleteRequest,
+        invocation: Invocation | None,
+    ) -> list[_Outcome]:
+        """Authorize the keys, and delete the allowed keys in one command."""
+        bucket = operation.bucket
         for _ in conflict_attempts():
             allowed = await self._authorize_entries(exchange, request)
             entries = tuple(self._with_version(entry) for entry in allowed if entry is not None)
             result: Result = DeletedMany()
+            began_s = self._clock.monotonic()
             if entries:
                 result = await self._objects.delete_many(
                     exchange.session,
@@ -234,12 +282,13 @@ class ObjectWriteHandlers:
                 break
         if not isinstance(result, DeletedMany):
             raise rejected(result, exchange, bucket, "")
+        if entries and invocation is None:
+            self._batch_size(bucket).note(len(entries), began_s)
         decided = iter(result.outcomes)
-        outcomes = [
+        return [
             _refusal(asked) if entry is None else next(decided)
             for asked, entry in zip(request.entries, allowed, strict=True)
         ]
-        return xml_response(render_delete_result(request, outcomes, self._cluster.version_id))
 
     async def _authorize_entries(
         self, exchange: Exchange, request: DeleteRequest
@@ -292,6 +341,13 @@ class ObjectWriteHandlers:
         if result.version is None:
             return Response(status=status)
         return Response(status=status, headers=[self._cluster.version_header(result.version)])
+
+
+def _error_for_key(error: Unavailable | NotAllowed | S3Error) -> S3Error:
+    if isinstance(error, Unavailable):
+        return unavailable_error(error)
+    answer = error.answer if isinstance(error, NotAllowed) else error
+    return answer if isinstance(answer, S3Error) else AccessDenied()
 
 
 def _refusal(entry: DeleteEntry) -> AccessDenied | InvalidArgument:

@@ -11,6 +11,7 @@ import pytest
 from botocore.exceptions import ClientError
 
 from sos.base.errors import EXIT_DISK
+from sos.blob.ids import is_fragment_id
 from sos.node.drives.files import write_record
 from sos.node.drives.layout import Drive, Layout, Mount, Record
 from tests.support.cluster import shell
@@ -218,3 +219,22 @@ def test_retired_drive_is_not_started_again(tmp_path):
         machine.wait_for("leave it out at the next start")
         check(machine)
         assert machine.log.read_text().count('"drive.starting"') == 4
+
+
+def test_bodies_of_8_mib_are_encoded_on_arrival_with_1_gib_for_four_drives(tmp_path):
+    machine = Machine(tmp_path, 4)
+    machine.variables["SOS_MEMORY_BYTES"] = str(1 << 30)
+    body = os.urandom(8 << 20)
+
+    def is_encoded_by_put():
+        before = set(tmp_path.glob("d?/blobs/??/*"))
+        client.put_object(Bucket="photos", Key=str(len(before)), Body=body)
+        added = set(tmp_path.glob("d?/blobs/??/*")) - before
+        return [is_fragment_id(bytes.fromhex(path.name)) for path in added] == [True] * 3
+
+    with machine.running():
+        machine.wait_ready(4)
+        wait_for_replication(machine, encodes_on_arrival=True, is_indexing=False)
+        client = machine.client(attempts=10)
+        client.create_bucket(Bucket="photos")
+        until(is_encoded_by_put, "no drive lags, and a body gets only fragments", 60)

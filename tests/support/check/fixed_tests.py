@@ -69,6 +69,10 @@ FEATURES: Final = {
         quick="unit/catalog/replicas/test_encoded_bodies.py",
         fault="integration/erasure/test_arrival_fallback.py::test_full_disk_gives_replicas",
     ),
+    "bulk deletes": Feature(
+        quick="unit/base/test_batch_size.py unit/cluster/test_prefetch.py",
+        fault="integration/s3/test_split_deletes.py::test_later_refusal_*",
+    ),
     "blob disks": Feature(
         quick="unit/blob/test_disks.py",
         fault="integration/disks/test_disks.py::test_only_a_lost_disks_replicas_*",

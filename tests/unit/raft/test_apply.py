@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from concurrent.futures import Future
+from types import SimpleNamespace
 from typing import Any, cast
 
 import pytest
@@ -97,6 +99,7 @@ def _applier(
     clock: Clock | None = None,
     is_joining: bool = False,
     entries_max: int = 10,
+    **options: Any,
 ) -> Applier:
     return Applier(
         engine=cast(Any, node),
@@ -110,6 +113,7 @@ def _applier(
         flush_results=lambda: None,
         has_space=lambda: True,
         is_slow_to_apply=lambda payload: len(payload) > 500,
+        **options,
     )
 
 
@@ -203,3 +207,41 @@ def test_a_tick_respects_the_apply_byte_limit() -> None:
 
     applied_bytes = sum(len(node.commands[index]) for index in range(2, node.applied + 1))
     assert 0 < applied_bytes <= RaftSettings().apply_bytes_max
+
+
+def test_bulk_entry_leaves_the_loop_on_a_fast_disk():
+    node = _Behind(last=9)
+    machine = MapMachine(MemberList(members=()))
+    node.commands = {7: COMMAND + machine.encode(7, 100)}
+    waiting = []
+
+    def submit(step):
+        waiting.append((step, Future()))
+        return waiting[-1][1]
+
+    worker = SimpleNamespace(is_needed=lambda: False, run_here=lambda step: step(), submit=submit)
+    applier = _applier(node, machine, worker=worker, is_bulk=bool)
+
+    applier.tick()
+    assert 1 < node.applied == machine.index < 7, "the loop has ended its own transaction"
+
+    while waiting:
+        step, running = waiting.pop()
+        running.set_result(step())
+        applier.tick()
+    assert node.applied == machine.index == 9
+
+
+def test_uncommitted_entries_are_prefetched_once_on_a_slow_disk():
+    node = _Behind(last=1)
+    indexes = []
+    applier = _applier(
+        node,
+        MapMachine(MemberList(members=())),
+        worker=SimpleNamespace(is_needed=lambda: True),
+        prefetch=lambda index, _: indexes.append(index),
+    )
+    for last_index in (3, 3, 4):
+        node.last_index = last_index
+        applier.tick()
+    assert indexes == [2, 3, 4]
