@@ -37,7 +37,12 @@ class DiskAdmission:
         if self._compaction.pauses_apply:
             return False
         needed = self._disk.floor_bytes // 4
-        return self._disk.room_bytes() >= needed and self._store.keep_room(needed)
+        room_bytes = self._disk.room_bytes()
+        # Commit a large transaction instead of reserving for it. Its estimate is generous, and the
+        # file would keep the space that a compaction needs.
+        if self._store.held_bytes > max(needed, (room_bytes - self._disk.reserve_bytes) // 2):
+            return False
+        return room_bytes >= needed and self._store.keep_room(needed)
 
     def is_low_but_accepts_rows(self) -> bool:
         """Return whether the local disk is low but still accepts writes that need no blob."""

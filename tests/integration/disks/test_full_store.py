@@ -140,7 +140,8 @@ def test_full_cluster_rebuilds_a_corrupt_fragment(tmp_path):
         check_all(cluster, {"large": body})
 
 
-def test_emptied_store_takes_uploads_again(tmp_path):
+@pytest.mark.parametrize("request_keys", [100, 1000])
+def test_emptied_store_takes_uploads_again(tmp_path, request_keys):
     """The remaining rows fit beside the catalog only once the journal has made room."""
     with small_cluster(tmp_path, nodes=1, disk_bytes=16 * MIB) as cluster:
         (node,) = cluster.nodes
@@ -150,7 +151,9 @@ def test_emptied_store_takes_uploads_again(tmp_path):
             bytes(max(shutil.disk_usage(node.data).free - 2 * MIB, 0))
         )
         keys = [{"Key": key} for key in list(stored)[140:]]
-        s3_client(node).delete_objects(Bucket=BUCKET, Delete={"Objects": keys})
+        for start in range(0, len(keys), request_keys):
+            batch = keys[start : start + request_keys]
+            s3_client(node).delete_objects(Bucket=BUCKET, Delete={"Objects": batch})
 
         put_ok(node, "large", content("large", 5 * MIB))
         check_all(cluster, {"fill-0": stored["fill-0"]})
