@@ -31,6 +31,7 @@ from sos.cluster.schedulers.snapshot_install import encode_point, installed_at
 from sos.host.io_errors import is_disk_fault
 
 _RETRY_S: Final = 60.0  # Each attempt delays deletes and reads.
+_UPLOAD_CLEANUP_S: Final = 0.5  # An upload that ran out of space deletes its file in this time.
 _RETRY_FACTOR: Final = 100  # Failed automatic attempts take at most 1% of the time.
 
 
@@ -153,13 +154,15 @@ class Compaction:
         file, generation, space = store.compacted_file, store.generation, store.space()
         transaction, began_s = store.last_transaction(), self._clock.monotonic()
         why = await self._copy(file)
+        if why is None and self._has_disk_filled():
+            await asyncio.sleep(_UPLOAD_CLEANUP_S)
         self._release_store()
         store.commit()
         if store.generation != generation:
             why = "a snapshot from another member was installed meanwhile"
         elif store.last_transaction() != transaction:
             why = "the catalog changed during the copy; run `sos compact`"
-        elif self._disk.room_bytes() < self._disk.floor_bytes // 2:
+        elif self._has_disk_filled():
             why = "the disk has filled meanwhile"
         if why is None:
             hit("catalog.compact.copied")
@@ -174,6 +177,9 @@ class Compaction:
         log.info("core.catalog.compacted", bytes=space.live_bytes, freed_bytes=space.free_bytes)
         self.outcome = Outcome(before_bytes=sum(space), after_bytes=sum(store.space()))
         self._on_swapped()
+
+    def _has_disk_filled(self) -> bool:
+        return self._disk.room_bytes() < self._disk.floor_bytes // 2
 
     async def _copy(self, file: Path) -> str | None:
         """Write a durable copy. Return None on success, or the reason. Raises: FatalStop."""
