@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections import OrderedDict
 from collections.abc import Iterable, Sequence
+from contextlib import suppress
 from enum import Enum
 from functools import cached_property
 from math import inf
@@ -199,21 +200,25 @@ def _fields(rule: LifecycleRule) -> tuple[object, ...]:
 
 
 class _RuleCache:
-    """An LRU cache of parsed rules, bounded by memory. Parsing 1,000 rules takes 12 ms."""
+    """An LRU cache of parsed rules, bounded by memory. Parsing 1,000 rules takes 12 ms.
+
+    The apply thread and the loop share it, so its only state is a dictionary with atomic calls.
+    """
 
     def __init__(self) -> None:
-        self._rules: OrderedDict[bytes, Rules] = OrderedDict()
-        self._size_bytes = 0
+        self._parsed: OrderedDict[bytes, tuple[Rules, int]] = OrderedDict()  # With their sizes.
 
     def get(self, data: bytes) -> Rules:
-        rules = self._rules.get(data)
-        if rules is not None:
-            self._rules.move_to_end(data)
-            return rules
-        rules = self._rules[data] = _read_rules(data)
-        self._size_bytes += _memory_bytes(data, rules)
-        while self._size_bytes > _KEPT_BYTES_MAX:
-            self._size_bytes -= _memory_bytes(*self._rules.popitem(last=False))
+        with suppress(KeyError):
+            self._parsed.move_to_end(data)
+            return self._parsed[data][0]
+        rules = _read_rules(data)
+        self._parsed[data] = rules, _memory_bytes(data, rules)
+        total_bytes = sum(size_bytes for _, size_bytes in list(self._parsed.values()))
+        with suppress(KeyError):  # The other thread has evicted the rest.
+            while total_bytes > _KEPT_BYTES_MAX:
+                _, (_, size_bytes) = self._parsed.popitem(last=False)
+                total_bytes -= size_bytes
         return rules
 
 

@@ -172,7 +172,8 @@ class CatalogStore:
     # --- the state machine ------------------------------------------------------------------------
     def applied(self) -> tuple[int, int]:
         """Return the (index, term) of the last entry whose effects are visible to readers."""
-        return self._state.index, self._state.term
+        state = self._state  # The writing thread may replace it.
+        return state.index, state.term
 
     @property
     def durable_index(self) -> int:

@@ -11,6 +11,7 @@ from pathlib import Path
 
 import pytest
 
+from sos.catalog.schema import lifecycle
 from sos.catalog.schema.backups import LifecyclePause, PauseReason
 from sos.catalog.schema.commands import (
     Command,
@@ -196,6 +197,22 @@ def test_the_rules_of_many_buckets_are_read_once_while_memory_allows() -> None:
         unpack_rules(pack_rules([rule(prefix=filler * 8_000_000)]))
         assert unpack_rules(documents[0]) is first[0], "what is in use stays"
     assert unpack_rules(documents[1]) is not first[1]
+
+
+def test_rules_that_two_threads_parse_at_once_count_once(monkeypatch) -> None:
+    """In a single process, a request can need the rules while the apply thread parses them."""
+    data = pack_rules([rule(prefix="shared")])
+    cache = lifecycle._RuleCache()
+    read_rules = lifecycle._read_rules
+
+    def read_beside_another_thread(data):
+        monkeypatch.setattr(lifecycle, "_read_rules", read_rules)
+        return cache.get(data)
+
+    monkeypatch.setattr(lifecycle, "_KEPT_BYTES_MAX", 6000)  # Enough for one document.
+    monkeypatch.setattr(lifecycle, "_read_rules", read_beside_another_thread)
+
+    assert cache.get(data) is cache.get(data)
 
 
 # --- a bucket with rules --------------------------------------------------------------------------
