@@ -2,7 +2,8 @@
 
 Heartbeats do not wait for the disk, so the followers cannot tell. The leader compares itself with
 them instead: it is overdue once a majority without it has long synced an entry that it has not.
-That never happens while all disks pause, or with fewer than three voters.
+That never happens with fewer than three voters. If all disks pause, it happens only if the pause
+begins between the others' sync and the leader's.
 """
 
 from __future__ import annotations

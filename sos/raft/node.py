@@ -630,8 +630,17 @@ class RaftNode:
             self._wake()
 
     def _others_index(self) -> int:
-        """Return the index that a majority of connected voters has without this leader, or 0."""
-        matches = sorted(map(self._engine.match_index, self._membership.connected_voters()))
+        """Return the index that a majority of connected voters has without this leader, or 0.
+
+        A voter that waits for this leader's disk counts like the most advanced one, which could
+        supply it instead.
+        """
+        voters = self._membership.connected_voters()
+        match_index = self._engine.match_index
+        best = max(map(match_index, voters), default=0)
+        matches = sorted(
+            best if self._replicator.waits_for_disk(peer) else match_index(peer) for peer in voters
+        )
         majority = len(self._membership.voters) // 2 + 1
         return matches[-majority] if len(matches) >= majority else 0
 

@@ -150,6 +150,11 @@ class Replicator:
         is_probing = state is not None and state.probing
         return is_probing or self._engine.next_index(peer) <= self._engine.commit_index()
 
+    def waits_for_disk(self, peer: NodeId) -> bool:
+        """Whether ``peer`` cannot catch up until this node's disk has served a read."""
+        next_index = self._engine.next_index(peer)
+        return next_index <= self._snapshot_only_index or not self._log.is_at_hand(next_index)
+
     def catch_up(self, peer: NodeId) -> float | None:
         """Like ``send_to``, but send nothing to a peer that is up to date and not being probed."""
         is_behind = self._engine.next_index(peer) <= self._log.last_index
