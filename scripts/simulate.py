@@ -137,6 +137,7 @@ def _run(seed: int, arguments: argparse.Namespace) -> engines.Report | nodes.Rep
             catalog=arguments.catalog,
             members=arguments.members,
             roles=arguments.roles,
+            threads=arguments.pinned.get("threads", False),
         )
     from tests.support.node_sim.schedule import run_seed as run_nodes
 
@@ -169,8 +170,8 @@ def _parse() -> argparse.Namespace:
     arguments = parser.parse_args()
     given = {name: text for name in CHOICES if (text := getattr(arguments, name)) is not None}
     arguments.pinned = {name: values[name].get(text, text) for name, text in given.items()}
-    if _is_of_engines(arguments) and given.keys() - {"nodes", "seconds"}:
-        parser.error("of the choices, only --nodes and --seconds apply to Raft alone")
+    if _is_of_engines(arguments) and given.keys() - {"nodes", "seconds", "threads"}:
+        parser.error("of the choices, only --nodes, --seconds and --threads apply to Raft alone")
     if arguments.wipes and arguments.members:
         parser.error("--wipes makes its own member changes, so --members does not apply")
     try:

@@ -90,6 +90,23 @@ def test_a_coordinator_loses_power_ahead_of_slow_replicas() -> None:
         run_path("put_ahead", call, "power")
 
 
+def test_write_of_a_bare_majority_survives_a_power_cut() -> None:
+    """P1, P12: one follower is down, so the leader's own copy must be durable."""
+    run = Run(PATHS["put"])
+    with capturing_logs(run.cluster), closing(run.cluster):
+        run.begin()
+        leader, follower, away = run.roles()
+        away.kill()
+        run.put("inline", 300)
+        assert "inline" in run.stored
+
+        leader.kill(power=True)
+        follower.kill(power=True)
+        run.cluster.heal()
+
+        run.check_everywhere()
+
+
 def test_check_detects_a_lost_blob() -> None:
     """Control: the check fails if the catalog row exists but the blob is gone."""
     run = Run(PATHS["put"])

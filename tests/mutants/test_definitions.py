@@ -47,14 +47,15 @@ _REQUIRED_LAYERS = {
     range(134, 135): [_UNIT],
     range(135, 138): [_SIM],
     range(138, 139): [_UNIT],
-    range(139, 145): [_SIM],
+    range(139, 149): [_SIM],
+    range(149, 150): [_UNIT],
 }
 
 each_mutant = pytest.mark.parametrize("mutant", MUTANTS, ids=lambda mutant: mutant.name)
 
 
 def test_mutants_are_numbered_without_gaps():
-    assert [mutant.name for mutant in MUTANTS] == [f"M{number}" for number in range(1, 145)]
+    assert [mutant.name for mutant in MUTANTS] == [f"M{number}" for number in range(1, 150)]
 
 
 @each_mutant

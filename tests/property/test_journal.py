@@ -23,6 +23,7 @@ from sos.raft.log.format import (
 )
 from sos.raft.log.journal import FileJournal, open_journal
 from tests.support.faults.simdisk import SimDisk
+from tests.support.raft_sim.workers import ManualWorker
 
 INCARNATION = "00112233445566ff"
 DIRECTORY = "/journal"
@@ -82,12 +83,8 @@ class JournalMachine(RuleBasedStateMachine):
 
     @rule()
     def commit(self) -> None:
-        self.committed = max(self.committed, self.model[-1][1] - 3)
-        is_synced = self.committed <= self.journal.synced_index
+        self.committed = max(self.committed, min(self.model[-1][1] - 3, self.journal.synced_index))
         self.journal.setRaftCommitIndex(self.committed)
-        assert self.journal.synced_index >= self.committed
-        if not is_synced:
-            self.durable = list(self.model)
         self.journal.onOneSecondTimer()
 
     @rule(keep=st.integers(1, 40))
@@ -144,6 +141,90 @@ class JournalMachine(RuleBasedStateMachine):
         assert journal.read_entries(model[0][1], 5, 2000) == model[:5][: _within(model[:5], 2000)]
 
 
+class ThreadedJournalMachine(JournalMachine):
+    """Every rule can happen during a call of the worker.
+
+    ``replaced`` holds the logs from before the truncations that may not be durable yet.
+    """
+
+    @initialize(cache_bytes=st.sampled_from([0, 700, 100_000]))
+    def start(self, cache_bytes: int) -> None:
+        super().start(cache_bytes)
+        self._attach_worker()
+
+    def _attach_worker(self) -> None:
+        self.worker = ManualWorker()
+        self.journal.use_worker(self.worker)
+
+    @rule(sizes=st.lists(st.integers(0, 1500), min_size=1, max_size=4))
+    def add_and_start_sync(self, sizes: list[int]) -> None:
+        self.add(sizes, b"%d" % self.term)
+        self.journal.start_sync()
+
+    @rule()
+    def run_call(self) -> None:
+        self.worker.call.run()
+
+    @rule(is_slow=st.sampled_from([True, True, False]))
+    def end_call(self, is_slow: bool) -> None:
+        self.worker.is_slow = is_slow
+        self.worker.call.end()
+        self.journal.start_sync()
+
+    @rule(position=st.integers(0, 30))
+    def fetch(self, position: int) -> None:
+        wanted = self.model[position % len(self.model) :]
+        found = self.journal.entries_at_hand(wanted[0][1], 5, 2000)
+        assert found == wanted[: len(found)]
+
+    @rule()
+    def sync(self) -> None:
+        super().sync()
+        self.replaced: list[list[Entry]] = []
+
+    @rule(back=st.integers(0, 6))
+    def cut(self, back: int) -> None:
+        self.replaced.append(list(self.model))
+        super().cut(back)
+
+    @rule(seed=st.integers(0, 2**32), power=st.booleans(), change_count=st.integers(1, 5))
+    def crash(self, seed: int, power: bool, change_count: int) -> None:
+        self.worker.call.interrupt(self.disk, change_count)
+        if power:
+            self.disk.power_loss(random.Random(seed))
+        else:
+            self.disk.crash()
+        self.journal = self._recover(self.disk)
+        self.model = self.journal[:]
+        self.replaced = []
+        self._attach_worker()
+
+    def _recover(self, disk: SimDisk) -> FileJournal:
+        """The result has every synced entry, and is the start of a log that once existed."""
+        first = self.journal.first_index
+        recovered = open_small(disk, cache_bytes=self.cache_bytes)
+        kept = _since(first, recovered[:])
+        synced_count = self.journal.synced_index + 1 - first
+        assert kept[:synced_count] == self.model[:synced_count]
+        assert any(kept == _since(first, log)[: len(kept)] for log in [self.model, *self.replaced])
+        assert recovered.getCurrentTerm() == self.term
+        assert recovered.getRaftCommitIndex() <= self.committed
+        return recovered
+
+    @invariant()
+    def same_as_the_model(self) -> None:
+        assert self.journal.first_index <= self.committed
+        self.model = _since(self.journal.first_index, self.model)  # A queued drop may have run.
+        super().same_as_the_model()
+        disk = self.disk.clone()
+        disk.power_loss(random.Random(len(self.model)))
+        self._recover(disk)
+
+
+def _since(first: int, entries: list[Entry]) -> list[Entry]:
+    return [entry for entry in entries if entry[1] >= first]
+
+
 def _within(entries: list[Entry], bytes_max: int) -> int:
     total = 0
     for at, entry in enumerate(entries):
@@ -160,6 +241,8 @@ TestJournalMachine.settings = settings(
     deadline=None,
     suppress_health_check=[HealthCheck.too_slow, HealthCheck.filter_too_much],
 )
+TestThreadedJournalMachine = ThreadedJournalMachine.TestCase
+TestThreadedJournalMachine.settings = TestJournalMachine.settings
 
 
 # --- corruption -----------------------------------------------------------------------------------

@@ -49,6 +49,11 @@ _RAFT_MODES: Final = {
     # Only the catalog deduplicates requests.
     "catalog": (partial(engines.run_seed, catalog=True), 10, (*_RAFT_EVENTS, "resend")),
     "members": (partial(engines.run_seed, members=True), 16, _RAFT_EVENTS),
+    "threads": (
+        partial(engines.run_seed, threads=True),
+        16,
+        (*_RAFT_EVENTS, "disk_overdue", "call_interrupted", "torn_tail", "loop_waited_for_call"),
+    ),
     "wipes": (run_wiping_seed, 10, ("disk_lost", "list_proposed", "snapshot_install", "election")),
 }
 _RAFT_SEEDS: Final = range(5, 500)  # About one seed in 55 has the rarest event.

@@ -40,7 +40,7 @@ FEATURES: Final = {
     "consensus": Feature(
         quick="""
             unit/raft/test_rules.py crash/test_journal.py::test_every_crash_state_recovers
-            sim/test_sim_raft.py::test_no_promise_is_broken_under_faults
+            sim/test_sim_raft.py::test_no_promise_is_broken_under_faults sim/test_disk_threads.py
             sim/test_nodes.py::test_no_promise_is_broken_by_whole_nodes
             integration/s3/test_s3_cluster.py::test_leader_crash_loses_no_acknowledged_write
         """,

@@ -71,7 +71,7 @@ MUTANTS: Final = (
                 "self._follower.advance_commit()",
                 """
                 if engine.is_leader():
-                    engine.advance_commit(log.last_index)
+                    engine.advance_commit(log.synced_index)
                 """,
             )
         ],
@@ -88,13 +88,15 @@ MUTANTS: Final = (
         bug="The leader counts its own copy before its journal is synced.",
         promises=("P12",),
         edits=[
-            delete("FileJournal.setRaftCommitIndex", "if ...: self.sync()"),
-            delete("Applier._apply_from", "self._log.sync()"),
-            delete("RaftNode._tick", "log.sync()"),
+            delete("RaftEngine._SyncObj__applyLogEntries", "self._cap_commit()"),
+            insert_before("RaftNode._tick", "self._election.tick()", "log.leads = self.is_leader"),
+            insert_before(
+                "FileJournal.start_sync", "self._run_jobs()", "if vars(self).get('leads'): return"
+            ),
+            delete("RaftNode._lead", "self._watch_own_disk()"),
         ],
         tests={
-            "unit": ["test_commit_index_means_durable"],
-            "crash": ["test_nothing_is_lost_whichever_call_fails[put-1-power]"],
+            "crash": ["test_write_of_a_bare_majority_survives_a_power_cut"],
             "sim": _RAFT_SIMULATION,
             "integration": ["test_leader_does_not_count_an_entry_that_it_failed_to_sync"],
         },
@@ -1687,5 +1689,41 @@ MUTANTS: Final = (
         promises=("P39",),
         edits=[Edit("ArrivalEncoder._encode", "return self._fallback_after(...)", "raise")],
         tests={"sim": ["test_upload_falls_back_to_replicas_when_a_target_fails[full-small]"]},
+    ),
+    # Disk calls in threads
+    Mutant(
+        name="M145",
+        bug="A follower acknowledges entries while their sync is running.",
+        promises=("P12",),
+        edits=[Edit("Follower._durable_part", "self._log.synced_index", "self._log.last_index")],
+        tests={"sim": ["test_write_waits_for_the_sync_of_a_follower"]},
+    ),
+    Mutant(
+        name="M146",
+        bug="The leader commits entries while their sync is running.",
+        promises=("P12",),
+        edits=[delete("RaftEngine._SyncObj__applyLogEntries", "self._cap_commit()")],
+        tests={"sim": ["test_write_waits_for_the_sync_of_the_leader"]},
+    ),
+    Mutant(
+        name="M147",
+        bug="The leader's commit ends in an entry of an older term.",
+        promises=("P12",),
+        edits=[Edit("RaftEngine._cap_commit", "self._commit_before_tick", "synced")],
+        tests={"sim": ["test_commit_is_not_capped_at_an_entry_of_an_older_term"]},
+    ),
+    Mutant(
+        name="M148",
+        bug="The journal is compacted past the catalog's durable index.",
+        promises=("P1",),
+        edits=[Edit("RaftNode.compact", "min(...)", "self._engine.applied_index()")],
+        tests={"sim": ["test_compaction_stops_at_the_durable_index_of_the_catalog"]},
+    ),
+    Mutant(
+        name="M149",
+        bug="A sync counts for an entry that has replaced the written one.",
+        promises=("P12",),
+        edits=[Edit("FileJournal.synced_index", "self._cut_at is None", "True")],
+        tests={"unit": ["test_sync_in_flight_does_not_count_for_an_entry_that_replaced_its_own"]},
     ),
 )

@@ -27,6 +27,7 @@ from sos.catalog.store.environment import (
 from sos.catalog.store.reader import CatalogReader
 from sos.catalog.store.row_reader import RowReader
 from tests.support.faults.simdisk import PlannedFault
+from tests.support.raft_sim.workers import LOOP, DiskThreads
 
 _PAGE_BYTES: Final = 4096
 OldMeta = tuple[Path, int, bytes]  # file, offset and previous content
@@ -51,8 +52,10 @@ class NodeCatalog:
             self._environment.close()
             self._environment = None
 
-    def core_opened(self, store: CatalogStore, observe: Observe) -> ObservedStore:
-        self.store = ObservedStore(store, observe)
+    def core_opened(
+        self, store: CatalogStore, observe: Observe, threads: DiskThreads
+    ) -> ObservedStore:
+        self.store = ObservedStore(store, observe, threads)
         return self.store
 
     def core_died(self) -> None:
@@ -109,17 +112,32 @@ class ObservedStore:
     It also saves the meta page that its last commit overwrote.
     """
 
-    def __init__(self, inner: CatalogStore, observe: Observe) -> None:
+    def __init__(self, inner: CatalogStore, observe: Observe, threads: DiskThreads) -> None:
         self.inner = inner
         self.meta: OldMeta | None = None
         self.held_index = 0  # the index before the entry that is being reported
         self.sync_error: PlannedFault | None = None  # makes the next commit fail
         self._observe = observe
+        self._threads = threads
+        self._writer = LOOP  # the thread that wrote last
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self.inner, name)
 
+    def _check_writer(self) -> None:
+        """A transaction stays in one thread, and the loop does not write beside the worker."""
+        thread = self._threads.current
+        worker = self._threads.workers.get("apply")
+        assert self.inner._batch is None or thread == self._writer, "a transaction changed threads"
+        assert thread != LOOP or worker is None or worker.call.has_ended, "two threads write"
+        self._writer = thread
+
+    def restore_row(self, row_key: bytes, original: bytes) -> bool:
+        self._check_writer()
+        return self.inner.restore_row(row_key, original)
+
     def apply(self, entries: Sequence[Entry], /, *, hold: bool = False) -> list[list[bytes] | None]:
+        self._check_writer()
         results = []
         for entry in entries:
             before = self.inner._batch
@@ -137,6 +155,7 @@ class ObservedStore:
         return self.inner._batch._rows
 
     def commit(self) -> None:
+        self._check_writer()
         if self.inner._batch is None:
             return
         if self.sync_error is not None:
@@ -160,6 +179,7 @@ class ObservedStore:
         self.meta = None
 
     def install_snapshot(self, file: str | Path, boundary: bytes = b"") -> Any:
+        self._check_writer()
         point = self.inner.install_snapshot(file, boundary)
         self.meta = None
         return point

@@ -28,6 +28,7 @@ from sos.raft import messages as m
 from sos.raft.api import EntryKind, LogEntry, NodeId
 from tests.support.faults.simdisk import Inode
 from tests.support.raft_sim.checks import Violation
+from tests.support.raft_sim.invariants import check_indexes, check_sent
 from tests.support.raft_sim.world import World
 
 if TYPE_CHECKING:
@@ -95,6 +96,8 @@ class Watch:
         assert machine.store is not None
         if index != machine.store.held_index + 1:
             self.fail("P22", f"{machine.name} applies {index} after {machine.store.held_index}")
+        if machine.uses_threads:
+            check_indexes(machine.member.raft, machine.journal, machine.durable_index, self.fail)
         mark = (entry.term, zlib.crc32(entry.payload))
         known = self._committed.setdefault(index, mark)
         if known != mark:
@@ -239,6 +242,8 @@ class Watch:
             return
         message = m.decode(frame)
         own = machine.node_id
+        if machine.uses_threads:
+            check_sent(own, message, machine.journal, self.fail)
         if isinstance(message, m.AppendReply) and message.success:
             self._check_published(machine, message.next_index - 1)
         elif isinstance(message, m.Vote):

@@ -81,6 +81,7 @@ class Cluster:
 
     machine_type: type[Machine] = Machine
     watch_type: type[Watch] = Watch
+    uses_threads = False  # Whether the journal and apply of each core have workers.
 
     def __init__(
         self,
@@ -111,6 +112,7 @@ class Cluster:
                     )
                 ),
                 watcher=self.watch,
+                uses_threads=self.uses_threads,
             )
             for name in (f"n{i}" for i in range(1, nodes + 1))
         }
@@ -142,6 +144,7 @@ class Cluster:
             streams=self.streams,
             config=self.config_at(name, host),
             watcher=self.watch,
+            uses_threads=self.uses_threads,
         )
         return machine
 

@@ -17,6 +17,8 @@ the replay command and its line in the summary follow from that field.
   day lasts one second.
 - ``--rotation on``: Up to two rotations. The old key is destroyed once a node reports it as
   removable, and all nodes must then restart and read.
+- ``--threads on``: The journal and apply mostly use threads, whose calls take random times. With
+  ``--crashes on``, disks also hang.
 
 Any seed can compact catalogs. A fault is skipped if it would destroy more than SOS promises to
 survive.
@@ -84,6 +86,7 @@ class Configuration:
     arrival: bool = _choice("encode on arrival, and in the background only after a fallback", _HALF)
     lifecycle: bool = _choice("lifecycle rules, with days of one second", {False: 2, True: 1})
     rotation: bool = _choice("an operator rotates the master key", {False: 2, True: 3})
+    threads: bool = _choice("the journal and apply use threads, as on a slow disk", _HALF)
 
     @property
     def scheme(self) -> Scheme | None:

@@ -5,20 +5,22 @@ The view stops working when the process dies, and every change is a possible cra
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from contextlib import contextmanager
-from typing import TYPE_CHECKING, NoReturn, Protocol
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from typing import NoReturn, Protocol
 
 from sos.cluster.health.disk_latency import SyncTimes
 from sos.host.disk_interface import FileIdentity
 from tests.support.faults.simdisk import SimDisk, SimFile, SimLock
-
-if TYPE_CHECKING:
-    from tests.support.node_sim.loop import SimLoop
+from tests.support.node_sim.loop import Death, SimLoop
+from tests.support.raft_sim.workers import DiskThreads, TimedWorker
 
 
 class Owner(Protocol):
     """The callbacks of the machine that owns the disk."""
+
+    threads: DiskThreads
+    uses_threads: bool
 
     def is_gone(self) -> NoReturn:
         """Called when a dead process accesses the disk. Raises: Death."""
@@ -43,8 +45,17 @@ class ProcessDisk:
         self._loop = loop
         self._owner = owner
 
-    def worker(self, name, wake):
-        return None
+    def worker(self, name: str, wake: Callable[[], None]) -> TimedWorker | None:
+        if not self._owner.uses_threads:
+            return None
+        return self._owner.threads.worker(name, wake, self._run_in_thread)
+
+    def _run_in_thread(self, action: Callable[[], None]) -> bool:
+        if not self._loop.runs:
+            return False
+        with suppress(Death):
+            action()
+        return True
 
     def alive(self) -> SimDisk:
         """Return the disk. Raises: Death if the process is dead."""

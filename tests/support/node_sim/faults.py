@@ -136,6 +136,9 @@ class Injector:
 
         self._world.at(fault.amount, fast)
 
+    def _hang_disk(self, machine: Machine, fault: Fault) -> None:
+        machine.threads.hang(fault.amount)
+
     def _sync_fails(self, machine: Machine, fault: Fault) -> None:
         """Fail one of the next file or directory syncs in the data directory with EIO."""
         operation = ("fsync", "fdatasync", "fsync_directory")[int(fault.amount) % 3]

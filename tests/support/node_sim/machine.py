@@ -9,6 +9,7 @@ import socket
 import weakref
 from pathlib import Path
 from typing import Final, NoReturn, Protocol, cast
+from unittest.mock import patch
 
 from sos.blob.store.layout import BEGUN, FAN_OUT, PINS, QUARANTINE, TEMPORARY, blob_path
 from sos.catalog.schema.model import BlobId, FormationRecord
@@ -29,6 +30,7 @@ from tests.support.node_sim.disk import ProcessDisk
 from tests.support.node_sim.loop import Death, SimLoop
 from tests.support.node_sim.processes import TOKEN, SimCore, SimGateway
 from tests.support.node_sim.streams import Listener, Streams
+from tests.support.raft_sim.workers import DiskThreads
 from tests.support.raft_sim.world import SimClock, SimIds, World
 
 SYNC_S: Final = (0.0001, 0.001)
@@ -66,6 +68,7 @@ class Machine:
         streams: Streams,
         config: Config,
         watcher: Watcher,
+        uses_threads: bool = False,
     ) -> None:
         self.world = world
         self.streams = streams
@@ -74,6 +77,8 @@ class Machine:
         self.clock = SimClock(world)
         self.ids = SimIds(world.process)
         self.sync_range_s = SYNC_S
+        self.uses_threads = uses_threads
+        self.threads = DiskThreads(world, self.clock, self.name, lambda: self.sync_range_s[1])
         self.crash_in: int | None = None  # The number of disk changes until a process crashes.
         self._durable_index = 0
         self.crash_takes_power: bool | None = None  # None means that it is chosen at random.
@@ -187,6 +192,8 @@ class Machine:
     def _end_core(self) -> None:
         core, self.core = self.core, None
         assert core is not None
+        with patch.object(self, "crash_in", None):
+            self.threads.die(self.disk)
         self._end(core.loop, core.disk)
         if self.link_listener is not None:
             self.link_listener.close()
@@ -244,6 +251,7 @@ class Machine:
         """End all faults on this machine, and make sure that its node runs."""
         self.crash_in = None
         self.sync_range_s = SYNC_S
+        self.threads.hang(0.0)
         self.disk.planned.clear()
         self.disk.is_full = False
         self.clock.set_rate(1.0)
@@ -295,7 +303,7 @@ class Machine:
         raise Death
 
     def sync_s(self) -> float:
-        return self.world.disk.uniform(*self.sync_range_s)
+        return self.threads.hang_left_s + self.world.disk.uniform(*self.sync_range_s)
 
     def moves(self, old: str, new: str) -> None:
         data = self.config.node.data
@@ -349,7 +357,9 @@ class Machine:
         self.catalog.core_opens()
         store = startup.open_catalog(directory, record, journal, dedupe_entries)
         observed = self.catalog.core_opened(
-            store, lambda entry, results, chain: self._watcher.applied(self, entry, results, chain)
+            store,
+            lambda entry, results, chain: self._watcher.applied(self, entry, results, chain),
+            self.threads,
         )
         self.journal = journal
         delete = journal.deleteEntriesFrom

@@ -105,6 +105,7 @@ class PlacedCluster(Cluster):
         """``choices`` are the fields of ``Configuration``. Only the voters exist at first."""
         chosen = self.configuration = Configuration(**choices)
         voters = chosen.nodes - chosen.storage_nodes
+        self.uses_threads = chosen.threads
         self.rotation = KeyRotation(self, seed) if chosen.rotation else None
         super().__init__(
             seed, nodes=voters, gateways=chosen.gateways, has_master_key=chosen.encryption

@@ -255,12 +255,24 @@ def _draw_schedule(seed: int, chosen: Configuration) -> list[Fault]:
     crashes = draw_faults(seed, chosen.nodes, chosen.seconds) if chosen.crashes else []
     if chosen.load == "light":  # The full rate would leave its few writes no time to succeed.
         crashes = crashes[::2]
+    if chosen.crashes and chosen.threads:
+        crashes += _draw_hang(seed, chosen)
     changes = [
         *draw_changes(seed, chosen),
         *draw_schemes(seed, chosen),
         *draw_rotations(seed, chosen),
     ]
     return sorted([*changes, *crashes], key=lambda fault: fault.at)
+
+
+def _draw_hang(seed: int, chosen: Configuration) -> list[Fault]:
+    """Draw the hang of a disk. Half of them include a power cut, which interrupts a call."""
+    draw = random.Random(f"{seed}/hang")
+    at = round(draw.uniform(0.0, chosen.seconds), 3)
+    target = draw.choice(["leader", f"n{draw.randint(1, chosen.nodes)}"])
+    hang = Fault(at, "hang_disk", target, amount=round(draw.uniform(0.1, 4.0), 3))
+    cut_at = round(draw.uniform(at, min(at + hang.amount, chosen.seconds)), 3)
+    return draw.choice([[hang], [hang, Fault(cut_at, "power_cut", target)]])
 
 
 @contextmanager

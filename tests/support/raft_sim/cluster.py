@@ -25,8 +25,10 @@ from sos.raft.node import RaftNode
 from sos.raft.snapshot import InstallDecision
 from tests.support.faults.simdisk import SimDisk
 from tests.support.raft_sim.checks import Checker
+from tests.support.raft_sim.invariants import check_indexes, check_sent
 from tests.support.raft_sim.machine import KEYS, Machine, MapMachine
 from tests.support.raft_sim.network import Network
+from tests.support.raft_sim.workers import DiskThreads, TimedWorker
 from tests.support.raft_sim.world import SimClock, SimIds, World
 
 TICK_S = 0.02
@@ -52,6 +54,7 @@ class BedSettings:
     nodes: int = 3
     storage_nodes: int = 0  # How many of the nodes, counted from the last, start without a vote.
     machine: Callable[[Bed], Machine] = lambda bed: MapMachine(bed.members)
+    threads: bool = False  # Whether the journal and apply have workers.
     segment_bytes: int = 4096
     kept_bytes: int = 6000
     cache_bytes: int = 1500
@@ -90,6 +93,7 @@ class Host(RaftListener):
         self.paused = False
         self.busy_until = 0.0
         self.sync_s = SYNC_S
+        self.threads = DiskThreads(self.world, self.clock, name, lambda: self.sync_s[1])
         self.is_full = False  # Only the reported free space is low. No write fails.
         # The number of disk changes and sends until the process dies.
         self.crash_in: int | None = None
@@ -146,6 +150,8 @@ class Host(RaftListener):
                 settings=settings.raft,
                 installed_at=self.machine.installed_at,
                 recovered=self.recovered,
+                journal_worker=self._worker("journal"),
+                apply_worker=self._worker("apply"),
             )
         except Crash as crash:
             self._died(power=isinstance(crash, PowerCut))
@@ -156,6 +162,21 @@ class Host(RaftListener):
         self.raft = raft
         life = self.life
         self.world.at(TICK_S, lambda: self._periodic_tick(life))
+
+    def _worker(self, name: str) -> TimedWorker | None:
+        if not self.bed.settings.threads:
+            return None
+        return self.threads.worker(name, self.schedule_tick, self._run_in_thread)
+
+    def _run_in_thread(self, action: Callable[[], None]) -> bool:
+        if self.paused:
+            return False
+        self._guard()
+        try:
+            action()
+        except Crash as crash:
+            self._died(power=isinstance(crash, PowerCut))
+        return True
 
     def kill(self, *, power: bool = False) -> None:
         """Kill the process. With ``power``, unsynced data is also lost or torn."""
@@ -175,6 +196,7 @@ class Host(RaftListener):
         self.crash_in = None
         self.power_fails_at_write = self.is_full = False
         self.sync_s = SYNC_S
+        self.threads.hang(0.0)
         self.resume()
         self.clock.set_rate(1.0)
         if not self.is_up:
@@ -188,6 +210,7 @@ class Host(RaftListener):
         self.crash_in = None
         self.power_fails_at_write = False
         self.disk.on_change = None
+        self.threads.die(self.disk)
         self.clock.spent_s = 0.0
         self._inbox.clear()
         self.bed.network.died(self.name, silently=power)
@@ -231,6 +254,9 @@ class Host(RaftListener):
 
     def free_bytes(self) -> int:
         return _FULL_BYTES if self.is_full else 100 * _FULL_BYTES
+
+    def on_disk_overdue(self) -> None:
+        self.world.count("disk_overdue")
 
     def schedule_tick(self) -> None:
         self._tick_due = True
@@ -306,6 +332,8 @@ class Host(RaftListener):
             self.bed.checker.fail(
                 "P1", f"{self.name} would not start: its log is newer than its vote"
             )
+        if log is not None and self.bed.settings.threads:
+            check_indexes(raft, log, self.machine.durable_index, self.bed.checker.fail)
         self._applies += 1
         if self._applies % self.bed.sync_every == 0:
             self.machine.sync()
@@ -321,7 +349,7 @@ class Host(RaftListener):
         syncs = self.disk.calls["fsync"] + self.disk.calls["fdatasync"]
         if syncs != self._syncs_seen:
             self._syncs_seen = syncs
-            self.clock.spent_s += self.world.disk.uniform(*self.sync_s)
+            self.clock.spent_s += self.threads.hang_left_s + self.world.disk.uniform(*self.sync_s)
         elif self.power_fails_at_write and self.disk.calls["pwrite"] != self._writes_seen:
             self.world.count("power_cut_in_write")
             raise PowerCut
@@ -339,6 +367,8 @@ class Host(RaftListener):
 
     def _look_at(self, peer: str, frame: bytes) -> None:
         kind = frame[1] if frame[:1] != m.APP_BYTE else 0
+        if kind in (2, 4, 5) and self.bed.settings.threads:
+            check_sent(self.name, m.decode(frame), self.journal, self.bed.checker.fail)
         if kind == 5:  # A node may send only one vote per term, across all of its restarts.
             message = m.decode(frame)
             assert isinstance(message, m.Vote)
@@ -379,7 +409,7 @@ class Host(RaftListener):
                 self._fetching = False
 
         def fetch() -> None:
-            point = source.raft.snapshot_point() if source.is_running and source.raft else None
+            point = source.raft.snapshot_point(source.machine.index) if source.is_running else None
             if point is None or self.bed.network.cut & {(leader, self.name), (self.name, leader)}:
                 copied()
                 return

@@ -34,6 +34,7 @@ class Report:
     digest: str
     roles: bool = False
     wipes: bool = False
+    threads: bool = False
     counts: Counter[str] = field(default_factory=Counter)
     violations: tuple[Violation, ...] = ()
 
@@ -50,7 +51,7 @@ class Report:
     @property
     def replay(self) -> str:
         mode = " --engines" + " --catalog" * self.catalog + " --members" * self.members
-        mode += " --roles" * self.roles + " --wipes" * self.wipes
+        mode += " --roles" * self.roles + " --wipes" * self.wipes + " --threads on" * self.threads
         return f"scripts/simulate.py --seeds {self.seed}:{self.seed + 1} --nodes {self.nodes}{mode}"
 
 
@@ -97,6 +98,9 @@ class Chaos:
             self.kinds += [("disks_fill", self._disks_fill), ("transfer", self._transfer)]
             # A member with a full disk accepts entries only at the start of a term.
             self.weights += [2.0, 1.0]
+        if bed.settings.threads:
+            self.kinds += [("hang_disk", self._hang_disk), ("power_in_call", self._power_in_call)]
+            self.weights += [1.5, 1.0]
         self.mean_s = draw.choice([0.2, 0.6, 1.5])
         self.write_s = draw.choice([0.02, 0.05, 0.2])
         self.padding = draw.choice([0, 40, 300])
@@ -244,6 +248,20 @@ class Chaos:
 
         self.world.at(self.world.disk.uniform(0.5, 4.0), fast)
 
+    def _hang_disk(self) -> None:
+        self._host().threads.hang(self.world.disk.uniform(0.1, 4.0))
+
+    def _power_in_call(self) -> None:
+        host = self._host()
+        host.threads.hang(0.3)
+
+        def cut_power() -> None:
+            if self.is_on:
+                host.kill(power=True)
+                self._restart_later(host)
+
+        self.world.at(0.25, cut_power)
+
     def _disks_fill(self) -> None:
         """Fill most disks at once, as identical data would. Each disk is freed at its own time."""
         draw = self.world.disk
@@ -293,6 +311,7 @@ def run_seed(
     catalog: bool = False,
     members: bool = False,
     roles: bool = False,
+    threads: bool = False,
     prepare: Callable[[Bed], None] | None = None,
 ) -> Report:
     """Run ``seed`` and report its violations without raising. ``prepare`` can inject a defect.
@@ -300,7 +319,8 @@ def run_seed(
     With ``roles``, two nodes start as storage nodes. With ``members`` too, roles change.
     """
     count = nodes or random.Random(f"{seed}/nodes").choice([3, 5, 5] if roles else [3, 3, 5])
-    bed = Bed(seed, replace(_settings(count, catalog=catalog), storage_nodes=2 * roles))
+    settings = _settings(count, catalog=catalog)
+    bed = Bed(seed, replace(settings, storage_nodes=2 * roles, threads=threads))
     if prepare is not None:
         prepare(bed)
     try:
@@ -315,6 +335,7 @@ def run_seed(
         catalog=catalog,
         members=members,
         roles=roles,
+        threads=threads,
         virtual_s=bed.world.now - START_S,
         digest=bed.world.digest,
         counts=bed.world.counts,

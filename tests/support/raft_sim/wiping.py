@@ -123,13 +123,15 @@ class Rebuilder:
         bed.world.count("disk_lost")
 
 
-def run_wiping_seed(seed: int, *, nodes: int | None = None, seconds: float = 30.0) -> Report:
+def run_wiping_seed(
+    seed: int, *, nodes: int | None = None, seconds: float = 30.0, threads: bool = False
+) -> Report:
     """Run ``seed`` with faults and wipes, and then wait until all nodes are members again.
 
     Violations are reported, and not raised.
     """
     nodes = nodes or (5 if seed % 4 == 3 else 3)
-    bed = Bed(seed, BedSettings(nodes=nodes))
+    bed = Bed(seed, BedSettings(nodes=nodes, threads=threads))
     bed.is_static = False
     bed.checker.remembers = False
     rebuilder = Rebuilder(bed)
@@ -158,6 +160,7 @@ def run_wiping_seed(seed: int, *, nodes: int | None = None, seconds: float = 30.
         catalog=False,
         members=False,
         wipes=True,
+        threads=threads,
         virtual_s=bed.world.now - START_S,
         digest=bed.world.digest,
         counts=bed.world.counts,

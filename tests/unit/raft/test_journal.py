@@ -26,6 +26,7 @@ from tests.support.faults import tmpfs
 from tests.support.faults.calls import failing
 from tests.support.faults.capabilities import needs
 from tests.support.faults.simdisk import SimDisk, Write
+from tests.support.raft_sim.workers import ManualWorker
 
 INCARNATION = "00112233445566ff"
 DIRECTORY = "/journal"
@@ -212,19 +213,81 @@ def test_one_sync_for_all_that_was_added() -> None:
     assert journal.synced_index == 39
 
 
-def test_commit_index_means_durable() -> None:
-    """P12: the leader's log is durable before anything is applied."""
-    journal = open_small(make_disk())
-    fill(journal, 1, 3)
+def with_worker(disk: SimDisk, last: int) -> tuple[FileJournal, ManualWorker]:
+    journal = open_small(disk)
+    fill(journal, 1, last)
+    worker = ManualWorker()
+    journal.use_worker(worker)
+    return journal, worker
+
+
+def test_only_the_entries_of_a_finished_sync_count() -> None:
+    """P12: an entry that arrives during a sync waits for the next one."""
+    journal, worker = with_worker(make_disk(), 3)
     journal.add(*entry(4))
+    journal.start_sync()
     journal.add(*entry(5))
-    journal.setRaftCommitIndex(3)
+    journal.start_sync()
     assert journal.synced_index == 3
 
-    journal.setRaftCommitIndex(4)
+    worker.call.end()
+    journal.start_sync()
 
-    assert journal.synced_index == 5
-    assert journal.getRaftCommitIndex() == 4
+    assert journal.synced_index == 4
+
+
+@pytest.mark.parametrize("kept", [2, 3, 4])
+@pytest.mark.parametrize("size", [100, 1500])
+def test_sync_in_flight_does_not_count_for_an_entry_that_replaced_its_own(kept, size) -> None:
+    """P12: whatever counts as synced after any call survives every power cut."""
+    disk = make_disk()
+    journal, worker = with_worker(disk, 3)
+    for index in (4, 5, 6):
+        journal.add(*entry(index, 0, size))
+    journal.start_sync()
+    journal.setCurrentTerm(1, None)
+
+    journal.deleteEntriesFrom(kept)
+    journal.add(*entry(kept + 1, 1))
+
+    assert journal.synced_index == min(kept, 3)
+    while not worker.call.has_ended:
+        worker.call.end()
+        journal.start_sync()
+        for state in disk.power_loss_states():
+            assert open_small(state)[: journal.synced_index] == journal[: journal.synced_index]
+    assert journal.synced_index == kept + 1
+
+
+def test_entries_that_are_truncated_during_their_read_are_not_served() -> None:
+    """P10: a peer gets the entry that replaced them."""
+    journal, _ = with_worker(make_disk(), 12)
+    assert not journal.is_at_hand(2)
+    journal.setCurrentTerm(1, None)
+
+    journal.deleteEntriesFrom(2)
+    fill(journal, 3, 3, term=1)
+
+    assert journal.entries_at_hand(3, 1, 1000) == [entry(3, 1)]
+
+
+def test_write_in_a_thread_continues_once_a_full_disk_has_space() -> None:
+    """P12: only the entry that fitted counts meanwhile."""
+    disk = make_disk()
+    journal, _ = with_worker(disk, 3)
+    entries = [entry(4), entry(5, size=1500)]
+    for added in entries:
+        journal.add(*added)
+    disk.is_full = True
+    with pytest.raises(DiskFull):
+        journal.sync()
+    assert journal.synced_index == 4
+
+    disk.is_full = False
+    journal.sync()
+
+    for state in disk.power_loss_states():
+        assert open_small(state)[3:] == entries
 
 
 def test_truncation_lowers_the_synced_index_until_the_next_sync() -> None:
@@ -291,7 +354,7 @@ def test_compaction_drops_whole_segments_and_keeps_the_minimum() -> None:
 
 
 def test_a_failed_unlink_stops_and_leaves_the_log_consistent() -> None:
-    """P19: segments unlinked before the error stay gone, and the first index remains correct."""
+    """P19: segments unlinked before the error stay gone, and a restart finds all the others."""
     disk = make_disk()
     journal = open_small(disk)
     fill(journal, 1, 60)
@@ -311,7 +374,10 @@ def test_a_failed_unlink_stops_and_leaves_the_log_consistent() -> None:
     with pytest.raises(FatalStop):
         fill(journal, 61, 61)
     disk.crash()
-    assert open_small(disk).first_index == first
+    reopened = open_small(disk)
+    assert segments(disk) == old[1:]
+    assert 1 < reopened.first_index < first
+    assert reopened[:] == [entry(n) for n in range(reopened.first_index, 61)]
 
 
 def test_a_held_snapshot_keeps_its_entries_up_to_the_maximum() -> None:
