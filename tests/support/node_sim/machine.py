@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
 import shutil
 import signal
@@ -303,7 +304,10 @@ class Machine:
         raise Death
 
     def sync_s(self) -> float:
-        return self.threads.hang_left_s + self.world.disk.uniform(*self.sync_range_s)
+        # The processes share a clock, so a hang in a gateway would make the core's time jump.
+        is_core = self.core is not None and asyncio._get_running_loop() is self.core.loop
+        hang_s = self.threads.hang_left_s if is_core else 0.0
+        return hang_s + self.world.disk.uniform(*self.sync_range_s)
 
     def moves(self, old: str, new: str) -> None:
         data = self.config.node.data
