@@ -511,7 +511,8 @@ def test_leader_that_applies_no_writes_is_reported_on_every_node(run: Run) -> No
     usual = proposals._settings
     proposals._settings = replace(usual, uncommitted_entries_max=0)
 
-    for number in range(3):
+    # The first write waits for the commit deadline. The others are refused after half of it.
+    for number in range(4):
         assert not diagnose(status(other))
         run.put(f"held-{number}", 100)
 

@@ -17,8 +17,6 @@ from sos.cluster.health.status_types import (
     UnformedStatus,
 )
 
-# At this sync latency a leader transfers leadership, if another member is clearly faster.
-
 
 def own_name(status: ClusterStatus | UnformedStatus) -> str:
     return name_of(status.node)
