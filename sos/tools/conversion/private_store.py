@@ -93,8 +93,9 @@ def _takes_copy(status: JsonObject, drive_count: int) -> bool:
 
 def _private_config(config: Config) -> Config:
     host = "127.0.0.1"
-    with socket.create_server((host, 0)) as one, socket.create_server((host, 0)) as other:
-        s3, admin = (Address(host=host, port=each.getsockname()[1]) for each in (one, other))
+    with socket.create_server((host, 0)) as for_s3, socket.create_server((host, 0)) as for_admin:
+        s3 = Address(host=host, port=for_s3.getsockname()[1])
+        admin = Address(host=host, port=for_admin.getsockname()[1])
     assert config.provisioning is not None
     encrypts = config.provisioning.encrypts_by_default
     return replace(
