@@ -4,15 +4,13 @@ The result of a committed entry is final as soon as the state machine has comput
 do not wait for the state machine's transaction to commit. Readers do wait, because
 ``applied_index`` advances only with that commit.
 
-Each batch is a job (``steps``), so on a slow disk its page faults and commit block no heartbeat.
-Fast syncs do not imply fast page faults, so a bulk entry uses the thread on any disk.
+Each batch is a job (``steps``), so its page faults and commit block no heartbeat.
 """
 
 from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable
-from functools import partial
 from math import inf
 from typing import Final
 
@@ -61,11 +59,10 @@ class Applier:
         has_space: Callable[[], bool],
         is_slow_to_apply: Callable[[bytes], bool],
         on_applied: Callable[[int], None] = lambda _: None,
-        is_bulk: Callable[[bytes], bool] = lambda _: False,
         prefetch: Callable[[int, bytes], None] = lambda *_: None,
         worker: Worker | None = None,
     ) -> None:
-        """``RaftListener`` documents the last six callbacks."""
+        """``RaftListener`` documents the last five callbacks."""
         self._engine = engine
         self._log = log
         self._machine = machine
@@ -78,12 +75,12 @@ class Applier:
         self._has_space = has_space
         self._is_slow_to_apply = is_slow_to_apply
         self._on_applied = on_applied
-        self._is_bulk = is_bulk
         self._prefetch = prefetch
         self._prefetched_index = 0
         self._runner = StepRunner(worker)
         self._began_s = 0.0  # When the current batch began.
         self._lacked_space = False
+        self._is_space_checked = False  # In the current batch.
         self._seen_index = 0  # The last index that was checked for being slow to apply.
         # The last index in the open transaction. It is stale once the applied index reaches it.
         self._held_index = 0
@@ -114,7 +111,7 @@ class Applier:
         """Block until the worker has no transaction, so that the loop may write."""
         self._runner.finish()
         if self._runner.uses_thread and self._is_transaction_open:
-            self._runner.start(self._commit(self._held_index), in_same_thread=True)
+            self._runner.start(self._commit(self._held_index))
             self._runner.finish()
 
     @property
@@ -134,7 +131,7 @@ class Applier:
         # The end of a space check requests a tick, which must not check again at once.
         if has_work and not self._runner.is_busy and not self._lacked_space:
             self._began_s = self._clock.monotonic()
-            self._runner.start(self._batch(), in_same_thread=self._is_transaction_open)
+            self._runner.start(self._batch())
         if self._runner.is_disk_slow:
             self._prefetch_appended()
         is_urgent = self._is_notice_urgent
@@ -159,16 +156,17 @@ class Applier:
         has_new = commit_index > held and (leads or is_due)
         if not (has_new or is_due) or (has_new and not self._log.is_at_hand(held + 1)):
             return
-        if not (yield self._has_space):
-            if held > applied:  # The open transaction passed the space check earlier.
-                yield from self._commit(held)
-            self._lacked_space = True
-            return
-        if has_new:
+        self._is_space_checked = False
+        if not has_new:
+            yield self._has_space  # This reserves space for the whole open transaction.
+        else:
             if held == applied:
                 self._transaction_ends_s = self._clock.monotonic() + self._work_s()
             held = yield from self._apply_from(held + 1, commit_index)
             if held == applied:
+                return
+            if self._lacked_space:  # The open transaction passed the space check earlier.
+                yield from self._commit(held)
                 return
             self._held_index = held
             if leads:
@@ -225,27 +223,26 @@ class Applier:
             is_full = applied_bytes and applied_bytes + run_bytes > settings.apply_bytes_max
             if is_full or not entries:
                 return first - 1
-            if self._runner.can_move_to_thread and self._may_block(entries):
-                yield from self._leave_loop(first - 1)
-            yield from self._apply(entries)
+            if not (yield from self._apply(entries)):
+                self._lacked_space = True
+                return first - 1
             first += len(entries)
             applied_bytes += run_bytes
             if first == stop or self._clock.monotonic() >= ends_s:
                 return first - 1
 
-    def _may_block(self, entries: list[Entry]) -> bool:
-        return self._runner.is_disk_slow or any(self._is_bulk(entry[0][1:]) for entry in entries)
-
-    def _leave_loop(self, held: int) -> Steps[None]:
-        """Continue in the thread. A transaction that the loop began must end on the loop."""
-        if held > self._engine.applied_index():
-            self._on_applied(held)
-            yield from self._commit(held)
-        self._runner.move_to_thread()
-
-    def _apply(self, entries: list[Entry]) -> Steps[None]:
+    def _apply(self, entries: list[Entry]) -> Steps[bool]:
+        """Apply the entries and answer their proposers. Return False if there is no space."""
         log_entries = [decode_entry(entry) for entry in entries]
-        results = yield partial(self._machine.apply, log_entries, hold=True)
+
+        def check_and_apply() -> object:  # One call saves a change of thread.
+            has_space = self._is_space_checked or self._has_space()
+            return self._machine.apply(log_entries, hold=True) if has_space else None
+
+        results = yield check_and_apply
+        if results is None:
+            return False
+        self._is_space_checked = True
         for entry in log_entries:
             # Code that reacts to a new member list reads it from the catalog, so commit it
             # promptly.
@@ -258,6 +255,7 @@ class Applier:
                 "the state machine did not return one result per entry", exit_code=EXIT_BUG
             )
         self._proposals.answer(entries, results)
+        return True
 
     def _is_due(self, count: int) -> bool:
         """Whether to commit the ``count`` unapplied entries now.

@@ -173,6 +173,15 @@ class Election:
         spread_s = stretched(self._settings.election_s_min) / 2
         self._engine.campaign_within(self._engine.random_s(spread_s / 20, spread_s))
 
+    def connected(self, peer: NodeId) -> None:
+        """Repeat an open election's request or vote. Saving a vote can outlast a connection."""
+        engine = self._engine
+        if engine.is_candidate() and peer in self._membership.voters:
+            log_term, log_index = self.log_end()
+            self._send(peer, m.RequestVote(engine.term(), log_index, log_term))
+        elif engine.leader() is None and engine.has_voted_for(peer):
+            self._send(peer, m.Vote(engine.term()))
+
     def on_pre_vote(self, peer: NodeId, message: m.PreVote) -> None:
         engine, settings = self._engine, self._settings
         if message.term < engine.term():

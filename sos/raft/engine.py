@@ -285,6 +285,13 @@ class RaftEngine(SyncObj):  # type: ignore[misc]
     def is_leader(self) -> bool:
         return bool(self._SyncObj__raftState == syncobj._RAFT_STATE.LEADER)  # noqa: SLF001
 
+    def is_candidate(self) -> bool:
+        return bool(self._SyncObj__raftState == syncobj._RAFT_STATE.CANDIDATE)  # noqa: SLF001
+
+    def has_voted_for(self, node: NodeId) -> bool:
+        """Whether ``node`` has this node's durable vote in the current term."""
+        return bool(self._SyncObj__votedForNodeId == node)
+
     def leader(self) -> NodeId | None:
         """The leader as far as this node knows. It is only a routing hint."""
         leader = self._SyncObj__raftLeader

@@ -196,7 +196,6 @@ class RaftNode:
             has_space=self.listener.has_apply_space,
             is_slow_to_apply=lambda payload: self.listener.is_slow_to_apply(payload),
             on_applied=self.listener.on_applied,
-            is_bulk=self.listener.is_bulk,
             prefetch=self.listener.prefetch,
             worker=apply_worker,
         )
@@ -540,6 +539,7 @@ class RaftNode:
         self._engine.use_clock()
         self._engine.set_connected(peer, True)
         self._follower.connected()
+        self._election.connected(peer)
         if self._engine.is_leader() and self._membership.is_replication_target(peer):
             self._replicator.connected(peer)
             self._replication_due = True

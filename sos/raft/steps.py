@@ -3,7 +3,7 @@
 A job is a generator. It yields each blocking call, and is resumed on the loop with the call's
 result or exception. A yielded call must touch nothing that the loop uses meanwhile.
 
-On a fast disk the loop makes the calls itself, because a change of thread costs as much as a sync.
+Every call runs in the worker's thread, because any call can be the first slow one.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ Steps: TypeAlias = Generator[Step, Any, _Result]
 
 
 class RunningStep(Protocol):
-    """The part of ``concurrent.futures.Future`` that a runner uses."""
+    """A call that a worker has accepted."""
 
     def done(self) -> bool: ...
 
@@ -27,15 +27,12 @@ class RunningStep(Protocol):
 
 
 class Worker(Protocol):
-    """One thread for blocking calls. The end of each call requests a tick."""
+    """One thread for blocking calls. A call that outlasts ``submit`` requests a tick."""
 
-    def is_needed(self) -> bool:
-        """Whether the disk is too slow for calls on the loop."""
+    def is_disk_slow(self) -> bool: ...
 
-    def submit(self, step: Step, /) -> RunningStep: ...
-
-    def run_here(self, step: Step, /) -> object:
-        """Make the call in this thread, and take its duration into account."""
+    def submit(self, step: Step, /) -> RunningStep:
+        """Start the call. On a fast disk, wait a moment for its end."""
 
 
 class StepRunner:
@@ -45,7 +42,10 @@ class StepRunner:
         self._worker = worker
         self._job: Steps[None] | None = None
         self._running: RunningStep | None = None
-        self.uses_thread = False  # Of the current job, or else of the last one.
+
+    @property
+    def uses_thread(self) -> bool:
+        return self._worker is not None
 
     @property
     def is_busy(self) -> bool:
@@ -53,23 +53,13 @@ class StepRunner:
 
     @property
     def is_disk_slow(self) -> bool:
-        return self._worker is not None and self._worker.is_needed()
+        return self._worker is not None and self._worker.is_disk_slow()
 
-    def start(self, job: Steps[None], *, in_same_thread: bool = False) -> None:
-        """Run ``job`` as far as possible. It may need the thread that the last job used."""
+    def start(self, job: Steps[None]) -> None:
+        """Run ``job`` as far as possible."""
         assert not self.is_busy
-        if not in_same_thread:
-            self.uses_thread = self.is_disk_slow
         self._job = job
         self._resume(None, None)
-
-    @property
-    def can_move_to_thread(self) -> bool:
-        return self._worker is not None and not self.uses_thread
-
-    def move_to_thread(self) -> None:
-        """Make the remaining calls of the current job in the thread."""
-        self.uses_thread = True
 
     def poll(self) -> None:
         """Continue the job if its call has ended."""
@@ -94,10 +84,10 @@ class StepRunner:
                 step = job.send(result) if error is None else job.throw(error)
                 if worker is None:
                     result, error = _outcome(step)
-                elif self.uses_thread:
-                    self._running = worker.submit(step)
+                elif (running := worker.submit(step)).done():
+                    result, error = _outcome(running.result)
                 else:
-                    result, error = _outcome(worker.run_here, step)
+                    self._running = running
         except StopIteration:
             pass
         finally:
@@ -105,10 +95,8 @@ class StepRunner:
                 self._job = None
 
 
-def _outcome(
-    call: Callable[..., object], *arguments: object
-) -> tuple[object, BaseException | None]:
+def _outcome(call: Step) -> tuple[object, BaseException | None]:
     try:
-        return call(*arguments), None
+        return call(), None
     except BaseException as error:  # noqa: BLE001 - it is raised again inside the job
         return None, error

@@ -1,11 +1,13 @@
-"""The threads in which a core writes its journal and its catalog while its disk is slow."""
+"""The threads in which a core writes its journal and its catalog.
+
+On a fast disk the loop waits a moment for each call, which costs less than another tick.
+"""
 
 from __future__ import annotations
 
 import asyncio
 import threading
 from collections.abc import Callable
-from concurrent.futures import Future
 from contextlib import suppress
 from math import inf
 from queue import SimpleQueue
@@ -13,11 +15,47 @@ from typing import Final
 
 from sos.base.clock import Clock
 from sos.link.disk_waits import DiskWaits
-from sos.raft.steps import Step
+from sos.raft.steps import RunningStep, Step
 
 # A disk counts as slow for a while after one call of this length, whatever its syncs usually take.
 _STALL_S: Final = 0.2
 _STALL_REMEMBERED_S: Final = 60.0
+_BRIEF_WAIT_S: Final = 0.02  # A fifth of a heartbeat's period.
+
+
+class _Call:
+    """A ``RunningStep``. It is lighter than a ``Future``, and every write makes several."""
+
+    __slots__ = ("_error", "_has_ended", "_result", "_running", "_step", "needs_wake")
+
+    def __init__(self, step: Step) -> None:
+        self._step = step
+        self._result: object = None
+        self._error: BaseException | None = None
+        self._has_ended = False
+        self._running = threading.Lock()
+        self._running.acquire()
+        self.needs_wake = False
+
+    def run(self, measure: Callable[[Step], object]) -> None:
+        try:
+            self._result = measure(self._step)
+        except BaseException as error:  # noqa: BLE001 - the loop raises it
+            self._error = error
+        self._has_ended = True
+        self._running.release()
+
+    def wait(self, timeout_s: float = -1) -> bool:
+        return self._has_ended or self._running.acquire(timeout=timeout_s)
+
+    def done(self) -> bool:
+        return self._has_ended
+
+    def result(self) -> object:
+        self.wait()
+        if self._error is not None:
+            raise self._error
+        return self._result
 
 
 class DiskWorker:
@@ -32,27 +70,29 @@ class DiskWorker:
         is_slow: Callable[[], bool],
         wake: Callable[[], None],
     ) -> None:
-        """Call this on the event loop, which then runs ``wake`` after each call in the thread."""
+        """Call this on the event loop, which then runs ``wake`` after each call that takes long."""
         self._clock = clock
         self._waits = waits
         self._is_slow = is_slow
         self._wake = wake
         self._loop = asyncio.get_running_loop()
-        self._queue: SimpleQueue[tuple[Step, Future[object]]] = SimpleQueue()
+        self._queue: SimpleQueue[_Call] = SimpleQueue()
         self._thread = threading.Thread(target=self._serve, name=f"sos-{name}", daemon=True)
         self._stalled_at_s = -inf
 
-    def is_needed(self) -> bool:
+    def is_disk_slow(self) -> bool:
         return self._is_slow() or self._clock.monotonic() - self._stalled_at_s < _STALL_REMEMBERED_S
 
-    def submit(self, step: Step) -> Future[object]:
+    def submit(self, step: Step) -> RunningStep:
         if self._thread.ident is None:
             self._thread.start()
-        running: Future[object] = Future()
-        self._queue.put((step, running))
-        return running
+        call = _Call(step)
+        self._queue.put(call)
+        # If the call ends before the flag is set, the caller finds it done.
+        call.needs_wake = self.is_disk_slow() or not call.wait(_BRIEF_WAIT_S)
+        return call
 
-    def run_here(self, step: Step) -> object:
+    def _measure(self, step: Step) -> object:
         began_s = self._clock.monotonic()
         result = self._waits.measure(step)
         if (now_s := self._clock.monotonic()) - began_s >= _STALL_S:
@@ -61,12 +101,10 @@ class DiskWorker:
 
     def _serve(self) -> None:
         while True:
-            self._run(*self._queue.get())
+            self._run(self._queue.get())
+
+    def _run(self, call: _Call) -> None:
+        call.run(self._measure)
+        if call.needs_wake:
             with suppress(RuntimeError):  # The loop has closed.
                 self._loop.call_soon_threadsafe(self._wake)
-
-    def _run(self, step: Step, running: Future[object]) -> None:
-        try:
-            running.set_result(self.run_here(step))
-        except BaseException as error:  # noqa: BLE001 - the loop raises it
-            running.set_exception(error)

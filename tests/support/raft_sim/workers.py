@@ -87,17 +87,15 @@ class ManualWorker:
         self.call = Call(lambda: None)
         self.call.end()
 
-    def is_needed(self) -> bool:
+    def is_disk_slow(self) -> bool:
         return self.is_slow
 
     def submit(self, step: Step) -> Call:
         assert self.call.has_ended, "two calls run at a time"
         self.call = Call(step)
+        if not self.is_slow:
+            self.call.end()
         return self.call
-
-    def run_here(self, step: Step) -> object:
-        assert self.call.has_ended, "the loop overtakes the thread"
-        return step()
 
 
 class DiskThreads:
@@ -165,7 +163,7 @@ class TimedWorker(ManualWorker):
         self._switch_at_s = 0.0
         self._due_at_s = 0.0
 
-    def is_needed(self) -> bool:
+    def is_disk_slow(self) -> bool:
         threads = self._threads
         if self._world.now >= self._switch_at_s:
             self._switch_at_s = self._world.now + threads.random.expovariate(2.0)
@@ -177,6 +175,10 @@ class TimedWorker(ManualWorker):
     def submit(self, step: Step) -> Call:
         assert self.call.has_ended or self._name == "prefetch", "two writes run at a time"
         call = Call(partial(self._in_thread, step), self._block)
+        is_free = self.call.has_ended and not self._threads.hang_left_s
+        if is_free and not self.is_disk_slow():
+            call.end()
+            return call
         self._queue.append(call)
         self._start_next()
         return call

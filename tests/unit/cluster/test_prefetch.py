@@ -6,7 +6,7 @@ import pytest
 
 from sos.base.limits import PART_BYTES_MIN
 from sos.catalog.schema import keys
-from sos.catalog.schema.bulk_commands import is_bulk_entry
+from sos.catalog.schema.bulk_commands import bulk_candidates
 from sos.catalog.schema.commands import (
     FINGERPRINT_BYTES,
     DeleteEntry,
@@ -28,9 +28,8 @@ def transaction(names):
     return Transact(**IN_BUCKET, operations=tuple(DeleteKey(key=name) for name in names))
 
 
-@pytest.mark.parametrize(("count", "is_bulk"), [(2, False), (100, True)])
-def test_bulk_commands_are_recognized_inside_their_wrappers(count, is_bulk):
-    names = [f"k{number}" for number in range(count)]
+def test_bulk_commands_are_recognized_inside_their_wrappers():
+    names = [f"k{number}" for number in range(2)]
     entries = tuple(DeleteEntry(key=name) for name in names)
     purge = DeleteObjects(**IN_BUCKET, entries=entries, bypasses=True, if_deleted=True)
     for command in (
@@ -41,7 +40,7 @@ def test_bulk_commands_are_recognized_inside_their_wrappers(count, is_bulk):
         ),
         transaction(names),
     ):
-        assert is_bulk_entry(Log().entry(put("k"), command).payload) == is_bulk
+        assert len(list(bulk_candidates(Log().entry(put("k"), command).payload))) == 1
 
 
 def prefetched_rows(catalog, command, index):
@@ -68,7 +67,7 @@ def test_deletion_prefetches_the_blobs_of_the_parts(tmp_path, command):
         for number in numbers:
             catalog.part(upload, number, catalog.body(PART_BYTES_MIN))
         catalog.complete(upload, *numbers)
-        assert is_bulk_entry(catalog.log.entries[-1].payload)
+        assert list(bulk_candidates(catalog.log.entries[-1].payload))
 
         rows = prefetched_rows(catalog, command, catalog.log.index + 1)
         too_late = prefetched_rows(catalog, command, catalog.log.index)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from concurrent.futures import Future
 from types import SimpleNamespace
 from typing import Any, cast
 
@@ -209,36 +208,13 @@ def test_a_tick_respects_the_apply_byte_limit() -> None:
     assert 0 < applied_bytes <= RaftSettings().apply_bytes_max
 
 
-def test_bulk_entry_leaves_the_loop_on_a_fast_disk():
-    node = _Behind(last=9)
-    machine = MapMachine(MemberList(members=()))
-    node.commands = {7: COMMAND + machine.encode(7, 100)}
-    waiting = []
-
-    def submit(step):
-        waiting.append((step, Future()))
-        return waiting[-1][1]
-
-    worker = SimpleNamespace(is_needed=lambda: False, run_here=lambda step: step(), submit=submit)
-    applier = _applier(node, machine, worker=worker, is_bulk=bool)
-
-    applier.tick()
-    assert 1 < node.applied == machine.index < 7, "the loop has ended its own transaction"
-
-    while waiting:
-        step, running = waiting.pop()
-        running.set_result(step())
-        applier.tick()
-    assert node.applied == machine.index == 9
-
-
 def test_uncommitted_entries_are_prefetched_once_on_a_slow_disk():
     node = _Behind(last=1)
     indexes = []
     applier = _applier(
         node,
         MapMachine(MemberList(members=())),
-        worker=SimpleNamespace(is_needed=lambda: True),
+        worker=SimpleNamespace(is_disk_slow=lambda: True),
         prefetch=lambda index, _: indexes.append(index),
     )
     for last_index in (3, 3, 4):
