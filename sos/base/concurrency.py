@@ -1,4 +1,4 @@
-"""Runs the steps of a transfer concurrently and in batches."""
+"""Runs asynchronous work concurrently, in batches, or one run at a time."""
 
 from __future__ import annotations
 
@@ -53,6 +53,37 @@ def batches(
             batch, size_bytes = [], 0
     if batch:
         yield batch
+
+
+class SerialTask:
+    """Runs work in the background, one run at a time. A new request replaces one that still waits.
+
+    An error of the work goes to the event loop's exception handler.
+    """
+
+    def __init__(self) -> None:
+        self._waiting: Callable[[], Awaitable[None]] | None = None
+        self._task: asyncio.Task[None] | None = None
+
+    @property
+    def is_running(self) -> bool:
+        return self._task is not None and not self._task.done()
+
+    def request(self, work: Callable[[], Awaitable[None]]) -> None:
+        self._waiting = work
+        if not self.is_running:
+            self._task = asyncio.create_task(self._run())
+            self._task.add_done_callback(lambda task: task.cancelled() or task.result())
+
+    async def wait(self) -> None:
+        """Wait until no work is left. Cancelling the caller does not cancel the work."""
+        if self._task is not None:
+            await asyncio.shield(self._task)
+
+    async def _run(self) -> None:
+        while (work := self._waiting) is not None:
+            self._waiting = None
+            await work()
 
 
 class Batcher(Generic[_Item, _Result]):

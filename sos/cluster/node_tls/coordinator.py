@@ -14,7 +14,7 @@ import asyncio
 from collections.abc import Callable, Collection, Iterable
 from dataclasses import replace
 
-from sos.base.errors import Conflict, FatalStop, OutcomeUnknown, StartRefused, Unavailable
+from sos.base.errors import Conflict, OutcomeUnknown, StartRefused, Unavailable
 from sos.base.features import LEVEL_QUOTAS
 from sos.base.node_id import name_of
 from sos.base.telemetry import log
@@ -69,7 +69,7 @@ class TlsCoordinator:
         record = self._record()
         try:
             self.local.adopt(self.local.state.following(self._cluster_id, record))
-        except (StartRefused, FatalStop) as error:
+        except StartRefused as error:
             self._stop(error)
         return record
 
@@ -139,7 +139,7 @@ class TlsCoordinator:
         """Return the cluster's state as this node sees it."""
         record, reports = self._record(), self._reports()
         opted_out = _names(node for node, one in reports.items() if one and not one.is_enabled)
-        if self.local.state.is_required:
+        if self.local.is_required:
             state, waiting_for = "required", []
         elif opted_out:
             state, waiting_for = "off", opted_out
@@ -178,6 +178,7 @@ class TlsCoordinator:
             raise Conflict("another rotation of the cluster key came first")
         self.follow_catalog()
         self.local.adopt(self.local.state.with_key(ClusterKey(text, begun.rotation)))
+        await self.local.saving.wait()
         log.info("node_tls.key.trusted", rotation=begun.rotation)
         return begun
 

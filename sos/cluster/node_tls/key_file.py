@@ -52,12 +52,17 @@ class KeyFile:
         return KeyState(**keys, former=former, is_required=True, cluster_id=document["cluster"])
 
     def store(self, state: KeyState) -> None:
-        """Write ``state`` durably, unless the file has it. Raises: OSError, FatalStop.
+        """Write ``state`` durably, unless the file has it. Raises: OSError, FatalStop."""
+        if (content := self.changed_content(state)) is not None:
+            self.write(content)
+
+    def changed_content(self, state: KeyState) -> bytes | None:
+        """Return what to write for ``state``, or None if the file is up to date.
 
         A new master key also changes the content, so a periodic call rewraps the keys.
         """
         if not state.is_required:
-            return
+            return None
         roles = {"current": state.current, "incoming": state.incoming, "outgoing": state.outgoing}
         # During a rotation the settings may change at any time, so no key is left to them.
         is_given = [key.digest for key in state.trusted] == [self._given.digest]
@@ -65,9 +70,12 @@ class KeyFile:
         content = encode_document(
             {"version": _VERSION, "cluster": state.cluster_id, "keys": keys, "former": state.former}
         )
-        if content != self._content:
-            write_file(self._disk, self._directory, FILE_NAME, content)
-            self._content = content
+        return None if content == self._content else content
+
+    def write(self, content: bytes) -> None:
+        """Replace the file durably. Raises: OSError, FatalStop."""
+        write_file(self._disk, self._directory, FILE_NAME, content)
+        self._content = content
 
     def _encode(self, key: ClusterKey, is_given: bool) -> dict[str, Any]:
         row = {"rotation": key.rotation, "digest": key.digest}

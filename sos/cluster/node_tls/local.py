@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+import asyncio
+from collections.abc import Iterator
+from contextlib import contextmanager
 from datetime import UTC, datetime, timedelta
 from typing import Final
 
 from sos.base.cipher import validity
 from sos.base.clock import Clock, IdSource
+from sos.base.concurrency import SerialTask
 from sos.base.errors import StartRefused
 from sos.base.telemetry import RateLimitedLog, log
 from sos.base.times import format_time
@@ -103,6 +107,9 @@ class LocalTls:
         self._file = KeyFile(disk, node.data, given=secrets.cluster_key, wrapper=wrapper)
         self.state = self._file.load()
         self.stored = self.state  # A restart would find this state.
+        self.saving: Final = SerialTask()
+        # This follows ``state`` once the attempt to store it has ended.
+        self.is_required = self.state.is_required
         self.credentials = NodeCredentials(self._tls_state(), local_ports)
         self._check_opt_out()
         self._warn_of_outdated_settings()
@@ -120,28 +127,47 @@ class LocalTls:
         """Store a key for a node whose settings have none, as if a rotation had replaced that."""
         assert not self.cluster_key()
         key, former = ClusterKey(text), (self._given.digest,)
-        self.adopt(KeyState(current=key, former=former, is_required=True, cluster_id=cluster_id))
+        state = KeyState(current=key, former=former, is_required=True, cluster_id=cluster_id)
+        with self._storing(state):  # Raft does not run yet, so the loop may wait.
+            self._file.store(state)
+        self.adopt(state)
 
     def adopt(self, state: KeyState) -> None:
-        """Store ``state`` and use it. Call this periodically. Raises: StartRefused, FatalStop."""
+        """Use ``state``, and store it in the background. Call this periodically.
+
+        A rotation advances on ``stored``, so peers still trust the keys that a restart would find.
+
+        Raises: StartRefused.
+        """
         old, self.state = self.state, state
-        try:
-            self._file.store(state)
-            self.stored = state
-        except OSError as error:  # A rotation waits until the next call succeeds.
-            self._seldom.warning("node_tls.file.unsaved", "", why=str(error))
         self._check_opt_out()
+        self.saving.request(self._save)
         if self.certificates is not None:
             self.certificates.reload()
         self.credentials.update(self._tls_state())
-        if state.is_required and not old.is_required:
-            log.info("node_tls.required")
         if state.current.digest != old.current.digest:
             log.info("node_tls.key.switched", rotation=state.current.rotation)
             self._warn_of_outdated_settings()
 
     def warnings(self) -> list[str]:
         return [] if self.certificates is None else self.certificates.warnings()
+
+    async def _save(self) -> None:
+        state = self.state
+        with self._storing(state):
+            if (content := self._file.changed_content(state)) is not None:
+                await asyncio.to_thread(self._file.write, content)
+
+    @contextmanager
+    def _storing(self, state: KeyState) -> Iterator[None]:
+        try:
+            yield
+            self.stored = state
+        except OSError as error:  # A rotation waits until a later attempt succeeds.
+            self._seldom.warning("node_tls.file.unsaved", "", why=str(error))
+        if state.is_required and not self.is_required:
+            log.info("node_tls.required")
+        self.is_required = state.is_required
 
     def _tls_state(self) -> TlsState:
         return TlsState(

@@ -77,12 +77,13 @@ class Replica:
             log.warning("core.drain.still_leader")
 
     async def quiesce(self) -> None:
-        """Stop the timers, ignore further messages, and wait for a running compaction."""
+        """Stop the timers, ignore further messages, and wait for running disk work."""
         self.root_key.stop()
         self.master_key.stop()
         self.first_readiness.stop()
         self.member.consensus.ticker.stop()
         await self.member.storage.compaction.wait()
+        await self.member.consensus.node_tls.local.saving.wait()
 
     def close(self) -> None:
         """Reject queued operations, then close the journal and catalog. Call ``quiesce`` first."""
