@@ -123,6 +123,18 @@ async def leader_disk_hangs(store):
     assert_no_failures(loads)
 
 
+async def leader_dies(store):
+    """Saving a vote blocks a core for longer than its connections may be silent."""
+    leader = store.cluster.leader()
+    store.set_flush_s(0.6)
+    leader.kill()
+    loads = store.traffic([node for node in store.nodes if node is not leader])
+    async with running(*loads):
+        await each_succeeds(loads, times=1)
+    store.set_flush_s(None)
+    store.cluster.start_node(leader)
+
+
 async def upgrade_with_power_cuts(store):
     """After each upgrade all nodes lose power, so each mix of releases has to recover."""
 
@@ -181,6 +193,10 @@ def test_requests_wait_while_all_disks_pause(tmp_path):
 
 def test_leader_with_a_hung_disk_hands_over_and_writes_go_on(tmp_path):
     play_in_jail(leader_disk_hangs, tmp_path)
+
+
+def test_a_leader_is_elected_on_very_slow_disks(tmp_path):
+    play_in_jail(leader_dies, tmp_path)
 
 
 def test_rolling_upgrade_with_power_cuts_keeps_acknowledged_writes(tmp_path):

@@ -86,7 +86,7 @@ class Configuration:
     arrival: bool = _choice("encode on arrival, and in the background only after a fallback", _HALF)
     lifecycle: bool = _choice("lifecycle rules, with days of one second", {False: 2, True: 1})
     rotation: bool = _choice("an operator rotates the master key", {False: 2, True: 3})
-    threads: bool = _choice("the journal and apply use threads, as on a slow disk", _HALF)
+    threads: bool = _choice("the journal and apply use threads, as in a real core", _HALF)
 
     @property
     def scheme(self) -> Scheme | None:

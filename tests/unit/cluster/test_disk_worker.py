@@ -1,0 +1,36 @@
+"""The real thread of the journal or apply."""
+
+import asyncio
+import threading
+
+import pytest
+
+from sos.base.clock import SystemClock
+from sos.cluster.health.disk_worker import DiskWorker
+from sos.link.disk_waits import DiskWaits
+
+
+def new_worker(wake, *, is_slow):
+    clock = SystemClock()
+    return DiskWorker("test", clock, DiskWaits(clock), is_slow=lambda: is_slow, wake=wake)
+
+
+@pytest.mark.parametrize("is_slow", [False, True])
+async def test_loop_runs_while_a_call_hangs(is_slow):
+    woken = asyncio.Event()
+    disk_answers = threading.Event()
+
+    call = new_worker(woken.set, is_slow=is_slow).submit(disk_answers.wait)
+
+    assert not call.done()
+    disk_answers.set()
+    await woken.wait()
+    assert call.done()
+    assert call.result() is True
+
+
+async def test_error_of_a_call_is_raised_on_the_loop(tmp_path):
+    call = new_worker(lambda: None, is_slow=False).submit((tmp_path / "absent").stat)
+
+    with pytest.raises(FileNotFoundError):
+        call.result()
