@@ -16,21 +16,25 @@ def new_worker(wake, *, is_slow):
 
 
 @pytest.mark.parametrize("is_slow", [False, True])
-async def test_loop_runs_while_a_call_hangs(is_slow):
-    woken = asyncio.Event()
-    disk_answers = threading.Event()
+def test_loop_runs_while_a_call_hangs(is_slow):
+    async def scenario():
+        woken = asyncio.Event()
+        disk_answers = threading.Event()
 
-    call = new_worker(woken.set, is_slow=is_slow).submit(disk_answers.wait)
+        call = new_worker(woken.set, is_slow=is_slow).submit(disk_answers.wait)
 
-    assert not call.done()
-    disk_answers.set()
-    await woken.wait()
-    assert call.done()
-    assert call.result() is True
+        assert not call.done()
+        disk_answers.set()
+        await woken.wait()
+        assert call.done()
+        assert call.result() is True
+
+    asyncio.run(scenario())
 
 
-async def test_error_of_a_call_is_raised_on_the_loop(tmp_path):
-    call = new_worker(lambda: None, is_slow=False).submit((tmp_path / "absent").stat)
+def test_error_of_a_call_is_raised_on_the_loop(tmp_path):
+    async def scenario():
+        new_worker(lambda: None, is_slow=False).submit((tmp_path / "absent").stat).result()
 
     with pytest.raises(FileNotFoundError):
-        call.result()
+        asyncio.run(scenario())
