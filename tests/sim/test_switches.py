@@ -170,6 +170,8 @@ def back_with_a_higher_term(bed: Bed) -> None:
     _cut_off(bed, one)
     one.campaign()
     one.campaign()
+    one.kill()  # A candidate would tell its term by repeating its request.
+    one.start()
     _write(bed, leader, 3)
     bed.network.heal()
     _write(bed, leader, 3, 5.0)
