@@ -15,6 +15,7 @@ from sos.base.clock import Clock
 from sos.base.errors import Unavailable
 from sos.base.key_wrapping import MasterKeyUnavailable
 from sos.base.telemetry import RateLimitedLog, log
+from sos.blob.store.disk_threads import await_uncancelled
 from sos.catalog.schema.master_keys import with_plain_secret
 from sos.catalog.schema.model import AccessKeyId, AccessKeyRecord
 from sos.cluster.bootstrap.formation_record import is_root_pair_of
@@ -49,6 +50,7 @@ class RootKeySync:
         self._written: RootPair | None = None
         self._is_file_ahead = False
         self._has_master_key = bool(config.secrets.master_key)
+        self._refreshing = asyncio.Lock()
         self._seldom = RateLimitedLog(clock)
         self._task: asyncio.Task[None] | None = None
 
@@ -96,14 +98,18 @@ class RootKeySync:
                 return [_REVOKED_WARNING]
         return []
 
-    def refresh(self) -> None:
+    async def refresh(self) -> None:
         """Rewrite the file if the root key has changed. The next call retries after a failure."""
+        async with self._refreshing:
+            await self._rewrite_if_stale()
+
+    async def _rewrite_if_stale(self) -> None:
         try:
             root = self.current()
             self._warn_of_former_pair(root)
             is_stale = not self._is_file_ahead and self._written != _pair_of(root)
             if is_stale and self._is_file_wanted():
-                self._write(_pair_of(root))
+                await await_uncancelled(asyncio.to_thread(self._write, _pair_of(root)))
                 log.info("core.root_keys.rewritten", path=self.path, access_key=root.access_key)
         except (OSError, Unavailable) as error:
             self._seldom.warning("core.root_keys.stale", "", path=self.path, why=str(error))
@@ -113,7 +119,7 @@ class RootKeySync:
             # A barrier also ends the wait if `sos recover` has discarded the rotation.
             if self._is_file_ahead and await self._member.passes_barrier():
                 self._is_file_ahead = False
-            self.refresh()
+            await self.refresh()
             await self._member.consensus.ticker.sleep(_POLL_S)
 
     def _on_ended(self, task: asyncio.Task[None]) -> None:

@@ -293,7 +293,7 @@ class AccessKeys:
         # A follower gets the result before it applies the entry. The caller's next command may
         # read root-keys here.
         await self.catch_up()
-        self._root_key.refresh()
+        await self._root_key.refresh()
         return KeyPair(access, secret)
 
     async def _propose(

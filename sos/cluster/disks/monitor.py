@@ -21,6 +21,7 @@ from sos.base.errors import EXIT_DISK, DiskFull, Shortage, StartRefused, is_shor
 from sos.base.limits import SPIN_UP_S_MAX
 from sos.base.telemetry import log
 from sos.blob.disks.record import DiskRecord, KnownDisk, failure_note, remove_record, write_record
+from sos.blob.store.disk_threads import await_uncancelled
 from sos.cluster.disks.enrolment import apply_flags, is_flagged, load_record, with_disk
 from sos.cluster.disks.lock import DiskLock
 from sos.cluster.disks.ownership import Owner, disk_ids, load_owner, new_owner, write_owner
@@ -63,6 +64,8 @@ class DiskMonitor:
         self.data: Final = config.node.data
         self.home: Final = home_directory(self.data)
         self.record = DiskRecord(cluster=cluster_id.hex(), node=config.node.name)
+        # Held from reading ``record`` or ``owner`` until the changed value is stored.
+        self.changing: Final = asyncio.Lock()
         self.changes = 0  # Counts the changes of the disks in service.
         self.owner = new_owner(None, incarnation=incarnation, ids=ids)
         self._named: set[str] = set()  # The disks that a flag or `sos disk add` has named.
@@ -109,9 +112,10 @@ class DiskMonitor:
             return
         self.record = found or self.record
         added = disk_ids(record) - disk_ids(found)
-        self._store_owner(replace(owner, claimable=owner.claimable | added))
-        markers = await read_markers(disk.path for disk in record.disks)
-        self.commit(follow_swapped_mounts(record, markers))
+        async with self.changing:
+            await self._store_owner(replace(owner, claimable=owner.claimable | added))
+            markers = await read_markers(disk.path for disk in record.disks)
+            await self.commit(follow_swapped_mounts(record, markers))
         disks = self.record.disks
         self._named = {disk.disk_id for disk in disks if is_flagged(disk.path, node.blob_dirs)}
         self._unflagged = {disk.disk_id for disk in disks if disk.is_from_flag} - self._named
@@ -122,14 +126,18 @@ class DiskMonitor:
         for warning in self.warnings():
             log.warning("core.disk.warning", text=warning)
 
-    def permit_claim(self, disk_id: str) -> None:
+    async def permit_claim(self, disk_id: str) -> None:
         """Let the next probe take the disk over. Raises: OSError, FatalStop."""
-        self._store_owner(replace(self.owner, claimable=self.owner.claimable | {disk_id}))
+        await self._store_owner(replace(self.owner, claimable=self.owner.claimable | {disk_id}))
         self._named.add(disk_id)
 
-    def _store_owner(self, owner: Owner) -> None:
-        write_owner(SystemDisk(), self.data, owner)
-        self.owner = owner
+    async def _store_owner(self, owner: Owner) -> None:
+        async def store() -> None:
+            await asyncio.to_thread(write_owner, SystemDisk(), self.data, owner)
+            self.owner = owner
+
+        assert self.changing.locked()
+        await await_uncancelled(store())
 
     def holds(self, disk_id: str) -> bool:
         """Whether this node holds the lock of the disk."""
@@ -140,14 +148,19 @@ class DiskMonitor:
         if disk is None or not disk.state.is_read:
             self._locks[disk_id].release()
 
-    def commit(self, record: DiskRecord) -> None:
+    async def commit(self, record: DiskRecord) -> None:
         """Store a new record, which the gateways then follow. Raises: OSError, FatalStop."""
-        if record != self.record:
-            write_record(self.data, record)
+
+        async def store() -> None:
+            await asyncio.to_thread(write_record, self.data, record)
             self.changes += _in_service(record) != _in_service(self.record)
             before, self.record = self.record, record
             for disk_id, _ in _in_service(before):
                 self._release_if_unused(disk_id)
+
+        assert self.changing.locked()
+        if record != self.record:
+            await await_uncancelled(store())
 
     def find(self, disk_id: str) -> KnownDisk | None:
         return next((disk for disk in self.record.disks if disk.disk_id == disk_id), None)
@@ -172,8 +185,9 @@ class DiskMonitor:
             return
         try:
             usage = await self._probe(disk, watch)
-            if self.find(disk_id) == disk:  # An operator may have changed the disk meanwhile.
-                self._judge(disk, watch, usage)
+            async with self.changing:
+                if self.find(disk_id) == disk:  # An operator may have changed the disk meanwhile.
+                    await self._judge(disk, watch, usage)
         except (Shortage, OSError) as error:  # The next probe tries again.
             if not is_shortage(error) and not isinstance(error, DiskFull):
                 raise
@@ -224,23 +238,24 @@ class DiskMonitor:
         is_still_failed = disk.fault is not None and not is_trial and not usage.state.is_lost
         return _failed(disk, disk.reason) if is_still_failed else usage
 
-    def _judge(self, disk: KnownDisk, watch: _Watch, usage: DiskUsage) -> None:
+    async def _judge(self, disk: KnownDisk, watch: _Watch, usage: DiskUsage) -> None:
         note = Path(failure_note(self.data, disk))
-        if disk.fault is None and not usage.state.is_lost and note.exists():
-            usage = _failed(
-                disk, note.read_text("utf-8", errors="replace") or "a gateway met an error"
-            )
+        seems_sound = disk.fault is None and not usage.state.is_lost
+        if seems_sound and (reason := await asyncio.to_thread(_noted_failure, note)):
+            usage = _failed(disk, reason)
         if usage.state.is_lost:
             has_new_cause = usage.state is DiskState.MISSING and usage.reason != disk.reason
             if usage.state is not disk.fault or has_new_cause:
                 lost = replace(disk, fault=usage.state, reason=usage.reason, has_duplicates=True)
-                self.commit(with_disk(self.record, lost))
+                await self.commit(with_disk(self.record, lost))
                 log.error("core.disk.lost", path=disk.path, state=usage.state, why=usage.reason)
                 if usage.state is DiskState.FAILED:
                     watch.backoff.fail(asyncio.get_running_loop().time())
             return
         if disk.disk_id in self.owner.claimable:
-            self._store_owner(replace(self.owner, claimable=self.owner.claimable - {disk.disk_id}))
+            await self._store_owner(
+                replace(self.owner, claimable=self.owner.claimable - {disk.disk_id})
+            )
         if usage.device == known_volume(self.data).pool:  # The journal and the catalog need more.
             usage = replace(usage, reserve_bytes=self._home_reserve_bytes)
         changed = replace(disk, total_bytes=usage.total_bytes, reserve_bytes=usage.reserve_bytes)
@@ -250,11 +265,11 @@ class DiskMonitor:
             changed = replace(changed, fault=None, reason="", attachment=disk.attachment + 1)
         # The size of a ZFS dataset changes all the time, which must not rewrite the record.
         if disk.fault is not None or watch.usage is None:
-            self.commit(with_disk(self.record, changed))
+            await self.commit(with_disk(self.record, changed))
         watch.usage = replace(usage, reserve_bytes=(self.find(disk.disk_id) or disk).reserve_bytes)
         if disk.fault is not None:
-            remove_file(note)
             log.warning("core.disk.returned", path=disk.path)
+            await asyncio.to_thread(remove_file, note)
 
     def retry_now(self, disk_id: str) -> None:
         """Forget the failures of a disk, because an operator has asked for it."""
@@ -301,6 +316,12 @@ class DiskMonitor:
 
     def _is_unflagged(self, disk: KnownDisk) -> bool:
         return disk.state is DiskState.ACTIVE and disk.disk_id in self._unflagged
+
+
+def _noted_failure(note: Path) -> str | None:
+    if not note.exists():
+        return None
+    return note.read_text("utf-8", errors="replace") or "a gateway met an error"
 
 
 def _failed(disk: KnownDisk, reason: str) -> DiskUsage:

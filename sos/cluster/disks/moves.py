@@ -100,7 +100,9 @@ class DiskMoves:
                     progress.blobs_total, progress.bytes_total = totals
             while self._due() == (path, attachment, drains):
                 if await self._pass(progress, (path, attachment, drains)):
-                    self._finish(path, drains=drains)
+                    async with self._monitor.changing:
+                        if self._due() == (path, attachment, drains):
+                            await self._finish(path, drains=drains)
         except (Unavailable, OSError) as error:  # ``update`` starts the work again.
             if not is_shortage(error) and not isinstance(error, DiskFull):
                 raise
@@ -140,12 +142,14 @@ class DiskMoves:
             return step
         return MoveStep(error=str(step or "gateway 0 is not running"))
 
-    def _finish(self, path: str, *, drains: bool) -> None:
+    async def _finish(self, path: str, *, drains: bool) -> None:
         record = self._monitor.record
         if path == self._monitor.home:
-            self._monitor.commit(replace(record, home=DiskState.STANDBY))
+            await self._monitor.commit(replace(record, home=DiskState.STANDBY))
         else:
             disk = next(disk for disk in record.disks if disk.path == path)
             use = DiskState.DRAINED if drains else disk.use
-            self._monitor.commit(with_disk(record, replace(disk, use=use, has_duplicates=False)))
+            await self._monitor.commit(
+                with_disk(record, replace(disk, use=use, has_duplicates=False))
+            )
         log.info("core.disk.drained" if drains else "core.disk.deduplicated", path=path)

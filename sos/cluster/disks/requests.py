@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
 from dataclasses import replace
 from functools import partial
 from typing import Final, TypeVar
@@ -14,7 +14,7 @@ from sos.base.errors import Conflict, NotFound, Unavailable
 from sos.base.features import LEVEL_TRANSACTIONS
 from sos.base.limits import MIB
 from sos.base.ticks import until_tick_s
-from sos.blob.disks.record import DiskRecord, KnownDisk
+from sos.blob.disks.record import KnownDisk
 from sos.cluster.disks.enrolment import DiskRefused, enrol, marker_if_readable, with_disk
 from sos.cluster.disks.lock import IN_USE, is_locked
 from sos.cluster.disks.monitor import PROBE_S, DiskMonitor
@@ -118,7 +118,8 @@ class NodeDisks:
         async with self._turn:
             path = await self._known_spelling(path)
             if path == monitor.home:
-                self._commit(replace(monitor.record, home=DiskState.ACTIVE))
+                async with self._changing():
+                    await self.monitor.commit(replace(monitor.record, home=DiskState.ACTIVE))
                 return self._row_of(path)
             if self._at(path) is not None:
                 await self._follow_swap()
@@ -135,35 +136,43 @@ class NodeDisks:
                 disk = await _ask(partial(self._enrol, path, before, replaces=replaces))
             except DiskRefused as error:
                 raise Conflict(f"{path!r} {error}") from error
-            current = monitor.find(disk.disk_id)
-            if current is not None and current.state.is_read and current.path == path:
-                self._commit(with_disk(monitor.record, replace(current, use=DiskState.ACTIVE)))
-                if current.use is DiskState.DRAINING:
-                    self._moves.stop()
-            else:
-                # The disk counts as missing until a probe has prepared and tested it.
-                disk = replace(
-                    current or disk,
-                    path=path,
-                    use=DiskState.ACTIVE,
-                    fault=DiskState.MISSING,
-                    reason="it is being added",
-                    is_from_flag=before is not None and before.is_from_flag,
-                )
-                with _writing_record():
-                    monitor.permit_claim(disk.disk_id)
-                kept = tuple(one for one in monitor.record.disks if one.path != path)
-                self._commit(with_disk(replace(monitor.record, disks=kept), disk))
+            async with self._changing():
+                needs_probe = await self._activate(disk, path, before)
+            if needs_probe:
                 monitor.retry_now(disk.disk_id)
                 await monitor.check(disk.disk_id)
                 self.start()
             return self._row_of(path)
 
+    async def _activate(self, disk: KnownDisk, path: str, before: KnownDisk | None) -> bool:
+        """Record that the disk takes blobs, and return whether it awaits a probe."""
+        monitor = self.monitor
+        current = monitor.find(disk.disk_id)
+        if current is not None and current.state.is_read and current.path == path:
+            await monitor.commit(with_disk(monitor.record, replace(current, use=DiskState.ACTIVE)))
+            if current.use is DiskState.DRAINING:
+                self._moves.stop()
+            return False
+        # The disk counts as missing until a probe has prepared and tested it.
+        disk = replace(
+            current or disk,
+            path=path,
+            use=DiskState.ACTIVE,
+            fault=DiskState.MISSING,
+            reason="it is being added",
+            is_from_flag=before is not None and before.is_from_flag,
+        )
+        await monitor.permit_claim(disk.disk_id)
+        kept = tuple(known for known in monitor.record.disks if known.path != path)
+        await monitor.commit(with_disk(replace(monitor.record, disks=kept), disk))
+        return True
+
     async def _follow_swap(self) -> None:
         monitor = self.monitor
         paths = {disk.disk_id: disk.path for disk in monitor.record.disks}
         markers = await read_markers(paths.values())
-        self._commit(follow_swapped_mounts(monitor.record, markers))
+        async with self._changing():
+            await self.monitor.commit(follow_swapped_mounts(monitor.record, markers))
         for disk in monitor.record.disks:
             if disk.use.is_read and disk.path != paths[disk.disk_id] and disk.path in markers:
                 monitor.retry_now(disk.disk_id)
@@ -205,11 +214,14 @@ class NodeDisks:
                 return row
             self._check_can_drain(row)
             await self._check_room(row.path)
-            record, disk = self.monitor.record, self._at(row.path)
-            if disk is None:
-                self._commit(replace(record, home=DiskState.DRAINING))
-            else:
-                self._commit(with_disk(record, replace(disk, use=DiskState.DRAINING)))
+            async with self._changing():
+                record, disk = self.monitor.record, self._at(row.path)
+                if disk is None:
+                    await self.monitor.commit(replace(record, home=DiskState.DRAINING))
+                else:
+                    await self.monitor.commit(
+                        with_disk(record, replace(disk, use=DiskState.DRAINING))
+                    )
             return self._row_of(row.path)
 
     def _check_can_drain(self, row: DiskRow) -> None:
@@ -259,18 +271,28 @@ class NodeDisks:
     async def remove(self, path: str) -> DiskRow:
         """Stop waiting for a lost disk. Raises: NotFound."""
         async with self._turn:
-            disk, progress = self._at(await self._existing(path)), self._moves.progress
-            if disk is None:
-                raise Conflict("the data directory cannot be removed, but it can be drained")
-            is_emptied = progress and progress.path == disk.path and progress.has_only_quarantined
-            if disk.state.is_read and not is_emptied:
-                raise Conflict(f"{disk.path!r} is in use: run `sos disk drain` on it first")
-            self._commit(with_disk(self.monitor.record, replace(disk, use=DiskState.REMOVED)))
+            path = await self._existing(path)
+            async with self._changing():
+                disk, progress = self._at(path), self._moves.progress
+                if disk is None:
+                    raise Conflict("the data directory cannot be removed, but it can be drained")
+                is_emptied = (
+                    progress and progress.path == disk.path and progress.has_only_quarantined
+                )
+                if disk.state.is_read and not is_emptied:
+                    raise Conflict(f"{disk.path!r} is in use: run `sos disk drain` on it first")
+                await self.monitor.commit(
+                    with_disk(self.monitor.record, replace(disk, use=DiskState.REMOVED))
+                )
             return self._row_of(disk.path)
 
-    def _commit(self, record: DiskRecord) -> None:
-        with _writing_record():
-            self.monitor.commit(record)
+    @asynccontextmanager
+    async def _changing(self) -> AsyncIterator[None]:
+        try:
+            async with self.monitor.changing:
+                yield
+        except OSError as error:
+            raise Unavailable(f"the record of disks cannot be written: {error.strerror}") from error
 
     def _at(self, path: str) -> KnownDisk | None:
         return next((disk for disk in self.monitor.record.disks if disk.path == path), None)
@@ -287,14 +309,6 @@ class NodeDisks:
         if known != self.monitor.home and self._at(known) is None:
             raise NotFound(f"{path!r} is not a disk of this node: see `sos disk list`")
         return known
-
-
-@contextmanager
-def _writing_record() -> Iterator[None]:
-    try:
-        yield
-    except OSError as error:
-        raise Unavailable(f"the record of disks cannot be written: {error.strerror}") from error
 
 
 async def _ask(work: Callable[[], _T]) -> _T:

@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from sos import __version__
+from sos.base.concurrency import SerialTask
 from sos.base.metrics import Metrics, render
 from sos.base.slowdown import slowdown, stretched
 from sos.base.status_warnings import StatusWarning
@@ -33,6 +34,7 @@ from sos.link.server import GatewayConnection
 from sos.net.tls import CertificateWarnings
 
 _GATEWAY_S_MAX: Final = 1.0  # A slower gateway is left out of the scrape.
+_MEASURE_S_MAX: Final = 0.5  # After this time, a scrape uses the previous sizes of directories.
 _SCRAPE_INTERVAL_S_MIN: Final = 0.1  # A scrape blocks Raft's event loop for up to 15 ms.
 
 
@@ -51,6 +53,8 @@ class CoreMetrics:
         self._webhooks: WebhookMonitor | None = None
         self._mirrors: MirrorMonitor | None = None
         self._drives: DriveMetrics | None = None
+        self._directory_bytes: dict[Path, float] = {}
+        self._measuring = SerialTask()
         self._count = 0
         self._scraping = asyncio.Lock()
         # The last rendered page, and the number of its scrape.
@@ -235,13 +239,21 @@ class CoreMetrics:
         gauge(
             "sos_catalog_file_bytes",
             "Bytes of the catalog's file",
-            lambda: directory_bytes(member.data / "catalog"),
+            self._size_of(member.data / "catalog"),
         )
         gauge(
             "sos_journal_file_bytes",
             "Bytes of the journal's files",
-            lambda: directory_bytes(member.data / "journal"),
+            self._size_of(member.data / "journal"),
         )
+
+    def _size_of(self, directory: Path) -> Callable[[], float]:
+        self._directory_bytes[directory] = nan
+        return lambda: self._directory_bytes[directory]
+
+    async def _measure_directories(self) -> None:
+        for directory in self._directory_bytes:
+            self._directory_bytes[directory] = await asyncio.to_thread(directory_bytes, directory)
 
     async def scrape(self, gateways: Iterable[GatewayConnection]) -> bytes:
         """Return the node's metrics in the Prometheus text format, as of some moment after this
@@ -267,6 +279,9 @@ class CoreMetrics:
         for gateway in gateways:
             asked[gateway] = self._waiting[scrape, gateway] = loop.create_future()
             gateway.send(MetricsRequest(scrape))
+        self._measuring.request(self._measure_directories)
+        with suppress(TimeoutError):
+            await asyncio.wait_for(self._measuring.wait(), stretched(_MEASURE_S_MAX))
         if asked:
             await asyncio.wait(asked.values(), timeout=stretched(_GATEWAY_S_MAX))
         storage = (self._buckets, self._capacity, self._drives)

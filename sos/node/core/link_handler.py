@@ -174,5 +174,5 @@ class CrashCheck:
         except Unavailable as error:
             log.warning("core.catalog.unread", why=str(error))
         else:
-            check_markers.clear(self._catalog)
+            await asyncio.to_thread(check_markers.clear, self._catalog)
             log.info("core.catalog.sound")

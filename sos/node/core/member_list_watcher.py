@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+from functools import partial
 from typing import Final
 
+from sos.base.concurrency import SerialTask
 from sos.base.errors import FatalStop, NodeRemoved
 from sos.base.limits import DRAIN_S_MAX
 from sos.base.telemetry import log
@@ -35,6 +37,8 @@ class MemberListWatcher:
         self._disk = disk
         self._data = data
         self._only_member = OnlyMember(disk, data)
+        self._marking = SerialTask()
+        self._pruning = SerialTask()
         self._was_member_at_start = was_member_at_start
         self._has_been_listed = False
         self._loop = asyncio.get_running_loop()
@@ -57,6 +61,10 @@ class MemberListWatcher:
             member.stop(error)
         self._gateway_state.publish()
 
+    async def finish_writes(self) -> None:
+        await self._marking.wait()
+        await self._pruning.wait()
+
     def _update_only_member_marker(self) -> None:
         """Record on disk whether this node is the only voter, which no other node could rebuild.
 
@@ -65,18 +73,26 @@ class MemberListWatcher:
         """
         raft = self._member.raft
         is_only = raft.members.voters == {self._member.node}
-        if is_only or raft.is_list_applied:
-            self._only_member.mark(is_only=is_only)
+        if not is_only and not raft.is_list_applied:
+            return
+        mark = partial(self._only_member.mark, is_only=is_only)
+        if is_only and not self._marking.is_running:
+            mark()  # The marker must precede the next write, and no other voter can campaign.
+        elif self._marking.is_running or self._only_member.is_marked:
+            self._marking.request(partial(asyncio.to_thread, mark))
 
     def _on_first_listed(self) -> None:
         if not self._was_member_at_start:
             self._member.consensus.transport.reset_boot_numbers()
-        # Now that this node is a member, it needs only its newest quarantined directory.
+        self._pruning.request(self._prune_quarantine)
+        self._has_been_listed = True
+
+    async def _prune_quarantine(self) -> None:
+        """Now that this node is a member, it needs only its newest quarantined directories."""
         try:
-            quarantine.drop_oldest(self._disk, self._data)
+            await asyncio.to_thread(quarantine.drop_oldest, self._disk, self._data)
         except OSError as error:
             log.warning("core.quarantine.stays", why=str(error))
-        self._has_been_listed = True
 
     def _on_removed(self, error: FatalStop) -> None:
         """Drain the gateways after a grace period. The node exits with the last gateway."""

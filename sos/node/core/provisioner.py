@@ -111,7 +111,7 @@ class Provisioner:
                 "it. If that pair is lost, run `sos key rotate-root`, then set another password",
             )
         if login.has_changed:
-            login.record()
+            await asyncio.to_thread(login.record)
 
     async def _set_root(self, config: Config) -> None:
         access_key = AccessKeyId(config.secrets.root_access_key)
@@ -149,7 +149,7 @@ class Provisioner:
                 reuses_id=existing is not None,
             )
         )
-        self._root_key.refresh()
+        await self._root_key.refresh()
         # The catalog keeps only the last secret of each id, so it cannot recognize every old pair.
         log.warning(
             "core.root_keys.replaced",

@@ -84,6 +84,7 @@ class Replica:
         self.member.consensus.ticker.stop()
         await self.member.storage.compaction.wait()
         await self.member.consensus.node_tls.local.saving.wait()
+        await self.member_list.finish_writes()
 
     def close(self) -> None:
         """Reject queued operations, then close the journal and catalog. Call ``quiesce`` first."""

@@ -85,7 +85,7 @@ FEATURES: Final = {
         fault="integration/disks/test_drives.py::test_drive_that_is_emptied_while_it_runs_*",
     ),
     "slow disks": Feature(
-        quick="unit/cluster/health/test_disk_deadlines.py",
+        quick="unit/cluster/health/test_disk_deadlines.py integration/disks/test_loop_syncs.py",
         fault="chaos/test_slow_disks.py::test_slow_flushes_*",
     ),
     "cold and sleeping disks": Feature(
