@@ -31,6 +31,8 @@ from sos.cluster.schedulers.snapshot_install import encode_point, installed_at
 from sos.host.io_errors import is_disk_fault
 
 _RETRY_S: Final = 60.0  # Each attempt delays deletes and reads.
+# Uploads can take the copy's space until they are rejected, so a full disk's first retry is early.
+_FIRST_RETRY_S: Final = 1.0
 _UPLOAD_CLEANUP_S: Final = 0.5  # An upload that ran out of space deletes its file in this time.
 _RETRY_FACTOR: Final = 100  # Failed automatic attempts take at most 1% of the time.
 
@@ -61,6 +63,7 @@ class Compaction:
         self._pause_ends_s = -inf
         self._failed_at = -inf
         self._attempt_s = 0.0  # The duration of the last failed attempt.
+        self._back_off_s = 0.0  # The wait before an urgent retry. It doubles with each failure.
         self.outcome: Outcome | None = None  # Of the last compaction.
         self._live_bytes = 0  # As of the previous check.
         self._has_handed_over = False
@@ -119,7 +122,7 @@ class Compaction:
         return (
             before <= space.live_bytes <= self._disk.free_bytes - self._disk.floor_bytes
             and self._disk.is_relieved_by(space.free_bytes)
-            and self._clock.monotonic() - self._failed_at >= _RETRY_S
+            and self._clock.monotonic() - self._failed_at >= self._back_off_s
         )
 
     def needs_journal_space(self) -> bool:
@@ -171,11 +174,14 @@ class Compaction:
             log.warning("core.catalog.not_compacted", why=why)
             self._failed_at = self._clock.monotonic()
             self._attempt_s = self._failed_at - began_s
+            doubled_s = 2 * max(self._back_off_s, self._attempt_s)
+            self._back_off_s = min(max(doubled_s, _FIRST_RETRY_S), _RETRY_S)
             self.outcome = Outcome.unchanged(sum(space), why)
             await asyncio.to_thread(file.unlink, missing_ok=True)
             return
         log.info("core.catalog.compacted", bytes=space.live_bytes, freed_bytes=space.free_bytes)
         self.outcome = Outcome(before_bytes=sum(space), after_bytes=sum(store.space()))
+        self._back_off_s = 0.0
         self._on_swapped()
 
     def _has_disk_filled(self) -> bool:

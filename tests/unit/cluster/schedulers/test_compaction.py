@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import errno
 from contextlib import closing
 from pathlib import Path
 
@@ -53,3 +54,42 @@ def test_catalog_is_compacted_near_the_reserve(
         asyncio.run(look())
 
         assert (store.generation != generation) is is_written_anew
+
+
+@pytest.mark.parametrize(
+    ("crowded_copies", "expected_s"), [(1, [0, 1]), (7, [0, 1, 3, 7, 15, 31, 63, 123])]
+)
+def test_copy_that_an_upload_crowded_out_is_retried_with_back_off(
+    tmp_path, monkeypatch, crowded_copies, expected_s
+):
+    monkeypatch.setattr("sos.cluster.health.disk_space.free_bytes", lambda _: int(1.3 * MIB))
+    disk = DiskSpaceMonitor(str(tmp_path), sizes=sizes_for(8 * MIB, Settings()))
+    disk.look()
+    log = Log()
+    clock = ManualClock()
+    began_s = clock.monotonic()
+    attempts_s = []
+
+    def copy_snapshot(file):
+        attempts_s.append(clock.monotonic() - began_s)
+        if len(attempts_s) <= crowded_copies:
+            raise OSError(errno.ENOSPC, "No space left on device")
+        CatalogStore.copy_snapshot(store, file)
+
+    async def update_each_second():
+        compaction = Compaction(store=store, disk=disk, clock=clock, on_swapped=lambda: None)
+        for _ in range(200):
+            compaction.update(lambda: False)
+            await compaction.wait()
+            clock.advance(1.0)
+
+    with closing(CatalogStore.create(tmp_path / "catalog", formation())) as store:
+        puts = [put(f"k{n}", inline_body(n + 1, bytes(15 * KIB))) for n in range(200)]
+        store.apply([log.entry(create_bucket(), *puts)])
+        store.apply([log.entry(delete(f"k{n}")) for n in range(200)])
+        monkeypatch.setattr(store, "copy_snapshot", copy_snapshot)
+
+        asyncio.run(update_each_second())
+
+        assert attempts_s == expected_s
+        assert store.file.stat().st_size < MIB
