@@ -390,7 +390,8 @@ class CatalogStore:
 
     def last_transaction(self) -> int:
         """Return a number that rises with each commit to this generation, even of a repair."""
-        number: int = self._environment.info()["last_txnid"]
+        with self._resizer.pinned():
+            number: int = self._environment.info()["last_txnid"]
         return number
 
     def space(self) -> Space:
@@ -402,12 +403,15 @@ class CatalogStore:
     @property
     def preallocated_bytes(self) -> int:
         """The space that ``keep_room`` has reserved after the last page."""
-        return self._growth.ahead_bytes
+        with self._resizer.pinned():
+            return self._growth.ahead_bytes
 
     def check_idle(self) -> None:
         """See ``IdleReaders.check``."""
-        if self._batch is None:  # A kept transaction would stop the batch from growing the map.
-            self._idle.check(self._environment)
+        # A kept transaction would stop an unfinished apply from growing the map.
+        if self.begun_index <= self._state.index:
+            with self._resizer.pinned():
+                self._idle.check(self._environment)
 
     def clear_stale_readers(self) -> int:
         """Free the reader slots of dead processes, which would pin old pages until the disk

@@ -6,6 +6,7 @@ import sys
 import threading
 from contextlib import closing
 from pathlib import Path
+from unittest.mock import Mock
 
 import lmdb
 import pytest
@@ -275,3 +276,24 @@ def test_restarts_do_not_enlarge_the_file(path):
     CatalogStore.open(path).close()
 
     assert (path / "1" / DATA_FILE).stat().st_size == size_bytes <= 32 * MIB
+
+
+@pytest.mark.parametrize(
+    "read",
+    [CatalogStore.last_transaction, CatalogStore.check_idle, CatalogStore.preallocated_bytes.fget],
+)
+def test_loop_does_not_read_a_map_that_the_apply_thread_is_replacing(path, space, read):
+    """A map that was large enough at the start may have to grow later."""
+    store, _ = new_store(path)
+    loop = threading.Thread(target=read, args=(store,))
+    waits = []
+
+    def set_mapsize(_):
+        loop.start()
+        loop.join(0.1)
+        waits.append(loop.is_alive())
+
+    with closing(store):
+        assert store._resizer.grow(Mock(wraps=store._environment, set_mapsize=set_mapsize))
+        loop.join()
+    assert waits == [True]
