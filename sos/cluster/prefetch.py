@@ -2,28 +2,38 @@
 
 The command's rule runs on a read view, and its decision is discarded. Apply never waits for this,
 and decides again, so a stale view or a truncated entry only wastes some reads.
+
+The parts of a large deleted object are released in batches by the following entries, whatever their
+commands are. The thread reads ahead of those batches too.
 """
 
 from __future__ import annotations
 
+import threading
 from collections import deque
+from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
+from itertools import islice
+from math import inf
 from typing import Final, cast
 
 from sos.base.limits import PARTS_RELEASED_MAX
 from sos.catalog.rules import decide
 from sos.catalog.rules.blob import References
 from sos.catalog.rules.view import DeleteRow, PutRow, ReleaseParts
+from sos.catalog.schema import keys
 from sos.catalog.schema.bulk_commands import bulk_candidates
 from sos.catalog.schema.codec import decode_command
 from sos.catalog.schema.commands import Position
+from sos.catalog.schema.model import UploadId
 from sos.catalog.store.catalog_store import CatalogStore
 from sos.catalog.store.environment import Transaction
 from sos.catalog.store.views import View
 from sos.raft.steps import RunningStep, Worker
 
 _QUEUED_ENTRIES_MAX: Final = 16
+_PARTS_AHEAD: Final = 4 * PARTS_RELEASED_MAX  # Read for each entry, so the thread gains on apply.
 
 
 class Prefetcher:
@@ -33,39 +43,69 @@ class Prefetcher:
         self._store = store
         self._worker = worker
         self._queued: deque[RunningStep] = deque()
+        self._view_lock = threading.Lock()  # Held while a view is open.
+        self._is_closed = False
+        self._last_parts: dict[UploadId, int] = {}  # How far each released upload has been read.
 
     def add(self, index: int, payload: bytes) -> None:
         """Queue an entry, unless the thread is far behind."""
         while self._queued and self._queued[0].done():
             self._queued.popleft()
         commands = list(bulk_candidates(payload))
-        if commands and len(self._queued) < _QUEUED_ENTRIES_MAX:
+        if not self._queued or (commands and len(self._queued) < _QUEUED_ENTRIES_MAX):
             self._queued.append(self._worker.submit(partial(self._prefetch, index, commands)))
+
+    def close(self) -> None:
+        """Stop at the next lookup, and wait until the view has closed. The store may then close."""
+        self._is_closed = True
+        with self._view_lock:
+            self._queued.clear()
 
     def _prefetch(self, index: int, commands: list[bytes]) -> None:
         for command in commands:
+            self._read(partial(_read_rows, command=command, index=index), until_index=index)
+        self._read(self._read_released_parts)
+
+    def _read(self, read: Callable[[View], None], *, until_index: float = inf) -> None:
+        """Once apply has reached ``until_index``, further reads would only compete for the CPU."""
+
+        def is_cancelled() -> bool:
+            return self._is_closed or self._store.begun_index >= until_index
+
+        with self._view_lock:
+            if is_cancelled():
+                return
             # Apply meets and reports every failure that is not caused by the stale view.
             with suppress(Exception), self._store.view() as view:
-                reads = _UntilApplied(view.transaction, self._store, index)
-                _read_rows(View(cast(Transaction, reads), view.generation), command, index)
+                transaction = _CancellableTransaction(view.transaction, is_cancelled)
+                read(View(cast(Transaction, transaction), view.generation))
+
+    def _read_released_parts(self, view: View) -> None:
+        rows = islice(view.scan_rows(keys.RELEASING, keys.RELEASING), PARTS_RELEASED_MAX)
+        uploads = [UploadId(row_key[keys.PREFIX_BYTES :]) for row_key, _ in rows]
+        self._last_parts = {upload: self._last_parts.get(upload, 0) for upload in uploads}
+        parts_left = _PARTS_AHEAD
+        for upload in uploads:
+            if numbers := _read_parts(view, upload, self._last_parts[upload], parts_left):
+                self._last_parts[upload] = numbers[-1]
+                parts_left -= len(numbers)
 
 
-class _Overtaken(Exception):
-    """Apply has reached the entry, so further prefetching would only compete for the CPU."""
+class _Cancelled(Exception):
+    """The remaining reads are no longer useful."""
 
 
-class _UntilApplied:
-    """A read transaction whose lookups raise ``_Overtaken`` once apply has reached ``index``."""
+class _CancellableTransaction:
+    """A read transaction whose lookups can raise ``_Cancelled``."""
 
-    def __init__(self, transaction: Transaction, store: CatalogStore, index: int) -> None:
+    def __init__(self, transaction: Transaction, is_cancelled: Callable[[], bool]) -> None:
         self.cursor = transaction.cursor
         self._get = transaction.get
-        self._store = store
-        self._index = index
+        self._is_cancelled = is_cancelled
 
     def get(self, row_key: bytes) -> bytes | None:
-        if self._store.begun_index >= self._index:
-            raise _Overtaken
+        if self._is_cancelled():
+            raise _Cancelled
         return self._get(row_key)
 
 
@@ -76,10 +116,15 @@ def _read_rows(view: View, command: bytes, index: int) -> None:
     for write in decide(view, decode_command(command), position).writes:
         if isinstance(write, PutRow | DeleteRow):
             view.read_value(write.table.row_key(write.key))
-        elif isinstance(write, ReleaseParts) and parts_left:
-            parts = view.parts(write.upload, limit=parts_left)
-            parts_left -= len(parts)
-            references = References(view)
-            for part in parts.values():
-                references.release(part.blob)
-            references.writes()
+        elif isinstance(write, ReleaseParts):
+            parts_left -= len(_read_parts(view, write.upload, 0, parts_left))
+
+
+def _read_parts(view: View, upload: UploadId, after: int, limit: int) -> list[int]:
+    """Read what the release of an upload's next parts reads, and return their numbers."""
+    parts = view.parts(upload, after, limit) if limit else {}
+    references = References(view)
+    for part in parts.values():
+        references.release(part.blob)
+    references.writes()
+    return list(parts)

@@ -15,6 +15,7 @@ from sos.cluster.local_member import LocalMember
 from sos.cluster.master_keys.rotation import MasterKeyRotation
 from sos.cluster.messages import LogEnd
 from sos.cluster.peer_state import ApplyBacklog
+from sos.cluster.prefetch import Prefetcher
 from sos.cluster.root_key_sync import RootKeySync
 from sos.node.core.epoch_fencing import EpochFence
 from sos.node.core.first_readiness import FirstReadiness
@@ -41,6 +42,7 @@ class Replica:
     position: PositionPublisher
     leader_tasks: LeaderTasks
     reporter: Reporter
+    prefetcher: Prefetcher | None
     tasks: Sequence[PeriodicTask]
 
     def __post_init__(self) -> None:
@@ -90,6 +92,8 @@ class Replica:
         """Reject queued operations, then close the journal and catalog. Call ``quiesce`` first."""
         self.member.consensus.proposer.close()
         self.member.raft.close()
+        if self.prefetcher is not None:
+            self.prefetcher.close()
         self.member.store.close()
 
     def tick(self) -> float:

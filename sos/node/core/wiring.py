@@ -121,8 +121,9 @@ class CoreResources:
 def build_replica(given: CoreResources) -> Replica:
     """Build a replica that has not started yet. Must be called on the event loop."""
     # This is the only forward reference. It is safe because no constructor calls its callbacks.
-    events = _Events(lambda: replica, _build_prefetcher(given))
-    replica: Replica = _build_drivers(given, _build_member(given, events))
+    prefetcher = _build_prefetcher(given)
+    events = _Events(lambda: replica, prefetcher)
+    replica: Replica = _build_drivers(given, _build_member(given, events), prefetcher)
     return replica
 
 
@@ -187,7 +188,7 @@ def _build_consensus(
         installed_at=installed_at(store.boundary),
         listener=events,
         journal_worker=given.disk.worker("journal", events.schedule_tick),
-        # The loop reads the map's size without a lock, so only the loop may replace the map.
+        # A small map grows often, and a thread would each time wait for the loop's views to close.
         apply_worker=None
         if store.must_grow_map
         else given.disk.worker("apply", events.schedule_tick),
@@ -393,7 +394,9 @@ def _build_storage(
     )
 
 
-def _build_drivers(given: CoreResources, member: LocalMember) -> Replica:
+def _build_drivers(
+    given: CoreResources, member: LocalMember, prefetcher: Prefetcher | None
+) -> Replica:
     """Build the parts that drive the components of ``member``."""
     config, clock = given.config, given.clock
     root_key = RootKeySync(member, config=config, clock=clock)
@@ -429,6 +432,7 @@ def _build_drivers(given: CoreResources, member: LocalMember) -> Replica:
     )
     return Replica(
         member=member,
+        prefetcher=prefetcher,
         clock=clock,
         root_key=root_key,
         master_key=MasterKeyRotation(member, clock),
