@@ -284,6 +284,7 @@ def copy_environment(environment: Environment, file: Path) -> None:
         _raise_numbered(error, file, *DISK_FAULT_ERRNOS)
         raise
     finally:
+        del environment  # An error's traceback must not keep the file's space after a compaction.
         os.close(descriptor)
 
 

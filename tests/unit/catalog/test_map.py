@@ -1,5 +1,6 @@
 """The catalog's map grows in a small address space, and no write or view is lost when it does."""
 
+import os
 import re
 import subprocess
 import sys
@@ -297,3 +298,24 @@ def test_loop_does_not_read_a_map_that_the_apply_thread_is_replacing(path, space
         assert store._resizer.grow(Mock(wraps=store._environment, set_mapsize=set_mapsize))
         loop.join()
     assert waits == [True]
+
+
+@pytest.mark.skipif(not _MAPS.exists(), reason="needs /proc")
+def test_error_of_a_failed_copy_does_not_keep_a_replaced_file_open(path, monkeypatch):
+    """Such an error lives until a garbage collection, and the file would keep its disk space."""
+    store, _ = new_store(path)
+    old_file = str(store.file)
+    with closing(store):
+        with monkeypatch.context() as patch:
+            patch.setattr(
+                environment.files, "open_file", lambda *_: os.open("/dev/full", os.O_RDWR)
+            )
+            with pytest.raises(lmdb.Error) as failure:
+                store.copy_snapshot(store.compacted_file)
+        assert old_file in _MAPS.read_text()
+
+        store.copy_snapshot(store.compacted_file)
+        store.install_snapshot(store.compacted_file)
+
+        assert _MAPS.read_text().count(old_file) == 0
+        assert failure.match("No space")
