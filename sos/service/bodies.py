@@ -22,11 +22,13 @@ from sos.base.errors import (
     Unavailable,
 )
 from sos.base.limits import INLINE_BYTES_MAX
+from sos.base.slowdown import DISK_WAIT_S
 from sos.blob.ids import BlobIds
 from sos.catalog.rules.placement import placement_policy
 from sos.catalog.schema.model import BlobBody, BlobId, InlineBody, Scheme
 from sos.catalog.schema.results import Rejection
 from sos.service.placed_writer import PlacedWriter, as_bytes
+from sos.service.write_window import WriteWindow
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable, Callable
@@ -173,6 +175,7 @@ class BodyStore:
         self._writer = writer
         self._placed = PlacedWriter(members, writer, reader)
         self._ids = BlobIds(ids)
+        self._window = WriteWindow(self._are_disks_slow)
 
     def check_space(self, *, for_blob: bool = False) -> None:
         """Check for disk space for new catalog rows, or also for a blob. Raises: StorageFull."""
@@ -250,11 +253,15 @@ class BodyStore:
         self.check_space(for_blob=True)
         encoder, size_bytes = self._encoder, upload.expected_bytes
         replicate = partial(self._write_blob, blob, size_bytes=size_bytes)
+        write: Replicate = replicate
         if encoder is not None and (scheme := encoder.scheme_for(bucket)):
-            written = await encoder.write(blob, chunks, size_bytes, scheme, replicate)
-        else:
-            written = await replicate(chunks)
-        return StagedBlob(self, written, upload.digests())
+            write = partial(
+                encoder.write, blob, size_bytes=size_bytes, scheme=scheme, replicate=replicate
+            )
+        return StagedBlob(self, await self._window.run(write, chunks), upload.digests())
+
+    def _are_disks_slow(self) -> bool:
+        return self._link.is_disk_behind(DISK_WAIT_S) or self._link.is_delayed_by_disks()
 
     async def _write_blob(
         self,

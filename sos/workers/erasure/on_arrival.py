@@ -168,7 +168,8 @@ class ArrivalEncoder:
         seen_bytes = 0
         while not await body.receive(stretched(_CLIENT_INTERVAL_S)):
             is_slow = body.size_bytes - seen_bytes < _CLIENT_SHARE_MIN * (size_bytes or seen_bytes)
-            if is_slow and self._memory.is_contended:
+            awaits_admission = 0 < size_bytes == body.size_bytes
+            if is_slow and not awaits_admission and self._memory.is_contended:
                 return Fallback.SLOW_CLIENT
             seen_bytes = body.size_bytes
         return None if body.is_complete else Fallback.NO_MEMORY
