@@ -204,3 +204,21 @@ def test_check_detects_missing_syncs():
 
     with pytest.raises(AssertionError, match="a synced entry was lost"):
         run.play()
+
+
+def test_vote_fails_if_the_thread_took_the_error_of_their_directory(monkeypatch):
+    run = Run(1)
+    run.add(1, 2000)  # This needs a new segment.
+    run.tick()
+    rename = run.disk.rename
+
+    def rename_beside_the_thread(old, new):
+        rename(old, new)
+        if new.endswith("/vote"):
+            run.disk.fail("fsync_directory", 1, "eio")
+            run.worker.call.run()
+
+    monkeypatch.setattr(run.disk, "rename", rename_beside_the_thread)
+
+    with pytest.raises(FatalStop):
+        run.journal.setCurrentTerm(1, "n1@00")

@@ -84,8 +84,8 @@ class VoteFile:
             file.fsync()
         finally:
             file.close()
-        self._disk.rename(spare, path)
-        self._disk.fsync_directory(self._directory)
+        with self._disk.syncing_directory(self._directory):  # The journal's thread syncs it too.
+            self._disk.rename(spare, path)
         self.vote = vote
         failpoints.hit("vote.after_save")
 
