@@ -8,6 +8,7 @@ go undetected.
 from __future__ import annotations
 
 import os
+import threading
 from collections.abc import Mapping
 from typing import Final
 
@@ -28,7 +29,8 @@ class PeerBoots:
     def __init__(self, disk: Disk, directory: str, boots: Mapping[NodeId, int]) -> None:
         self._disk = disk
         self._directory = directory
-        self._boots = dict(boots)
+        self._boots = dict(boots)  # This is replaced whole, so that readers need no lock.
+        self._writing = threading.Lock()
 
     @classmethod
     def load(cls, disk: Disk, directory: str) -> PeerBoots:
@@ -49,17 +51,21 @@ class PeerBoots:
     def highest(self) -> Mapping[NodeId, int]:
         return self._boots
 
+    def is_new(self, peer: NodeId, boot: int) -> bool:
+        return boot > self._boots.get(peer, 0)
+
     def saw(self, peer: NodeId, boot: int) -> None:
         """Durably record ``boot`` if it is the highest seen from ``peer``. Raises: FatalStop."""
-        if boot <= self._boots.get(peer, 0):
-            return
-        self._remember({**self._boots, peer: boot})
+        if self.is_new(peer, boot):
+            with self._writing:
+                self._remember({**self._boots, peer: max(boot, self._boots.get(peer, 0))})
 
     def reset(self, boots: Mapping[NodeId, int]) -> None:
         """Keep ``boots`` and reset every other known peer to 0. Raises: FatalStop."""
-        known = {**dict.fromkeys(self._boots, 0), **boots}
-        if known != self._boots:
-            self._remember(known)
+        with self._writing:
+            known = {**dict.fromkeys(self._boots, 0), **boots}
+            if known != self._boots:
+                self._remember(known)
 
     def _remember(self, boots: dict[NodeId, int]) -> None:
         try:

@@ -37,6 +37,7 @@ class Stage(Enum):
 
     HELLO = "hello"  # The TLS handshake, or the hello of the released protocol.
     CLAIM = "claim"
+    DECISION = "decision"  # No message: the owner is still checking the claim.
     ACCEPTANCE = "acceptance"
     OPEN = "open"
     CLOSED = "closed"
@@ -49,8 +50,13 @@ class ConnectionOwner(Protocol):
         """Return the claim to send, or None if a better connection exists or is about to open."""
         ...
 
-    def check_claim(self, connection: NodeConnection, claim: Claim) -> Refusal | None:
-        """Return the reason to refuse an authenticated peer, or None to accept it."""
+    def check_claim(
+        self, connection: NodeConnection, claim: Claim
+    ) -> Refusal | asyncio.Future[None] | None:
+        """Return the reason to refuse an authenticated peer, or None to accept it.
+
+        A future postpones the decision. The connection asks again when the future is done.
+        """
         ...
 
     def take_refusal(self, refusal: Refusal) -> Ended:
@@ -282,14 +288,22 @@ class NodeConnection(asyncio.BufferedProtocol):
         if self.wanted is None:
             self.number = claim.connection
         self.peer = claim
-        refusal = self._owner.check_claim(self, claim)
-        if refusal is not None:
-            self.refuse(refusal)
+        decision = self._owner.check_claim(self, claim)
+        if isinstance(decision, Refusal):
+            self.refuse(decision)
+        elif decision is not None:
+            self.stage = Stage.DECISION
+            decision.add_done_callback(lambda done: self._check_again(codec, claim, done))
         elif self.wanted is not None:
             codec.send(Acceptance())
             self._open(codec)
         elif self._send_claim(codec):
             self.stage = Stage.ACCEPTANCE
+
+    def _check_again(self, codec: NodeCodec, claim: Claim, awaited: asyncio.Future[None]) -> None:
+        awaited.result()  # A FatalStop reaches the event loop's handler.
+        if self.stage is Stage.DECISION:
+            self._on_claim(codec, claim)
 
     def _open(self, codec: NodeCodec) -> None:
         self._reader, self._writer = codec.open(_READ_BYTES)

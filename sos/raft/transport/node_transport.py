@@ -81,6 +81,8 @@ class NodeTransport:
         self._credentials = credentials
         self._keys = KeyRing(credentials.cluster_key)
         self._stop = stop
+        self._boots = boots
+        self._boot_write: asyncio.Future[None] | None = None
         self._listeners = [
             Listener(sock, self._adopt, name="transport", accepts_per_turn=_ACCEPTS_PER_ITERATION)
             for sock in (listener, local_listener)
@@ -353,7 +355,9 @@ class NodeTransport:
         number = self.connections.register_claim(connection)
         return None if number is None else self._policy.claim(number, connection.wanted or "")
 
-    def check_claim(self, connection: NodeConnection, claim: Claim) -> Refusal | None:
+    def check_claim(
+        self, connection: NodeConnection, claim: Claim
+    ) -> Refusal | asyncio.Future[None] | None:
         assert self._loop is not None
         if not self._credentials.admits(connection.transport.peer_credential):
             return Refusal(code=self._why_not_admitted(connection, claim), node=self.identity.node)
@@ -361,6 +365,11 @@ class NodeTransport:
         refusal = self._policy.check(claim, wanted=connection.wanted, live=live)
         if refusal is not None:
             return refusal
+        if self.is_serving and self._boots.is_new(claim.node, claim.boot):
+            # Heartbeats must not wait for this write.
+            if self._boot_write is None or self._boot_write.done():
+                self._boot_write = self._loop.run_in_executor(None, self._policy.record_boot, claim)
+            return self._boot_write
         own_dial = self.connections.dial_to(claim.name)
         if connection.wanted is None and own_dial is not None:
             if self.identity.name > claim.name:

@@ -13,7 +13,6 @@ from tests.support.faults import loop_syncs_site
 
 EXEMPT = {
     "vote.save",  # No message may be sent before its term or vote is durable.
-    "boot_numbers.saw",  # A peer's boot number is durable before its connection is accepted.
     # These run before the process serves.
     "lifecycle._become_member",
     "formation._advance",
