@@ -24,6 +24,20 @@ class _Batch:
     at_s: float
 
 
+@dataclass(slots=True)
+class OverdueSync:
+    """The entry whose sync made a leader hand over, and the latest leader since then."""
+
+    index: int
+    successor: str | None = None
+    _successor_term: int = 0
+
+    def heard_leader(self, node: str, term: int) -> None:
+        if term > self._successor_term:
+            self.successor = node
+            self._successor_term = term
+
+
 class LeaderLag:
     """The lag of one leader in one term."""
 

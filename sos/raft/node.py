@@ -45,7 +45,7 @@ from sos.raft.apply import Applier
 from sos.raft.election import Election
 from sos.raft.engine import NO_OP, RaftEngine, check_library
 from sos.raft.follower import Follower
-from sos.raft.handover import LeaderLag
+from sos.raft.handover import LeaderLag, OverdueSync
 from sos.raft.member_list import MemberList
 from sos.raft.membership import Membership
 from sos.raft.proposals import Proposals
@@ -113,6 +113,7 @@ class RaftNode:
         self._lag = LeaderLag()
         self._step_down_at_s = inf  # The end of the handover of a leader whose disk is overdue.
         self._probed_at_s = -inf
+        self._overdue: OverdueSync | None = None
 
         check_library()
         applied = machine.applied()
@@ -220,7 +221,8 @@ class RaftNode:
 
     @property
     def leader(self) -> NodeId | None:
-        return self._engine.leader()
+        """A routing hint. While a sync is overdue, it can be the leader of a later term."""
+        return self._engine.leader() or (self._overdue.successor if self._overdue else None)
 
     @property
     def leader_silent_s(self) -> float:
@@ -623,6 +625,7 @@ class RaftNode:
                 self._probe_if_apply_is_stuck(now)
         elif self._step_down_at_s == inf:
             self.listener.on_disk_overdue()
+            self._overdue = OverdueSync(log.synced_index + 1)
             self.transfer_leadership()
             self._step_down_at_s = now + self._settings.election_s_max
         elif now >= self._step_down_at_s:
@@ -725,7 +728,7 @@ class RaftNode:
     # --- incoming messages ------------------------------------------------------------------------
     def _receive(self, peer: NodeId, message: m.Message) -> None:
         engine = self._engine
-        if self._lacks_vote_space(message):
+        if self._postpones_term(peer, message) or self._lacks_vote_space(message):
             return  # Drop the message, as the network might have.
         match message:
             case m.App():
@@ -779,6 +782,27 @@ class RaftNode:
             case _:
                 assert_never(message)
         self._wake()
+
+    def _postpones_term(self, peer: NodeId, message: m.Message) -> bool:
+        """Step down without saving a later term while a sync is overdue. Returns True if so.
+
+        The write would block the loop, which can still forward proposals to the new leader.
+        """
+        overdue = self._overdue
+        if overdue is None or isinstance(message, m.App | m.PreVote):
+            return False
+        if self._log.synced_index >= overdue.index:
+            self._overdue = None
+            return False
+        if message.term <= self._engine.term():
+            return False
+        self._engine.step_down()
+        self._proposals.close()  # Only the new leader can report their results.
+        if isinstance(message, m.Append | m.NeedSnapshot):
+            overdue.heard_leader(peer, message.term)
+            self._election.heard_leader()
+        self._wake()
+        return True
 
     def _has_entry_space(self) -> bool:
         return self.listener.free_bytes() >= self._settings.entry_free_bytes_min

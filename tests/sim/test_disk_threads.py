@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 
 from sos.base.errors import EXIT_DISK
-from sos.raft.api import Applied, ProposeOutcome
+from sos.raft.api import Applied, ProposeOutcome, Unknown
 from sos.raft.node import RaftNode
 from tests.support.node_sim.cluster import Cluster
 from tests.support.raft_sim.cluster import Bed, BedSettings, Host
@@ -185,6 +185,21 @@ def test_leader_whose_disk_hangs_hands_over():
     assert bed.leader().raft.term == term + 1
 
 
+def test_former_leader_names_its_successor_without_writing_to_the_hung_disk():
+    """P17: saving the new term would block the loop, which must forward its clients' writes."""
+    bed, leader, followers = _start()
+    term = leader.raft.term
+    leader.threads.hang(30.0)
+
+    outcomes = _write(bed, leader)
+
+    _assert_takeover(bed, followers)
+    assert outcomes == [Unknown()]
+    assert (leader.raft.term, leader.raft.leader) == (term, bed.leader().raft.self_id)
+    assert bed.world.wait_for(lambda: leader.raft.term == term + 1, 31.0)
+    bed.settle()
+
+
 def test_overdue_leader_steps_down_if_no_voter_takes_over(monkeypatch):
     """P17: it does not campaign again, although its log is as long as any other."""
     monkeypatch.setattr(RaftNode, "_request_transfer", lambda _: None)
@@ -272,6 +287,23 @@ class _ThreadedCluster(Cluster):
         for machine in self.machines.values():
             machine.threads.loop_share = 0.0
         super().start()
+
+
+@pytest.mark.parametrize("cluster_type", [_ThreadedCluster])
+def test_write_through_the_leader_whose_disk_hangs_succeeds(run):
+    """P17: the former leader forwards the write to its successor."""
+    run.asked, _, _ = run.roles()
+    world = run.cluster.world
+    world.run_for(5.0)
+    run.asked.threads.hang(30.0)
+    began_s = world.now
+
+    run.put("during-hang", 300)
+
+    assert "during-hang" in run.stored
+    assert run.answered_at - began_s < 3.0
+    world.run_for(30.0)
+    run.check_everywhere()
 
 
 @pytest.mark.parametrize("cluster_type", [_ThreadedCluster])
