@@ -19,7 +19,7 @@ def _start(nodes: int = 3, **settings) -> tuple[Bed, Host, list[Host]]:
     """Return a settled cluster, its leader and its followers."""
     bed = Bed(1, BedSettings(nodes=nodes, threads=True, **settings))
     for host in bed.hosts.values():
-        host.threads.loop_share = 0.0
+        host.threads.fast_share = 0.0
     bed.settle()
     leader = bed.wait_leader()
     return bed, leader, [host for host in bed.hosts.values() if host is not leader]
@@ -285,7 +285,7 @@ class _ThreadedCluster(Cluster):
 
     def start(self) -> None:
         for machine in self.machines.values():
-            machine.threads.loop_share = 0.0
+            machine.threads.fast_share = 0.0
         super().start()
 
 

@@ -254,6 +254,8 @@ class Chaos:
     def _power_in_call(self) -> None:
         host = self._host()
         host.threads.hang(0.3)
+        if (leader := self.bed.leader()) is not None:
+            self.bed.write(leader, padding=600)  # Only a write of several sectors can tear.
 
         def cut_power() -> None:
             if self.is_on:

@@ -107,7 +107,7 @@ class DiskThreads:
         self.world = world
         self.clock = clock
         self.random = Random(f"{world.seed}/threads/{name}")
-        self.loop_share = 0.2  # Of the time, in which the disk counts as fast.
+        self.fast_share = 0.2  # Of the time, in which the disk counts as fast.
         self.current = LOOP  # The thread that is running.
         self.workers: dict[str, TimedWorker] = {}
         self._sync_s = sync_s
@@ -168,8 +168,8 @@ class TimedWorker(ManualWorker):
         if self._world.now >= self._switch_at_s:
             self._switch_at_s = self._world.now + threads.random.expovariate(2.0)
             was_slow = self.is_slow
-            self.is_slow = threads.random.random() >= threads.loop_share
-            self._world.count("thread_switched", self.is_slow != was_slow)
+            self.is_slow = threads.random.random() >= threads.fast_share
+            self._world.count("speed_switched", self.is_slow != was_slow)
         return self.is_slow
 
     def submit(self, step: Step) -> Call:
