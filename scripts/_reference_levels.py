@@ -74,7 +74,7 @@ _ACTIONS = {
         (15, 3),
     ],
     "Dropping leading slashes, also after a conversion or a move": [(30, 10), (15, 4)],
-    "`sos cluster raise-level`": [(12, 12), (12, 13), (88, 1)],
+    "`sos cluster raise-level`": [(12, 12), (12, 14), (88, 1)],
     "Setting a new erasure scheme, once every member supports the level": [
         (124, 1),
         (37, 6),
@@ -84,7 +84,13 @@ _ACTIONS = {
 # These raise the level through the member list, which is not a command.
 _MEMBER_CHANGES = {"Adding a storage node, `sos member demote`": LEVEL_TRANSACTIONS}
 # The versions of RaiseLevel that no upgraded cluster proposes, and commands that await their level.
-_NOT_AFTER_UPGRADES = [(12, 3), *((12, version) for version in range(5, 11)), (119, 1), (122, 2)]
+_NOT_AFTER_UPGRADES = [
+    (12, 3),
+    *((12, version) for version in range(5, 11)),
+    (12, 13),
+    (119, 1),
+    (122, 2),
+]
 
 
 def actions_by_level() -> list[tuple[int, str]]:

@@ -20,10 +20,8 @@ from sos.catalog.schema.all_tables import ALL_TABLES, CREDENTIAL_TABLES
 from sos.catalog.schema.tables import ACCOUNTS
 from sos.catalog.store.environment import (
     begin,
-    generation_directory,
     open_copy,
-    open_reader,
-    read_pointer,
+    open_for_inspection,
 )
 
 NUMBER_AND_BYTES = (keys.REQUEST[0], keys.DIGEST[0])
@@ -73,7 +71,7 @@ def rows(path: Path) -> Iterator[tuple[bytes, bytes]]:
         environment = open_copy(path)
     else:
         directory = path / "catalog" if (path / "catalog").is_dir() else path
-        environment = open_reader(generation_directory(directory, read_pointer(directory)))
+        environment = open_for_inspection(directory)
     transaction = begin(environment)
     cursor = transaction.cursor()
     if cursor.set_range(b"\x00"):

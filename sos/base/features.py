@@ -46,7 +46,8 @@ LEVEL_PROTECTION: Final = 15
 # Also an explicit `erasure-after 10m`, an issuer's options and mapped groups, and websites.
 LEVEL_ENCODED_BODIES: Final = 16
 LEVEL_LEADING_SLASH: Final = 17  # Buckets that drop the leading slash of keys.
-LEVEL: Final = LEVEL_LEADING_SLASH  # The highest level that this build can apply.
+LEVEL_CHECKPOINTS: Final = 18  # On a slow disk, the catalog becomes durable at checkpoints.
+LEVEL: Final = LEVEL_CHECKPOINTS  # The highest level that this build can apply.
 LEVEL_UNKNOWN: Final = 1 << 16  # The level of anything that this build does not recognize.
 
 

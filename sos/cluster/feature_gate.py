@@ -6,6 +6,7 @@ from collections.abc import Callable, Collection
 from typing import Final
 
 from sos.base.features import (
+    LEVEL_CHECKPOINTS,
     LEVEL_ENCODED_BODIES,
     LEVEL_ERASURE,
     LEVEL_HOLDER_INDEX,
@@ -27,6 +28,7 @@ from sos.raft.node import RaftNode
 
 # The levels that a new cluster can adopt, highest first.
 _ADOPTED_LEVELS: Final = (
+    LEVEL_CHECKPOINTS,
     LEVEL_LEADING_SLASH,
     LEVEL_ENCODED_BODIES,
     LEVEL_PROTECTION,

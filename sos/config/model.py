@@ -698,6 +698,14 @@ class TestConfig:
             "How long a gateway may stay suspended before it is killed.",
         ),
     ] = 30.0
+    slow_sync_s: Annotated[
+        float,
+        Option(
+            "--test-slow-sync-s",
+            parsers.SECONDS,
+            "The catalog uses checkpoints while syncs take at least this long.",
+        ),
+    ] = 0.005
     clock_file: Annotated[
         str,
         Option(

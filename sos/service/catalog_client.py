@@ -143,6 +143,18 @@ class CatalogClient:
         """
         return await self._retry(partial(self._query_now, query), on_restored)
 
+    def checkpointed(self, index: int) -> int:
+        """Lower an applied ``index`` to the local checkpoint, if the catalog has one.
+
+        A file that was referenced at the result must stay, because `sos recover` may have to use
+        the catalog without its journal. Raises: Unavailable, OSError.
+        """
+        try:
+            checkpoint = self._reader.checkpoint_index()
+        except Corruption as error:
+            raise self.report_corruption(error) from error
+        return index if checkpoint is None else min(index, checkpoint)
+
     def is_named(self, blob: BlobId) -> bool:
         """Whether the local view references ``blob``. If so, the local replica must be kept.
 

@@ -2,8 +2,8 @@
 
 Unlinking depends only on the local applied catalog. A blob whose last reference was dropped
 ("forgotten") is never referenced again, and an unreferenced blob below the GC watermark
-never will be. A backup's hold delays both. See docs/internals/blob-lifecycle.md,
-"Garbage collection".
+never will be. A backup's hold and the catalog's checkpoint delay both. See
+docs/internals/blob-lifecycle.md, "Garbage collection".
 
 A fragment's id is marked, so a node with less than 7.5 GiB free need not wait for the watermark. It
 proposes ``AbandonFragments`` for its fragments that stay unlisted for 40 s, and unlinks those that
@@ -170,6 +170,8 @@ class GarbageCollector:
         """Unlink all blobs deleted up to ``index``. A cap could let garbage outgrow collection."""
         while True:
             page = self._access.peek(lambda view: view.forgotten(self._read_to, _PAGE))
+            if page:
+                index = self._access.checkpointed(index)
             due = [row for row in page if row.index <= index]
             if not due:
                 return
@@ -276,7 +278,7 @@ class GarbageCollector:
         now = self._clock.monotonic()
         while self._orphans and now - self._orphans[0][0] >= self._unlink_delay_s:
             _, index, blob = self._orphans[0]
-            if self._before_holds(index) < index:
+            if self._before_holds(index) < index or self._access.checkpointed(index) < index:
                 return
             self._orphans.popleft()
             if not await self._files.absent([blob]) and await self._files.drop(blob):

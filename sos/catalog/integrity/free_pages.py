@@ -21,6 +21,7 @@ from typing import Final, NamedTuple
 
 from sos.base.errors import Corruption
 from sos.base.limits import MIB
+from sos.catalog.store.checkpoints import pending_roll_back
 from sos.host.files import pread
 
 WINDOW_BYTES: Final = MIB  # A hard disk reads this much in the time of one seek.
@@ -195,6 +196,8 @@ class _Pages:
         first = _META.unpack(pread(descriptor, _META.size, 0))
         self._page_bytes: int = first[0]
         newest = max(first, _META.unpack_from(self._read(1)), key=lambda meta: meta[-1])
+        if (record := pending_roll_back(descriptor)) is not None:
+            newest = _META.unpack_from(record.meta_page())
         _, self._free_root, self._root, last, _ = newest
         # The file is too small to list that many free pages.
         if last > self._file_bytes // _NUMBER.size:

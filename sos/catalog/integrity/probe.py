@@ -44,6 +44,7 @@ from sos.catalog.store.catalog_store import (
     check_sum,
     verify_snapshot,
 )
+from sos.catalog.store.checkpoints import roll_back
 from sos.catalog.store.environment import (
     DATA_FILE,
     LmdbError,
@@ -75,6 +76,7 @@ def probe(
 ) -> tuple[NodeId, ...]:
     """Check the catalog in ``directory`` in this process, and return its members.
 
+    The caller holds the data directory's lock, because a crashed catalog is first rolled back.
     With ``will_serve``, the node is starting and can repair corrupt inline bodies from other
     members, so those only leave a marker.
 
@@ -83,6 +85,7 @@ def probe(
     path = generation_directory(Path(directory), read_pointer(Path(directory)))
     if not (path / DATA_FILE).exists():
         raise Corruption(f"{path / DATA_FILE} is missing")
+    roll_back(path / DATA_FILE)
     is_suspect = check_markers.is_suspect(Path(directory))
     size_bytes = (path / DATA_FILE).stat().st_size
     is_small = size_bytes <= SCANNED_BYTES_MAX

@@ -23,7 +23,7 @@ from itertools import islice
 from pathlib import Path
 from typing import Final
 
-from sos.base.errors import EXIT_DAMAGE, EXIT_DISK, Corruption
+from sos.base.errors import EXIT_DAMAGE, EXIT_DISK, Corruption, Unavailable
 from sos.catalog.integrity.audit import audit
 from sos.catalog.rules.view import AddBlob, AddInline, AddMissingReplica, SetInlineCount
 from sos.catalog.schema import keys, records, upload_records
@@ -205,7 +205,7 @@ def main() -> int:
             result = repair_catalog(
                 directory, [stack.enter_context(View(begin(one), 0)) for one in opened]
             )
-    except (Corruption, LmdbError, OSError) as error:
+    except (Corruption, LmdbError, OSError, Unavailable) as error:
         sys.stdout.write(f"{error}\n")
         meaning = translate_error(error) if isinstance(error, LmdbError) else error
         return EXIT_DAMAGE if isinstance(meaning, Corruption | FileNotFoundError) else EXIT_DISK

@@ -24,6 +24,7 @@ from typing import Annotated, Any, Final, NamedTuple, get_args
 from sos.base.features import (
     LEVEL_ACCESS_CONTROL,
     LEVEL_BASE,
+    LEVEL_CHECKPOINTS,
     LEVEL_DEFERRED_CLEANUP,
     LEVEL_ENCODED_BODIES,
     LEVEL_ERASURE,
@@ -881,6 +882,7 @@ class RaiseGcWatermark:
     Version(11, LEVEL_PROTECTION, implies=("level", LEVEL_PROTECTION)),
     Version(12, LEVEL_ENCODED_BODIES, implies=("level", LEVEL_ENCODED_BODIES)),
     Version(13, LEVEL_LEADING_SLASH, implies=("level", LEVEL_LEADING_SLASH)),
+    Version(14, LEVEL_CHECKPOINTS, implies=("level", LEVEL_CHECKPOINTS)),
     fenced=False,
     layout="",
 )

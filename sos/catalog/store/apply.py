@@ -94,6 +94,7 @@ class Batch:
         self._dedupe_entries = dedupe_entries
         self._epoch: int | None = None  # The recovery epoch, loaded on first use.
         self.loss_index = 0  # The last entry that reported the loss of a listed replica.
+        self.has_member_list = False
         self.held_bytes = 0  # An estimate of how much the commit will write.
 
     def finish(self) -> None:
@@ -135,6 +136,7 @@ class Batch:
                     check_level(f"log entry {index}", LEVEL_UNKNOWN)
                 epoch, members = decode_member_list(payload)
                 self._set_members(index, members, epoch=epoch)
+                self.has_member_list = True
         # In a large catalog, every row dirties its own page. A 4 KiB body takes two pages.
         self.held_bytes += PAGE_BYTES * len(self._rows.trail) + 2 * len(payload)
         self._advance_chain(index, entry.term)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import closing, contextmanager
+from contextlib import AbstractContextManager, closing, contextmanager, nullcontext
 from dataclasses import replace
 from pathlib import Path
 from typing import Final, NamedTuple, TypeVar
@@ -33,6 +33,7 @@ from sos.catalog.schema.records import CatalogState
 from sos.catalog.schema.results import MemberList, SnapshotInfo
 from sos.catalog.store.apply import CHAIN_BYTES, FORMAT_VERSION, Batch, Entry
 from sos.catalog.store.blob_writer import BlobRowWriter
+from sos.catalog.store.checkpoints import UNSYNCED_BYTES_MAX, Checkpoints, roll_back
 from sos.catalog.store.environment import (
     COMPACTED_FILE,
     DATA_FILE,
@@ -56,6 +57,7 @@ from sos.catalog.store.environment import (
     read_pointer,
     reading_processes,
     remove_generations,
+    supports_checkpoints,
     sync_path,
     translate_error,
     used_bytes,
@@ -106,6 +108,11 @@ class CatalogStore:
         self._resizer = MapResizer()
         self._idle = IdleReaders()
         self._durable_index = 0
+        # Set this only if older releases refuse the directory. A later transaction switches.
+        self.wants_checkpoints = False
+        self._checkpoints: Checkpoints | None = None  # None while commits sync.
+        roll_back(self.file)
+        # The writer may reopen this, so other threads use it only inside ``_resizer.pinned``.
         self._environment = open_writer(generation_directory(directory, generation))
         self._growth = Preallocator(self._environment, self.file)
         with self.view() as view:
@@ -180,7 +187,8 @@ class CatalogStore:
         """The journal may drop entries up to this index. A power loss can undo later
         transactions.
         """
-        return self._durable_index
+        checkpoints = self._checkpoints
+        return max(self._durable_index, 0 if checkpoints is None else checkpoints.durable_index)
 
     def apply(self, entries: Sequence[Entry], /, *, hold: bool = False) -> list[list[bytes] | None]:
         """Apply the next entries. Their effects and their (index, term) share one transaction.
@@ -202,6 +210,7 @@ class CatalogStore:
             if self._batch is None:
                 hit("apply.before_txn")
                 self._idle.release()
+                self._switch_mode()
                 self._resizer.grow_ahead(self._environment)
             results = self._growing_map(lambda: list(map(self._open_batch().apply, entries)))
             self._held += entries
@@ -247,7 +256,8 @@ class CatalogStore:
     @property
     def must_grow_map(self) -> bool:
         """Whether the map is only about as large as the catalog, for lack of address space."""
-        return map_bytes(self._environment) != MAP_BYTES
+        with self._resizer.pinned():
+            return map_bytes(self._environment) != MAP_BYTES
 
     @property
     def held_bytes(self) -> int:
@@ -267,15 +277,20 @@ class CatalogStore:
             batch = self._open_batch()
             batch.finish()
             hit("apply.in_txn")
-            batch.commit()
+            with self._committing(batch.state.index, batch.held_bytes):
+                batch.commit()
             self._batch = None
             return batch
 
         with self._stop_on_failure():
             batch = self._growing_map(commit_batch)
         self._held.clear()
-        # The commit that just returned made the one before it durable (``metasync=False``).
-        self._durable_index = self._state.index
+        if self._checkpoints is None:
+            # The commit that just returned made the one before it durable (``metasync=False``).
+            self._durable_index = self._state.index
+        # A start places drives by their member lists, before any journal is replayed.
+        elif batch.has_member_list or self.unsynced_bytes >= UNSYNCED_BYTES_MAX:
+            self.sync()
         self._state = batch.state
         hit("apply.after_commit")
 
@@ -292,13 +307,16 @@ class CatalogStore:
             transaction = begin(self._environment, write=True)
             try:
                 is_restored = restore(transaction, row_key, original)
-                transaction.commit()
+                with self._committing(self._state.index, len(original)):
+                    transaction.commit()
             finally:
                 transaction.abort()  # This does nothing after a commit.
             return is_restored
 
         with self._stop_on_failure():
-            return self._growing_map(write_row)
+            is_restored = self._growing_map(write_row)
+        self.take_checkpoint()  # The journal cannot replay a repair.
+        return is_restored
 
     def add_holder_offline(self, write: AddHolder) -> None:
         """Record replicas without a log entry. Only a stopped cluster of one member may do so.
@@ -306,6 +324,7 @@ class CatalogStore:
         Raises: FatalStop, as ``apply`` does.
         """
         assert self._batch is None
+        assert self._checkpoints is None
         self._idle.release()
 
         def write_rows() -> CatalogState:
@@ -371,6 +390,57 @@ class CatalogStore:
             return None
         return None
 
+    # --- checkpoints ------------------------------------------------------------------------------
+    @property
+    def supports_checkpoints(self) -> bool:
+        with self._resizer.pinned():
+            return supports_checkpoints(self._environment)
+
+    @property
+    def unsynced_bytes(self) -> int:
+        """An estimate of what the next checkpoint will write. It is 0 if none is needed."""
+        checkpoints = self._checkpoints
+        return 0 if checkpoints is None else checkpoints.unsynced_bytes
+
+    def take_checkpoint(self) -> None:
+        """Make the unsynced commits durable, if any. Any thread may call this. Raises: FatalStop."""
+        try:
+            if (checkpoints := self._checkpoints) is not None:
+                checkpoints.take()
+        except (LmdbError, OSError) as error:
+            raise _write_failed(error) from error
+
+    def _committing(self, index: int, size_bytes: int) -> AbstractContextManager[None]:
+        if self._checkpoints is None:
+            return nullcontext()
+        return self._checkpoints.committing(index, size_bytes)
+
+    def _switch_mode(self) -> None:
+        """Follow ``wants_checkpoints`` between two transactions, unless a view is open."""
+        if self._checkpoints is None:
+            if self.wants_checkpoints and self.supports_checkpoints and self._reopen(syncs=False):
+                checkpoints = Checkpoints(self.file, self._environment.begin, self._state.index)
+                self._checkpoints = checkpoints
+                checkpoints.take()
+        elif not self.wants_checkpoints:
+            self._checkpoints.take()
+            if self._reopen(
+                syncs=True
+            ):  # This ends the pin, but nothing writes before the erasure.
+                self._checkpoints.finish()
+                self._durable_index = self._state.index
+                self._checkpoints = None
+
+    def _reopen(self, *, syncs: bool) -> bool:
+        """LMDB's binding sets flags only when it opens a file. Return False if a view is open."""
+        pins = 0 if self._checkpoints is None else 1
+        with self._resizer.exclusive(self._environment, own_readers=pins) as is_unused:
+            if is_unused:
+                self._environment.close()
+                self._environment = open_writer(self._path(), syncs=syncs)
+                self._growth.environment = self._environment
+        return is_unused
+
     # --- reads ------------------------------------------------------------------------------------
     @property
     def generation(self) -> int:
@@ -417,17 +487,22 @@ class CatalogStore:
         """Free the reader slots of dead processes, which would pin old pages until the disk
         fills.
         """
-        return self._environment.reader_check()
+        with self._resizer.pinned():
+            return self._environment.reader_check()
 
     def reading_processes(self) -> set[int]:
         """Return the ids of the processes that have a view open."""
-        return reading_processes(self._environment)
+        with self._resizer.pinned():
+            return reading_processes(self._environment)
 
     def sync(self) -> None:
         """Make everything that was committed durable. Raises: FatalStop."""
         try:
-            self._environment.sync(True)
-        except LmdbError as error:
+            if self._checkpoints is None:
+                self._environment.sync(True)
+            else:
+                self._checkpoints.take()
+        except (LmdbError, OSError) as error:
             self._is_failed = True
             raise FatalStop(f"catalog: {error}", exit_code=EXIT_DISK) from error
         self._durable_index = self._state.index
@@ -438,7 +513,16 @@ class CatalogStore:
         if not self._is_failed:
             self.commit()
             self.sync()
+            if self._checkpoints is not None:
+                with self._stop_on_failure():
+                    self._checkpoints.finish()
+        self._abandon_checkpoints()
         self._environment.close()
+
+    def _abandon_checkpoints(self) -> None:
+        if self._checkpoints is not None:
+            self._checkpoints.abandon()
+            self._checkpoints = None
 
     @property
     def file(self) -> Path:
@@ -493,6 +577,7 @@ class CatalogStore:
             hit("install.before_swap")
             write_pointer(self._directory, generation)
             hit("install.after_swap")
+            self._abandon_checkpoints()
             self._environment = open_writer(path)
         except (LmdbError, OSError) as error:
             self._is_failed = True

@@ -30,9 +30,11 @@ from sos.base.errors import (
     NodeUnavailable,
     Shortage,
     SosError,
+    Unavailable,
 )
 from sos.base.limits import COPY_SYNC_BYTES, MIB
 from sos.catalog.integrity.free_pages import highest_page, lacks_only_free_pages
+from sos.catalog.store.checkpoints import Record, pending_roll_back, read_records
 from sos.host import files
 from sos.host.address_space import (
     MAPS_EXTEND_FILES,
@@ -43,6 +45,7 @@ from sos.host.address_space import (
 from sos.host.anchor import anchored
 from sos.host.disk import name_exists, preallocate, write_all
 from sos.host.io_errors import is_no_space, raising_disk_full
+from sos.host.mapped_files import can_overlay, overlaying
 
 Environment = lmdb.Environment
 LmdbError = lmdb.Error
@@ -149,12 +152,13 @@ POINTER: Final = "current"
 
 
 # --- environments ---------------------------------------------------------------------------------
-def open_writer(directory: Path, *, expected_bytes: int = 0) -> Environment:
+def open_writer(directory: Path, *, expected_bytes: int = 0, syncs: bool = True) -> Environment:
     """Open a generation's environment for its single writer.
 
     With ``metasync=False``, a commit syncs its data pages, and its meta page becomes durable with
     the next commit. A power loss can undo the last transaction but cannot tear it, and the journal
-    then replays it. On macOS, LMDB syncs with ``F_FULLFSYNC``.
+    then replays it. On macOS, LMDB syncs with ``F_FULLFSYNC``. Without ``syncs``, only
+    ``checkpoints`` make the file durable. An existing file needs ``checkpoints.roll_back`` first.
 
     The file is written with system calls instead of a writable map, so a full disk fails the commit
     instead of raising SIGBUS.
@@ -176,6 +180,7 @@ def open_writer(directory: Path, *, expected_bytes: int = 0) -> Environment:
             create=False,  # On Windows, the binding's mkdir garbles a path that is not ASCII.
             mode=0o600,
             metasync=False,
+            sync=syncs,
             max_readers=READERS_MAX,
             max_spare_txns=_SPARE_TRANSACTIONS,
         )
@@ -234,8 +239,49 @@ def open_reader(directory: Path) -> Environment:
     )
 
 
+def open_for_inspection(directory: Path) -> Environment:
+    """Open the catalog of a node that may be running, stopped or crashed. See ``open_copy``."""
+    path = generation_directory(directory, read_pointer(directory))
+    has_crashed = _pending_roll_back(path / DATA_FILE) is not None
+    return open_copy(path / DATA_FILE) if has_crashed else open_reader(path)
+
+
 def open_copy(file: Path) -> Environment:
-    """Open a snapshot file that no process writes. Raises: LmdbError, Corruption, OSError."""
+    """Open a file that no process writes. After a crash, this shows its last checkpoint.
+
+    The file does not change. Raises: LmdbError, Corruption, Unavailable, OSError.
+    """
+    if (record := _pending_roll_back(file)) is None:
+        return _open_unlocked(file)
+    if not can_overlay():
+        raise Unavailable(f"{file} was not closed cleanly: start its node once, or use Linux")
+    with overlaying(2 * record.meta_page()):
+        return _open_unlocked(file)
+
+
+def _pending_roll_back(file: Path) -> Record | None:
+    if not file.is_file():
+        return None  # LMDB reports this.
+    with file.open("rb", buffering=0) as opened:
+        return pending_roll_back(opened.fileno())
+
+
+def checkpoint_index(directory: Path) -> int | None:
+    """Return the index to which a crash could roll the catalog back, or None if commits sync.
+
+    Raises: Corruption, OSError.
+    """
+    records = read_records(generation_directory(directory, read_pointer(directory)) / DATA_FILE)
+    return records[0].applied_index if records else None
+
+
+def supports_checkpoints(environment: Environment) -> bool:
+    """Whether the file has LMDB 0.9's layout, and a map that need not grow beside a pin."""
+    is_ample = map_bytes(environment) == MAP_BYTES and used_bytes(environment) < MAP_BYTES // 4
+    return is_ample and environment.lib_version()[0] == _NEW_FILE_LIB_VERSION and can_overlay()
+
+
+def _open_unlocked(file: Path) -> Environment:
     try:
         # LMDB raises the map size to cover the pages in use, and a snapshot does not grow.
         return lmdb.open(
@@ -314,21 +360,21 @@ class Preallocator:
     """Preallocates blocks after the last page, so a commit succeeds even if the disk fills up."""
 
     def __init__(self, environment: Environment, file: Path) -> None:
-        self._environment = environment
+        self.environment = environment
         self._file = file
         self._kept_to = 0
 
     @property
     def ahead_bytes(self) -> int:
         """The preallocated space after the last page."""
-        return max(0, self._kept_to - used_bytes(self._environment))
+        return max(0, self._kept_to - used_bytes(self.environment))
 
     def keep(self, ahead_bytes: int) -> bool:
         """Reserve ``ahead_bytes`` for the next transaction. Return False if there is no space.
 
         Raises: OSError.
         """
-        used = used_bytes(self._environment)
+        used = used_bytes(self.environment)
         if used + ahead_bytes <= self._kept_to:
             return True
         stop = used + ahead_bytes + ahead_bytes // 2
@@ -361,8 +407,12 @@ def begin(environment: Environment, *, write: bool = False) -> Transaction:
 
 def reading_processes(environment: Environment) -> set[int]:
     """The ids of the processes that have a read transaction open."""
+    return set(_readers(environment))
+
+
+def _readers(environment: Environment) -> list[int]:
     rows = (line.split() for line in environment.readers().splitlines()[1:])
-    return {int(pid) for pid, _, transaction in rows if transaction != "-"}
+    return [int(pid) for pid, _, transaction in rows if transaction != "-"]
 
 
 # --- the size of the map --------------------------------------------------------------------------
@@ -463,8 +513,14 @@ class MapResizer:
             environment.close()
         return True
 
-    def _is_in_use(self, environment: Environment) -> bool:
-        return self._pins > 0 or os.getpid() in reading_processes(environment)
+    @contextmanager
+    def exclusive(self, environment: Environment, *, own_readers: int) -> Iterator[bool]:
+        """Keep other threads out, and yield whether only the caller's transactions are open."""
+        with self._unpinned:
+            yield not self._is_in_use(environment, own_readers)
+
+    def _is_in_use(self, environment: Environment, own_readers: int = 0) -> bool:
+        return self._pins > 0 or _readers(environment).count(os.getpid()) > own_readers
 
     def _wait_until_unused(self, environment: Environment) -> None:
         deadline = time.monotonic() + _VIEW_S_MAX

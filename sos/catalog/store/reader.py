@@ -19,6 +19,7 @@ from sos.catalog.store.environment import (
     MapLost,
     MapResizedError,
     MapResizer,
+    checkpoint_index,
     copy_environment,
     generation_directory,
     live_bytes,
@@ -52,6 +53,8 @@ class ViewSource(Protocol):
     def copy_snapshot(self, file: str | Path) -> None: ...
 
     def live_bytes(self) -> int: ...
+
+    def checkpoint_index(self) -> int | None: ...
 
     def close(self) -> None: ...
 
@@ -88,6 +91,9 @@ class StoreReader:
 
     def live_bytes(self) -> int:
         return self._store().space().live_bytes
+
+    def checkpoint_index(self) -> int | None:
+        return checkpoint_index(self._store().file.parent.parent)
 
     def close(self) -> None:
         """Do nothing: the environment belongs to the store."""
@@ -178,6 +184,10 @@ class CatalogReader:
     def live_bytes(self) -> int:
         """Return the approximate size of a snapshot."""
         return live_bytes(self._environment)
+
+    def checkpoint_index(self) -> int | None:
+        """See ``environment.checkpoint_index``."""
+        return checkpoint_index(self._directory)
 
     def close(self) -> None:
         """Close the environment, which ends all open views."""

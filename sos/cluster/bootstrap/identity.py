@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import os
 import re
+import threading
 from dataclasses import replace
 from operator import ne
 from shlex import quote
@@ -90,6 +91,7 @@ class DataDirectory:
         self._path = path
         self._identity = identity
         self._pending: _PendingSuccessor | None = None
+        self._writing = threading.RLock()
 
     @classmethod
     def load(cls, disk: Disk, path: str, *, name: str) -> DataDirectory | None:
@@ -329,6 +331,11 @@ class DataDirectory:
         assert epoch > self._identity.epoch
         self._write(replace(self._identity, left_behind=epoch))
 
+    def allow_checkpoints(self) -> None:
+        """Make older releases refuse this incarnation. Only this write may use another thread."""
+        with self._writing:
+            self._write(replace(self._identity, allows_checkpoints=True))
+
     def raise_boot(self) -> None:
         """Increment the boot number. Do this before any connection, because peers remember it."""
         self._write(replace(self._identity, boot=self._identity.boot + 1))
@@ -377,6 +384,12 @@ class DataDirectory:
         if self._pending is not None:
             self._identity = identity
             return
+        with self._writing:
+            if self._identity.allows_checkpoints:  # ``identity`` may predate that write.
+                identity = replace(identity, allows_checkpoints=True)
+            self._replace_file(identity)
+
+    def _replace_file(self, identity: Identity) -> None:
         try:
             write_file(
                 self._disk,

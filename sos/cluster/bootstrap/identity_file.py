@@ -16,6 +16,8 @@ _VERSION: Final = 1
 _VERSION_LATER: Final = 2
 # Written with ``left_behind`` or ``knows_more``, for the same reason.
 _VERSION_LEFT_BEHIND: Final = 3
+# An older release would open a crashed catalog without rolling it back.
+_VERSION_CHECKPOINTS: Final = 4
 
 
 @value()
@@ -73,6 +75,7 @@ class Identity:
     - ``repaired`` is the last entry that `sos recover` could salvage here, until another survivor
       supplies the later ones. It is 0 if nothing was lost.
     - ``knows_more`` means that the node has acknowledged entries that a majority lost.
+    - ``allows_checkpoints`` means that the catalog may have a checkpoint record.
     """
 
     name: str
@@ -84,6 +87,7 @@ class Identity:
     left_behind: int = 0
     repaired: int = 0
     knows_more: bool = False
+    allows_checkpoints: bool = False
 
     @property
     def node(self) -> NodeId:
@@ -132,6 +136,8 @@ def encode_identity(identity: Identity, own: FileIdentity) -> bytes:
         document["knows_more"] = 1
     if identity.repaired:
         document["repaired"] = identity.repaired
+    if identity.allows_checkpoints:
+        document["version"] = _VERSION_CHECKPOINTS
     return encode_document(document)
 
 
@@ -144,7 +150,7 @@ def parse_identity(data: bytes) -> tuple[Identity, FileIdentity] | None:
     document = decode_document(data)
     if document is None:
         return None
-    check_version("the data directory", document["version"], _VERSION_LEFT_BEHIND)
+    check_version("the data directory", document["version"], _VERSION_CHECKPOINTS)
     formation: Formation = Empty()
     if document["state"] == "empty" and "returned" in document:
         formation = Empty(
@@ -174,6 +180,7 @@ def parse_identity(data: bytes) -> tuple[Identity, FileIdentity] | None:
         left_behind=document.get("left_behind", 0),
         repaired=document.get("repaired", 0),
         knows_more=bool(document.get("knows_more", 0)),
+        allows_checkpoints=document["version"] == _VERSION_CHECKPOINTS,
     )
     return identity, FileIdentity(
         inode=document["inode"],

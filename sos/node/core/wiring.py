@@ -59,6 +59,7 @@ from sos.cluster.read_barrier import Barriers
 from sos.cluster.reporting.member_status import member_views
 from sos.cluster.root_key_sync import RootKeySync
 from sos.cluster.schedulers.balance import BalanceScheduler
+from sos.cluster.schedulers.checkpoints import UPDATE_S, CheckpointScheduler
 from sos.cluster.schedulers.compaction import Compaction
 from sos.cluster.schedulers.compaction_turns import CompactionTurns
 from sos.cluster.schedulers.log_holds import LogHolds
@@ -79,7 +80,7 @@ from sos.node.core.first_readiness import FirstReadiness
 from sos.node.core.gateway_state import GatewayState
 from sos.node.core.leader_tasks import LeaderTasks
 from sos.node.core.member_list_watcher import MemberListWatcher
-from sos.node.core.periodic import Reporter, periodic_tasks
+from sos.node.core.periodic import PeriodicTask, Reporter, periodic_tasks
 from sos.node.core.position_publisher import PositionPublisher
 from sos.node.core.provisioner import Provisioner
 from sos.node.core.replica import Replica
@@ -469,8 +470,26 @@ def _build_drivers(
         ),
         leader_tasks=leader_tasks,
         reporter=reporter,
-        tasks=periodic_tasks(member, reporter, leader_tasks, gateway_state, config=config),
+        tasks=[
+            *periodic_tasks(member, reporter, leader_tasks, gateway_state, config=config),
+            *_checkpoint_tasks(given, member),
+        ],
     )
+
+
+def _checkpoint_tasks(given: CoreResources, member: LocalMember) -> list[PeriodicTask]:
+    worker = given.disk.worker("checkpoint", lambda: None)
+    if worker is None or not given.store.supports_checkpoints:
+        return []
+    scheduler = CheckpointScheduler(
+        store=given.store,
+        directory=given.directory,
+        space=member.storage.disk,
+        sync_times=given.disk.times,
+        worker=worker,
+        slow_sync_s=given.config.test.slow_sync_s,
+    )
+    return [PeriodicTask(UPDATE_S, scheduler.update)]
 
 
 class _Events(RaftListener):

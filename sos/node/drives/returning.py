@@ -19,8 +19,7 @@ from sos.base.node_id import name_of
 from sos.base.values import value
 from sos.catalog.redundancy import Redundancy
 from sos.catalog.rules.placement import placement_policy
-from sos.catalog.store.environment import LmdbError
-from sos.catalog.store.reader import CatalogReader
+from sos.catalog.store.environment import LmdbError, begin, open_for_inspection
 from sos.catalog.store.views import View
 from sos.cluster.bootstrap import quarantine
 from sos.cluster.bootstrap.identity import DataDirectory, Formed, lock_stopped, read_identity
@@ -75,7 +74,8 @@ def read_node(path: str) -> StoredNode:
                 is_copy=found.is_copy,
                 knows_more=identity.knows_more,
             )
-            with closing(CatalogReader(Path(path, "catalog"))) as reader, reader.view() as view:
+            catalog = open_for_inspection(Path(path, "catalog"))
+            with closing(catalog), View(begin(catalog), 0) as view:
                 stored = replace(stored, roster=_roster_of(view, identity.epoch))
     return stored
 

@@ -1,0 +1,228 @@
+"""Checkpoints, which make a catalog durable while its commits do not sync.
+
+After a power cut, unsynced commits can leave any mix of old and new pages. But LMDB overwrites no
+page that an open read transaction can see. A checkpoint is such a transaction (the *pin*) whose
+pages are synced, and a *record* that holds its meta page. After a crash, ``roll_back`` restores that
+meta page, and the journal replays the rest.
+
+LMDB uses only the start of its two meta pages, and each holds a copy of the record further on. A
+record therefore needs no free space, and cannot be separated from its file. Snapshots have none.
+
+docs/internals/catalog.md, "Checkpoints", lists the invariants.
+"""
+
+from __future__ import annotations
+
+import struct
+import threading
+import zlib
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from io import FileIO
+from pathlib import Path
+from typing import Final, NamedTuple, Protocol
+
+from sos.base.errors import EXIT_BUG, Corruption, FatalStop
+from sos.base.limits import KIB, MIB
+from sos.host import files
+from sos.host.anchor import anchored
+from sos.host.disk import write_all
+from sos.host.mapped_files import hold_writer_lock, is_writer_locked
+
+# The pin stops the reuse of pages, so the file grows by what is written between checkpoints.
+UNSYNCED_BYTES_MAX: Final = 64 * MIB
+_COMMIT_BYTES: Final = 32 * KIB  # The branch and free-list pages that any commit writes.
+
+_META_AT: Final = 16  # ``MDB_meta`` follows the page header.
+_META_BYTES: Final = 136
+_META: Final = struct.Struct("=24xI100xQ")  # The page size and the transaction id.
+_RECORD_AT: Final = 2048
+_RECORD: Final = struct.Struct(f">8sQ{_META_BYTES}s")  # A CRC32 follows.
+_MAGIC: Final = b"SOSCKPT1"
+_ERASED: Final = bytes(_RECORD.size + 4)
+
+
+class Record(NamedTuple):
+    """The applied index and the ``MDB_meta`` of a checkpoint."""
+
+    applied_index: int
+    meta: bytes
+
+    @property
+    def page_bytes(self) -> int:
+        return int(_META.unpack(self.meta)[0])
+
+    @property
+    def transaction(self) -> int:
+        return int(_META.unpack(self.meta)[1])
+
+    def meta_page(self) -> bytes:
+        """Return the meta page, with a blank header."""
+        return (bytes(_META_AT) + self.meta).ljust(self.page_bytes, b"\0")
+
+    def encode(self) -> bytes:
+        body = _RECORD.pack(_MAGIC, *self)
+        return body + zlib.crc32(body).to_bytes(4)
+
+
+class Pin(Protocol):
+    """A read transaction."""
+
+    def id(self) -> int: ...
+
+    def abort(self) -> None: ...
+
+
+class Checkpoints:
+    """The checkpoints of an open data file. Any thread may ``take`` one beside the writer.
+
+    The first checkpoint must precede the first unsynced commit. The methods raise OSError and
+    LmdbError.
+    """
+
+    def __init__(self, file: Path, begin_read: Callable[[], Pin], applied_index: int) -> None:
+        self._begin_read = begin_read
+        # Linux reports a failed write-back to each descriptor that was open at the time.
+        self._file = _open(file, "r+")
+        hold_writer_lock(self._file.fileno())
+        self._taking = threading.Lock()
+        self._committing = threading.Lock()
+        self._pins: list[Pin] = []  # Of every record that the disk may hold, oldest first.
+        self._failure: OSError | None = None
+        self._applied_index = applied_index
+        self._written_bytes = _COMMIT_BYTES  # The last synced commit left its meta page unsynced.
+        self._synced_bytes = 0
+        self.durable_index = 0
+
+    @property
+    def unsynced_bytes(self) -> int:
+        """An estimate of what was committed after the last checkpoint. It is 0 if nothing was."""
+        return self._written_bytes - self._synced_bytes
+
+    @contextmanager
+    def committing(self, applied_index: int, size_bytes: int) -> Iterator[None]:
+        """Enclose a commit, so that a checkpoint's pin, meta page and index belong together."""
+        with self._committing:
+            yield
+            self._applied_index = applied_index
+            self._written_bytes += _COMMIT_BYTES + size_bytes
+
+    def take(self) -> None:
+        """Make all commits so far durable. After a failure, every later call fails too."""
+        with self._taking:
+            if self._failure is not None:
+                raise self._failure  # A second sync would succeed without the lost pages.
+            if self.unsynced_bytes and not self._file.closed:
+                try:
+                    self._take()
+                except OSError as error:
+                    self._failure = error
+                    raise
+
+    def _take(self) -> None:
+        descriptor = self._file.fileno()
+        with self._committing:
+            pin = self._begin_read()
+            self._pins.append(pin)
+            offset = pin.id() % 2 * _page_bytes(descriptor) + _META_AT
+            record = Record(self._applied_index, files.pread(descriptor, _META_BYTES, offset))
+            written_bytes = self._written_bytes
+        files.sync_data(descriptor)
+        _write_copies(descriptor, record.encode())
+        while len(self._pins) > 1:
+            self._pins.pop(0).abort()
+        self.durable_index = record.applied_index
+        self._synced_bytes = written_bytes
+
+    def finish(self) -> None:
+        """Leave a durable file without a record. Only the writer may call this."""
+        self.take()
+        _erase(self._file.fileno())
+        self.abandon()
+
+    def abandon(self) -> None:
+        """Release the pins. If a record remains, nothing may write before ``roll_back``."""
+        with self._taking:
+            while self._pins:
+                self._pins.pop().abort()
+            self._file.close()
+
+
+def roll_back(file: Path) -> None:
+    """Return to the checkpoint, if there is one. This is safe to repeat after a crash.
+
+    The caller must hold the data directory's lock. Later commits are discarded even without a power
+    cut, because the page cache may show pages whose sync failed. Raises: Corruption, OSError;
+    FatalStop if the file's writer is alive.
+    """
+    if not (records := read_records(file)):
+        return
+    with _open(file, "r+") as opened:
+        descriptor = opened.fileno()
+        if is_writer_locked(descriptor):
+            raise FatalStop(f"cannot roll back {file}: it is being written", exit_code=EXIT_BUG)
+        for page_at in (0, records[-1].page_bytes):
+            write_all(files.pwrite, descriptor, records[-1].meta, page_at + _META_AT)
+        files.sync_data(descriptor)
+        _erase(descriptor)
+
+
+def pending_roll_back(descriptor: int) -> Record | None:
+    """Return the checkpoint to which the next writer will return. Raises: Corruption, OSError."""
+    records = _records(descriptor)
+    return records[-1] if records and not is_writer_locked(descriptor) else None
+
+
+def read_records(file: Path) -> list[Record]:
+    """Return the intact copies of the record, oldest first. Raises: Corruption, OSError.
+
+    The oldest is durable even while the writer runs, because the copies are synced one by one.
+    """
+    with _open(file, "r") as opened:
+        return _records(opened.fileno())
+
+
+def _records(descriptor: int) -> list[Record]:
+    copies = [files.pread(descriptor, len(_ERASED), at) for at in _record_offsets(descriptor)]
+    records = [record for record in map(_decode, copies) if record is not None]
+    # A torn copy beside an erased one is harmless: the file is fully synced at those times.
+    if not records and all(map(any, copies)):
+        raise Corruption("both meta pages of the catalog have a corrupt checkpoint record")
+    return sorted(records, key=lambda record: record.transaction)
+
+
+def _decode(copy: bytes) -> Record | None:
+    if len(copy) < len(_ERASED):
+        return None
+    record = Record(*_RECORD.unpack_from(copy)[1:])
+    return record if record.encode() == copy else None
+
+
+def _write_copies(descriptor: int, content: bytes) -> None:
+    for offset in _record_offsets(descriptor):
+        write_all(files.pwrite, descriptor, content, offset)
+        files.sync_data(descriptor)
+
+
+def _erase(descriptor: int) -> None:
+    record = _records(descriptor)[-1]
+    try:
+        _write_copies(descriptor, _ERASED)
+    except OSError:
+        # The disk may still hold the record, so the next writer must find it in the cache too.
+        with suppress(OSError):
+            write_all(files.pwrite, descriptor, record.encode(), _RECORD_AT)
+        raise
+
+
+def _record_offsets(descriptor: int) -> tuple[int, int]:
+    return _RECORD_AT, _page_bytes(descriptor) + _RECORD_AT
+
+
+def _page_bytes(descriptor: int) -> int:
+    meta = files.pread(descriptor, _META_BYTES, _META_AT)
+    return int(_META.unpack(meta.ljust(_META_BYTES, b"\0"))[0])
+
+
+def _open(file: Path, mode: str) -> FileIO:
+    return FileIO(anchored(file), mode, opener=files.open_file)
