@@ -1,8 +1,10 @@
 """Three real nodes on modelled hard disks, with the default timeouts. Clients do not retry."""
 
 import asyncio
+import os
 import subprocess
 import sys
+import tempfile
 import time
 from contextlib import ExitStack
 from pathlib import Path
@@ -10,7 +12,10 @@ from pathlib import Path
 import pytest
 
 from sos.base.limits import KIB
+from sos.catalog.integrity.probe import probe
+from sos.catalog.store.checkpoints import read_records
 from tests.chaos.cluster import CREDENTIALS
+from tests.support.cluster.membership import run_sos
 from tests.support.cluster.nodes import REPOSITORY, Cluster
 from tests.support.cluster.objects import request
 from tests.support.cluster.releases import RELEASE_0_7_0, checkout
@@ -160,6 +165,44 @@ async def upgrade_with_power_cuts(store):
         store.settle()
 
 
+async def power_cuts_between_checkpoints(store):
+    """All nodes lose power twice. The second time, one of them rolls back on a full disk."""
+
+    def records(node):
+        return read_records(node.data / "catalog" / "1" / "data.mdb")
+
+    store.set_flush_s(0.03)
+    for fills in (False, True):
+        loads = store.traffic(store.nodes)
+        async with running(*loads):
+            while not all(map(records, store.nodes)):
+                await each_succeeds(loads)
+            await each_succeeds(loads, times=20)
+            cuts = [asyncio.to_thread(volume.cut_power) for volume in store.volumes.values()]
+            await asyncio.gather(*cuts)
+            for node in store.nodes:
+                node.kill()
+        for node in store.nodes:
+            store.volumes[node.name].restore()
+            assert records(node)
+            verified = run_sos("verify", str(node.data))
+            assert verified.returncode == 0, verified.stdout + verified.stderr
+        if fills:
+            roll_back_on_full_disk(store, store.nodes[0])
+            assert not records(store.nodes[0])
+        for node in store.nodes:
+            store.cluster.start_node(node)
+        store.settle()
+
+
+def roll_back_on_full_disk(store, node):
+    store.set_flush_s(None)
+    with tempfile.TemporaryFile(dir=node.data) as filler:
+        with pytest.raises(OSError, match="No space"):
+            os.posix_fallocate(filler.fileno(), 0, store.volumes[node.name].size_bytes)
+        probe(node.data / "catalog")
+
+
 async def play(scenario, directory, program):
     with (
         slow_volume_supply(directory / "images") as new_volume,
@@ -197,6 +240,10 @@ def test_leader_with_a_hung_disk_hands_over_and_writes_go_on(tmp_path):
 
 def test_a_leader_is_elected_on_very_slow_disks(tmp_path):
     play_in_jail(leader_dies, tmp_path)
+
+
+def test_power_cuts_between_checkpoints_keep_acknowledged_writes(tmp_path):
+    play_in_jail(power_cuts_between_checkpoints, tmp_path)
 
 
 def test_rolling_upgrade_with_power_cuts_keeps_acknowledged_writes(tmp_path):

@@ -55,7 +55,7 @@ each_mutant = pytest.mark.parametrize("mutant", MUTANTS, ids=lambda mutant: muta
 
 
 def test_mutants_are_numbered_without_gaps():
-    assert [mutant.name for mutant in MUTANTS] == [f"M{number}" for number in range(1, 150)]
+    assert [mutant.name for mutant in MUTANTS] == [f"M{number}" for number in range(1, 154)]
 
 
 @each_mutant

@@ -403,7 +403,7 @@ class CatalogStore:
         return 0 if checkpoints is None else checkpoints.unsynced_bytes
 
     def take_checkpoint(self) -> None:
-        """Make the unsynced commits durable, if any. Any thread may call this. Raises: FatalStop."""
+        """Make any unsynced commits durable, from any thread. Raises: FatalStop."""
         try:
             if (checkpoints := self._checkpoints) is not None:
                 checkpoints.take()
@@ -424,9 +424,8 @@ class CatalogStore:
                 checkpoints.take()
         elif not self.wants_checkpoints:
             self._checkpoints.take()
-            if self._reopen(
-                syncs=True
-            ):  # This ends the pin, but nothing writes before the erasure.
+            # This ends the pin, but nothing writes until the record is erased.
+            if self._reopen(syncs=True):
                 self._checkpoints.finish()
                 self._durable_index = self._state.index
                 self._checkpoints = None

@@ -2,8 +2,8 @@
 
 After a power cut, unsynced commits can leave any mix of old and new pages. But LMDB overwrites no
 page that an open read transaction can see. A checkpoint is such a transaction (the *pin*) whose
-pages are synced, and a *record* that holds its meta page. After a crash, ``roll_back`` restores that
-meta page, and the journal replays the rest.
+pages are synced, and a *record* that holds its meta page. After a crash, ``roll_back`` restores
+that meta page, and the journal replays the rest.
 
 LMDB uses only the start of its two meta pages, and each holds a copy of the record further on. A
 record therefore needs no free space, and cannot be separated from its file. Snapshots have none.
@@ -128,7 +128,8 @@ class Checkpoints:
             record = Record(self._applied_index, files.pread(descriptor, _META_BYTES, offset))
             written_bytes = self._written_bytes
         files.sync_data(descriptor)
-        _write_copies(descriptor, record.encode())
+        for offset in _record_offsets(descriptor):
+            _write_copy(descriptor, record.encode(), offset)
         while len(self._pins) > 1:
             self._pins.pop(0).abort()
         self.durable_index = record.applied_index
@@ -183,12 +184,16 @@ def read_records(file: Path) -> list[Record]:
 
 
 def _records(descriptor: int) -> list[Record]:
-    copies = [files.pread(descriptor, len(_ERASED), at) for at in _record_offsets(descriptor)]
+    copies = _copies(descriptor).values()
     records = [record for record in map(_decode, copies) if record is not None]
     # A torn copy beside an erased one is harmless: the file is fully synced at those times.
     if not records and all(map(any, copies)):
         raise Corruption("both meta pages of the catalog have a corrupt checkpoint record")
     return sorted(records, key=lambda record: record.transaction)
+
+
+def _copies(descriptor: int) -> dict[int, bytes]:
+    return {at: files.pread(descriptor, len(_ERASED), at) for at in _record_offsets(descriptor)}
 
 
 def _decode(copy: bytes) -> Record | None:
@@ -198,21 +203,22 @@ def _decode(copy: bytes) -> Record | None:
     return record if record.encode() == copy else None
 
 
-def _write_copies(descriptor: int, content: bytes) -> None:
-    for offset in _record_offsets(descriptor):
-        write_all(files.pwrite, descriptor, content, offset)
-        files.sync_data(descriptor)
+def _write_copy(descriptor: int, content: bytes, offset: int) -> None:
+    write_all(files.pwrite, descriptor, content, offset)
+    files.sync_data(descriptor)
 
 
 def _erase(descriptor: int) -> None:
-    record = _records(descriptor)[-1]
-    try:
-        _write_copies(descriptor, _ERASED)
-    except OSError:
-        # The disk may still hold the record, so the next writer must find it in the cache too.
-        with suppress(OSError):
-            write_all(files.pwrite, descriptor, record.encode(), _RECORD_AT)
-        raise
+    """Erase a torn copy first, so that another crash cannot leave two of them."""
+    copies = _copies(descriptor).items()
+    for offset, copy in sorted(copies, key=lambda item: _decode(item[1]) is not None):
+        try:
+            _write_copy(descriptor, _ERASED, offset)
+        except OSError:
+            # The disk may still hold this copy, so the next writer must find it in the cache too.
+            with suppress(OSError):
+                write_all(files.pwrite, descriptor, copy, offset)
+            raise
 
 
 def _record_offsets(descriptor: int) -> tuple[int, int]:

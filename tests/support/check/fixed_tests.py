@@ -88,6 +88,10 @@ FEATURES: Final = {
         quick="unit/cluster/health/test_disk_deadlines.py integration/disks/test_loop_syncs.py",
         fault="chaos/test_slow_disks.py::test_slow_flushes_*",
     ),
+    "catalog checkpoints": Feature(
+        quick="unit/cluster/test_checkpoint_scheduler.py",
+        fault="integration/disks/test_checkpoints.py::test_torn_catalog_*",
+    ),
     "cold and sleeping disks": Feature(
         quick="unit/cluster/test_disk_sleep.py unit/catalog/test_cold_start.py::test_check_*",
         fault="integration/disks/test_idle.py::test_idle_drives_are_not_written_*",

@@ -57,6 +57,8 @@ _TEST_MODE: Final = {
     "SOS_TEST_MODE": "1",
     "SOS_TEST_ALONE_S": "0.1",
     "SOS_TEST_DISK_CALM_S": "0.001",
+    # Tests edit the catalogs of killed nodes, so a busy disk must not choose their mode by chance.
+    "SOS_TEST_SLOW_SYNC_S": os.environ.get("SOS_TEST_SLOW_SYNC_S", "3600"),
 }
 # These look free until their nodes start, so two clusters of one test could get the same port.
 _recent_ports: deque[int] = deque(maxlen=32)

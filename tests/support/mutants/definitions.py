@@ -172,14 +172,8 @@ MUTANTS: Final = (
         edits=[
             Edit(
                 "CatalogStore.commit",
-                """
-                self._durable_index = ANY_index
-                self._state = ANY_state
-                """,
-                """
-                self._state = ANY_state
-                self._durable_index = ANY_index
-                """,
+                "self._durable_index = ANY_index",
+                "self._durable_index = batch.state.index",
             )
         ],
         tests={
@@ -1725,5 +1719,40 @@ MUTANTS: Final = (
         promises=("P12",),
         edits=[Edit("FileJournal.synced_index", "self._cut_at is None", "True")],
         tests={"unit": ["test_sync_in_flight_does_not_count_for_an_entry_that_replaced_its_own"]},
+    ),
+    # Catalog checkpoints
+    Mutant(
+        name="M150",
+        bug="The journal is compacted past the checkpoint.",
+        promises=("P1", "P22"),
+        edits=[Edit("CatalogStore.commit", "self._checkpoints is None", "True")],
+        tests={"crash": ["test_power_cut_beside_commits_and_checkpoints_recovers"]},
+    ),
+    Mutant(
+        name="M151",
+        bug="A checkpoint's pages are reused before the next record is durable.",
+        promises=("P1", "P22"),
+        edits=[
+            insert_before(
+                "Checkpoints._take",
+                "files.sync_data(descriptor)",
+                "if len(self._pins) > 1: self._pins.pop(0).abort()",
+            )
+        ],
+        tests={"crash": ["test_power_cut_beside_commits_and_checkpoints_recovers"]},
+    ),
+    Mutant(
+        name="M152",
+        bug="A checkpoint's record is written before its pages are synced.",
+        promises=("P1", "P22"),
+        edits=[delete("Checkpoints._take", "files.sync_data(descriptor)")],
+        tests={"crash": ["test_power_cut_beside_commits_and_checkpoints_recovers"]},
+    ),
+    Mutant(
+        name="M153",
+        bug="Commits stop syncing before a record is durable.",
+        promises=("P1", "P22"),
+        edits=[delete("CatalogStore._switch_mode", "checkpoints.take()")],
+        tests={"crash": ["test_power_cut_during_a_switch_or_a_stop_recovers"]},
     ),
 )

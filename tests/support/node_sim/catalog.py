@@ -2,7 +2,8 @@
 
 LMDB does its own I/O, so a power loss is modelled by its contract for ``metasync=False``: the last
 transaction may be undone, but is never torn. The simulation restores the meta page that the
-transaction wrote. The crash tests check that LMDB honours this contract.
+transaction wrote. The crash tests check that LMDB honours this contract. With checkpoints, any
+crash returns the catalog to the last one.
 """
 
 from __future__ import annotations
@@ -55,7 +56,7 @@ class NodeCatalog:
     def core_opened(
         self, store: CatalogStore, observe: Observe, threads: DiskThreads
     ) -> ObservedStore:
-        self.store = ObservedStore(store, observe, threads)
+        self.store = ObservedStore(self, store, observe, threads)
         return self.store
 
     def core_died(self) -> None:
@@ -63,8 +64,9 @@ class NodeCatalog:
         store, self.store = self.store, None
         self.opens += 1
         if store is not None:
-            store.inner._environment.close()
             self._meta = store.meta
+            store.inner._abandon_checkpoints()
+            store.inner._environment.close()
 
     def lose_power(self, random: Random) -> None:
         """Undo the last commit with a probability of one half. Call this after ``core_died``."""
@@ -112,7 +114,10 @@ class ObservedStore:
     It also saves the meta page that its last commit overwrote.
     """
 
-    def __init__(self, inner: CatalogStore, observe: Observe, threads: DiskThreads) -> None:
+    def __init__(
+        self, catalog: NodeCatalog, inner: CatalogStore, observe: Observe, threads: DiskThreads
+    ) -> None:
+        self._catalog = catalog
         self.inner = inner
         self.meta: OldMeta | None = None
         self.held_index = 0  # the index before the entry that is being reported
@@ -123,6 +128,14 @@ class ObservedStore:
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self.inner, name)
+
+    @property
+    def wants_checkpoints(self) -> bool:
+        return self.inner.wants_checkpoints
+
+    @wants_checkpoints.setter
+    def wants_checkpoints(self, is_wanted: bool) -> None:
+        self.inner.wants_checkpoints = is_wanted
 
     def _check_writer(self) -> None:
         """A transaction stays in one thread, and the loop does not write beside the worker."""
@@ -142,7 +155,12 @@ class ObservedStore:
         for entry in entries:
             before = self.inner._batch
             self.held_index = self.applied()[0] if before is None else before.state.index
+            environment = self.inner._environment
             results += self.inner.apply([entry], hold=True)
+            if self.inner._environment is not environment:
+                self._threads.world.count("catalog_mode_switched")
+                self._catalog.opens += 1
+                self.meta = None
             batch = self.inner._batch
             assert batch is not None
             self._observe(entry, results[-1], batch.state.chain)
@@ -164,6 +182,8 @@ class ObservedStore:
         with path.open("rb") as file:
             before = file.read(2 * _PAGE_BYTES)
         self.inner.commit()
+        if self.inner._checkpoints is not None:
+            return
         # Transactions alternate between the two meta pages.
         offset = self.inner._environment.info()["last_txnid"] % 2 * _PAGE_BYTES
         self.meta = (path, offset, before[offset : offset + _PAGE_BYTES])

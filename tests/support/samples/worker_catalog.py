@@ -9,7 +9,9 @@ from sos.catalog.schema.commands import RaiseGcWatermark, ReportHolders
 from sos.catalog.schema.model import BlobBody
 from sos.catalog.schema.replicas.placement import SetReplicas
 from sos.catalog.store.catalog_store import CatalogStore
+from sos.catalog.store.reader import StoreReader
 from sos.link.protocol import NodeState
+from sos.service.catalog_client import CatalogClient
 from sos.service.peers import MemberAddresses
 from tests.support.samples.catalog import NODES, Log, create_bucket, delete, formation, put, run
 from tests.support.samples.members import member
@@ -33,6 +35,9 @@ class WorkerCatalog:
     def peek(self, query):
         with self.store.view() as view:
             return query(view)
+
+    def checkpointed(self, index):
+        return CatalogClient(self.link, StoreReader(self.store.file.parents[1])).checkpointed(index)
 
     async def peek_or_repair(self, query, **_):
         return self.peek(query)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import sys
 from collections.abc import Collection
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -13,7 +14,7 @@ import pytest
 from sos.base.errors import Unavailable
 from sos.blob.store.files import BlobFiles
 from sos.blob.store.quarantine import QuarantinedFile
-from sos.catalog.schema.commands import BeginHold, EndHold
+from sos.catalog.schema.commands import BeginHold, EndHold, RaiseGcWatermark
 from sos.catalog.schema.model import BlobId, NodeId
 from sos.service.catalog_client import CatalogClient
 from sos.workers.gc import GarbageCollector
@@ -114,6 +115,25 @@ class Bed:
 def bed(request, tmp_path):
     with worker_catalog(tmp_path, MODES[request.param]) as catalog:
         yield Bed(catalog)
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="commits sync on other systems")
+@pytest.mark.parametrize("collect", [Bed.unlink, Bed.sweep])
+def test_blob_stays_while_the_checkpoint_references_it(bed: Bed, collect) -> None:
+    bed.files.here = {blob(1)}
+    bed.catalog.add(blob(1))
+    bed.catalog.store.wants_checkpoints = True
+    bed.catalog.delete(blob(1))
+    bed.catalog.do(RaiseGcWatermark(watermark_index=2))
+    for _ in range(2):
+        collect(bed)
+        bed.clock.advance(10.1)
+    assert bed.files.here == {blob(1)}
+
+    bed.catalog.store.take_checkpoint()
+    collect(bed)
+
+    assert not bed.files.here
 
 
 def test_deleted_blob_is_unlinked_after_a_delay(bed: Bed) -> None:
