@@ -23,6 +23,8 @@ from sos.catalog.store.checkpoints import read_records, roll_back
 from sos.catalog.store.environment import begin, checkpoint_index, open_for_inspection
 from sos.catalog.store.views import View
 from sos.host import files
+from sos.raft.member_list import MemberList
+from sos.raft.messages import encode_members
 from tests.crash.test_catalog_states import PAGE, SECTOR, workload
 from tests.support.samples.catalog import Log, create_bucket, formation, inline_body, put
 
@@ -319,7 +321,8 @@ def test_snapshot_has_the_unsynced_commits_and_starts_a_new_series(bed):
 def test_member_list_is_durable_at_once(bed):
     bed.commit_unsynced()
 
-    bed.store.apply([entry := bed.log.members(bed.store.members().members)])
+    entry = bed.log.payload(encode_members(MemberList.of(bed.store.members().members)))
+    bed.store.apply([entry])
 
     assert bed.store.durable_index == entry.index
     bed.check_power_cuts()

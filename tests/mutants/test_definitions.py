@@ -49,6 +49,7 @@ _REQUIRED_LAYERS = {
     range(138, 139): [_UNIT],
     range(139, 149): [_SIM],
     range(149, 150): [_UNIT],
+    range(150, 154): [_CRASH],
 }
 
 each_mutant = pytest.mark.parametrize("mutant", MUTANTS, ids=lambda mutant: mutant.name)

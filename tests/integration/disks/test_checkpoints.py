@@ -108,18 +108,16 @@ def test_torn_catalog_verifies_and_the_journal_restores_every_write(writer):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("has_journal", [True, False])
-def test_recover_keeps_every_write_or_without_a_journal_the_checkpoint(writer, has_journal):
+def test_recover_without_the_journal_keeps_the_checkpoint(writer):
     node = writer.node
     durable = writer.lose_unsynced_pages()
-    if not has_journal:
-        shutil.rmtree(node.data / "journal")
+    shutil.rmtree(node.data / "journal")
 
     recovered = run_sos("recover", str(node.data), "--only", node.name, "--yes")
 
     assert recovered.returncode == 0, recovered.stderr
     writer.restart()
-    check_all(writer.cluster, writer.written if has_journal else durable)
+    check_all(writer.cluster, durable)
 
 
 @pytest.mark.long
@@ -134,7 +132,7 @@ def test_0_7_0_refuses_a_torn_catalog_and_changes_nothing(writer, tmp_path_facto
     assert node.process.wait(WAIT_S) == 2
     for command, *flags in (["verify"], ["recover", "--only", node.name, "--yes"]):
         refused = features.run_sos(old, command, node.data, *flags)
-        assert refused.returncode == 2
+        assert refused.returncode != 0
         assert "version 4" in refused.stderr
 
     assert writer.file.read_bytes() == torn

@@ -1,6 +1,7 @@
 """Dropping replicas on simulated nodes: readers, holds, restarts and the full comparison."""
 
 import asyncio
+import sys
 
 import pytest
 
@@ -95,6 +96,21 @@ class Scene:
 @pytest.fixture
 def scene(run):
     return Scene(run)
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="commits sync on other systems")
+def test_dropped_replica_stays_while_the_checkpoint_lists_it(scene):
+    keep, (surplus,) = scene.set_replicas(2)
+    surplus.store.wants_checkpoints = True  # Without threads, no checkpoint is scheduled.
+    scene.commit(SetReplicas(replicas=2))
+    scene.run.until(lambda: surplus.store.unsynced_bytes > 0)
+    assert scene.drop([surplus], keep)
+
+    scene.run.WAIT(_SEVERAL_DELAYS_S)
+    assert scene.has_file(surplus)
+
+    surplus.store.take_checkpoint()
+    scene.wait_until_gone(surplus)
 
 
 def test_dropped_replica_stays_gone_until_every_node_needs_it_again(scene):
