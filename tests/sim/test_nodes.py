@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from dataclasses import replace
 from pathlib import Path
 from typing import Any, Final
@@ -42,6 +43,11 @@ _FEATURES: Final = {
         ("object_expired", "version_expired", "upload_expired"),
     ),
     "rotation": (2, {"rotation": True}, ("rotation_interrupted", "master_key_destroyed")),
+    "checkpoints": (
+        1,
+        {"checkpoints": True, "level": "newest", "crashes": True},
+        ("unsynced_commits_lost",) if sys.platform == "linux" else (),
+    ),
 }
 
 

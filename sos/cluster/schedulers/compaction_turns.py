@@ -18,6 +18,7 @@ from sos.base.clock import Clock
 from sos.base.limits import MIB
 from sos.catalog.schema.model import NodeId
 from sos.catalog.store.catalog_store import CatalogStore, Space
+from sos.catalog.store.checkpoints import UNSYNCED_BYTES_MAX
 from sos.cluster.health.disk_space import DiskSpaceMonitor
 from sos.cluster.messages import (
     CompactionReport,
@@ -50,10 +51,12 @@ class IdleSpace:
         self._live_bytes = 0
         self._since_s = clock.monotonic()
 
-    def observe(self, space: Space) -> bool:
+    def observe(self, space: Space, *, has_checkpoints: bool = False) -> bool:
         """Record the current ``space``, and return whether a compaction is worthwhile."""
         now_s = self._clock.monotonic()
-        is_mostly_free = space.free_bytes >= max(_AUTOMATIC_BYTES_MIN, space.live_bytes)
+        # Writes between checkpoints use free pages, so a compacted file would grow again at once.
+        free_bytes_min = 2 * UNSYNCED_BYTES_MAX if has_checkpoints else _AUTOMATIC_BYTES_MIN
+        is_mostly_free = space.free_bytes >= max(free_bytes_min, space.live_bytes)
         has_changed = abs(space.live_bytes - self._live_bytes) > space.free_bytes * _SMALL_SHARE
         if has_changed or not is_mostly_free:
             self._live_bytes, self._since_s = space.live_bytes, now_s
@@ -100,7 +103,7 @@ class CompactionTurns:
         """
         space = self._store.space()
         self._is_due = (
-            self._idle_space.observe(space)
+            self._idle_space.observe(space, has_checkpoints=self._store.wants_checkpoints)
             and has_leader
             and self._compaction.may_retry
             and space.live_bytes <= self._disk.free_bytes - self._disk.reserve_bytes

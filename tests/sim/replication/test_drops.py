@@ -106,7 +106,7 @@ def test_dropped_replica_stays_while_the_checkpoint_lists_it(scene):
     scene.run.until(lambda: surplus.store.unsynced_bytes > 0)
     assert scene.drop([surplus], keep)
 
-    scene.run.WAIT(_SEVERAL_DELAYS_S)
+    scene.cluster.world.run_for(_SEVERAL_DELAYS_S)
     assert scene.has_file(surplus)
 
     surplus.store.take_checkpoint()

@@ -89,7 +89,7 @@ FEATURES: Final = {
         fault="chaos/test_slow_disks.py::test_slow_flushes_*",
     ),
     "catalog checkpoints": Feature(
-        quick="unit/cluster/test_checkpoint_scheduler.py",
+        quick="unit/cluster/schedulers/test_checkpoints.py",
         fault="integration/disks/test_checkpoints.py::test_torn_catalog_*",
     ),
     "cold and sleeping disks": Feature(

@@ -65,6 +65,8 @@ class NodeCatalog:
         self.opens += 1
         if store is not None:
             self._meta = store.meta
+            if store.unsynced_bytes:
+                store._threads.world.count("unsynced_commits_lost")
             store.inner._abandon_checkpoints()
             store.inner._environment.close()
 

@@ -19,6 +19,7 @@ the replay command and its line in the summary follow from that field.
   removable, and all nodes must then restart and read.
 - ``--threads on``: The journal and apply mostly use threads, whose calls take random times. With
   ``--crashes on``, disks also hang.
+- ``--checkpoints on``: Fast disks use catalog checkpoints too, once the newest level is active.
 
 Any seed can compact catalogs. A fault is skipped if it would destroy more than SOS promises to
 survive.
@@ -35,7 +36,7 @@ from sos.catalog.schema.model import Scheme
 VOTERS_MIN: Final = 3
 _DRAWS_MAX: Final = 1000
 # These choices depend on others. The values here fit every configuration.
-_DRAWN_LAST: Final = {"erasure": "off", "arrival": False, "rotation": False}
+_DRAWN_LAST: Final = {"erasure": "off", "arrival": False, "rotation": False, "checkpoints": False}
 _HALF: Final = {False: 1, True: 1}
 
 
@@ -87,6 +88,7 @@ class Configuration:
     lifecycle: bool = _choice("lifecycle rules, with days of one second", {False: 2, True: 1})
     rotation: bool = _choice("an operator rotates the master key", {False: 2, True: 3})
     threads: bool = _choice("the journal and apply use threads, as in a real core", _HALF)
+    checkpoints: bool = _choice("catalogs use checkpoints on any disk", _HALF)
 
     @property
     def scheme(self) -> Scheme | None:
@@ -112,6 +114,8 @@ class Configuration:
             return "encoding on arrival needs a scheme"
         if self.rotation and not self.encryption:
             return "a rotation needs encryption"
+        if self.checkpoints and not self.threads:
+            return "checkpoints need threads"
         return ""
 
 

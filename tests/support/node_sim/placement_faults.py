@@ -130,6 +130,8 @@ class PlacedCluster(Cluster):
             test = replace(
                 test, orphan_age_s=4.0, sweep_period_s=1.0, unlink_delay_s=1.0, wiped_away_s=1.0
             )
+        if chosen.checkpoints:
+            test = replace(test, slow_sync_s=0.0)
         config = replace(config, node=node, test=test)
         return self.rotation.configured(config) if self.rotation else config
 

@@ -147,6 +147,13 @@ def test_only_a_mostly_free_catalog_of_steady_size_is_due(live_mib, free_mib, ch
     assert any(seen) is is_due
 
 
+@pytest.mark.parametrize(("free_mib", "is_due"), [(64, False), (200, True)])
+def test_free_pages_that_checkpoints_need_cause_no_compaction(free_mib, is_due):
+    idle = IdleSpace(ManualClock(), settle_s=0)
+
+    assert idle.observe(Space(0, free_mib * MIB), has_checkpoints=True) is is_due
+
+
 def test_journal_retention_follows_the_setting_within_an_eighth_of_the_disk():
     assert sizes_for(100 * GIB, Settings(), 64 * MIB).journal_kept_min == 64 * MIB
     assert sizes_for(100 * GIB, Settings(), 4 * GIB).journal_kept_min == 4 * GIB
