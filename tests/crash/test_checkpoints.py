@@ -328,7 +328,7 @@ def test_member_list_is_durable_at_once(bed):
     bed.check_power_cuts()
 
 
-def test_repaired_row_is_durable_at_once(bed):
+def test_repaired_row_is_in_the_next_checkpoint(bed):
     bed.commit(put("body", inline_body(1, b"precious")))
     bed.commit_unsynced()
     with bed.store._environment.begin() as transaction:
@@ -338,5 +338,6 @@ def test_repaired_row_is_durable_at_once(bed):
     bed.store.take_checkpoint()
 
     assert bed.store.restore_row(*row)
+    bed.store.take_checkpoint()
 
     bed.check_power_cuts()

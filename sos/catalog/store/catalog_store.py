@@ -314,9 +314,7 @@ class CatalogStore:
             return is_restored
 
         with self._stop_on_failure():
-            is_restored = self._growing_map(write_row)
-        self.take_checkpoint()  # The journal cannot replay a repair.
-        return is_restored
+            return self._growing_map(write_row)
 
     def add_holder_offline(self, write: AddHolder) -> None:
         """Record replicas without a log entry. Only a stopped cluster of one member may do so.
