@@ -2,6 +2,7 @@
 
 import asyncio
 import os
+import shutil
 import subprocess
 import sys
 import tempfile
@@ -11,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from sos.base.limits import KIB
+from sos.base.limits import KIB, MIB
 from sos.catalog.integrity.probe import probe
 from sos.catalog.store.checkpoints import read_records
 from tests.chaos.cluster import CREDENTIALS
@@ -155,10 +156,7 @@ async def upgrade_with_power_cuts(store):
         async with running(*loads):
             await asyncio.to_thread(upgrade, upgraded)
             await each_succeeds(loads)
-            cuts = [asyncio.to_thread(volume.cut_power) for volume in store.volumes.values()]
-            await asyncio.gather(*cuts)
-            for node in store.nodes:
-                node.kill()
+            await cut_power(store)
         for node in store.nodes:
             store.volumes[node.name].restore()
             store.cluster.start_node(node)
@@ -166,33 +164,40 @@ async def upgrade_with_power_cuts(store):
 
 
 async def power_cuts_between_checkpoints(store):
-    """All nodes lose power twice. The second time, one of them rolls back on a full disk."""
+    """One node has just run short of space, and another rolls back on a full disk."""
 
     def records(node):
         return read_records(node.data / "catalog" / "1" / "data.mdb")
 
+    short, full, _ = store.nodes
     store.set_flush_s(0.03)
-    for fills in (False, True):
-        loads = store.traffic(store.nodes)
-        async with running(*loads):
-            while not all(map(records, store.nodes)):
-                await each_succeeds(loads)
-            await each_succeeds(loads, times=20)
-            cuts = [asyncio.to_thread(volume.cut_power) for volume in store.volumes.values()]
-            await asyncio.gather(*cuts)
-            for node in store.nodes:
-                node.kill()
-        for node in store.nodes:
-            store.volumes[node.name].restore()
-            assert records(node)
-            verified = run_sos("verify", str(node.data))
-            assert verified.returncode == 0, verified.stdout + verified.stderr
-        if fills:
-            roll_back_on_full_disk(store, store.nodes[0])
-            assert not records(store.nodes[0])
-        for node in store.nodes:
-            store.cluster.start_node(node)
-        store.settle()
+    loads = store.traffic(store.nodes)
+    async with running(*loads):
+        while not all(map(records, store.nodes)):
+            await each_succeeds(loads)
+        with (short.data / "filler").open("wb") as filler:
+            size_bytes = shutil.disk_usage(short.data).free - 700 * MIB
+            await asyncio.to_thread(os.posix_fallocate, filler.fileno(), 0, size_bytes)
+        while records(short):
+            await each_succeeds(loads)
+        await each_succeeds(loads)
+        await cut_power(store)
+    for node in store.nodes:
+        store.volumes[node.name].restore()
+        assert bool(records(node)) == (node is not short)
+        verified = run_sos("verify", str(node.data))
+        assert verified.returncode == 0, verified.stdout + verified.stderr
+    roll_back_on_full_disk(store, full)
+    assert not records(full)
+    for node in store.nodes:
+        store.cluster.start_node(node)
+
+
+async def cut_power(store):
+    cuts = [asyncio.to_thread(volume.cut_power) for volume in store.volumes.values()]
+    await asyncio.gather(*cuts)
+    for node in store.nodes:
+        node.kill()
 
 
 def roll_back_on_full_disk(store, node):
