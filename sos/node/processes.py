@@ -19,12 +19,14 @@ from sos.base.limits import DRAIN_S_MAX
 from sos.catalog.integrity.check_markers import suspect
 from sos.config.model import Config
 from sos.host.process.fork import Process
+from sos.host.process.progress import written_bytes
 from sos.host.process.signals import is_crash
 from sos.node.launcher import Launcher
+from sos.node.stop_deadline import STOP_POLL_S, StopDeadline, unclosed_message
 
 assert sys.platform == "linux"
 
-# The part of DRAIN_S_MAX in which the core transfers leadership and closes the catalog.
+# The part of DRAIN_S_MAX that the gateways must leave for the core to close.
 _CORE_STOP_S: Final = 2.0
 _KILL_S: Final = 0.5  # The part of DRAIN_S_MAX that is left for SIGKILL.
 _ADMIN_STOP_S: Final = 0.4  # The part of _KILL_S in which the last admin responses are sent.
@@ -70,6 +72,7 @@ class NodeProcesses:
         self._failures: dict[int, int] = {}
         self._restarts: dict[int, float] = {}  # The restart time of each dead process.
         self._deadline: float | None = None
+        self._stop_deadline: StopDeadline | None = None  # Set by ``stop``.
         self._is_killed = False  # Set by ``kill``.
 
     def start(self) -> None:
@@ -99,9 +102,10 @@ class NodeProcesses:
                 child.process.kill()
 
     def stop(self) -> None:
-        """Begin a graceful shutdown, gateways first. It completes within ``DRAIN_S_MAX``."""
+        """Begin a graceful shutdown, gateways first. It completes by the ``StopDeadline``."""
         if self.phase is NodePhase.RUNNING:
             self.phase = NodePhase.DRAINING
+            self._stop_deadline = StopDeadline(self._clock.monotonic())
             self._restarts.clear()
             self._deadline = self._clock.monotonic() + DRAIN_S_MAX - _CORE_STOP_S - _KILL_S
             for child in self._gateways.values():
@@ -134,11 +138,20 @@ class NodeProcesses:
             for child in self._gateways.values():
                 child.process.kill()
             self.phase = NodePhase.STOPPING
-            self._deadline = now + _CORE_STOP_S
+            self._deadline = now  # The next check starts to follow the core's writes.
             if self._core is not None:
                 self._core.process.terminate()
         elif self.phase is NodePhase.STOPPING and is_late and self._core is not None:
-            self._core.process.kill()
+            self._kill_if_overdue(self._core.process, now)
+
+    def _kill_if_overdue(self, core: Process, now: float) -> None:
+        assert self._stop_deadline is not None
+        left_s = self._stop_deadline.left_s(now, written_bytes(core.pid)) - _KILL_S
+        if left_s > 0:
+            self._deadline = now + min(left_s, STOP_POLL_S)
+        else:
+            sys.stderr.write(unclosed_message(self.config.node.name))
+            core.kill()
             self._deadline = None
 
     def _close(self, now: float) -> None:

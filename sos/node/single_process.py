@@ -31,6 +31,7 @@ from sos.config.model import Config
 from sos.host.anchor import anchor_directory
 from sos.host.disk import DirectoryMark
 from sos.host.imports import preload
+from sos.host.process.progress import written_bytes
 from sos.host.process.restart import Restart, resume
 from sos.host.process.signals import STOP_SIGNALS, on_stop_signal
 from sos.link.address import InProcessAddress
@@ -48,8 +49,9 @@ from sos.node.starts import (
     report_full_disk,
     report_repeated_failure,
 )
+from sos.node.stop_deadline import STOP_POLL_S, StopDeadline, unclosed_message
 
-_CORE_STOP_S: Final = 2.0
+_CORE_STOP_S: Final = 2.0  # The part of DRAIN_S_MAX that the gateway must leave for the core.
 _ADMIN_STOP_S: Final = 0.4
 
 
@@ -131,10 +133,14 @@ async def _run(shared: Inheritance, stop: asyncio.Event, opened: OpenDirectory) 
     s3 = asyncio.create_task(gateway.serve(shared, None, stop_gateway))
     admin = asyncio.create_task(_serve_admin(shared, stop_admin))
     await _wait_for_any(stop, core, s3, admin)
+    deadline = StopDeadline(time.monotonic())
     stop_gateway.set()
     await _wait_for_any(skip_drain, core, s3, limit_s=DRAIN_S_MAX - _CORE_STOP_S - _ADMIN_STOP_S)
     stop_core.set()
-    await asyncio.wait([core], timeout=_CORE_STOP_S)
+    while not (await asyncio.wait([core], timeout=STOP_POLL_S))[0]:
+        if deadline.left_s(time.monotonic(), written_bytes(os.getpid())) <= _ADMIN_STOP_S:
+            sys.stderr.write(unclosed_message(shared.config.node.name))
+            break
     if core.done():
         core.result()  # ``open_and_run`` reports a refused start.
     stop_admin.set()

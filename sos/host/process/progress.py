@@ -7,6 +7,7 @@ time between two steps, and not the total.
 from __future__ import annotations
 
 import os
+import re
 import subprocess
 import time
 from collections.abc import Callable, Sequence
@@ -78,3 +79,9 @@ def io_counters(pid: int) -> bytes:
     with suppress(OSError):
         return Path(f"/proc/{pid}/io").read_bytes()
     return b""
+
+
+def written_bytes(pid: int) -> int:
+    """Return how much a process has written to disks, or 0 if the system does not count."""
+    found = re.search(rb"^write_bytes: (\d+)", io_counters(pid), re.MULTILINE)
+    return int(found[1]) if found else 0

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import dataclass
+from typing import Final
 
 from sos.base.clock import Clock
 from sos.base.errors import FatalStop
@@ -24,6 +26,8 @@ from sos.node.core.leader_tasks import LeaderTasks
 from sos.node.core.member_list_watcher import MemberListWatcher
 from sos.node.core.periodic import PeriodicTask, Reporter
 from sos.node.core.position_publisher import PositionPublisher
+
+_TRANSFER_POLL_S: Final = 0.1
 
 
 @dataclass(kw_only=True, eq=False)
@@ -70,11 +74,13 @@ class Replica:
     async def transfer_leadership(self, timeout_s: float) -> None:
         """Step down before a shutdown, if this node leads and another member can take over."""
         self._stepped_down.clear()
-        if not self.member.raft.transfer_leadership():
-            return
         try:
             async with asyncio.timeout(timeout_s):
-                await self._stepped_down.wait()
+                # The other voters disconnect if they are stopping too.
+                while not self._stepped_down.is_set() and self.member.raft.transfer_leadership():
+                    with suppress(TimeoutError):
+                        async with asyncio.timeout(_TRANSFER_POLL_S):
+                            await self._stepped_down.wait()
         except TimeoutError:
             log.warning("core.drain.still_leader")
 

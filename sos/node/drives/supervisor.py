@@ -16,7 +16,6 @@ from typing import Final
 
 from sos.base.backoff import Backoff
 from sos.base.errors import EXIT_DISK, EXIT_REMOVED, FatalStop, StartRefused
-from sos.base.limits import DRAIN_S_MAX
 from sos.base.node_id import name_of
 from sos.base.telemetry import log, make_lossy
 from sos.cluster.bootstrap.formation_rules import Phase
@@ -26,6 +25,8 @@ from sos.config.drive_paths import create_inner_store
 from sos.config.model import Config
 from sos.host.memory_file import new_memory_file
 from sos.host.process.fork import Process, fork_call, share_heap
+from sos.host.process.progress import written_bytes
+from sos.host.process.running import child_pids
 from sos.net.binding import open_listener
 from sos.net.local_ports import LocalPorts
 from sos.node.drives import layout as rules
@@ -44,6 +45,7 @@ from sos.node.drives.settings import (
     with_recorded_listen,
 )
 from sos.node.launcher import PORT_FLAGS, SharedPorts, preload_processes, prepare_directory
+from sos.node.stop_deadline import StopDeadline
 from sos.node.supervisor import preload_node_tls, serve
 from sos.node.supervisor_loop import SupervisorLoop
 
@@ -400,8 +402,15 @@ class _Supervisor:
         processes = [slot.process for slot in self._slots.values() if slot.process]
         for process in processes:
             process.terminate()
-        deadline = time.monotonic() + DRAIN_S_MAX
-        while any(one.poll() is None for one in processes) and time.monotonic() < deadline:
+        children = {process.pid: child_pids(process.pid) for process in processes}
+        stopping = [(process, StopDeadline(time.monotonic())) for process in processes]
+        while stopping := [
+            (process, deadline)
+            for process, deadline in stopping
+            if process.poll() is None
+            and deadline.left_s(time.monotonic(), sum(map(written_bytes, children[process.pid])))
+            > 0
+        ]:
             time.sleep(TICK_S)
         # This frees the ports even if a process on a hung drive cannot exit.
         for listener in self._ports.listeners.values():
