@@ -21,6 +21,8 @@ def drive_table(drives: Sequence[DriveStatus]) -> Table:
         table.add_column(column, overflow="fold")  # A truncated path would be useless.
     for drive in drives:
         state = drive.state.replace("io_", "I/O ").replace("_only", "-only").replace("_", " ")
+        if drive.is_catching_up:
+            state = "catching up"
         sizes = (drive.total_bytes, drive.free_bytes)
         cells = (
             drive.path,

@@ -44,7 +44,6 @@ _WORDING: Final = {
     "add a node": "add a drive",
     "adding a node": "adding a drive",
     "stop no node": "take out no drive",
-    "; send clients to other nodes meanwhile": "",
     "; clients can use another node": "",
 }
 # A quoted command is one word, so that it stays as it is.

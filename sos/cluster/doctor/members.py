@@ -56,7 +56,7 @@ def check_members(status: ClusterStatus) -> Iterator[Finding]:
                 what=f"{row.name} is not in sync: {_describe_lag(row)}",
                 do=f"{_out_of_sync_advice(row)}; stop no other node meanwhile",
             )
-        yield from _check_disk_health(row)
+        yield from _check_disk_health(row, status)
         yield from _check_disk_space(row, status)
 
 
@@ -220,7 +220,7 @@ def _describe_lag(row: MemberStatus) -> str:
     return f"{row.blobs_missing} replicas to get{eta}"
 
 
-def _check_disk_health(row: MemberStatus) -> Iterator[Finding]:
+def _check_disk_health(row: MemberStatus, status: ClusterStatus) -> Iterator[Finding]:
     if row.disk_old:
         yield Finding(
             severity=Severity.AT_RISK,
@@ -231,13 +231,14 @@ def _check_disk_health(row: MemberStatus) -> Iterator[Finding]:
             "without it: stop none of them until then",
         )
     if row.has_slow_disk:
+        has_other_nodes = len(status.members) > 1 and not status.drives
+        effect = "delays its own clients" if has_other_nodes else "can delay requests"
+        meanwhile = "; send clients to other nodes meanwhile" if has_other_nodes else ""
         yield Finding(
             severity=Severity.AT_RISK,
             runbook=Runbook.DISK_SLOW,
-            what=f"{row.name} has a slow disk: {row.sync_ms:.0f} ms a sync, which delays its own "
-            "clients",
-            do="find out what else uses that disk, or replace it; send clients to other nodes "
-            "meanwhile",
+            what=f"{row.name} has a slow disk: {row.sync_ms:.0f} ms a sync, which {effect}",
+            do=f"find out what else uses that disk, or replace it{meanwhile}",
         )
 
 

@@ -43,6 +43,7 @@ class DriveStatus(Struct, frozen=True, kw_only=True):
     total_bytes: int | None = None
     free_bytes: int | None = None
     rebuilt_percent: int | None = None
+    is_catching_up: bool = False  # The state is "starting", but the drive already runs.
     is_needed: bool = False  # The drive has failed, and the others may lack some of its data.
     remedy: str = ""
     checked_at_ms: int | None = None  # The last test read, if the disk may sleep.

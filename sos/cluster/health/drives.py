@@ -116,6 +116,7 @@ def _as_member(drive: DriveStatus, row: MemberStatus, status: ClusterStatus) -> 
         state=state,
         reason=reason,
         rebuilt_percent=percent,
+        is_catching_up=state is DriveState.STARTING,
         total_bytes=own.total_bytes if own else None,
         free_bytes=row.free_bytes,
         checked_at_ms=own.checked_at_ms if own else None,

@@ -6,13 +6,14 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from sos.base.limits import PEER_DEAD_S
+from sos.base.limits import PEER_DEAD_S, SPIN_UP_S_MAX
 from sos.base.roles import Role
 from sos.catalog.rules.placement import placement_policy
 from sos.catalog.schema.model import Member, NodeId
 from sos.catalog.schema.replicas.placement import PlacementPolicy
 from sos.catalog.schema.results import Counters
 from sos.cluster.health.capacity import balance_ratios
+from sos.cluster.health.capacity_types import StorageReport
 from sos.cluster.health.status_types import (
     LeaderTable,
     MemberStatus,
@@ -125,6 +126,7 @@ def _member_row(
 ) -> MemberStatus:
     report = member.peers.report(view.node)
     disk = member.peers.disk(view.node)
+    storage = member.peers.storage(view.node)
     snapshot = member.peers.catalog_copy(view.node)
     is_compared = member.replication.resync_scheduler.is_compared(view)
     role = listed.role if view.is_listed and isinstance(listed, Member) else None
@@ -154,14 +156,14 @@ def _member_row(
         free_bytes=None if report is None else report.free_bytes,
         disk_full=disk is not None and disk.is_full,
         disk_old=disk is not None and disk.is_rolled_back,
-        sync_ms=None if disk is None else _sync_ms(disk),
+        sync_ms=None if disk is None else _sync_ms(disk, storage),
         version=None if report is None else report.version,
         level=None if report is None else report.level,
         settings=None if report is None else dict(report.settings),
         role="learner" if role is None else role.value,
         zone=member.replication.under_replication.zone_of(policy, view.node),
         out=policy.node(listed.name).is_out,
-        storage=member.peers.storage(view.node),
+        storage=storage,
     )
 
 
@@ -181,8 +183,9 @@ def waiting_nodes(member: LocalMember) -> list[WaitingNode]:
     ]
 
 
-def _sync_ms(disk: DiskReport) -> float | None:
+def _sync_ms(disk: DiskReport, storage: StorageReport | None) -> float | None:
     """Return the typical length of a sync, or the age of one that does not end."""
-    if disk.unfinished_s >= PEER_DEAD_S:
+    may_sleep = storage is not None and any(blob_disk.checked_at_ms for blob_disk in storage.disks)
+    if disk.unfinished_s >= PEER_DEAD_S + (SPIN_UP_S_MAX if may_sleep else 0):
         return disk.unfinished_s * 1000
     return None if disk.sync_s is None else disk.sync_s * 1000

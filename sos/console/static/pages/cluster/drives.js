@@ -37,7 +37,8 @@ export function driveCards() {
 
 function driveCard(drive) {
   const { total_bytes: total, free_bytes: free, rebuilt_percent: percent } = drive;
-  const [path, [state, tone]] = [visible(drive.path), STATES[drive.state]];
+  const path = visible(drive.path);
+  const [state, tone] = drive.is_catching_up ? ["Catching up", "warning"] : STATES[drive.state];
   const space = total > 0 && { text: formatBytes(total), aside: `${formatBytes(free)} free` };
   const heading = [h("h2", { class: `light ${tone}` }, path), badge(state, tone)];
   const details = [
