@@ -352,7 +352,10 @@ class CoreProcess:
         """
         replica = self._state.replica
         if replica is not None:
-            await replica.transfer_leadership(_LEADER_TRANSFER_S)
+            # Drives stop together, so an election would only add syncs. A drive that fails alone
+            # is replaced as after a crash.
+            if self._config.drive is None:
+                await replica.transfer_leadership(_LEADER_TRANSFER_S)
             await replica.quiesce()
         await admin.close()
         if self._state.disks is not None:
