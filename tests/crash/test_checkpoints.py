@@ -93,8 +93,11 @@ class Bed:
         """Offline readers and a start see the same intact state, which the journal continues."""
         for _ in range(count):
             file = self.write_crashed(content := self.torn_file())
-            check_pages(file)
-            index = verify_snapshot(file).index
+            try:
+                check_pages(file)
+                index = verify_snapshot(file).index
+            except Corruption as error:
+                raise AssertionError(f"P22: the catalog is torn: {error}") from error
             assert file.read_bytes() == content, "an offline reader changed the file"
             assert index >= self.store.durable_index, "P1: the journal was compacted too far"
             assert index >= (checkpoint_index(self.catalog) or 0), "P1: blobs were collected"
