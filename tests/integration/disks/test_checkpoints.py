@@ -130,6 +130,7 @@ def test_0_7_0_refuses_a_torn_catalog_and_changes_nothing(writer, tmp_path_facto
     node.program = old
     writer.cluster.start_node(node)
     assert node.process.wait(WAIT_S) == 2
+    node.process = None
     for command, *flags in (["verify"], ["recover", "--only", node.name, "--yes"]):
         refused = features.run_sos(old, command, node.data, *flags)
         assert refused.returncode != 0
