@@ -45,6 +45,7 @@ from sos.host.disk import SystemDisk
 from sos.raft.api import EntryKind, LogEntry
 from sos.raft.engine import COMMAND, NO_OP
 from sos.raft.epochs import count_of
+from sos.raft.log.format import HEADER_BYTES, RECORD_BYTES
 from sos.raft.log.journal import open_journal
 from sos.raft.snapshot import SnapshotPoint, check_attached
 from sos.tools.verify.directory import verify_directory
@@ -134,10 +135,11 @@ def _member(
     return record
 
 
-def _damage_journal(path: Path) -> None:
-    (segment,) = (path / "journal").glob("*.seg")
+def _damage_journal(path: Path, index: int = APPLIED + 1) -> None:
+    """Corrupt record ``index`` of the first segment, counted from 1, or its header for 0."""
+    segment = min((path / "journal").glob("*.seg"))
     data = bytearray(segment.read_bytes())
-    data[580] ^= 1
+    data[HEADER_BYTES + (index - 1) * (RECORD_BYTES + len(NO_OP)) + 2] ^= 1
     segment.write_bytes(data)
 
 
@@ -210,11 +212,13 @@ CASES = [
     (_damage_body, 3, SalvageMode.REPAIRED, True, APPLIED, LAST),
     (_note, 1, SalvageMode.LOG, False, 1, LAST),
     (_damage_journal, 1, SalvageMode.CATALOG, False, APPLIED, APPLIED),
+    (partial(_damage_journal, index=2), 1, SalvageMode.TAIL, False, APPLIED, LAST),
+    (lambda _: None, APPLIED + 1, SalvageMode.TAIL, False, APPLIED, LAST),
     (_damage_vote, 3, SalvageMode.VOTE, True, APPLIED, LAST),
     (lambda path: (path / "journal" / "vote").unlink(), 1, SalvageMode.VOTE, True, APPLIED, LAST),
     (_older_journal, 1, SalvageMode.CATALOG, False, LAST + 1, LAST + 1),
     # The catalog is older than the start of the journal.
-    (lambda _: None, APPLIED + 1, SalvageMode.CATALOG, False, APPLIED, APPLIED),
+    (lambda _: None, APPLIED + 2, SalvageMode.CATALOG, False, APPLIED, APPLIED),
     (_forked_journal, 1, SalvageMode.CATALOG, False, APPLIED + 1, APPLIED + 1),
     (_note, 3, SalvageMode.ALL, False, APPLIED, LAST),
     (_damage_identity, 1, SalvageMode.ALL, False, APPLIED, LAST),
@@ -244,6 +248,58 @@ def test_recovery_uses_the_intact_parts(
     # A second recover still warns of lost entries, until another survivor reports the log's end.
     assert _recover(tmp_path, is_sure=False).lacks_after == (None if is_whole else last)
     _check_starts(tmp_path, applied)
+
+
+def _journal(path: Path):
+    return closing(journal_of(SystemDisk(), DataDirectory.load(SystemDisk(), str(path), name="n1")))
+
+
+@pytest.mark.parametrize(("corrupt", "last"), [(0, LAST), (2, LAST), (APPLIED, LAST), (LAST, 5)])
+def test_intact_entries_after_the_catalog_are_kept(tmp_path: Path, corrupt: int, last: int) -> None:
+    _member(tmp_path)
+    _damage_journal(tmp_path, corrupt)
+
+    assert _recover(tmp_path).lacks_after == last
+
+    _check_starts(tmp_path, APPLIED)
+    with _journal(tmp_path) as journal:
+        assert (journal.last_index, journal.getRaftCommitIndex()) == (last, 1)
+
+
+def test_superseded_entries_after_the_catalog_are_not_kept(tmp_path: Path) -> None:
+    _member(tmp_path, last=LAST + 2)
+    (segment,) = (tmp_path / "journal").glob("*.seg")
+    untruncated = segment.read_bytes()
+    with _journal(tmp_path) as journal:
+        journal.setCurrentTerm(2, None)
+        journal.deleteEntriesFrom(LAST - 1)
+        journal.add(NO_OP, LAST, 2)
+        journal.sync()
+    segment.write_bytes(untruncated)
+    _damage_journal(tmp_path, 2)
+
+    _recover(tmp_path)
+
+    with _journal(tmp_path) as journal:
+        assert journal[-2:] == [(NO_OP, LAST - 1, 1), (NO_OP, LAST, 2)]
+
+
+def test_entries_after_the_catalog_survive_a_killed_recovery(tmp_path: Path) -> None:
+    class Disk(SystemDisk):
+        def rename(self, old: str, new: str) -> None:
+            super().rename(old, new)
+            if Path(old).name == "journal":
+                raise _Killed
+
+    _member(tmp_path)
+    _damage_journal(tmp_path, 2)
+    with pytest.raises(_Killed):
+        _recover(tmp_path, Disk())
+
+    _recover(tmp_path)
+
+    with _journal(tmp_path) as journal:
+        assert journal.last_index == LAST
 
 
 def test_recreated_identity_has_boot_numbers_to_spare(tmp_path: Path) -> None:
@@ -712,7 +768,7 @@ def test_node_without_log_and_catalog_cannot_be_recovered(tmp_path: Path) -> Non
     ) as refused:
         _recover(tmp_path)
     assert refused.value.exit_code == EXIT_DAMAGE
-    _damage_journal(tmp_path)
+    _damage_journal(tmp_path, 3)
     with pytest.raises(StartRefused, match="leave this node out of --only"):
         _recover(tmp_path)
     assert not (tmp_path / "quarantine").exists()

@@ -62,6 +62,7 @@ from sos.host.disk_interface import Disk
 from sos.net.address import parse_address
 from sos.raft.engine import COMMAND
 from sos.raft.epochs import count_of, epoch_of, is_of, next_epoch
+from sos.raft.log.format import Entry
 from sos.raft.log.journal import FileJournal
 from sos.raft.member_list import ListHistory, MemberList
 from sos.raft.messages import MEMBERS_BYTE, decode_members, encode_members
@@ -174,7 +175,7 @@ def recover(
                 # The probe does not read every row of a large catalog, and a corrupt row must not
                 # block the last resort.
                 with suppress(Corruption, LmdbError):
-                    count = _blobs_left_out(disk, directory, use, made.survivors.nodes)
+                    count = _blobs_left_out(disk, directory, survey.salvage, made.survivors.nodes)
             made = replace(made, blobs_left_out=count)
         if is_sure and not made.is_done:
             _execute(disk, path, directory, survey, made, clock)
@@ -441,9 +442,13 @@ def _survey(disk: Disk, directory: DataDirectory, salvage: Salvage | None) -> Su
     )
     last_index = applied
     known = removed | listed.nodes
-    if use is not SalvageMode.CATALOG:
+    if salvage is not None and salvage.tail:
+        _scan(_commands(salvage.tail), lists)
+        last_index += len(salvage.tail)
+        known |= {node for recorded in lists.recorded for node in recorded.nodes}
+    elif use is not SalvageMode.CATALOG:
         with closing(journal_of(disk, directory, may_lack_vote=use is SalvageMode.VOTE)) as journal:
-            _scan(journal, lists, applied + 1)
+            _scan(_payloads(journal, applied + 1), lists)
             # The journal may lag behind an installed snapshot.
             last_index = max(journal.last_index, applied)
             known |= {node for one in lists.recorded for node in one.nodes}
@@ -488,11 +493,15 @@ def _catalog_state(
         return store.applied()[0], MemberList.of(listed.members, epoch=listed.epoch), removed
 
 
-def _blobs_left_out(disk: Disk, directory: DataDirectory, use: SalvageMode, kept: Set[str]) -> int:
+def _blobs_left_out(
+    disk: Disk, directory: DataDirectory, salvage: Salvage | None, kept: Set[str]
+) -> int:
     """Count the excluded blobs in the catalog and in the entries that the next start will apply."""
+    use = SalvageMode.ALL if salvage is None else salvage.use
     with closing(open_probed_catalog(directory)) as store, store.view() as view:
-        if use is SalvageMode.CATALOG:
-            return count_excluded_blobs(view, (), kept)
+        if salvage is not None and use in (SalvageMode.CATALOG, SalvageMode.TAIL):
+            unapplied = (payload for _, payload in _commands(salvage.tail))
+            return count_excluded_blobs(view, unapplied, kept)
         with closing(journal_of(disk, directory, may_lack_vote=use is SalvageMode.VOTE)) as journal:
             unapplied = (payload for _, payload in _payloads(journal, view.applied_index + 1))
             return count_excluded_blobs(view, unapplied, kept)
@@ -509,9 +518,9 @@ def open_probed_catalog(directory: DataDirectory) -> CatalogStore:
     return CatalogStore.open(Path(directory.part("catalog")))
 
 
-def _scan(journal: FileJournal, lists: ListHistory, first: int) -> None:
+def _scan(payloads: Iterator[tuple[int, bytes]], lists: ListHistory) -> None:
     """Collect the member lists in the entries that the catalog has not applied."""
-    for index, payload in _payloads(journal, first):
+    for index, payload in payloads:
         if payload[:1] == MEMBERS_BYTE:
             lists.append(index, decode_members(payload))
 
@@ -521,5 +530,9 @@ def _payloads(journal: FileJournal, first: int) -> Iterator[tuple[int, bytes]]:
     first = max(first, journal.first_index)
     while first <= journal.last_index:
         entries = journal.read_entries(first, _SCAN_ENTRIES, _SCAN_BYTES)
-        yield from ((index, command[1:]) for command, index, _ in entries if command[:1] == COMMAND)
+        yield from _commands(entries)
         first = entries[-1][1] + 1
+
+
+def _commands(entries: Sequence[Entry]) -> Iterator[tuple[int, bytes]]:
+    return ((index, command[1:]) for command, index, _ in entries if command[:1] == COMMAND)

@@ -1,8 +1,8 @@
 """Determines which parts of a damaged directory `sos recover` can still use, and repairs it.
 
 If the journal is intact and starts at the first entry, the catalog is rebuilt from it and nothing
-is lost. An intact catalog alone is also usable, but lacks what was acknowledged after its last
-entry. A compacted journal without a catalog is useless, unless only inline bodies are corrupt and
+is lost. An intact catalog is also usable, with the journal entries that follow it up to the first
+gap. A compacted journal without a catalog is useless, unless only inline bodies are corrupt and
 this node is the sole survivor. Those bodies are then taken from other members' catalogs, or given
 up.
 
@@ -50,15 +50,19 @@ from sos.cluster.bootstrap.identity import (
     any_mark,
 )
 from sos.cluster.recovery.directory_checks import has_catalog, probe_catalog
+from sos.host.atomic_file import remove_content, write_file
 from sos.host.disk_interface import Disk
 from sos.host.process.child import child_command
 from sos.host.process.signals import is_crash
 from sos.raft.engine import NO_OP
+from sos.raft.log.format import Entry
 from sos.raft.log.journal import FileJournal, open_journal
-from sos.raft.log.load import SEGMENT_SUFFIX
+from sos.raft.log.load import SEGMENT_SUFFIX, stopped
+from sos.raft.log.unapplied import read_unapplied
 from sos.raft.snapshot import holds
 
 _DAMAGED_NAME: Final = "catalog.mdb"
+_STAGED_SUFFIX: Final = ".new"
 # The sequence number of a replica report has 31 bits for the boot number, and later starts need
 # headroom. Unix time in seconds would overflow that in 2038.
 _BOOT_MAX: Final = (1 << 31) - (1 << 24)
@@ -71,6 +75,7 @@ class SalvageMode(Enum):
     LOG = "its catalog is rebuilt from its journal, which is intact"
     VOTE = "its log and its catalog pass their checks; its vote is recreated"
     CATALOG = "its journal is unusable, but its catalog passes its checks"
+    TAIL = "its catalog passes its checks, and the intact journal entries that follow it are kept"
     REPAIRED = "its catalog is rewritten from the intact records"
 
 
@@ -84,6 +89,7 @@ class Salvage:
       that this node acknowledged may be lost.
     - ``bodies_lost``, ``adds_up``: the outcome of a catalog repair (see ``CatalogRepairResult``).
     - ``bodies_from``: the catalog files that were given for that repair.
+    - ``tail``: the entries after ``applied`` that are kept from a damaged journal.
     """
 
     damage: str
@@ -93,6 +99,7 @@ class Salvage:
     bodies_lost: int = 0
     adds_up: bool = True
     bodies_from: tuple[str, ...] = ()
+    tail: tuple[Entry, ...] = ()
 
 
 def remake_identity(disk: Disk, path: str, clock: Clock) -> DataDirectory:
@@ -173,7 +180,9 @@ def examine(
     ):
         return Salvage(damage=damage, use=SalvageMode.VOTE, applied=applied, is_whole=True)
     if applied is not None:
-        return Salvage(damage=damage, use=SalvageMode.CATALOG, applied=applied)
+        tail = _read_tail(disk, directory, applied)
+        use = SalvageMode.TAIL if tail else SalvageMode.CATALOG
+        return Salvage(damage=damage, use=use, applied=applied, tail=tail)
     last = "restore the directory from a backup" if is_alone else "try it with this node alone"
     advice = _catalog_advice(directory) or (
         "only blob replicas can be salvaged, and `sos rejoin` keeps them: leave this "
@@ -264,18 +273,62 @@ def repair(disk: Disk, directory: DataDirectory, salvage: Salvage, clock: Clock)
         CatalogStore.create(directory.part("catalog"), decode_formation(formation.record)).close()
     elif salvage.use is SalvageMode.CATALOG:
         directory.reset_part("journal", wall_ms=wall_ms, why=salvage.damage)
-        journal = journal_of(disk, directory)
-        index, term = salvage.applied
-        # These placeholder entries give snapshots of the catalog a boundary. They are never
-        # replicated.
-        journal.reset_to([(NO_OP, index - 1, 0), (NO_OP, index, term)][-index:])
-        journal.setCurrentTerm(term, None)
-        journal.close()
+        _write_journal(disk, directory, directory.part("journal"), salvage)
+    elif salvage.use is SalvageMode.TAIL:
+        _replace_journal(disk, directory, salvage, wall_ms)
     elif salvage.use is SalvageMode.VOTE:
         with closing(journal_of(disk, directory, may_lack_vote=True)) as journal:
             journal.setCurrentTerm(journal.getCurrentTerm() + 1, None)
     elif salvage.use is SalvageMode.REPAIRED:
         _install_repaired_catalog(disk, directory, salvage, wall_ms)
+
+
+def _write_journal(disk: Disk, directory: DataDirectory, path: str, salvage: Salvage) -> None:
+    """Write a journal that continues the catalog. Raft decides whether its tail commits."""
+    index, term = salvage.applied
+    # These placeholder entries give snapshots of the catalog a boundary. They are never replicated.
+    placeholders = [(NO_OP, index - 1, 0), (NO_OP, index, term)][-index:]
+    journal = open_journal(disk, path, incarnation=directory.identity.incarnation)
+    journal.reset_to([*placeholders, *salvage.tail])
+    journal.setCurrentTerm(journal.term_at(journal.last_index), None)
+    journal.close()
+
+
+def _replace_journal(disk: Disk, directory: DataDirectory, salvage: Salvage, wall_ms: int) -> None:
+    """Complete the new journal before the old one is quarantined, so a crash keeps the tail."""
+    path = directory.part("journal")
+    staged = path + _STAGED_SUFFIX
+    incarnation = directory.identity.incarnation
+    try:
+        if disk.exists(path):
+            if disk.exists(staged):
+                remove_content(disk, staged)
+            else:
+                disk.mkdir(staged)
+            _write_journal(disk, directory, staged, salvage)
+            write_file(disk, staged, MARK_NAME, f"{incarnation}\n".encode())
+            name = quarantine.quarantine_name(wall_ms, incarnation)
+            quarantine.move_to_quarantine(
+                disk, directory.path, name=name, part="journal", why=salvage.damage
+            )
+        disk.rename(staged, path)
+        disk.fsync_directory(directory.path)
+    except OSError as error:
+        raise StartRefused(f"{path} cannot be repaired: {error}", exit_code=EXIT_DISK) from error
+
+
+def _read_tail(disk: Disk, directory: DataDirectory, applied: tuple[int, int]) -> tuple[Entry, ...]:
+    """Return the intact entries that follow the catalog. Raises: FatalStop."""
+    path = directory.part("journal")
+    if not disk.exists(path):  # ``_replace_journal`` may have been interrupted.
+        path += _STAGED_SUFFIX
+    elif "journal" in directory.wiped_parts():
+        return ()
+    incarnation = directory.identity.incarnation
+    try:
+        return tuple(read_unapplied(disk, path, incarnation=incarnation, applied=applied))
+    except OSError as error:
+        raise stopped(path, "read", error) from error
 
 
 def _try_catalog_repair(

@@ -14,6 +14,7 @@ import sys
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
+from itertools import chain
 from pathlib import Path
 from typing import Any, Final
 
@@ -44,6 +45,7 @@ from sos.host.scheduling import lower_priority
 from sos.raft.messages import decode_members
 from sos.tools.verify.findings import FINDINGS_MAX, Finding, shortage_message
 from sos.tools.verify.readonly import ReadOnlyDisk
+from sos.tools.verify.replay import replay_journal
 
 _PAGE: Final = 1000
 _LOST: Final = "no member is known to have an intact replica: `sos scrub` lists the objects"
@@ -163,9 +165,24 @@ def _verify_catalog(directory: Path, node: NodeId, reporter: Reporter) -> None:
             _verify_blobs(directory, node, view, reporter)
 
 
+def _replay(directory: Path, stored: View, reporter: Reporter) -> View:
+    """Return the catalog with the journal's later entries, or ``stored`` if they do not apply."""
+    try:
+        view = replay_journal(directory, stored)
+    except (Corruption, OSError) as error:
+        if is_shortage(error):
+            raise
+        what = f"the blobs of entries after {stored.applied_index} were not checked: {error}"
+        reporter.finding("catalog" if isinstance(error, Corruption) else "journal", "", what)
+        view = stored
+    reporter.facts(replayed_index=view.applied_index, replayed_term=view.applied_term)
+    return view
+
+
 # --- blobs ----------------------------------------------------------------------------------------
-def _verify_blobs(directory: Path, node: NodeId, view: View, reporter: Reporter) -> None:
-    """Verify every replica that the catalog expects here, then report unreferenced files."""
+def _verify_blobs(directory: Path, node: NodeId, stored: View, reporter: Reporter) -> None:
+    """Verify every replica that catalog or journal expects here, then report unreferenced files."""
+    view = _replay(directory, stored, reporter)
     roots = blob_directories(directory, partial(reporter.finding, "blobs"))
     total, done, count = view.counters().blob_bytes, 0, 0
     if view.has_holder_index():
@@ -178,7 +195,12 @@ def _verify_blobs(directory: Path, node: NodeId, view: View, reporter: Reporter)
             return False
         return node in record.holders or redundancy.of(record.scheme).is_lost(record.nodes)
 
-    for record in filter(is_read, blob_records(view)):
+    def is_released(record: BlobRecord | None) -> bool:
+        """Whether a later entry, which may never commit, releases this node's replica."""
+        return record is not None and node in record.holders and not is_read(view.blob(record.blob))
+
+    released = () if view is stored else filter(is_released, blob_records(stored))
+    for record in chain(filter(is_read, blob_records(view)), released):
         is_lost = redundancy.of(record.scheme).is_lost(record.nodes)
         expected = Expected(blob_id=record.blob, size_bytes=record.size_bytes, crc64=record.crc64)
         root, checked = _check_on_any_disk(roots, expected)
@@ -198,11 +220,15 @@ def _verify_blobs(directory: Path, node: NodeId, view: View, reporter: Reporter)
         reporter.progress("blobs", min(done, total), total, "bytes")
     reporter.facts(replicas=count)
     files = _all_files(directory, roots, reporter)
-    unreferenced = [(root, blob) for root, blob in files if not is_read(view.blob(blob))]
+    unreferenced = [
+        (root, blob)
+        for root, blob in files
+        if not (is_read(view.blob(blob)) or is_released(stored.blob(blob)))
+    ]
     for root, blob in unreferenced[:_UNREFERENCED_MAX]:
         what = (
             "the catalog does not list this replica: an unfinished upload, a replica in transit, "
-            "or an orphan"
+            "a write whose log entry this node lacks, or an orphan"
         )
         reporter.finding(
             "blobs", _place(directory, blob_path(str(root), blob)), what, is_damage=False

@@ -22,20 +22,35 @@ from sos.host.process.child import child_command
 from sos.tools.verify.catalog import blob_directories, blob_records
 from sos.tools.verify.directory import NotVerifiable, VerifyReport
 from sos.tools.verify.readonly import ReadOnlyDisk
+from sos.tools.verify.replay import replay_journal
 
 
 def count_unavailable(reports: Mapping[str, VerifyReport]) -> int | None:
-    """Count by the newest catalog, or return None if it cannot be read. Raises: NotVerifiable."""
+    """Count by the newest catalog and journal, or return None if unknown. Raises: NotVerifiable."""
     facts = {path: one.facts for path, one in reports.items() if "applied_index" in one.facts}
     if not facts:
         return None
     if len({one["cluster_id"] for one in facts.values()}) > 1:
         raise NotVerifiable("these directories belong to different stores: verify each store alone")
-    newest = max(facts, key=lambda path: (reports[path].epoch, facts[path]["applied_index"]))
+    newest = max(facts, key=lambda path: _recency(reports[path]))
     verified = {path: one.node if one.is_clean else "" for path, one in reports.items()}
     command = child_command(__name__, newest, json.dumps(verified))
     done = subprocess.run(command, capture_output=True, check=False)  # noqa: S603 - our own module
-    return None if done.returncode else int(done.stdout)
+    if done.returncode:
+        return None
+    # The lost entries of a damaged journal may name further blobs.
+    return int(done.stdout) or (0 if _has_intact_journal(reports[newest]) else None)
+
+
+def _recency(report: VerifyReport) -> tuple[int, int, int, bool]:
+    """Order directories as an election orders logs."""
+    term = report.facts.get("replayed_term", report.facts["applied_term"])
+    index = report.facts.get("replayed_index", report.facts["applied_index"])
+    return report.epoch, term, index, _has_intact_journal(report)
+
+
+def _has_intact_journal(report: VerifyReport) -> bool:
+    return not any(finding.is_damage and finding.part == "journal" for finding in report.findings)
 
 
 def _count(catalog: Path, verified: Mapping[str, str]) -> int:
@@ -65,7 +80,7 @@ def _count(catalog: Path, verified: Mapping[str, str]) -> int:
     generation = environment.read_pointer(catalog)
     file = environment.generation_directory(catalog, generation) / environment.DATA_FILE
     with environment.checked_copy(file) as copy, View(environment.begin(copy), generation) as view:
-        return sum(map(is_unavailable, blob_records(view)))
+        return sum(map(is_unavailable, blob_records(replay_journal(catalog.parent, view))))
 
 
 if __name__ == "__main__":

@@ -11,6 +11,7 @@ import pytest
 from sos.catalog.store.checkpoints import read_records
 from sos.host.mapped_files import is_writer_locked
 from sos.node.drives.returning import read_node
+from sos.raft.log.format import HEADER_BYTES
 from tests.support.cluster.membership import run_sos
 from tests.support.cluster.nodes import REPOSITORY, Cluster
 from tests.support.cluster.objects import (
@@ -100,6 +101,14 @@ def test_torn_catalog_verifies_and_the_journal_restores_every_write(writer):
     verified = run_sos("verify", str(node.data))
 
     assert verified.returncode == 0, verified.stdout + verified.stderr
+    assert "orphan" not in verified.stdout
+    newest = max(node.data.glob("blobs/??/*"), key=lambda file: file.stat().st_mtime_ns)
+    aside = newest.rename(node.data.parent / "aside")
+    verified = run_sos("verify", str(node.data))
+    assert verified.returncode == 1
+    assert newest.name in verified.stdout
+    assert "cannot supply 1 of" in verified.stdout
+    aside.rename(newest)
     stored = read_node(str(node.data))
     assert stored.roster.members == {stored.node}
     assert writer.file.read_bytes() == torn
@@ -118,6 +127,21 @@ def test_recover_without_the_journal_keeps_the_checkpoint(writer):
     assert recovered.returncode == 0, recovered.stderr
     writer.restart()
     check_all(writer.cluster, durable)
+
+
+@pytest.mark.long
+def test_recover_with_a_corrupt_old_entry_keeps_every_write(writer):
+    node = writer.node
+    writer.lose_unsynced_pages()
+    with min(node.data.glob("journal/*.seg")).open("r+b") as file:
+        file.seek(HEADER_BYTES)
+        file.write(b"??")
+
+    recovered = run_sos("recover", str(node.data), "--only", node.name, "--yes")
+
+    assert recovered.returncode == 0, recovered.stderr
+    writer.restart()
+    check_all(writer.cluster, writer.written)
 
 
 @pytest.mark.long
