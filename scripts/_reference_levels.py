@@ -74,7 +74,7 @@ _ACTIONS = {
         (15, 3),
     ],
     "Dropping leading slashes, also after a conversion or a move": [(30, 10), (15, 4)],
-    "`sos cluster raise-level`": [(12, 12), (12, 14), (88, 1)],
+    "`sos cluster raise-level`": [(12, 12), (12, 15), (88, 1)],
     "Setting a new erasure scheme, once every member supports the level": [
         (124, 1),
         (37, 6),
@@ -88,6 +88,7 @@ _NOT_AFTER_UPGRADES = [
     (12, 3),
     *((12, version) for version in range(5, 11)),
     (12, 13),
+    (12, 14),
     (119, 1),
     (122, 2),
 ]

@@ -47,7 +47,8 @@ LEVEL_PROTECTION: Final = 15
 LEVEL_ENCODED_BODIES: Final = 16
 LEVEL_LEADING_SLASH: Final = 17  # Buckets that drop the leading slash of keys.
 LEVEL_CHECKPOINTS: Final = 18  # On a slow disk, the catalog becomes durable at checkpoints.
-LEVEL: Final = LEVEL_CHECKPOINTS  # The highest level that this build can apply.
+LEVEL_LARGE_STORES: Final = 19  # Background work whose cost follows change, not the store's size.
+LEVEL: Final = LEVEL_LARGE_STORES  # The highest level that this build can apply.
 LEVEL_UNKNOWN: Final = 1 << 16  # The level of anything that this build does not recognize.
 
 

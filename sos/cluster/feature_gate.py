@@ -12,6 +12,7 @@ from sos.base.features import (
     LEVEL_HOLDER_INDEX,
     LEVEL_IDEMPOTENT_WRITES,
     LEVEL_IDENTITIES,
+    LEVEL_LARGE_STORES,
     LEVEL_LEADING_SLASH,
     LEVEL_MIRRORS,
     LEVEL_PAGED_INLINE,
@@ -28,6 +29,7 @@ from sos.raft.node import RaftNode
 
 # The levels that a new cluster can adopt, highest first.
 _ADOPTED_LEVELS: Final = (
+    LEVEL_LARGE_STORES,
     LEVEL_CHECKPOINTS,
     LEVEL_LEADING_SLASH,
     LEVEL_ENCODED_BODIES,

@@ -31,6 +31,7 @@ from sos.base.features import (
     LEVEL_HOLDER_INDEX,
     LEVEL_IDEMPOTENT_WRITES,
     LEVEL_IDENTITIES,
+    LEVEL_LARGE_STORES,
     LEVEL_LEADING_SLASH,
     LEVEL_MIRRORS,
     LEVEL_MULTIPART,
@@ -883,6 +884,7 @@ class RaiseGcWatermark:
     Version(12, LEVEL_ENCODED_BODIES, implies=("level", LEVEL_ENCODED_BODIES)),
     Version(13, LEVEL_LEADING_SLASH, implies=("level", LEVEL_LEADING_SLASH)),
     Version(14, LEVEL_CHECKPOINTS, implies=("level", LEVEL_CHECKPOINTS)),
+    Version(15, LEVEL_LARGE_STORES, implies=("level", LEVEL_LARGE_STORES)),
     fenced=False,
     layout="",
 )

@@ -95,6 +95,7 @@ ALL_COMMANDS |= {
     "slash_setting": replace(_notify(), setting=BucketSetting.LEADING_SLASH, document=b"Drop"),
     "raise_level_17": RaiseLevel(level=17),
     "raise_level_18": RaiseLevel(level=18),
+    "raise_level_19": RaiseLevel(level=19),
     "raise_level_5": RaiseLevel(level=5),
     "report_holders_2": replace(COMMANDS["report_holders"], lists_lost_as_missing=True),
     "notification_rule": _notify(),
