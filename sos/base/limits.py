@@ -50,6 +50,8 @@ ORPHAN_AGE_S_MIN: Final = 7 * 3600.0  # Exceeds BODY_S_MAX and every other deadl
 UNLINK_DELAY_S: Final = 10.0  # A deleted blob's file is kept this long for reads in progress.
 # Finds replica files that vanished unread, and files that were stored but never reported.
 COMPARE_PERIOD_S: Final = 3600.0
+INVENTORY_PERIOD_S_MAX: Final = 24 * 3600.0
+LARGE_STORE_BLOBS: Final = 100_000  # From here on, inventory and scrub have their longest periods.
 DRAIN_S_MAX: Final = 10.0  # The graceful shutdown after SIGTERM.
 CLOCK_SKEW_S_MAX: Final = 15 * 60.0
 # A leader that is silent for longer counts as lost. A busy machine can cause shorter pauses.

@@ -60,6 +60,11 @@ class BlobIds:
         return BlobId(bytes(blob))
 
 
+def id_prefix(index: int) -> bytes:
+    """Return the bound that exactly the ids with a lower applied index sort below."""
+    return index.to_bytes(8, "big")
+
+
 def is_fragment_id(blob: BlobId) -> bool:
     """This is only a hint for an id of a release up to 0.6.0, which drew the byte at random."""
     return blob[_MARK_AT] == _FRAGMENT_MARK

@@ -1,4 +1,4 @@
-"""Rate limits for background I/O: a token bucket, and the throttles that are built on it.
+"""Rate limits for background I/O: a token bucket, its throttles, and a budget of disk time.
 
 Each gateway has one token bucket for the replicas that it pulls or serves for resync and the
 catalog snapshots that it serves. Each pulled blob costs 44 KiB in addition to its size, for its
@@ -12,19 +12,28 @@ react to client latency.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
+from collections.abc import AsyncGenerator, Awaitable, Callable
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from math import inf
 from typing import Final
 
 from sos.base.clock import Clock
 
 # Waits until the given number of bytes may be transferred.
 Throttle = Callable[[int], Awaitable[None]]
+# Surrounds one short piece of background work on a disk.
+DiskStep = Callable[[], AbstractAsyncContextManager[None]]
 
 # The bucket holds this many seconds of tokens. Longer bursts delay client requests.
 _BURST_S: Final = 0.01
 # Resync backs off while a blob read or write has been pending on this node's disk for this long.
 BACKOFF_AFTER_S: Final = 0.25
 BACKOFF_FACTOR: Final = 4
+_IDLE_SHARE: Final = 0.5
+# A monthly scrub and a daily inventory of a full 8 TB hard disk need about a tenth of its time.
+_GUARANTEED_SHARE: Final = 0.15
+_BUSY_S: Final = 2.0  # A disk counts as busy for this long after another request was seen.
+_DEBT_S_MAX: Final = 30.0  # A stalled disk or a long urgent pass causes no longer pause.
 
 
 async def unthrottled(size_bytes: int) -> None:
@@ -81,3 +90,41 @@ def resync_throttle(bucket: TokenBucket, is_disk_behind: Callable[[float], bool]
         await bucket.take(size_bytes * factor)
 
     return throttle
+
+
+class DiskBudget:
+    """The share of a node's disk time that the routine inventory and the scrub use together.
+
+    The share drops to a guaranteed minimum while this gateway has other reads or writes pending.
+    Load from other processes makes the steps longer, and with them the pauses.
+    """
+
+    def __init__(self, clock: Clock, is_disk_behind: Callable[[float], bool]) -> None:
+        self._clock = clock
+        self._is_disk_behind = is_disk_behind
+        self._repaid_at = -inf
+        self._busy_until = -inf
+
+    @asynccontextmanager
+    async def step(self) -> AsyncGenerator[None, None]:
+        """Wait for the debt of earlier steps. Later steps cannot prolong the wait."""
+        wait_s = self._repaid_at - self._clock.monotonic()
+        if wait_s > _BURST_S:
+            await asyncio.sleep(wait_s)
+        async with self.urgent_step():
+            yield
+
+    @asynccontextmanager
+    async def urgent_step(self) -> AsyncGenerator[None, None]:
+        """Start at once, at the expense of the routine steps."""
+        began_at = self._clock.monotonic()
+        was_busy = self._is_disk_behind(0)
+        try:
+            yield
+        finally:
+            now = self._clock.monotonic()
+            if was_busy or self._is_disk_behind(0):
+                self._busy_until = now + _BUSY_S
+            share = _GUARANTEED_SHARE if now < self._busy_until else _IDLE_SHARE
+            repaid_at = max(self._repaid_at, began_at) + (now - began_at) / share
+            self._repaid_at = min(repaid_at, now + _DEBT_S_MAX)

@@ -9,7 +9,7 @@ from contextlib import AsyncExitStack
 from pathlib import Path
 from typing import Final
 
-from sos.base.limits import SCRUB_PARALLEL
+from sos.base.limits import INVENTORY_PERIOD_S_MAX, SCRUB_PARALLEL
 from sos.base.metrics import Metrics
 from sos.base.telemetry import log
 from sos.base.ticks import until_tick_s
@@ -106,6 +106,9 @@ def open_jobs(
     gateway.link.on_job(handlers.run)
     stack.push_async_callback(gateway.link.end_jobs)
     run_in_background(collector.run, stack)
+    may_sleep = gateway.config.node.let_disks_sleep
+    period_s = INVENTORY_PERIOD_S_MAX if may_sleep else gateway.config.test.compare_period_s
+    run_in_background(lambda: gateway.inventory.run_routinely(collector, period_s), stack)
     run_in_background(lambda: gateway.dropped.run(collector.poll_interval_s), stack)
     run_in_background(lambda: restore_inline_bodies(gateway.access, catalog), stack)
     run_in_background(lambda: _check_idle_forever(gateway), stack)

@@ -25,7 +25,7 @@ from sos.blob.disks.attached import AttachedDisks
 from sos.blob.ids import BlobIds
 from sos.blob.location import Location
 from sos.blob.quorum_writer import BlobWriter
-from sos.blob.rate_limit import TokenBucket, resync_throttle
+from sos.blob.rate_limit import DiskBudget, TokenBucket, resync_throttle
 from sos.blob.reader import BlobReader
 from sos.blob.replica_pull import ReplicaPuller
 from sos.blob.rpc.batch_fetch import BatchReader, BatchServer
@@ -75,6 +75,7 @@ from sos.workers.erasure.file_writer import FileWriter
 from sos.workers.erasure.on_arrival import ArrivalEncoder
 from sos.workers.erasure.recoder import Recoder
 from sos.workers.erasure.streaming import StreamingEncoder
+from sos.workers.inventory.passes import Inventory
 from sos.workers.repair.orders import Orders
 from sos.workers.replica_drop import ReplicaDropper
 from sos.workers.replica_reports import ReplicaReporter
@@ -121,6 +122,8 @@ class Gateway:
     notices: ReplicaReporter
     dropped: DroppedReplicaCollector
     puller: Puller
+    disk_budget: DiskBudget
+    inventory: Inventory
     orders: Orders
     snapshots: SnapshotServer
     self_id: NodeId
@@ -291,10 +294,20 @@ async def open_gateway(
         notify=notices.late,
         metrics=metrics,
     )
+    disk_budget = DiskBudget(platform.clock, files.is_behind)
+    inventory = Inventory(
+        access=access,
+        files=files,
+        verify=partial(puller.pull, download=False),
+        budget=disk_budget,
+        clock=platform.clock,
+        self_id=state.node,
+        position_path=data / "blobs" / "inventory",
+    )
     orders = Orders(
         access=access,
         members=members,
-        files=files,
+        inventory=inventory,
         peers=peers,
         puller=puller,
         dropper=dropper,
@@ -334,6 +347,8 @@ async def open_gateway(
         notices=notices,
         dropped=dropped,
         puller=puller,
+        disk_budget=disk_budget,
+        inventory=inventory,
         orders=orders,
         metrics=metrics,
         snapshots=snapshots,

@@ -28,7 +28,7 @@ from sos.base.free_space import AMPLE_BYTES
 from sos.base.limits import MIB
 from sos.base.telemetry import log
 from sos.base.ticks import until_tick_s
-from sos.blob.ids import is_fragment_id
+from sos.blob.ids import id_prefix, is_fragment_id
 from sos.catalog.rules.new_files import id_refusal
 from sos.catalog.rules.placement import placement_policy
 from sos.catalog.schema.model import BlobId
@@ -45,7 +45,8 @@ if TYPE_CHECKING:
 
 _PAGE: Final = 1000
 _POLL_S: Final = 1.0
-# A sweep lists every directory, so it runs once per this many advances of the watermark.
+_ORPHANS_MAX: Final = 200_000  # This is about 25 MB.
+# A small store looks for orphans once per this many advances of the watermark.
 _SWEEP_PERIODS: Final = 10
 # A partial download is kept for at least this long.
 _PARTIALS_S: Final = 600.0
@@ -84,15 +85,15 @@ class GarbageCollector:
         self._files = files
         self._clock = clock
         self._unlink_delay_s = unlink_delay_s
-        self._sweep_s = sweep_period_s * _SWEEP_PERIODS
-        self.poll_interval_s = min(_POLL_S, max(unlink_delay_s, 0.05), max(self._sweep_s, 0.05))
+        self.sweep_s = sweep_period_s * _SWEEP_PERIODS
+        self.poll_interval_s = min(_POLL_S, max(unlink_delay_s, 0.05), max(self.sweep_s, 0.05))
         # Pairs of a time and the applied index seen then.
         self._applied: deque[tuple[float, int]] = deque()
         self._read_to: ForgottenBlob | None = None
         # Blobs that could not be unlinked, with the time of the attempt.
         self._kept: deque[tuple[float, BlobId]] = deque()
-        self._swept_floor = 0
-        self._sweep_at_s = clock.monotonic()
+        self._swept_watermark = 0
+        self.has_overflowed = False  # The last inventory found more orphans than the queue holds.
         self._partials_at_s = clock.monotonic()
         self._clean_at_s = clock.monotonic()
         self._expire_at_s = clock.monotonic()
@@ -269,7 +270,7 @@ class GarbageCollector:
         return found
 
     async def sweep(self) -> None:
-        """Unlink the unreferenced files below the applied GC watermark.
+        """Unlink the orphans that the inventory has found.
 
         Orphans get the same delay as deleted blobs, because an old blob that was deleted a moment
         ago also looks like an orphan. For the same reason, they wait for every hold that began
@@ -284,29 +285,40 @@ class GarbageCollector:
             if not await self._files.absent([blob]) and await self._files.drop(blob):
                 self.swept += 1
                 log.info("upkeep.orphan.swept", blob=blob.hex())
-        if now < self._sweep_at_s or self._orphans:
-            return
+
+    def needs_sweep(self) -> bool:
+        """Return whether an inventory may find orphans that the last one could not."""
         watermark = self._access.peek(lambda view: view.gc_watermark())
-        if watermark <= self._swept_floor:
-            return
-        self._sweep_at_s = now + self._sweep_s
+        return not self._orphans and (self.has_overflowed or watermark > self._swept_watermark)
+
+    def begin_sweep(self) -> bool:
+        """Return whether an inventory that begins now is to hand over its orphans."""
+        if self._orphans:  # The inventory would find the same files again.
+            return False
+        self.has_overflowed = False
         if self._has_only_copy():
             log.warning(
                 "upkeep.sweep.skipped", why="the quarantine has the only copy of some writes"
             )
+            return False
+        return True
+
+    def add_orphans(self, blobs: list[BlobId]) -> None:
+        """Queue those of ``blobs`` that are unreferenced and below the applied GC watermark."""
+        limit = id_prefix(self._access.peek(lambda view: view.gc_watermark()))
+        below = [blob for blob in blobs if blob < limit]
+        if not below or self._has_only_copy():
             return
-        limit = watermark.to_bytes(_INDEX_BYTES, "big")
-        after: BlobId | None = None
-        while True:
-            page = await self._files.inventory(after, _PAGE)
-            below = [blob for blob in page if blob[:_INDEX_BYTES] < limit]
-            index, unnamed = self._access.peek(partial(_unnamed, blobs=below))
-            found_at = self._clock.monotonic()
-            self._orphans.extend((found_at, index, blob) for blob in unnamed)
-            if len(page) < _PAGE or len(below) < len(page):
-                break
-            after = page[-1]
-        self._swept_floor, self._sweep_at_s = watermark, self._clock.monotonic() + self._sweep_s
+        if len(self._orphans) >= _ORPHANS_MAX:
+            self.has_overflowed = True
+            return
+        index, unnamed = self._access.peek(partial(_unnamed, blobs=below))
+        found_at = self._clock.monotonic()
+        self._orphans.extend((found_at, index, blob) for blob in unnamed)
+
+    def end_sweep(self, watermark: int) -> None:
+        """Note that an inventory has looked at every file below ``watermark``."""
+        self._swept_watermark = watermark
 
     async def abandon_fragments(self) -> None:
         """While space is short, hand a crashed encoder's files to the sweep ahead of the watermark.

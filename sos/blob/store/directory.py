@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import errno
+from bisect import bisect_right
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import ExitStack, closing, suppress
 from typing import Final
@@ -379,6 +380,30 @@ class BlobDirectory:
         await self._slow.submit(self._pins.remove_expired)
 
     # --- scan -------------------------------------------------------------------------------------
+    async def list_ids(
+        self, names: Sequence[str], after: bytes, through: bytes
+    ) -> list[tuple[str, SortedIds | OSError]]:
+        """Return each subdirectory's ids above ``after`` and up to ``through``, or its error.
+
+        Unlike ``scan``, this syncs nothing, so a cached directory does not wake the disk.
+        """
+        return await self._scanning.submit(
+            lambda: [(name, self._list_ids(name, after.hex(), through.hex())) for name in names]
+        )
+
+    def _list_ids(self, name: str, after: str, through: str) -> SortedIds | OSError:
+        path = f"{self._directory}/{name}"
+        try:
+            listed = self._disk.listing(path)
+        except OSError as error:
+            if isinstance(error, FileNotFoundError):
+                self._sync_names(path)  # This takes the disk out of service, as a write would.
+            return error
+        in_range = listed[bisect_right(listed, after) : bisect_right(listed, through)]
+        # No read would find a file that is in the wrong directory.
+        found = (blob_id_of_name(file_name) for file_name in in_range if file_name.endswith(name))
+        return SortedIds(b"".join(filter(None, found)))
+
     async def scan(self, names: Sequence[str] = FAN_OUT) -> list[SortedIds]:
         """Return the ids in each of the subdirectories ``names``. Each has a durable entry."""
         return await self._scanning.submit(lambda: [self._scan(name) for name in names])

@@ -23,7 +23,7 @@ from sos.blob.store.batch import SmallBlob
 from sos.blob.store.cached_reader import CachedRange
 from sos.blob.store.directory import THREADS, BlobDirectory
 from sos.blob.store.disk_threads import DiskLost, DiskThreads
-from sos.blob.store.inventory import Inventory, SortedIds
+from sos.blob.store.inventory import InventoryPages, SortedIds
 from sos.blob.store.layout import prepare_directories
 from sos.blob.store.quarantine import QuarantinedFile
 from sos.blob.store.reader import BlobFile
@@ -81,7 +81,7 @@ class BlobFiles:
         self._encoding_room = encoding_room
         self._siblings = siblings or GatewayLocks()
         self._paging = new_threads(1, "blob-page")
-        self._inventory = Inventory(self._scan, self._paging)
+        self._inventory = InventoryPages(self._scan, self._paging)
 
     # --- disks ------------------------------------------------------------------------------------
     def disks(self) -> list[OpenDisk]:
@@ -263,6 +263,13 @@ class BlobFiles:
     async def has_complete_download(self, blob_id: BlobId, size_bytes: int) -> bool:
         found = await self._each(lambda d: d.has_complete_download(blob_id, size_bytes))
         return any(found.values())
+
+    async def list_ids(
+        self, names: Sequence[str], after: bytes, through: bytes
+    ) -> list[tuple[str, SortedIds | OSError]]:
+        await self.attached.refresh()
+        found = await self._each(lambda directory: directory.list_ids(names, after, through))
+        return [result for results in found.values() for result in results]
 
     async def inventory(
         self, after: BlobId | None, limit: int, *, comparison: str = ""

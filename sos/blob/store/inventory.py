@@ -34,10 +34,14 @@ class SortedIds:
     def above(self, after: BlobId | None) -> Iterator[BlobId]:
         """Iterate over the ids greater than ``after``."""
         first = 0 if after is None else bisect_right(self, after)
-        return (self[index] for index in range(first, len(self)))
+        starts = range(first * BLOB_ID_BYTES, len(self._joined), BLOB_ID_BYTES)
+        return (BlobId(self._joined[start : start + BLOB_ID_BYTES]) for start in starts)
+
+    def discard_above(self, through: BlobId) -> None:
+        self._joined = self._joined[: bisect_right(self, through) * BLOB_ID_BYTES]
 
 
-class Inventory:
+class InventoryPages:
     """Keeps one scan of all directories while its pages are read."""
 
     def __init__(
@@ -57,19 +61,19 @@ class Inventory:
                 self._scanned = await self._scan()
                 if comparison not in self._comparisons:
                     self._comparisons.append(comparison)
-            page = await self._threads.submit(_merge, self._scanned, after, limit)
+            page = await self._threads.submit(_page, self._scanned, after, limit)
             if len(page) < limit:
                 self._scanned = None
             return page
 
 
-def _merge(scanned: Sequence[SortedIds], after: BlobId | None, limit: int) -> list[BlobId]:
-    """Ids are spread by their last byte, so a page needs all directories.
+def merged_ids(scanned: Sequence[SortedIds], after: BlobId | None) -> Iterator[BlobId]:
+    """Iterate over the ids above ``after`` in order. A blob that is on two disks is listed once."""
+    return (blob_id for blob_id, _ in groupby(merge(*(ids.above(after) for ids in scanned))))
 
-    A blob that is on two disks is listed once.
-    """
-    merged = merge(*(ids.above(after) for ids in scanned))
-    return [blob_id for blob_id, _ in islice(groupby(merged), limit)]
+
+def _page(scanned: Sequence[SortedIds], after: BlobId | None, limit: int) -> list[BlobId]:
+    return list(islice(merged_ids(scanned, after), limit))
 
 
 class InventoryCursor:

@@ -57,6 +57,7 @@ def blob_id_of_name(name: str) -> BlobId | None:
     if len(name) != _NAME_LENGTH or name != name.lower():
         return None
     try:
-        return BlobId(bytes.fromhex(name))
+        blob_id = bytes.fromhex(name)
     except ValueError:
         return None
+    return BlobId(blob_id) if len(blob_id) == BLOB_ID_BYTES else None  # ``fromhex`` skips spaces.

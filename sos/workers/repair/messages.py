@@ -26,7 +26,7 @@ class Conditions(Struct, frozen=True):
 
 
 class Task(StrEnum):
-    COMPARE = "compare"  # Correct the holder lists from the member's files.
+    COMPARE = "compare"  # Correct the holder lists from all of the member's files.
     REPAIR = "repair"  # Pull missing replicas, and drop surplus ones.
     REBALANCE = "rebalance"  # Pull the blobs of which the member is a target.
     CONVERT = "convert"  # Give the listed blobs the cluster's scheme, or replicas if it is off.

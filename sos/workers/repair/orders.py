@@ -24,9 +24,10 @@ from sos.base.telemetry import log
 from sos.blob.rpc.errors import Damaged, NotHere, PeerRefused
 from sos.blob.rpc.messages import Status
 from sos.blob.rpc.server import INVENTORY_LIMIT_MAX, receive_ids
-from sos.blob.store.inventory import InventoryCursor
 from sos.catalog.rules.drops import may_have_drops
 from sos.catalog.rules.placement import placement_policy
+from sos.workers.inventory.listing import PeerListing
+from sos.workers.inventory.walk import InventoryWalk
 from sos.workers.pull_protocol import request_outcomes
 from sos.workers.repair.messages import Counts, Order, Task
 from sos.workers.repair.ranges import MemberFiles, RangeWalk
@@ -37,12 +38,12 @@ if TYPE_CHECKING:
     from sos.blob.rpc.exchange import PeerExchange
     from sos.blob.rpc.handshake import PeerAddress
     from sos.blob.rpc.server import PeerServer
-    from sos.blob.store.files import BlobFiles
     from sos.catalog.schema.model import NodeId
     from sos.link.jobs import Report
     from sos.service.catalog_client import CatalogClient
     from sos.service.peers import MemberAddresses
     from sos.workers.erasure.recoder import Recoder
+    from sos.workers.inventory.passes import Inventory
     from sos.workers.replica_drop import ReplicaDropper
     from sos.workers.resync_pull import Puller
 
@@ -62,7 +63,7 @@ class Orders:
 
     access: CatalogClient
     members: MemberAddresses
-    files: BlobFiles
+    inventory: Inventory
     peers: PeerClient
     puller: Puller
     dropper: ReplicaDropper
@@ -127,9 +128,11 @@ class Orders:
 
         async def walk() -> str | None:
             try:
-                # A stale view would overlook blobs that the member is listed for but has lost.
-                await self.access.read(lambda _: None)
-                await RangeWalk(order, member, self.access, counts).run()
+                if order.task is Task.COMPARE:
+                    await member.compare(counts)
+                else:
+                    await self.access.read(lambda _: None)
+                    await RangeWalk(order, member, self.access, counts).run()
             except (Unavailable, OutcomeUnknown, Corruption, DiskFull, OSError) as error:
                 return str(error)
             return None
@@ -146,9 +149,8 @@ class Orders:
     def _own_files(self) -> MemberFiles:
         return MemberFiles(
             node=self.self_id,
-            absent=self.files.absent,
+            compare=self.inventory.run_now,
             pull=self.puller.pull,
-            verify=partial(self.puller.pull, download=False),
             drop=self.dropper.drop,
             recode=self.recoder.run,
         )
@@ -158,12 +160,22 @@ class Orders:
         pull = partial(
             request_outcomes, member, peers=self.peers, puller=self.puller, self_id=self.self_id
         )
+
+        async def compare(counts: Counts) -> None:
+            through = await self.access.read(lambda view: view.last_blob())
+            await InventoryWalk(
+                node=member.node,
+                access=self.access,
+                listing=PeerListing(partial(self.peers.inventory, member, comparison=token)),
+                # A release without placement policies cannot verify. A pull corrects the list too.
+                verify=partial(pull, download=not self.access.peek(may_have_drops)),
+                counts=counts,
+            ).run(b"", through)
+
         return MemberFiles(
             node=member.node,
-            absent=InventoryCursor(partial(self.peers.inventory, member, comparison=token)).absent,
+            compare=compare,
             pull=pull,
-            # A release without placement policies cannot verify. A pull corrects the list too.
-            verify=partial(pull, download=not self.access.peek(may_have_drops)),
             drop=self.dropper.drop,
             recode=self.recoder.run,
         )

@@ -38,12 +38,11 @@ _Pull = Callable[[Sequence[BlobId]], AsyncGenerator[Outcomes, None]]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class MemberFiles:
-    """The operations on one member's replicas. All but ``absent`` update the catalog."""
+    """The operations on one member's replicas. All of them update the catalog."""
 
     node: NodeId
-    absent: Callable[[Sequence[BlobId]], Awaitable[list[BlobId]]]
+    compare: Callable[[Counts], Awaitable[object]]
     pull: _Pull
-    verify: _Pull
     drop: Callable[[Sequence[Surplus]], Awaitable[list[Surplus]]]
     recode: Callable[[BlobRecord, Change, Progress], Awaitable[bool]]
 
@@ -149,10 +148,7 @@ class RangeWalk:
             page = self._access.peek(partial(read_page, after=after, limit=ROWS))
             page = [record for record in page if record.blob <= order.through]
             self._counts.examined += len(page)
-            if order.task is Task.COMPARE:
-                yield await self._disputed(page)
-            else:
-                yield [*filter(self._is_own_record, self._access.peek(partial(placed_blobs, page)))]
+            yield [*filter(self._is_own_record, self._access.peek(partial(placed_blobs, page)))]
             if len(page) < ROWS:
                 return
             after = page[-1].blob
@@ -180,27 +176,10 @@ class RangeWalk:
         is_wanted = self._order.retries_lost or not planner.is_lost(holders)
         return is_wanted and node in planner.repair_targets(blob, holders)
 
-    async def _disputed(self, page: list[BlobRecord]) -> list[BlobRecord]:
-        """Return the blobs that the member is listed for but lacks, or has without being listed."""
-        node = self._member.node
-        if self._planner.redundancy.is_full_replication:
-            # Repair looks at each unlisted blob next, and verifies any file that it finds.
-            sizes = [
-                one.size_bytes for one in page if one.is_replicated and node not in one.holders
-            ]
-            self._counts.blobs_total += len(sizes)
-            self._counts.bytes_total += sum(sizes)
-            page = [one for one in page if node in one.holders or not one.is_replicated]
-        absent = set(await self._member.absent([record.blob for record in page]) if page else ())
-        return [record for record in page if (record.blob in absent) == (node in record.holders)]
-
     # --- changing the replicas --------------------------------------------------------------------
     async def _handle(self, batch: list[BlobRecord]) -> None:
         member = self._member
         self._counts.blobs_total += len(batch)
-        if self._order.task is Task.COMPARE:
-            await self._request(member.verify, batch)
-            return
         is_conversion = self._order.task is Task.CONVERT
         if coded := [record for record in batch if record.scheme or is_conversion]:
             batch = [record for record in batch if not record.scheme and not is_conversion]
@@ -208,7 +187,7 @@ class RangeWalk:
                 for record in coded:
                     group.create_task(self._recode(record))
         if gains := [record for record in batch if member.node not in record.holders]:
-            await self._request(member.pull, gains)
+            await self._pull(gains)
         if losses := [record for record in batch if member.node in record.holders]:
             await self._drop(losses)
 
@@ -239,12 +218,12 @@ class RangeWalk:
             counts.failed += 1
             counts.failed_blob = record.blob
 
-    async def _request(self, pull: _Pull, batch: list[BlobRecord]) -> None:
+    async def _pull(self, batch: list[BlobRecord]) -> None:
         counts, begun_bytes = self._counts, 0
         sizes = {record.blob: record.size_bytes for record in batch}
         counts.bytes_total += sum(sizes.values())
         # In catalog order, each replica report changes few pages.
-        async with aclosing(pull(sorted(sizes))) as pages:
+        async with aclosing(self._member.pull(sorted(sizes))) as pages:
             async for page in pages:
                 counts.bytes_done += page.begun_bytes - begun_bytes
                 begun_bytes = page.begun_bytes
@@ -262,7 +241,7 @@ class RangeWalk:
                 # If a deleted blob counted as done, a stuck member would appear to make progress.
                 counts.blobs_total -= 1
                 counts.bytes_total -= size_bytes
-            elif is_here or self._order.task is Task.COMPARE:  # A reported loss is a result too.
+            elif is_here:
                 counts.blobs_done += 1
                 counts.bytes_done += size_bytes
             else:

@@ -7,12 +7,13 @@ import random
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
+from functools import partial
 from types import SimpleNamespace
 from unittest.mock import patch
 
 import pytest
 
-from sos.base.clock import SystemIds
+from sos.base.clock import SystemClock, SystemIds
 from sos.base.errors import Corruption, DiskFull, Unavailable
 from sos.base.features import LEVEL
 from sos.base.limits import (
@@ -22,16 +23,18 @@ from sos.base.limits import (
     RESYNC_PARALLEL,
 )
 from sos.base.metrics import Metrics
-from sos.blob.rate_limit import unthrottled
+from sos.blob.rate_limit import DiskBudget, unthrottled
 from sos.blob.rpc.batch_fetch import WantedBlob
 from sos.blob.rpc.errors import PeerRefused
 from sos.blob.rpc.handshake import PeerAddress
 from sos.blob.rpc.server import split_ids
+from sos.blob.store.inventory import SortedIds
 from sos.catalog.schema.commands import RaiseLevel, ReportHolders
 from sos.catalog.schema.model import BlobId, NodeId
 from sos.catalog.schema.replicas.placement import SetReplicas
 from sos.catalog.store.views import View
 from sos.workers import resync_pull as puller_module
+from sos.workers.inventory.passes import Inventory
 from sos.workers.pull_protocol import as_pieces
 from sos.workers.repair.messages import Conditions, ResyncMember
 from sos.workers.repair.orders import Orders
@@ -108,6 +111,9 @@ class FakeDisk:
 
     async def inventory(self, after: BlobId | None, limit: int) -> list[BlobId]:
         return [name for name in sorted(self.here) if after is None or name > after][:limit]
+
+    async def list_ids(self, names, after, through):
+        return [("00", SortedIds(b"".join(sorted(b for b in self.here if after < b <= through))))]
 
     async def absent(self, names: Sequence[BlobId]) -> list[BlobId]:
         return [name for name in names if name not in self.here]
@@ -196,7 +202,15 @@ class Bed:
         orders = Orders(
             access=self.catalog,
             members=self.catalog.members,
-            files=self.disk,
+            inventory=Inventory(
+                access=self.catalog,
+                files=self.disk,
+                verify=partial(self.puller.pull, download=False),
+                budget=DiskBudget(SystemClock(), lambda _: False),
+                clock=SystemClock(),
+                self_id=N2,
+                position_path=None,
+            ),
             peers=self.peers,
             puller=self.puller,
             dropper=SimpleNamespace(drop=None),
@@ -222,7 +236,9 @@ def bed(request, tmp_path, monkeypatch):
     monkeypatch.setattr("sos.workers.repair.ranges.ROWS", 7)
     monkeypatch.setattr("sos.workers.repair.ranges.RESYNC_BATCH_BLOBS", BATCH_BLOBS)
     monkeypatch.setattr("sos.workers.repair.orders._REPLY_S", 0.001)
-    monkeypatch.setattr("sos.blob.store.inventory._PAGE_IDS", 3)
+    monkeypatch.setattr("sos.workers.inventory.listing._PAGE_IDS", 3)
+    monkeypatch.setattr("sos.workers.inventory.walk._ROWS", 7)
+    monkeypatch.setattr("sos.workers.inventory.walk.RESYNC_BATCH_BLOBS", BATCH_BLOBS)
     with worker_catalog(tmp_path, 2 if request.param == "two replicas" else None) as catalog:
         if request.param == "all":
             catalog.do(RaiseLevel(level=LEVEL))

@@ -1,0 +1,99 @@
+"""Lists a member's blob files in id order, one window of ids at a time.
+
+Ids are spread over the directories by their last byte, so each window reads all directories.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Iterator, Sequence
+from itertools import pairwise
+from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
+
+from sos.base.errors import Unavailable
+from sos.blob.store.inventory import SortedIds, merged_ids
+from sos.blob.store.layout import FAN_OUT
+from sos.catalog.schema.model import BlobId
+
+if TYPE_CHECKING:
+    from sos.blob.rate_limit import DiskStep
+    from sos.blob.store.files import BlobFiles
+
+_WINDOW_IDS: Final = 2 * 1024 * 1024  # This makes 32 MiB.
+_SAMPLE_IDS: Final = 4096
+_STEP_IDS: Final = 4096  # Small directories share a step, up to about this many files.
+_PAGE_IDS: Final = 4096  # This makes 64 KiB on the wire.
+
+
+class Window(NamedTuple):
+    """All files from some id up to ``through``, in ascending order."""
+
+    ids: Iterator[BlobId]
+    through: bytes
+    unreadable: dict[int, str]  # The error of each directory whose files are unknown, by number.
+
+
+class Listing(Protocol):
+    async def window(self, after: bytes, through: bytes, step: DiskStep) -> Window:
+        """Return the next files above ``after``. The window may end before ``through``."""
+
+    async def absent(self, blobs: Sequence[BlobId]) -> list[BlobId]:
+        """Return the blobs of the current window that have no file."""
+
+
+class LocalListing:
+    """The files on all disks of this node. A window may miss a file that moves between disks."""
+
+    def __init__(self, files: BlobFiles, expected_count: int) -> None:
+        self._files = files
+        self._step_directories = max(_STEP_IDS * len(FAN_OUT) // max(expected_count, 1), 1)
+
+    async def window(self, after: bytes, through: bytes, step: DiskStep) -> Window:
+        directories: list[SortedIds] = []
+        unreadable: dict[int, str] = {}
+        for start in range(0, len(FAN_OUT), self._step_directories):
+            names = FAN_OUT[start : start + self._step_directories]
+            async with step():
+                listed = await self._files.list_ids(names, after, through)
+            for name, result in listed:
+                if isinstance(result, OSError):
+                    unreadable[FAN_OUT.index(name)] = str(result)
+                elif result:
+                    directories.append(result)
+            if sum(map(len, directories)) > _WINDOW_IDS:
+                through = _shorten(directories)
+        return Window(merged_ids(directories, None), through, unreadable)
+
+    async def absent(self, blobs: Sequence[BlobId]) -> list[BlobId]:
+        return await self._files.absent(blobs)
+
+
+def _shorten(directories: list[SortedIds]) -> BlobId:
+    """Discard the highest ids until about an eighth of the window is free. Return its new end."""
+    count = sum(map(len, directories))
+    stride = max(count // _SAMPLE_IDS, 1)
+    sample = sorted(ids[index] for ids in directories for index in range(0, len(ids), stride))
+    through = sample[len(sample) * _WINDOW_IDS * 7 // (8 * count)]
+    for ids in directories:
+        ids.discard_above(through)
+    return through
+
+
+class PeerListing:
+    """The files of a member whose release takes no orders. Each of its pages is a window."""
+
+    def __init__(self, read_page: Callable[[BlobId | None, int], Awaitable[list[BlobId]]]) -> None:
+        self._read_page = read_page
+        self._present: set[BlobId] = set()
+
+    async def window(self, after: bytes, through: bytes, step: DiskStep) -> Window:
+        async with step():
+            page = await self._read_page(BlobId(after) or None, _PAGE_IDS)
+        if any(first >= second for first, second in pairwise((after, *page))):
+            raise Unavailable("the inventory is not in ascending order")  # It might never end.
+        if len(page) == _PAGE_IDS:
+            through = min(through, page[-1])
+        self._present = set(page)
+        return Window((blob for blob in page if blob <= through), through, {})
+
+    async def absent(self, blobs: Sequence[BlobId]) -> list[BlobId]:
+        return [blob for blob in blobs if blob not in self._present]

@@ -1,0 +1,203 @@
+"""Runs the inventory of this node: at full speed on request, and routinely in the disk budget."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from dataclasses import dataclass
+from functools import partial
+from math import inf
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from sos.base.errors import DiskFull, OutcomeUnknown, Unavailable
+from sos.base.limits import INVENTORY_PERIOD_S_MAX, LARGE_STORE_BLOBS, SCRUB_START_S
+from sos.base.telemetry import log
+from sos.base.ticks import until_tick_s
+from sos.blob.ids import id_prefix
+from sos.workers.inventory.listing import LocalListing
+from sos.workers.inventory.position import Position, load_position, save_position
+from sos.workers.inventory.walk import Incomplete, InventoryWalk, Verify
+from sos.workers.repair.messages import Counts
+
+if TYPE_CHECKING:
+    from pathlib import Path
+
+    from sos.base.clock import Clock
+    from sos.blob.rate_limit import DiskBudget
+    from sos.blob.store.files import BlobFiles
+    from sos.catalog.schema.model import NodeId
+    from sos.catalog.store.views import View
+    from sos.service.catalog_client import CatalogClient
+    from sos.workers.gc import GarbageCollector
+
+_SMALL_STORE_BLOBS: Final = 10_000  # Below this, the size of the store delays no pass.
+_SAVE_S: Final = 30.0  # A shorter pass writes nothing.
+_RETRY_S: Final = 60.0
+
+
+class CompletedPass(NamedTuple):
+    """The catalog has recorded every replica that was missing when this pass began."""
+
+    began_ms: int  # The wall time.
+    began_at: float  # The monotonic time, or -inf if the pass began before this process.
+
+
+@dataclass(slots=True, kw_only=True)
+class _Pass:
+    position: Position
+    began_at: float
+    is_routine: bool
+    saved_at: float
+
+
+class Inventory:
+    """Any gateway runs a requested pass. Only gateway 0 runs routine passes and finds orphans."""
+
+    def __init__(
+        self,
+        *,
+        access: CatalogClient,
+        files: BlobFiles,
+        verify: Verify,
+        budget: DiskBudget,
+        clock: Clock,
+        self_id: NodeId,
+        position_path: Path,
+    ) -> None:
+        self._access = access
+        self._files = files
+        self._verify = verify
+        self._budget = budget
+        self._clock = clock
+        self._self_id = self_id
+        self._position_path = position_path
+        self._listeners: list[Callable[[CompletedPass], None]] = []
+        self._collector: GarbageCollector | None = None
+        self._routine: asyncio.Task[None] | None = None
+        self._unfinished: _Pass | None = None  # The routine pass to continue.
+        self._has_saved_position = False
+        self._requested_count = 0
+        self._started_at = clock.monotonic()
+        self._last_began_at: float | None = None
+        self._retry_at = -inf
+
+    def on_completed(self, listener: Callable[[CompletedPass], None]) -> None:
+        """Call ``listener`` after each complete pass of this gateway, requested or routine."""
+        self._listeners.append(listener)
+
+    async def run_now(self, counts: Counts) -> CompletedPass:
+        """Run a pass from the start at full speed, and keep ``counts`` current.
+
+        It interrupts a routine pass, and replaces that pass if it completes.
+
+        Raises: Unavailable, OutcomeUnknown, Corruption, DiskFull, OSError.
+        """
+        if self._routine is not None:
+            self._routine.cancel()
+        self._requested_count += 1
+        try:
+            return await self._run(self._new_pass(is_routine=False), counts)
+        finally:
+            self._requested_count -= 1
+
+    async def run_routinely(self, collector: GarbageCollector, period_s: float) -> None:
+        """Run passes until cancelled. A small store has one at least every ``period_s``."""
+        self._collector = collector
+        if saved := load_position(self._position_path, self._self_id):
+            self._has_saved_position = True
+            self._unfinished = _Pass(position=saved, began_at=-inf, is_routine=True, saved_at=-inf)
+        while True:
+            await asyncio.sleep(until_tick_s(collector.poll_interval_s))
+            try:
+                if self._is_due(collector, period_s):
+                    self._routine = asyncio.create_task(self._continue_routine())
+                    # The cancellation by ``run_now`` ends only that task.
+                    (outcome,) = await asyncio.gather(self._routine, return_exceptions=True)
+                    if isinstance(outcome, Exception):
+                        raise outcome
+            except Incomplete as error:
+                log.error("upkeep.failed", why=str(error))
+                self._unfinished = None
+                self._retry_at = self._clock.monotonic() + min(period_s, 6 * collector.sweep_s)
+            except (Unavailable, OutcomeUnknown, DiskFull, OSError) as error:
+                log.warning("upkeep.paused", why=str(error))
+                pause_s = min(_RETRY_S, period_s, collector.sweep_s)
+                self._retry_at = self._clock.monotonic() + pause_s
+
+    def _is_due(self, collector: GarbageCollector, period_s: float) -> bool:
+        now = self._clock.monotonic()
+        if self._requested_count or now < self._retry_at:
+            return False
+        if self._unfinished is not None:
+            return True
+        is_first = self._last_began_at is None
+        elapsed_s = now - (self._started_at if self._last_began_at is None else self._last_began_at)
+        sweep_s = 0.0 if is_first else collector.sweep_s
+        if elapsed_s >= sweep_s and collector.needs_sweep():
+            if collector.has_overflowed:
+                return True
+            period_s = sweep_s
+        # Files may have vanished while the node was stopped.
+        if is_first and elapsed_s >= SCRUB_START_S:
+            return True
+        return elapsed_s >= period_s and elapsed_s >= self._access.peek(_period_s_min)
+
+    def _new_pass(self, *, is_routine: bool) -> _Pass:
+        now = self._clock.monotonic()
+        position = Position(node=self._self_id, began_ms=self._clock.wall_ms())
+        return _Pass(position=position, began_at=now, is_routine=is_routine, saved_at=now)
+
+    async def _continue_routine(self) -> None:
+        if self._unfinished is None or not self._unfinished.position.after:
+            self._unfinished = self._new_pass(is_routine=True)
+        await self._run(self._unfinished, Counts())
+
+    async def _run(self, current: _Pass, counts: Counts) -> CompletedPass:
+        # A stale view would overlook blobs that the member is listed for but has lost.
+        last_blob, watermark, blob_count = await self._access.read(
+            lambda view: (view.last_blob(), view.gc_watermark(), view.counters().blob_count)
+        )
+        after = current.position.after
+        collector = self._collector if self._collector and self._collector.begin_sweep() else None
+        walk = InventoryWalk(
+            node=self._self_id,
+            access=self._access,
+            listing=LocalListing(self._files, blob_count),
+            verify=self._verify,
+            counts=counts,
+            step=self._budget.step if current.is_routine else self._budget.urgent_step,
+            on_unreferenced=collector.add_orphans if collector else None,
+            on_position=partial(self._advance, current) if current.is_routine else None,
+        )
+        # Writes must not keep the pass running, but an orphan may be newer than every row.
+        await walk.run(after, max(last_blob, id_prefix(watermark)))
+        if collector and not after:
+            collector.end_sweep(watermark)
+        return await self._complete(current, counts)
+
+    async def _advance(self, current: _Pass, after: bytes) -> None:
+        current.position.after = after
+        if self._clock.monotonic() - current.saved_at >= _SAVE_S:
+            current.saved_at = self._clock.monotonic()
+            self._has_saved_position = True
+            await asyncio.to_thread(save_position, self._position_path, current.position)
+
+    async def _complete(self, current: _Pass, counts: Counts) -> CompletedPass:
+        self._unfinished = None
+        self._last_began_at = max(current.began_at, self._last_began_at or self._started_at)
+        if self._has_saved_position:
+            self._has_saved_position = False
+            await asyncio.to_thread(save_position, self._position_path, None)
+        log.debug("inventory.pass.done", routine=current.is_routine, differences=counts.blobs_done)
+        completed = CompletedPass(current.position.began_ms, current.began_at)
+        for listener in self._listeners:
+            listener(completed)
+        return completed
+
+
+def _period_s_min(view: View) -> float:
+    """The time between passes grows with the store, up to a day."""
+    blob_count = view.counters().blob_count
+    if blob_count < _SMALL_STORE_BLOBS:
+        return 0.0
+    return min(blob_count / LARGE_STORE_BLOBS, 1) * INVENTORY_PERIOD_S_MAX
