@@ -89,6 +89,7 @@ _NOT_AFTER_UPGRADES = [
     *((12, version) for version in range(5, 11)),
     (12, 13),
     (12, 14),
+    (51, 2),
     (119, 1),
     (122, 2),
 ]

@@ -21,6 +21,7 @@ from sos.base.ticks import until_tick_s
 from sos.catalog.redundancy import Redundancy
 from sos.catalog.rules.drops import drop_progress, fenced
 from sos.catalog.rules.placement import placement_policy
+from sos.catalog.schema.keys import first_index_of
 from sos.catalog.schema.replicas.drop_tables import DROPPED
 from sos.catalog.schema.replicas.drops import DROPS_MAX, ClearDropped
 from sos.catalog.schema.results import Rejection
@@ -124,7 +125,7 @@ class DroppedReplicaCollector:
 
     def _plan(self, blobs: Sequence[BlobId], index: int, view: View) -> _Plan:
         plan = _Plan(drop_progress(view, self._self_id).round, [], [])
-        held_index = view.hold_index()
+        holds = view.backups().holds
         # After `sos recover`, the catalog lists the lost members for longer than the core does.
         reachable = [one.node for one in self._access.link.state.members if one.is_reachable]
         policy = placement_policy(view)
@@ -133,7 +134,7 @@ class DroppedReplicaCollector:
             row, record = view.get(DROPPED, (self._self_id, blob)), view.blob_file(blob)
             if row is None or row.index > index:
                 continue
-            is_held = held_index is not None and row.index >= held_index
+            is_held = any(hold.keeps(first_index_of(blob), row.index) for hold in holds)
             if record is not None and record.scheme is not None:
                 coded = redundancy.of(record.scheme)
                 if is_held or coded.is_under_replicated(record.nodes):

@@ -19,6 +19,7 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 from collections.abc import Awaitable, Callable
+from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
@@ -31,6 +32,7 @@ from sos.base.ticks import until_tick_s
 from sos.blob.ids import id_prefix, is_fragment_id
 from sos.catalog.rules.new_files import id_refusal
 from sos.catalog.rules.placement import placement_policy
+from sos.catalog.schema.keys import first_index_of
 from sos.catalog.schema.model import BlobId
 from sos.catalog.schema.replicas.erasure import MARKS_MAX, AbandonFragments
 from sos.catalog.schema.results import ForgottenBlob
@@ -39,6 +41,7 @@ if TYPE_CHECKING:
     from sos.base.clock import Clock
     from sos.blob.store.files import BlobFiles
     from sos.blob.store.quarantine import QuarantinedFile
+    from sos.catalog.schema.backups import GcHold
     from sos.catalog.store.views import View
     from sos.service.catalog_client import CatalogClient
     from sos.service.peers import MemberAddresses
@@ -90,6 +93,8 @@ class GarbageCollector:
         # Pairs of a time and the applied index seen then.
         self._applied: deque[tuple[float, int]] = deque()
         self._read_to: ForgottenBlob | None = None
+        # The holds for which rows before ``_read_to`` were skipped, each with the first such index.
+        self._skipped: dict[GcHold, int] = {}
         # Blobs that could not be unlinked, with the time of the attempt.
         self._kept: deque[tuple[float, BlobId]] = deque()
         self._swept_watermark = 0
@@ -156,7 +161,7 @@ class GarbageCollector:
                 break
             await self._unlink(self._kept.popleft()[1])
         if self._applied[0][0] <= seen_by:
-            await self._unlink_up_to(self._before_holds(self._applied[0][1]))
+            await self._unlink_up_to(self._applied[0][1])
 
     def _before_holds(self, index: int) -> int:
         """Lower the applied ``index`` to the oldest hold.
@@ -169,6 +174,10 @@ class GarbageCollector:
 
     async def _unlink_up_to(self, index: int) -> None:
         """Unlink all blobs deleted up to ``index``. A cap could let garbage outgrow collection."""
+        # These holds suffice: a later one begins above ``index``, and none ever widens.
+        backups = self._access.peek(lambda view: view.backups())
+        holds = [replace(hold, renewals=0) for hold in backups.holds]
+        self._revisit_released(holds)
         while True:
             page = self._access.peek(lambda view: view.forgotten(self._read_to, _PAGE))
             if page:
@@ -176,11 +185,29 @@ class GarbageCollector:
             due = [row for row in page if row.index <= index]
             if not due:
                 return
-            absent = set(await self._files.absent([row.blob for row in due]))
-            for row in due:
+            unheld = [row for row in due if not self._skip_if_held(row, holds)]
+            absent = set(await self._files.absent([row.blob for row in unheld]))
+            for row in unheld:
                 self._read_to = row
                 if row.blob not in absent:
                     await self._unlink(row.blob)
+            self._read_to = due[-1]
+
+    def _skip_if_held(self, row: ForgottenBlob, holds: list[GcHold]) -> bool:
+        # A fragment that was written after a snapshot can belong to a blob of that snapshot.
+        first_index = first_index_of(row.blob) if row.parent_index is None else row.parent_index
+        for hold in holds:
+            if hold.keeps(first_index, row.index):
+                self._skipped[hold] = min(row.index, self._skipped.get(hold, row.index))
+                return True
+        return False
+
+    def _revisit_released(self, holds: list[GcHold]) -> None:
+        """Go back to the first row that was skipped for a hold which has ended or narrowed."""
+        assert self._read_to is not None
+        for hold in self._skipped.keys() - holds:
+            index = min(self._skipped.pop(hold), self._read_to.index)
+            self._read_to = ForgottenBlob(index=index, blob=BlobId(b""))
 
     async def _unlink(self, blob: BlobId) -> None:
         """Unlink a blob. A pinned blob or a failure is retried after another delay.

@@ -517,7 +517,7 @@ delivery_commands = st.builds(
 )
 hold_and_pause_commands = st.one_of(
     st.builds(BeginHold, hold=holds, lease_s=numbers),
-    st.builds(RenewHold, hold=holds),
+    st.builds(RenewHold, hold=holds, snapshot_index=st.none() | numbers),
     st.builds(EndHold, hold=holds, backup=st.none() | backups, if_renewals=st.none() | numbers),
     st.builds(SetDefaultEncryption, is_enabled=st.booleans()),
     st.builds(PauseLifecycle, bucket=st.none() | buckets, pause=pauses),

@@ -36,6 +36,11 @@ class ExistingHold(Struct, frozen=True, forbid_unknown_fields=True):
     hold: _HoldId
 
 
+class HeldSnapshot(Struct, frozen=True, forbid_unknown_fields=True):
+    hold: _HoldId
+    index: Annotated[_Number, Meta(description="The log index of the snapshot.")]
+
+
 class FinishedBackup(Struct, frozen=True, forbid_unknown_fields=True):
     hold: _HoldId
     index: Annotated[_Number, Meta(description="The log index of the backup.")]
@@ -62,6 +67,18 @@ async def begin_hold(call: Call, new: NewHold) -> Response:
 async def renew_hold(call: Call, existing: ExistingHold) -> Response:
     """Start the lease of a hold again. A hold that has expired or ended gives 404."""
     await call.stores.holds.renew(bytes.fromhex(existing.hold))
+    return json_response({})
+
+
+@ROUTES.route(
+    "POST",
+    "/backup/narrow",
+    body=HeldSnapshot,
+    audit=Audit("backup.narrow", arguments=HeldSnapshot.__struct_fields__),
+)
+async def narrow_hold(call: Call, snapshot: HeldSnapshot) -> Response:
+    """Limit a hold to the blobs of one snapshot. An earlier or a second snapshot gives 409."""
+    await call.stores.holds.narrow(bytes.fromhex(snapshot.hold), snapshot.index)
     return json_response({})
 
 

@@ -9,6 +9,7 @@ from sos.admin.replies import PauseRow
 from sos.admin.stores.catalog import OperatorCatalog
 from sos.base.clock import Clock
 from sos.base.errors import Conflict, FeatureNotEnabled, NotFound
+from sos.base.features import LEVEL_LARGE_STORES
 from sos.base.values import value
 from sos.catalog.schema.backups import HOLDS_MAX, CompletedBackup, LifecyclePause, PauseReason
 from sos.catalog.schema.commands import (
@@ -65,6 +66,16 @@ class GcHolds:
         """Start the lease again. Raises: NotFound, if the hold has expired or ended."""
         if await self._member.propose(RenewHold(hold=hold)) != Done():
             raise NotFound("the hold has expired or ended")
+
+    async def narrow(self, hold: bytes, snapshot_index: int) -> None:
+        """Renew a hold, and limit it to the blobs of one snapshot. Raises: NotFound, Conflict."""
+        with await OperatorCatalog(self._member).view() as view:
+            if view.level() < LEVEL_LARGE_STORES:  # A backup must not rule out a downgrade.
+                raise Conflict("narrowing a hold needs `sos cluster raise-level`")
+        command = RenewHold(hold=hold, snapshot_index=snapshot_index)
+        if await self._member.propose(command) != Done():
+            await self.renew(hold)  # This raises if the cause is that the hold has ended.
+            raise Conflict(f"the hold does not cover a snapshot at index {snapshot_index}")
 
     async def release(self, hold: bytes) -> None:
         """End a hold, if it exists."""

@@ -49,7 +49,7 @@ async def space_findings(
         if use.size_bytes >= MIB
     ]
     if is_held:
-        what = "a backup's hold keeps the files that were deleted or encoded since it began"
+        what = "a backup's hold keeps files that were deleted or encoded since it began"
         notes.append(_note(what, "let the backup finish, or stop it: its hold then expires"))
     return notes
 

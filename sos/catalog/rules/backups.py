@@ -34,11 +34,18 @@ def decide_begin_hold(view: CatalogView, command: BeginHold, position: Position)
 
 @rule_for(RenewHold)
 def decide_renew_hold(view: CatalogView, command: RenewHold, position: Position) -> Decision:
-    """Count a renewal. A hold that has ended stays ended, because its blobs may be gone."""
+    """Count a renewal. A hold that has ended stays ended, because its blobs may be gone.
+
+    For the same reason, a hold covers neither an earlier snapshot nor a second one.
+    """
     state = _state(view)
     if (old := state.find(command.hold)) is None:
         return Decision(Done(existed=False))
     new = replace(old, renewals=old.renewals + 1)
+    if (index := command.snapshot_index) is not None:
+        if old.snapshot_index not in (None, index) or not old.index <= index < position.index:
+            return Decision(Done(existed=False))
+        new = replace(new, snapshot_index=index)
     return _store(replace(state, holds=tuple(new if each is old else each for each in state.holds)))
 
 

@@ -5,11 +5,12 @@ See docs/internals/blob-lifecycle.md, "Holds".
 
 from __future__ import annotations
 
+from dataclasses import field
 from enum import Enum
 from typing import Annotated, Final
 
 from sos.base.values import value
-from sos.catalog.schema.fields import ID_BYTES, fixed_bytes
+from sos.catalog.schema.fields import ID_BYTES, SINCE_V2, fixed_bytes
 
 HOLDS_MAX: Final = 64
 
@@ -18,12 +19,25 @@ HoldId = Annotated[bytes, fixed_bytes(ID_BYTES)]
 
 @value()
 class GcHold:
-    """Keeps the file of every blob that was referenced at or after log ``index``."""
+    """Keeps the file of every blob that was referenced at or after log ``index``.
+
+    Once it has a ``snapshot_index``, it keeps only the blobs that this snapshot can reference.
+    """
 
     hold: HoldId
     index: int
     lease_s: int
     renewals: int = 0
+    snapshot_index: int | None = field(default=None, metadata=SINCE_V2)  # Since level 19.
+
+    def keeps(self, first_index: int, released_index: int) -> bool:
+        """Return whether the backup may need a file that was unlisted at ``released_index``.
+
+        ``first_index`` is where the upload of the blob began, or that of a fragment's parent.
+        """
+        if self.snapshot_index is None:
+            return self.index < released_index
+        return first_index <= self.snapshot_index < released_index
 
 
 @value()

@@ -923,12 +923,19 @@ class BeginHold:
     lease_s: int
 
 
-@command(51, Version(1, LEVEL_QUOTAS), fenced=False)
+@command(
+    51,
+    Version(1, LEVEL_QUOTAS),
+    Version(2, LEVEL_LARGE_STORES),
+    fenced=False,
+    layout="hold v2: snapshot_index",
+)
 @value()
 class RenewHold:
-    """Start the lease of a hold again."""
+    """Start the lease of a hold again, and narrow the hold to the snapshot at this index."""
 
     hold: HoldId
+    snapshot_index: int | None = None
 
 
 @command(52, Version(1, LEVEL_QUOTAS), fenced=False)

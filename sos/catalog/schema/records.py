@@ -485,8 +485,14 @@ def decode_missing_replica(row_key: bytes, value: bytes) -> int:
     return size_bytes
 
 
-def encode_forgotten(size_bytes: int) -> bytes:
-    return pack((38, 1, size_bytes))
+def encode_forgotten(size_bytes: int, parent_index: int | None = None) -> bytes:
+    """``parent_index`` is the index in the id of a fragment's parent. It needs level 19."""
+    return pack((38, 1, size_bytes) if parent_index is None else (38, 2, size_bytes, parent_index))
+
+
+def decode_forgotten_parent_index(row_key: bytes, value: bytes) -> int | None:
+    _, _, _, *more = unseal_fields(row_key, value, 38, 1, 2)
+    return more[0] if more else None
 
 
 def encode_tombstone(forgotten_index: int) -> bytes:

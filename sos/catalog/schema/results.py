@@ -314,6 +314,7 @@ class ForgottenBlob:
 
     index: int
     blob: BlobId
+    parent_index: int | None = None  # Where the upload of a fragment's parent began, if recorded.
 
 
 @value()

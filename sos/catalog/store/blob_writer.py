@@ -7,7 +7,7 @@ from dataclasses import replace
 from functools import cache
 from typing import Final
 
-from sos.base.features import LEVEL_HOLDER_INDEX, LEVEL_PAGED_INLINE
+from sos.base.features import LEVEL_HOLDER_INDEX, LEVEL_LARGE_STORES, LEVEL_PAGED_INLINE
 from sos.base.limits import DEDUPE_ENTRIES
 from sos.catalog.rules import view as writes
 from sos.catalog.schema import keys, records
@@ -162,7 +162,10 @@ class BlobRowWriter:
             state.blob_count -= 1
             state.blob_bytes -= record.size_bytes
         state.forgotten_count += 1
-        forgotten = records.encode_forgotten(record.size_bytes)
+        parent_index = None
+        if record.parent is not None and self._rows.feature_level >= LEVEL_LARGE_STORES:
+            parent_index = keys.first_index_of(record.parent)
+        forgotten = records.encode_forgotten(record.size_bytes, parent_index)
         self._rows.add(keys.forgotten_key(state.index, blob), forgotten)
         # An id below the GC watermark is rejected even without a tombstone.
         if keys.first_index_of(blob) >= state.gc_watermark:

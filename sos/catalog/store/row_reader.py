@@ -372,7 +372,7 @@ class RowReader:
         return self.get(BACKUPS, None) or BackupState()
 
     def hold_index(self) -> int | None:
-        """Return the index of the oldest GC hold. Blobs that were forgotten after it must stay."""
+        """Return the index of the oldest GC hold. No hold keeps a blob forgotten before it."""
         return min((hold.index for hold in self.backups().holds), default=None)
 
     def paused_buckets(self, *, after: str = "", limit: int) -> list[tuple[str, LifecyclePause]]:

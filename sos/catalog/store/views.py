@@ -350,9 +350,10 @@ class View(RowReader):
         for row_key, value in self.scan_rows(keys.FORGOTTEN, start):
             if len(page) >= limit:
                 break
-            unseal(row_key, value)
+            parent_index = records.decode_forgotten_parent_index(row_key, value)
             index = int.from_bytes(row_key[keys.PREFIX_BYTES : -_ID_BYTES], "big")
-            page.append(ForgottenBlob(index=index, blob=BlobId(row_key[-_ID_BYTES:])))
+            blob = BlobId(row_key[-_ID_BYTES:])
+            page.append(ForgottenBlob(index=index, blob=blob, parent_index=parent_index))
         return page
 
     # --- totals and digests -----------------------------------------------------------------------

@@ -17,6 +17,7 @@ from sos import __version__
 from sos.admin.client import AdminRefused, AdminUnreachable
 from sos.base import failpoints
 from sos.base.clock import SystemClock
+from sos.base.features import LEVEL_LARGE_STORES
 from sos.blob.rate_limit import average_throttle
 from sos.catalog.schema import keys, records
 from sos.catalog.schema.codec import decode_formation
@@ -161,11 +162,14 @@ class _Backup:
         repository = self._repository
         backup_ids = await repository.backup_ids()
         self._meter.begin("taking a snapshot")
+        await self._hold.cover_next_snapshot()
         created_ms = SystemClock().wall_ms()
         async with open_export(client) as export:
-            failpoints.hit("backup.snapshot.taken")
             if export.info.index < self._hold.index:
                 raise BackupError("the snapshot is older than its hold: check --admin")
+            if export.info.level >= LEVEL_LARGE_STORES:
+                await self._hold.narrow(export.info.index)
+            failpoints.hit("backup.snapshot.taken")
             lineage, bucket_count = await _read_identity(export)
             base = await self._choose_base(backup_ids, lineage, export.info.cluster_id.hex())
             self._meter.begin("reading the destination's index")

@@ -83,16 +83,43 @@ class Hold:
         self._id = hold_id
         self._lease_s = lease_s
         self._has_ended = False
+        self._is_narrow = False
+
+    async def narrow(self, snapshot_index: int) -> None:
+        """Keep only the blobs of this snapshot. This needs feature level 19. Raises: HoldLost."""
+        self._is_narrow = True
+        body = {"hold": self._id, "index": snapshot_index}
+        try:
+            await self._nodes.post("/backup/narrow", body, within_s=self._lease_s)
+        except (AdminRefused, AdminUnreachable) as error:
+            raise HoldLost(error) from error
+
+    async def cover_next_snapshot(self) -> None:
+        """Replace the hold if it was narrowed to an earlier snapshot. Raises: HoldLost."""
+        if not self._is_narrow:
+            return
+        body = {"lease_s": self._lease_s}
+        try:
+            begun = await self._nodes.post("/backup/begin", body, within_s=self._lease_s)
+        except (AdminRefused, AdminUnreachable) as error:
+            raise HoldLost(error) from error
+        replaced = self._id
+        self._id = begun["hold"]
+        self.index = begun["index"]
+        self._is_narrow = False
+        await self._abort(replaced)
 
     async def confirm(self) -> None:
         """Renew the hold, which proves that it was never lost. Raises: HoldLost.
 
         Call this after the last body was read, and before writing the manifest.
         """
+        hold_id = self._id
         try:
-            await self._nodes.post("/backup/renew", {"hold": self._id}, within_s=self._lease_s)
+            await self._nodes.post("/backup/renew", {"hold": hold_id}, within_s=self._lease_s)
         except (AdminRefused, AdminUnreachable) as error:
-            if not self._has_ended:  # A renewal can overlap with ``complete``.
+            # A renewal can overlap with the end or the replacement of the hold.
+            if not self._has_ended and hold_id == self._id:
                 raise HoldLost(error) from error
 
     async def complete(self, *, index: int, size_bytes: int) -> None:
@@ -108,8 +135,11 @@ class Hold:
         """Try to end the hold without recording a backup, unless it has ended."""
         if not self._has_ended:
             self._has_ended = True
-            with suppress(AdminRefused, AdminUnreachable):
-                await self._nodes.post("/backup/abort", {"hold": self._id}, within_s=_RELEASE_S_MAX)
+            await self._abort(self._id)
+
+    async def _abort(self, hold_id: str) -> None:
+        with suppress(AdminRefused, AdminUnreachable):
+            await self._nodes.post("/backup/abort", {"hold": hold_id}, within_s=_RELEASE_S_MAX)
 
     async def renew_until_lost(self) -> HoldLost:
         """Renew the hold periodically, and return the error of the first renewal that fails."""

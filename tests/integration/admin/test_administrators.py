@@ -84,6 +84,7 @@ def session(root, key, call, **arguments):
 def test_routes_that_reach_the_clusters_secrets_or_hosts_have_no_action():
     assert {path for _, path, route in GUARDED if route.needs is None} == {
         *("/backup/begin", "/backup/renew", "/backup/abort", "/backup/end", "/bulk/session"),
+        "/backup/narrow",
         *("/keys/rotate-root", "/master-key/rotate", "/cluster/rotate-key"),
         *("/member", "/disks/add", "/disks/drain", "/disks/remove", "/disks/retiring"),
     }

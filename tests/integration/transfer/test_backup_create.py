@@ -222,9 +222,12 @@ def test_second_backup_is_refused_and_sigterm_releases_everything(node, tmp_path
 def test_writes_after_the_snapshot_are_not_in_the_backup(node, tmp_path):
     command = create(node, tmp_path / "backups")
     with paused("backup.snapshot.taken", command, tmp_path) as (process, gate):
-        put_ok(node, "late", b"late")
+        put_ok(node, "late", content("late", SIZES["file"]))
+        churn = blob_file(node, blob_of(node, "late"))
         for key in ("page", "file"):
             put_ok(node, key, content("overwritten", SIZES[key]))
+        put_ok(node, "late", b"late")
+        until(lambda: not churn.exists(), "P14: the backup holds no later blob", 60)
         gate.unlink()
         done = backups.finished(process)
     delete_ok(node, "late")

@@ -92,6 +92,44 @@ def test_hold_outlives_its_leader_and_its_garbage_is_collected_afterwards(cluste
     assert f"last backup at index {index}" in run(leader, "status", "--verbose").stdout
 
 
+def test_each_snapshot_of_a_backup_holds_only_its_own_blobs(cluster):
+    node = cluster.nodes[0]
+
+    def check_churn(held):
+        delete_ok(node, "needed")
+        churn = replicas_of_new_object(cluster, "churn")
+        delete_ok(node, "churn")
+        wait_until_gone(churn)
+        assert all(file.exists() for file in held), "P13"
+
+    async def back_up():
+        async with hold_garbage(admins(node), ROOT_SECRET_KEY) as hold:
+            held = []
+            for _ in range(2):
+                await hold.cover_next_snapshot()
+                wait_until_gone(held)
+                held = replicas_of_new_object(cluster, "needed")
+                await hold.narrow(node.status()["applied_index"])
+                check_churn(held)
+                await hold.confirm()
+
+    asyncio.run(back_up())
+
+
+def test_hold_refuses_a_snapshot_that_it_does_not_cover(cluster):
+    node = cluster.nodes[0]
+    begun = post(node, "/backup/begin").body
+
+    def narrow(offset):
+        return post(
+            node, "/backup/narrow", hold=begun["hold"], index=begun["index"] + offset
+        ).status
+
+    assert [*map(narrow, (-1, 10**9, 0, 0, 1))] == [409, 409, 200, 200, 409]
+    post(node, "/backup/abort", hold=begun["hold"])
+    assert narrow(0) == 404
+
+
 def test_hold_of_a_dead_backup_expires(cluster):
     node = cluster.nodes[0]
     files = replicas_of_new_object(cluster, "abandoned")

@@ -911,13 +911,33 @@ MUTANTS: Final = (
         name="M57",
         bug="Garbage collection ignores the hold of a running backup.",
         promises=("P13",),
-        edits=[Edit("GarbageCollector._before_holds", "return ...", "return index")],
+        edits=[Edit("GcHold.keeps", "self.index < released_index", "False")],
         tests={
             "unit": ["test_hold_keeps_the_blobs_that_were_deleted_after_it"],
             "integration": [
                 "test_hold_outlives_its_leader_and_its_garbage_is_collected_afterwards"
             ],
         },
+    ),
+    Mutant(
+        name="M154",
+        bug="A hold is narrowed to its own index, so it misses blobs written before the snapshot.",
+        promises=("P13",),
+        edits=[
+            Edit(
+                "GcHold.keeps",
+                "first_index <= self.snapshot_index < released_index",
+                "first_index <= self.index < released_index",
+            )
+        ],
+        tests={"unit": ["test_narrowed_hold_keeps_exactly_the_blobs_of_its_snapshot"]},
+    ),
+    Mutant(
+        name="M155",
+        bug="A hold judges a fragment by its own id, which can be later than the snapshot.",
+        promises=("P13",),
+        edits=[Edit("GarbageCollector._skip_if_held", "row.parent_index is None", "True")],
+        tests={"unit": ["test_narrowed_hold_judges_a_fragment_by_its_parent"]},
     ),
     # Encryption
     Mutant(

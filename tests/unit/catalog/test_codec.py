@@ -33,6 +33,7 @@ from sos.catalog.schema.commands import (
     Operation,
     PutBucketSetting,
     RaiseLevel,
+    RenewHold,
     ReportHolders,
 )
 from sos.catalog.schema.feed.notifications import NotificationRule, pack_notifications
@@ -96,6 +97,7 @@ ALL_COMMANDS |= {
     "raise_level_17": RaiseLevel(level=17),
     "raise_level_18": RaiseLevel(level=18),
     "raise_level_19": RaiseLevel(level=19),
+    "narrow_hold": RenewHold(hold=b"h" * 16, snapshot_index=7),
     "raise_level_5": RaiseLevel(level=5),
     "report_holders_2": replace(COMMANDS["report_holders"], lists_lost_as_missing=True),
     "notification_rule": _notify(),

@@ -6,7 +6,7 @@ import asyncio
 import sys
 from collections.abc import Collection
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import cast
 
 import pytest
@@ -14,11 +14,13 @@ import pytest
 from sos.base.errors import Unavailable
 from sos.blob.store.files import BlobFiles
 from sos.blob.store.quarantine import QuarantinedFile
-from sos.catalog.schema.commands import BeginHold, EndHold, RaiseGcWatermark
+from sos.catalog.schema.commands import BeginHold, EndHold, RaiseGcWatermark, RenewHold
 from sos.catalog.schema.model import BlobId, NodeId
+from sos.catalog.schema.replicas.erasure import SetErasure
 from sos.service.catalog_client import CatalogClient
 from sos.workers.gc import GarbageCollector
 from tests.support.clock import ManualClock
+from tests.support.samples.erasure import SCHEME, SIZE_BYTES, encoding
 from tests.support.samples.worker_catalog import MODES, worker_catalog
 
 N1, N2, N3, REMOVED = (NodeId(f"n{number}@{number:016x}") for number in range(1, 5))
@@ -396,6 +398,71 @@ def test_partial_download_stays_while_no_member_holds_the_blob(
 
     assert (blob(1) in bed.files.unnamed) == stays
     assert (blob(2) in bed.files.unnamed) != has_leader
+
+
+def applied_index(bed: Bed) -> int:
+    return bed.catalog.peek(lambda view: view.applied_index)
+
+
+def upload(bed: Bed) -> BlobId:
+    """Store a blob whose upload begins now."""
+    name = blob(applied_index(bed))
+    bed.catalog.add(name, size_bytes=SIZE_BYTES)
+    bed.files.here.add(name)
+    return name
+
+
+def files_left(bed: Bed) -> set[BlobId]:
+    bed.unlink()
+    bed.clock.advance(10.1)
+    bed.unlink()
+    return bed.files.here
+
+
+def test_narrowed_hold_keeps_exactly_the_blobs_of_its_snapshot(bed: Bed) -> None:
+    old = upload(bed)
+    bed.catalog.do(BeginHold(hold=HOLD, lease_s=60))
+    bed.catalog.delete(upload(bed))
+    recent = upload(bed)
+    snapshot_index = applied_index(bed)
+    bed.catalog.delete(old, recent)
+    bed.catalog.delete(upload(bed))
+    assert len(files_left(bed)) == 4, "P13"
+
+    bed.catalog.do(RenewHold(hold=HOLD, snapshot_index=snapshot_index), RenewHold(hold=HOLD))
+    bed.catalog.delete(upload(bed))
+    assert files_left(bed) == {old, recent}, "P13"
+
+    later = upload(bed)
+    bed.catalog.do(BeginHold(hold=LATER_HOLD, lease_s=60))
+    bed.catalog.delete(later)
+    assert files_left(bed) == {old, recent, later}, "P13"
+    bed.catalog.do(EndHold(hold=HOLD))
+    assert files_left(bed) == {later}
+    bed.catalog.do(EndHold(hold=LATER_HOLD))
+    assert not files_left(bed), "P14"
+
+
+def test_narrowed_hold_judges_a_fragment_by_its_parent(bed: Bed) -> None:
+    def encode_and_delete(parent: BlobId) -> set[BlobId]:
+        fragments = tuple(
+            fragment._replace(blob=blob(applied_index(bed), number))
+            for number, fragment in enumerate(encoding().fragments, 1)
+        )
+        bed.catalog.do(replace(encoding(), blob=parent, fragments=fragments))
+        assert bed.catalog.record(parent).fragments == fragments
+        bed.catalog.delete(parent)
+        names = {fragment.blob for fragment in fragments}
+        bed.files.here |= names
+        return names
+
+    bed.catalog.do(SetErasure(scheme=SCHEME), BeginHold(hold=HOLD, lease_s=60))
+    needed = upload(bed)
+    bed.catalog.do(RenewHold(hold=HOLD, snapshot_index=applied_index(bed)))
+    kept = encode_and_delete(needed)
+    encode_and_delete(upload(bed))
+
+    assert files_left(bed) == {needed, *kept}, "P13"
 
 
 def test_hold_keeps_the_blobs_that_were_deleted_after_it(bed: Bed) -> None:
