@@ -28,7 +28,7 @@ DEDUPE_ENTRIES: Final = 1_000_000
 JOURNAL_SEGMENT_BYTES: Final = 64 * MIB
 # A member that lags by less than this catches up from the log.
 JOURNAL_KEPT_BYTES_MIN: Final = 1 * GIB
-JOURNAL_KEPT_BYTES_MAX: Final = 8 * GIB  # Applies while a snapshot is being served.
+JOURNAL_KEPT_BYTES_MAX: Final = 8 * GIB  # During a snapshot transfer, unless more is free.
 
 # No blob write starts with less free space, because the journal and catalog share the disk.
 BLOB_RESERVE_BYTES: Final = 256 * MIB

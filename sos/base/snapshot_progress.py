@@ -23,6 +23,7 @@ class SnapshotProgress(NamedTuple):
     bytes_total: int
     bytes_s: int
     last_error: str
+    steps: int = 0  # Rises while the source writes the snapshot, and while the receiver checks it.
 
     @property
     def eta_s(self) -> float | None:

@@ -247,10 +247,16 @@ class SnapshotDownload(Message, frozen=True, tag=23):
     bytes_total: int
     bytes_s: int
     last_error: str
+    steps: int = 0
+
+    def encode(self) -> bytes:
+        return self._encode_through("steps" if self.steps else "last_error")
 
     def progress(self) -> SnapshotProgress:
         source, error = self.source[:_ADDRESS_CHARS_MAX], self.last_error[:_ERROR_CHARS_MAX]
-        return SnapshotProgress(source, self.bytes_done, self.bytes_total, self.bytes_s, error)
+        return SnapshotProgress(
+            source, self.bytes_done, self.bytes_total, self.bytes_s, error, self.steps
+        )
 
 
 class Table(Message, frozen=True, tag=4):

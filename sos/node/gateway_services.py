@@ -96,7 +96,7 @@ class GatewayPlatform:
     disk: Disk
     open_reader: Callable[[Path], ViewSource]  # Raises Corruption.
     # Verifies a catalog snapshot. Raises Unavailable.
-    verify_copy: Callable[[Path], Awaitable[None]]
+    verify_copy: Callable[[Path, Callable[[], object]], Awaitable[None]]
     scan_catalog: Callable[[Path], Awaitable[None]]  # Raises Corruption or Unavailable.
     die: Callable[[FatalStop], None]  # Exits the process. Any thread may call it.
 

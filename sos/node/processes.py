@@ -16,13 +16,14 @@ from sos.base.errors import (
     EXIT_USAGE,
 )
 from sos.base.limits import DRAIN_S_MAX
+from sos.base.progress_deadline import ProgressDeadline
 from sos.catalog.integrity.check_markers import suspect
 from sos.config.model import Config
 from sos.host.process.fork import Process
 from sos.host.process.progress import written_bytes
 from sos.host.process.signals import is_crash
 from sos.node.launcher import Launcher
-from sos.node.stop_deadline import STOP_POLL_S, StopDeadline, unclosed_message
+from sos.node.stop_deadline import STOP_POLL_S, stop_deadline, unclosed_message
 
 assert sys.platform == "linux"
 
@@ -72,7 +73,7 @@ class NodeProcesses:
         self._failures: dict[int, int] = {}
         self._restarts: dict[int, float] = {}  # The restart time of each dead process.
         self._deadline: float | None = None
-        self._stop_deadline: StopDeadline | None = None  # Set by ``stop``.
+        self._stop_deadline: ProgressDeadline | None = None  # Set by ``stop``.
         self._is_killed = False  # Set by ``kill``.
 
     def start(self) -> None:
@@ -102,10 +103,10 @@ class NodeProcesses:
                 child.process.kill()
 
     def stop(self) -> None:
-        """Begin a graceful shutdown, gateways first. It completes by the ``StopDeadline``."""
+        """Begin a graceful shutdown, gateways first. It completes by the ``stop_deadline``."""
         if self.phase is NodePhase.RUNNING:
             self.phase = NodePhase.DRAINING
-            self._stop_deadline = StopDeadline(self._clock.monotonic())
+            self._stop_deadline = stop_deadline(self._clock.monotonic())
             self._restarts.clear()
             self._deadline = self._clock.monotonic() + DRAIN_S_MAX - _CORE_STOP_S - _KILL_S
             for child in self._gateways.values():

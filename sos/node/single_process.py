@@ -49,7 +49,7 @@ from sos.node.starts import (
     report_full_disk,
     report_repeated_failure,
 )
-from sos.node.stop_deadline import STOP_POLL_S, StopDeadline, unclosed_message
+from sos.node.stop_deadline import STOP_POLL_S, stop_deadline, unclosed_message
 
 _CORE_STOP_S: Final = 2.0  # The part of DRAIN_S_MAX that the gateway must leave for the core.
 _ADMIN_STOP_S: Final = 0.4
@@ -133,7 +133,7 @@ async def _run(shared: Inheritance, stop: asyncio.Event, opened: OpenDirectory) 
     s3 = asyncio.create_task(gateway.serve(shared, None, stop_gateway))
     admin = asyncio.create_task(_serve_admin(shared, stop_admin))
     await _wait_for_any(stop, core, s3, admin)
-    deadline = StopDeadline(time.monotonic())
+    deadline = stop_deadline(time.monotonic())
     stop_gateway.set()
     await _wait_for_any(skip_drain, core, s3, limit_s=DRAIN_S_MAX - _CORE_STOP_S - _ADMIN_STOP_S)
     stop_core.set()

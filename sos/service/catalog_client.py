@@ -162,7 +162,9 @@ class CatalogClient:
         """
         return self.peek(lambda view: view.blob_file(blob) is not None)
 
-    async def repair_inline_bodies(self) -> CorruptRow | None:
+    async def repair_inline_bodies(
+        self, on_progress: Callable[[], object] = lambda: None
+    ) -> CorruptRow | None:
         """Scan all inline bodies and repair the corrupt ones. A failed repair stops no node.
 
         Returns the last corrupt row found, whether or not it was repaired. Raises: Unavailable.
@@ -174,6 +176,7 @@ class CatalogClient:
             after, corrupt_rows = self.peek(scan)
             for bad in corrupt_rows:
                 await self._restore(bad, ())
+            on_progress()
             await asyncio.sleep(0)  # let requests run
         return bad
 

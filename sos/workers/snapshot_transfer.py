@@ -10,6 +10,7 @@ import asyncio
 import os
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import suppress
+from itertools import count
 from math import ceil
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, NamedTuple
@@ -48,7 +49,8 @@ ROUTE: Final = "/snapshot/"
 SERVED: Final = "outgoing"  # A subdirectory of DATA/catalog.
 _TOKEN_HEX: Final = 32
 _PART: Final = ".part"
-_WRITE_S_MAX: Final = 600.0  # Enough to write a snapshot of 100 GiB at 200 MiB/s.
+# For the peer to write more of a snapshot. An older release must write all of it in this time.
+_WRITE_S_MAX: Final = 600.0
 # Consecutive attempts without progress. A transfer over a slow link can take hours.
 _ATTEMPTS_MAX: Final = 8
 RETRY_PAUSE_S: Final = 0.5  # The pause before a fetch resumes.
@@ -61,6 +63,7 @@ _SIZE_KEPT_S: Final = 300.0
 class Downloaded(NamedTuple):
     bytes_done: int
     bytes_total: int  # 0 until the peer has written the snapshot.
+    steps: int = 0  # See ``SnapshotProgress``.
 
 
 class FetchSnapshot(Job[Downloaded, str], frozen=True):
@@ -90,7 +93,7 @@ class SnapshotServer:
         clock: Clock,
         throttle: Throttle,
         siblings: GatewayLocks,
-        repair_inline_bodies: Callable[[], Awaitable[object]],
+        repair_inline_bodies: Callable[[Callable[[], object]], Awaitable[object]],
         on_fatal: Callable[[FatalStop], None],
     ) -> None:
         """A snapshot must leave ``floor_bytes`` free, below which a node accepts no log entries.
@@ -99,6 +102,7 @@ class SnapshotServer:
         stops the process after an I/O error.
         """
         self._restore_bodies = repair_inline_bodies
+        self._checked_batches = 0  # Of inline bodies.
         self._served: set[NodeId] = set()
         self._on_fatal = on_fatal
         self._floor_bytes = floor_bytes
@@ -127,13 +131,12 @@ class SnapshotServer:
             await exchange.answer(Status.BAD_REQUEST, "not a token and an offset")
             return
         path = self._directory / f"{exchange.sender}.{token}"
-        # Write one snapshot at a time per node, because each relies on the free space it measured.
-        async with self._siblings.lock((b"copy of the catalog",)):
-            if not path.exists():
-                if int(offset) > 0:
-                    await exchange.answer(Status.NOT_HERE)
-                    return
-                await self._write_snapshot(path, exchange.sender)
+        if int(offset) == 0:
+            with exchange.reporting_progress(self._position):
+                # One snapshot at a time per node, because each relies on the free space it saw.
+                async with self._siblings.lock((b"copy of the catalog",)):
+                    if not path.exists():
+                        await self._write_snapshot(path, exchange.sender)
         try:
             descriptor = files.open_file(anchored(path), os.O_RDONLY)
         except FileNotFoundError:
@@ -148,6 +151,16 @@ class SnapshotServer:
             os.close(descriptor)
         # The transfer is complete, so free the space. Unlinking several GiB can take a second.
         await asyncio.to_thread(remove_file, path)
+
+    def _count_batch(self) -> None:
+        self._checked_batches += 1
+
+    def _position(self) -> tuple[int, int]:
+        """Return the progress of writing, also of another snapshot for which a request waits."""
+        written_bytes = 0
+        with suppress(OSError):  # The writer may just have renamed its file.
+            written_bytes = sum(part.stat().st_size for part in self._directory.glob(f"*{_PART}"))
+        return self._checked_batches, written_bytes
 
     def _touch(self, descriptor: int) -> None:
         now_ns = self._clock.wall_ms() * 1_000_000
@@ -165,7 +178,7 @@ class SnapshotServer:
         self._remove_abandoned(member)
         if member in self._served:  # The member may have found the last snapshot corrupt.
             self._served.remove(member)
-            await self._restore_bodies()
+            await self._restore_bodies(self._count_batch)
         self._reader.refresh()
         log.info("snapshot.copy.started", member=member)
         part = path.with_name(path.name + _PART)
@@ -221,7 +234,7 @@ class SnapshotFetcher:
         members: MemberAddresses,
         peers: PeerClient,
         ids: IdSource,
-        verify: Callable[[Path], Awaitable[None]],
+        verify: Callable[[Path, Callable[[], object]], Awaitable[None]],
         on_fatal: Callable[[FatalStop], None],
     ) -> None:
         """``floor_bytes`` and ``on_fatal`` are described at ``SnapshotServer``.
@@ -256,9 +269,9 @@ class SnapshotFetcher:
         path = self._directory / token
         descriptor = files.open_file(anchored(path), os.O_WRONLY | os.O_CREAT | os.O_EXCL)
         try:
-            await self._download(found[0], token, descriptor, report)
+            size_bytes = await self._download(found[0], token, descriptor, report)
             await await_uncancelled(asyncio.to_thread(files.sync, descriptor))
-            await self._verify(path)
+            await self._verify(path, _step_reporter(report, size_bytes))
         except BaseException as error:
             _stop_for_disk(error, path, self._on_fatal)
             remove_file(path)
@@ -269,14 +282,16 @@ class SnapshotFetcher:
 
     async def _download(
         self, peer: PeerAddress, token: str, descriptor: int, report: Report[Downloaded]
-    ) -> None:
+    ) -> int:
+        """Download the snapshot into ``descriptor``, and return its size."""
         offset, size_bytes, attempts = 0, -1, 0
+        on_progress = _step_reporter(report, 0)
         while attempts < _ATTEMPTS_MAX:
             attempts += 1
             try:
-                target = f"{ROUTE}{token}?offset={offset}"
+                target = f"{ROUTE}{token}?progress=1&offset={offset}"
                 async with self._peers.call(
-                    peer, "GET", target, answer_s_max=_WRITE_S_MAX
+                    peer, "GET", target, answer_s_max=_WRITE_S_MAX, on_progress=on_progress
                 ) as answer:
                     size_bytes = answer.head.size_bytes
                     _check_space(self._directory, size_bytes - offset + self._floor_bytes)
@@ -303,18 +318,24 @@ class SnapshotFetcher:
                 log.warning("snapshot.fetch.resumed", peer=peer.node, offset=offset, why=str(error))
             # Every piece was verified, so a lost END frame does not matter.
             if offset == size_bytes:
-                return
+                return size_bytes
             await asyncio.sleep(RETRY_PAUSE_S)
         raise Unavailable(f"incomplete snapshot: {offset} of {size_bytes} bytes")
 
 
-async def verify_in_child(path: Path) -> None:
+def _step_reporter(report: Report[Downloaded], size_bytes: int) -> Callable[[], None]:
+    """Return a function that reports one more step of a phase in which no bytes arrive."""
+    steps = count(1)
+    return lambda: report(Downloaded(size_bytes, size_bytes, next(steps)))
+
+
+async def verify_in_child(path: Path, on_progress: Callable[[], object] = lambda: None) -> None:
     """Verify that all records of a snapshot are present and valid.
 
     The peer may have read corrupt data from its own disk. Raises: Unavailable.
     """
     try:
-        await scan_copy(path)
+        await scan_copy(path, on_progress)
     except Corruption as error:
         log.error("snapshot.copy.damaged", why=str(error))
         raise Unavailable(f"the snapshot is damaged: {error}") from error

@@ -13,7 +13,7 @@ from collections import Counter, defaultdict
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from functools import partial
-from typing import Final
+from typing import Final, NamedTuple
 
 from sos.base.checksum import combine_crc64nvme, crc64nvme
 from sos.base.clock import IdSource, SystemIds
@@ -52,7 +52,7 @@ from sos.peer.frames import FrameError
 from sos.peer.refusals import HandshakeFailed
 from sos.peer.stream import PeerStream, Role
 
-SCAN_S_MAX: Final = 120.0  # An inventory makes the peer list all of its blob files.
+_LISTING_S_MAX: Final = 120.0  # For the peer to list one more of its directories.
 # The pool size per peer. Calls beyond it open a new connection each time.
 IDLE_CONNECTIONS_MAX: Final = 32
 # Concurrent dials per peer. TLS handshakes take CPU time, so in an unlimited burst they would all
@@ -61,6 +61,13 @@ _DIALS_MAX: Final = 8
 
 IDLE_S_MAX: Final = 60.0  # Connections opened for a burst are closed after this idle time.
 _ASK_AGAIN_S: Final = 30.0  # A peer without put channels may have been upgraded after this time.
+
+
+class _Wait(NamedTuple):
+    """How a call waits for its response. See ``PeerClient.call``."""
+
+    stall_s: float
+    on_progress: Callable[[], object] = lambda: None
 
 
 class PeerAnswer:
@@ -232,8 +239,8 @@ class PeerClient:
         ``comparison`` token. Raises: PeerUnreachable, PeerRefused.
         """
         query = f"after={after.hex()}&" if after is not None else ""
-        target = f"/inventory?{query}limit={limit}&comparison={comparison}"
-        async with self.call(peer, "GET", target, answer_s_max=SCAN_S_MAX) as answer:
+        target = f"/inventory?{query}limit={limit}&comparison={comparison}&progress=1"
+        async with self.call(peer, "GET", target, answer_s_max=_LISTING_S_MAX) as answer:
             return split_ids(await _collect(answer))
 
     async def pin(self, peer: PeerAddress, blob_ids: Sequence[BlobId]) -> list[BlobId]:
@@ -279,7 +286,7 @@ class PeerClient:
         """
         query = "" if claim == UPLOAD else f"?for={claim.purpose}&size={claim.size_bytes}"
         head = RequestHead(method="PUT", target=f"/blob/{blob_id.hex()}{query}", has_body=True)
-        async with self._lease(peer, head, PEER_DEAD_S) as (connection, answer):
+        async with self._lease(peer, head, _Wait(PEER_DEAD_S)) as (connection, answer):
             if answer.status is not Status.ACCEPTED:
                 _raise_for(answer)
                 raise FrameError("response before the request body was sent")
@@ -315,14 +322,16 @@ class PeerClient:
         *,
         body: Buffer | None = None,
         answer_s_max: float = PEER_DEAD_S,
+        on_progress: Callable[[], object] = lambda: None,
     ) -> AsyncIterator[PeerAnswer]:
         """Send one request with a ``body`` of at most 1 MiB, and yield the successful response.
 
+        Each PROCESSING response starts ``answer_s_max`` again, and calls ``on_progress``.
         The caller reads the response body. Raises: NotHere, Damaged, PeerUnreachable, PeerRefused,
         PeerFull.
         """
         head = RequestHead(method=method, target=target, has_body=body is not None)
-        async with self._lease(peer, head, answer_s_max) as (connection, first):
+        async with self._lease(peer, head, _Wait(answer_s_max, on_progress)) as (connection, first):
             if first.status is Status.ACCEPTED and body is not None:
                 crc = crc64nvme(body)
                 await connection.write_data(body, crc)
@@ -348,7 +357,7 @@ class PeerClient:
         head = RequestHead(method="GET", target=target, has_body=False)
         try:
             connection = await self._dial(peer)
-            answer = await _ask(connection, head, PEER_DEAD_S)
+            answer = await _ask(connection, head, _Wait(PEER_DEAD_S))
         except FrameError as error:
             raise PeerUnreachable(f"{peer.node}: {error}") from error
         if answer.status is not Status.OK or not connection.stream.is_tls:
@@ -370,7 +379,7 @@ class PeerClient:
     async def _open_channel(self, peer: PeerAddress) -> BlobConnection | None:
         head = RequestHead(method="GET", target=put_channel.ROUTE, has_body=False)
         try:
-            connection, answer = await self._begin(peer, head, PEER_DEAD_S)
+            connection, answer = await self._begin(peer, head, _Wait(PEER_DEAD_S))
         except FrameError as error:
             raise PeerUnreachable(f"{peer.node}: {error}") from error
         if answer.status is Status.OK:
@@ -385,14 +394,14 @@ class PeerClient:
 
     @asynccontextmanager
     async def _lease(
-        self, peer: PeerAddress, head: RequestHead, answer_s_max: float
+        self, peer: PeerAddress, head: RequestHead, wait: _Wait
     ) -> AsyncIterator[tuple[BlobConnection, AnswerHead]]:
         """Send ``head``, and yield the connection with the first response.
 
         The connection returns to the pool if the exchange ends cleanly.
         """
         try:
-            connection, answer = await self._begin(peer, head, answer_s_max)
+            connection, answer = await self._begin(peer, head, wait)
         except FrameError as error:
             raise PeerUnreachable(f"{peer.node}: {error}") from error
         is_good = False
@@ -413,7 +422,7 @@ class PeerClient:
                 connection.abort()
 
     async def _begin(
-        self, peer: PeerAddress, head: RequestHead, answer_s_max: float
+        self, peer: PeerAddress, head: RequestHead, wait: _Wait
     ) -> tuple[BlobConnection, AnswerHead]:
         """Send ``head`` on a pooled connection, or on a new one if the pooled one is dead.
 
@@ -421,7 +430,7 @@ class PeerClient:
         """
         while (pooled := self._pooled(peer.node)) is not None:
             try:
-                return pooled, await _ask(pooled, head, answer_s_max)
+                return pooled, await _ask(pooled, head, wait)
             except PeerUnreachable as error:
                 if isinstance(error.__cause__, TimeoutError):
                     self.suspect(peer, down=True)
@@ -432,7 +441,7 @@ class PeerClient:
             credentials = self._identity.credentials.state
             try:
                 connection = await self._connect(peer)
-                return connection, await _ask(connection, head, answer_s_max)
+                return connection, await _ask(connection, head, wait)
             except (PeerUnreachable, PeerRefused) as error:
                 if credentials is not self._identity.credentials.state:
                     continue  # A rotation may have retired the key of this attempt.
@@ -528,12 +537,16 @@ class PeerClient:
             self._forget_connections(node)
 
 
-async def _ask(connection: BlobConnection, head: RequestHead, answer_s_max: float) -> AnswerHead:
+async def _ask(connection: BlobConnection, head: RequestHead, wait: _Wait) -> AnswerHead:
     """Send ``head`` and return the first response. Errors and cancellation close the connection."""
     connection.write_control(Frame.REQUEST, encode_request(head))
     try:
-        async with deadline(answer_s_max):
-            return await _read_answer(connection)
+        while True:
+            async with deadline(wait.stall_s):
+                answer = await _read_answer(connection)
+            if answer.status is not Status.PROCESSING:
+                return answer
+            wait.on_progress()
     except BaseException:
         connection.abort()
         raise

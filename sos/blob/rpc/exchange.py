@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, AsyncIterator, Sequence
+import asyncio
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator, Sequence
+from contextlib import contextmanager
+from typing import Final
 from urllib.parse import parse_qsl
 
 from sos.base.checksum import combine_crc64nvme
@@ -13,6 +16,8 @@ from sos.blob.rpc.connection import BlobConnection, Buffer
 from sos.blob.rpc.messages import AnswerHead, Frame, RequestHead, Status, encode_answer, encode_end
 from sos.catalog.schema.model import NodeId
 from sos.peer.stream import PeerStream
+
+_PROGRESS_S: Final = 1.0
 
 
 class PeerExchange:
@@ -40,6 +45,27 @@ class PeerExchange:
         self._connection.write_control(
             Frame.ANSWER, encode_answer(AnswerHead(status=Status.ACCEPTED))
         )
+
+    @contextmanager
+    def reporting_progress(self, position: Callable[[], object]) -> Iterator[None]:
+        """Renew the peer's deadline for the response whenever ``position`` changes in the block."""
+        loop = asyncio.get_running_loop()
+
+        def report(previous: object) -> None:
+            nonlocal timer
+            if (current := position()) != previous and not self.is_answered:
+                head = AnswerHead(status=Status.PROCESSING)
+                self._connection.write_control(Frame.ANSWER, encode_answer(head))
+            timer = loop.call_later(_PROGRESS_S, report, current)
+
+        if "progress" not in self.query:  # An older release would reject the status.
+            yield
+            return
+        timer = loop.call_later(_PROGRESS_S, report, position())
+        try:
+            yield
+        finally:
+            timer.cancel()
 
     def body(self) -> AsyncGenerator[tuple[memoryview, int], None]:
         """Yield each verified piece of the request body with its CRC64NVME.

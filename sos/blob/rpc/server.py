@@ -13,6 +13,7 @@ Routes (the targets of REQUEST frames)::
     GET    /inventory?after=ID&limit=N
                         Returns 16-byte ids in ascending order. With comparison=TOKEN, no
                         gateway uses a scan older than the first request with that token.
+                        With progress=1, PROCESSING responses come while the scan advances.
     POST   /pin         Pins the ids in the body for 30 s. Returns those that are present.
     GET    /ping
     GET    /puts        Turns the connection into a put channel (``put_channel``).
@@ -384,7 +385,8 @@ class PeerServer:
         if limit <= 0 or (after is None and exchange.query.get("after")):
             await exchange.answer(Status.BAD_REQUEST, "malformed inventory query")
             return
-        page = b"".join(await self._files.inventory(after, limit, comparison=comparison))
+        with exchange.reporting_progress(self._files.listed_count):
+            page = b"".join(await self._files.inventory(after, limit, comparison=comparison))
         await exchange.answer_body(one_piece(page))
 
     async def _pin(self, exchange: PeerExchange) -> None:

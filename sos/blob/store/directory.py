@@ -75,6 +75,7 @@ class BlobDirectory:
         self._slow = new_threads(1, "blob-slow")
         # Scanning millions of files takes minutes, and must not delay quarantine or unlinking.
         self._scanning = new_threads(1, "blob-scan")
+        self.listed_count = 0  # Of subdirectories.
         # Resync has its own threads, so that client I/O does not queue behind its fsyncs.
         self._bulk = new_threads(BULK_THREADS, "blob-bulk")
         self._quarantine_directory = Quarantine(self._disk, directory)
@@ -422,6 +423,7 @@ class BlobDirectory:
         if joined and self._synced.get(name) != hash(joined):
             self._sync_names(path)
             self._synced[name] = hash(joined)
+        self.listed_count += 1
         return SortedIds(joined)
 
     # --- startup, disk space, shutdown ------------------------------------------------------------

@@ -284,6 +284,10 @@ class BlobFiles:
         """
         return await self._inventory.page(after, limit, comparison)
 
+    def listed_count(self) -> int:
+        """Return how many directories this process has listed, which shows a scan's progress."""
+        return sum(disk.directory.listed_count for disk in self.disks())
+
     async def _scan(self) -> list[SortedIds]:
         """Scan a draining disk first, so that a blob that leaves it is seen on its new disk."""
         await self.attached.refresh()

@@ -198,12 +198,12 @@ def _check_suspect(
         ) from error
 
 
-def check_running(directory: Path) -> None:
+def check_running(directory: Path, on_progress: Callable[[], object] = lambda: None) -> None:
     """Verify every record in one view, and their sum. Raises: Corruption, Unavailable,
     LmdbError.
     """
     with closing(CatalogReader(directory)) as reader, reader.view() as view:
-        check_sum(view, directory)
+        check_sum(view, directory, on_progress=on_progress)
 
 
 def main() -> int:
@@ -212,11 +212,11 @@ def main() -> int:
         match sys.argv[1:]:
             case ["--copy", file]:
                 lower_priority(10)  # A large catalog takes minutes, and clients have priority.
-                verify_snapshot(file)
+                verify_snapshot(file, ProgressSender(sys.stdout.fileno()).send)
             case ["--running", directory, *descriptors]:
                 for descriptor in descriptors:
                     anchor_to(directory, int(descriptor))
-                check_running(Path(directory))
+                check_running(Path(directory), ProgressSender(sys.stdout.fileno()).send)
             case ["--start", directory, serves]:
                 progress = ProgressSender(sys.stdout.fileno())
                 code, answer = probe_outcome(directory, progress.send, will_serve=serves == "1")

@@ -8,22 +8,26 @@ from __future__ import annotations
 import asyncio
 import os
 import subprocess
+import time
+from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
 from sos.base.errors import EXIT_DAMAGE, Corruption, Unavailable
+from sos.base.progress_deadline import STALL_S_MAX, ProgressDeadline
 from sos.host.anchor import anchored
 from sos.host.files import open_directory
 from sos.host.platform import can_supervise
 from sos.host.process.child import child_command
+from sos.host.process.progress import receive_answer
 from sos.host.process.signals import is_crash
 
-_SCAN_S_MAX: Final = 3600.0
+_POLL_S: Final = 1.0
 
 
-async def scan_copy(file: Path) -> None:
+async def scan_copy(file: Path, on_progress: Callable[[], object]) -> None:
     """Verify a snapshot file. Raises: Corruption; Unavailable if the check was inconclusive."""
-    await _scan("--copy", file)
+    await _scan("--copy", file, on_progress=on_progress)
 
 
 async def scan_running(directory: Path) -> None:
@@ -44,20 +48,26 @@ async def scan_running(directory: Path) -> None:
         os.close(descriptor)
 
 
-async def _scan(kind: str, path: Path, *descriptors: int) -> None:
+async def _scan(
+    kind: str, path: Path, *descriptors: int, on_progress: Callable[[], object] = lambda: None
+) -> None:
     command = child_command("sos.catalog.integrity.probe", kind, str(path), *map(str, descriptors))
     try:
         # The event loop of Windows cannot wait for a process, so a thread does.
         child = subprocess.Popen(  # noqa: S603, ASYNC220 - our own interpreter
-            command, stdin=subprocess.DEVNULL, stderr=subprocess.PIPE, pass_fds=descriptors
+            command,
+            bufsize=0,
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            pass_fds=descriptors,
         )
     except OSError as error:
         raise Unavailable(f"cannot start a process to check {path}: {error}") from error
     try:
-        async with asyncio.timeout(_SCAN_S_MAX):
-            _, reported = await asyncio.to_thread(child.communicate)
+        reported = await _output_of(child, on_progress)
     except TimeoutError as error:
-        raise Unavailable(f"{path} was not checked before the timeout") from error
+        raise Unavailable(f"the check of {path} has stalled: see `dmesg`") from error
     finally:
         if child.returncode is None:
             child.kill()
@@ -67,3 +77,28 @@ async def _scan(kind: str, path: Path, *descriptors: int) -> None:
         why = lines[-1] if lines else f"reading {path} ended with {child.returncode}"
         is_damage = child.returncode == EXIT_DAMAGE or is_crash(child.returncode)
         raise Corruption(why) if is_damage else Unavailable(why)
+
+
+async def _output_of(child: subprocess.Popen[bytes], on_progress: Callable[[], object]) -> bytes:
+    """Wait for the child for as long as it sends steps. Raises: TimeoutError."""
+    steps = 0
+
+    def count_step() -> None:
+        nonlocal steps
+        steps += 1
+
+    def receive() -> bytes:
+        assert child.stdout is not None
+        with child:
+            return receive_answer(child.stdout.read, count_step)
+
+    deadline = ProgressDeadline(time.monotonic(), STALL_S_MAX)
+    output = asyncio.get_running_loop().run_in_executor(None, receive)
+    while not deadline.has_expired(time.monotonic(), steps):
+        steps_before = steps
+        await asyncio.wait([output], timeout=_POLL_S)
+        if output.done():
+            return output.result()
+        if steps != steps_before:
+            on_progress()
+    raise TimeoutError

@@ -612,13 +612,15 @@ def check_snapshot(file: str | Path) -> SnapshotInfo:
     return _examine(Path(file), scan=False)
 
 
-def verify_snapshot(file: str | Path) -> SnapshotInfo:
+def verify_snapshot(
+    file: str | Path, on_progress: Callable[[], object] = lambda: None
+) -> SnapshotInfo:
     """Like ``check_snapshot``, but also verify every record and the record sum.
 
     This is slow, and damaged pages can crash LMDB, so do not run it in the core's process. Raises:
     Corruption, Shortage.
     """
-    return _examine(Path(file), scan=True)
+    return _examine(Path(file), scan=True, on_progress=on_progress)
 
 
 def snapshot_members(file: str | Path) -> MemberList:
@@ -627,11 +629,13 @@ def snapshot_members(file: str | Path) -> MemberList:
         return view.member_list()
 
 
-def _examine(path: Path, *, scan: bool) -> SnapshotInfo:
+def _examine(
+    path: Path, *, scan: bool, on_progress: Callable[[], object] = lambda: None
+) -> SnapshotInfo:
     with checked_copy(path) as environment, View(begin(environment), 0) as view:
         check_format(view)
         if scan:
-            check_sum(view, path)
+            check_sum(view, path, on_progress=on_progress)
         return SnapshotInfo(
             index=view.applied_index, term=view.applied_term, size_bytes=path.stat().st_size
         )

@@ -58,6 +58,7 @@ class SnapshotDownload(Struct, frozen=True):
     bytes_total: int = 0
     bytes_s: int = 0
     last_error: str = ""
+    steps: int = 0
 
     def describe(self) -> str:
         """Return the progress as a phrase, with the remaining time if it is known."""

@@ -119,7 +119,7 @@ class SnapshotFetch:
         self._failures: Counter[NodeId] = Counter()
         # The leader that triggered the running fetch, and its source.
         self._running: tuple[NodeId, NodeId] | None = None
-        self._bytes = (0, 0)  # The bytes done and the total bytes of the running fetch.
+        self._downloaded = Downloaded(0, 0)  # By the running or the last fetch.
         self._rate = RecentRate(self._loop.time())
         self._failure: _Failure | None = None  # Set if the last fetch failed.
         self._on_installed = on_installed
@@ -132,20 +132,21 @@ class SnapshotFetch:
         """Return the progress of the needed snapshot, also between two attempts."""
         if self._running is not None:
             _, source = self._running
-            counts = (*self._bytes, round(self._rate.bytes_s(self._loop.time())))
+            bytes_done, bytes_total, _ = self._downloaded
+            counts = (bytes_done, bytes_total, round(self._rate.bytes_s(self._loop.time())))
         elif (failure := self._recent_failure()) is not None:
             source, counts = failure.source, (0, 0, 0)
         else:
             return None
         why = "" if self._failure is None else self._failure.why
-        return SnapshotProgress(name_of(source), *counts, why)
+        return SnapshotProgress(name_of(source), *counts, why, self._downloaded.steps)
 
     def _take_progress(self, progress: Downloaded) -> None:
         if self._failure is not None and OWN_DISK_WORDS in self._failure.why:
             self._failure = None  # A job reports progress only after it has found disk space.
-        if not self._bytes[1]:  # Do not count the wait for the source in the transfer rate.
+        if not self._downloaded.bytes_total:  # The rate leaves out the wait for the source.
             self._rate = RecentRate(self._loop.time())
-        self._bytes = progress
+        self._downloaded = progress
         self._rate.note(progress.bytes_done, self._loop.time())
 
     def warnings(self) -> list[str]:
@@ -189,7 +190,8 @@ class SnapshotFetch:
 
     async def _run(self, leader: NodeId, source: NodeId) -> None:
         self._fetches += 1
-        self._running, self._bytes = (leader, source), (0, 0)
+        self._running = (leader, source)
+        self._downloaded = Downloaded(0, 0)
         self._failure = self._recent_failure()
         # The source must keep the entries at the snapshot's boundary, and the leader those after
         # it.

@@ -36,10 +36,10 @@ class ProgressSender:
 
 
 def receive_answer(read: Callable[[int], bytes], on_progress: Callable[[], object]) -> bytes:
-    """Read the parent's end of the pipe until it closes, and return what follows the steps."""
+    """Read the parent's end of the pipe until it closes, and return the text without steps."""
     answer = b""
     while chunk := read(_CHUNK_BYTES):
-        answer = (answer + chunk).lstrip(_STEP)
+        answer += chunk.replace(_STEP, b"")
         on_progress()
     return answer
 

@@ -235,6 +235,8 @@ def _compact_catalog(member: LocalMember, leader_tasks: LeaderTasks) -> None:
 def _compact_log(member: LocalMember) -> None:
     member.storage.log_holds.update(member.peers.applied)
     member.consensus.journal.is_space_needed = member.storage.compaction.needs_journal_space()
+    disk = member.storage.disk
+    member.consensus.journal.spare_disk_bytes = disk.free_bytes - disk.reserve_bytes
     member.raft.compact(member.store.durable_index)
 
 

@@ -17,6 +17,7 @@ import msgspec
 from sos.base.errors import DISK_FAULT_ERRNOS, FatalStop, StartRefused
 from sos.base.limits import SPIN_UP_S_MAX
 from sos.base.node_id import name_of
+from sos.base.progress_deadline import ProgressDeadline
 from sos.cluster.bootstrap.formation_rules import Phase
 from sos.cluster.bootstrap.identity import (
     IDENTITY_NAME,
@@ -100,17 +101,11 @@ class Inspector:
 
 def _wait_while_progressing(children: list[Process]) -> None:
     """Wait until the children have ended, or those that are left complete no more I/O."""
-    began_at = time.monotonic()
-    progressed_at = began_at
-    seen: list[bytes] = []
+    deadline = ProgressDeadline(time.monotonic(), total_s=_ANSWER_S_MAX)
     while counters := [io_counters(child.pid) for child in children if child.poll() is None]:
-        now = time.monotonic()
-        if counters != seen:
-            seen = counters
-            progressed_at = now
         may_all_sleep = len(counters) == len(children) > 1
-        stall_s = SPIN_UP_S_MAX if may_all_sleep else _STALL_S_MAX
-        if now - progressed_at > stall_s or now - began_at > _ANSWER_S_MAX:
+        deadline.stall_s = SPIN_UP_S_MAX if may_all_sleep else _STALL_S_MAX
+        if deadline.has_expired(time.monotonic(), counters):
             return
         time.sleep(_POLL_S)
 

@@ -45,7 +45,7 @@ from sos.node.drives.settings import (
     with_recorded_listen,
 )
 from sos.node.launcher import PORT_FLAGS, SharedPorts, preload_processes, prepare_directory
-from sos.node.stop_deadline import StopDeadline
+from sos.node.stop_deadline import stop_deadline
 from sos.node.supervisor import preload_node_tls, serve
 from sos.node.supervisor_loop import SupervisorLoop
 
@@ -403,7 +403,7 @@ class _Supervisor:
         for process in processes:
             process.terminate()
         children = {process.pid: child_pids(process.pid) for process in processes}
-        stopping = [(process, StopDeadline(time.monotonic())) for process in processes]
+        stopping = [(process, stop_deadline(time.monotonic())) for process in processes]
         while stopping := [
             (process, deadline)
             for process, deadline in stopping

@@ -79,6 +79,7 @@ class FileJournal:
         self._kept_bytes_min = kept_bytes_min
         self._kept_bytes_max = kept_bytes_max
         self.is_space_needed = False  # Waives ``kept_bytes_min``, which only spares snapshots.
+        self.spare_disk_bytes = 0  # The disk's free space above its reserve.
         self._cache_bytes_max = cache_bytes
         self._hold_from: int | None = None
         self.recovered: Final = recovered
@@ -154,7 +155,7 @@ class FileJournal:
         """Drop a few of the oldest whole segments that end before position ``entryTo``.
 
         The next call continues. At least ``kept_bytes_min`` remains. The entries that ``hold_from``
-        protects also remain while the log is within ``kept_bytes_max``.
+        protects also remain while the log is within ``kept_bytes_max`` or ``spare_disk_bytes``.
         """
         self._enqueue("drop", partial(self._drop_before, self._store.first + entryTo))
 
@@ -384,7 +385,7 @@ class FileJournal:
             stop,
             hold_from=self._hold_from,
             kept_bytes_min=0 if self.is_space_needed else self._kept_bytes_min,
-            kept_bytes_max=self._kept_bytes_max,
+            kept_bytes_max=max(self._kept_bytes_max, self.spare_disk_bytes),
         )
         if dropped:
             self._first_entry = None

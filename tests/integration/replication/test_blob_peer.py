@@ -1479,7 +1479,9 @@ def test_a_body_that_was_not_accepted_is_not_waited_for(tmp_path: Path) -> None:
         )
         connection = await older.peers._connect(newer.address)
         with closing(connection):
-            answers = [await peer_client._ask(connection, head, 10) for head in heads]
+            answers = [
+                await peer_client._ask(connection, head, peer_client._Wait(10)) for head in heads
+            ]
 
         assert [answer.status for answer in answers] == [Status.BAD_REQUEST, Status.OK]
 

@@ -231,7 +231,7 @@ class SimGateway:
         self.machine.exits(self.loop, error.exit_code, str(error))
 
 
-async def _verify(path: Path) -> None:
+async def _verify(path: Path, _on_progress: object) -> None:
     """Replace ``verify_in_child`` with a check in this process."""
     try:
         verify_snapshot(path)

@@ -380,6 +380,19 @@ def test_a_failed_unlink_stops_and_leaves_the_log_consistent() -> None:
     assert reopened[:] == [entry(n) for n in range(reopened.first_index, 61)]
 
 
+def test_a_held_snapshot_keeps_more_than_the_maximum_while_the_disk_has_room() -> None:
+    journal = open_small(make_disk(), kept_bytes_max=8000)
+    journal.spare_disk_bytes = 1_000_000
+    journal.hold_from(20)
+    fill(journal, 1, 200)
+    compact(journal, len(journal))
+    assert journal.first_index <= 20
+
+    journal.spare_disk_bytes = 0
+    compact(journal, len(journal))
+    assert journal.first_index > 20
+
+
 def test_a_held_snapshot_keeps_its_entries_up_to_the_maximum() -> None:
     """The entries after a snapshot in transit are kept, but only up to the size limit."""
     journal = open_small(make_disk(), kept_bytes_max=8000)

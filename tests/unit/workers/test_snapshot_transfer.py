@@ -7,7 +7,7 @@ import errno
 import os
 import threading
 from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, nullcontext
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any, cast
@@ -72,6 +72,9 @@ class FakeExchange:
         self.body = b""
         self._cut_after = cut_after
 
+    def reporting_progress(self, position):
+        return nullcontext()
+
     async def answer(self, status: Status, text: str = "") -> None:
         self.status = status
 
@@ -101,7 +104,7 @@ class Served:
             clock=self.clock,
             throttle=unthrottled,
             siblings=siblings or GatewayLocks(),
-            repair_inline_bodies=lambda: asyncio.sleep(0),
+            repair_inline_bodies=lambda _: asyncio.sleep(0),
             on_fatal=_die,
         )
         self.directory = directory / "outgoing"
@@ -266,7 +269,7 @@ class FakePeers:
 
     @asynccontextmanager
     async def call(
-        self, peer: PeerAddress, method: str, target: str, *, answer_s_max: float
+        self, peer: PeerAddress, method: str, target: str, **_: object
     ) -> AsyncIterator[Any]:
         if not self.has_copy:
             raise NotHere("gone")
@@ -296,16 +299,16 @@ class OneMember:
         return tuple(PeerAddress(node=n, address="a:1") for n in nodes if n == N2)
 
 
-async def _sound(_: Path) -> None:
+async def _sound(*_: object) -> None:
     return
 
 
-async def _damaged(_: Path) -> None:
+async def _damaged(*_: object) -> None:
     raise Unavailable("damaged")
 
 
 def _fetcher(
-    directory: Path, peers: FakePeers, verify: Callable[[Path], Awaitable[None]] = _sound
+    directory: Path, peers: FakePeers, verify: Callable[..., Awaitable[None]] = _sound
 ) -> SnapshotFetcher:
     return SnapshotFetcher(
         directory,
