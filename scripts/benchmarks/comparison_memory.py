@@ -17,7 +17,12 @@ from benchmarks.usage import anonymous_mib
 from sos.blob.store.files import BlobFiles
 from sos.catalog.store.reader import CatalogReader
 
-if _WALKS_RANGES := (Path(sos.__file__).parent / "workers" / "repair").is_dir():
+_WORKERS = Path(sos.__file__).parent / "workers"
+_WALKS_RANGES = (_WORKERS / "repair").is_dir()
+if _HAS_INVENTORY := (_WORKERS / "inventory").is_dir():
+    from sos.workers.inventory.listing import LocalListing
+    from sos.workers.inventory.walk import InventoryWalk
+if _WALKS_RANGES:
     from sos.workers.repair.messages import Conditions, Counts, Order, Task
     from sos.workers.repair.ranges import MemberFiles, RangeWalk
 
@@ -39,6 +44,16 @@ async def _walk_range(files: BlobFiles, reader: CatalogReader) -> int:
             return query(view)
 
     node = peek(lambda view: view.members()[0].node)
+    if _HAS_INVENTORY:
+        blob_count = peek(lambda view: view.counters().blob_count)
+        await InventoryWalk(
+            node=node,
+            access=SimpleNamespace(peek=peek),
+            listing=LocalListing(files, blob_count),
+            verify=None,
+            counts=Counts(),
+        ).run(b"", b"\xff")
+        return blob_count
     member = MemberFiles(
         node=node, absent=files.absent, pull=None, verify=None, drop=None, recode=None
     )

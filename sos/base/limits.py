@@ -95,7 +95,9 @@ DISK_RESERVE_BYTES: Final = 512 * MIB  # A small disk reserves less (see ``disk_
 SCRUB_BYTES_S: Final = 10 * MIB
 # A smaller replica counts as this size, because a seek costs as much as reading it.
 SCRUB_FILE_BYTES_MIN: Final = 128 * KIB
-SCRUB_PERIOD_S: Final = 24 * 3600.0  # From the end of one background pass to the start of the next.
+SCRUB_PERIOD_S: Final = 24 * 3600.0  # The pause between the background passes of a small store.
+SCRUB_PERIOD_S_MAX: Final = 30 * 24 * 3600.0  # From the end of one pass to the end of the next.
+LARGE_SCRUB_BYTES: Final = 1024 * 1024 * MIB  # A node with this much has the longest period.
 # The delay after a start, while the node catches up on its log and blobs.
 SCRUB_START_S: Final = 300.0
 # In an unthrottled pass, one read waits for the disk while the other is verified.

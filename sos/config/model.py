@@ -143,7 +143,9 @@ class NodeConfig:
     scrub_bytes_s: Annotated[
         int,
         Option(
-            "--scrub-bytes-s", parsers.RATE, "Bytes per second that the background scrub reads."
+            "--scrub-bytes-s",
+            parsers.RATE,
+            "The most bytes per second that the background scrub reads.",
         ),
     ] = limits.SCRUB_BYTES_S
     zone: Annotated[

@@ -154,6 +154,7 @@ def _open_scrub(gateway: Gateway, stack: AsyncExitStack) -> Scrub:
         self_id=gateway.self_id,
         clock=gateway.clock,
         bytes_s=gateway.config.node.scrub_bytes_s,
+        budget=gateway.disk_budget,
         memory=ScrubStateFile(blobs / SCRUB_NAME, gateway.self_id),
         version_id=version_id,
     )

@@ -19,8 +19,10 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 from collections.abc import Awaitable, Callable
+from contextlib import nullcontext
 from dataclasses import replace
 from functools import partial
+from itertools import islice
 from typing import TYPE_CHECKING, Final
 
 from sos.base.errors import DiskFull, OutcomeUnknown, Unavailable
@@ -36,6 +38,7 @@ from sos.catalog.schema.keys import first_index_of
 from sos.catalog.schema.model import BlobId
 from sos.catalog.schema.replicas.erasure import MARKS_MAX, AbandonFragments
 from sos.catalog.schema.results import ForgottenBlob
+from sos.workers.inventory.listing import LocalListing
 
 if TYPE_CHECKING:
     from sos.base.clock import Clock
@@ -58,7 +61,6 @@ _EXPIRY_S: Final = 60.0  # The interval between cleanups of pins and catalog sna
 _ABANDON_DELAYS: Final = 4  # A live encoder commits its durable files within so many unlink delays.
 _ABANDON_WAIT_S_MAX: Final = 3600.0
 _SEARCH_PAUSE_FACTOR: Final = 20  # Searches that find no fragment take at most 5% of the time.
-_INDEX_BYTES: Final = 8  # A blob id starts with the applied index at which its upload began.
 
 
 class GarbageCollector:
@@ -114,7 +116,7 @@ class GarbageCollector:
     async def run(self) -> None:
         """Collect garbage until cancelled."""
         async with asyncio.TaskGroup() as group:
-            # The sweep has its own task, because it takes minutes for millions of files.
+            # The sweep has its own task, because many orphans take minutes to unlink.
             group.create_task(self._repeat(self._collect_orphans))
             await self._repeat(self._collect)
 
@@ -212,7 +214,7 @@ class GarbageCollector:
     async def _unlink(self, blob: BlobId) -> None:
         """Unlink a blob. A pinned blob or a failure is retried after another delay.
 
-        The next sweep may be hours away.
+        The next inventory may be a day away.
         """
         self._kept.append((self._clock.monotonic(), blob))
         if await self._files.drop(blob):
@@ -275,14 +277,14 @@ class GarbageCollector:
     def _needless(
         self, page: list[QuarantinedFile], absent: set[BlobId], view: View
     ) -> list[QuarantinedFile]:
-        limit = view.gc_watermark().to_bytes(_INDEX_BYTES, "big")
+        limit = id_prefix(view.gc_watermark())
         redundancy = self._members.redundancy(placement_policy(view))
         is_held = view.hold_index() is not None
         found = []
         for copy in page:
             record = view.blob_file(copy.blob)
             if record is None:
-                is_needed = is_held or copy.blob[:_INDEX_BYTES] >= limit
+                is_needed = is_held or copy.blob >= limit
             elif record.scheme is not None:
                 is_needed = not redundancy.of(record.scheme).is_restored(record.nodes)
             elif record.parent is not None:  # A rebuilt fragment has another id.
@@ -375,14 +377,17 @@ class GarbageCollector:
             self._search_at_s = now + max(wait_s, pause_s)
 
     async def _unlisted_fragments(self) -> list[BlobId]:
+        """Look only at the files from the watermark on. The inventory finds the older ones."""
+        watermark, blob_count = self._access.peek(
+            lambda view: (view.gc_watermark(), view.counters().blob_count)
+        )
+        listing = LocalListing(self._files, blob_count)
+        window = await listing.window(id_prefix(watermark), b"\xff", nullcontext)
         found: list[BlobId] = []
-        after: BlobId | None = None
-        while True:
-            page = await self._files.inventory(after, _PAGE)
+        while page := list(islice(window.ids, _PAGE)):
             found += self._access.peek(partial(_unnamed, blobs=[*filter(is_fragment_id, page)]))[1]
-            if len(page) < _PAGE:
-                return found
-            after = page[-1]
+            await asyncio.sleep(0)  # Yield to client requests.
+        return found
 
     async def _abandon(self, blobs: list[BlobId]) -> None:
         unused = self._access.peek(lambda view: [b for b in blobs if id_refusal(view, b) is None])

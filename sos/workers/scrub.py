@@ -19,12 +19,15 @@ from typing import TYPE_CHECKING, Final
 
 from sos.base.errors import DiskFull, Unavailable
 from sos.base.limits import (
+    LARGE_SCRUB_BYTES,
+    LARGE_STORE_BLOBS,
     SCRUB_PERIOD_S,
+    SCRUB_PERIOD_S_MAX,
     SCRUB_REPAIR_S_MAX,
     SCRUB_START_S,
 )
 from sos.base.telemetry import log
-from sos.blob.rate_limit import TokenBucket
+from sos.blob.rate_limit import DiskBudget, TokenBucket
 from sos.catalog.schema.model import BlobId
 from sos.link.jobs import Job, Report
 from sos.workers.lost_blobs import VersionId
@@ -52,6 +55,7 @@ WATCH_INTERVAL_S: Final = 5.0  # How often the paced job checks on repairs and r
 _REPORT_S: Final = 0.5
 _NAMES_S: Final = 60.0
 _RETRY_S: Final = 60.0
+_DURATION_MARGIN: Final = 1.25  # The next pass may meet more data and busier disks.
 
 
 class ScrubForever(Job[ScrubFigures, None], frozen=True):
@@ -60,6 +64,16 @@ class ScrubForever(Job[ScrubFigures, None], frozen=True):
 
 class ScrubNow(Job[ScrubFigures, ScrubFigures], frozen=True):
     """Runs one manual pass."""
+
+
+def pause_between_passes_s(
+    *, blob_count: int, size_bytes: int, bytes_s: int, last_pass_s: float
+) -> float:
+    """The pause grows with the store, but lets the next pass finish within a month."""
+    size_share = max(blob_count / LARGE_STORE_BLOBS, size_bytes / LARGE_SCRUB_BYTES)
+    wanted_s = max(size_share * SCRUB_PERIOD_S_MAX, SCRUB_PERIOD_S)
+    next_pass_s = _DURATION_MARGIN * max(last_pass_s, size_bytes / bytes_s)
+    return max(min(wanted_s, SCRUB_PERIOD_S_MAX - next_pass_s), 0.0)
 
 
 class Scrub:
@@ -78,6 +92,7 @@ class Scrub:
         self_id: NodeId,
         clock: Clock,
         bytes_s: int,
+        budget: DiskBudget,
         memory: ScrubStateFile,
         version_id: VersionId,
         start_s: float = SCRUB_START_S,
@@ -110,6 +125,7 @@ class Scrub:
             checker=checker,
             progress=self._progress,
             repairer=self._repairer,
+            budget=budget,
             scan_catalog=scan_catalog,
             self_id=self_id,
             clock=clock,
@@ -121,8 +137,8 @@ class Scrub:
         try:
             await asyncio.sleep(self._start_s)
             while True:
-                await self._wait_until_due()
                 try:
+                    await self._wait_until_due()
                     await self._paced_pass()
                 except Unavailable as error:
                     log.warning("scrub.paused", why=str(error))
@@ -178,13 +194,21 @@ class Scrub:
             if self._progress.last_pass_ms is None or self._progress.position != Position():
                 return
             passed_s = (self._clock.wall_ms() - self._progress.last_pass_ms) / 1000
+            pause_s = pause_between_passes_s(
+                blob_count=self._access.peek(lambda view: view.counters().blob_count),
+                size_bytes=self._progress.bytes_total(),
+                bytes_s=self._bytes_s,
+                last_pass_s=self._progress.paced_s,
+            )
             # A pass is also due if the clock went backwards.
-            if not 0 <= passed_s < SCRUB_PERIOD_S:
+            if not 0 <= passed_s < pause_s:
                 return
-            await asyncio.sleep(min(SCRUB_PERIOD_S - passed_s, _RETRY_S))
+            await asyncio.sleep(min(pause_s - passed_s, _RETRY_S))
 
     async def _paced_pass(self) -> None:
         position = self._progress.position
+        if position.began_ms is None:
+            position.began_ms = self._clock.wall_ms()
         self._progress.start("paced")
         try:
             await self._scanner.scan(position, TokenBucket(self._clock, self._bytes_s))

@@ -34,7 +34,7 @@ class ScrubProgress:
         self._indexed: tuple[float, int] | None = None  # The time and result of the last sum.
         self._memory = memory
         # ``position`` belongs to the paced pass, ``manual`` to a running manual pass.
-        self.position, self.last_pass_ms, unreadable = memory.load()
+        self.position, self.last_pass_ms, unreadable, self.paced_s = memory.load()
         self.manual: Position | None = None
         self.mode = "resting"  # Or "paced" or "now". The status JSON shows these values.
         self.no_manual_pass = asyncio.Event()
@@ -87,6 +87,8 @@ class ScrubProgress:
         """Record a completed pass. The paced pass starts from the beginning next time."""
         self._last_bytes_s = self._rate(position)
         self.last_pass_ms = self._clock.wall_ms()
+        if position.began_ms is not None:
+            self.paced_s = max(self.last_pass_ms - position.began_ms, 0) // 1000
         self._last = position
         self.position = Position()
         await self._save()
@@ -140,5 +142,9 @@ class ScrubProgress:
         self._saved_at = self._clock.monotonic()
         async with self._saving:  # Even without a sync, rewriting a file waits for a busy disk.
             await asyncio.to_thread(
-                self._memory.save, self.position, self.last_pass_ms, self._last.unreadable
+                self._memory.save,
+                self.position,
+                self.last_pass_ms,
+                self._last.unreadable,
+                self.paced_s,
             )

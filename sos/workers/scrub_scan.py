@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
-from contextlib import aclosing
+from contextlib import AbstractAsyncContextManager, aclosing, nullcontext
 from typing import TYPE_CHECKING, Final, TypeVar
 
 from sos.base.errors import Corruption, DiskFull, first_error
@@ -14,7 +14,7 @@ from sos.base.limits import (
     SCRUB_PARALLEL,
 )
 from sos.base.telemetry import RateLimitedLog
-from sos.blob.rate_limit import TokenBucket
+from sos.blob.rate_limit import DiskBudget, TokenBucket
 from sos.blob.store.reader import Unreadable
 from sos.blob.store.verify import (
     SLICE_BYTES,
@@ -54,6 +54,7 @@ class ScrubScanner:
         checker: Checker,
         progress: ScrubProgress,
         repairer: ScrubRepairer,
+        budget: DiskBudget,
         scan_catalog: Callable[[], Awaitable[None]],
         self_id: NodeId,
         clock: Clock,
@@ -62,6 +63,7 @@ class ScrubScanner:
         self._checker = checker
         self._progress = progress
         self._repairer = repairer
+        self._budget = budget
         self._scan_catalog = scan_catalog
         self._self_id = self_id
         self._seldom = RateLimitedLog(clock)
@@ -80,7 +82,8 @@ class ScrubScanner:
                     return
                 continue
             await asyncio.sleep(0)  # Yield to client requests, even if no replica is read.
-            page = await self._query(position, _blob_page(position.after))
+            async with self._step(bucket):
+                page = await self._query(position, _blob_page(position.after))
             page = [record for record in page if record.blob <= last]
             local = [_expected(record) for record in page if self._self_id in record.holders]
             if bucket is None:
@@ -104,6 +107,10 @@ class ScrubScanner:
         except Corruption as error:
             raise self._access.report_corruption(error) from error
 
+    def _step(self, bucket: TokenBucket | None) -> AbstractAsyncContextManager[None]:
+        """Only a paced pass keeps to the budget of disk time."""
+        return nullcontext() if bucket is None else self._budget.step()
+
     async def _may_continue(self, position: Position, bucket: TokenBucket | None) -> bool:
         """Return whether the pass continues. A paced pass waits for a manual one, then may be
         obsolete.
@@ -122,9 +129,10 @@ class ScrubScanner:
 
         Raises: Unavailable. Any damage has then been reported to the core.
         """
-        last, size_bytes = await self._query(
-            position, lambda view: view.check_rows(position.after, PAGE_ROWS)
-        )
+        async with self._step(bucket):
+            last, size_bytes = await self._query(
+                position, lambda view: view.check_rows(position.after, PAGE_ROWS)
+            )
         if bucket is not None:
             await bucket.take(size_bytes if last is None else max(size_bytes, _PAGE_BYTES_MIN))
         else:
@@ -161,7 +169,8 @@ class ScrubScanner:
                 checked = [await self._check_in_slices(group[0], bucket)]
             else:
                 await bucket.take(sum(max(one.size_bytes, SCRUB_FILE_BYTES_MIN) for one in group))
-                checked = await self._checker.check(group)
+                async with self._budget.step():
+                    checked = await self._checker.check(group)
             await self._record_results(checked, position)
             position.after = group[-1].blob_id  # A page of large blobs can take hours.
 
@@ -190,7 +199,11 @@ class ScrubScanner:
             await bucket.take(SLICE_BYTES)
         try:
             async with aclosing(self._checker.slices(expected)) as slices:
-                async for count in slices:
+                while True:
+                    async with self._step(bucket):
+                        count = await anext(slices, None)
+                    if count is None:
+                        break
                     if bucket is not None:
                         await bucket.take(count)
         except (FileNotFoundError, Corruption, Unreadable) as error:

@@ -30,6 +30,7 @@ class Position:
     # The total when the pass started or resumed. The catalog's total shrinks as the pass reports
     # losses. Not persisted.
     bytes_total: int = field(default=0, compare=False)
+    began_ms: int | None = field(default=None, compare=False)  # None for a manual pass.
     found: int = 0
     unreadable: int = 0  # Replicas that exist but could not be read.
 
@@ -40,6 +41,7 @@ class SavedScrubState(NamedTuple):
     position: Position
     last_pass_ms: int | None = None
     last_unreadable: int = 0
+    paced_s: int = 0  # How long the last paced pass took.
 
 
 class ScrubStateFile:
@@ -59,7 +61,9 @@ class ScrubStateFile:
             if document["node"] != self._node:
                 return SavedScrubState(Position())
             last = document["last_pass_ms"]
+            began_ms = document.get("began_ms")
             position = Position(
+                began_ms=None if began_ms is None else int(began_ms),
                 is_in_catalog=bool(document["is_in_catalog"]),
                 after=bytes.fromhex(document["after"]),
                 blobs_done=int(document["blobs_done"]),
@@ -68,11 +72,19 @@ class ScrubStateFile:
                 unreadable=int(document.get("unreadable", 0)),
             )
             unreadable = int(document.get("last_unreadable", 0))
-            return SavedScrubState(position, None if last is None else int(last), unreadable)
+            last_pass_ms = None if last is None else int(last)
+            paced_s = int(document.get("paced_s", 0))
+            return SavedScrubState(position, last_pass_ms, unreadable, paced_s)
         except (OSError, ValueError, KeyError, TypeError, AttributeError):
             return SavedScrubState(Position())
 
-    def save(self, position: Position, last_pass_ms: int | None, last_unreadable: int = 0) -> None:
+    def save(
+        self,
+        position: Position,
+        last_pass_ms: int | None,
+        last_unreadable: int = 0,
+        paced_s: int = 0,
+    ) -> None:
         document = {
             "node": self._node,
             "version": _VERSION,
@@ -84,6 +96,8 @@ class ScrubStateFile:
             "unreadable": position.unreadable,
             "last_pass_ms": last_pass_ms,
             "last_unreadable": last_unreadable,
+            "began_ms": position.began_ms,
+            "paced_s": paced_s,
         }
         with suppress(OSError):  # On a full disk, the pass starts over after a restart.
             overwrite(self._path, json.dumps(document).encode())

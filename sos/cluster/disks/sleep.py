@@ -9,7 +9,7 @@ from sos.base.limits import SCRUB_PERIOD_S
 
 # A check is a request too. Without this pause, the checks of a disk would trigger each other.
 _BUSY_CHECK_S: Final = 600.0
-_IDLE_CHECK_S: Final = SCRUB_PERIOD_S + 3600.0  # The scrub normally wakes the disk before that.
+_IDLE_CHECK_S: Final = SCRUB_PERIOD_S + 3600.0  # A daily scrub wakes the disk before that.
 
 
 class SleepSchedule:

@@ -58,7 +58,8 @@ FEATURES: Final = {
         fault="integration/membership/test_wiped.py::test_wiped_node_is_rebuilt_automatically",
     ),
     "replication and repair": Feature(
-        quick="unit/workers/test_resync.py unit/workers/test_gc.py unit/cluster/schedulers",
+        quick="unit/workers/test_resync.py unit/workers/test_gc.py unit/cluster/schedulers "
+        "unit/workers/test_inventory.py",
         fault="integration/replication/test_rebalancing.py",
     ),
     "erasure coding": Feature(

@@ -476,7 +476,8 @@ MUTANTS: Final = (
         bug="The sweep deletes old blobs even if they are above the floor.",
         promises=("P13",),
         edits=[
-            Edit("GarbageCollector.sweep", "[... for blob in page if ... < limit]", "list(page)")
+            Edit("GarbageCollector.add_orphans", "blob < limit", "True"),
+            Edit("Inventory._run", "id_prefix(watermark)", "id_prefix(1 << 63)"),
         ],
         tests={
             "unit": ["test_sweep_removes_only_unreferenced_blobs_below_the_watermark"],

@@ -12,13 +12,17 @@ from typing import cast
 import pytest
 
 from sos.base.errors import Unavailable
+from sos.blob.rate_limit import DiskBudget
 from sos.blob.store.files import BlobFiles
+from sos.blob.store.inventory import SortedIds
 from sos.blob.store.quarantine import QuarantinedFile
 from sos.catalog.schema.commands import BeginHold, EndHold, RaiseGcWatermark, RenewHold
 from sos.catalog.schema.model import BlobId, NodeId
 from sos.catalog.schema.replicas.erasure import SetErasure
 from sos.service.catalog_client import CatalogClient
 from sos.workers.gc import GarbageCollector
+from sos.workers.inventory.passes import Inventory
+from sos.workers.repair.messages import Counts
 from tests.support.clock import ManualClock
 from tests.support.samples.erasure import SCHEME, SIZE_BYTES, encoding
 from tests.support.samples.worker_catalog import MODES, worker_catalog
@@ -39,7 +43,6 @@ class FakeFiles:
     pinned: set[BlobId] = field(default_factory=set)
     unnamed: set[BlobId] = field(default_factory=set)
     bad: list[QuarantinedFile] = field(default_factory=list)
-    scans: int = 0
     # Blobs that do not fit in the remaining space.
     too_large: set[BlobId] = field(default_factory=set)
 
@@ -68,9 +71,8 @@ class FakeFiles:
         self.unnamed.intersection_update(but)
         return 0
 
-    async def inventory(self, after: BlobId | None, limit: int) -> list[BlobId]:
-        self.scans += after is None
-        return sorted(b for b in self.here if after is None or b > after)[:limit]
+    async def list_ids(self, names, after, through):
+        return [("00", SortedIds(b"".join(sorted(b for b in self.here if after < b <= through))))]
 
 
 async def _nothing() -> None:
@@ -106,9 +108,28 @@ class Bed:
     def unlink(self) -> None:
         asyncio.run(self.collector.unlink_forgotten())
 
+    def find_orphans(self) -> None:
+        inventory = Inventory(
+            access=self.catalog,
+            files=self.files,
+            verify=None,
+            budget=DiskBudget(self.clock, lambda _: False),
+            clock=self.clock,
+            self_id=N1,
+            position_path=self.catalog.store.file.with_name("inventory"),
+        )
+
+        async def run() -> None:
+            routine = asyncio.create_task(inventory.run_routinely(self.collector, 3600))
+            await asyncio.sleep(0)
+            await inventory.run_now(Counts())
+            routine.cancel()
+
+        asyncio.run(run())
+
     def sweep(self) -> None:
-        """Run the sweep that finds orphans and, after the delay, the one that unlinks them."""
-        asyncio.run(self.collector.sweep())
+        """Find the orphans and, after the delay, unlink them."""
+        self.find_orphans()
         self.clock.advance(10.1)
         asyncio.run(self.collector.sweep())
 
@@ -265,13 +286,13 @@ def test_sweep_is_skipped_while_a_quarantined_catalog_has_unique_writes(bed: Bed
 def test_sweep_removes_only_unreferenced_blobs_below_the_watermark(bed: Bed) -> None:
     """P13: the sweep never unlinks a blob that is referenced or may still become referenced."""
     orphan, named, young = blob(5), blob(6), blob(10)
-    bed.files.here = {orphan, named, young}
-    bed.catalog.add(named)
+    bed.files.here = {orphan, named, young, blob(11)}
+    bed.catalog.add(named, blob(11))
     bed.catalog.raise_watermark(10)
 
     bed.sweep()
 
-    assert bed.files.here == {named, young}
+    assert bed.files.here == {named, young, blob(11)}
     assert bed.collector.swept == 1
 
 
@@ -279,6 +300,7 @@ def test_sweep_waits_for_reads_in_progress(bed: Bed) -> None:
     """An old blob that was overwritten a moment ago looks like an orphan."""
     bed.files.here = {blob(5)}
     bed.catalog.raise_watermark(10)
+    bed.find_orphans()
 
     for _ in range(2):
         asyncio.run(bed.collector.sweep())
@@ -298,23 +320,6 @@ def test_the_sweep_goes_through_all_pages(bed: Bed) -> None:
     bed.sweep()
 
     assert bed.files.here == kept
-
-
-def test_sweep_needs_a_higher_watermark_and_its_interval(bed: Bed) -> None:
-    """A sweep lists every directory, so it runs once per watermark at most, and not for every
-    one.
-    """
-    bed.catalog.raise_watermark(3)
-    bed.sweep()
-    bed.clock.advance(10_000)
-    bed.sweep()
-    assert bed.files.scans == 1
-    bed.catalog.raise_watermark(4)
-    bed.sweep()
-    bed.catalog.raise_watermark(5)
-    bed.sweep()
-
-    assert bed.files.scans == 2
 
 
 def test_quarantined_file_stays_while_it_may_be_needed(bed: Bed) -> None:

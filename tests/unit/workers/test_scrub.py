@@ -16,7 +16,7 @@ from sos.base.checksum import crc64nvme
 from sos.base.clock import SystemClock
 from sos.base.errors import Corruption, FatalStop, Unavailable
 from sos.base.limits import KIB, MIB
-from sos.blob.rate_limit import TokenBucket
+from sos.blob.rate_limit import DiskBudget, TokenBucket
 from sos.blob.store.disk_threads import DiskThreads
 from sos.blob.store.files import BlobFiles, prepare_directories
 from sos.blob.store.layout import blob_path
@@ -31,7 +31,7 @@ from sos.s3.protocol.version_ids import version_id
 from sos.service.catalog_client import CatalogClient
 from sos.workers.lost_blobs import LostBlobs
 from sos.workers.pull_protocol import Outcomes, Pulled
-from sos.workers.scrub import Scrub
+from sos.workers.scrub import Scrub, pause_between_passes_s
 from sos.workers.scrub_repair import ScrubRepairer
 from sos.workers.scrub_state import Position, SavedScrubState, ScrubStateFile
 from tests.support.clock import ManualClock
@@ -97,6 +97,7 @@ class Bed:
                 "pull": _pull_nothing,
                 "clock": SystemClock(),
                 "bytes_s": 1 << 40,
+                "budget": DiskBudget(SystemClock(), self.files.is_behind),
                 "start_s": 0.0,
                 "repair_s_max": 0.0,
                 **more,
@@ -575,7 +576,7 @@ def test_paced_pass_resumes_and_then_waits_for_its_period(bed: Bed) -> None:
         task = asyncio.create_task(bed.make().run_rate_limited(bed.reports.append))
         while memory.load()[1] is None:  # noqa: ASYNC110 - the file is what is waited for
             await asyncio.sleep(0)
-        position, last_pass_ms, _ = memory.load()
+        position, last_pass_ms, *_ = memory.load()
         assert (position, last_pass_ms is None) == (Position(), False)
         task.cancel()
         await asyncio.gather(task, return_exceptions=True)
@@ -722,3 +723,39 @@ def test_manual_pass_raises_the_original_error(bed: Bed, monkeypatch: pytest.Mon
     monkeypatch.setattr(os, "pread", failing(errno.ENOMEM))
     with pytest.raises(Unavailable, match="out of memory"):
         bed.run(bed.scrub.run_now(bed.reports.append))
+
+
+@pytest.mark.parametrize(
+    ("blob_count", "size_bytes", "last_pass_days", "pause_days"),
+    [
+        (1000, 10**9, 0, 1),
+        (10**6, 10**9, 0, 30),
+        (1000, 75 * 10**11, 0, 20),  # The rate limit alone makes the pass take eight days.
+        (10**7, 75 * 10**11, 16, 10),
+        (10**7, 75 * 10**11, 40, 0),
+    ],
+)
+def test_large_store_finishes_a_pass_once_a_month(
+    blob_count, size_bytes, last_pass_days, pause_days
+):
+    pause_s = pause_between_passes_s(
+        blob_count=blob_count,
+        size_bytes=size_bytes,
+        bytes_s=10 * 1024 * KIB,
+        last_pass_s=last_pass_days * 86_400,
+    )
+    assert round(pause_s / 86_400) == pause_days
+
+
+def test_duration_of_a_paced_pass_counts_across_restarts(bed: Bed) -> None:
+    memory = ScrubStateFile(bed.directory / "scrub", N1)
+    memory.save(Position(after=blob(1), began_ms=SystemClock().wall_ms() - 86_400_000), None)
+
+    async def finish_pass() -> int:
+        task = asyncio.create_task(bed.make().run_rate_limited(bed.reports.append))
+        while (saved := memory.load()).last_pass_ms is None:  # noqa: ASYNC110 - waits for a file
+            await asyncio.sleep(0.01)
+        task.cancel()
+        return saved.paced_s
+
+    assert asyncio.run(finish_pass()) // 3600 == 24

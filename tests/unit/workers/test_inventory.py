@@ -1,0 +1,315 @@
+"""The inventory finds every difference between real directories and a real catalog."""
+
+import asyncio
+import errno
+import random
+from contextlib import asynccontextmanager, closing
+from math import inf
+from pathlib import Path
+
+import pytest
+
+from sos.base.errors import Unavailable
+from sos.blob.rate_limit import DiskBudget
+from sos.blob.store.files import BlobFiles, prepare_directories
+from sos.blob.store.layout import blob_path
+from sos.catalog.schema.model import BlobId
+from sos.host.disk import SystemDisk
+from sos.workers import gc
+from sos.workers.inventory import listing, passes, walk
+from sos.workers.pull_protocol import Outcomes, Pulled
+from sos.workers.repair.messages import Counts
+from tests.support.clock import ManualClock
+from tests.support.samples.catalog import NODES
+from tests.support.samples.worker_catalog import MODES, worker_catalog
+
+HOUR_S = 3600
+
+
+def blob(number):
+    return BlobId((1).to_bytes(8) + number.to_bytes(7) + bytes([number * 37 % 256]))
+
+
+class WatchedDisk(SystemDisk):
+    lookup_count = 0
+    unreadable = None
+
+    def exists(self, path):
+        self.lookup_count += 1
+        return super().exists(path)
+
+    def listing(self, path):
+        if Path(path) == self.unreadable:
+            raise OSError(errno.EIO, "Input/output error", path)
+        return super().listing(path)
+
+
+class Bed:
+    def __init__(self, directory, catalog):
+        prepare_directories(str(directory))
+        self.directory = directory
+        self.catalog = catalog
+        self.clock = ManualClock()
+        self.disk = WatchedDisk()
+        self.files = BlobFiles(str(directory), on_fatal=pytest.fail, disk=self.disk)
+        self.budget = DiskBudget(self.clock, lambda _: False)
+        self.verified = []
+        self.unverifiable = set()
+        self.completed = []
+        self.on_verify = lambda blobs: None
+        self.polled = asyncio.Event()
+        self.restart()
+
+    def restart(self):
+        self.collector = gc.GarbageCollector(
+            access=self.catalog,
+            members=self.catalog.members,
+            files=self.files,
+            clock=self.clock,
+            unlink_delay_s=0.0,
+            sweep_period_s=60.0,
+            remove_unread=None,
+            has_only_copy=lambda: False,
+        )
+        self.inventory = passes.Inventory(
+            access=self.catalog,
+            files=self.files,
+            verify=self.verify,
+            budget=self.budget,
+            clock=self.clock,
+            self_id=NODES[0],
+            position_path=self.directory / "inventory",
+        )
+        self.inventory.on_completed(self.completed.append)
+
+    async def verify(self, blobs):
+        self.on_verify(blobs)
+        self.verified += blobs
+        yield Outcomes([Pulled(name, False) for name in blobs if name not in self.unverifiable])
+
+    def path(self, name):
+        return Path(blob_path(str(self.directory), name))
+
+    def write(self, *blobs):
+        for name in blobs:
+            self.path(name).touch()
+
+    def run_now(self):
+        counts = Counts()
+        asyncio.run(self.inventory.run_now(counts))
+        return counts
+
+    def poll(self, _):
+        self.polled.set()
+        return 0
+
+    async def wait(self, seconds):
+        """Let time pass, and return the number of completed passes once no pass is due."""
+        self.clock.advance(seconds)
+        for _ in range(3):
+            self.polled.clear()
+            await asyncio.wait_for(self.polled.wait(), 60)
+        return len(self.completed)
+
+    @asynccontextmanager
+    async def routine(self):
+        task = asyncio.create_task(self.inventory.run_routinely(self.collector, HOUR_S))
+        try:
+            yield
+        finally:
+            task.cancel()
+            await asyncio.wait([task])
+
+
+@pytest.fixture
+def bed(request, tmp_path, monkeypatch):
+    """Pages and windows are small, so that a hundred blobs cross their boundaries."""
+    monkeypatch.setattr(walk, "_ROWS", 7)
+    monkeypatch.setattr(walk, "RESYNC_BATCH_BLOBS", 5)
+    monkeypatch.setattr(listing, "_WINDOW_IDS", 32)
+    monkeypatch.setattr(listing, "_STEP_IDS", 16)
+    (tmp_path / "blobs").mkdir()
+    with worker_catalog(tmp_path, getattr(request, "param", 2)) as catalog:
+        made = Bed(tmp_path / "blobs", catalog)
+        monkeypatch.setattr(passes, "until_tick_s", made.poll)
+        with closing(made.files):
+            yield made
+
+
+@pytest.mark.parametrize("bed", MODES.values(), indirect=True)
+def test_one_pass_finds_losses_unlisted_files_and_orphans(bed):
+    blobs = [blob(number) for number in random.Random(1).sample(range(1000), 180)]
+    sound, lost, unlisted, elsewhere, orphans = (blobs[start::5] for start in range(5))
+    bed.catalog.add(*sound, *lost)
+    bed.catalog.add(*unlisted, *elsewhere, holders=NODES[1:3])
+    bed.write(*sound, *unlisted, *orphans)
+    bed.catalog.raise_watermark(2)
+
+    async def scenario():
+        async with bed.routine():
+            assert await bed.wait(0) == 1
+        await bed.collector.sweep()
+
+    asyncio.run(scenario())
+
+    # Under full replication, repair verifies the unlisted files.
+    assert bed.verified == sorted(lost + unlisted if bed.catalog.replicas else lost)
+    assert {name for name in blobs if bed.path(name).exists()} == {*sound, *unlisted}
+
+
+def test_matching_files_cost_no_lookup(bed):
+    bed.catalog.add(*map(blob, range(50)))
+    bed.catalog.add(*map(blob, range(50, 99)), holders=NODES[1:3])
+    bed.write(*map(blob, range(50)))
+    bed.disk.lookup_count = 0
+    bed.run_now()
+    assert (bed.disk.lookup_count, bed.verified) == (0, [])
+
+
+def test_window_holds_a_bounded_number_of_files(bed):
+    bed.write(*map(blob, range(200)))
+    window = asyncio.run(listing.LocalListing(bed.files, 200).window(b"", b"\xff", bed.budget.step))
+    ids = list(window.ids)
+    assert 0 < len(ids) <= 32
+    assert ids == [blob(number) for number in range(200) if blob(number) <= window.through]
+
+
+def test_file_that_arrives_after_the_listing_is_not_disputed(bed):
+    bed.catalog.add(*map(blob, range(20)))
+    bed.on_verify = lambda _: bed.write(blob(19))
+    bed.run_now()
+    assert bed.verified == [*map(blob, range(19))]
+
+
+def test_misplaced_and_foreign_files_do_not_count(bed):
+    bed.catalog.add(blob(1), blob(2))
+    bed.write(blob(2))
+    bed.path(blob(2)).with_name(blob(1).hex()).touch()
+    bed.path(blob(2)).with_name("00  " + blob(2).hex()[4:]).touch()
+    bed.run_now()
+    assert bed.verified == [blob(1)]
+
+
+def test_unreadable_directory_is_not_empty_and_hides_no_other_loss(bed):
+    bed.catalog.add(blob(1), blob(2))
+    bed.disk.unreadable = bed.path(blob(1)).parent
+    with pytest.raises(Unavailable, match=r"cannot be listed.*Input/output error"):
+        bed.run_now()
+    assert (bed.verified, bed.completed) == ([blob(2)], [])
+
+
+def test_unrecorded_difference_fails_the_pass_at_its_end(bed):
+    bed.catalog.add(*map(blob, range(20)))
+    bed.unverifiable = {blob(0)}
+    with pytest.raises(Unavailable, match="no result"):
+        bed.run_now()
+    assert (len(bed.verified), bed.completed) == (20, [])
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+def test_interrupted_pass_resumes_and_keeps_its_start_time(bed, restarts):
+    bed.catalog.add(*map(blob, range(21)))
+
+    def lose_leader(blobs):
+        bed.clock.advance(31)
+        if blob(14) in blobs:
+            bed.on_verify = lambda _: None
+            raise Unavailable("no leader")
+
+    async def scenario():
+        async with bed.routine():
+            assert await bed.wait(0) == 0
+            if not restarts:
+                return await bed.wait(60)
+        bed.restart()
+        async with bed.routine():
+            return await bed.wait(0)
+
+    bed.on_verify = lose_leader
+    bed.clock.advance(300)
+    began = (bed.clock.wall_ms(), -inf if restarts else bed.clock.monotonic())
+    asyncio.run(scenario())
+    assert (bed.verified, bed.completed) == ([*map(blob, range(21))], [began])
+
+
+def test_requested_pass_replaces_a_routine_pass_that_waits_for_the_budget(bed):
+    bed.catalog.add(blob(1))
+
+    async def scenario():
+        waiting = asyncio.Event()
+
+        @asynccontextmanager
+        async def exhausted():
+            waiting.set()
+            yield await asyncio.Event().wait()
+
+        bed.budget.step = exhausted
+        bed.clock.advance(300)
+        async with bed.routine():
+            await waiting.wait()
+            bed.clock.advance(1)
+            assert (await bed.inventory.run_now(Counts())).began_at == bed.clock.monotonic()
+            assert await bed.wait(1) == 1
+
+    asyncio.run(scenario())
+    assert bed.verified == [blob(1)]
+
+
+def test_small_store_is_walked_hourly_and_sooner_for_a_higher_watermark(bed):
+    (bed.directory / "inventory").write_bytes(b'{"node": "\xff')
+
+    async def scenario():
+        async with bed.routine():
+            assert [await bed.wait(seconds) for seconds in (299, 1, HOUR_S - 1, 1)] == [0, 1, 1, 2]
+            bed.catalog.raise_watermark(2)
+            assert [await bed.wait(seconds) for seconds in (599, 1, 600)] == [2, 3, 3]
+
+    asyncio.run(scenario())
+
+
+def test_large_store_is_walked_daily_despite_writes(bed, monkeypatch):
+    monkeypatch.setattr(passes, "_SMALL_STORE_BLOBS", 1)
+    monkeypatch.setattr(passes, "LARGE_STORE_BLOBS", 2)
+    bed.catalog.add(*map(blob, range(5)))
+
+    async def scenario():
+        async with bed.routine():
+            await bed.wait(300)
+            for hour in range(4, 52, 4):
+                bed.catalog.raise_watermark(hour // 4)
+                assert await bed.wait(4 * HOUR_S) == 1 + hour // 24
+
+    asyncio.run(scenario())
+
+
+def test_orphans_beyond_the_queue_get_another_pass(bed, monkeypatch):
+    monkeypatch.setattr(gc, "_ORPHANS_MAX", 7)
+    bed.write(*map(blob, range(14)))
+    bed.catalog.raise_watermark(2)
+
+    async def scenario():
+        async with bed.routine():
+            for swept in (7, 14):
+                await bed.wait(600)
+                await bed.collector.sweep()
+                assert bed.collector.swept == swept
+
+    asyncio.run(scenario())
+
+
+@pytest.mark.parametrize(("is_busy", "share"), [(False, 0.5), (True, 0.15)])
+def test_budget_yields_to_clients_down_to_its_minimum(monkeypatch, is_busy, share):
+    clock = ManualClock(monotonic=0)
+    budget = DiskBudget(clock, lambda _: is_busy)
+
+    async def sleep(seconds):
+        clock.advance(seconds)
+
+    async def work_for_ten_seconds():
+        for _ in range(1000):
+            async with budget.step():
+                clock.advance(0.01)
+
+    monkeypatch.setattr(asyncio, "sleep", sleep)
+    asyncio.run(work_for_ten_seconds())
+    assert 10 / clock.monotonic() == pytest.approx(share, rel=0.01)
