@@ -159,7 +159,8 @@ class ChaosCluster:
         master_key = {"SOS_MASTER_KEY": MASTER_KEY} if encrypts else {}
         # Without full replication, only a comparison finds a file whose report was interrupted.
         comparisons = {"SOS_TEST_COMPARE_PERIOD_S": "15"} if replicas or erasure else {}
-        environment = _ENVIRONMENT | master_key | comparisons
+        checkpoints = {} if flush_s is None else {"SOS_TEST_SLOW_SYNC_S": "0.001"}
+        environment = _ENVIRONMENT | master_key | comparisons | checkpoints
         self.cluster = Cluster(directory, count=count, environment=environment)
         self._encrypts = encrypts
         self.nodes: Sequence[TestNode] = self.cluster.nodes
