@@ -51,7 +51,7 @@ class Prefetcher:
         """Queue an entry, unless the thread is far behind."""
         while self._queued and self._queued[0].done():
             self._queued.popleft()
-        commands = list(bulk_candidates(payload))
+        commands = [command for command, _ in bulk_candidates(payload)]
         if not self._queued or (commands and len(self._queued) < _QUEUED_ENTRIES_MAX):
             self._queued.append(self._worker.submit(partial(self._prefetch, index, commands)))
 

@@ -180,6 +180,10 @@ class RaftListener:
         """
         return True
 
+    def is_bulk(self, payload: bytes, /) -> bool:
+        """Whether ``payload`` reads so much that it is applied in the thread on any disk."""
+        return False
+
     def prefetch(self, index: int, payload: bytes, /) -> None:
         """Start to cache what an uncommitted entry will read. Called only on a slow disk."""
 

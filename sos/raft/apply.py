@@ -4,7 +4,8 @@ The result of a committed entry is final as soon as the state machine has comput
 do not wait for the state machine's transaction to commit. Readers do wait, because
 ``applied_index`` advances only with that commit.
 
-Each batch is a job (``steps``), so its page faults and commit block no heartbeat.
+Each batch is a job (``steps``), so on a slow disk its page faults and commit block no heartbeat.
+Fast syncs do not imply fast page faults, so a bulk entry uses the thread on any disk.
 """
 
 from __future__ import annotations
@@ -59,10 +60,11 @@ class Applier:
         has_space: Callable[[], bool],
         is_slow_to_apply: Callable[[bytes], bool],
         on_applied: Callable[[int], None] = lambda _: None,
+        is_bulk: Callable[[bytes], bool] = lambda _: False,
         prefetch: Callable[[int, bytes], None] = lambda *_: None,
         worker: Worker | None = None,
     ) -> None:
-        """``RaftListener`` documents the last five callbacks."""
+        """``RaftListener`` documents the last six callbacks."""
         self._engine = engine
         self._log = log
         self._machine = machine
@@ -75,6 +77,7 @@ class Applier:
         self._has_space = has_space
         self._is_slow_to_apply = is_slow_to_apply
         self._on_applied = on_applied
+        self._is_bulk = is_bulk
         self._prefetch = prefetch
         self._prefetched_index = 0
         self._runner = StepRunner(worker)
@@ -111,7 +114,7 @@ class Applier:
         """Block until the worker has no transaction, so that the loop may write."""
         self._runner.finish()
         if self._runner.uses_thread and self._is_transaction_open:
-            self._runner.start(self._commit(self._held_index))
+            self._runner.start(self._commit(self._held_index), in_same_thread=True)
             self._runner.finish()
 
     @property
@@ -131,7 +134,7 @@ class Applier:
         # The end of a space check requests a tick, which must not check again at once.
         if has_work and not self._runner.is_busy and not self._lacked_space:
             self._began_s = self._clock.monotonic()
-            self._runner.start(self._batch())
+            self._runner.start(self._batch(), in_same_thread=self._is_transaction_open)
         if self._runner.is_disk_slow:
             self._prefetch_appended()
         is_urgent = self._is_notice_urgent
@@ -165,8 +168,9 @@ class Applier:
             held = yield from self._apply_from(held + 1, commit_index)
             if held == applied:
                 return
-            if self._lacked_space:  # The open transaction passed the space check earlier.
-                yield from self._commit(held)
+            if self._lacked_space:
+                if self._is_transaction_open:  # It passed the space check earlier.
+                    yield from self._commit(held)
                 return
             self._held_index = held
             if leads:
@@ -223,6 +227,8 @@ class Applier:
             is_full = applied_bytes and applied_bytes + run_bytes > settings.apply_bytes_max
             if is_full or not entries:
                 return first - 1
+            if self._runner.can_move_to_thread and self._may_block(entries):
+                yield from self._leave_loop(first - 1)
             if not (yield from self._apply(entries)):
                 self._lacked_space = True
                 return first - 1
@@ -230,6 +236,16 @@ class Applier:
             applied_bytes += run_bytes
             if first == stop or self._clock.monotonic() >= ends_s:
                 return first - 1
+
+    def _may_block(self, entries: list[Entry]) -> bool:
+        return self._runner.is_disk_slow or any(self._is_bulk(entry[0][1:]) for entry in entries)
+
+    def _leave_loop(self, held: int) -> Steps[None]:
+        """Continue in the thread. A transaction that the loop began must end on the loop."""
+        if held > self._engine.applied_index():
+            self._on_applied(held)
+            yield from self._commit(held)
+        self._runner.move_to_thread()
 
     def _apply(self, entries: list[Entry]) -> Steps[bool]:
         """Apply the entries and answer their proposers. Return False if there is no space."""

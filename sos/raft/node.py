@@ -197,6 +197,7 @@ class RaftNode:
             has_space=self.listener.has_apply_space,
             is_slow_to_apply=lambda payload: self.listener.is_slow_to_apply(payload),
             on_applied=self.listener.on_applied,
+            is_bulk=self.listener.is_bulk,
             prefetch=self.listener.prefetch,
             worker=apply_worker,
         )

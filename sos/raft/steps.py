@@ -3,7 +3,7 @@
 A job is a generator. It yields each blocking call, and is resumed on the loop with the call's
 result or exception. A yielded call must touch nothing that the loop uses meanwhile.
 
-Every call runs in the worker's thread, because any call can be the first slow one.
+On a fast, busy disk the loop makes the calls itself: a change of thread costs as much as a sync.
 """
 
 from __future__ import annotations
@@ -31,8 +31,14 @@ class Worker(Protocol):
 
     def is_disk_slow(self) -> bool: ...
 
+    def is_needed(self) -> bool:
+        """Whether the next job must use the thread."""
+
     def submit(self, step: Step, /) -> RunningStep:
         """Start the call. On a fast disk, wait a moment for its end."""
+
+    def run_here(self, step: Step, /) -> object:
+        """Make the call in this thread, and take its duration into account."""
 
 
 class StepRunner:
@@ -42,10 +48,7 @@ class StepRunner:
         self._worker = worker
         self._job: Steps[None] | None = None
         self._running: RunningStep | None = None
-
-    @property
-    def uses_thread(self) -> bool:
-        return self._worker is not None
+        self.uses_thread = False  # Of the current job, or else of the last one.
 
     @property
     def is_busy(self) -> bool:
@@ -55,11 +58,21 @@ class StepRunner:
     def is_disk_slow(self) -> bool:
         return self._worker is not None and self._worker.is_disk_slow()
 
-    def start(self, job: Steps[None]) -> None:
-        """Run ``job`` as far as possible."""
+    def start(self, job: Steps[None], *, in_same_thread: bool = False) -> None:
+        """Run ``job`` as far as possible. It may need the thread that the last job used."""
         assert not self.is_busy
+        if not in_same_thread:
+            self.uses_thread = self._worker is not None and self._worker.is_needed()
         self._job = job
         self._resume(None, None)
+
+    @property
+    def can_move_to_thread(self) -> bool:
+        return self._worker is not None and not self.uses_thread
+
+    def move_to_thread(self) -> None:
+        """Make the remaining calls of the current job in the thread."""
+        self.uses_thread = True
 
     def poll(self) -> None:
         """Continue the job if its call has ended."""
@@ -84,6 +97,8 @@ class StepRunner:
                 step = job.send(result) if error is None else job.throw(error)
                 if worker is None:
                     result, error = _outcome(step)
+                elif not self.uses_thread:
+                    result, error = _outcome(worker.run_here, step)
                 elif (running := worker.submit(step)).done():
                     result, error = _outcome(running.result)
                 else:
@@ -95,8 +110,10 @@ class StepRunner:
                 self._job = None
 
 
-def _outcome(call: Step) -> tuple[object, BaseException | None]:
+def _outcome(
+    call: Callable[..., object], *arguments: object
+) -> tuple[object, BaseException | None]:
     try:
-        return call(), None
+        return call(*arguments), None
     except BaseException as error:  # noqa: BLE001 - it is raised again inside the job
         return None, error

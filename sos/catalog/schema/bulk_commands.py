@@ -10,6 +10,7 @@ from sos.base.packing import PackingError, unpack
 from sos.catalog.schema import commands
 from sos.catalog.schema.codec import decode_entry_rows
 
+_BULK_ITEMS_MIN: Final = 16
 _WRAPPER_TAGS: Final = bytes(
     (commands.IDEMPOTENT_TAG, commands.ENCODED_TAG, commands.IF_DELETED_TAG, commands.BYPASS_TAG)
 )
@@ -26,12 +27,18 @@ _TAGS: Final = _WRAPPER_TAGS + bytes(
 )
 
 
-def bulk_candidates(payload: bytes) -> Iterator[bytes]:
-    """Yield each such command of an entry. Accepts any bytes."""
+def bulk_candidates(payload: bytes) -> Iterator[tuple[bytes, int]]:
+    """Yield each such command of an entry, with the length of its longest list."""
     with suppress(PackingError):
         for _, _, command in decode_entry_rows(payload):
-            if _inner_fields(command) is not None:
-                yield command
+            if (fields := _inner_fields(command)) is not None:
+                lengths = (len(field) for field in fields if isinstance(field, list))
+                yield command, max(lengths, default=0)
+
+
+def is_bulk_entry(payload: bytes) -> bool:
+    """Return whether a command of an entry lists many keys or parts. Accepts any bytes."""
+    return any(item_count >= _BULK_ITEMS_MIN for _, item_count in bulk_candidates(payload))
 
 
 def _inner_fields(command: bytes) -> list[object] | None:

@@ -1,12 +1,15 @@
 """The threads in which a core writes its journal and its catalog.
 
-On a fast disk the loop waits a moment for each call, which costs less than another tick.
+Any call can be the first slow one, so the loop waits only a moment for each. But the changes of
+thread would cost a busy node a quarter of its small writes. While a fast disk finishes many calls a
+second, the loop therefore makes them itself. A stall at that time can cause one election.
 """
 
 from __future__ import annotations
 
 import asyncio
 import threading
+from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
 from math import inf
@@ -21,6 +24,8 @@ from sos.raft.steps import RunningStep, Step
 _STALL_S: Final = 0.2
 _STALL_REMEMBERED_S: Final = 60.0
 _BRIEF_WAIT_S: Final = 0.02  # A fifth of a heartbeat's period.
+_BUSY_CALLS: Final = 50
+_BUSY_WINDOW_S: Final = 1.0
 
 
 class _Call:
@@ -79,6 +84,12 @@ class DiskWorker:
         self._queue: SimpleQueue[_Call] = SimpleQueue()
         self._thread = threading.Thread(target=self._serve, name=f"sos-{name}", daemon=True)
         self._stalled_at_s = -inf
+        self._ended_at_s = deque([-inf], maxlen=_BUSY_CALLS)  # Of the latest calls.
+
+    def is_needed(self) -> bool:
+        is_busy = self._clock.monotonic() - self._ended_at_s[0] < _BUSY_WINDOW_S
+        # The waits include the other threads' calls to this disk.
+        return not is_busy or self.is_disk_slow() or self._waits.finished_s() >= _STALL_S
 
     def is_disk_slow(self) -> bool:
         return self._is_slow() or self._clock.monotonic() - self._stalled_at_s < _STALL_REMEMBERED_S
@@ -92,11 +103,12 @@ class DiskWorker:
         call.needs_wake = self.is_disk_slow() or not call.wait(_BRIEF_WAIT_S)
         return call
 
-    def _measure(self, step: Step) -> object:
+    def run_here(self, step: Step) -> object:
         began_s = self._clock.monotonic()
         result = self._waits.measure(step)
         if (now_s := self._clock.monotonic()) - began_s >= _STALL_S:
             self._stalled_at_s = now_s
+        self._ended_at_s.append(now_s)
         return result
 
     def _serve(self) -> None:
@@ -104,7 +116,7 @@ class DiskWorker:
             self._run(self._queue.get())
 
     def _run(self, call: _Call) -> None:
-        call.run(self._measure)
+        call.run(self.run_here)
         if call.needs_wake:
             with suppress(RuntimeError):  # The loop has closed.
                 self._loop.call_soon_threadsafe(self._wake)

@@ -14,6 +14,7 @@ from sos.base.features import LEVEL_TRANSACTIONS
 from sos.base.limits import MIB
 from sos.base.telemetry import log
 from sos.base.values import value
+from sos.catalog.schema.bulk_commands import is_bulk_entry
 from sos.catalog.schema.codec import decode_formation, has_long_report
 from sos.catalog.schema.model import BlobId, NodeId
 from sos.catalog.store.catalog_store import CatalogStore
@@ -552,6 +553,9 @@ class _Events(RaftListener):
 
     def has_apply_space(self) -> bool:
         return self._member().storage.disk_admission.can_apply()
+
+    def is_bulk(self, payload: bytes) -> bool:
+        return is_bulk_entry(payload)
 
     def prefetch(self, index: int, payload: bytes) -> None:
         if self._prefetcher is not None:

@@ -97,6 +97,13 @@ class ManualWorker:
             self.call.end()
         return self.call
 
+    def is_needed(self) -> bool:
+        return self.is_disk_slow()
+
+    def run_here(self, step: Step) -> object:
+        assert self.call.has_ended, "the loop overtakes the thread"
+        return step()
+
 
 class DiskThreads:
     """The workers of one machine's core, and the state of the disk that they share."""
@@ -182,6 +189,9 @@ class TimedWorker(ManualWorker):
         self._queue.append(call)
         self._start_next()
         return call
+
+    def is_needed(self) -> bool:
+        return self.is_disk_slow() or self._threads.random.random() < 0.5
 
     def _start_next(self) -> None:
         if self.call.has_ended and self._queue:

@@ -2,6 +2,8 @@
 
 import asyncio
 import threading
+from functools import partial
+from types import SimpleNamespace
 
 import pytest
 
@@ -28,6 +30,29 @@ def test_loop_runs_while_a_call_hangs(is_slow):
         await woken.wait()
         assert call.done()
         assert call.result() is True
+
+    asyncio.run(scenario())
+
+
+def test_only_a_fast_and_busy_disk_is_called_on_the_loop():
+    clock = SimpleNamespace(now=1.0, monotonic=lambda: clock.now)
+
+    def take(seconds):
+        clock.now += seconds
+
+    async def scenario():
+        worker = DiskWorker("test", clock, DiskWaits(clock), is_slow=lambda: False, wake=print)
+
+        def is_needed_after(durations):
+            for seconds in durations:
+                worker.run_here(partial(take, seconds))
+            return worker.is_needed()
+
+        assert is_needed_after([0.001] * 10)
+        assert not is_needed_after([0.001] * 100)
+        take(2.0)
+        assert worker.is_needed()
+        assert is_needed_after([0.3] + [0.001] * 100)
 
     asyncio.run(scenario())
 

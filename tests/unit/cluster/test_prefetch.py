@@ -9,7 +9,7 @@ import pytest
 
 from sos.base.limits import PART_BYTES_MIN
 from sos.catalog.schema import keys
-from sos.catalog.schema.bulk_commands import bulk_candidates
+from sos.catalog.schema.bulk_commands import is_bulk_entry
 from sos.catalog.schema.commands import (
     FINGERPRINT_BYTES,
     DeleteEntry,
@@ -33,8 +33,9 @@ def transaction(names):
     return Transact(**IN_BUCKET, operations=tuple(DeleteKey(key=name) for name in names))
 
 
-def test_bulk_commands_are_recognized_inside_their_wrappers():
-    names = [f"k{number}" for number in range(2)]
+@pytest.mark.parametrize(("count", "is_bulk"), [(2, False), (100, True)])
+def test_bulk_commands_are_recognized_inside_their_wrappers(count, is_bulk):
+    names = [f"k{number}" for number in range(count)]
     entries = tuple(DeleteEntry(key=name) for name in names)
     purge = DeleteObjects(**IN_BUCKET, entries=entries, bypasses=True, if_deleted=True)
     for command in (
@@ -45,7 +46,7 @@ def test_bulk_commands_are_recognized_inside_their_wrappers():
         ),
         transaction(names),
     ):
-        assert len(list(bulk_candidates(Log().entry(put("k"), command).payload))) == 1
+        assert is_bulk_entry(Log().entry(put("k"), command).payload) == is_bulk
 
 
 class ObservedStore:
@@ -92,7 +93,7 @@ def test_deletion_prefetches_the_blobs_of_the_parts(tmp_path, command):
     numbers = range(1, 21)
     with open_catalog(tmp_path) as catalog:
         store_parts(catalog, numbers)
-        assert list(bulk_candidates(catalog.log.entries[-1].payload))
+        assert is_bulk_entry(catalog.log.entries[-1].payload)
 
         rows = prefetched_rows(catalog, command, catalog.log.index + 1)
         too_late = prefetched_rows(catalog, command, catalog.log.index)

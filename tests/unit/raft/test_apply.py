@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from concurrent.futures import Future
 from types import SimpleNamespace
 from typing import Any, cast
 
@@ -206,6 +207,34 @@ def test_a_tick_respects_the_apply_byte_limit() -> None:
 
     applied_bytes = sum(len(node.commands[index]) for index in range(2, node.applied + 1))
     assert 0 < applied_bytes <= RaftSettings().apply_bytes_max
+
+
+def test_bulk_entry_leaves_the_loop_on_a_fast_disk():
+    node = _Behind(last=9)
+    machine = MapMachine(MemberList(members=()))
+    node.commands = {7: COMMAND + machine.encode(7, 100)}
+    waiting = []
+
+    def submit(step):
+        waiting.append((step, Future()))
+        return waiting[-1][1]
+
+    worker = SimpleNamespace(
+        is_needed=lambda: False,
+        is_disk_slow=lambda: False,
+        run_here=lambda step: step(),
+        submit=submit,
+    )
+    applier = _applier(node, machine, worker=worker, is_bulk=bool)
+
+    applier.tick()
+    assert 1 < node.applied == machine.index < 7, "the loop has ended its own transaction"
+
+    while waiting:
+        step, running = waiting.pop()
+        running.set_result(step())
+        applier.tick()
+    assert node.applied == machine.index == 9
 
 
 def test_uncommitted_entries_are_prefetched_once_on_a_slow_disk():
