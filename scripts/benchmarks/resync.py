@@ -111,15 +111,16 @@ def _resync_events(nodes: Iterable[TestNode], since: dict[str, int]) -> list[dic
 
 
 async def _restart_and_resync(
-    cluster: Cluster, victim: TestNode, *, is_separate: bool
+    cluster: Cluster, victim: TestNode, total: int, *, is_separate: bool
 ) -> dict[str, Any]:
-    """Start ``victim``, and return the log event of its full resync with its duration."""
+    """Start ``victim``, and return the figures of the jobs that copy its ``total`` blobs."""
     since = {node.name: node.log_path.stat().st_size for node in cluster.nodes}
     survivors = [node for node in cluster.nodes if node is not victim]
     cluster.start_node(victim)
     if is_separate:
         _set_idle_priority(victim)
     begun: float | None = None
+    copied = {"blobs_done": 0, "bytes_done": 0}
     end = time.perf_counter() + 600
     while time.perf_counter() < end:
         entries = [
@@ -130,9 +131,11 @@ async def _restart_and_resync(
         events = {e["event"] for e in entries}
         if begun is None and "core.resync.started" in events:
             begun = time.perf_counter()
-        done = [e for e in entries if e["event"] == "core.resync.done" and e["full"]]
-        if begun is not None and done:
-            return {**done[0], "seconds": time.perf_counter() - begun}
+        for entry in entries:
+            if entry["event"] == "core.resync.done":
+                copied = {name: count + entry[name] for name, count in copied.items()}
+        if begun is not None and copied["blobs_done"] >= total:
+            return {**copied, "seconds": time.perf_counter() - begun}
         await asyncio.sleep(0.02)
     raise AssertionError(f"{victim.name} is not back")
 
@@ -176,11 +179,15 @@ async def _measure(figures: Figures, directory: Path, runs: int, scale: float) -
                 # Flush earlier rounds' writes, so that they do not compete with the resync.
                 await asyncio.to_thread(os.sync)
                 if number == 0:
-                    done = await _restart_and_resync(cluster, victim, is_separate=is_separate)
+                    done = await _restart_and_resync(
+                        cluster, victim, total, is_separate=is_separate
+                    )
                     _add_rate(figures, f"{name}, no clients", done, total)
                     continue
                 async with Foreground(others, "/benchresync").running() as load:
-                    done = await _restart_and_resync(cluster, victim, is_separate=is_separate)
+                    done = await _restart_and_resync(
+                        cluster, victim, total, is_separate=is_separate
+                    )
                 _add_rate(figures, name, done, total)
                 figures.add(f"{name}: requests failed for good", load.failed, "")
 

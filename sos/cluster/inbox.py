@@ -11,6 +11,7 @@ from sos.catalog.schema.model import NodeId
 from sos.cluster import messages as m
 from sos.cluster.drive_scrape import DriveScrape
 from sos.cluster.feed_notifier import FeedNotifier
+from sos.cluster.inventory_state import InventoryState
 from sos.cluster.membership.discovery import PeerDiscovery
 from sos.cluster.membership.requests import ChangeRequests
 from sos.cluster.messages import (
@@ -42,6 +43,7 @@ class Inbox:
         peers: PeerState,
         snapshots: SnapshotFetch,
         scrubs: ScrubScheduler,
+        inventory: InventoryState,
         discovery: PeerDiscovery,
         change_requests: ChangeRequests,
         log_holds: LogHolds,
@@ -72,6 +74,7 @@ class Inbox:
         on(m.Storage, lambda peer, sent: peers.take_storage(peer, sent.report))
         on(m.ConnectivityReport, lambda peer, sent: peers.take_unreached(peer, sent.shortened()))
         on(m.SnapshotDownload, lambda peer, sent: peers.take_catalog_copy(peer, sent.progress()))
+        on(m.Compared, lambda _, sent: inventory.take_result(sent))
         on(m.Table, lambda peer, sent: peers.take_table(peer, sent.table))
         on(m.PointQuestion, self._send_point)
         on(m.PointAnswer, lambda _, sent: snapshots.take_point(sent.point))

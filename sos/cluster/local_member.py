@@ -25,6 +25,7 @@ from sos.cluster.feed_notifier import FeedNotifier
 from sos.cluster.health.disk_latency import SyncTimes
 from sos.cluster.health.disk_space import DiskSpaceMonitor
 from sos.cluster.health.drive_types import DriveStatus
+from sos.cluster.inventory_state import InventoryState
 from sos.cluster.jobs import Jobs
 from sos.cluster.local_master_keys import LocalMasterKeys
 from sos.cluster.membership.discovery import PeerDiscovery
@@ -61,21 +62,6 @@ from sos.raft.transport.node_transport import NodeTransport
 # A barrier that takes longer means that no leader answered, or that this node is far behind.
 _BARRIER_S_MAX: Final = READ_BARRIER_S_MAX + 1.0
 _DELAYED_ENTRIES_MAX: Final = 64  # A node that has more to apply is catching up.
-_BOOT_SHIFT_BITS: Final = 32
-
-
-class InventoryGeneration:
-    """A counter that changes whenever this node may have lost a replica without reporting it.
-
-    The leader compares this node's blobs with the catalog after each change. The counter is seeded
-    from the boot number, so each restart triggers a full comparison.
-    """
-
-    def __init__(self, boot: int) -> None:
-        self.value = boot << _BOOT_SHIFT_BITS
-
-    def advance(self) -> None:
-        self.value += 1
 
 
 class CorruptBodiesMarker:
@@ -118,7 +104,7 @@ class Consensus:
 class Replication:
     """Verifies, counts and repairs the replicas of blobs."""
 
-    inventory_generation: InventoryGeneration
+    inventory: InventoryState
     replica_reports: ReplicaReportQueue
     resync_scheduler: ResyncScheduler
     balance: BalanceScheduler

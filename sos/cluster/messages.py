@@ -92,6 +92,13 @@ class ApplyNow(Message, frozen=True, tag=41):
 
 
 # --- Reports to every peer, twice a second --------------------------------------------------------
+class Comparison(msgspec.Struct, frozen=True, array_like=True):
+    """A full comparison of a member's files with the catalog."""
+
+    scope: tuple[int, ...]  # It is valid only while ``MemberView.scope`` has this value.
+    began_at_ms: int
+
+
 class NodeReport(Message, frozen=True, tag=3):
     """The report that every core sends to its peers twice a second."""
 
@@ -102,7 +109,7 @@ class NodeReport(Message, frozen=True, tag=3):
     version: str
     free_bytes: int
     # The inventory generation. It rises whenever a replica may have been lost unreported, and the
-    # leader then compares the node's blobs with the catalog again.
+    # leader then compares the node's blobs with the catalog again, unless it has ``comparison``.
     inventory_generation: int
     level: _Level = LEVEL_BASE  # The highest feature level that the release supports.
     # The settings that should be equal on all members, by flag.
@@ -110,12 +117,16 @@ class NodeReport(Message, frozen=True, tag=3):
     # The ids of the master keys that the node is configured with, and that its catalog needs.
     master_keys: tuple[str, ...] = ()
     master_keys_needed: tuple[str, ...] = ()
+    comparison: Comparison | None = None  # The last one, while it is valid.
+    is_comparison_on_hold: bool = False  # It counts only after an exchange with the leader.
 
     def encode(self) -> bytes:
         if self.level == LEVEL_BASE:  # The first release rejects a message with more fields.
             return self._encode_through("inventory_generation")
-        if self.master_keys:
+        if self.comparison is not None:
             return wire.encode(self)
+        if self.master_keys:
+            return self._encode_through("master_keys_needed")
         return self._encode_through("settings" if self.settings else "level")
 
     @staticmethod
@@ -216,6 +227,13 @@ class Tls(Message, frozen=True, tag=30):
 # --- Reports to the leader, and its table, twice a second -----------------------------------------
 class Storage(Message, frozen=True, tag=50):
     report: StorageReport
+
+
+class Compared(Message, frozen=True, tag=51):
+    """The leader's notice that a comparison, begun in the given generation, is complete."""
+
+    inventory_generation: int
+    comparison: Comparison
 
 
 class ConnectivityReport(Message, frozen=True, tag=22):

@@ -251,6 +251,10 @@ class SystemDiskReader:
     def is_directory(self, path: str) -> bool:
         return os.path.isdir(anchored(path)) and not os.path.islink(anchored(path))
 
+    def change_stamp(self, path: str) -> tuple[int, int]:
+        status = os.stat(anchored(path))
+        return status.st_ino, status.st_ctime_ns
+
     def size(self, path: str) -> int:
         return os.stat(anchored(path)).st_size
 

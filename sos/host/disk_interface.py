@@ -147,6 +147,10 @@ class Disk(Protocol):
 
     def size(self, path: str) -> int: ...
 
+    def change_stamp(self, path: str) -> tuple[int, int]:
+        """The inode and change time, in ns. A directory's time changes with any name in it."""
+        ...
+
     def lock(self, path: str) -> Lock:
         """Lock ``path`` against other processes, creating it if needed.
 

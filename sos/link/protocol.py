@@ -210,6 +210,18 @@ class TraceBatch(Message, frozen=True, tag=15):
     batch: Batch
 
 
+class LossesReported(Message, frozen=True, tag=20):
+    """The gateway is stopping, and has reported every lost replica that it knows of."""
+
+
+class LossesUnknown(Message, frozen=True, tag=21):
+    """A replica may be lost without a report, so the node needs a full comparison."""
+
+
+class InventoryTaken(Message, frozen=True, tag=22):
+    began_at_ms: int
+
+
 # --- from the core to the gateway -----------------------------------------------------------------
 class State(Message, frozen=True, tag=32):
     state: NodeState

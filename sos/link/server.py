@@ -41,6 +41,7 @@ class GatewayConnection(asyncio.Protocol):
         self.pid = 0  # The gateway's process id, if the socket reports it.
         self.takes_jobs = False
         self.is_serving = False
+        self.has_reported_losses = False  # Set only at the end of a clean stop.
         # Whether a heartbeat arrived since the last ``LinkServer.take_silent``.
         self.is_alive = True
         self.is_disk_hung = False
@@ -102,6 +103,8 @@ class GatewayConnection(asyncio.Protocol):
             self.disk_checked_at_ms = message.disk_checked_at_ms
         elif type(message) is m.Serving:
             self.is_serving = True
+        elif type(message) is m.LossesReported:
+            self.has_reported_losses = True
         elif type(message) is m.TakesJobs:
             self.takes_jobs = True
         else:

@@ -50,6 +50,7 @@ from sos.host.shared_usage import SharedUsage
 from sos.host.thread_pool import ThreadPool
 from sos.iam.query.api import QueryApi
 from sos.link import CoreLink, NodeState
+from sos.link.protocol import InventoryTaken, LossesUnknown
 from sos.minio.admin.api import MinioAdminApi
 from sos.node.gateway_identities import IdentityServices
 from sos.node.inheritance import Inheritance
@@ -304,6 +305,8 @@ async def open_gateway(
         self_id=state.node,
         position_path=data / "blobs" / "inventory",
     )
+    inventory.on_completed(lambda completed: link.send(InventoryTaken(completed.began_ms)))
+    inventory.on_incomplete(lambda: link.send(LossesUnknown()))
     orders = Orders(
         access=access,
         members=members,

@@ -22,6 +22,7 @@ from sos.blob.rpc.messages import Status
 from sos.blob.rpc.server import receive_ids
 from sos.blob.store.format import BLOB_ID_BYTES
 from sos.catalog.schema.model import BlobId
+from sos.link.protocol import LossesReported, LossesUnknown, Message
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Sequence
@@ -42,7 +43,7 @@ ROUTE: Final = "/stored"
 _PAUSE_S: Final = 0.25
 _IDS_MAX: Final = 4096  # This makes a message of 64 KiB.
 RETRY_S: Final = 1.0  # Without a leader, each attempt itself takes seconds.
-_KEPT_MAX: Final = 200_000  # This is about 25 MB. The hourly inventory comparison finds any excess.
+_KEPT_MAX: Final = 200_000  # This is about 25 MB. A full comparison finds any excess.
 
 
 class ReportingLink(Protocol):
@@ -51,6 +52,8 @@ class ReportingLink(Protocol):
     async def report_holders(
         self, gained: Sequence[BlobId], lost: Sequence[BlobId], checked_index: int = 0
     ) -> None: ...
+
+    def send(self, message: Message) -> None: ...
 
 
 class ReplicaReporter:
@@ -113,6 +116,8 @@ class ReplicaReporter:
     def _keep(self, blob: BlobId, is_here: bool) -> None:
         if len(self._own) >= _KEPT_MAX and blob not in self._own:
             log.error("service.holders.overflow", blob=blob.hex(), here=is_here)
+            if not is_here:
+                self._link.send(LossesUnknown())
             return
         self._own[blob] = is_here
 
@@ -126,10 +131,12 @@ class ReplicaReporter:
         return self._task
 
     async def close(self) -> None:
-        """Discard unsent reports. The leader runs a full comparison after a gateway exits."""
+        """Discard unsent reports. If one is of a loss, the node needs a full comparison."""
         if self._task is not None:
             self._task.cancel()
             await asyncio.gather(self._task, return_exceptions=True)
+        if all((self._in_flight | self._own).values()):
+            self._link.send(LossesReported())
 
     def _schedule(self) -> None:
         if self._task is None:

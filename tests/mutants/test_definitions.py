@@ -50,6 +50,8 @@ _REQUIRED_LAYERS = {
     range(139, 149): [_SIM],
     range(149, 150): [_UNIT],
     range(150, 154): [_CRASH],
+    range(156, 160): [_SIM],
+    range(160, 162): [_UNIT],
 }
 
 each_mutant = pytest.mark.parametrize("mutant", MUTANTS, ids=lambda mutant: mutant.name)

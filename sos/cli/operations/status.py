@@ -149,6 +149,7 @@ def render(body: dict[str, Any], *, is_narrow: bool = False, is_verbose: bool = 
         Text(),
         *([drive_table(state.drives)] if state.drives else _member_parts(state, is_narrow)),
         *map(Text, _redundancy_lines(state)),
+        *map(Text, _comparison_lines(state)),
         *map(Text, _feature_lines(state)),
     ]
     if state.drives and not problems:
@@ -344,6 +345,15 @@ def _redundancy_lines(state: ClusterStatus) -> Iterator[str]:
     yield ", ".join(facts)
     if replication.progress is not None:
         yield replication.progress.describe()
+
+
+def _comparison_lines(state: ClusterStatus) -> Iterator[str]:
+    """Say how long a vanished file may have been counted. Only compared members count."""
+    if times_ms := [row.compared_at_ms for row in state.members if row.compared_at_ms]:
+        age = approximate_duration(max(time.time() - min(times_ms) / 1000, 0))
+        others = [row.name for row in state.members if not row.compared_at_ms]
+        exceptions = f", except on {', '.join(others)}" if others else ""
+        yield for_terminal(f"files compared with the catalog {age} ago{exceptions}")
 
 
 def _internal_parts(state: ClusterStatus) -> Iterator[RenderableType]:

@@ -51,6 +51,7 @@ class NodeDisks:
         self._feature_gate = feature_gate
         self._ids = ids
         self._on_change = on_change
+        self._seen_changes = monitor.changes
         self._turn = asyncio.Lock()
         self._task: asyncio.Task[None] | None = None
         self._counting: dict[str, asyncio.Future[tuple[int, int]]] = {}
@@ -61,14 +62,17 @@ class NodeDisks:
             self._task = asyncio.create_task(self._watch())
 
     async def _watch(self) -> None:
-        seen = self.monitor.changes
         while True:
             self.monitor.update()
             self._moves.update()
             await asyncio.sleep(until_tick_s(PROBE_S))
-            if seen != self.monitor.changes:
-                seen = self.monitor.changes
-                self._on_change()
+            self.report_changes()
+
+    def report_changes(self) -> None:
+        """Call ``on_change`` if the disks in service have changed since the last call."""
+        if self._seen_changes != self.monitor.changes:
+            self._seen_changes = self.monitor.changes
+            self._on_change()
 
     def close(self) -> None:
         if self._task is not None:

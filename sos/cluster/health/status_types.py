@@ -37,6 +37,7 @@ _ROW_FIELDS_SINCE_0_5_0: Final = (
     "storage",
     "awaits_fragments",
     "rebuild_bytes",
+    "compared_at_ms",
 )
 
 
@@ -104,6 +105,7 @@ class MemberStatus(Struct, frozen=True, kw_only=True):
     storage: StorageReport | None = None
     awaits_fragments: bool = False  # Nothing else keeps the member from being in sync.
     rebuild_bytes: int = 0  # An estimate of the lost files that repair will put on the member.
+    compared_at_ms: int | None = None  # A file that has vanished since then may still be counted.
 
     @property
     def has_log_and_replicas(self) -> bool:

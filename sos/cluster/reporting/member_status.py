@@ -67,6 +67,9 @@ def member_views(member: LocalMember) -> list[MemberView]:
                     since_index=None if counts is None else counts.since_index,
                     is_listed=node in listed and node in tracked,
                     mode_index=0 if index is None else index.since_index,
+                    epoch=member.raft.members.epoch,
+                    comparison=None if report is None else report.comparison,
+                    is_comparison_on_hold=report is not None and report.is_comparison_on_hold,
                 )
             )
     return views
@@ -147,6 +150,7 @@ def _member_row(
         rebuild_bytes=rebuild.size_bytes,
         blobs_missing=view.blobs_missing if is_compared else None,
         bytes_missing=view.bytes_missing if is_compared else None,
+        compared_at_ms=member.replication.resync_scheduler.compared_at_ms(view),
         eta_s=member.replication.resync_scheduler.eta_s(view.node)
         if snapshot is None
         else snapshot.eta_s,

@@ -52,14 +52,31 @@ class ReplicaReportQueue:
         """
         self._propose = propose
         self._node = node
+        self._boot = boot
+        self._is_boot_report_due = False
         self._sequence = boot << _COUNTER_BITS
         self._are_counted = are_counted
         self._on_doubt = on_overflow
         self._last_sequence = last_sequence
         # The index at which each blob's file was found, or None if lost. The latest report wins.
         self._pending: dict[BlobId, int | None] = {}
+        self._losses: set[BlobId] = set()  # Those that are pending or in flight.
         self._answers: list[Answered] = []
         self._task: asyncio.Task[None] | None = None
+
+    @property
+    def has_losses(self) -> bool:
+        """Whether the report of some lost replica has not been committed yet."""
+        return bool(self._losses)
+
+    def is_boot_in_catalog(self) -> bool:
+        """Return whether the catalog has a report with this boot number, or a later one."""
+        return self._last_sequence() >> _COUNTER_BITS >= self._boot
+
+    def report_boot(self) -> None:
+        """Commit a report even if it is empty, so that the catalog has this boot number."""
+        self._is_boot_report_due = True
+        self.add((), (), lambda _: None)
 
     def add(
         self,
@@ -81,6 +98,7 @@ class ReplicaReportQueue:
             self._pending[blob] = checked_index
         for blob in lost:
             self._pending[blob] = None
+        self._losses.update(lost)
         self._answers.append(answered)
         if self._task is None:
             self._task = asyncio.get_running_loop().create_task(self._send_all())
@@ -90,7 +108,7 @@ class ReplicaReportQueue:
     async def _send_all(self) -> None:
         waiting: list[Answered] = []
         is_failing = False
-        while self._pending or self._answers:
+        while self._pending or self._answers or self._is_boot_report_due:
             await asyncio.sleep(_RETRY_S if is_failing else _PAUSE_S)
             waiting += self._answers
             self._answers = []
@@ -99,6 +117,7 @@ class ReplicaReportQueue:
             }
             is_all = not self._pending
             error = await self._send(batch)
+            self._losses.difference_update(blob for blob in batch if blob not in self._pending)
             if error is not None and not is_failing:
                 log.warning("core.holders.unreported", blobs=len(batch), why=error)
             is_failing = error is not None
@@ -113,7 +132,7 @@ class ReplicaReportQueue:
 
         A batch that may not have been committed is queued again.
         """
-        if not batch:
+        if not batch and not self._is_boot_report_due:
             return None
         try:
             command = self._command(batch)
@@ -129,6 +148,7 @@ class ReplicaReportQueue:
         except (Unavailable, OutcomeUnknown) as error:
             why = str(error)
         else:
+            self._is_boot_report_due = False
             if result == Done():
                 return None
             why = (

@@ -1,24 +1,21 @@
 """Schedules resyncs on the leader, and tracks whether each member's replicas are in sync.
 
 A resync is one member's share of the repair, and runs as a job of ``workers/repair``. Repair trusts
-the catalog's holder lists, and an inventory comparison corrects them. A member is compared:
+the catalog's holder lists, and a full comparison corrects them. A member keeps the result and
+reports it to every leader (``sos.cluster.inventory_state``). The leader orders a comparison:
 
-- after each connection or reconnection;
-- when it may have lost replicas without reporting them, which shows as a new inventory generation
-  (``inventory_generation``) or a missing gateway;
+- when the member reports no valid result;
 - before another member is removed;
-- once an hour.
+- once an hour, for a member of an older release, which neither keeps nor renews a result.
 
-A change of the policy, or of the reachable or full members, restarts the jobs, so a second loss
-takes priority at once. A member's share waits for its inventory comparison, if one is due. A
-comparison that has run for 30 seconds yields to the repair that a new policy needs, as when a
-member is marked out, and then starts over.
+A member's repair runs beside its comparison. A change of the policy, or of the reachable or full
+members, restarts the repairs, so a second loss takes priority at once.
 """
 
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Sequence, Set
+from collections.abc import Callable, Sequence, Set
 from dataclasses import dataclass, field
 from functools import partial
 from math import inf
@@ -36,6 +33,7 @@ from sos.catalog.schema.model import Member, NodeId
 from sos.catalog.schema.replicas.placement import FULL_REPLICATION, PlacementPolicy
 from sos.cluster.health.status_types import ResyncProgress
 from sos.cluster.jobs import Jobs, JobSlot
+from sos.cluster.messages import Compared, Comparison
 from sos.cluster.schedulers.transfer_rate import RecentRate
 from sos.link.jobs import JobFailed
 from sos.workers.repair.messages import Backlog, Conditions, Counts, Lost, ResyncMember
@@ -54,9 +52,12 @@ _CLIENT_WAITING_RETRY_S: Final = 5.0
 # attempt scans all its missing replicas.
 _LOW_RETRY_S: Final = 120.0
 # Rebuilding a blob from corrupt replicas may fail because of a read error or lack of space. It is
-# retried after 1, 4 and 16 minutes, and so on.
+# retried after 1, 4 and 16 minutes, and then hourly.
 _LOST_RETRY_S: Final = 60.0
 _LOST_RETRY_TIMES: Final = 4
+_LOST_RETRY_S_MAX: Final = 3600.0
+# The comparison of a small store ends within this time, and may find files that need no repair.
+_HEAD_START_S: Final = 2.0
 # So few missing replicas are cheap to retry, and one may replace a corrupt replica.
 _FEW_BLOBS: Final = 256
 _SHOWN: Final = ("blobs_done", "blobs_total", "bytes_done", "bytes_total")
@@ -102,6 +103,20 @@ class MemberView:
     # The index of the last change between full and partial replication. The latter counts no
     # missing replicas, so a change invalidates the last comparison.
     mode_index: int = 0
+    epoch: int = 0  # `sos recover` raises it, and may have dropped replica reports.
+    comparison: Comparison | None = None  # As in ``NodeReport``.
+    is_comparison_on_hold: bool = False
+
+    @property
+    def scope(self) -> tuple[int, ...]:
+        """The state of the cluster on which a comparison depends."""
+        return self.epoch, self.mode_index, int(self.is_listed), self.since_index or 0
+
+    @property
+    def kept_comparison(self) -> Comparison | None:
+        """The comparison that the member reports, unless the cluster has changed since."""
+        kept = self.comparison
+        return kept if kept is not None and kept.scope == self.scope else None
 
     @property
     def misses_only_lost(self) -> bool:
@@ -124,29 +139,22 @@ class _Attempt:
     member: MemberView  # The member when the job began.
     plan: Plan
     started_at: float
+    started_at_ms: int
     reported_at: float
     rate: RecentRate
     compares: bool = False
     counts_as_comparison: bool = False  # Cleared if a newer comparison is requested meanwhile.
-    yields_to_repair: bool = False  # One repair runs before the next comparison.
     is_cancelled: bool = False
     ended_at: float = 0.0
     counts: Counts = field(default_factory=Counts)
 
 
 @dataclass(slots=True)
-class _ResyncState:
-    """The resync state of one member or learner, kept while it is connected to this leader."""
+class _JobSeries:
+    """The comparisons or the repairs of one member, which run one at a time."""
 
     job: JobSlot[Counts, Counts]
     attempt: _Attempt
-    comparison: _Attempt | None = None  # The last comparison that completed, while it is valid.
-    missing_since: float | None = None  # None unless a replica is missing that has a source.
-    # Whenever a blob joins ``lost``, a rebuild from corrupt replicas is tried at once, and then
-    # with back-off.
-    lost: Lost = field(default_factory=Lost)
-    lost_pause_s: float = 0.0
-    lost_tried_at: float = 0.0
     retry: Backoff = field(default_factory=lambda: Backoff(_RETRY_S, _RETRY_S_MAX))
     retry_s_max: float = inf  # Finite from a client's request until the next job.
     # Why the last job left work undone without copying anything. Empty once no work is due.
@@ -155,6 +163,52 @@ class _ResyncState:
     # another warning explains them: the disk is low, the blobs are lost, or a member is away.
     failures: int = 0
     failing_since: float = 0.0
+
+    def may_start(self, now: float) -> bool:
+        return not self.job.is_running and self.retry.is_due(now, pause_s_max=self.retry_s_max)
+
+    def clear_failures(self) -> None:
+        self.failures = 0
+        self.error = ""
+
+    def silent_s(self, now: float) -> float:
+        return now - self.attempt.reported_at if self.job.is_running else 0.0
+
+    def keeps_failing(self, now: float) -> bool:
+        """Return whether the resync fails persistently.
+
+        The result is False while a running job may still succeed, and when jobs are no longer
+        started.
+        """
+        attempt = self.attempt
+        if self.failures < _FAILURES_MIN or now - self.failing_since < _FAILING_S:
+            return False
+        if not self.job.is_running:
+            return now - attempt.ended_at <= 2 * _RETRY_S_MAX
+        is_long = attempt.reported_at - attempt.started_at >= _FAILING_S
+        return not attempt.counts.bytes_done and (attempt.counts.failed > 0 or not is_long)
+
+    def retry_soon(self) -> None:
+        """Shorten the back-off, because conditions have changed since the earlier failures."""
+        if self.retry.pause_s:
+            self.retry.reset()
+            self.retry.fail(self.attempt.ended_at)
+
+
+@dataclass(slots=True)
+class _ResyncState:
+    """The resync state of one member or learner, kept while it is connected to this leader."""
+
+    repairs: _JobSeries
+    comparisons: _JobSeries
+    comparison_due_since: float = inf
+    comparison: _Attempt | None = None  # The last comparison that completed, while it is valid.
+    missing_since: float | None = None  # None unless a replica is missing that has a source.
+    # Whenever a blob joins ``lost``, a rebuild from corrupt replicas is tried at once, and then
+    # with back-off.
+    lost: Lost = field(default_factory=Lost)
+    lost_pause_s: float = 0.0
+    lost_tried_at: float = 0.0
     is_explained: bool = False
     # Samples of (time, commit index).
     commit_samples: deque[tuple[float, int]] = field(
@@ -181,7 +235,7 @@ class _ResyncState:
         if is_new:  # A scrub may be waiting for the repair.
             self.retry_soon()
         # Only the disk's state before the job counts, because the job itself may fill the disk.
-        if is_new or (self.attempt.member.is_disk_low and not member.is_disk_low):
+        if is_new or (self.repairs.attempt.member.is_disk_low and not member.is_disk_low):
             self.lost_pause_s = 0.0
 
     def is_rebuild_due(self, now: float) -> bool:
@@ -194,53 +248,80 @@ class _ResyncState:
         is_due = member.backlog.is_due
         if self.missing_since is not None:  # The counters suffice if the survey is slow.
             is_due = now - self.missing_since >= (_LATE_REPLICA_S if is_due else _IN_SYNC_MISSING_S)
-        return (is_due or self.is_rebuild_due(now)) and now - self.attempt.ended_at >= pause_s
+        has_paused = now - self.repairs.attempt.ended_at >= pause_s
+        return (is_due or self.is_rebuild_due(now)) and has_paused
+
+    @property
+    def series(self) -> tuple[_JobSeries, _JobSeries]:
+        return self.repairs, self.comparisons
+
+    @property
+    def comparison_repairs(self) -> bool:
+        """Whether a comparison runs that ends with a repair, as under full replication."""
+        policy = self.comparisons.attempt.plan.policy
+        return self.comparisons.job.is_running and policy.replicas is None
+
+    @property
+    def error(self) -> str:
+        return self.repairs.error or self.comparisons.error
 
     def silent_s(self, now: float) -> float:
-        return now - self.attempt.reported_at if self.job.is_running else 0.0
+        times = [series.silent_s(now) for series in self.series if series.job.is_running]
+        # Two jobs that both repair take turns.
+        return min(times) if self.comparison_repairs else max(times, default=0.0)
 
-    def keeps_failing(self, now: float) -> bool:
-        """Return whether the resync fails persistently.
-
-        The result is False while a running job may still succeed, and when jobs are no longer
-        started.
-        """
-        attempt = self.attempt
-        if self.failures < _FAILURES_MIN or now - self.failing_since < _FAILING_S:
-            return False
-        if not self.job.is_running:
-            return now - attempt.ended_at <= 2 * _RETRY_S_MAX
-        is_long = attempt.reported_at - attempt.started_at >= _FAILING_S
-        return not attempt.counts.bytes_done and (attempt.counts.failed > 0 or not is_long)
+    def failing_series(self, now: float) -> _JobSeries | None:
+        return next((series for series in self.series if series.keeps_failing(now)), None)
 
     def retry_soon(self) -> None:
-        """Shorten the back-off, because conditions have changed since the earlier failures."""
-        if self.retry.pause_s:
-            self.retry.reset()
-            self.retry.fail(self.attempt.ended_at)
+        for series in self.series:
+            series.retry_soon()
+
+    def cancel(self) -> None:
+        for series in self.series:
+            series.attempt.counts_as_comparison = False
+            series.job.cancel()
 
 
 class ResyncScheduler:
     """Starts resync jobs. The leader calls ``update`` twice a second, and ``reset`` at the end."""
 
     def __init__(
-        self, *, clock: Clock, jobs: Jobs, compare_period_s: float = COMPARE_PERIOD_S
+        self,
+        *,
+        clock: Clock,
+        jobs: Jobs,
+        send_result: Callable[[NodeId, Compared], None],
+        compare_period_s: float = COMPARE_PERIOD_S,
     ) -> None:
         self._compare_period_s = compare_period_s
         self._clock = clock
         self._jobs = jobs
         self._states: dict[NodeId, _ResyncState] = {}
+        self._send_result = send_result
+        # The members whose kept comparison does not count, because a removal needs a newer one.
+        self._to_compare: set[NodeId] = set()
+        self._is_removing = False
         self._plan = Plan()
         self._stuck: list[NodeId] = []
         self.copied_at = -inf  # When a job last reported more bytes.
 
     def reset(self) -> None:
-        """Discard all state when leadership ends. The next leader runs its own comparisons."""
+        """Discard all state when leadership ends. The members keep their comparisons."""
+        self._to_compare.clear()
         for node in list(self._states):
-            self._states.pop(node).job.cancel()
+            self._states.pop(node).cancel()
 
-    def update(self, members: Sequence[MemberView], plan: Plan, *, commit_index: int) -> None:
-        """Start the jobs that are due."""
+    def update(
+        self,
+        members: Sequence[MemberView],
+        plan: Plan,
+        *,
+        commit_index: int,
+        is_removing: bool = False,
+    ) -> None:
+        """Start the jobs that are due. ``is_removing``: some member is marked as leaving."""
+        self._is_removing = is_removing
         now = self._clock.monotonic()
         connected = {member.node: member for member in members if member.is_connected}
         is_one_away = len(connected) < len(members)
@@ -253,34 +334,40 @@ class ResyncScheduler:
                 state.retry_soon()
         self._plan, self._stuck = plan, stuck
         for node in sorted(self._states.keys() - connected):
-            self._states.pop(node).job.cancel()
+            self._states.pop(node).cancel()
         for node, member in connected.items():
             if node not in self._states:
-                self._states[node] = _ResyncState(JobSlot(self._jobs), self._attempt(member, now))
+                self._states[node] = _ResyncState(
+                    repairs=_JobSeries(JobSlot(self._jobs), self._attempt(member, now)),
+                    comparisons=_JobSeries(JobSlot(self._jobs), self._attempt(member, now)),
+                )
             state = self._states[node]
             self._invalidate(member, state)
+            self._adopt_comparison(member, state, now)
             state.record_missing(member, now, commit_index)
             state.record_lost(member)
             state.is_explained = member.is_disk_low or is_one_away
-            needs_comparison = self._needs_comparison(state, now)
-            if state.missing_since is None and not member.backlog.is_due and not needs_comparison:
-                state.failures, state.error = 0, ""  # No further job may run that would reset them.
+            if state.missing_since is None and not member.backlog.is_due:
+                state.repairs.clear_failures()  # No further job may run that would reset them.
                 if not state.is_rebuild_due(now):
-                    state.retry_soon()
-            if self._is_due(member, state, now):
-                self._start(member, state, now)
+                    state.repairs.retry_soon()
+            if member.is_caught_up and member.is_fit:
+                self._start_due_jobs(member, state, now)
 
     def compare_again(self, nodes: Set[NodeId]) -> None:
         """Invalidate the comparisons of ``nodes``, including running ones, which keep copying."""
+        self._to_compare.update(nodes)
         for node in self._states.keys() & nodes:
             state = self._states[node]
-            state.comparison, state.attempt.counts_as_comparison = None, False
+            state.comparison = None
+            state.comparisons.attempt.counts_as_comparison = False
             state.retry_soon()
 
     def shorten_backoff(self) -> None:
         """Shorten the back-off of failed jobs, because a client is waiting."""
         for state in self._states.values():
-            state.retry_s_max = _CLIENT_WAITING_RETRY_S
+            for series in state.series:
+                series.retry_s_max = _CLIENT_WAITING_RETRY_S
 
     def _is_stuck(self, member: MemberView, now: float) -> bool:
         state = self._states.get(member.node)
@@ -292,43 +379,71 @@ class ResyncScheduler:
         if state.comparison is not None and not _is_comparison_valid(state, member):
             state.comparison = None
             state.retry_soon()
-        attempt, plan = state.attempt, self._plan
-        # The job's peer process may have died silently, and the job would wait until its deadline.
-        has_restarted = member.inventory_generation != attempt.member.inventory_generation
-        # A second loss must take priority at once.
-        has_new_share = plan.policy.is_placed and plan != attempt.plan and not attempt.compares
-        # A comparison can take hours, and copies nothing while the replica count is a number. It
-        # must start over, so it yields only to a new policy, such as a member that is marked out.
-        is_long = attempt.compares and attempt.reported_at - attempt.started_at >= _LONG_JOB_S
-        has_new_policy = plan.policy.is_placed and plan.policy != attempt.plan.policy
-        attempt.yields_to_repair = is_long and has_new_policy and member.backlog.is_due
-        is_outdated = has_restarted or has_new_share or attempt.yields_to_repair
-        if is_outdated and not attempt.is_cancelled:
-            attempt.is_cancelled = True
-            state.job.cancel()
+        plan = self._plan
+        for series in state.series:
+            attempt = series.attempt
+            # The job's peer may have died silently, and the job would wait until its deadline.
+            has_restarted = member.inventory_generation != attempt.member.inventory_generation
+            # A second loss must take priority at once.
+            has_new_share = plan.policy.is_placed and plan != attempt.plan and not attempt.compares
+            if (has_restarted or has_new_share) and not attempt.is_cancelled:
+                attempt.is_cancelled = True
+                series.job.cancel()
 
-    def _needs_comparison(self, state: _ResyncState, now: float) -> bool:
-        if state.attempt.yields_to_repair:
-            return False
-        return state.comparison is None or now - state.comparison.ended_at >= self._compare_period_s
+    def _trusts_kept_comparison(self, member: MemberView) -> bool:
+        # An earlier leader may have begun the removal, and not finished its comparisons.
+        needs_newer = self._is_removing or member.node in self._to_compare
+        return member.kept_comparison is not None and member.is_listed and not needs_newer
 
-    def _is_due(self, member: MemberView, state: _ResyncState, now: float) -> bool:
-        if state.job.is_running or not state.retry.is_due(now, pause_s_max=state.retry_s_max):
-            return False
-        if not member.is_caught_up or not member.is_fit:
-            return False
-        if not self._needs_comparison(state, now):
-            return state.is_repair_due(member, now)
-        running = (other.attempt for other in self._states.values() if other.job.is_running)
-        return (
-            sum(one.compares and now - one.started_at < _LONG_JOB_S for one in running) < _JOBS_MAX
+    def _adopt_comparison(self, member: MemberView, state: _ResyncState, now: float) -> None:
+        is_ready = member.is_fit and member.is_caught_up and not member.is_comparison_on_hold
+        if state.comparison is None and is_ready and self._trusts_kept_comparison(member):
+            state.comparison = self._attempt(member, now)
+            if member.blobs_missing and not member.misses_only_lost:
+                state.missing_since = -inf  # They may have been missing for days.
+
+    def _needs_comparison(self, member: MemberView, state: _ResyncState, now: float) -> bool:
+        if state.comparison is None:
+            return not self._trusts_kept_comparison(member)
+        is_old = now - state.comparison.ended_at >= self._compare_period_s
+        # A learner's missing replicas are not tracked, so only a comparison finds them.
+        return is_old and (member.kept_comparison is None or not member.is_listed)
+
+    def _start_due_jobs(self, member: MemberView, state: _ResyncState, now: float) -> None:
+        if self._needs_comparison(member, state, now):
+            state.comparison_due_since = min(state.comparison_due_since, now)
+            if state.comparisons.may_start(now) and self._new_comparison_count(now) < _JOBS_MAX:
+                self._start(member, state, now, compares=True)
+            if now - state.comparison_due_since < _HEAD_START_S:
+                return
+        else:
+            state.comparison_due_since = inf
+            state.comparisons.clear_failures()
+        is_repairing = state.comparison_repairs and state.comparisons.attempt.counts.blobs_total
+        if not is_repairing and state.repairs.may_start(now) and state.is_repair_due(member, now):
+            self._start(member, state, now, compares=False)
+
+    def _new_comparison_count(self, now: float) -> int:
+        return sum(
+            series.job.is_running and now - series.attempt.started_at < _LONG_JOB_S
+            for series in (state.comparisons for state in self._states.values())
         )
 
     def _attempt(self, member: MemberView, now: float) -> _Attempt:
-        return _Attempt(member, self._plan, started_at=now, reported_at=now, rate=RecentRate(now))
+        return _Attempt(
+            member,
+            self._plan,
+            started_at=now,
+            started_at_ms=self._clock.wall_ms(),
+            reported_at=now,
+            rate=RecentRate(now),
+        )
 
-    def _start(self, member: MemberView, state: _ResyncState, now: float) -> None:
-        compares, conditions = self._needs_comparison(state, now), self._plan.conditions
+    def _start(
+        self, member: MemberView, state: _ResyncState, now: float, *, compares: bool
+    ) -> None:
+        series = state.comparisons if compares else state.repairs
+        conditions = self._plan.conditions
         replaced = (node for node in self._stuck[:_STUCK_MAX] if node != member.node)
         # Only under full replication does a repair follow the comparison in the same job.
         retries_lost = self._plan.policy.replicas is None if compares else state.is_rebuild_due(now)
@@ -338,57 +453,75 @@ class ResyncScheduler:
             compares=compares,
             retries_lost=retries_lost,
         )
-        if not state.job.start(job, partial(self._ended, state, job), partial(self._note, state)):
+        if not series.job.start(job, partial(self._ended, state, job), partial(self._note, series)):
             return
-        state.attempt, state.retry_s_max = self._attempt(member, now), inf
-        state.attempt.compares = state.attempt.counts_as_comparison = compares
+        series.attempt = self._attempt(member, now)
+        series.attempt.compares = series.attempt.counts_as_comparison = compares
+        series.retry_s_max = inf
         if retries_lost and state.lost.blobs:
-            state.lost_pause_s = max(_LOST_RETRY_TIMES * state.lost_pause_s, _LOST_RETRY_S)
+            pause_s = max(_LOST_RETRY_TIMES * state.lost_pause_s, _LOST_RETRY_S)
+            state.lost_pause_s = min(pause_s, _LOST_RETRY_S_MAX)
         log.info("core.resync.started", member=member.node, full=compares)
 
-    def _note(self, state: _ResyncState, counts: Counts) -> None:
-        attempt, now = state.attempt, self._clock.monotonic()
+    def _note(self, series: _JobSeries, counts: Counts) -> None:
+        attempt, now = series.attempt, self._clock.monotonic()
         if counts.bytes_done > attempt.counts.bytes_done:
-            self.copied_at, state.error = now, ""
+            self.copied_at, series.error = now, ""
         attempt.counts, attempt.reported_at = counts, now
         attempt.rate.note(counts.bytes_done, now)
 
     def _ended(self, state: _ResyncState, job: ResyncMember, outcome: Counts | JobFailed) -> None:
-        attempt = state.attempt
+        series = state.comparisons if job.compares else state.repairs
+        attempt = series.attempt
         now = attempt.ended_at = self._clock.monotonic()
         if isinstance(outcome, JobFailed):
             if job.retries_lost:
                 state.lost_pause_s = 0.0
             if not attempt.is_cancelled:
-                self._failed(state, str(outcome), is_explained=False)
+                self._failed(series, str(outcome), is_explained=False)
             return
         if job.retries_lost:
             state.lost_tried_at = now
         # Blobs that could not be copied are known to be missing, so another comparison would find
         # nothing new.
-        if attempt.counts_as_comparison:
-            state.comparison = attempt
+        if job.compares:
+            self._record_comparison(state)
+            if not state.repairs.job.is_running:  # The next repair pauses as after another repair.
+                series = state.repairs
+                series.attempt = attempt
         if failed := outcome.failed:
             state.missing_since = -inf  # These replicas are not merely late writes.
             state.commit_samples.clear()
             why = f"no holder could supply {failed} blobs, or the member has no space for them"
-            self._failed(state, why, is_explained=state.is_explained)
+            self._failed(series, why, is_explained=state.is_explained)
             return
         figures = {name: getattr(outcome, name) for name in _SHOWN}
         log.info("core.resync.done", member=job.node, full=job.compares, failed=0, **figures)
-        state.failures, state.error = 0, ""
+        series.clear_failures()
         if outcome.blobs_total or job.compares or not attempt.plan.policy.is_placed:
-            state.retry.reset()
+            series.retry.reset()
         else:  # The remaining work is the share of other members.
-            state.retry.fail(now)
+            series.retry.fail(now)
 
-    def _failed(self, state: _ResyncState, why: str, *, is_explained: bool) -> None:
-        attempt = state.attempt
-        if not state.failures:
-            state.failing_since = attempt.ended_at
-        state.error = "" if attempt.counts.bytes_done else why
-        state.failures = state.failures + 1 if state.error and not is_explained else 0
-        state.retry.fail(attempt.ended_at)
+    def _record_comparison(self, state: _ResyncState) -> None:
+        attempt = state.comparisons.attempt
+        state.comparisons.clear_failures()
+        state.comparisons.retry.reset()
+        state.comparison_due_since = inf
+        if attempt.counts_as_comparison:
+            member = attempt.member
+            state.comparison = attempt
+            self._to_compare.discard(member.node)
+            comparison = Comparison(member.scope, attempt.started_at_ms)
+            self._send_result(member.node, Compared(member.inventory_generation, comparison))
+
+    def _failed(self, series: _JobSeries, why: str, *, is_explained: bool) -> None:
+        attempt = series.attempt
+        if not series.failures:
+            series.failing_since = attempt.ended_at
+        series.error = "" if attempt.counts.bytes_done else why
+        series.failures = series.failures + 1 if series.error and not is_explained else 0
+        series.retry.fail(attempt.ended_at)
         log.warning("core.resync.failed", member=attempt.member.node, why=why)
 
     # --- Status -----------------------------------------------------------------------------------
@@ -404,10 +537,10 @@ class ResyncScheduler:
                     f"restart {name}, and if that does not help the leader; report it with their "
                     "logs"
                 )
-            elif state.keeps_failing(now):
+            elif series := state.failing_series(now):
                 lines.append(
-                    f"the resync of {name} has failed {state.failures} times in a row "
-                    f"({state.error}): look at the logs of {name} and of the leader"
+                    f"the resync of {name} has failed {series.failures} times in a row "
+                    f"({series.error}): look at the logs of {name} and of the leader"
                 )
         return lines
 
@@ -415,7 +548,9 @@ class ResyncScheduler:
         """Return the last error of each member whose resync keeps failing."""
         now = self._clock.monotonic()
         return {
-            node: state.error for node, state in self._states.items() if state.keeps_failing(now)
+            node: series.error
+            for node, state in self._states.items()
+            if (series := state.failing_series(now))
         }
 
     def last_error(self) -> str:
@@ -426,6 +561,14 @@ class ResyncScheduler:
         """Return whether the catalog's account of the member's replicas can be trusted."""
         state = self._states.get(member.node) if member.is_listed else None
         return state is not None and _is_comparison_valid(state, member)
+
+    def compared_at_ms(self, member: MemberView) -> int | None:
+        """Return when the member's last comparison began, or None if it has no valid one."""
+        attempt = self._states[member.node].comparison if self.is_compared(member) else None
+        if attempt is None:
+            return None
+        kept = member.kept_comparison
+        return attempt.started_at_ms if kept is None else kept.began_at_ms
 
     def is_in_sync(self, member: MemberView) -> bool:
         """Return whether the member is in sync.
@@ -445,11 +588,13 @@ class ResyncScheduler:
     def resync(self, node: NodeId) -> ResyncProgress | None:
         """Return the progress and rate of the running resync of ``node``, or None."""
         state = self._states.get(node)
-        if state is None or not state.job.is_running or not state.attempt.counts.blobs_total:
-            return None
-        figures = {name: getattr(state.attempt.counts, name) for name in _SHOWN}
-        bytes_s = state.attempt.rate.bytes_s(self._clock.monotonic())
-        return ResyncProgress(**figures, bytes_s=round(bytes_s))
+        for series in () if state is None else state.series:
+            attempt = series.attempt
+            if series.job.is_running and attempt.counts.blobs_total:
+                figures = {name: getattr(attempt.counts, name) for name in _SHOWN}
+                bytes_s = attempt.rate.bytes_s(self._clock.monotonic())
+                return ResyncProgress(**figures, bytes_s=round(bytes_s))
+        return None
 
     def eta_s(self, node: NodeId) -> float | None:
         """Estimate the remaining seconds of the running resync, or return None if unknown."""
@@ -465,7 +610,6 @@ def _is_comparison_valid(state: _ResyncState, member: MemberView) -> bool:
     return (
         before is not None
         and member.is_fit
-        and member.is_listed == before.is_listed
-        and member.mode_index == before.mode_index
+        and member.scope == before.scope
         and member.inventory_generation == before.inventory_generation
     )

@@ -243,11 +243,17 @@ class LeaderTasks:
 
     def _schedule_resyncs(self, views: list[MemberView]) -> None:
         raft = self._member.raft
+        _, applied_term = raft.last_applied
+        if applied_term != raft.term:
+            return  # The catalog may lack losses that were reported to an earlier leader.
         leaving = {row.node for row in raft.members.members if row.leaving}
         staying = [view for view in views if view.node not in leaving]
         replication = self._member.replication
         replication.resync_scheduler.update(
-            staying, replication.balance.plan, commit_index=raft.commit_index
+            staying,
+            replication.balance.plan,
+            commit_index=raft.commit_index,
+            is_removing=bool(leaving),
         )
 
     def _balance(self, views: list[MemberView]) -> None:

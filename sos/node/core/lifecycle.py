@@ -33,10 +33,12 @@ from sos.cluster.bootstrap import single_node
 from sos.cluster.bootstrap.formation import form
 from sos.cluster.bootstrap.formation_record import FormationConfig, member_nodes
 from sos.cluster.bootstrap.identity import DataDirectory, Formed, damaged_message
+from sos.cluster.clean_mark import CleanMark
 from sos.cluster.disks.monitor import DiskMonitor
 from sos.cluster.disks.requests import NodeDisks
 from sos.cluster.disks.survey import check_flagged_disks
 from sos.cluster.health.disk_latency import MeasuredDisk
+from sos.cluster.local_member import LocalMember
 from sos.cluster.node_tls.key_delivery import KeyDelivery
 from sos.cluster.node_tls.local import LocalTls
 from sos.cluster.recovery import rebuild
@@ -55,6 +57,7 @@ from sos.link.server import LinkServer
 from sos.net.address import reachable_address
 from sos.node.core import startup
 from sos.node.core.admin_backend import CoreAdminBackend
+from sos.node.core.clean_start import check_clean_start
 from sos.node.core.epoch_fencing import stop_left_behind
 from sos.node.core.link_handler import CoreLinkHandler
 from sos.node.core.listed_hosts import LastLogin
@@ -117,6 +120,7 @@ class CoreProcess:
         self._disk = disk
         self._open_catalog = open_catalog
         self._journal: FileJournal | None = None
+        self._start_check: asyncio.Task[None] | None = None
         self._state = CoreState()
         self._catalog = Path(opened.directory.part("catalog"))
         self._metrics = CoreMetrics()
@@ -245,6 +249,7 @@ class CoreProcess:
             clock=self._clock,
         )
         await disks.open()
+        kept_comparison = await self._clean_mark(disks).read()
         journal = self._journal
         if journal is None:
             journal = startup.open_log(config, directory, disk=self._disk)
@@ -265,6 +270,7 @@ class CoreProcess:
             drives=self._inheritance.seen_drives,
             scrape=self._admin_backend.scrape,
             is_new_cluster=not was_formed and directory.identity.node in member_nodes(record),
+            kept_comparison=kept_comparison,
             stop=self.stop_now,
         )
         replica = build_replica(resources)
@@ -282,11 +288,15 @@ class CoreProcess:
             replica.member.jobs,
             replica.member.consensus.feature_gate,
             ids=self._ids,
-            on_change=replica.member.replication.inventory_generation.advance,
+            on_change=replica.member.replication.inventory.invalidate,
         )
         self._admin_backend.open_stores(replica, self._state.disks, self._ids)
         self._state.disks.start()
         replica.start()
+        if kept_comparison is not None:
+            self._start_check = asyncio.create_task(check_clean_start(replica.member))
+            # A bug or corruption reaches the event loop's handler, which stops the process.
+            self._start_check.add_done_callback(lambda task: task.cancelled() or task.result())
         # The transport starts only once it knows the current and the removed members, so that no
         # other node can make this one stop.
         if was_formed:
@@ -351,6 +361,8 @@ class CoreProcess:
         early.
         """
         replica = self._state.replica
+        if self._start_check is not None:
+            self._start_check.cancel()
         if replica is not None:
             # Drives stop together, so an election would only add syncs. A drive that fails alone
             # is replaced as after a crash.
@@ -363,12 +375,31 @@ class CoreProcess:
         await self._link.close()
         await self._transport.close()
         if replica is not None:
+            await self._write_clean_mark(replica.member)
             replica.close()
             # The reason tells the operator what to do next, so it is repeated as the last line.
             if (reason := replica.member_list.removal_reason) is not None:
                 log.error("core.stopped", why=reason)
                 return
         log.info("core.stopped")
+
+    def _clean_mark(self, disks: DiskMonitor) -> CleanMark:
+        in_service = [disk.path for disk in disks.record.disks if disk.state.is_read]
+        return CleanMark(self._disk, self._directory.identity, [disks.home, *in_service])
+
+    async def _write_clean_mark(self, member: LocalMember) -> None:
+        """Keep the comparison for the next start, unless a loss may be unreported."""
+        disks = self._state.disks
+        assert disks is not None
+        disks.report_changes()
+        inventory = member.replication.inventory
+        is_in_doubt = (
+            inventory.may_be_rolled_back
+            or member.replication.replica_reports.has_losses
+            or not all(gateway.has_reported_losses for gateway in self._link.connections)
+        )
+        if inventory.comparison is not None and not is_in_doubt:
+            await self._clean_mark(disks.monitor).write(inventory.comparison)
 
     def stop_now(self, error: BaseException) -> NoReturn:
         """Exit the process at once, because nothing may be acknowledged after a fatal error."""

@@ -40,6 +40,8 @@ class CoreLinkHandler:
             m.CatchUp: self._on_catch_up,
             m.WatchFeed: self._on_watch,
             m.Holders: self._on_holders,
+            m.LossesUnknown: self._on_losses_unknown,
+            m.InventoryTaken: self._on_inventory,
             m.JobReport: self._on_job,
             m.JobDone: self._on_job,
             m.Damage: self._on_damage,
@@ -59,8 +61,9 @@ class CoreLinkHandler:
         if (member := self._state.member) is not None:
             member.jobs.gateway_lost(connection)
             member.consensus.feeds.forget_gateway(connection)
-            # The gateway may have known of lost replicas that it had not reported yet.
-            member.replication.inventory_generation.advance()
+            member.replication.inventory.on_gateway_exit(
+                has_reported_losses=connection.has_reported_losses
+            )
 
     def on_request(self, connection: GatewayConnection, request: m.Message) -> None:
         handler = self._handlers.get(type(request))
@@ -114,6 +117,14 @@ class CoreLinkHandler:
                 lambda is_done: connection.send(m.HoldersAnswer(sent.report, is_done)),
                 sent.checked_index,
             )
+
+    def _on_losses_unknown(self, connection: GatewayConnection, sent: m.LossesUnknown) -> None:
+        if (member := self._state.member) is not None:
+            member.replication.inventory.invalidate()
+
+    def _on_inventory(self, connection: GatewayConnection, sent: m.InventoryTaken) -> None:
+        if (member := self._state.member) is not None:
+            member.replication.inventory.note_pass(sent.began_at_ms)
 
     def _on_job(self, connection: GatewayConnection, sent: m.JobReport | m.JobDone) -> None:
         if (member := self._state.member) is not None:

@@ -137,6 +137,8 @@ class Reporter:
 
     def _node_report(self) -> NodeReport:
         member = self.member
+        inventory = member.replication.inventory
+        has_losses = member.replication.replica_reports.has_losses
         return NodeReport(
             applied_index=member.raft.applied_index,
             digests=member.consensus.digests.recent(),
@@ -148,7 +150,9 @@ class Reporter:
             and not member.master_keys.missing(),
             version=__version__,
             free_bytes=member.storage.disk.free_bytes,
-            inventory_generation=member.replication.inventory_generation.value,
+            inventory_generation=inventory.generation,
+            comparison=inventory.comparison,
+            is_comparison_on_hold=inventory.may_be_rolled_back or has_losses,
             level=features.LEVEL,
             settings=self._settings,
             master_keys=member.master_keys.wrapper.key_ids(),

@@ -10,7 +10,7 @@ from typing import Final
 from sos.admin.stores.buckets import Buckets
 from sos.admin.stores.keys import AccessKeys
 from sos.base.clock import Clock, IdSource
-from sos.base.features import LEVEL_TRANSACTIONS
+from sos.base.features import LEVEL_LARGE_STORES, LEVEL_TRANSACTIONS
 from sos.base.limits import MIB
 from sos.base.telemetry import log
 from sos.base.values import value
@@ -27,12 +27,12 @@ from sos.cluster.health.disk_latency import MeasuredDisk
 from sos.cluster.health.disk_space import DiskSpaceMonitor
 from sos.cluster.health.drive_types import DriveStatus
 from sos.cluster.inbox import Inbox
+from sos.cluster.inventory_state import InventoryState
 from sos.cluster.jobs import Jobs
 from sos.cluster.local_master_keys import LocalMasterKeys
 from sos.cluster.local_member import (
     Consensus,
     CorruptBodiesMarker,
-    InventoryGeneration,
     LocalMember,
     LocalStorage,
     Membership,
@@ -44,6 +44,7 @@ from sos.cluster.membership.pending_change import PendingChange
 from sos.cluster.membership.reconciler import MembershipReconciler
 from sos.cluster.membership.removal_check import RemovalCheck
 from sos.cluster.membership.requests import ChangeRequests
+from sos.cluster.messages import Compared, Comparison
 from sos.cluster.monitors.blob_probes import BlobProbes
 from sos.cluster.monitors.digests import DigestMonitor
 from sos.cluster.monitors.disk_admission import DiskAdmission
@@ -117,6 +118,7 @@ class CoreResources:
     drives: Callable[[], list[DriveStatus]]
     scrape: Callable[[], Awaitable[bytes]]
     is_new_cluster: bool
+    kept_comparison: Comparison | None
     stop: Callable[[BaseException], None]
 
 
@@ -254,18 +256,28 @@ def _build_replication(given: CoreResources, jobs: Jobs, consensus: Consensus) -
         given.store,
         given.clock,
     )
-    inventory_generation = InventoryGeneration(identity.boot)
+    inventory = InventoryState(identity.boot, given.kept_comparison)
+
+    def send_result(member: NodeId, result: Compared) -> None:
+        if member == node:
+            inventory.take_result(result)
+        elif consensus.peers.supports(member, LEVEL_LARGE_STORES):
+            consensus.raft.send_app(member, result.encode())
+
     resync_scheduler = ResyncScheduler(
-        clock=clock, jobs=jobs, compare_period_s=given.config.test.compare_period_s
+        clock=clock,
+        jobs=jobs,
+        send_result=send_result,
+        compare_period_s=given.config.test.compare_period_s,
     )
     return Replication(
-        inventory_generation=inventory_generation,
+        inventory=inventory,
         replica_reports=ReplicaReportQueue(
             consensus.core_proposals.propose,
             node=node,
             boot=identity.boot,
             are_counted=partial(_are_replicas_recorded, store, node),
-            on_overflow=inventory_generation.advance,
+            on_overflow=inventory.invalidate,
             last_sequence=partial(_last_report_sequence, store, node),
         ),
         resync_scheduler=resync_scheduler,
@@ -455,6 +467,7 @@ def _build_drivers(
             peers=member.peers,
             snapshots=member.storage.snapshots,
             scrubs=member.replication.scrubs,
+            inventory=member.replication.inventory,
             discovery=member.membership.discovery,
             change_requests=member.membership.change_requests,
             log_holds=member.storage.log_holds,
@@ -505,6 +518,7 @@ class _Events(RaftListener):
         return self._replica().member
 
     def on_snapshot_installed(self) -> None:
+        self._member().replication.inventory.invalidate()
         self._replica().gateway_state.switch_generation()
 
     def on_compacted(self) -> None:

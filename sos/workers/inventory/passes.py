@@ -72,6 +72,7 @@ class Inventory:
         self._self_id = self_id
         self._position_path = position_path
         self._listeners: list[Callable[[CompletedPass], None]] = []
+        self._incomplete_listeners: list[Callable[[], None]] = []
         self._collector: GarbageCollector | None = None
         self._routine: asyncio.Task[None] | None = None
         self._unfinished: _Pass | None = None  # The routine pass to continue.
@@ -84,6 +85,10 @@ class Inventory:
     def on_completed(self, listener: Callable[[CompletedPass], None]) -> None:
         """Call ``listener`` after each complete pass of this gateway, requested or routine."""
         self._listeners.append(listener)
+
+    def on_incomplete(self, listener: Callable[[], None]) -> None:
+        """Call ``listener`` after each routine pass that could not check some files."""
+        self._incomplete_listeners.append(listener)
 
     async def run_now(self, counts: Counts) -> CompletedPass:
         """Run a pass from the start at full speed, and keep ``counts`` current.
@@ -117,6 +122,8 @@ class Inventory:
                         raise outcome
             except Incomplete as error:
                 log.error("upkeep.failed", why=str(error))
+                for listener in self._incomplete_listeners:
+                    listener()
                 self._unfinished = None
                 self._retry_at = self._clock.monotonic() + min(period_s, 6 * collector.sweep_s)
             except (Unavailable, OutcomeUnknown, DiskFull, OSError) as error:

@@ -6,7 +6,10 @@ stuck member delays no other.
 
 from __future__ import annotations
 
+import asyncio
+from collections import defaultdict
 from collections.abc import AsyncIterator
+from contextlib import nullcontext
 from functools import partial
 from itertools import groupby, islice
 from typing import TYPE_CHECKING, Final
@@ -38,6 +41,8 @@ class Resync:
     def __init__(self, access: CatalogClient, orders: Orders, metrics: Metrics) -> None:
         self._access = access
         self._orders = orders
+        # A comparison may end with a repair, which must not pull what another job is pulling.
+        self._pulling: defaultdict[NodeId, asyncio.Lock] = defaultdict(asyncio.Lock)
         self._examined = metrics.counter(
             "sos_repair_examined_blobs", "Blobs that this node, as the leader, had members repair"
         )
@@ -79,8 +84,9 @@ class Resync:
 
         async for orders, blobs, size_bytes in rounds:
             expected = done + Counts(blobs_total=blobs, bytes_total=size_bytes)
-            for each in orders:
-                done += await self._orders.send(job.node, each, note)
+            for order in orders:
+                async with nullcontext() if order.scheme else self._pulling[job.node]:
+                    done += await self._orders.send(job.node, order, note)
         self._examined.add(done.blobs_total)
         return done
 

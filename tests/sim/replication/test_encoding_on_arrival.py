@@ -25,9 +25,9 @@ from sos.service.ingest.messages import NewVersion
 from sos.service.requests import ObjectRef, PutRequest
 from sos.service.session import CatalogSession
 from tests.sim.replication.test_erasure_work import Coded
-from tests.sim.replication.test_repair_and_rebalancing import KEY
 from tests.support.crash.calls import _read
 from tests.support.node_sim.placement_faults import _blobs_on
+from tests.support.node_sim.scenario import KEY
 from tests.support.node_sim.schedule import capturing_logs
 from tests.support.node_sim.workloads.clients import BUCKET, HEADERS, Body, body_of, etag_of
 

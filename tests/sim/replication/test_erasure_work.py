@@ -14,8 +14,8 @@ from sos.catalog.schema.model import Scheme
 from sos.catalog.schema.replicas.erasure import SetErasure, SetErasureAge
 from sos.catalog.schema.replicas.placement import SetAwayTime, SetReplicas
 from sos.workers.erasure.recoder import Recoder
-from tests.sim.replication.test_repair_and_rebalancing import KEY, Scenario
 from tests.support.node_sim.placement_faults import _blobs_on
+from tests.support.node_sim.scenario import KEY, Scenario
 from tests.support.node_sim.schedule import capturing_logs
 from tests.support.node_sim.status import status
 from tests.support.node_sim.workloads.clients import BUCKET

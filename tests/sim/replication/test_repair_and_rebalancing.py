@@ -10,57 +10,13 @@ from sos.base.limits import UNLINK_DELAY_S
 from sos.blob.store.layout import blob_path
 from sos.catalog.placement import Placement
 from sos.catalog.schema.commands import RaiseGcWatermark
-from sos.catalog.schema.model import AccessKeyId, StoredHeaders
 from sos.catalog.schema.replicas.placement import RecordRebalance, SetAwayTime
-from sos.catalog.store.rebalancing import current_pass
-from sos.service.requests import ObjectRef, PutRequest
 from sos.workers.pull_protocol import Outcomes, Pulled
 from sos.workers.resync_pull import Puller
-from tests.support.node_sim.cluster import ACCESS_KEY
-from tests.support.node_sim.placement_faults import PlacedCluster
+from tests.support.node_sim.scenario import KEY, Scenario, filled
 from tests.support.node_sim.schedule import capturing_logs
 from tests.support.node_sim.status import status
-from tests.support.node_sim.workloads.clients import BUCKET, Body, body_of
-
-KEY = AccessKeyId(ACCESS_KEY)
-
-
-class Scenario(PlacedCluster):
-    def wait(self, condition):
-        assert self.world.wait_for(condition, 60.0), self.describe_state()
-
-    def ask(self, request):
-        answers = self.call(lambda cases: request(cases, cases.sessions.internal()))
-        self.wait(lambda: bool(answers))
-        assert not isinstance(answers[0], Exception), answers[0]
-
-    def propose(self, command):
-        self.ask(lambda _, session: session.propose(command))
-
-    def put(self, number):
-        target = ObjectRef(access_key=KEY, bucket=BUCKET, key=str(number))
-        request = PutRequest(target=target, headers=StoredHeaders(content_type="a/b"))
-        body = Body(body_of(number, 20_000), 0.0, declares_length=True)
-        self.ask(lambda cases, session: cases.objects.put(session, request, body))
-
-    def follower(self):
-        return next(one for one in self.machines.values() if one is not self.leader())
-
-    def rebalance_pass(self):
-        with self.leader().store.view() as view:
-            return current_pass(view)
-
-    def progress(self):
-        return self.leader().member.replication.balance.progress()
-
-    def holders(self):
-        return {blob: set(record.holders) for blob, record in self.watch.blobs.items()}
-
-    def entries_within(self, seconds):
-        raft = self.leader().member.raft
-        before = raft.commit_index
-        self.world.wait_for(lambda: False, seconds)
-        return raft.commit_index - before
+from tests.support.node_sim.workloads.clients import BUCKET
 
 
 class WithRealUnlinkDelay(Scenario):
@@ -76,20 +32,8 @@ def cluster_type():
 
 @pytest.fixture
 def cluster(cluster_type):
-    cluster = cluster_type(1, nodes=5)
-    try:
-        with capturing_logs(cluster):
-            cluster.start()
-            cluster.set_replicas(2)
-            cluster.wait(cluster.is_whole)
-            cluster.ask(lambda cases, session: cases.buckets.create(session, KEY, BUCKET))
-            for number in range(40):
-                cluster.put(number)
-            cluster.wait(lambda: cluster.is_whole() and cluster.rebalance_pass().after is None)
-            yield cluster
-            cluster.watch.check()
-    finally:
-        cluster.close()
+    with filled(cluster_type(1, nodes=5), blob_count=40) as cluster:
+        yield cluster
 
 
 def test_repair_waits_for_the_away_time_and_changes_only_affected_blobs(cluster):

@@ -62,6 +62,10 @@ FEATURES: Final = {
         "unit/workers/test_inventory.py",
         fault="integration/replication/test_rebalancing.py",
     ),
+    "compared members": Feature(
+        quick="sim/replication/test_compared_members.py::test_elections_*",
+        fault="integration/disks/test_clean_restart.py",
+    ),
     "erasure coding": Feature(
         quick="integration/erasure/test_conversion.py::test_every_kind_of_object_*",
         fault="integration/erasure/test_upkeep.py::*_without_any_one_of_three_nodes",

@@ -294,7 +294,7 @@ def _lose_fragment(run: Run) -> None:
     (record,) = watch.bodies()
     (path,) = machine.durable_files(watch.files_of(record)[machine.node_id].blob)
     machine.disk.lose_file(path)
-    machine.member.replication.inventory_generation.advance()
+    machine.member.replication.inventory.invalidate()
 
 
 def _start_encoding_on_arrival(run: Run) -> None:

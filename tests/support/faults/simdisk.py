@@ -17,6 +17,7 @@ import copy
 import errno
 import os
 import random
+import zlib
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
@@ -397,6 +398,10 @@ class SimDisk:
 
     def is_directory(self, path: str) -> bool:
         return self.names.get(path) == DIRECTORY
+
+    def change_stamp(self, path: str) -> tuple[int, int]:
+        """A checksum of the directory's names stands in for its change time."""
+        return 0, zlib.crc32(repr(self.listing(path)).encode())
 
     def size(self, path: str) -> int:
         return len(self._file(path).cached)

@@ -1776,4 +1776,60 @@ MUTANTS: Final = (
         edits=[delete("CatalogStore._switch_mode", "checkpoints.take()")],
         tests={"crash": ["test_power_cut_during_a_switch_or_a_stop_recovers"]},
     ),
+    # Compared members
+    Mutant(
+        name="M156",
+        bug="The mark of a clean stop is still valid after a crash.",
+        promises=("P27",),
+        edits=[
+            Edit("CleanMark.read", "mark.next_boot != self._identity.boot", "False"),
+            Edit("check_clean_start", "reports.is_boot_in_catalog()", "False"),
+        ],
+        tests={
+            "sim": ["test_member_that_may_have_lost_files_is_compared[crash_after_a_clean_start]"]
+        },
+    ),
+    Mutant(
+        name="M157",
+        bug="The mark of a clean stop is valid although files were removed.",
+        promises=("P27",),
+        edits=[Edit("CleanMark.read", "digest != mark.directories", "False")],
+        tests={
+            "sim": ["test_member_that_may_have_lost_files_is_compared[file_removed_while_stopped]"]
+        },
+    ),
+    Mutant(
+        name="M158",
+        bug="A stop that discards the report of a loss counts as clean.",
+        promises=("P27",),
+        edits=[Edit("ReplicaReporter.close", "all(...)", "True")],
+        tests={
+            "sim": ["test_member_that_may_have_lost_files_is_compared[stop_with_an_unsent_loss]"]
+        },
+    ),
+    Mutant(
+        name="M159",
+        bug="A mark that was restored with its disk is used again.",
+        promises=("P27",),
+        edits=[delete("check_clean_start", "reports.report_boot()")],
+        tests={
+            "sim": ["test_member_that_may_have_lost_files_is_compared[second_start_from_one_mark]"]
+        },
+    ),
+    Mutant(
+        name="M160",
+        bug="A removal relies on a comparison from before its request.",
+        promises=("P27",),
+        edits=[Edit("ResyncScheduler._trusts_kept_comparison", "not needs_newer", "True")],
+        tests={"unit": ["test_removal_needs_a_comparison_that_began_after_it"]},
+    ),
+    Mutant(
+        name="M161",
+        bug="A member keeps a comparison that began before its gateway crashed.",
+        promises=("P27",),
+        edits=[Edit("InventoryState.take_result", "... == self.generation", "True")],
+        tests={
+            "unit": ["test_member_rejects_a_comparison_that_began_before_a_crash_of_its_gateway"]
+        },
+    ),
 )

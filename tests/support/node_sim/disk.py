@@ -124,6 +124,9 @@ class ProcessDisk:
     def is_directory(self, path: str) -> bool:
         return self.alive().is_directory(path)
 
+    def change_stamp(self, path: str) -> tuple[int, int]:
+        return self.alive().change_stamp(path)
+
     def size(self, path: str) -> int:
         return self.alive().size(path)
 

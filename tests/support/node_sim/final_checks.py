@@ -100,7 +100,7 @@ def wait_clean(cluster: Cluster) -> None:
         return
     # Only a comparison, which is hourly, finds a file whose report was interrupted.
     for machine in cluster.machines.values():
-        machine.member.replication.inventory_generation.advance()
+        machine.member.replication.inventory.invalidate()
     if not cluster.world.wait_for(lambda: not garbage(), _SWEPT_S, step_s=1.0):
         cluster.watch.fail("P14", f"after the sweep: {garbage()}")
 

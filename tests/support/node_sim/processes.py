@@ -7,6 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import AsyncExitStack
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, NoReturn, cast
+from unittest.mock import AsyncMock, patch
 
 from sos.base.errors import (
     EXIT_BUG,
@@ -122,6 +123,11 @@ class SimCore(CoreProcess):
                 raise
             self.stop_now(refused)
 
+    async def stop(self) -> None:
+        """Shut down cleanly, but leave the catalog and the journal for the machine to close."""
+        with patch.object(self._state.replica, "close"):
+            await self._shut_down(AsyncMock())
+
     @property
     def member(self) -> LocalMember | None:
         return self._state.member
@@ -203,7 +209,8 @@ class SimGateway:
             scan_catalog=self._scan,
             die=self._die,
         )
-        stack = AsyncExitStack()
+        stack = self._stack = AsyncExitStack()
+        stack.push_async_callback(link.close)
         try:
             gateway = await open_gateway(
                 machine.inheritance(self.number), link, state, stack, edges, Metrics()
@@ -221,6 +228,10 @@ class SimGateway:
         self.loop.death_callbacks[id(gateway)] = gateway.siblings.close
         link.set_serving()
         machine.world.note(f"{machine.name} gateway {self.number} serves")
+
+    async def stop(self) -> None:
+        self.cases = None
+        await self._stack.aclose()
 
     async def _scan(self, directory: Path) -> None:
         """Replace ``scan_running`` with a scan in this process."""

@@ -39,6 +39,9 @@ class Link:
     failures: int = 0  # How many of the next reports fail.
     on_failure: Callable[[], None] = lambda: None
 
+    def send(self, message) -> None:
+        """The simulation tests the effects on the core."""
+
     async def report_holders(
         self, gained: Sequence[BlobId], lost: Sequence[BlobId], checked_index: int = 0
     ) -> None:

@@ -8,9 +8,11 @@ from typing import cast
 import pytest
 
 from sos.catalog.schema.model import NodeId
-from sos.catalog.schema.replicas.placement import NodePlacement, PlacementPolicy
+from sos.catalog.schema.replicas.placement import PlacementPolicy
 from sos.catalog.store.catalog_store import CatalogStore
 from sos.cluster.health.status_types import ResyncProgress
+from sos.cluster.inventory_state import InventoryState
+from sos.cluster.messages import Comparison
 from sos.cluster.schedulers.log_holds import LogHolds
 from sos.cluster.schedulers.resync import MemberView, Plan, ResyncScheduler
 from sos.raft.node import RaftNode
@@ -29,6 +31,7 @@ BACK = MemberView(
     blobs_missing=0,
     bytes_missing=0,
 )
+KEPT = replace(BACK, comparison=Comparison(BACK.scope, began_at_ms=5))
 
 
 def missing(count, **fields):
@@ -44,7 +47,10 @@ class Harness:
 
     def __init__(self, replicas=None):
         self.clock, self.gateway = ManualClock(), JobGateway()
-        self.scheduler = ResyncScheduler(clock=self.clock, jobs=self.gateway.jobs)
+        self.results = {}
+        self.scheduler = ResyncScheduler(
+            clock=self.clock, jobs=self.gateway.jobs, send_result=self.results.__setitem__
+        )
         self.plan = Plan(policy=PlacementPolicy(replicas=replicas))
 
     @property
@@ -54,16 +60,16 @@ class Harness:
     def finish(self, index=-1, **counts):
         self.gateway.finish(Counts(**counts), index)
 
-    def update(self, *members, after_s=0.5):
+    def update(self, *members, after_s=0.5, is_removing=False):
         """Return whether a job has started."""
         count = len(self.gateway.started)
         self.clock.advance(after_s)
-        self.scheduler.update(members, self.plan, commit_index=1)
+        self.scheduler.update(members, self.plan, commit_index=1, is_removing=is_removing)
         return len(self.gateway.started) > count
 
 
 def test_each_connection_is_compared_in_full_once() -> None:
-    """The full comparison is authoritative, and each new connection repeats it."""
+    """A member of an older release keeps no result, so each new connection needs one."""
     harness = Harness()
     harness.update(BACK)
     assert harness.started == [{"node": N2, "full": True}]
@@ -467,25 +473,70 @@ def test_others_stand_in_for_a_failing_member_and_a_new_plan_restarts_them():
     assert len(harness.gateway.cancelled) == 2
 
 
-def test_a_long_comparison_yields_once_to_the_repair_of_a_member_that_is_out():
-    harness = Harness(replicas=2)
-    harness.update(BACK)
-    harness.update(missing(0), after_s=600)
-    harness.gateway.report(Counts(examined=10_000_000))
-    harness.update(missing(0))
-    assert not harness.gateway.cancelled
-
-    out = NodePlacement(name="n1", is_out=True)
-    harness.plan = Plan(policy=PlacementPolicy(replicas=2, nodes=(out,)))
-    harness.update(missing(0))
-    assert harness.gateway.cancelled
-    harness.gateway.fail("cancelled")
-    harness.update(missing(0), after_s=1)
+@pytest.mark.parametrize("replicas", [None, 2])
+def test_repair_runs_beside_a_long_comparison(replicas):
+    harness = Harness(replicas)
+    harness.update(missing(1))
+    harness.update(missing(1), after_s=2)
     harness.finish(blobs_total=1, blobs_done=1)
     assert not harness.scheduler.is_compared(BACK)
-    harness.update(missing(0), after_s=1)
 
-    assert [job["full"] for job in harness.started] == [True, False, True]
+    harness.finish(0)
+
+    assert harness.scheduler.is_compared(BACK)
+    assert [job["full"] for job in harness.started] == [True, False]
+    assert not harness.gateway.cancelled
+
+
+def test_kept_comparison_needs_no_job_even_after_hours():
+    harness = Harness()
+    harness.update(replace(KEPT, is_comparison_on_hold=True))
+    assert not harness.scheduler.is_compared(KEPT)
+
+    harness.update(KEPT)
+    harness.update(KEPT, after_s=7200)
+
+    assert harness.scheduler.is_in_sync(KEPT)
+    assert harness.scheduler.compared_at_ms(KEPT) == 5
+    assert not harness.started
+
+
+def test_member_that_returns_without_some_replicas_is_not_in_sync():
+    harness, member = Harness(), replace(KEPT, blobs_missing=3)
+    harness.update(member)
+    assert not harness.scheduler.is_in_sync(member)
+
+
+@pytest.mark.parametrize("field", ["epoch", "mode_index", "since_index"])
+def test_kept_comparison_does_not_outlive_its_scope(field):
+    harness, member = Harness(), replace(KEPT, **{field: 9})
+    assert harness.update(member), "P27"
+    assert not harness.scheduler.is_compared(member)
+
+
+@pytest.mark.parametrize("is_new_leader", [False, True])
+def test_removal_needs_a_comparison_that_began_after_it(is_new_leader):
+    harness = Harness()
+    if not is_new_leader:
+        harness.scheduler.compare_again({N2})  # The member is not connected yet.
+
+    harness.update(KEPT, is_removing=is_new_leader)
+
+    assert not harness.scheduler.is_compared(KEPT), "P27"
+    harness.finish()
+    assert harness.scheduler.is_compared(KEPT)
+
+
+def test_member_rejects_a_comparison_that_began_before_a_crash_of_its_gateway():
+    harness, inventory = Harness(), InventoryState(0, None)
+    harness.update(BACK)
+    inventory.on_gateway_exit(has_reported_losses=False)
+    harness.finish()
+
+    inventory.take_result(harness.results[N2])
+    inventory.note_pass(began_at_ms=5)
+
+    assert inventory.comparison is None, "P27"
 
 
 # --- Log holds for snapshot transfers -------------------------------------------------------------

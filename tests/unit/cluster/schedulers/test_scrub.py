@@ -190,7 +190,9 @@ def test_scrub_state_is_broadcast_on_change_and_periodically() -> None:
 def test_removal_check_reports_repairs_after_the_scrub() -> None:
     """During the repairs, the check reports their number instead of "MiB read 0"."""
     harness = Harness()
-    resync_scheduler = ResyncScheduler(clock=harness.clock, jobs=JobGateway().jobs)
+    resync_scheduler = ResyncScheduler(
+        clock=harness.clock, jobs=JobGateway().jobs, send_result=lambda *_: None
+    )
     look, members = RemovalCheck(resync_scheduler, harness.scrubs), MemberList(members=())
     look.state("n2", members)
     look.begin({N1})

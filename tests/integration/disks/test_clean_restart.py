@@ -1,0 +1,55 @@
+"""A restart of all drives compares only those whose files may have changed."""
+
+import json
+import os
+
+import pytest
+
+from tests.support.cluster.drives import WAIT_S, Machine
+from tests.support.cluster.objects import until
+
+
+def wait_healthy(machine):
+    machine.wait_ready(len(machine.drives))
+    until(lambda: machine.status().get("health") == "healthy", "a healthy store", WAIT_S)
+
+
+def compared_drives(machine):
+    lines = machine.log.read_text().splitlines()
+    events = [json.loads(line) for line in lines if '"core.resync.started"' in line]
+    return {event["member"].partition("@")[0] for event in events if event["full"]}
+
+
+def blob_files(drive):
+    return list(drive.glob("blobs/??/*"))
+
+
+@pytest.mark.long
+@pytest.mark.timeout(400)
+def test_only_the_drive_that_lost_a_file_while_stopped_is_compared(tmp_path):
+    machine = Machine(tmp_path, 3)
+    with machine.running():
+        wait_healthy(machine)
+        client = machine.client(attempts=5)
+        client.create_bucket(Bucket="photos")
+        client.put_object(Bucket="photos", Key="a", Body=os.urandom(20_000))
+        until(lambda: all(map(blob_files, machine.drives)), "a file on each drive", WAIT_S)
+        wait_healthy(machine)
+    for path in blob_files(machine.drives[1]):
+        path.unlink()
+
+    with machine.running():
+        wait_healthy(machine)
+
+        assert blob_files(machine.drives[1])
+        assert compared_drives(machine) == {"d2"}
+
+
+def test_single_node_is_healthy_after_a_restart_without_a_comparison(tmp_path):
+    machine = Machine(tmp_path, 1)
+    for comparison_count in (1, 0):
+        with machine.running():
+            wait_healthy(machine)
+
+            assert len(compared_drives(machine)) == comparison_count
+            assert "files compared with the catalog" in machine.sos("status").stdout
