@@ -143,6 +143,17 @@ class CatalogClient:
         """
         return await self._retry(partial(self._query_now, query), on_restored)
 
+    def open_long_view(self) -> View | None:
+        """Return a local view that may stay open for about a second. The caller closes it.
+
+        Returns None if the view would block the catalog, or keep pages that a full disk needs.
+        Raises: ViewBehind, Corruption, Unavailable.
+        """
+        state = self.link.state
+        if state.node in state.without_room or not self._reader.allows_long_views():
+            return None
+        return self._reader.view(generation=state.generation)
+
     def checkpointed(self, index: int) -> int:
         """Lower an applied ``index`` to the local checkpoint, if the catalog has one.
 

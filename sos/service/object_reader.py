@@ -15,12 +15,19 @@ from sos.catalog.schema.lifecycle import first_expiry
 from sos.catalog.schema.model import NULL_VERSION, Versioning
 from sos.catalog.schema.results import Rejection
 from sos.service.encryption.blocks import stored_range
-from sos.service.parts import PartsStream, SourceStream, find_segments, find_span
+from sos.service.parts import (
+    PartsStream,
+    PinnedSegments,
+    SourceStream,
+    count_parts,
+    find_segments,
+    find_span,
+)
 from sos.service.requests import FoundObject, ObjectRef
 from sos.service.server_side_copy import one_piece
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncGenerator, Awaitable, Callable
+    from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
 
     from sos.blob.reader import BlobReader, BlobStream
     from sos.catalog.schema.model import (
@@ -36,11 +43,14 @@ if TYPE_CHECKING:
     from sos.service.encryption.key_requests import CustomerKey
     from sos.service.encryption.keys import DataKey, DataKeys
     from sos.service.encryption.streams import BodyEncryption, DecryptedStream
-    from sos.service.parts import Segment
+    from sos.service.long_reads import LongReads
+    from sos.service.parts import Segment, Segments
     from sos.service.peers import MemberAddresses
     from sos.service.session import CatalogSession
 
 _NEVER_VERSIONED: Final = Versioning.NEVER  # looking up an enum member is slow
+_PINNED_PARTS_MAX: Final = 32  # A longer range is not looked up in advance.
+_PARTS_DELETED: Final = "the parts of the object were deleted"
 
 
 class ObjectReader:
@@ -51,11 +61,13 @@ class ObjectReader:
         *,
         members: MemberAddresses,
         blobs: BlobReader,
+        long_reads: LongReads,
         keys: DataKeys,
         encryption: BodyEncryption,
     ) -> None:
         self._members = members
         self._blobs = blobs
+        self._long_reads = long_reads
         self._keys = keys
         self._encryption = encryption
 
@@ -194,16 +206,24 @@ class ObjectReader:
     async def _open_parts(
         self,
         session: CatalogSession,
-        manifest: UploadId,
+        upload: UploadId,
         key: DataKey | None,
         start: int,
         stop: int,
     ) -> PartsStream:
+        manifest = await session.peek_or_repair(
+            lambda view: view.manifest(upload) if view.has_manifest(upload) else None
+        )
+        if manifest is None:
+            raise Corruption(_PARTS_DELETED)
+        is_long = count_parts(manifest, start, stop) > _PINNED_PARTS_MAX
+        if is_long and (watched := self._long_reads.open(upload, manifest, start, stop)):
+            return await self._begin_stream(watched, key)
         segments = await session.peek_or_repair(
-            lambda view: find_segments(view, manifest, start, stop)
+            lambda view: find_segments(view, upload, manifest, start, stop)
         )
         if segments is None:
-            raise Corruption("the parts of the object are let go")
+            raise Corruption(_PARTS_DELETED)
         return await self.open_segments(segments, key)
 
     async def open_segments(
@@ -212,24 +232,32 @@ class ObjectReader:
         """Without ``key``, the stream has the bytes as they are stored. Raises: as ``open``."""
         locations = {one.blob.blob: self._members.locate(one.blob) for one in segments if one.blob}
         files = [file for blob, location in locations.items() for file in location.files(blob)]
-        stream = PartsStream(segments, partial(self._open_segment, key), self._blobs.pin(files))
+        doubtful = [
+            segment
+            for segment in segments[1:]
+            if segment.blob and not self._blobs.seems_readable(locations[segment.blob.blob])
+        ]
+        pinned = PinnedSegments(segments, self._blobs.pin(files))
+        return await self._begin_stream(pinned, key, doubtful)
+
+    async def _begin_stream(
+        self, segments: Segments, key: DataKey | None, doubtful: Sequence[Segment] = ()
+    ) -> PartsStream:
+        stream = PartsStream(segments, partial(self._open_segment, key))
         try:
-            for segment in segments[1:]:
-                # Fail before the response starts if a part lacks replicas or fragments, unless it
-                # can still be read from damaged ones.
-                if segment.blob and not self._blobs.seems_readable(locations[segment.blob.blob]):
-                    await (await self._open_segment(key, segment, 0)).close()
+            # Fail before the response starts if a part lacks replicas or fragments, unless it can
+            # still be read from damaged ones.
+            for segment in doubtful:
+                await (await self._open_segment(key, segment)).close()
             await stream.begin()
         except BaseException:
             await stream.aclose()
             raise
         return stream
 
-    async def _open_segment(
-        self, key: DataKey | None, segment: Segment, position: int
-    ) -> SourceStream:
-        """Open ``segment`` at ``position``. Raises: as ``open``."""
-        start, stop, data = segment.start + position, segment.stop, segment.data
+    async def _open_segment(self, key: DataKey | None, segment: Segment) -> SourceStream:
+        """Raises: as ``open``."""
+        start, stop, data = segment.start, segment.stop, segment.data
         cipher = None if key is None else key.part_cipher(segment.number, segment.salt)
         size_bytes = segment.size_bytes if key is None else plain_size(segment.size_bytes)
         if stop > size_bytes:

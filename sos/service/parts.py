@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from bisect import bisect_right
-from typing import TYPE_CHECKING, NamedTuple, Self
+from bisect import bisect_left, bisect_right
+from itertools import accumulate
+from typing import TYPE_CHECKING, NamedTuple, Protocol, Self
 
 from sos.base.checksum import combine_crc64nvme, crc64nvme
 from sos.base.errors import Corruption
@@ -12,7 +13,14 @@ if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 
     from sos.blob.rpc.pin_keeper import PinKeeper
-    from sos.catalog.schema.model import BlobRecord, Checksum, ObjectRecord, PartRecord, UploadId
+    from sos.catalog.schema.model import (
+        BlobRecord,
+        Checksum,
+        Manifest,
+        ObjectRecord,
+        PartRecord,
+        UploadId,
+    )
     from sos.catalog.store.views import View
 
 
@@ -55,32 +63,38 @@ def find_span(view: View, manifest: UploadId, number: int) -> PartSpan | None:
     )
 
 
-def find_segments(view: View, manifest: UploadId, start: int, stop: int) -> list[Segment] | None:
+def count_parts(manifest: Manifest, start: int, stop: int) -> int:
+    """Return how many parts the bytes ``[start, stop)`` of an object span."""
+    return bisect_left(manifest.ends, stop) - bisect_right(manifest.ends, start) + 1
+
+
+def part_at(manifest: Manifest, start: int, stop: int) -> tuple[int, int, int]:
+    """Return the number of the first part of ``[start, stop)``, and the range within that part."""
+    at = bisect_right(manifest.ends, start)
+    begin = manifest.ends[at - 1] if at else 0
+    return manifest.numbers[at], start - begin, min(manifest.ends[at], stop) - begin
+
+
+def find_segments(
+    view: View, upload: UploadId, manifest: Manifest, start: int, stop: int
+) -> list[Segment] | None:
     """Map bytes ``[start, stop)`` of an object to segments. Returns None if the object is gone."""
-    if not view.has_manifest(manifest):
-        return None
-    parts = view.manifest(manifest)
     segments: list[Segment] = []
-    at = bisect_right(parts.ends, start)
-    while at < len(parts.ends) and start < stop:
-        begin = parts.ends[at - 1] if at else 0
-        end = min(parts.ends[at], stop)
-        if end > start:
-            segment = _segment(view, manifest, parts.numbers[at], start - begin, end - begin)
-            if segment is None:
-                return None
-            segments.append(segment)
-        start = max(start, end)
-        at += 1
+    while start < stop:
+        number, part_start, part_stop = part_at(manifest, start, stop)
+        if (segment := part_segment(view, upload, number)) is None:
+            return None
+        segments.append(segment._replace(start=part_start, stop=part_stop))
+        start += part_stop - part_start
     return segments
 
 
-def _segment(view: View, manifest: UploadId, number: int, start: int, stop: int) -> Segment | None:
-    part = view.part(manifest, number)
+def part_segment(view: View, upload: UploadId, number: int) -> Segment | None:
+    """Return all stored bytes of a part, or None if it is gone or empty. Raises: Corruption."""
+    part = view.part(upload, number)
     if part is None or part.blob is None:
         return None
-    whole = stored_segment(view, part)
-    return whole._replace(start=start, stop=stop, number=number, salt=part.salt)
+    return stored_segment(view, part)._replace(number=number, salt=part.salt)
 
 
 def stored_segment(view: View, owner: ObjectRecord | PartRecord) -> Segment:
@@ -114,29 +128,50 @@ class SourceStream(NamedTuple):
     close: Callable[[], Awaitable[None]]
 
 
+class Segments(Protocol):
+    """The segments of a range. Their files outlast a deletion until ``release``."""
+
+    async def starting_at(self, position: int) -> Segment | None:
+        """Return the rest of the segment at ``position`` bytes into the range, if there is one."""
+
+    def release(self) -> None: ...
+
+
+class PinnedSegments:
+    """Segments that were all looked up and pinned in advance."""
+
+    def __init__(self, segments: Sequence[Segment], pins: PinKeeper) -> None:
+        self._segments = segments
+        self._ends = [*accumulate(segment.stop - segment.start for segment in segments)]
+        self._pins = pins
+
+    async def starting_at(self, position: int) -> Segment | None:
+        at = bisect_right(self._ends, position)
+        if at == len(self._segments):
+            return None
+        segment = self._segments[at]
+        return segment._replace(start=segment.stop - (self._ends[at] - position))
+
+    def release(self) -> None:
+        self._pins.stop()
+
+
 class PartsStream:
     """An async iterator and context manager over the bytes of segments. It opens one at a time."""
 
     def __init__(
-        self,
-        segments: Sequence[Segment],
-        open_one: Callable[[Segment, int], Awaitable[SourceStream]],
-        pinning: PinKeeper,
+        self, segments: Segments, open_one: Callable[[Segment], Awaitable[SourceStream]]
     ) -> None:
-        """``open_one`` opens a segment at an offset. ``pinning`` protects all parts from
-        deletion.
-        """
         self._segments = segments
         self._open_one = open_one
-        self._pinning = pinning
-        self._at = 0  # index of the current segment
-        self._position = 0  # offset at which that segment is opened
+        self._position = 0  # The offset in the range at which the next segment is opened.
         self._current: SourceStream | None = None
 
     async def begin(self) -> None:
         """Open the next segment, and verify its first block."""
-        if self._current is None and self._at < len(self._segments):
-            self._current = await self._open_one(self._segments[self._at], self._position)
+        if self._current is None and (segment := await self._segments.starting_at(self._position)):
+            self._current = await self._open_one(segment)
+            self._position += segment.stop - segment.start
 
     def __aiter__(self) -> Self:
         return self
@@ -148,22 +183,16 @@ class PartsStream:
             async for view in self._current.chunks:
                 return view
             await self._close_current()
-            self._at, self._position = self._at + 1, 0
             await self.begin()
         raise StopAsyncIteration
 
     async def restart(self, position: int) -> None:
         """Release the buffers, and continue at ``position`` bytes into the range."""
         await self._close_current()
-        self._at, self._position = 0, position
-        for segment in self._segments:
-            if self._position < segment.stop - segment.start:
-                return
-            self._at += 1
-            self._position -= segment.stop - segment.start
+        self._position = position
 
     async def aclose(self) -> None:
-        self._pinning.stop()
+        self._segments.release()
         await self._close_current()
 
     async def __aenter__(self) -> Self:

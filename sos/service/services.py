@@ -13,6 +13,7 @@ from sos.service.changes import ChangeService
 from sos.service.encryption.keys import DataKeys
 from sos.service.encryption.streams import BodyEncryption
 from sos.service.ingest.versions import IngestService
+from sos.service.long_reads import LongReads
 from sos.service.multipart import UploadService
 from sos.service.object_copy import CopyService
 from sos.service.object_reader import ObjectReader
@@ -77,7 +78,13 @@ class Services:
         )
         keys = DataKeys(catalog, master_keys or MasterKeys(), clock=clock, ids=ids)
         encryption = BodyEncryption(executor, ids)
-        reader = ObjectReader(members=members, blobs=blob_reader, keys=keys, encryption=encryption)
+        reader = ObjectReader(
+            members=members,
+            blobs=blob_reader,
+            long_reads=LongReads(catalog, members, blob_reader),
+            keys=keys,
+            encryption=encryption,
+        )
         uploads = UploadService(
             bodies=bodies,
             copier=copier,

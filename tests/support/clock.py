@@ -1,4 +1,7 @@
-"""A clock and a source of ids that a test controls."""
+"""A clock, a source of ids and an event loop that a test controls."""
+
+import asyncio
+import selectors
 
 
 class ManualClock:
@@ -29,3 +32,23 @@ class ManualIds:
     def random_bytes(self, count: int) -> bytes:
         self._count += 1
         return self._count.to_bytes(count, "big")
+
+
+class _SkippingSelector(selectors.SelectSelector):
+    now_s = 0.0
+
+    def select(self, timeout=None):
+        assert timeout is not None, "the loop would wait forever"
+        self.now_s += timeout
+        return []
+
+
+class VirtualLoop(asyncio.SelectorEventLoop):
+    """An event loop without I/O or threads, whose time jumps to the next timer."""
+
+    def __init__(self) -> None:
+        self._skipping = _SkippingSelector()
+        super().__init__(self._skipping)
+
+    def time(self) -> float:
+        return self._skipping.now_s

@@ -52,14 +52,13 @@ class PinKeeper:
         self._has_begun = False
         self._tasks: list[asyncio.Task[None]] = []
         self._loop = asyncio.get_running_loop()
-        self._timer = self._loop.call_later(PIN_AFTER_S, self._begin)
+        self._timer = self._loop.call_later(PIN_AFTER_S, self.begin)
 
     def add(self, copies: Sequence[tuple[BlobId, Sequence[PeerAddress]]]) -> None:
         """Also pin the files to which a blob has moved."""
         self._copies += copies
         if self._has_begun:
-            self.stop()
-            self._begin()
+            self.begin()
 
     def stop(self) -> None:
         """Stop renewing. The existing pins expire by themselves."""
@@ -67,7 +66,9 @@ class PinKeeper:
         for task in self._tasks:
             task.cancel()
 
-    def _begin(self) -> None:
+    def begin(self) -> None:
+        """Pin the blobs now."""
+        self.stop()
         self._has_begun = True
         held_by: dict[PeerAddress, list[BlobId]] = {}
         for blob_id, holders in self._copies:

@@ -49,6 +49,7 @@ from sos.catalog.store.environment import (
     copy_environment,
     failed_check,
     generation_directory,
+    has_ample_map,
     has_pointer,
     live_bytes,
     make_generation,
@@ -110,6 +111,7 @@ class CatalogStore:
         self._durable_index = 0
         # Set this only if older releases refuse the directory. A later transaction switches.
         self.wants_checkpoints = False
+        self._was_reopen_blocked = False
         self._checkpoints: Checkpoints | None = None  # None while commits sync.
         roll_back(self.file)
         # The writer may reopen this, so other threads use it only inside ``_resizer.pinned``.
@@ -436,6 +438,7 @@ class CatalogStore:
                 self._environment.close()
                 self._environment = open_writer(self._path(), syncs=syncs)
                 self._growth.environment = self._environment
+        self._was_reopen_blocked = not is_unused
         return is_unused
 
     # --- reads ------------------------------------------------------------------------------------
@@ -449,6 +452,13 @@ class CatalogStore:
         with self._resizer.pinned():
             generation = self._generation  # Read first, because an install changes it last.
             return open_view(self._environment, generation, self._idle)
+
+    def allows_long_views(self) -> bool:
+        """Return False if open views could keep the map from growing, or the mode from changing."""
+        if self._was_reopen_blocked and self.wants_checkpoints == (self._checkpoints is None):
+            return False
+        with self._resizer.pinned():
+            return has_ample_map(self._environment)
 
     def members(self) -> MemberList:
         """Return the current member list, and the index of the entry that set it."""

@@ -275,9 +275,14 @@ def checkpoint_index(directory: Path) -> int | None:
     return records[0].applied_index if records else None
 
 
+def has_ample_map(environment: Environment) -> bool:
+    """Whether the map is far from having to grow."""
+    return map_bytes(environment) == MAP_BYTES and used_bytes(environment) < MAP_BYTES // 4
+
+
 def supports_checkpoints(environment: Environment) -> bool:
     """Whether the file has LMDB 0.9's layout, and a map that need not grow beside a pin."""
-    is_ample = map_bytes(environment) == MAP_BYTES and used_bytes(environment) < MAP_BYTES // 4
+    is_ample = has_ample_map(environment)
     return is_ample and environment.lib_version()[0] == _NEW_FILE_LIB_VERSION and can_overlay()
 
 

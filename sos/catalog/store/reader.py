@@ -22,6 +22,7 @@ from sos.catalog.store.environment import (
     checkpoint_index,
     copy_environment,
     generation_directory,
+    has_ample_map,
     live_bytes,
     map_bytes,
     open_reader,
@@ -45,6 +46,8 @@ class ViewSource(Protocol):
     def generation(self) -> int: ...
 
     def view(self, index: int = 0, generation: int = 0) -> View: ...
+
+    def allows_long_views(self) -> bool: ...
 
     def refresh(self) -> bool: ...
 
@@ -79,6 +82,9 @@ class StoreReader:
             return view
         view.close()
         raise ViewBehind(f"index {index} is not applied yet")
+
+    def allows_long_views(self) -> bool:
+        return self._store().allows_long_views()
 
     def refresh(self) -> bool:
         return False  # The store's generation is always the current one.
@@ -143,6 +149,10 @@ class CatalogReader:
                 return view
             view.close()
         raise ViewBehind(f"index {index} is not applied yet")
+
+    def allows_long_views(self) -> bool:
+        """Return False if this process may have to remap the file, which an open view prevents."""
+        return not self._is_closed and has_ample_map(self._environment)
 
     def refresh(self) -> bool:
         """Switch to the current generation. Return whether the environment was reopened.

@@ -115,6 +115,10 @@ class RowReader:
         """Return whether an upload has a manifest, which is deleted after its last part."""
         return self.read_value(keys.manifest_key(upload)) is not None
 
+    def has_all_parts(self, upload: UploadId) -> bool:
+        """Return whether an upload has a manifest, and the release of its parts has not begun."""
+        return self.has_manifest(upload) and self.read_value(keys.releasing_key(upload)) is None
+
     def scan_rows(self, table: bytes, start: bytes) -> Iterator[tuple[bytes, bytes]]:
         """Yield the (database key, value) pairs of a table, beginning at ``start``."""
         return rows_of(self.transaction, table, start)

@@ -29,7 +29,7 @@ from sos.blob.store.format import Buffer
 from sos.blob.store.writer import StoredBlob
 from sos.blob.upload_memory import UploadMemory
 from sos.catalog.schema.model import BlobId
-from sos.service.parts import PartsStream, Segment, SourceStream
+from sos.service.parts import PartsStream, PinnedSegments, Segment, SourceStream
 from sos.service.server_side_copy import one_piece
 from tests.support.clock import ManualClock
 from tests.support.cluster.blob_nodes import (
@@ -212,18 +212,18 @@ def test_parts_whose_client_waits_hold_nothing() -> None:
     """Most large objects are multipart, and many slow clients share a few slots."""
     opened: list[int] = []
 
-    async def open_one(segment: Segment, position: int) -> SourceStream:
+    async def open_one(segment: Segment) -> SourceStream:
         assert segment.data is not None
-        opened.append(position)
+        opened.append(segment.start)
 
         async def close() -> None:
             opened.pop()
 
-        return SourceStream(one_piece(segment.data[position:]), close)
+        return SourceStream(one_piece(segment.data[segment.start :]), close)
 
     async def test() -> None:
         segments = [Segment(0, 3, data, None, 3) for data in (b"abc", b"def", b"ghi")]
-        stream = PartsStream(segments, open_one, cast(Any, None))
+        stream = PartsStream(PinnedSegments(segments, cast(Any, None)), open_one)
         await stream.begin()
         for position in (4, 0, 3, 9):
             await stream.restart(position)

@@ -66,6 +66,10 @@ FEATURES: Final = {
         quick="sim/replication/test_compared_members.py::test_elections_*",
         fault="integration/disks/test_clean_restart.py",
     ),
+    "long reads": Feature(
+        quick="unit/service/test_long_reads.py",
+        fault="integration/replication/test_long_reads.py::test_get_outlasts_a_delete",
+    ),
     "erasure coding": Feature(
         quick="integration/erasure/test_conversion.py::test_every_kind_of_object_*",
         fault="integration/erasure/test_upkeep.py::*_without_any_one_of_three_nodes",

@@ -1,0 +1,139 @@
+"""Adds one erasure-coded multipart object of zeros to stopped drives, in sparse files."""
+
+from __future__ import annotations
+
+import hashlib
+import os
+import shutil
+import time
+from collections.abc import Mapping, Sequence
+from contextlib import ExitStack, closing
+from pathlib import Path
+from types import SimpleNamespace
+
+from sos.base.clock import SystemIds
+from sos.blob.ids import BlobIds
+from sos.blob.store.format import BlockChecksums, encode_tail
+from sos.blob.store.layout import blob_path
+from sos.catalog.rules.placement import placement_policy
+from sos.catalog.schema import codec, commands, model
+from sos.catalog.schema.results import Rejection, Result
+from sos.catalog.store.catalog_store import CatalogStore
+from sos.cluster.bootstrap.identity import read_identity
+from sos.host.disk import SystemDisk
+from sos.raft.engine import NO_OP
+from sos.raft.log.journal import open_journal
+from sos.workers.repair.messages import Conditions
+from sos.workers.repair.plan import Planner
+
+
+def fill_parts(drives: Sequence[Path], bucket: str, key: str, count: int, size_bytes: int) -> None:
+    """``size_bytes`` is that of one part, and must be a multiple of the scheme's K."""
+    disk = SystemDisk()
+    with ExitStack() as stack:
+        directories = {}
+        journals = []
+        for drive in drives:
+            identity = read_identity(disk, str(drive)).identity
+            directories[identity.node] = f"{drive}/blobs"
+            journal = open_journal(disk, f"{drive}/journal", incarnation=identity.incarnation)
+            journals.append(stack.enter_context(closing(journal)))
+        term = max(journal.getCurrentTerm() for journal in journals)
+        catalogs = [CatalogStore.open(drive / "catalog") for drive in drives]
+        *others, newest = sorted(catalogs, key=CatalogStore.applied)
+        uploader = _Uploader(newest, directories, term, size_bytes)
+        uploader.upload(bucket, key, count)
+        for catalog in catalogs:
+            catalog.close()
+        for catalog in others:
+            shutil.copyfile(newest.file, catalog.file)
+        for journal in journals:
+            if journal.getCurrentTerm() < term:
+                journal.setCurrentTerm(term, None)
+            journal.reset_to([(NO_OP, uploader.index - 1, term), (NO_OP, uploader.index, term)])
+            journal.sync()
+            journal.setRaftCommitIndex(uploader.index)
+
+
+class _Uploader:
+    """Applies the commands of an upload to one catalog, and writes the files of all drives."""
+
+    def __init__(
+        self,
+        catalog: CatalogStore,
+        directories: Mapping[model.NodeId, str],
+        term: int,
+        size_bytes: int,
+    ) -> None:
+        self.index = catalog.applied()[0]
+        self._catalog = catalog
+        self._directories = directories
+        self._term = term
+        self._ids = BlobIds(SystemIds())
+        with catalog.view() as view:
+            self._planner = Planner.of(Conditions(tuple(directories)), view)
+            self._scheme = placement_policy(view).erasure
+        self._part = _checksums_of_zeros(size_bytes)
+        self._fragment = _checksums_of_zeros(size_bytes // self._scheme.data)
+
+    def upload(self, bucket: str, key: str, count: int) -> None:
+        target = {"bucket": bucket, "key": key}
+        with self._catalog.view() as view:
+            target["access_key"] = view.root_key().access_key
+            target["access_epoch"] = view.bucket(bucket).access_epoch
+        now_ms = int(time.time() * 1000)
+        headers = model.StoredHeaders(content_type="video/mp4")
+        create = commands.CreateUpload(
+            **target, random=os.urandom(8), initiated_ms=now_ms, headers=headers
+        )
+        target |= {"upload": self._apply(create).upload, "modified_ms": now_ms}
+        md5 = hashlib.md5(bytes(self._part.size_bytes)).digest()
+        parts = []
+        for number in range(1, count + 1):
+            body = self._write_body()
+            whole = model.Checksum(algorithm=model.ChecksumAlgorithm.CRC64NVME, digest=body.crc64)
+            self._apply(
+                commands.UploadPart(
+                    **target, number=number, body=body, md5=md5, sent=None, whole=whole
+                )
+            )
+            parts.append(commands.ListedPart(number=number, etag=md5.hex()))
+        self._apply(commands.CompleteUpload(**target, parts=tuple(parts)))
+
+    def _apply(self, command: commands.Command) -> Result:
+        operation = commands.Operation(
+            request_id=os.urandom(16), first_index=self.index, command=codec.encode_command(command)
+        )
+        self.index += 1
+        entry = SimpleNamespace(
+            index=self.index, term=self._term, payload=codec.encode_entry([operation])
+        )
+        result = codec.decode_result(self._catalog.apply([entry], hold=True)[0][0])
+        assert not isinstance(result, Rejection), result
+        return result
+
+    def _write_body(self) -> model.BlobBody:
+        blob = self._ids.of_file(self.index)
+        return model.BlobBody(
+            blob=blob,
+            size_bytes=self._part.size_bytes,
+            crc64=self._part.crc64.to_bytes(8),
+            holders=(),
+            scheme=self._scheme,
+            fragments=tuple(map(self._write_fragment, self._planner.arrival_targets(blob))),
+        )
+
+    def _write_fragment(self, node: model.NodeId) -> model.Fragment:
+        blob = self._ids.of_fragment(self.index)
+        checksums = self._fragment
+        with Path(blob_path(self._directories[node], blob)).open("xb") as file:
+            file.seek(checksums.size_bytes)
+            file.write(encode_tail(blob, checksums))
+        return model.Fragment(blob, checksums.size_bytes, checksums.crc64.to_bytes(8), node)
+
+
+def _checksums_of_zeros(size_bytes: int) -> BlockChecksums:
+    checksums = BlockChecksums()
+    checksums.update(bytes(size_bytes))
+    checksums.finish()
+    return checksums
