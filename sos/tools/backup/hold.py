@@ -15,6 +15,7 @@ from sos.net.address import Address
 
 _RENEWALS_PER_LEASE: Final = 10
 _BEGIN_S_MAX: Final = 10.0  # This outlasts an election.
+_REPLACE_S_MAX: Final = 75.0  # This outlasts the restart of a single node.
 _RELEASE_S_MAX: Final = 3.0  # Ctrl-C waits for this. An unreleased hold expires.
 _REQUEST_S_MAX: Final = 10.0
 _RETRY_S: Final = 0.25
@@ -100,7 +101,7 @@ class Hold:
             return
         body = {"lease_s": self._lease_s}
         try:
-            begun = await self._nodes.post("/backup/begin", body, within_s=self._lease_s)
+            begun = await self._nodes.post("/backup/begin", body, within_s=_REPLACE_S_MAX)
         except (AdminRefused, AdminUnreachable) as error:
             raise HoldLost(error) from error
         replaced = self._id
