@@ -50,6 +50,7 @@ _REQUIRED_LAYERS = {
     range(139, 149): [_SIM],
     range(149, 150): [_UNIT],
     range(150, 154): [_CRASH],
+    range(154, 156): [_UNIT],
     range(156, 160): [_SIM],
     range(160, 162): [_UNIT],
 }
@@ -58,7 +59,7 @@ each_mutant = pytest.mark.parametrize("mutant", MUTANTS, ids=lambda mutant: muta
 
 
 def test_mutants_are_numbered_without_gaps():
-    assert [mutant.name for mutant in MUTANTS] == [f"M{number}" for number in range(1, 154)]
+    assert [mutant.name for mutant in MUTANTS] == [f"M{number}" for number in range(1, 162)]
 
 
 @each_mutant

@@ -920,26 +920,6 @@ MUTANTS: Final = (
             ],
         },
     ),
-    Mutant(
-        name="M154",
-        bug="A hold is narrowed to its own index, so it misses blobs written before the snapshot.",
-        promises=("P13",),
-        edits=[
-            Edit(
-                "GcHold.keeps",
-                "first_index <= self.snapshot_index < released_index",
-                "first_index <= self.index < released_index",
-            )
-        ],
-        tests={"unit": ["test_narrowed_hold_keeps_exactly_the_blobs_of_its_snapshot"]},
-    ),
-    Mutant(
-        name="M155",
-        bug="A hold judges a fragment by its own id, which can be later than the snapshot.",
-        promises=("P13",),
-        edits=[Edit("GarbageCollector._skip_if_held", "row.parent_index is None", "True")],
-        tests={"unit": ["test_narrowed_hold_judges_a_fragment_by_its_parent"]},
-    ),
     # Encryption
     Mutant(
         name="M58",
@@ -1775,6 +1755,27 @@ MUTANTS: Final = (
         promises=("P1", "P22"),
         edits=[delete("CatalogStore._switch_mode", "checkpoints.take()")],
         tests={"crash": ["test_power_cut_during_a_switch_or_a_stop_recovers"]},
+    ),
+    # Narrowed holds
+    Mutant(
+        name="M154",
+        bug="A hold is narrowed to its own index, so it misses blobs written before the snapshot.",
+        promises=("P13",),
+        edits=[
+            Edit(
+                "GcHold.keeps",
+                "first_index <= self.snapshot_index < released_index",
+                "first_index <= self.index < released_index",
+            )
+        ],
+        tests={"unit": ["test_narrowed_hold_keeps_exactly_the_blobs_of_its_snapshot"]},
+    ),
+    Mutant(
+        name="M155",
+        bug="A hold judges a fragment by its own id, which can be later than the snapshot.",
+        promises=("P13",),
+        edits=[Edit("GarbageCollector._skip_if_held", "row.parent_index is None", "True")],
+        tests={"unit": ["test_narrowed_hold_judges_a_fragment_by_its_parent"]},
     ),
     # Compared members
     Mutant(
