@@ -19,6 +19,7 @@ from sos.base.values import value
 
 _MOUNTS: Final = Path("/proc/self/mountinfo")
 _SYS: Final = Path("/sys")
+_VIRTUAL_DISKS: Final = ("vd", "xvd", "loop", "nbd", "rbd")
 _NAMED_POOLS: Final = 1 << 48  # Above all device numbers.
 # The inode numbers of these can change with a mount, or as a file moves between a pool's disks.
 _CHANGING_INODES: Final = frozenset(
@@ -38,6 +39,7 @@ class Volume:
     disks: tuple[str, ...] = ()  # Such as sdb. A pool with unknown disks counts as one disk.
     has_unknown_disks: bool = False  # No device is visible, so other pools may use the same disks.
     is_halted: bool = False  # ext4 refuses writes after an error, which statvfs does not show.
+    is_rotational: bool | None = None  # One of the disks is a hard disk.
 
 
 def volume_of(path: str) -> Volume:
@@ -73,6 +75,7 @@ def volume_of(path: str) -> Volume:
         disks=disks or (f"{kind} {number}",),
         has_unknown_disks=not disks,
         is_halted=not {"emergency_ro", "shutdown"}.isdisjoint(row[-1].split(",")),
+        is_rotational=_is_rotational(disks),
     )
 
 
@@ -113,6 +116,19 @@ def _disks_below(device: Path) -> set[str]:
         return _disks_below(device.parent)
     parts = _entries(device / "slaves")
     return {disk for part in parts for disk in _disks_below(part)} or {device.name}
+
+
+def _is_rotational(disks: tuple[str, ...]) -> bool | None:
+    """Virtual disks claim to rotate or not, whatever holds their data."""
+    flags = {
+        ""
+        if disk.startswith(_VIRTUAL_DISKS)
+        else _read(_SYS / "class/block" / disk / "queue/rotational")
+        for disk in disks
+    }
+    if "1" in flags:
+        return True
+    return False if flags == {"0"} else None
 
 
 def request_count(disks: tuple[str, ...]) -> int | None:

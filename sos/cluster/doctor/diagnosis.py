@@ -9,6 +9,7 @@ from typing import Any, Final
 from sos import __version__
 from sos.base.status_warnings import WarningCode
 from sos.cluster.doctor.capacity import check_capacity, repair_advice
+from sos.cluster.doctor.catalog_memory import check_catalog_memory
 from sos.cluster.doctor.disks import check_disks
 from sos.cluster.doctor.drives import for_drives
 from sos.cluster.doctor.encryption import check_master_keys, check_node_tls
@@ -89,6 +90,7 @@ def diagnose(document: dict[str, Any]) -> list[Finding]:
         *check_cluster_size(status),
         *_check_replicas(status),
         *check_disks(status),
+        *check_catalog_memory(status),
         *check_capacity(status),
     ]
     findings = [

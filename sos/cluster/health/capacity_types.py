@@ -55,6 +55,15 @@ class BlobDisk(Struct, frozen=True, kw_only=True):
         return max(self.free_bytes - self.reserve_bytes, 0)
 
 
+class CatalogCache(Struct, frozen=True, kw_only=True):
+    """Whether a node's catalog can stay in the page cache, and how much that matters."""
+
+    catalog_live_bytes: int = 0  # Free pages are never read.
+    memory_bytes: int = 0  # Of the machine or the cgroup. --memory-bytes does not limit the cache.
+    has_memory_limit: bool = False  # A cgroup allows less than the machine has.
+    has_slow_reads: bool = False  # The data directory is on a hard disk, or seems to be.
+
+
 class StorageReport(Struct, frozen=True, kw_only=True):
     """A node's zone and space, which it sends to the leader twice a second."""
 
@@ -66,6 +75,7 @@ class StorageReport(Struct, frozen=True, kw_only=True):
     preallocated_bytes: int = 0  # Reserves: files that are allocated but hold no data yet.
     is_drive: bool = False  # All members with this flag run on one machine.
     allows_shared_disks: bool = False
+    cache: CatalogCache | None = None
 
     @property
     def file_systems(self) -> list[BlobDisk]:

@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from functools import cache
 
-from sos.cluster.health.capacity_types import BlobDisk, StorageReport
+from sos.cluster.health.capacity_types import BlobDisk, CatalogCache, StorageReport
 from sos.cluster.local_member import LocalMember
 from sos.config.model import Config
 from sos.host.disk_usage import DiskUsage
+from sos.host.memory_budget import memory_bytes
+from sos.host.resources import physical_memory_bytes
 
 
 def own_storage(member: LocalMember, config: Config) -> StorageReport:
@@ -26,7 +29,24 @@ def own_storage(member: LocalMember, config: Config) -> StorageReport:
         catalog_bytes=space.live_bytes + space.free_bytes,
         journal_bytes=journal.retained_bytes,
         preallocated_bytes=journal.preallocated_bytes + member.store.preallocated_bytes,
+        cache=_catalog_cache(member, disks[0], space.live_bytes),
     )
+
+
+def _catalog_cache(member: LocalMember, home: DiskUsage, live_bytes: int) -> CatalogCache:
+    usable_bytes, physical_bytes = _memory_at_start()
+    rotates = home.volume.is_rotational
+    return CatalogCache(
+        catalog_live_bytes=live_bytes,
+        memory_bytes=usable_bytes,
+        has_memory_limit=usable_bytes < physical_bytes,
+        has_slow_reads=member.storage.sync_times.is_slow if rotates is None else rotates,
+    )
+
+
+@cache
+def _memory_at_start() -> tuple[int, int]:
+    return memory_bytes(), physical_memory_bytes()
 
 
 def _blob_disk(disk: DiskUsage) -> BlobDisk:

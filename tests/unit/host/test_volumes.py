@@ -21,6 +21,7 @@ def mounted(tmp_path, monkeypatch):
         ("sda/sda1", "8:1", ()),
         ("sda/sda2", "8:2", ()),
         ("sdb", "8:16", ()),
+        ("vda", "254:0", ()),
         ("nvme0n1", "259:0", ()),
         ("md0", "9:0", ("sda2", "sdb")),
         ("md0/md0p1", "259:1", ()),
@@ -66,6 +67,24 @@ def test_mount_leads_to_its_physical_disks(mounted, mount, disks):
 
     assert (volume.disks, volume.device) == (disks, mount.split()[2])
     assert volume.has_unknown_disks == mount.startswith(("0:42", "8:99"))
+
+
+@pytest.mark.parametrize(
+    ("mount", "is_rotational"),
+    [
+        ("8:1 ext4 /dev/sda1", False),
+        ("9:0 ext4 /dev/md0", True),
+        ("254:0 ext4 /dev/vda", None),
+        ("0:41 zfs tank", None),
+    ],
+)
+def test_one_real_hard_disk_makes_a_volume_rotational(mounted, tmp_path, mount, is_rotational):
+    for disk, flag in (("sda", 0), ("sdb", 1), ("vda", 1)):
+        queue = tmp_path / "devices" / disk / "queue"
+        queue.mkdir()
+        (queue / "rotational").write_text(f"{flag}\n")
+
+    assert mounted(*mount.split()).is_rotational is is_rotational
 
 
 def test_datasets_share_the_space_of_their_pool_but_partitions_do_not(mounted):

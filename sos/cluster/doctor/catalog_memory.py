@@ -1,0 +1,56 @@
+"""The finding about catalogs that have outgrown memory on slow disks."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from math import ceil
+from typing import Final
+
+from sos.base.limits import GIB
+from sos.base.units import format_bytes
+from sos.cluster.doctor.findings import Finding, Severity
+from sos.cluster.doctor.runbooks import Runbook
+from sos.cluster.health.status_types import ClusterStatus, MemberStatus
+
+_CACHE_SHARE: Final = 0.75  # Of the memory. The processes and the kernel need the rest.
+
+
+def check_catalog_memory(status: ClusterStatus) -> Iterator[Finding]:
+    drives = []
+    for row in status.members:
+        if row.storage is not None and row.storage.is_drive:
+            drives.append(row)
+        else:
+            yield from _check_machine([row])
+    yield from _check_machine(drives)
+
+
+def _check_machine(rows: list[MemberStatus]) -> Iterator[Finding]:
+    """All catalogs of a machine share its page cache, also those on fast disks."""
+    caches = {row.name: cache for row in rows if row.storage and (cache := row.storage.cache)}
+    slow = [
+        row.name
+        for row in rows
+        if row.name in caches and (caches[row.name].has_slow_reads or row.has_slow_disk)
+    ]
+    if not slow:
+        return
+    machine = caches[slow[0]]
+    size_bytes = sum(cache.catalog_live_bytes for cache in caches.values())
+    if size_bytes <= _CACHE_SHARE * machine.memory_bytes:
+        return
+    catalogs = f"the catalog of {slow[0]} takes"
+    move = "move the data directory to an SSD, and keep the blobs on a --blob-dir"
+    if len(rows) > 1:
+        catalogs = f"the catalogs of {len(caches)} drives take"
+        move = "replace the slow drives with SSDs, one at a time"
+    memory = "cgroup's memory limit" if machine.has_memory_limit else "machine's memory"
+    needed_gib = ceil(size_bytes / _CACHE_SHARE / GIB)
+    yield Finding(
+        severity=Severity.NOTE,
+        runbook=Runbook.CATALOG_TOO_LARGE,
+        what=f"{catalogs} {format_bytes(size_bytes)}, too much to stay cached in the {memory} of "
+        f"{format_bytes(machine.memory_bytes)}, so requests wait for slow reads on "
+        f"{', '.join(slow)}",
+        do=f"raise the {memory} to {needed_gib} GiB or more and restart SOS, or {move}",
+    )
