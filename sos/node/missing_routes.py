@@ -6,10 +6,13 @@
 from __future__ import annotations
 
 from functools import partial
+from io import BytesIO
+from itertools import pairwise
 from typing import TYPE_CHECKING, Annotated, Final
 
 import msgspec
 
+from sos.blob.store.inventory import SortedIds
 from sos.catalog.schema.model import BlobId, NodeId
 from sos.node.bulk_changes import changes_of
 from sos.s3.protocol.version_ids import version_id
@@ -53,6 +56,7 @@ class MissingRoutes:
         server.add_route("missing.cluster", self._cluster)
         server.add_route("missing.blobs", self._blobs)
         server.add_route("missing.objects", self._objects)
+        server.add_route("missing.names", self._names)
         server.add_route("missing.store", self._store)
 
     async def _cluster(self, call: BulkCall) -> None:
@@ -70,8 +74,22 @@ class MissingRoutes:
 
     async def _objects(self, call: BulkCall) -> None:
         (ids,) = msgspec.convert(call.arguments, tuple[list[_Id]])
+        await self._send_names(call, SortedIds(b"".join(sorted(ids))))
+
+    async def _names(self, call: BulkCall) -> None:
+        joined = BytesIO()
+        last = b""
+        while (message := await call.receive()) is not None:
+            ids = msgspec.convert(message, list[_Id])
+            if any(earlier >= later for earlier, later in pairwise([last, *ids])):
+                raise ValueError("the blob ids are not in ascending order")
+            joined.writelines(ids)
+            last = ids[-1] if ids else last
+        await self._send_names(call, SortedIds(joined.getvalue()))
+
+    async def _send_names(self, call: BulkCall, blobs: SortedIds) -> None:
         secret = await self._catalog.read(lambda view: view.formation().token_secret)
-        async for found in affected_objects(self._catalog, frozenset(map(BlobId, ids))):
+        async for found in affected_objects(self._catalog, blobs):
             version = "" if found.upload else version_id(secret, found.version)
             await call.send_message([found.bucket.name, found.key, version, found.snapshots])
 

@@ -5,12 +5,13 @@ from __future__ import annotations
 import asyncio
 import secrets
 from collections.abc import AsyncIterator
+from dataclasses import dataclass
 from functools import partial
 from itertools import islice
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from sos.base.errors import Corruption, ReplicasUnreachable
-from sos.blob.store.inventory import InventoryCursor
+from sos.blob.store.inventory import InventoryCursor, SortedIds
 from sos.catalog.schema.model import BlobId, BlobRecord, NodeId, UploadId, VersionNumber
 from sos.catalog.store.scans import image_names, images_of
 from sos.catalog.store.views import View
@@ -133,9 +134,21 @@ class AffectedObject(NamedTuple):
     snapshots: list[str] | None = None  # Only for a before-image. See ``image_names``.
 
 
-async def affected_objects(
-    catalog: CatalogClient, blobs: frozenset[BlobId]
-) -> AsyncIterator[AffectedObject]:
+_Blobs = frozenset[BlobId] | SortedIds
+
+
+@dataclass(frozen=True, slots=True)
+class _Sought:
+    """The union of some blobs and the uploads that have one as a part."""
+
+    blobs: _Blobs
+    uploads: set[UploadId]
+
+    def __contains__(self, body: object) -> bool:
+        return body in self.uploads or body in self.blobs
+
+
+async def affected_objects(catalog: CatalogClient, blobs: _Blobs) -> AsyncIterator[AffectedObject]:
     """Yield the versions, before-images and uploads that use ``blobs``. Raises: Unavailable.
 
     The catalog has no index from blobs to objects, so this scans all keys.
@@ -143,7 +156,7 @@ async def affected_objects(
     if not blobs:
         return
     uploads = await _uploads_with(catalog, blobs)
-    sought = blobs | uploads
+    sought = _Sought(blobs, uploads)
     buckets = {one.bucket_id: one for one in catalog.peek(lambda view: view.buckets())}
     for bucket_id, bucket in buckets.items():
         after: tuple[str, int] | None = ("", 0)
@@ -164,7 +177,7 @@ async def affected_objects(
             yield AffectedObject(buckets[record.bucket_id], record.key, upload=upload)
 
 
-async def _uploads_with(catalog: CatalogClient, blobs: frozenset[BlobId]) -> set[UploadId]:
+async def _uploads_with(catalog: CatalogClient, blobs: _Blobs) -> set[UploadId]:
     """Return the uploads that have a part in ``blobs``. Multipart objects reference them."""
     found: set[UploadId] = set()
     after: bytes | None = b""
@@ -176,13 +189,13 @@ async def _uploads_with(catalog: CatalogClient, blobs: frozenset[BlobId]) -> set
 
 
 def _versions_page(
-    bucket_id: int, sought: frozenset[BlobId | UploadId], after: tuple[str, int], view: View
+    bucket_id: int, sought: _Sought, after: tuple[str, int], view: View
 ) -> tuple[list[tuple[str, VersionNumber]], tuple[str, int] | None]:
     return view.objects_of(bucket_id, sought, after, _PAGE_ROWS)
 
 
 def _images_page(
-    bucket: BucketRecord, sought: frozenset[BlobId | UploadId], after: bytes, view: View
+    bucket: BucketRecord, sought: _Sought, after: bytes, view: View
 ) -> tuple[list[AffectedObject], bytes | None]:
     found, row_key = [], None
     for row_key, record in islice(images_of(view, bucket.bucket_id, after), _PAGE_ROWS):
@@ -192,9 +205,7 @@ def _images_page(
     return found, row_key
 
 
-def _uploads_page(
-    blobs: frozenset[BlobId], after: bytes, view: View
-) -> tuple[set[UploadId], bytes | None]:
+def _uploads_page(blobs: _Blobs, after: bytes, view: View) -> tuple[set[UploadId], bytes | None]:
     return view.uploads_with(blobs, after, _PAGE_ROWS)
 
 

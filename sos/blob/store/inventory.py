@@ -31,6 +31,12 @@ class SortedIds:
     def __getitem__(self, index: int) -> BlobId:
         return BlobId(self._joined[index * BLOB_ID_BYTES : (index + 1) * BLOB_ID_BYTES])
 
+    def __contains__(self, blob_id: object) -> bool:
+        if not isinstance(blob_id, bytes):
+            return False
+        index = bisect_right(self, blob_id)
+        return index > 0 and self[index - 1] == blob_id
+
     def above(self, after: BlobId | None) -> Iterator[BlobId]:
         """Iterate over the ids greater than ``after``."""
         first = 0 if after is None else bisect_right(self, after)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import struct
-from collections.abc import Callable, Iterator, Sequence, Set
+from collections.abc import Callable, Container, Iterator, Sequence
 from itertools import islice
 from operator import itemgetter
 from typing import Final
@@ -46,7 +46,7 @@ def check_ends(reader: RowReader) -> None:
 def objects_of(
     reader: RowReader,
     bucket_id: int,
-    blobs: Set[BlobId | UploadId],
+    blobs: Container[BlobId | UploadId | None],
     after: tuple[str, int],
     limit: int,
 ) -> tuple[list[tuple[str, VersionNumber]], tuple[str, int] | None]:
@@ -99,7 +99,7 @@ def image_names(reader: RowReader, row_key: bytes) -> tuple[str, list[str]]:
 
 
 def uploads_with(
-    reader: RowReader, blobs: Set[BlobId], after: bytes, limit: int
+    reader: RowReader, blobs: Container[BlobId | None], after: bytes, limit: int
 ) -> tuple[set[UploadId], bytes | None]:
     """Search ``limit`` parts after the database key ``after`` for those that use one of ``blobs``.
 

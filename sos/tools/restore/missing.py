@@ -158,8 +158,8 @@ class BlobRepair:
         """Yield the objects whose blobs were still missing at the end of ``run``."""
         self._meter.begin("finding the unreadable objects")
         for state, reason in _REASONS.items():
-            for page in self._missing.pages(state):
-                for name in await self._client.objects([one.blob for one in page]):
+            if self._missing.totals(state)[0]:
+                async for name in self._client.objects(partial(self._missing.id_pages, state)):
                     yield Omission(
                         bucket=name.bucket,
                         key=name.key,
@@ -263,6 +263,9 @@ class MissingList:
         query = "SELECT count(*), total(size) FROM missing WHERE state = ?"
         count, size_bytes = self._database.execute(query, (state,)).fetchone()
         return count, int(size_bytes)
+
+    def id_pages(self, state: State) -> Iterator[list[BlobId]]:
+        return ([body.blob for body in page] for page in self.pages(state))
 
     def pages(self, state: State) -> Iterator[list[BodyRef]]:
         """Yield the blobs in ``state`` by id, which is also their order in a backup's packs."""

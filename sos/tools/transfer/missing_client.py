@@ -5,14 +5,20 @@ Every method retries while the cluster is unavailable, and raises as ``BulkClien
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
-from typing import NamedTuple
+import json
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
+from functools import partial
+from http import HTTPStatus
+from tempfile import TemporaryFile
+from typing import IO, NamedTuple
 
 from sos.catalog.schema.model import BlobId
 from sos.service.ingest.messages import Outcome
-from sos.tools.transfer.bulk_client import BulkClient, BulkInterrupted, ClientCall
+from sos.tools.transfer.bulk_client import BulkClient, BulkInterrupted, BulkRefused, ClientCall
 from sos.tools.transfer.export_client import BodyRef
 from sos.tools.transfer.ingest_client import receive_outcomes
+
+_Pages = Callable[[], Iterable[Sequence[BlobId]]]
 
 
 class ClusterFacts(NamedTuple):
@@ -51,8 +57,37 @@ class MissingClient:
             except BulkInterrupted as error:
                 await backoff.wait(error)
 
-    async def objects(self, blobs: Sequence[BlobId]) -> list[ObjectName]:
-        """Return the versions, before-images and unfinished uploads that use ``blobs``."""
+    async def objects(self, pages: _Pages) -> AsyncIterator[ObjectName]:
+        """Yield the versions, before-images and unfinished uploads that use some blobs.
+
+        ``pages`` yields their ids in ascending order.
+        """
+        with TemporaryFile("w+", encoding="ascii") as names:  # A retry must not repeat names.
+            try:
+                await self._bulk.retrying(partial(self._write_names, pages, names))
+            except BulkRefused as error:
+                if error.status != HTTPStatus.NOT_FOUND:
+                    raise
+                for page in pages():
+                    for name in await self._objects_of_page(page):
+                        yield name
+                return
+            names.seek(0)
+            for line in names:
+                yield ObjectName(*json.loads(line))
+
+    async def _write_names(self, pages: _Pages, names: IO[str]) -> None:
+        names.seek(0)
+        names.truncate()
+        async with self._bulk.call("missing.names", []) as call:
+            for page in pages():
+                await call.send_message(list(page))
+            await call.finish()
+            while isinstance(message := await call.receive(), list):
+                names.write(f"{json.dumps(message)}\n")
+
+    async def _objects_of_page(self, blobs: Sequence[BlobId]) -> list[ObjectName]:
+        """Ask a node of an older release, which scans all keys for each page."""
 
         async def attempt() -> list[ObjectName]:
             names = []

@@ -13,6 +13,7 @@ from botocore.exceptions import ClientError
 
 from sos.base.limits import KIB, MIB
 from sos.service.ingest.messages import Status
+from sos.tools.transfer.bulk_client import BulkRefused
 from sos.tools.transfer.missing_client import MissingClient
 from tests.support.cluster import backups
 from tests.support.cluster.bulk import client_of
@@ -300,6 +301,35 @@ def test_backup_of_another_cluster_is_refused(site, released):
     done = sos("restore", released.backup, "--missing", *admin_of(site.node))
     assert done.returncode == 2
     assert "not backups of the cluster" in done.stderr
+
+
+def find_names(site, pages, renamed):
+    """Return the keys that use the blobs in ``pages``, and the number of calls to the node."""
+    routes = []
+
+    async def run():
+        async with client_of(site.node.admin_port) as bulk:
+            call = bulk.call
+
+            def counted(route, arguments):
+                routes.append(route)
+                return call(renamed.get(route, route), arguments)
+
+            bulk.call = counted
+            return {name.key async for name in MissingClient(bulk).objects(lambda: pages)}
+
+    return asyncio.run(run()), len(routes)
+
+
+def test_one_scan_names_the_objects_of_all_pages(site):
+    pages = [[blob] for blob in sorted(blobs_on_disk(site.node))]
+    keys, call_count = find_names(site, pages, {})
+    assert "big" in keys
+    assert call_count == 1
+    assert find_names(site, pages, {"missing.names": "unknown"}) == (keys, 1 + len(pages))
+    assert find_names(site, [[bytes(16)]], {}) == (set(), 1)
+    with pytest.raises(BulkRefused, match="ascending order"):
+        find_names(site, pages[::-1], {})
 
 
 def store(site, send):
