@@ -2,28 +2,34 @@
 
 The scan reads the local view and only proposes. Apply checks each version and upload again
 (``sos.catalog.rules.lifecycle``), so a stale view, a concurrent scan or an interrupted scan is
-harmless.
+harmless. The scan of a large bucket stores its position in the catalog, for the next leader.
 """
 
 from __future__ import annotations
 
 import asyncio
+from contextlib import aclosing
+from dataclasses import replace
 from functools import partial
+from hashlib import sha256
 from typing import TYPE_CHECKING, Final, NamedTuple, TypeVar
 
 from sos.base.batch_size import batch_sizes
+from sos.base.features import LEVEL_LARGE_STORES
 from sos.base.telemetry import log
 from sos.catalog.rules.lifecycle import EXPIRED_MAX, is_paused
 from sos.catalog.rules.versions import lifecycle
-from sos.catalog.schema.commands import DueUpload, DueVersion, Expire
-from sos.catalog.schema.lifecycle import DAY_MS, LifecycleRule, is_due
+from sos.catalog.schema.commands import DueUpload, DueVersion, Expire, SetLifecycleProgress
+from sos.catalog.schema.lifecycle import DAY_MS, LifecycleRule, is_due, pack_rules
+from sos.catalog.schema.lifecycle_progress import LifecycleProgress
 from sos.catalog.schema.model import BucketSetting
 from sos.catalog.schema.results import Rejection, VersionPosition
+from sos.catalog.schema.tables import LIFECYCLE_SCANS
 from sos.link.jobs import Job
 from sos.service.ingest.uploads import abort_idle_uploads
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
+    from collections.abc import AsyncGenerator, Iterable, Iterator
 
     from sos.base.clock import Clock
     from sos.catalog.schema.lifecycle import Rules
@@ -38,6 +44,8 @@ PAGE_ROWS_MAX: Final = 1000  # Rows per page, which take about 3 ms.
 # The limit on rows times rules per page, which takes up to another 5 ms.
 _CHECKS_MAX: Final = 20_000
 _SLEEP_FACTOR: Final = 4  # The scan sleeps this many times as long as it has worked.
+_SAVE_ROWS: Final = 10_000  # The position is stored after this many rows.
+_RECHECK_ROWS_MAX: Final = 10_000  # A search for new objects ends after this many unexpired rows.
 
 
 class ExpireDue(Job[None, None], frozen=True):
@@ -66,6 +74,8 @@ class _Found(NamedTuple):
 
     due: list[DueVersion]
     cursor: _Cursor | None
+    row_count: int
+    done_key: str  # The last key before the page's final one, which may have more versions. Or "".
 
 
 class LifecycleScan:
@@ -75,47 +85,108 @@ class LifecycleScan:
         self._access = access
         self._clock = clock
         self._batch_size = batch_sizes(clock, EXPIRED_MAX)
-        self._done: dict[int, tuple[Rules, int]] = {}
+        # By bucket name. The catalog has no position for a small bucket, or below level 19.
+        self._progress: dict[str, LifecycleProgress] = {}
 
     async def run(self, now_ms: int) -> int:
         """Scan every bucket whose rules are not paused, and propose what has expired at ``now_ms``.
 
         Return the number of proposed expirations. Raises: Unavailable, OutcomeUnknown.
         """
-        today = now_ms // DAY_MS
-        done, self._done = self._done, {}
+        active = self._access.peek(_buckets_with_rules)
+        stored = self._access.peek(_stored_progress)
+        # An import or a rollback can add old objects, so a new scan follows each pause.
+        for name in sorted({*stored, *self._progress} - {bucket.name for bucket, _ in active}):
+            await self._record(name, None)
         proposed = 0
-        for bucket, rules in self._access.peek(_buckets_with_rules):
-            if done.get(bucket.bucket_id) != (rules, today):
-                count = await self._walk_versions(bucket, rules, now_ms)
-                count += await self._walk_uploads(bucket, rules, now_ms)
-                if count:
-                    log.info("expiry.bucket.done", bucket=bucket.name, proposed=count)
-                proposed += count
-                if self._access.peek(partial(_must_wait, name=bucket.name)):
-                    continue  # Apply ignored the proposals that followed the pause.
-                if any(is_due(rule.date_ms, now_ms) for rule in rules):
-                    # A rule's date has passed, so new objects expire at once. Scan again next time.
-                    continue
-            self._done[bucket.bucket_id] = (rules, today)
+        for bucket, rules in active:
+            known = stored.get(bucket.name), self._progress.get(bucket.name)
+            start = _starting_point(bucket, rules, now_ms // DAY_MS, known)
+            if start.after_key is None:
+                count = await self._expire_new_objects(bucket, rules, now_ms)
+            else:
+                count = await self._scan(bucket, rules, start, now_ms)
+            if count:
+                log.info("expiry.bucket.done", bucket=bucket.name, proposed=count)
+            proposed += count
+            await asyncio.sleep(0)
         return proposed
 
-    async def _walk_versions(self, bucket: BucketRecord, rules: Rules, now_ms: int) -> int:
-        """Propose the expired versions of ``bucket``, and return their number."""
+    async def _scan(
+        self, bucket: BucketRecord, rules: Rules, start: LifecycleProgress, now_ms: int
+    ) -> int:
+        """Scan a bucket from ``start`` to its end, and return the number of proposals."""
+        must_wait = partial(_must_wait, name=bucket.name)
         count = 0
-        for prefix in scan_prefixes(rules):
-            cursor: _Cursor | None = _Cursor()
+        unsaved_rows = 0
+        walk = self._walk_versions(bucket, rules, scan_prefixes(rules), now_ms, start.after_key)
+        async with aclosing(walk) as pages:
+            async for page in pages:
+                count += len(page.due)
+                unsaved_rows += page.row_count
+                if self._access.peek(must_wait):  # Apply ignores the proposals during a pause.
+                    await self._record(bucket.name, None)
+                    return count
+                if unsaved_rows >= _SAVE_ROWS and page.done_key:
+                    progress = replace(start, after_key=page.done_key)
+                    await self._record(bucket.name, progress, is_large=True)
+                    unsaved_rows = 0
+        count += await self._walk_uploads(bucket, rules, now_ms)
+        end = None if self._access.peek(must_wait) else replace(start, after_key=None)
+        await self._record(bucket.name, end, is_large=unsaved_rows > PAGE_ROWS_MAX)
+        return count
+
+    async def _expire_new_objects(self, bucket: BucketRecord, rules: Rules, now_ms: int) -> int:
+        """Search the prefixes of the rules whose date has passed, where objects are due at once.
+
+        These prefixes are usually almost empty. Otherwise the next day's scan finds the rest.
+        """
+        prefixes = scan_prefixes(rule for rule in rules if is_due(rule.date_ms, now_ms))
+        count = 0
+        row_count = 0
+        async with aclosing(self._walk_versions(bucket, rules, prefixes, now_ms)) as pages:
+            async for page in pages:
+                count += len(page.due)
+                row_count += page.row_count
+                if row_count - count >= _RECHECK_ROWS_MAX:
+                    break
+        return count
+
+    async def _record(
+        self, name: str, progress: LifecycleProgress | None, *, is_large: bool = False
+    ) -> None:
+        """Remember or discard a position. This never raises the cluster's feature level."""
+        if progress is None:
+            self._progress.pop(name, None)
+        else:
+            self._progress[name] = progress
+        level, row = self._access.peek(lambda view: (view.level(), view.get(LIFECYCLE_SCANS, name)))
+        if row is not None or (is_large and level >= LEVEL_LARGE_STORES):
+            await self._propose(SetLifecycleProgress(bucket=name, progress=progress))
+
+    async def _walk_versions(
+        self,
+        bucket: BucketRecord,
+        rules: Rules,
+        prefixes: Iterable[str],
+        now_ms: int,
+        after_key: str | None = None,
+    ) -> AsyncGenerator[_Found, None]:
+        """Propose the expired versions of each page, and then yield the page."""
+        start = _Cursor(VersionPosition(key=after_key) if after_key else None)
+        for prefix in prefixes:
+            cursor: _Cursor | None = start
             while cursor is not None:
                 started_s = self._clock.monotonic()
                 query = partial(_find_versions, bucket, rules, prefix, cursor, now_ms)
-                due, cursor = self._access.peek(query)
-                for versions in self._batches(bucket, due):
+                page = self._access.peek(query)
+                for versions in self._batches(bucket, page.due):
                     await self._propose(
                         Expire(bucket=bucket.name, now_ms=now_ms, versions=versions)
                     )
-                count += len(due)
+                yield page
+                cursor = page.cursor
                 await self._pause(started_s)
-        return count
 
     async def _walk_uploads(self, bucket: BucketRecord, rules: Rules, now_ms: int) -> int:
         """Propose the expired uploads of ``bucket``, and return their number."""
@@ -139,7 +210,7 @@ class LifecycleScan:
             size.note(len(batch), began_s)
             due = due[len(batch) :]
 
-    async def _propose(self, command: Expire) -> None:
+    async def _propose(self, command: Expire | SetLifecycleProgress) -> None:
         result = await self._access.propose(command)
         if isinstance(result, Rejection):
             log.info("expiry.refused", bucket=command.bucket, why=result.name)
@@ -153,6 +224,31 @@ def _must_wait(view: View, name: str) -> bool:
     """Return whether the bucket's rules are paused, by the operator, a switch or a mirror."""
     bucket = view.bucket(name)
     return is_paused(view, name) or (bucket is not None and bool(bucket.switch or bucket.is_mirror))
+
+
+def _stored_progress(view: View) -> dict[str, LifecycleProgress]:
+    return {
+        bucket.name: progress
+        for bucket in view.buckets()
+        if (progress := view.get(LIFECYCLE_SCANS, bucket.name)) is not None
+    }
+
+
+def _starting_point(
+    bucket: BucketRecord, rules: Rules, today: int, known: Iterable[LifecycleProgress | None]
+) -> LifecycleProgress:
+    """Return the furthest position that still applies.
+
+    An earlier day's scan is completed first, so that interruptions cannot starve the last keys.
+    """
+    digest = sha256(b"%d " % bucket.bucket_id + pack_rules(rules)).digest()
+    start = LifecycleProgress(rules_digest=digest, day=today, after_key="")
+    furthest = max(
+        (scan for scan in known if scan and scan.rules_digest == digest and scan.day <= today),
+        key=lambda scan: (scan.day, scan.after_key is None, scan.after_key or ""),
+        default=start,
+    )
+    return start if furthest.after_key is None and furthest.day < today else furthest
 
 
 def _buckets_with_rules(view: View) -> list[tuple[BucketRecord, Rules]]:
@@ -199,9 +295,11 @@ def _find_versions(
         if rule is not None:
             due.append(DueVersion(entry.key, rule, None if is_latest else entry.version))
         key, written_ms = entry.key, entry.modified_ms
-    if not page.truncated or page.last is None:
-        return _Found(due, None)
-    return _Found(due, _Cursor(page.last, key, written_ms, noncurrent))
+    done_key = next((entry.key for entry in reversed(page.versions) if entry.key != key), "")
+    following = None
+    if page.truncated and page.last is not None:
+        following = _Cursor(page.last, key, written_ms, noncurrent)
+    return _Found(due, following, len(page.versions), done_key)
 
 
 def _rule_of_current(

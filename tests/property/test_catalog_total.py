@@ -78,6 +78,7 @@ from sos.catalog.schema.commands import (
     SetBucketQuota,
     SetDefaultEncryption,
     SetKeyLimits,
+    SetLifecycleProgress,
     SetVersioning,
     UploadPart,
     WholeContent,
@@ -101,6 +102,7 @@ from sos.catalog.schema.identities import ChangeIdentities, DeletedRow, SeenRows
 from sos.catalog.schema.identity_tables import ACCESS_KEYS, IDENTITIES
 from sos.catalog.schema.keys import access_key_key
 from sos.catalog.schema.lifecycle import LifecycleRule, pack_rules
+from sos.catalog.schema.lifecycle_progress import LifecycleProgress
 from sos.catalog.schema.master_keys import RewrappedRow
 from sos.catalog.schema.mirror_leases import EndMirrorLeases, SetMirrorLease
 from sos.catalog.schema.model import (
@@ -521,6 +523,11 @@ hold_and_pause_commands = st.one_of(
     st.builds(EndHold, hold=holds, backup=st.none() | backups, if_renewals=st.none() | numbers),
     st.builds(SetDefaultEncryption, is_enabled=st.booleans()),
     st.builds(PauseLifecycle, bucket=st.none() | buckets, pause=pauses),
+    st.builds(
+        SetLifecycleProgress,
+        bucket=buckets,
+        progress=st.none() | st.just(LifecycleProgress(rules_digest=b"d", day=5, after_key=None)),
+    ),
     st.builds(ResumeLifecycle, bucket=st.none() | buckets, if_reason=st.none() | reasons),
 )
 

@@ -30,13 +30,14 @@ from sos.catalog.schema.commands import (
     PauseLifecycle,
     Position,
     ResumeLifecycle,
+    SetLifecycleProgress,
 )
 from sos.catalog.schema.feed.changes import Cause
 from sos.catalog.schema.lifecycle import LifecycleRule, is_due
 from sos.catalog.schema.model import BucketRecord, FinishedUpload, UploadId, UploadRecord
 from sos.catalog.schema.object_lock import is_locked
 from sos.catalog.schema.results import Done, Rejection
-from sos.catalog.schema.tables import LIFECYCLE_PAUSES, WHOLE_CLUSTER
+from sos.catalog.schema.tables import LIFECYCLE_PAUSES, LIFECYCLE_SCANS, WHOLE_CLUSTER
 
 EXPIRED_MAX: Final = 250  # The limit per command, which takes a few milliseconds to apply.
 
@@ -80,6 +81,19 @@ def decide_resume(view: CatalogView, command: ResumeLifecycle, position: Positio
     if old is None or command.if_reason not in (None, old.reason):
         return Decision(Done(existed=False))
     return Decision(Done(), [DeleteRow(LIFECYCLE_PAUSES, scope)])
+
+
+@rule_for(SetLifecycleProgress)
+def decide_set_progress(
+    view: CatalogView, command: SetLifecycleProgress, position: Position
+) -> Decision:
+    if view.bucket(command.bucket) is None:
+        return Decision(Rejection.NO_SUCH_BUCKET)
+    if command.progress is not None:
+        return Decision(Done(), [PutRow(LIFECYCLE_SCANS, command.bucket, command.progress)])
+    if view.get(LIFECYCLE_SCANS, command.bucket) is None:
+        return Decision(Done(existed=False))
+    return Decision(Done(), [DeleteRow(LIFECYCLE_SCANS, command.bucket)])
 
 
 @rule_for(Expire)

@@ -105,6 +105,7 @@ from sos.catalog.schema.history import (
 )
 from sos.catalog.schema.identities import ChangeIdentities, has_level_16_keys, stored_id
 from sos.catalog.schema.layout import Computed, Layout, Registry, Version, codec_of
+from sos.catalog.schema.lifecycle_progress import LifecycleProgress
 from sos.catalog.schema.master_keys import RewrappedRow, wrapped_key_fields, wrapped_key_from
 from sos.catalog.schema.mirror_leases import EndMirrorLeases, LeaseCommand, SetMirrorLease
 from sos.catalog.schema.model import (
@@ -974,6 +975,15 @@ class ResumeLifecycle:
     if_reason: PauseReason | None = None
 
 
+@command(59, Version(1, LEVEL_LARGE_STORES), fenced=False)
+@value()
+class SetLifecycleProgress:
+    """Store the position of a bucket's lifecycle scan, or with None discard it."""
+
+    bucket: BucketName
+    progress: LifecycleProgress | None
+
+
 # --- access keys and accounts ---------------------------------------------------------------------
 
 
@@ -1484,6 +1494,7 @@ Command = (
     | EndHold
     | PauseLifecycle
     | ResumeLifecycle
+    | SetLifecycleProgress
     | CreateAccessKey
     | SetKeyLimits
     | RevokeAccessKey

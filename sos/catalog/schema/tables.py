@@ -29,6 +29,7 @@ from sos.catalog.schema.bucket_tasks import BucketTask, SnapshotSchedule
 from sos.catalog.schema.encryption_default import ClusterEncryption
 from sos.catalog.schema.feed.webhooks import BucketDeliveries, WebhookNames, WebhookRecord
 from sos.catalog.schema.layout import Layout
+from sos.catalog.schema.lifecycle_progress import LifecycleProgress
 from sos.catalog.schema.master_keys import MasterKeyState
 from sos.catalog.schema.model import AccountRecord, Manifest, PartRecord, UploadId
 from sos.catalog.schema.node_tls import NodeTlsRecord
@@ -146,6 +147,9 @@ LIFECYCLE_PAUSES: Final[Table[str, LifecyclePause]] = declare_table(
     0x45, "lifecycle_pauses", LifecyclePause, lives.PAUSE, secret=None, tag=81, key=str.encode
 )
 WHOLE_CLUSTER: Final = ""
+LIFECYCLE_SCANS: Final[Table[str, LifecycleProgress]] = declare_table(
+    0x47, "lifecycle_scans", LifecycleProgress, lives.SCAN, secret=None, tag=83, key=str.encode
+)
 # This table has a row while SSE-S3 is the default in every bucket.
 CLUSTER_ENCRYPTION: Final[Table[None, ClusterEncryption]] = declare_table(
     0x56,

@@ -28,7 +28,7 @@ FEATURES: Final = {
     "versions, locks and lifecycle": Feature(
         quick="""
             compat/test_versioning.py::*[http*] compat/test_locks.py::*[http*]
-            unit/catalog/test_lifecycle.py
+            unit/catalog/test_lifecycle.py unit/catalog/test_lifecycle_progress.py
             sim/test_nodes.py::test_lifecycle_removes_what_is_due_and_nothing_else
         """,
         fault="integration/node/test_clocks.py::test_one_skewed_clock_expires_no_object",

@@ -1492,7 +1492,7 @@ MUTANTS: Final = (
         name="M124",
         bug="The lifecycle scan skips the last prefix of the rules.",
         promises=("P36",),
-        edits=[Edit("LifecycleScan._walk_versions", "scan_prefixes(rules)", "ORIGINAL[:-1]")],
+        edits=[Edit("LifecycleScan._scan", "scan_prefixes(rules)", "ORIGINAL[:-1]")],
         tests={"sim": [_LIFECYCLE]},
     ),
     Mutant(

@@ -10,6 +10,7 @@ from sos.catalog.schema import backups, identities, identity_tables, tables
 from sos.catalog.schema.encryption_default import ClusterEncryption
 from sos.catalog.schema.feed import change_tables, changes, webhooks
 from sos.catalog.schema.identities import SessionEnding
+from sos.catalog.schema.lifecycle_progress import LifecycleProgress
 from sos.catalog.schema.master_keys import MasterKeyState
 from sos.catalog.schema.model import Scheme, StoredHeaders
 from sos.catalog.schema.node_tls import NodeTlsRecord, RotationPhase
@@ -63,6 +64,11 @@ TABLE_ROWS = {
             holds=(backups.GcHold(hold=b"h" * 16, index=1, lease_s=2, renewals=3),),
             last=backups.CompletedBackup(finished_ms=4, index=5, size_bytes=6),
         ),
+    ),
+    "lifecycle_scan": (
+        tables.LIFECYCLE_SCANS,
+        "bucket",
+        LifecycleProgress(rules_digest=b"d", day=5, after_key="k"),
     ),
     "lifecycle_pause": (
         tables.LIFECYCLE_PAUSES,

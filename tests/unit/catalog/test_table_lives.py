@@ -54,6 +54,7 @@ class FullBucket:
             commands.SetVersioning(access_key=ROOT, bucket="bucket", versioning=Versioning.ENABLED),
             replace(ALL_COMMANDS["notification_rule"], access_key=ROOT),
             commands.PauseLifecycle(bucket="bucket", pause=pause),
+            ALL_COMMANDS["set_lifecycle_progress"],
             SetBucketErasure(bucket="bucket", is_exempt=True),
             ALL_COMMANDS["set_snapshot_schedule"],
             set_window(60),
