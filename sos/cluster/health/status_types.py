@@ -37,6 +37,7 @@ _ROW_FIELDS_SINCE_0_5_0: Final = (
     "storage",
     "awaits_fragments",
     "rebuild_bytes",
+    "comparison_steps",
     "compared_at_ms",
 )
 
@@ -106,6 +107,7 @@ class MemberStatus(Struct, frozen=True, kw_only=True):
     awaits_fragments: bool = False  # Nothing else keeps the member from being in sync.
     rebuild_bytes: int = 0  # An estimate of the lost files that repair will put on the member.
     compared_at_ms: int | None = None  # A file that has vanished since then may still be counted.
+    comparison_steps: int = 0  # Rises while the member's files are compared with the catalog.
 
     @property
     def has_log_and_replicas(self) -> bool:
@@ -445,6 +447,22 @@ def to_released_document(table: LeaderTable) -> dict[str, Any]:
         for name in _ROW_FIELDS_SINCE_0_5_0:
             del row[name]
     return document
+
+
+def work_position(status: ClusterStatus | UnformedStatus) -> object:
+    """Return a value that changes while catalog transfers, comparisons or repairs advance."""
+    if isinstance(status, UnformedStatus):
+        return None
+    moves = status.replication and status.replication.progress
+    members = [
+        (
+            row.catalog_copy and (row.catalog_copy.bytes_done, row.catalog_copy.steps),
+            row.comparison_steps,
+            row.resync.bytes_done if row.resync else 0,
+        )
+        for row in status.members
+    ]
+    return members, moves.bytes_done if moves else 0
 
 
 def parse_status(document: Mapping[str, Any]) -> ClusterStatus | UnformedStatus:

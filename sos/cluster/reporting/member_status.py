@@ -156,6 +156,7 @@ def _member_row(
         else snapshot.eta_s,
         catalog_copy=None if snapshot is None else SnapshotDownload(*snapshot),
         resync=member.replication.resync_scheduler.resync(view.node),
+        comparison_steps=member.replication.resync_scheduler.comparison_steps(view.node),
         disk_low=view.is_disk_low,
         free_bytes=None if report is None else report.free_bytes,
         disk_full=disk is not None and disk.is_full,

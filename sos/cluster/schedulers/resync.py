@@ -596,6 +596,14 @@ class ResyncScheduler:
                 return ResyncProgress(**figures, bytes_s=round(bytes_s))
         return None
 
+    def comparison_steps(self, node: NodeId) -> int:
+        """Return how far a running comparison has come. Repeated failures are no progress."""
+        state = self._states.get(node)
+        if state is None or not state.comparisons.job.is_running:
+            return 0
+        series = state.comparisons
+        return series.attempt.counts.examined if series.failures < _FAILURES_MIN else 0
+
     def eta_s(self, node: NodeId) -> float | None:
         """Estimate the remaining seconds of the running resync, or return None if unknown."""
         progress = self.resync(node)

@@ -16,6 +16,8 @@ from sos.admin.client import request_json
 from sos.base.bucket_names import is_bucket_name
 from sos.base.concurrency import task_group
 from sos.base.errors import SosError, StartRefused
+from sos.base.progress_deadline import ProgressDeadline
+from sos.cluster.health.status_types import parse_status, work_position
 from sos.service.ingest.messages import ListedVersion
 from sos.tools.conversion.findings import Fate
 from sos.tools.conversion.manifest import Manifest
@@ -35,7 +37,7 @@ from sos.tools.verify.supply import count_unavailable
 
 assert sys.platform == "linux"
 
-_STATUS_S_MAX: Final = 60.0
+_STALL_S_MAX: Final = 60.0
 _READS_MAX: Final = 8
 _POLL_S: Final = 0.2
 _DEEP_COMPARISON: Final = Options(verify=True, deep=True, recheck=True, minio_policies=True)
@@ -44,8 +46,9 @@ _ONLY_COPY: Final = "MinIO's files may be the only copy, so nothing was deleted"
 
 def check_running_store(store: RunningStore, cluster_id: str) -> None:
     """Raise SosError if the store knows of an object that it cannot read."""
-    deadline = time.monotonic() + _STATUS_S_MAX
-    while time.monotonic() < deadline:
+    deadline = ProgressDeadline(time.monotonic(), _STALL_S_MAX)
+    position: object = None
+    while not deadline.has_expired(time.monotonic(), position):
         status = request_json(store.admin, "GET", "/status")
         if status["cluster_id"] != cluster_id:
             raise SosError(f"the node at {store.admin} does not serve these drives")
@@ -54,6 +57,7 @@ def check_running_store(store: RunningStore, cluster_id: str) -> None:
             raise SosError(f"the store cannot read some objects: see `sos doctor`. {_ONLY_COPY}")
         if status["ready"] and None not in counts:
             return
+        position = work_position(parse_status(status))
         time.sleep(_POLL_S)
     raise SosError("the store has not counted its data yet: see `sos status`, and try again")
 

@@ -16,7 +16,9 @@ from sos.admin.client import AdminRefused, AdminUnreachable, request_json
 from sos.admin.messages import JsonObject
 from sos.base.errors import StartRefused
 from sos.base.limits import MIB
+from sos.base.progress_deadline import ProgressDeadline
 from sos.cluster.health.drive_plan import REPLICAS
+from sos.cluster.health.status_types import parse_status, work_position
 from sos.config.loader import load as load_config
 from sos.config.model import AdminConfig, Config, Provisioning
 from sos.net.address import Address
@@ -28,7 +30,7 @@ from sos.tools.conversion.source import RunningStore
 assert sys.platform == "linux"
 
 _POLL_S: Final = 0.1
-_START_S_MAX: Final = 600.0
+_STALL_S_MAX: Final = 600.0
 
 
 class PrivateStore:
@@ -56,13 +58,15 @@ class PrivateStore:
 
     def wait_ready(self) -> str:
         """Wait until every drive has joined, and return the cluster's id. Raises: StartRefused."""
-        deadline = time.monotonic() + _START_S_MAX
-        while time.monotonic() < deadline:
+        deadline = ProgressDeadline(time.monotonic(), _STALL_S_MAX)
+        position: object = None
+        while not deadline.has_expired(time.monotonic(), position):
             self.check_running()
             with suppress(AdminUnreachable, AdminRefused):
                 status = request_json(self.running.admin, "GET", "/status")
                 if _takes_copy(status, self._drive_count):
                     return str(status["cluster_id"])
+                position = work_position(parse_status(status))
             time.sleep(_POLL_S)
         raise StartRefused("the new store did not become ready: check its drives, and start again")
 

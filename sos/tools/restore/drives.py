@@ -176,7 +176,7 @@ def remaining_growth(drive_count: int, status: ClusterStatus) -> str:
 
 
 def _describe_downloads(status: ClusterStatus) -> Iterator[str]:
-    """Sum up the catalog downloads. The restore counts a text that stays the same as a stall."""
+    """Sum up the catalog downloads."""
     downloads = [row.catalog_copy for row in status.members if row.catalog_copy]
     if (left_bytes := sum(one.bytes_total - one.bytes_done for one in downloads)) > 0:
         yield f"copying the catalog: {left_bytes / MIB:,.1f} MiB left"

@@ -16,7 +16,8 @@ from typing import IO, Any, Final
 from sos.admin.client import AdminRefused, AdminUnreachable, request_json
 from sos.base.errors import SosError, StartRefused
 from sos.base.limits import EPHEMERAL_PORTS
-from sos.cluster.health.status_types import ClusterStatus, parse_status
+from sos.base.progress_deadline import ProgressDeadline
+from sos.cluster.health.status_types import ClusterStatus, parse_status, work_position
 from sos.config.drive_paths import INSIDE_RESTORE
 from sos.host import files
 from sos.host.process.child import child_command
@@ -35,7 +36,6 @@ _INHERITED: Final = (
 )
 _PORT_STEP: Final = 200  # From the default, this skips the default admin port.
 _POLL_S: Final = 0.2
-_STALLED_S_MAX: Final = 300.0
 
 
 def free_node_address(first: Address, drive_count: int) -> Address:
@@ -75,7 +75,11 @@ class PrivateStore:
 
     async def wait(self, remaining: Callable[[ClusterStatus], str], meter: Meter) -> ClusterStatus:
         """Return the first status for which ``remaining`` names no work. Raises: SosError."""
-        work, shown, advice, deadline = "starting the drives", "", "", 0.0
+        work = "starting the drives"
+        shown = ""
+        advice = ""
+        position: object = None
+        deadline = ProgressDeadline(time.monotonic())
         while self._process.poll() is None:
             with suppress(AdminUnreachable, AdminRefused):
                 document = await asyncio.to_thread(request_json, self.admin, "GET", "/status")
@@ -83,10 +87,11 @@ class PrivateStore:
                 if isinstance(status, ClusterStatus) and not (work := remaining(status)):
                     return status
                 advice = status.advice
+                position = work_position(status)
             if work != shown:
-                shown, deadline = work, time.monotonic() + _STALLED_S_MAX
+                shown = work
                 meter.begin(work)
-            if time.monotonic() > deadline:
+            if deadline.has_expired(time.monotonic(), (work, position)):
                 break
             await asyncio.sleep(_POLL_S)
         self._log.seek(0)

@@ -1,11 +1,15 @@
 """The lines of progress that a restore shows."""
 
+import asyncio
+import io
 from unittest.mock import Mock
 
 import pytest
 
+from sos.base.errors import SosError
 from sos.base.limits import MIB
 from sos.cluster.health.status_types import SnapshotDownload
+from sos.tools.restore import private_store
 from sos.tools.restore.drives import remaining_growth
 from sos.tools.transfer.meter import Meter
 
@@ -29,3 +33,30 @@ def test_the_unit_agrees_with_the_count(total, text):
     meter = Meter()
     meter.begin("restoring", total_count=total, unit="bodies")
     assert meter.describe() == f"restoring: {text}"
+
+
+@pytest.mark.parametrize(
+    "row_at",
+    [
+        lambda step: {"comparison_steps": step},
+        lambda step: {"catalog_copy": {"steps": step}},
+        lambda step: {"resync": {"bytes_done": step}},
+    ],
+)
+def test_restore_gives_up_five_minutes_after_the_last_step(monkeypatch, row_at):
+    minutes = 0
+
+    def status_a_minute_later(*_):
+        nonlocal minutes
+        minutes += 1
+        row = {"name": "d1", **row_at(min(minutes, 20))}
+        return {"cluster_id": "c", "node": "d1@1", "commit_index": minutes, "members": [row]}
+
+    monkeypatch.setattr(private_store, "request_json", status_a_minute_later)
+    monkeypatch.setattr(private_store, "time", Mock(monotonic=lambda: 60 * minutes))
+    monkeypatch.setattr(private_store, "_POLL_S", 0)
+    store = private_store.PrivateStore(Mock(poll=lambda: None), Mock(), io.StringIO())
+
+    with pytest.raises(SosError, match="could not continue with counting"):
+        asyncio.run(store.wait(lambda _: "counting", Meter()))
+    assert minutes == 25
