@@ -50,6 +50,7 @@ class PeerExchange:
     def reporting_progress(self, position: Callable[[], object]) -> Iterator[None]:
         """Renew the peer's deadline for the response whenever ``position`` changes in the block."""
         loop = asyncio.get_running_loop()
+        timer: asyncio.TimerHandle
 
         def report(previous: object) -> None:
             nonlocal timer
