@@ -413,16 +413,6 @@ def decode_blob(row_key: bytes, value: bytes) -> BlobRecord:
     )
 
 
-def decode_holders(row_key: bytes, value: bytes) -> tuple[list[NodeId], int | None]:
-    """Return a blob's holders, and its size unless it is encoded or a fragment.
-
-    This is faster than decoding a record. Raises: Corruption.
-    """
-    fields = unseal_fields(row_key, value, 35, 4, 8)
-    is_replicated = fields[1] == 1 or (fields[6] is None and fields[8] is None)
-    return fields[5], fields[2] if is_replicated else None
-
-
 def with_holders(
     row_key: bytes, value: bytes, change: Callable[[tuple[NodeId, ...]], tuple[NodeId, ...]]
 ) -> tuple[bytes, int, tuple[NodeId, ...]]:

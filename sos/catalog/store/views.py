@@ -9,7 +9,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from itertools import islice
 from types import TracebackType
-from typing import Final, NamedTuple
+from typing import Final
 
 from sos.base.errors import Corruption
 from sos.catalog.schema import keys, records
@@ -53,15 +53,6 @@ from sos.catalog.store.list_versions import list_versions
 from sos.catalog.store.row_reader import RowReader
 
 _ID_BYTES: Final = 16
-
-
-class Holdings(NamedTuple):
-    """What the blob rows up to the id ``through`` say about one node."""
-
-    held: set[BlobId]
-    lacking_sizes: list[int]  # Of the replicated blobs that do not list the node.
-    row_count: int
-    through: bytes
 
 
 class View(RowReader):
@@ -203,25 +194,6 @@ class View(RowReader):
                 break
             page.append(records.decode_blob(row_key, value))
         return page
-
-    def holdings(self, node: NodeId, after: bytes, through: bytes, limit: int) -> Holdings:
-        """Read at most ``limit`` blob rows with ids above ``after`` and up to ``through``."""
-        held: set[BlobId] = set()
-        lacking_sizes: list[int] = []
-        row_count = 0
-        for row_key, value in self.scan_rows(keys.BLOB, keys.BLOB + _past(after)):
-            holders, replica_bytes = records.decode_holders(row_key, value)
-            blob = row_key[-_ID_BYTES:]
-            if blob > through:
-                break
-            if node in holders:
-                held.add(BlobId(blob))
-            elif replica_bytes is not None:
-                lacking_sizes.append(replica_bytes)
-            row_count += 1
-            if row_count == limit:
-                return Holdings(held, lacking_sizes, row_count, blob)
-        return Holdings(held, lacking_sizes, row_count, through)
 
     def last_blob(self) -> bytes:
         """Return the greatest blob id, or b"". A scan stops there even if new blobs keep

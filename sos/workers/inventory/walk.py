@@ -19,6 +19,7 @@ from sos.base.errors import Unavailable
 from sos.base.limits import RESYNC_BATCH_BLOBS
 from sos.catalog.rules.placement import placement_policy
 from sos.catalog.schema.model import BlobId, BlobRecord, NodeId
+from sos.catalog.store.holdings import read_holdings
 from sos.catalog.store.views import View
 from sos.workers.pull_protocol import Outcomes
 
@@ -28,8 +29,8 @@ if TYPE_CHECKING:
     from sos.workers.inventory.listing import Listing, Window
     from sos.workers.repair.messages import Counts
 
-_ROWS: Final = 512  # A page blocks the gateway for about a millisecond.
-_PAUSE_S: Final = 0.001  # Leaves half of the gateway's time to clients.
+_ROWS: Final = 1024  # A page blocks the gateway for a few milliseconds.
+_PAUSE_S: Final = 0.002  # Client requests run between the pages.
 _BATCH_PAGES: Final = 64  # Scattered differences of so many pages share a replica report.
 
 # Verifies a member's files of some blobs, and corrects the catalog.
@@ -99,7 +100,7 @@ class InventoryWalk:
         return after
 
     def _read_rows(self, after: bytes, through: bytes, view: View) -> tuple[set[BlobId], bytes]:
-        page = view.holdings(self.node, after, through, _ROWS)
+        page = read_holdings(view, self.node, after, through, _ROWS)
         self.counts.examined += page.row_count
         if placement_policy(view).replicas is None:
             self.counts.blobs_total += len(page.lacking_sizes)
