@@ -32,6 +32,7 @@ from sos.link.protocol import (
 )
 from sos.net.listener import adopt
 
+_CLEAN_STOP_S: Final = 1.0
 _END_JOBS_S: Final = 1.0  # How long to wait for cancelled jobs, which may be blocked on a disk.
 # A restarted core listens within a second, and an attempt to connect costs about 50 us.
 _RECONNECT_S: Final = 0.05
@@ -89,6 +90,7 @@ class CoreLink:
         self._watches: dict[int, tuple[Watch, Callable[[], None]]] = {}
         self._are_watches_due = False  # A core accepts watches only once it is formed.
         self._formed = asyncio.Event()
+        self._clean_stop_seen = asyncio.Event()
         self._has_domains = asyncio.Event()
         self._other_domains: tuple[str, ...] = ()
         self._transport: asyncio.Transport | None = None
@@ -234,6 +236,14 @@ class CoreLink:
             raise Unavailable("the replica report was not confirmed") from error
         finally:
             self._reports.pop(report, None)
+
+    async def report_clean_stop(self) -> None:
+        """Report that no loss is left to report, and wait briefly until the core has read that."""
+        if self._transport is not None:
+            self.send(m.LossesReported())
+            with suppress(TimeoutError):
+                async with stretched_timeout(_CLEAN_STOP_S):
+                    await self._clean_stop_seen.wait()
 
     def watch_feed(self, bucket_id: int, watch: Watch, on_change: Callable[[], None]) -> None:
         """Replace the watch on a bucket's change feed. The watch survives a reconnect.
@@ -381,6 +391,8 @@ class CoreLink:
                 self.note_applied(message.applied_index)
                 if self._operations.answer(message.rows):
                     self._loop.call_later(_RETRY_S, self._schedule_flush)
+            case m.LossesReported():
+                self._clean_stop_seen.set()
             case m.CatchUpEnded() if (on_ended := self._on_catch_up_ended) is not None:
                 self._on_catch_up_ended = None
                 on_ended()

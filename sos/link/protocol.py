@@ -211,7 +211,10 @@ class TraceBatch(Message, frozen=True, tag=15):
 
 
 class LossesReported(Message, frozen=True, tag=20):
-    """The gateway is stopping, and has reported every lost replica that it knows of."""
+    """The gateway is stopping, and has reported every lost replica that it knows of.
+
+    The core sends the message back, because it may not read a connection that is already closed.
+    """
 
 
 class LossesUnknown(Message, frozen=True, tag=21):

@@ -105,6 +105,7 @@ class GatewayConnection(asyncio.Protocol):
             self.is_serving = True
         elif type(message) is m.LossesReported:
             self.has_reported_losses = True
+            self.send(message)
         elif type(message) is m.TakesJobs:
             self.takes_jobs = True
         else:

@@ -22,7 +22,7 @@ from sos.blob.rpc.messages import Status
 from sos.blob.rpc.server import receive_ids
 from sos.blob.store.format import BLOB_ID_BYTES
 from sos.catalog.schema.model import BlobId
-from sos.link.protocol import LossesReported, LossesUnknown, Message
+from sos.link.protocol import LossesUnknown, Message
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Sequence
@@ -52,6 +52,8 @@ class ReportingLink(Protocol):
     async def report_holders(
         self, gained: Sequence[BlobId], lost: Sequence[BlobId], checked_index: int = 0
     ) -> None: ...
+
+    async def report_clean_stop(self) -> None: ...
 
     def send(self, message: Message) -> None: ...
 
@@ -136,7 +138,7 @@ class ReplicaReporter:
             self._task.cancel()
             await asyncio.gather(self._task, return_exceptions=True)
         if all((self._in_flight | self._own).values()):
-            self._link.send(LossesReported())
+            await self._link.report_clean_stop()
 
     def _schedule(self) -> None:
         if self._task is None:

@@ -1,6 +1,7 @@
 """P27: which events make a leader compare a member's files, and which must not."""
 
 import asyncio
+from unittest.mock import Mock
 
 import pytest
 
@@ -139,10 +140,13 @@ def unreadable_directory(cluster, machine, monkeypatch):
             raise PermissionError(path)
         return listing(path)
 
+    log = Mock()  # The simulation takes a logged error for a bug.
+    monkeypatch.setattr("sos.workers.inventory.passes.log", log)
     with monkeypatch.context() as patch:
         patch.setattr(Inventory, "_is_due", lambda *_: True)
         patch.setattr(machine.disk, "listing", fail)
         cluster.wait(lambda: cluster.walked)
+    assert "cannot be listed" in log.error.call_args.kwargs["why"]
 
 
 @pytest.mark.parametrize(

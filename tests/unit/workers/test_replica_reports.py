@@ -39,6 +39,9 @@ class Link:
     failures: int = 0  # How many of the next reports fail.
     on_failure: Callable[[], None] = lambda: None
 
+    async def report_clean_stop(self) -> None:
+        """The simulation tests the effects on the core."""
+
     def send(self, message) -> None:
         """The simulation tests the effects on the core."""
 
