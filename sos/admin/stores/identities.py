@@ -13,7 +13,7 @@ from sos.admin.signing import unseal_secret
 from sos.admin.stores.catalog import OperatorCatalog
 from sos.admin.stores.keys import PAGE_ROWS, AccessKeys
 from sos.admin.stores.logins import Login
-from sos.admin.stores.rights import rights_of
+from sos.admin.stores.rights import RulesIndexer, rights_of
 from sos.base.clock import Clock, IdSource
 from sos.base.errors import NotFound
 from sos.base.validation import readable
@@ -42,11 +42,18 @@ class Identities:
     """The identities of every account. Methods raise ValueError, Unavailable or OutcomeUnknown."""
 
     def __init__(
-        self, member: LocalMember, keys: AccessKeys, *, clock: Clock, ids: IdSource
+        self,
+        member: LocalMember,
+        keys: AccessKeys,
+        indexer: RulesIndexer,
+        *,
+        clock: Clock,
+        ids: IdSource,
     ) -> None:
         self._member = member
         self._keys = keys
         self._clock = clock
+        self._indexer = indexer
         self._directory = Directory(self, member.master_keys.wrapper, clock=clock, ids=ids)
 
     async def read(self, query: Callable[[View], T]) -> T:
@@ -109,7 +116,13 @@ class Identities:
         ids = [key["AccessKeyId"] for key in result.get("AccessKeyMetadata", ())]
         store, now_ms = self._member.store, self._clock.wall_ms()
         rights = await rights_of(
-            store, "key", ids, account=actor.account, now_ms=now_ms, hides_buckets=True
+            store,
+            self._indexer,
+            "key",
+            ids,
+            account=actor.account,
+            now_ms=now_ms,
+            hides_buckets=True,
         )
         with store.view() as view:
             denials = own_denials(self._directory.scope(actor, view), minio_compat=minio_compat)
@@ -119,7 +132,9 @@ class Identities:
 
     async def rights(self, account: str, kind: str, names: Sequence[str]) -> dict[str, Rights]:
         account_id, now_ms = await self._keys.find_account(account), self._clock.wall_ms()
-        return await rights_of(self._member.store, kind, names, account=account_id, now_ms=now_ms)
+        return await rights_of(
+            self._member.store, self._indexer, kind, names, account=account_id, now_ms=now_ms
+        )
 
     async def explain(
         self,

@@ -14,7 +14,7 @@ from sos.admin.messages import JsonObject, Request
 from sos.admin.signing import ACCESS_KEY_HEADER, TOKEN_HEADER
 from sos.admin.stores import keys
 from sos.admin.stores.catalog import OperatorCatalog
-from sos.admin.stores.rights import granted_buckets
+from sos.admin.stores.rights import RulesIndexer, granted_buckets
 from sos.base.admin_actions import Admin
 from sos.base.clock import Clock, IdSource
 from sos.base.errors import Conflict, NotFound, Refusal
@@ -70,12 +70,21 @@ class Login:
 class ConsoleLogins:
     """Methods raise Refusal or Unavailable. Only ``client`` and ``sign_in`` need a majority."""
 
-    def __init__(self, member: LocalMember, *, region: str, clock: Clock, ids: IdSource) -> None:
+    def __init__(
+        self,
+        member: LocalMember,
+        indexer: RulesIndexer,
+        *,
+        region: str,
+        clock: Clock,
+        ids: IdSource,
+    ) -> None:
         self._member = member
         self._region = region
         self._clock = clock
         self._ids = ids
         self._master_keys = member.master_keys.wrapper
+        self._indexer = indexer
         self._callers = Callers(self._master_keys, clock)
 
     def named_by(self, request: Request) -> Login | None:
@@ -140,7 +149,7 @@ class ConsoleLogins:
         )
         with self._member.store.view() as view:
             caller = self._caller(view, access_key, session_token)
-        return await granted_buckets(self._member.store, caller, context)
+        return await granted_buckets(self._member.store, self._indexer, caller, context)
 
     async def denials(
         self, asked: Questions, access_key: str, session_token: str, address: str, scheme: str

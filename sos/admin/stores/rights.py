@@ -16,18 +16,57 @@ from sos.catalog.store.catalog_store import CatalogStore
 from sos.catalog.store.views import View
 from sos.s3.access import stored_principals
 from sos.s3.access.decisions import decide
-from sos.s3.access.permissions import BucketRules
 from sos.s3.access.policy.context import context_of_time
 from sos.s3.access.principal import Principal, principal_of
 from sos.s3.access.rights import RightsSummary
 from sos.s3.access.rules_cache import read_rules
+from sos.s3.access.rules_index import IndexEntry, RulesIndex, index_entry
 from sos.s3.auth.caller import Caller, unlimited_key
 
 _STEPS_PER_PAUSE: Final = 4
+_BUCKETS_PER_PAUSE: Final = 100
+
+
+class RulesIndexer:
+    """Indexes the rules of all buckets. It parses only those that changed since its last call."""
+
+    def __init__(self) -> None:
+        self._parsed: dict[tuple[str, int, int, int], IndexEntry] = {}
+
+    async def current(self, store: CatalogStore) -> RulesIndex:
+        index = RulesIndex()
+        known = self._parsed
+        seen = {}
+        after = ""
+        limit = _BUCKETS_PER_PAUSE
+        while True:
+            with store.view() as view:
+                page = view.buckets(after=after, limit=limit)
+                limit = min(2 * limit, _BUCKETS_PER_PAUSE)
+                for bucket in page:
+                    after = bucket.name
+                    version = (
+                        bucket.name,
+                        bucket.bucket_id,
+                        bucket.access_epoch,
+                        bucket.configured,
+                    )
+                    # A mirror's rules also depend on other rows.
+                    cached = None if bucket.is_mirror else known.get(version)
+                    seen[version] = cached or index_entry(read_rules(view, bucket))
+                    index.add(seen[version])
+                    if cached is None:  # Parsing can take milliseconds, so pause after each.
+                        limit = 1
+                        break
+            if not page:
+                self._parsed = seen
+                return index
+            await asyncio.sleep(0)
 
 
 async def rights_of(
     store: CatalogStore,
+    indexer: RulesIndexer,
     kind: str,
     names: Iterable[str],
     *,
@@ -39,7 +78,8 @@ async def rights_of(
 
     With ``hides_buckets``, the result names only the buckets that its own policies name.
     """
-    buckets, found = await _all_rules(store), {}
+    buckets = await indexer.current(store)
+    found = {}
     for name in names:
         with store.view() as view:
             reader = IdentityReader(view)
@@ -66,7 +106,7 @@ async def rights_of(
 
 
 async def granted_buckets(
-    store: CatalogStore, caller: Caller, context: Mapping[str, str]
+    store: CatalogStore, indexer: RulesIndexer, caller: Caller, context: Mapping[str, str]
 ) -> list[JsonObject]:
     """List the account's buckets that were granted to ``caller`` by name, and that it may browse.
 
@@ -77,7 +117,8 @@ async def granted_buckets(
     if decide(principal, "s3:ListAllMyBuckets", "*", context).is_explicit_deny:
         return []
     summary = RightsSummary(principal, caller.key, context)
-    for name, rules in (await _all_rules(store)).items():
+    for name, entry in (await indexer.current(store)).entries.items():
+        rules = entry.rules
         names_caller = rules.policy is not None and principal.identity_id in rules.policy.principals
         if rules.owner == caller.account and (name in summary.named or names_caller):
             extent = summary.extent("ListObjectsV2", name, rules)
@@ -85,18 +126,6 @@ async def granted_buckets(
                 rows.append({"name": name, "prefixes": [each for each in extent or () if each]})
             await asyncio.sleep(0)
     return rows
-
-
-async def _all_rules(store: CatalogStore) -> dict[str, BucketRules]:
-    with store.view() as view:
-        names = [bucket.name for bucket in view.buckets()]
-    rules = {}
-    for name in names:
-        with store.view() as view:
-            if bucket := view.bucket(name):
-                rules[name] = read_rules(view, bucket)
-        await asyncio.sleep(0)
-    return rules
 
 
 def _principal(view: View, key: AccessKeyRecord, record: IdentityRecord | None) -> Principal:

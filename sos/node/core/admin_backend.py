@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
-from functools import partial
+from functools import cache, partial
 from importlib import import_module
 from typing import TYPE_CHECKING, Any, Final, NoReturn
 
@@ -44,6 +44,7 @@ if TYPE_CHECKING:
     from sos.admin.stores.identities import Identities
     from sos.admin.stores.logins import ConsoleLogins
     from sos.admin.stores.mirrors import Mirrors
+    from sos.admin.stores.rights import RulesIndexer
 
 # A status request waits at most this long for the read barrier that decides readiness.
 _STATUS_BARRIER_S: Final = 1.0
@@ -91,6 +92,7 @@ class CoreAdminBackend:
         """Begin to serve the routes that need a cluster."""
         member, clock = replica.member, self._clock
         keys = AccessKeys(member, replica.root_key, ids=ids, clock=clock)
+        indexer = cache(_new_indexer)
         is_open = self._config.s3.new_bucket_acl == "open"
         exemptions = Exemptions(member)
         self._stores = Stores(
@@ -98,8 +100,8 @@ class CoreAdminBackend:
             master_key=replica.master_key,
             disks=disks,
             keys=keys,
-            identities=partial(_open_identities, member, keys, clock, ids),
-            logins=partial(_open_logins, member, self._config.s3.region, clock, ids),
+            identities=partial(_open_identities, member, keys, indexer, clock, ids),
+            logins=partial(_open_logins, member, indexer, self._config.s3.region, clock, ids),
             mirrors=partial(_open_mirrors, member, clock),
             buckets=Buckets(member, keys, clock=clock, opens_new_buckets=is_open),
             compactions=Compactions(member),
@@ -225,23 +227,38 @@ class CoreAdminBackend:
         )
 
 
+def _new_indexer() -> RulesIndexer:
+    """Callers have already imported the module in a thread."""
+    from sos.admin.stores.rights import RulesIndexer
+
+    return RulesIndexer()
+
+
 async def _open_identities(
-    member: LocalMember, keys: AccessKeys, clock: Clock, ids: IdSource
+    member: LocalMember,
+    keys: AccessKeys,
+    indexer: Callable[[], RulesIndexer],
+    clock: Clock,
+    ids: IdSource,
 ) -> Identities:
     # In the event loop, this large import would delay Raft's heartbeats.
     await asyncio.to_thread(import_module, "sos.admin.stores.identities")
     from sos.admin.stores.identities import Identities
 
-    return Identities(member, keys, clock=clock, ids=ids)
+    return Identities(member, keys, indexer(), clock=clock, ids=ids)
 
 
 async def _open_logins(
-    member: LocalMember, region: str, clock: Clock, ids: IdSource
+    member: LocalMember,
+    indexer: Callable[[], RulesIndexer],
+    region: str,
+    clock: Clock,
+    ids: IdSource,
 ) -> ConsoleLogins:
     await asyncio.to_thread(import_module, "sos.admin.stores.logins")
     from sos.admin.stores.logins import ConsoleLogins
 
-    return ConsoleLogins(member, region=region, clock=clock, ids=ids)
+    return ConsoleLogins(member, indexer(), region=region, clock=clock, ids=ids)
 
 
 async def _open_mirrors(member: LocalMember, clock: Clock) -> Mirrors:

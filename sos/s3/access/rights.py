@@ -1,13 +1,14 @@
 """Summarizes what a principal may do in each bucket, by the decisions that requests use.
 
 Buckets that no policy or limit tells apart get the same decisions. A pattern such as ``logs-*`` or
-``*`` is therefore evaluated once, as if it were a bucket's name. The ACLs of objects are not read.
+``*`` is therefore evaluated once, as if it were a bucket's name. So are buckets that have the
+same rules, such as public ones. The ACLs of objects are not read.
 """
 
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Generator, Iterable, Iterator, Mapping
+from collections.abc import Generator, Hashable, Iterable, Iterator, Mapping
 from typing import Final
 
 from sos.base.admin_actions import Admin
@@ -26,6 +27,7 @@ from sos.s3.access.prediction import (
     resolved_principal,
 )
 from sos.s3.access.principal import Principal
+from sos.s3.access.rules_index import IndexEntry, RulesIndex
 from sos.s3.routing.declaration import KeyScope
 
 # Lifecycle rules and suspended versioning discard versions, and a policy can grant anything.
@@ -81,30 +83,44 @@ class RightsSummary:
         # The names and patterns of buckets in the key's limits, or else in the policies.
         self.named = set(key.buckets) or {path.partition("/")[0] for path in self._paths} - {"*"}
         self._patterns = [Pattern(name) for name in self.named if WILDCARD.search(name)]
+        self._wildcard_paths = [*filter(None, map(_split_at_bucket_wildcard, self._paths))]
+        self._exact_names = {path.partition("/")[0] for path in self._paths}.union(key.buckets)
         self._found: dict[str, dict[str, _Extent]] = {}
         self._is_evaluated = False
 
-    def evaluate(self, buckets: Mapping[str, BucketRules]) -> Iterator[None]:
+    def evaluate(self, buckets: RulesIndex) -> Iterator[None]:
         """Find the rights in short steps, between which the caller can run other work."""
-        names = self._distinct_buckets(buckets.values())
-        self._is_evaluated = len(names) * len(self._paths) <= _COMPARISONS_MAX
-        for name in names if self._is_evaluated else ():
-            rules = buckets.get(name)
+        names = self.named | buckets.affecting(self._principal)
+        for pattern in self._patterns:
+            names.update(filter(pattern.matches, buckets.entries))
+            yield
+        self._is_evaluated = (len(names) + 1) * len(self._paths) <= _COMPARISONS_MAX
+        if not self._is_evaluated:
+            return
+        by_class: dict[Hashable, dict[str, _Extent]] = {}
+        for name in ("*", *sorted(names, key=lambda name: (not WILDCARD.search(name), name))):
+            yield
+            entry = buckets.entries.get(name)
+            rules = entry.rules if entry else None
             if rules and not self._may_differ(rules):
                 continue
-            abilities = yield from self._abilities(_ABILITIES, name, rules)
-            if not abilities and (yield from self._abilities(_OTHERS, name, rules)):
-                abilities = dict.fromkeys(_OTHERS, _WHOLE_BUCKET)
-            self._add(name, rules, abilities)
+            bucket_class = self._class_of(entry) if entry else name
+            if bucket_class not in by_class:
+                abilities = yield from self._abilities(_ABILITIES, name, rules)
+                if not abilities and (yield from self._abilities(_OTHERS, name, rules)):
+                    abilities = dict.fromkeys(_OTHERS, _WHOLE_BUCKET)
+                by_class[bucket_class] = abilities
+            self._add(name, rules, by_class[bucket_class])
 
-    def _distinct_buckets(self, existing: Iterable[BucketRules]) -> list[str]:
-        """Return the names and patterns that may differ in their rights, with patterns first."""
-        names = self.named | {
-            each.name
-            for each in existing
-            if each.policy or each.acl or any(one.matches(each.name) for one in self._patterns)
-        }
-        return ["*", *sorted(names, key=lambda name: (not WILDCARD.search(name), name))]
+    def _class_of(self, entry: IndexEntry) -> Hashable:
+        """Return a value that two buckets share only if the principal has equal rights in them."""
+        name = entry.rules.name
+        paths = tuple(
+            (start, rest) for start, rest in self._wildcard_paths if name.startswith(start)
+        )
+        if name in self._exact_names or any(rest not in ("*", "*/*") for _, rest in paths):
+            return name
+        return entry.fingerprint, paths
 
     def _may_differ(self, rules: BucketRules) -> bool:
         """Whether a bucket may have other rights than ``*``, which is already evaluated."""
@@ -256,6 +272,12 @@ class RightsSummary:
     def _text(self, path: Pattern | Template) -> str:
         filled = None if isinstance(path, Pattern) else path.pattern(self._principal.context)
         return (filled or path).text.encode(errors="replace").decode()
+
+
+def _split_at_bucket_wildcard(path: str) -> tuple[str, str] | None:
+    """Split a resource before its first wildcard, if that is in the bucket's name."""
+    found = WILDCARD.search(path.partition("/")[0])
+    return None if found is None else (path[: found.start()], path[found.start() :])
 
 
 def _words_by_prefix(abilities: Mapping[str, _Extent]) -> dict[str, list[str]]:

@@ -1,0 +1,71 @@
+"""A summary of rights skips and groups buckets without changing its result."""
+
+from unittest.mock import patch
+
+import pytest
+
+from sos.catalog.schema.signers import NO_KEY
+from sos.s3.access import rights
+from sos.s3.access.policy.parser import parse_bucket_policy, with_bindings
+from sos.s3.access.rules_index import IndexEntry, RulesIndex, index_entry
+from sos.s3.auth.caller import unlimited_key
+from tests.support.samples.policies import ANN, HOME, OTHER, S3, allow, deny, document, rules, user
+
+GET = "s3:GetObject"
+
+
+def bucket(name, effect=allow, *, path="/*", ann="id-ann", owner=HOME, **elements):
+    statement = effect(GET, S3 + name + path, **(elements or {"Principal": "*"}))
+    policy = parse_bucket_policy(with_bindings(document(statement), {ANN: ann}), name)
+    return rules(owner=owner)._replace(name=name, policy=policy)
+
+
+def summarize(principal, entries):
+    index = RulesIndex()
+    for entry in entries:
+        index.add(entry)
+    summary = rights.RightsSummary(principal, unlimited_key(NO_KEY, HOME.account), {})
+    list(summary.evaluate(index))
+    return summary.lines(hides_buckets=False)
+
+
+BUCKETS = [
+    *map(bucket, ("ann", "logs", "logs-a", "logs-b", "web")),
+    bucket("folder", path="/public/*"),
+    bucket("foreign", owner=OTHER),
+    bucket("office", Principal="*", Condition={"IpAddress": {"aws:SourceIp": "10.0.0.0/8"}}),
+    bucket("closed", deny),
+    bucket("account", deny, Principal={"AWS": HOME.number}),
+    bucket("for-ann", Principal={"AWS": ANN}),
+    bucket("only-ann", deny, NotPrincipal={"AWS": ANN}),
+    bucket("only-namesake", deny, ann="id-former", NotPrincipal={"AWS": ANN}),
+    rules(acl="public-read"),
+]
+
+
+@pytest.mark.parametrize("effect", [allow, deny])
+@pytest.mark.parametrize(
+    "path", ["*", "logs/*", "logs-*", "logs-*/*", "*-b/*", "logs*.gz", "w?b/*", "${aws:username}/*"]
+)
+def test_result_equals_that_of_evaluating_each_bucket(effect, path):
+    principal = user(effect("s3:*", S3 + path))
+    separate = [IndexEntry(row, frozenset("*"), row.name.encode()) for row in BUCKETS]
+    assert summarize(principal, map(index_entry, BUCKETS)) == summarize(principal, separate)
+
+
+@pytest.mark.parametrize("path", ["own/*", "web-*"])
+def test_number_of_decisions_does_not_grow_with_similar_buckets(path):
+    def decisions(count):
+        entries = [index_entry(bucket(f"web-{number}")) for number in range(count)]
+        with patch.object(rights, "predict", wraps=rights.predict) as predict:
+            lines = summarize(user(allow("s3:PutObject", S3 + path)), entries)
+        assert f"web-{count - 1}" in "".join(lines)
+        return predict.call_count
+
+    assert decisions(50) == decisions(2)
+
+
+def test_policies_for_other_users_do_not_make_the_rights_unknown():
+    others = [bucket(f"b-{number}", ann="id-bob", Principal={"AWS": ANN}) for number in range(250)]
+    principal = user(allow(GET, [f"{S3}own/{number}/*" for number in range(250)]))
+    assert summarize(principal, map(index_entry, others)) == ("read (partly) in own",)
