@@ -55,9 +55,12 @@ SCENARIOS = {
     "fixtures": "the start of a process's first and second sos.testing.Cluster",
     "listing": "pages of 1,000 keys",
     "large_ranges": "the CPU time of open and closed ranges of an object with 10,000 parts",
+    "versions": "the CPU time of operations on a key with 10,000 and 100,000 versions",
+    "tenants": "the CPU time of listings and reports with 100 and 1,000 buckets and users",
     "website": "the CPU time of a website GET and of an anonymous S3 GET, beside Garage",
     "erasure": "uploads until encoded, and GETs, on several drives and on several nodes",
     "slow_disks": "errors, latency and disk time on modelled hard disks (needs root)",
+    "catalog_disk": "a modelled hard disk with and without the catalog on it (needs root)",
 }
 # The kinds of store that each scenario can compare.
 _STORE_KINDS = {
@@ -67,6 +70,7 @@ _STORE_KINDS = {
     "fixtures": ("sos", "commit"),
     "listing": ("sos", "sos-no-tls", "commit", "minio", "garage", "seaweedfs"),
     "large_ranges": ("sos", "commit"),
+    "tenants": ("sos", "commit"),
     "website": ("sos", "sos-single-process", "commit", "garage"),
     "erasure": ("sos", "sos-no-tls", "commit", "minio"),
     "slow_disks": ("sos", "sos-no-tls", "commit", "minio"),

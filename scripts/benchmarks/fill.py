@@ -9,8 +9,9 @@ from itertools import islice
 from pathlib import Path
 from typing import Final
 
-from sos.catalog.rules.view import AddInline, PutBucket, PutObjectRow
+from sos.catalog.rules.view import AddInline, AddVersionRow, PutBucket, PutObjectRow
 from sos.catalog.schema import keys, records
+from sos.catalog.schema.lifecycle import DAY_MS
 from sos.catalog.schema.model import BlobId
 from sos.catalog.schema.records import CatalogState
 from sos.catalog.store.blob_writer import BlobRowWriter
@@ -68,6 +69,36 @@ def fill_with_bodies(catalog: Path, bucket: str, count: int, data: bytes) -> Non
                 numbers = range(first, min(count, first + _BODIES_PER_COMMIT))
                 _add_with_bodies(RowWriter(transaction, state), bucket, numbers, data)
         environment.sync(True)
+
+
+def fill_versions(catalog: Path, bucket: str, key: str, count: int) -> None:
+    """Copy the only version of the empty object ``key`` until it has ``count`` versions.
+
+    The copies are a week old. They take the version numbers just below the original's.
+    """
+    path = generation_directory(catalog, read_pointer(catalog))
+    with closing(open_writer(path, expected_bytes=4 * count * _ROW_BYTES_MAX)) as environment:
+        with View(begin(environment), 0) as view:
+            state = view.state()
+        with environment.begin(write=True) as transaction:
+            _add_versions(RowWriter(transaction, state), bucket, key, count - 1)
+        environment.sync(True)
+
+
+def _add_versions(writer: RowWriter, bucket: str, key: str, added: int) -> None:
+    handlers = writer.handlers()
+    record = writer.bucket(bucket)
+    assert record is not None
+    current = writer.object(record.bucket_id, key)
+    assert current is not None
+    assert (current.blob, current.older) == (None, 0)
+    assert current.number > added, "the log is too short for so many versions"
+    old = replace(current, modified_ms=current.modified_ms - 7 * DAY_MS)
+    for number in range(current.number - added, current.number):
+        handlers[AddVersionRow](AddVersionRow(record.bucket_id, key, replace(old, number=number)))
+    handlers[PutObjectRow](PutObjectRow(record.bucket_id, key, replace(current, older=added), True))
+    handlers[PutBucket](PutBucket(replace(record, version_count=record.version_count + added)))
+    writer.finish()
 
 
 def _add_with_bodies(writer: RowWriter, bucket: str, numbers: range, data: bytes) -> None:

@@ -95,7 +95,9 @@ async def start_sos(store: LocalStore, kind: str) -> None:
         if store.layout.drives > 1:
             node = (*_drive_paths(store), "--listen", addresses[n])
         else:
-            node = ("--data", store.directory / f"n{n}", "--name", f"n{n}", "--seeds", seeds)
+            node = ("--data", store.data_directory(n), "--name", f"n{n}", "--seeds", seeds)
+        if store.layout.has_blob_dir:
+            node += ("--blob-dir", store.directory / f"n{n}")
         if store.website_ports:
             variables["SOS_WEBSITE"] = f"127.0.0.1:{store.website_ports[n]}"
             variables["SOS_WEBSITE_DOMAIN"] = "localhost"

@@ -43,6 +43,7 @@ class Layout(NamedTuple):
     scheme: Scheme | None = None  # The erasure code of SOS. MinIO gets the same parity.
     has_master_key: bool = False
     has_website: bool = False  # SOS and Garage then serve each bucket as BUCKET.localhost.
+    has_blob_dir: bool = False  # A node of SOS then keeps only its blobs in its usual directory.
 
     def __str__(self) -> str:
         if self.drives > 1:
@@ -92,6 +93,9 @@ class LocalStore:
         """Return one unused port for each node."""
         return [next(self._ports) for _ in range(self.nodes)]
 
+    def data_directory(self, node: int) -> Path:
+        return self.directory / (f"data{node}" if self.layout.has_blob_dir else f"n{node}")
+
     def as_store(self) -> Store:
         endpoints = tuple(
             Endpoint(name=f"http://{self.host}:{port}", host=self.host, port=port)
@@ -121,7 +125,9 @@ class LocalStore:
         self._commands.append((list(map(str, command)), self._environment(variables)))
         self._processes.append(self._spawn(len(self._processes)))
 
-    async def run(self, *command: object, variables: Mapping[str, str] | None = None) -> str:
+    async def run(
+        self, *command: object, variables: Mapping[str, str] | None = None, timeout_s: float = 60
+    ) -> str:
         """Run a command to its end, and return its output. Raises: StartFailed."""
         done = await asyncio.to_thread(
             subprocess.run,
@@ -131,7 +137,7 @@ class LocalStore:
             stdin=subprocess.DEVNULL,
             capture_output=True,
             text=True,
-            timeout=60,
+            timeout=timeout_s,
         )
         if done.returncode:
             cause = (done.stderr or done.stdout).strip()[-300:]

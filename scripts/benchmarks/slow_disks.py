@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import asyncio
 import base64
-import ctypes
 import json
 import os
 import time
@@ -21,17 +20,16 @@ from statistics import median
 from typing import Final
 
 import uvloop
-from _environment import fail, say
+from _environment import say
 
 from benchmarks.figures import Figures, Options
 from benchmarks.local_store import BUCKET, Layout, StartFailed
-from benchmarks.slow_store import SlowStore, started
+from benchmarks.slow_store import SlowStore, enter_mount_namespace, started
 from sos.admin.client import AdminUnreachable
 from sos.base.limits import KIB, MIB
 from sos.catalog.schema.model import Scheme
 from sos.tools.bench.client import RequestFailed
 from sos.tools.prove.client import Connection, ConnectionLost, HttpResponse
-from tests.support.faults.capabilities import missing
 from tests.support.faults.hard_disk import FLUSH_S
 from tests.support.faults.slow_disks import SlowVolume
 from tests.support.faults.volumes import run
@@ -50,7 +48,6 @@ _LAYOUTS: Final = {
     "1-node": Layout(1),
     "3-nodes": Layout(3, 1, Scheme(2, 1)),
 }
-_CLONE_NEWNS: Final = 0x20000
 _CACHED_OBJECTS: Final = 20
 _THINK_S: Final = 0.2  # between two requests of a light client
 _MARGIN_S: Final = 2.0  # of load before and after a pause
@@ -62,11 +59,7 @@ _PART_BYTES: Final = 8 * MIB
 
 
 def measure(figures: Figures, options: Options) -> None:
-    if why := missing("slow-disks"):
-        fail(f"cannot model hard disks on this machine: {why}")
-    if ctypes.CDLL(None).unshare(_CLONE_NEWNS):  # The mounts then end with this process.
-        fail("cannot create a mount namespace")
-    run("mount", "--make-rprivate", "/")
+    enter_mount_namespace()
     layouts = [_LAYOUTS[name] for name in options.layouts or ["4-drives"]]
     kinds = options.stores or ("sos", "minio")
     for _, layout, load, kind in product(

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+import ctypes
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from typing import Any, Final
 
 import uvloop
+from _environment import fail
 
 from benchmarks import lineup
 from benchmarks.figures import Options
@@ -16,11 +18,14 @@ from benchmarks.local_store import Layout, LocalStore, StartFailed, until
 from sos.admin.client import AdminUnreachable
 from sos.tools.bench.client import RequestFailed
 from sos.tools.prove.client import Connection, HttpResponse
+from tests.support.faults.capabilities import missing
 from tests.support.faults.control_groups import memory_limit
 from tests.support.faults.slow_disks import SlowVolume, slow_volume_supply
+from tests.support.faults.volumes import run
 from tests.support.s3.steady_load import SteadyLoad
 
 Send = Callable[[Connection, int], Awaitable[HttpResponse]]
+_CLONE_NEWNS: Final = 0x20000
 _SETTLE_S: Final = 600.0
 
 
@@ -72,6 +77,15 @@ class SlowStore:
         number = int((await self.settled_status())["leader"].partition("@")[0][1:])
         is_drive = self.local.layout.drives > 1  # Drives are named from d1, and nodes from n0.
         return self.volumes[number - 1 if is_drive else number]
+
+
+def enter_mount_namespace() -> None:
+    """Prepare this process for ``started``, or exit with the reason."""
+    if why := missing("slow-disks"):
+        fail(f"cannot model hard disks on this machine: {why}")
+    if ctypes.CDLL(None).unshare(_CLONE_NEWNS):  # The mounts then end with this process.
+        fail("cannot create a mount namespace")
+    run("mount", "--make-rprivate", "/")
 
 
 @contextmanager
