@@ -629,3 +629,15 @@ def test_comparison_does_not_outlive_the_replication_mode(ends_before_the_change
     harness.finish()
     assert harness.started[1] == {"node": N2, "full": True}
     assert harness.scheduler.is_compared(changed)
+
+
+def test_comparison_shows_progress_until_it_keeps_failing():
+    harness = Harness()
+    steps = []
+    for _ in range(8):
+        harness.update(BACK, after_s=60)
+        harness.gateway.report({"examined": 7})
+        steps.append(harness.scheduler.comparison_steps(BACK.node))
+        harness.gateway.fail("a directory is unreadable")
+
+    assert steps == [7] * 6 + [0] * 2
