@@ -83,7 +83,7 @@ _LOADS = {
     "erasure": ("put", "put-1mib", "put-sse", "multipart", "get", "degraded"),
     "slow_disks": (
         *("flush-30ms", "flush-150ms", "flush-600ms", "flush-1200ms", "pause", "dd", "overload"),
-        *("hang", "hang-3mib", "start", "parts", "put-cost"),
+        *("hang", "hang-3mib", "start", "parts", "put-cost", "rebuild", "rebuild-2mb"),
     ),
 }
 _STORES_HELP = "the loads of `sos bench` on each store (the default)"

@@ -16,18 +16,21 @@ from collections.abc import Awaitable, Callable, Mapping
 from contextlib import ExitStack, closing
 from functools import partial
 from itertools import cycle, product
-from statistics import median
+from pathlib import Path
+from statistics import mean, median
 from typing import Final
 
 import uvloop
 from _environment import say
 
 from benchmarks.figures import Figures, Options
-from benchmarks.local_store import BUCKET, Layout, StartFailed
+from benchmarks.local_store import BUCKET, Layout, StartFailed, until
 from benchmarks.slow_store import SlowStore, enter_mount_namespace, started
+from benchmarks.usage import cpu_s
 from sos.admin.client import AdminUnreachable
 from sos.base.limits import KIB, MIB
 from sos.catalog.schema.model import Scheme
+from sos.catalog.schema.replicas.erasure import ENCODED_BYTES_MIN
 from sos.tools.bench.client import RequestFailed
 from sos.tools.prove.client import Connection, ConnectionLost, HttpResponse
 from tests.support.faults.hard_disk import FLUSH_S
@@ -54,6 +57,8 @@ _MARGIN_S: Final = 2.0  # of load before and after a pause
 _SPIN_UP_S: Final = 8.0
 _START_OBJECTS: Final = 200_000
 _BATCH_OBJECTS: Final = 1000
+_REBUILT_OBJECTS_MIN: Final = 200  # Fewer can be rebuilt between two polls.
+_REBUILD_S: Final = 600.0
 _PARTS: Final = 40
 _PART_BYTES: Final = 8 * MIB
 
@@ -68,6 +73,9 @@ def measure(figures: Figures, options: Options) -> None:
         title = f"{layout}, {load}"
         if (load, kind) == ("start", "minio"):
             say(f"{title}: MinIO is left out, because the fill needs transactions")
+            continue
+        if load.startswith("rebuild") and layout.drives == 1:
+            say(f"{title}: left out, because this load replaces one of several drives")
             continue
         try:
             with started(kind, layout, options, 1024 * MIB if load == "parts" else None) as store:
@@ -185,6 +193,57 @@ async def _start(store: SlowStore, options: Options) -> Results:
     }
 
 
+async def _rebuild(size_bytes: int, count: int, store: SlowStore, options: Options) -> Results:
+    """Replace the last drive, and start with an empty page cache.
+
+    The rate covers the time from the first fragment to the last. The costs are those of all drives,
+    and count until the store has no work left. MinIO's fragments are smaller, because it uses 3+1.
+    """
+    local = store.local
+    replaced = store.volumes[-1]
+    count = max(round(count * options.scale), _REBUILT_OBJECTS_MIN)
+    objects = Objects(f"/{BUCKET}/rebuilt", size_bytes)
+    await store.send_all(objects.put, count, clients=4)
+    await until(store.is_at_rest, "all objects are in place", _REBUILD_S)
+    local.terminate_nodes()
+    sizes = [_stored_bytes(path) for path in store.fragments(replaced)]
+    replaced.replace()
+    for volume in store.volumes:
+        volume.unmount()
+        volume.mount()
+    local.restart_killed_node(0)
+
+    def missing_count() -> int:
+        return len(sizes) - len(store.fragments(replaced))
+
+    await until(lambda: missing_count() < len(sizes), "the rebuild begins", _REBUILD_S)
+    store.set_flush_s(FLUSH_S)
+    began_s = time.monotonic()
+    began_cpu_s = cpu_s(local.pids())
+    if (fragments := missing_count()) <= 0:
+        raise RequestFailed("the rebuild was too short to measure: raise --scale")
+    await until(lambda: missing_count() <= 0, "the drive has its fragments", _REBUILD_S)
+    took_s = time.monotonic() - began_s
+    await until(store.is_at_rest, "all fragments are recorded", _REBUILD_S)
+    used_cpu_s = cpu_s(local.pids()) - began_cpu_s
+    usage = await store.synced_usage()
+    store.set_flush_s(None)
+    await store.send_all(objects.get, count, clients=4)
+    return {
+        "fragments": fragments,
+        "fragments per s": fragments / took_s,
+        "MB/s": fragments * mean(sizes) / took_s / 1e6,
+        "flushes per fragment": usage["flush_count"] / fragments,
+        "CPU ms per fragment": 1000 * used_cpu_s / fragments,
+        "disk ms per fragment": 1000 * usage["busy_s"] / fragments,
+        "bytes written per byte": usage["write_bytes"] / (fragments * mean(sizes)),
+    }
+
+
+def _stored_bytes(path: Path) -> int:
+    return sum(file.stat().st_size for file in (path, *path.rglob("*")) if file.is_file())
+
+
 def _puts(store: SlowStore, size_bytes: int, *, clients: int, pause_s: float = 0) -> SteadyLoad:
     objects = Objects(f"/{BUCKET}/{size_bytes}", size_bytes)
     return store.load(objects.put, clients=clients, pause_s=pause_s)
@@ -255,4 +314,6 @@ _LOADS: Final = {
     "start": _start,
     "parts": _parts,
     "put-cost": _put_cost,
+    "rebuild": partial(_rebuild, ENCODED_BYTES_MIN, 800),
+    "rebuild-2mb": partial(_rebuild, 2_000_000, 400),
 }

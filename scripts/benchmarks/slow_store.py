@@ -7,6 +7,7 @@ import ctypes
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
+from pathlib import Path
 from typing import Any, Final
 
 import uvloop
@@ -14,8 +15,9 @@ from _environment import fail
 
 from benchmarks import lineup
 from benchmarks.figures import Options
-from benchmarks.local_store import Layout, LocalStore, StartFailed, until
+from benchmarks.local_store import BUCKET, Layout, LocalStore, StartFailed, until
 from sos.admin.client import AdminUnreachable
+from sos.blob.ids import is_fragment_id
 from sos.tools.bench.client import RequestFailed
 from sos.tools.prove.client import Connection, HttpResponse
 from tests.support.faults.capabilities import missing
@@ -69,6 +71,20 @@ class SlowStore:
         if self.local.is_sos:
             await until(is_settled, "all members are in sync", _SETTLE_S)
         return status
+
+    def is_at_rest(self) -> bool:
+        """Return whether SOS has nothing left to repair or move."""
+        if not self.local.is_sos:
+            return True
+        replication = self.local.status().get("replication") or {}
+        return replication.get("under_replicated_blobs") == 0 and not replication["progress"]
+
+    def fragments(self, volume: SlowVolume) -> list[Path]:
+        """Return a path for each fragment on a drive. MinIO has a directory for each."""
+        if not self.local.is_sos:
+            return list(volume.target.glob(f"{BUCKET}/rebuilt/*"))
+        files = volume.target.glob("blobs/??/*")
+        return [path for path in files if is_fragment_id(bytes.fromhex(path.name))]
 
     async def leader_volume(self) -> SlowVolume:
         """MinIO has no leader, so its first disk stands in."""
