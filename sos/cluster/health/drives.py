@@ -8,7 +8,9 @@ from typing import Final, TypeVar
 
 from msgspec.structs import replace
 
+from sos.base.durations import approximate_duration
 from sos.base.log_text import printable
+from sos.base.units import format_bytes
 from sos.cluster.health.capacity_types import ReplicationStatus
 from sos.cluster.health.drive_types import DriveState, DriveStatus
 from sos.cluster.health.status_types import ClusterStatus, MemberStatus, UnformedStatus
@@ -141,7 +143,14 @@ def _activity(row: MemberStatus, status: ClusterStatus) -> tuple[DriveState, str
     if left <= 0:
         return DriveState.STARTING, "is being compared with the other drives", None
     percent = 100 * done // (done + left)
-    return DriveState.REBUILDING, f"is being rebuilt ({percent}% done)", percent
+    return DriveState.REBUILDING, f"is being rebuilt ({percent}% done{_rate(row, left)})", percent
+
+
+def _rate(row: MemberStatus, left_bytes: int) -> str:
+    """Describe the rate of a rebuild and its remaining time, while data arrives."""
+    if row.resync is None or not (bytes_s := row.resync.bytes_s):
+        return ""
+    return f", {format_bytes(bytes_s)}/s, about {approximate_duration(left_bytes / bytes_s)} left"
 
 
 def _with_remedy(

@@ -14,7 +14,7 @@ from sos.cli.operations.status import show
 from sos.cluster.doctor.diagnosis import diagnose
 from sos.cluster.doctor.drives import reword
 from sos.cluster.health.capacity_types import BlobDisk, StorageReport
-from sos.cluster.health.status_types import parse_status
+from sos.cluster.health.status_types import ResyncProgress, parse_status
 from sos.cluster.recovery.rollback_detection import can_spare
 from tests.support.samples.drive_status import DOWN, GIB, REBUILDING, drive_status
 
@@ -67,6 +67,14 @@ def test_mistaken_replacement_asks_for_the_old_drive():
 def test_rebuild_is_one_finding_with_its_progress():
     (finding,) = diagnose(drive_status({}, {"d2": REBUILDING}))
     assert finding.what == "/mnt/disk1 (/dev/sdb) is being rebuilt (25% done)"
+
+
+@pytest.mark.parametrize(
+    ("bytes_s", "text"), [(1 << 20, "25% done, 1.0 MiB/s, about 51 min left"), (0, "25% done")]
+)
+def test_rebuild_shows_its_rate_and_remaining_time_while_data_arrives(bytes_s, text):
+    row = REBUILDING | {"resync": ResyncProgress(blobs_total=9, bytes_s=bytes_s)}
+    assert drive_status({}, {"d2": row})["drives"][1]["reason"] == f"is being rebuilt ({text})"
 
 
 def test_retired_drive_is_a_note_until_it_is_left_out():
