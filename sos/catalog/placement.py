@@ -92,8 +92,7 @@ class Placement:
         self, blob: BlobId, *, avoid: Collection[NodeId] = (), holders: Collection[NodeId] = ()
     ) -> list[NodeId]:
         """Like ``rank``, for the fragments of ``blob``. Any fragment can be on any target."""
-        group = _hash(blob) % PLACEMENT_GROUPS
-        return self.rank(BlobId(group.to_bytes(16, "big")), avoid=avoid, holders=holders)
+        return self.rank(BlobId(placement_group(blob).to_bytes(16, "big")), avoid=avoid, holders=holders)
 
     def _spread(self, ranked: list[NodeId], holders: Collection[NodeId]) -> list[NodeId]:
         """Reorder ``ranked`` into rounds that each take the best remaining member of each zone."""
@@ -107,6 +106,11 @@ class Placement:
             zone = zones[node]
             rounds[node] = used[zone] = used[zone] + 1
         return sorted(ranked, key=rounds.__getitem__)
+
+
+def placement_group(blob: BlobId) -> int:
+    """Return the number of the ranking that the fragments of ``blob`` follow."""
+    return _hash(blob) % PLACEMENT_GROUPS
 
 
 def _hash(data: bytes) -> int:

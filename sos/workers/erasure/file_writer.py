@@ -7,16 +7,17 @@ fragment of the scheme.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, aclosing, suppress
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, NamedTuple
 
 from sos.base.checksum import combine_crc64nvme, crc64nvme
+from sos.base.concurrency import for_each, task_group
 from sos.base.errors import Corruption, DiskFull, Unavailable
 from sos.base.failpoints import hit
 from sos.base.free_space import Claim
-from sos.base.limits import BLOB_DURABLE_S_MAX
+from sos.base.limits import BLOB_DURABLE_S_MAX, BLOCK_BYTES, RESYNC_PARALLEL_LARGE
 from sos.base.node_id import name_of
 from sos.blob.rpc.connection import deadline
 from sos.catalog.schema.model import BlobId, Fragment, NodeId
@@ -26,7 +27,9 @@ if TYPE_CHECKING:
     from sos.blob.replica_stream import Target
     from sos.blob.rpc.client import PeerClient
     from sos.blob.rpc.handshake import PeerAddress
+    from sos.blob.store.batch import SmallBlob
     from sos.blob.store.files import BlobFiles
+    from sos.blob.store.format import Buffer
     from sos.service.peers import MemberAddresses
     from sos.workers.erasure.encoding import Rows
 
@@ -75,6 +78,39 @@ class FileWriter:
                 raise outcome
             written.append(outcome)
         return written
+
+    async def collect(self, rows: Rows, progress: Progress) -> list[Buffer]:
+        """Return the content of each file of ``rows``, under the rate limit."""
+        received = []
+        async with aclosing(rows):
+            async for row in rows:
+                received.append(row)
+                size_bytes = sum(map(len, row))
+                progress(size_bytes)
+                await self.throttle(size_bytes)
+        if len(received) == 1:
+            return [*received[0]]
+        return [b"".join(blocks) for blocks in zip(*received, strict=True)]
+
+    async def write_whole(self, new: Mapping[NewFile, SmallBlob]) -> None:
+        """Make collected files durable. The local ones share their syncs.
+
+        Raises: Unavailable, Corruption, DiskFull.
+        """
+        async with task_group() as tasks:
+            local = [blob for file, blob in new.items() if file.node == self.self_id]
+            tasks.create_task(self.files.store_small(local))
+            remote = (file for file in new if file.node != self.self_id)
+            await for_each(remote, lambda file: self._send(file, new[file]), RESYNC_PARALLEL_LARGE)
+
+    async def _send(self, new: NewFile, blob: SmallBlob) -> None:
+        data = memoryview(blob.data)
+        async with self._open(new) as target:
+            for start in range(0, len(data), BLOCK_BYTES):
+                block = data[start : start + BLOCK_BYTES]
+                async with deadline(BLOB_DURABLE_S_MAX):
+                    await target.write(block, crc64nvme(block))
+            await _commit(target, new, len(data), blob.crc)
 
     async def discard(self, new: Sequence[NewFile]) -> None:
         """Try to delete files that no command will list. The sweep finds those that remain."""

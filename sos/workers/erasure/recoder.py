@@ -1,4 +1,7 @@
-"""Changes the stored form of one blob: writes new files, then commits one command that lists them.
+"""Changes the stored form of a blob: writes new files, then commits one command that lists them.
+
+Small fragments are replaced in batches. Their files are synced together, and their commands are
+then proposed together, so that they share a log entry.
 
 Apply checks each command against the current catalog, so a stale or competing attempt is harmless.
 
@@ -13,16 +16,21 @@ import asyncio
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import aclosing, asynccontextmanager, suppress
 from functools import partial
-from typing import TYPE_CHECKING, Final, assert_never
+from typing import TYPE_CHECKING, Final, NamedTuple, assert_never
 
+from sos.base.checksum import crc64nvme
+from sos.base.concurrency import task_group
 from sos.base.errors import BlobLost, Corruption, DiskFull, OutcomeUnknown, Unavailable
 from sos.base.failpoints import hit
 from sos.base.free_space import Claim, Purpose
 from sos.base.telemetry import log
 from sos.blob.block_fetch import BlobRead, Blocks
+from sos.blob.store.batch import SmallBlob
 from sos.catalog.rules.drops import fenced
+from sos.catalog.schema.model import Fragment
 from sos.catalog.schema.replicas.erasure import DecodeBlob, EncodeBlob, ReplaceFragments, Swap
 from sos.catalog.schema.results import Done
+from sos.workers.erasure.batches import Recoding
 from sos.workers.erasure.encoding import Rows, check_slices, encode, whole_blocks
 from sos.workers.erasure.file_writer import FileWriter, NewFile, Progress
 from sos.workers.repair.plan import Change, Encode, Replace, Replicate, freed_by
@@ -31,15 +39,22 @@ if TYPE_CHECKING:
     from sos.base.metrics import Metrics
     from sos.blob.ids import BlobIds
     from sos.blob.reader import BlobReader
-    from sos.catalog.schema.model import BlobId, BlobRecord, Fragment, NodeId
+    from sos.catalog.schema.model import BlobId, BlobRecord, NodeId
     from sos.catalog.store.views import View
     from sos.service.catalog_client import CatalogClient
     from sos.service.peers import MemberAddresses
 
-# Blobs in flight. One is computed while others wait for syncs or for the log.
+# Batches in flight. One is computed while others wait for syncs or for the log.
 _PARALLEL: Final = 3
 # A cancelled attempt gets this long to commit its files, and as long again to delete them.
 _GRACE_S: Final = 2.0
+
+
+class _Prepared(NamedTuple):
+    """The verified new fragments of a blob, in memory, and the command that lists them."""
+
+    files: dict[NewFile, SmallBlob]
+    command: ReplaceFragments
 
 
 class Recoder:
@@ -71,8 +86,8 @@ class Recoder:
             "sos_erasure_replaced_fragments", "Fragments that this node rebuilt or moved"
         )
 
-    async def run(self, record: BlobRecord, change: Change, progress: Progress) -> bool:
-        """Return whether the change was made, or is no longer needed.
+    async def run(self, batch: Sequence[Recoding]) -> list[bool]:
+        """Return whether each change of one of ``in_batches`` was made, or is no longer needed.
 
         A cancellation takes effect at the next block. After the last one, the attempt gets time to
         finish, because an interrupted sync or proposal leaves files that only the sweep can judge.
@@ -81,13 +96,17 @@ class Recoder:
         """
         is_cancelled = False
 
-        def after_block(size_bytes: int) -> None:
+        def after_block(progress: Progress, size_bytes: int) -> None:
             if is_cancelled:
                 raise asyncio.CancelledError
             progress(size_bytes)
 
+        batch = [
+            Recoding(record, change, partial(after_block, progress))
+            for record, change, progress in batch
+        ]
         async with self._slots:
-            attempt = asyncio.create_task(self._attempt(record, change, after_block))
+            attempt = asyncio.create_task(self._attempt_all(batch))
             try:
                 await asyncio.wait([attempt])
             except asyncio.CancelledError:
@@ -96,6 +115,68 @@ class Recoder:
                     await asyncio.wait_for(attempt, _GRACE_S)
                 raise
             return attempt.result()
+
+    async def _attempt_all(self, batch: Sequence[Recoding]) -> list[bool]:
+        """A blob that fails in a batch is tried alone, which needs less space and logs why."""
+        done = await self._replace_together(batch) if len(batch) > 1 else ()
+        return [
+            recoding.record.blob in done or await self._attempt(*recoding) for recoding in batch
+        ]
+
+    async def _replace_together(self, batch: Sequence[Recoding]) -> set[BlobId]:
+        """Return the blobs whose fragments were replaced."""
+        prepared = []
+        for record, change, progress in batch:
+            assert isinstance(change, Replace)
+            if not self._access.peek(partial(_is_outdated, record)):
+                with suppress(Unavailable, Corruption):
+                    prepared.append(await self._prepare(record, change, progress))
+        files = {file: blob for new, _ in prepared for file, blob in new.items()}
+        try:
+            async with self._discarding_if_cancelled([*files]):
+                await self._writer.write_whole(files)
+        except (Unavailable, Corruption, DiskFull):
+            await self._writer.discard([*files])
+            return set()
+        async with task_group() as tasks:
+            commits = {
+                command.blob: tasks.create_task(self._list([*new], command))
+                for new, command in prepared
+            }
+        return {blob for blob, commit in commits.items() if commit.result()}
+
+    async def _prepare(self, record: BlobRecord, change: Replace, progress: Progress) -> _Prepared:
+        """Copy or decode the new fragments into memory. Raises: Unavailable, Corruption."""
+        contents = {}
+        for number in change.copied:
+            (contents[number],) = await self._writer.collect(self._copy(record, number), progress)
+        if rest := [number for number in change.numbers if number not in contents]:
+            decoded = await self._writer.collect(self._decode(record, rest), progress)
+            contents.update(zip(rest, decoded, strict=True))
+        index = self._access.peek(lambda view: view.applied_index)
+        files = {}
+        swaps = []
+        for number, node in zip(change.numbers, change.targets, strict=True):
+            old = record.fragments[number]
+            crc = crc64nvme(contents[number])
+            if (len(contents[number]), crc.to_bytes(8)) != (old.size_bytes, old.crc64):
+                raise Corruption("the restored bytes do not match the checksum in the catalog")
+            blob = self._ids.of_fragment(index)
+            file = NewFile(blob, node, Claim(Purpose.REPAIR, old.size_bytes), old.crc64)
+            files[file] = SmallBlob(blob_id=blob, data=contents[number], crc=crc)
+            swaps.append(Swap(old=old.blob, new=Fragment(blob, old.size_bytes, old.crc64, node)))
+        return _Prepared(files, ReplaceFragments(blob=record.blob, swaps=tuple(swaps)))
+
+    async def _list(self, durable: list[NewFile], command: ReplaceFragments) -> bool:
+        """Commit ``command``, or delete its files if it is refused. Raises: OutcomeUnknown."""
+        try:
+            await self._commit(command)
+        except Unavailable:
+            await self._writer.discard(durable)
+            return False
+        hit("erasure.after_commit")
+        self._replaced.add(len(durable))
+        return True
 
     async def _attempt(self, record: BlobRecord, change: Change, progress: Progress) -> bool:
         if self._access.peek(partial(_is_outdated, record)):
@@ -147,15 +228,13 @@ class Recoder:
             }
             write = partial(self._write, attempted=files)
             for number in change.copied:
-                rows = self._copies(self._source(old[number].record(record.blob)), 1)
+                rows = self._copy(record, number)
                 try:
                     (written[number],) = await write([new[number]], rows, progress)
                 except (Unavailable, Corruption) as error:
                     log.info("erasure.copy.failed", blob=old[number].blob.hex(), why=str(error))
             if rest := [number for number in new if number not in written]:
-                stripe = self._source(record).stripe
-                assert stripe is not None
-                rows = self._reader.fragments.decode(stripe, rest, is_resync=True)
+                rows = self._decode(record, rest)
                 rebuilt = await write([new[number] for number in rest], rows, progress)
                 written.update(zip(rest, rebuilt, strict=True))
             swaps = tuple(Swap(old=old[number].blob, new=written[number]) for number in new)
@@ -214,8 +293,13 @@ class Recoder:
         self, new: list[NewFile], rows: Rows, progress: Progress, *, attempted: list[NewFile]
     ) -> list[Fragment]:
         """Write some of the ``attempted`` fragments. A cancellation deletes all of them."""
-        try:
+        async with self._discarding_if_cancelled(attempted):
             return await self._writer.write(new, rows, progress)
+
+    @asynccontextmanager
+    async def _discarding_if_cancelled(self, attempted: list[NewFile]) -> AsyncIterator[None]:
+        try:
+            yield
         except asyncio.CancelledError:  # Nothing has been proposed yet.
             with suppress(TimeoutError):
                 async with asyncio.timeout(_GRACE_S):
@@ -230,6 +314,14 @@ class Recoder:
             raise OutcomeUnknown(f"the catalog answered {result}")
         if not result.existed:
             raise Unavailable("the blob, the members or the policy changed meanwhile")
+
+    def _copy(self, record: BlobRecord, number: int) -> Rows:
+        return self._copies(self._source(record.fragments[number].record(record.blob)), 1)
+
+    def _decode(self, record: BlobRecord, numbers: Sequence[int]) -> Rows:
+        stripe = self._source(record).stripe
+        assert stripe is not None
+        return self._reader.fragments.decode(stripe, numbers, is_resync=True)
 
     async def _copies(self, source: BlobRead, count: int) -> Rows:
         blocks = whole_blocks(self._reader.read(source, 0, source.size_bytes), source.size_bytes)
@@ -253,6 +345,10 @@ class Recoder:
 
 
 def _is_outdated(record: BlobRecord, view: View) -> bool:
-    """Return whether the blob was deleted, encoded or converted since ``record`` was read."""
+    """Return whether the blob was deleted or got other fragments since ``record`` was read."""
     current = view.blob_file(record.blob)
-    return current is None or current.scheme != record.scheme
+    return current is None or _fragment_ids(current) != _fragment_ids(record)
+
+
+def _fragment_ids(record: BlobRecord) -> list[BlobId]:
+    return [fragment.blob for fragment in record.fragments]

@@ -14,7 +14,7 @@ from functools import cached_property, partial
 from typing import NamedTuple
 
 from sos.base.checksum import crc32
-from sos.catalog.placement import Placement
+from sos.catalog.placement import Placement, placement_group
 from sos.catalog.redundancy import Holders, Redundancy
 from sos.catalog.rules.placement import placement_policy
 from sos.catalog.rules.view import CatalogView
@@ -81,6 +81,7 @@ class Planner:
         self._policy, self._members, self._conditions = policy, members, conditions
         self._scheme = scheme
         self._by_scheme: dict[Scheme | None, Planner] = {}
+        self._rebuilders: dict[tuple[Holders, int], NodeId | None] = {}
         self.redundancy = redundancy = Redundancy(
             policy, members, reachable=conditions.reachable, full=conditions.full, scheme=scheme
         )
@@ -204,6 +205,14 @@ class Planner:
         counted = coded.redundancy.counted.intersection(nodes)
         kept = coded.rank(blob, avoid=coded.redundancy.members - counted)[: len(counted)]
         return self._replacement(record, [*coded.repair_targets(blob, nodes)], kept)
+
+    def may_rebuild(self, node: NodeId, blob: BlobId, holders: tuple[NodeId, ...]) -> bool:
+        """Return whether ``node`` can be the first target of the blob's ``fragment_repair``."""
+        key = holders, placement_group(blob)
+        if key not in self._rebuilders:
+            targets = () if self.is_lost(holders) else self.repair_targets(blob, holders)
+            self._rebuilders[key] = next(iter(targets), None)
+        return self._rebuilders[key] in (node, None)
 
     def fragment_move(self, record: BlobRecord) -> Change | None:
         """Return the change that brings fragments of the cluster's scheme to their targets.

@@ -20,6 +20,7 @@ from sos.catalog.schema.model import BlobId, BlobRecord, NodeId
 from sos.catalog.schema.replicas.drops import Surplus
 from sos.catalog.store.views import View
 from sos.workers import unindexed
+from sos.workers.erasure.batches import Recoding, in_batches
 from sos.workers.pull_protocol import Outcomes
 from sos.workers.repair.messages import Counts, Order, Task
 from sos.workers.repair.plan import Change, Encode, Planner, Replace
@@ -27,7 +28,6 @@ from sos.workers.resync_pull import ROWS
 
 if TYPE_CHECKING:
     from sos.service.catalog_client import CatalogClient
-    from sos.workers.erasure.file_writer import Progress
 
 PAGE_PAUSE_S: Final = 0.001  # Leaves half of the gateway's time to clients.
 # Batches in flight. The second keeps the member busy while the first waits for its last blobs.
@@ -44,7 +44,7 @@ class MemberFiles:
     compare: Callable[[Counts], Awaitable[object]]
     pull: _Pull
     drop: Callable[[Sequence[Surplus]], Awaitable[list[Surplus]]]
-    recode: Callable[[BlobRecord, Change, Progress], Awaitable[bool]]
+    recode: Callable[[Sequence[Recoding]], Awaitable[list[bool]]]
 
 
 def records_of(blobs: Iterable[BlobId], view: View) -> list[BlobRecord]:
@@ -67,6 +67,38 @@ def placed_blobs(page: Sequence[BlobRecord], view: View) -> list[BlobRecord]:
 
 def _is_encoded(blob: BlobId, view: View) -> bool:
     return any(record.scheme for record in records_of([blob], view))
+
+
+class _ChangeCounter:
+    """Counts the bytes of a replacement's fragments, or those of a converted blob."""
+
+    def __init__(self, record: BlobRecord, change: Change, counts: Counts) -> None:
+        self._blob = record.blob
+        self._counts = counts
+        self._begun_bytes = 0
+        self._size_bytes = record.size_bytes
+        self._overhead = float(len(change.targets))
+        if isinstance(change, Replace):
+            self._size_bytes = sum(record.fragments[n].size_bytes for n in change.numbers)
+            self._overhead = 1
+        elif isinstance(change, Encode):
+            self._overhead /= change.scheme.data
+        counts.bytes_total += self._size_bytes
+
+    def add(self, written_bytes: int) -> None:
+        step = min(int(written_bytes / self._overhead), self._size_bytes - self._begun_bytes)
+        self._begun_bytes += step
+        self._counts.bytes_done += step
+
+    def end(self, *, is_done: bool) -> None:
+        counts = self._counts
+        counts.bytes_done -= self._begun_bytes
+        if is_done:
+            counts.blobs_done += 1
+            counts.bytes_done += self._size_bytes
+        else:
+            counts.failed += 1
+            counts.failed_blob = self._blob
 
 
 class RangeWalk:
@@ -133,6 +165,9 @@ class RangeWalk:
             if len(blobs) == ROWS:
                 turns.append((holders, blobs[-1]))
             if self._order.scheme:
+                # Most of a set can be another member's share, whose rows need not be read.
+                may_rebuild = self._planner.for_scheme(self._order.scheme).may_rebuild
+                blobs = [blob for blob in blobs if may_rebuild(self._member.node, blob, holders)]
                 return [*filter(self._is_own_record, records_of(blobs, view))]
             return records_of((blob for blob in blobs if self._is_own(blob, holders)), view)
 
@@ -183,40 +218,30 @@ class RangeWalk:
         is_conversion = self._order.task is Task.CONVERT
         if coded := [record for record in batch if record.scheme or is_conversion]:
             batch = [record for record in batch if not record.scheme and not is_conversion]
-            async with asyncio.TaskGroup() as group:
-                for record in coded:
-                    group.create_task(self._recode(record))
+            await self._recode(coded)
         if gains := [record for record in batch if member.node not in record.holders]:
             await self._pull(gains)
         if losses := [record for record in batch if member.node in record.holders]:
             await self._drop(losses)
 
-    async def _recode(self, record: BlobRecord) -> None:
-        """A replacement counts the bytes of its fragments, and a conversion those of the blob."""
-        counts, begun_bytes = self._counts, 0
-        if (change := self._change(record)) is None:
-            counts.blobs_total -= 1
-            return
-        size_bytes, overhead = record.size_bytes, float(len(change.targets))
-        if isinstance(change, Replace):
-            size_bytes, overhead = sum(record.fragments[n].size_bytes for n in change.numbers), 1
-        elif isinstance(change, Encode):
-            overhead /= change.scheme.data
+    async def _recode(self, records: list[BlobRecord]) -> None:
+        counters: dict[BlobId, _ChangeCounter] = {}
+        recodings = []
+        for record in records:
+            # A blob that moves to another holder set during the walk can appear twice.
+            if record.blob in counters or (change := self._change(record)) is None:
+                self._counts.blobs_total -= 1
+                continue
+            counters[record.blob] = _ChangeCounter(record, change, self._counts)
+            recodings.append(Recoding(record, change, counters[record.blob].add))
 
-        def progress(written_bytes: int) -> None:
-            nonlocal begun_bytes
-            step = min(int(written_bytes / overhead), size_bytes - begun_bytes)
-            begun_bytes += step
-            counts.bytes_done += step
+        async def run(batch: list[Recoding]) -> None:
+            for recoding, is_done in zip(batch, await self._member.recode(batch), strict=True):
+                counters[recoding.record.blob].end(is_done=is_done)
 
-        counts.bytes_total += size_bytes
-        if await self._member.recode(record, change, progress):
-            counts.blobs_done += 1
-            counts.bytes_done += size_bytes - begun_bytes
-        else:
-            counts.bytes_done -= begun_bytes
-            counts.failed += 1
-            counts.failed_blob = record.blob
+        async with asyncio.TaskGroup() as group:
+            for batch in in_batches(recodings):
+                group.create_task(run(batch))
 
     async def _pull(self, batch: list[BlobRecord]) -> None:
         counts, begun_bytes = self._counts, 0

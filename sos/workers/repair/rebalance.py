@@ -21,6 +21,7 @@ from collections import deque
 from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
+from math import inf
 from typing import TYPE_CHECKING, Final
 
 from msgspec.structs import asdict
@@ -137,7 +138,7 @@ class Rebalancer:
             names = ", ".join(sorted(map(name_of, planner.awaited)))
             self._show(state, f"waiting for {names}, which cannot be reached")
             return False
-        await yield_to(repair, "repair")
+        await _wait_for_repair(repair)
         order = Order(task=Task.REBALANCE, conditions=conditions, after=after, through=through)
         nodes = sorted(planner.redundancy.accepting) if count else []
         if (moved := await self._hand_out(order, nodes, state, count)) is None:
@@ -233,6 +234,14 @@ async def yield_to(repair: Callable[[], Tally | None], phase: str) -> None:
         if (tally := repair()) is None or tally.phase != phase or tally.last_error:
             return
         await asyncio.sleep(_ROUND_S)
+
+
+async def _wait_for_repair(repair: Callable[[], Tally | None]) -> None:
+    """Wait for as long as a repair's backlog shrinks. Moves would take its share of the disks."""
+    fewest_blobs = inf
+    while (tally := repair()) and tally.blobs_total - tally.blobs_done < fewest_blobs:
+        fewest_blobs = tally.blobs_total - tally.blobs_done
+        await yield_to(repair, "repair")
 
 
 def _next_range(after: bytes, view: View) -> tuple[bytes, int, bool]:

@@ -2,12 +2,14 @@
 
 The leader reads only the counters of the holder sets. Each member has its own job, so a slow or
 stuck member delays no other.
+
+The blobs that survive the fewest failures go first. One order can take days, so blobs that become
+more endangered meanwhile get orders of their own, beside the running one.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections import defaultdict
 from collections.abc import AsyncIterator
 from contextlib import nullcontext
 from functools import partial
@@ -16,6 +18,7 @@ from typing import TYPE_CHECKING, Final
 
 from msgspec.structs import replace
 
+from sos.base.concurrency import task_group
 from sos.catalog.store.views import View
 from sos.workers import unindexed
 from sos.workers.repair.messages import Counts, Order, ResyncMember, Task
@@ -30,6 +33,7 @@ if TYPE_CHECKING:
     from sos.workers.repair.orders import Orders
 
 _ORDER_SETS: Final = 64  # Keeps an order within one frame.
+_URGENT_CHECK_S: Final = 10.0
 
 # Some orders, with the expected number and size of the member's blobs in them.
 _Round = tuple[list[Order], int, int]
@@ -75,20 +79,58 @@ class Resync:
         self, job: ResyncMember, rounds: AsyncIterator[_Round], report: Report[Counts]
     ) -> Counts:
         done = expected = Counts()
+        running: dict[Order, Counts] = {}
+        urgent_order = asyncio.Lock()  # Held while one runs, so that it is not cancelled.
 
-        def note(running: Counts) -> None:
-            counts = done + running
+        async def send(order: Order) -> None:
+            nonlocal done
+            counts = await self._orders.send(job.node, order, partial(note, order))
+            running.pop(order, None)
+            done += counts
+
+        def note(order: Order, latest: Counts) -> None:
+            running[order] = latest
+            counts = sum(running.values(), done)
             counts.blobs_total = max(counts.blobs_total, expected.blobs_total)
             counts.bytes_total = max(counts.bytes_total, expected.bytes_total)
             report(counts)
 
+        async def send_more_urgent(than: Order) -> None:
+            async for order in self._more_urgent(job, than):
+                async with urgent_order:
+                    await send(order)
+
         async for orders, blobs, size_bytes in rounds:
             expected = done + Counts(blobs_total=blobs, bytes_total=size_bytes)
             for order in orders:
-                async with nullcontext() if order.scheme else self._pulling[job.node]:
-                    done += await self._orders.send(job.node, order, note)
+                async with task_group() as tasks:
+                    urgent = tasks.create_task(send_more_urgent(order))
+                    await send(order)
+                    async with urgent_order:
+                        urgent.cancel()
         self._examined.add(done.blobs_total)
         return done
+
+    async def _more_urgent(self, job: ResyncMember, running: Order) -> AsyncIterator[Order]:
+        """Keep yielding orders for sets that grow and have fewer spare files than ``running``."""
+        blob_counts: dict[tuple[Scheme | None, tuple[NodeId, ...]], int] = {}
+        while running.sets:
+            await asyncio.sleep(_URGENT_CHECK_S)
+            planner = self._access.peek(partial(Planner.of, job.conditions))
+            spare = _spare_files(running.sets[0], running.scheme, planner)
+            urgent = {
+                (held.scheme, held.holders): held
+                async for held in unindexed.indexed_sets(self._access)
+                if 0 <= _spare_files(held.holders, held.scheme, planner) < spare
+                and _concerns(job, held, planner)
+            }
+            grown = [
+                held for key, held in urgent.items() if held.blob_count > blob_counts.get(key, 0)
+            ]
+            blob_counts = {key: held.blob_count for key, held in urgent.items()}
+            latest = replace(running, through=self._access.peek(View.last_blob))
+            for order in _by_urgency(grown, latest, planner):
+                yield order
 
     async def _rounds(
         self, job: ResyncMember, order: Order, planner: Planner, lacking: Counts | None = None
@@ -129,12 +171,17 @@ def _concerns(job: ResyncMember, one: HolderSet, planner: Planner) -> bool:
     return not (job.compares and one.scheme)
 
 
+def _spare_files(holders: tuple[NodeId, ...], scheme: Scheme | None, planner: Planner) -> int:
+    """Return how many further losses such a blob survives. It is negative for an unreadable one."""
+    redundancy = planner.redundancy.of(scheme)
+    return redundancy.source_count(holders) - redundancy.needed
+
+
 def _by_urgency(sets: list[HolderSet], order: Order, planner: Planner) -> list[Order]:
     """Put the blobs that survive the fewest failures first, and the unreadable ones last."""
 
     def urgency(one: HolderSet) -> tuple[bool, int, tuple[int, ...]]:
-        redundancy = planner.redundancy.of(one.scheme)
-        spare = redundancy.source_count(one.holders) - redundancy.needed
+        spare = _spare_files(one.holders, one.scheme, planner)
         return spare < 0, spare, one.scheme or ()
 
     orders = []
