@@ -92,7 +92,9 @@ class Placement:
         self, blob: BlobId, *, avoid: Collection[NodeId] = (), holders: Collection[NodeId] = ()
     ) -> list[NodeId]:
         """Like ``rank``, for the fragments of ``blob``. Any fragment can be on any target."""
-        return self.rank(BlobId(placement_group(blob).to_bytes(16, "big")), avoid=avoid, holders=holders)
+        return self.rank(
+            BlobId(placement_group(blob).to_bytes(16, "big")), avoid=avoid, holders=holders
+        )
 
     def _spread(self, ranked: list[NodeId], holders: Collection[NodeId]) -> list[NodeId]:
         """Reorder ``ranked`` into rounds that each take the best remaining member of each zone."""

@@ -144,6 +144,7 @@ class _Attempt:
     rate: RecentRate
     compares: bool = False
     counts_as_comparison: bool = False  # Cleared if a newer comparison is requested meanwhile.
+    replaced: Sequence[NodeId] = ()  # The stuck members for which the job stands in.
     is_cancelled: bool = False
     ended_at: float = 0.0
     counts: Counts = field(default_factory=Counts)
@@ -374,6 +375,11 @@ class ResyncScheduler:
         has_stopped = state is not None and (bool(state.error) or state.silent_s(now) >= _STUCK_S)
         return member.backlog.is_due and (has_stopped or not member.is_caught_up)
 
+    def _has_resumed(self, node: NodeId) -> bool:
+        """Only a completed blob counts, or each failing attempt would interrupt the substitutes."""
+        state = None if node in self._stuck else self._states.get(node)
+        return state is not None and state.repairs.attempt.counts.blobs_done > 0
+
     def _invalidate(self, member: MemberView, state: _ResyncState) -> None:
         """Discard a comparison, and cancel a job, that recent changes have outdated."""
         if state.comparison is not None and not _is_comparison_valid(state, member):
@@ -386,6 +392,7 @@ class ResyncScheduler:
             has_restarted = member.inventory_generation != attempt.member.inventory_generation
             # A second loss must take priority at once.
             has_new_share = plan.policy.is_placed and plan != attempt.plan and not attempt.compares
+            has_new_share |= not attempt.compares and any(map(self._has_resumed, attempt.replaced))
             if (has_restarted or has_new_share) and not attempt.is_cancelled:
                 attempt.is_cancelled = True
                 series.job.cancel()
@@ -444,7 +451,7 @@ class ResyncScheduler:
     ) -> None:
         series = state.comparisons if compares else state.repairs
         conditions = self._plan.conditions
-        replaced = (node for node in self._stuck[:_STUCK_MAX] if node != member.node)
+        replaced = [node for node in self._stuck[:_STUCK_MAX] if node != member.node]
         # Only under full replication does a repair follow the comparison in the same job.
         retries_lost = self._plan.policy.replicas is None if compares else state.is_rebuild_due(now)
         job = ResyncMember(
@@ -457,6 +464,7 @@ class ResyncScheduler:
             return
         series.attempt = self._attempt(member, now)
         series.attempt.compares = series.attempt.counts_as_comparison = compares
+        series.attempt.replaced = replaced
         series.retry_s_max = inf
         if retries_lost and state.lost.blobs:
             pause_s = max(_LOST_RETRY_TIMES * state.lost_pause_s, _LOST_RETRY_S)

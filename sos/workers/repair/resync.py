@@ -10,6 +10,7 @@ more endangered meanwhile get orders of their own, beside the running one.
 from __future__ import annotations
 
 import asyncio
+from collections import defaultdict
 from collections.abc import AsyncIterator
 from contextlib import nullcontext
 from functools import partial
@@ -103,7 +104,8 @@ class Resync:
         async for orders, blobs, size_bytes in rounds:
             expected = done + Counts(blobs_total=blobs, bytes_total=size_bytes)
             for order in orders:
-                async with task_group() as tasks:
+                pulling = nullcontext() if order.scheme else self._pulling[job.node]
+                async with pulling, task_group() as tasks:
                     urgent = tasks.create_task(send_more_urgent(order))
                     await send(order)
                     async with urgent_order:

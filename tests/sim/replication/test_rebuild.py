@@ -157,3 +157,27 @@ def test_rebalancing_waits_until_a_moving_rebuild_has_ended(monkeypatch):
         cluster.propose(RecordRebalance(state=replace(cluster.rebalance_pass(), after=b"")))
         cluster.wait(lambda: bool(rebuilt_at_moves))
         assert rebuilt_at_moves[0] == BLOBS
+
+
+def test_substitutes_stop_once_the_member_rebuilds_its_own_share(monkeypatch):
+    run = Recoder.run
+    substitutes = []
+
+    async def slow_run(recoder, batch):
+        if (node := batch[0].change.targets[0]) != late.node_id:
+            substitutes.append(node)
+            try:
+                await asyncio.Event().wait()
+            finally:
+                substitutes.remove(node)
+        if not substitutes:
+            raise Unavailable("still catching up")
+        return await run(recoder, batch)
+
+    with started(4) as cluster:
+        cluster.convert(Scheme(2, 1))
+        late = cluster.follower()
+        monkeypatch.setattr(Recoder, "run", slow_run)
+        rebuild(cluster, [late])
+        cluster.world.run_for(2.0)
+        assert not substitutes

@@ -74,6 +74,10 @@ FEATURES: Final = {
         quick="integration/erasure/test_conversion.py::test_every_kind_of_object_*",
         fault="integration/erasure/test_upkeep.py::*_without_any_one_of_three_nodes",
     ),
+    "rebuild in batches": Feature(
+        quick="sim/replication/test_rebuild.py::test_fragments_are_durable_*",
+        fault="integration/disks/test_drives.py::test_drive_that_is_emptied_while_it_runs_*",
+    ),
     "encoding on arrival": Feature(
         quick="unit/catalog/replicas/test_encoded_bodies.py",
         fault="integration/erasure/test_arrival_fallback.py::test_full_disk_gives_replicas",
